@@ -33,7 +33,7 @@ func TestAsOf(t *testing.T) {
 			at := noon.Add(after).In(time.FixedZone("east", 3*60*60))
 			past := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a", aggregate.AsOf(at)))
 			if int(past.Version) != want || past.State.Stock["pen"] != want {
-				t.Errorf("cached %v, as of %v: %+v, want version and pens %d", cached, at, past, want)
+				t.Errorf("cached %v, as of %v: got %+v, want version and pens %d", cached, at, past, want)
 			}
 			current := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 			if l := seen.load(t); current.State.Stock["pen"] != 8 || l.Events != 0 || l.Cached != cached {

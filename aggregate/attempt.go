@@ -11,10 +11,10 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 )
 
-// execute runs attempts until one succeeds or fails for good, or the retries are used up.
+// execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
 func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]any{}
-	if replay.Active(ctx) { // deciding again, on a later state, could refuse a command that succeeded
+	if replay.Active(ctx) { // a replay could refuse a command that once succeeded, because the state has changed
 		return Receipt{Repeated: true}, nil
 	}
 	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
@@ -42,14 +42,14 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 			skippedWait = true // the first merge needs no backoff
 		default:
 			if err := retry.Wait(ctx, n); err != nil {
-				return receipt, fmt.Errorf("aggregate: %s: %w after %d attempts, the last: %w", c.operation, err, n, cause.err)
+				return receipt, fmt.Errorf("aggregate: %s: %w after %d attempts; last error: %w", c.operation, err, n, cause.err)
 			}
 		}
 	}
 }
 
-// attempt looks up the key if a duplicate is likely, decides, and appends. It keeps the previous decision if
-// [Unaffected] allows that. The last attempt locks its streams.
+// attempt decides and appends once. It first looks up the idempotency key if a duplicate is likely. After a conflict,
+// it reuses the previous decision if [Unaffected] allows that. The last attempt locks its streams.
 func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err error) {
 	lookUp := c.key != nil && (c.key.likelyDuplicate || c.attempts > 0)
 	if lookUp {
@@ -108,7 +108,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 	return c.receipt(outcome)
 }
 
-// decide runs the caller's function on a new Work. A store error wins over the function's result.
+// decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
 func (c *command) decide(ctx context.Context) error {
 	c.attempts++
 	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints}
@@ -133,22 +133,22 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 		return cmp.Or(refusal, err)
 	})
 	if decided && !c.sent {
-		err = nil // a lost lock undoes nothing
+		err = nil // no append was sent, so a failure of the lock's transaction does not matter
 	}
 	return outcome, refusal, err
 }
 
-// append sends the decision once, to the store or to its locked streams.
+// append sends the decided events and, if the command has a key, its outcome. It does not retry.
 func (c *command) append(ctx context.Context, appender eventstore.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
 	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
-	if events == 0 { // versions are recorded but not checked
+	if events == 0 { // the outcome records the versions that were read, but the store does not check them
 		writes, outcome.Streams = nil, streams
 	}
 	c.sent = c.key != nil || events > 0
 	var err error
 	if c.key != nil {
-		// newCommandKey has checked that the store has AppendOnce too.
+		// newCommandKey has checked that the store also implements AppendOnce.
 		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
 	} else if events > 0 {
 		var result eventstore.AppendResult
@@ -161,11 +161,12 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 	return outcome, err
 }
 
-// maxResend is how often an unconfirmed append is sent again.
+// maxResend limits how often an unconfirmed append is sent again.
 const maxResend = 5
 
-// resend resolves an unconfirmed append. send must use the same event IDs and call ID each time. The store then finds
-// the append, stores it, or rejects it, which proves that it was not stored.
+// resend resolves an unconfirmed append by sending it again. send must use the same event IDs and call ID each time.
+// The store then finds the earlier append, stores the new one, or rejects it. A rejection proves that nothing was
+// stored.
 func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
 	var result eventstore.Outcome
 	var err error
@@ -179,7 +180,7 @@ func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (ev
 		}
 	}
 	if eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) {
-		// What made the last attempt fail must not look as if the whole command could be run again.
+		// Do not wrap err: the caller must not conclude that the whole command is safe to retry.
 		return result, fmt.Errorf("%w (sent again: %v)", unconfirmed, err)
 	}
 	return result, fmt.Errorf("%w (sent again: %w)", unconfirmed, err)

@@ -14,30 +14,30 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// WithCache keeps states in memory between calls, up to maxBytes bytes by a careful estimate that includes what keeping
-// them costs; those that were not used for longest go first. 0 and less: none, the default.
+// WithCache keeps states in memory between calls. maxBytes limits their estimated size, including overhead, and the
+// least recently used states are evicted first. Zero or less disables the cache, which is the default.
 //
-// A load still asks the store: it reads the stream from the last event of the cached state on, and uses the state only
-// if that event is where it was. So nothing is ever decided on a state that was not committed, of a history that was
-// lost in a restore, or older than it would be without a cache; what is saved is reading and folding. What is loaded
-// belongs to the caller, as without a cache.
+// The cache saves reading and folding events, but every load still queries the store. The load reads the stream from
+// the last event of the cached state, and uses that state only if the event is still there. A command therefore never
+// decides on a state that is stale, was not committed, or was lost in a database restore. The caller owns the returned
+// state, as without a cache.
 //
-// States of plain fields are kept as they are. Those with maps, slices or pointers are kept encoded, so that nobody
-// changes them; [NewRepository] panics when the codec rejects their type, and names the field.
-// An encoded state that would not read back exactly, such as one with a time that is not in UTC, is not cached. The first
-// is reported to the snapshot policy's logger, or to [slog.Default].
+// A state that contains maps, slices or pointers is cached in encoded form, so that callers cannot modify it.
+// [NewRepository] panics and names the field if the codec cannot encode the state's type. A value that would not decode
+// exactly, such as a time that is not in UTC, is not cached. The first such value is logged to the snapshot policy's
+// logger, or to [slog.Default].
 func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })
 }
 
-// resumePoint is a state set aside, with what is needed to go on from it.
+// resumePoint is an immutable copy of a state. A later load can start from it and read only the newer events.
 type resumePoint[S any] struct {
 	state stateCopy[S]
 	stateInfo
 }
 
-// entryOverhead is what an entry takes besides its state, key and types: two nodes, its share of a map that grew by
-// doubling, and the allocator's rounding.
+// entryOverhead estimates the bytes that a cache entry needs in addition to its state, key and event types. It covers
+// two nodes, the entry's share of a map that grew by doubling, and allocator rounding.
 const entryOverhead = 320
 
 func (point resumePoint[S]) size(stream eventstore.StreamID) int {
@@ -48,10 +48,10 @@ func (point resumePoint[S]) size(stream eventstore.StreamID) int {
 	return n
 }
 
-// cache holds the states of a repository. It is safe for concurrent use.
+// cache is a repository's LRU cache of states, bounded by bytes. It is safe for concurrent use.
 type cache[S any] struct {
 	maxBytes int
-	warned   sync.Once // about a state that cannot be cached
+	warned   sync.Once // only the first state that cannot be cached is logged
 
 	mu    sync.Mutex
 	lru   *simplelru.LRU[eventstore.StreamID, cacheEntry[S]]
@@ -65,7 +65,7 @@ type cacheEntry[S any] struct {
 
 func newCache[S any](maxBytes int) *cache[S] {
 	c := &cache[S]{maxBytes: maxBytes}
-	// Bounded by bytes, here; the number never counts, so there can be no error.
+	// put enforces the limit in bytes, so the number of entries is unlimited. NewLRU cannot fail for this size.
 	c.lru, _ = simplelru.NewLRU(math.MaxInt, func(_ eventstore.StreamID, evicted cacheEntry[S]) { c.bytes -= evicted.bytes })
 	return c
 }
@@ -80,7 +80,8 @@ func (c *cache[S]) get(stream eventstore.StreamID) (resumePoint[S], bool) {
 	return *found.state, true
 }
 
-// put keeps a state unless a later one is there, or valid says no, which is asked when nobody can empty the cache.
+// put caches a state, unless a newer version is cached or valid returns false. valid runs under the lock, so the cache
+// cannot be cleared between the check and the insert.
 func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid func() bool) {
 	size := point.size(stream)
 	c.mu.Lock()
@@ -92,7 +93,7 @@ func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid f
 		if existing.state.version > point.version {
 			return
 		}
-		if existing.state.snapshot > point.snapshot { // it was stored since k was loaded
+		if existing.state.snapshot > point.snapshot { // a snapshot was stored after point was loaded
 			point.snapshot, point.snapshotAt, point.replayed, point.unusable = existing.state.snapshot, existing.state.snapshotAt, existing.state.replayed, false
 		}
 		c.lru.Remove(stream)
@@ -100,7 +101,7 @@ func (c *cache[S]) put(stream eventstore.StreamID, point resumePoint[S], valid f
 	if size > c.maxBytes {
 		return
 	}
-	// The key outlives the call: it must not hold a request that the id was cut out of.
+	// Clone the ID, so that the cache does not retain a larger string that the ID was sliced from.
 	stream.ID = strings.Clone(stream.ID)
 	c.lru.Add(stream, cacheEntry[S]{state: &point, bytes: size})
 	for c.bytes += size; c.bytes > c.maxBytes; {
@@ -120,7 +121,7 @@ func (c *cache[S]) clear() {
 	c.lru.Purge()
 }
 
-// snapshotTaken notes a snapshot with the state that is cached, which was loaded before it was there.
+// snapshotTaken records a newly stored snapshot in the cached entry of its stream.
 func (c *cache[S]) snapshotTaken(stream eventstore.StreamID, version eventstore.Version, at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,8 +139,8 @@ func (c *cache[S]) snapshotTaken(stream eventstore.StreamID, version eventstore.
 	c.lru.Add(stream, cacheEntry[S]{state: &updated, bytes: size})
 }
 
-// newResumePoint returns what was loaded in a form that nobody can change, to go on from later with loadFrom. It must be called
-// before a decision is given the state. False: states of this type cannot be kept, or this one not; then load again.
+// newResumePoint copies a loaded state for a later call of loadFrom. Call it before a decision receives the state,
+// because a decision could modify it. It reports false if the state cannot be copied; the caller must then reload it.
 func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
 	if l.resumePoint != nil {
 		return *l.resumePoint, true
@@ -160,8 +161,8 @@ func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
 	return resumePoint[S]{state: state, stateInfo: l.stateInfo}, err == nil
 }
 
-// loadFrom reads the stream from the version of a state that was set aside, and folds what came after it. If the event
-// at that version is not the remembered one, or the state cannot be opened, everything is loaded anew.
+// loadFrom continues from a resume point by folding the events after it. It falls back to a full load if the resume
+// point is invalid.
 func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (loaded[S], error) {
 	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) {
 		state, valid, err := r.resume(ctx, stream, from)
@@ -174,7 +175,8 @@ func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.Strea
 	})
 }
 
-// resume is loadFrom without another way out: stands is false when the state is not one of the stream's.
+// resume is loadFrom without the fallback. valid is false if the stream no longer has the resume point's last event, if
+// a data subject was erased since, or if the copy cannot be decoded.
 func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (state loaded[S], valid bool, err error) {
 	if from.version == 0 {
 		return state, false, nil
@@ -198,7 +200,7 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 	return state, valid, nil
 }
 
-// cacheLoaded keeps what was loaded, before anybody is given it.
+// cacheLoaded caches a loaded state. Call it before a caller or a decision receives the state.
 func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S]) {
 	if r.cache == nil || l.version == 0 || l.resumePoint != nil {
 		return
@@ -212,10 +214,10 @@ func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S])
 	r.cache.put(stream, point, func() bool { return r.generations.isCurrent(l.generation) })
 }
 
-// cacheCommitted remembers the state that a command has committed. Without WithCache it does nothing.
+// cacheCommitted caches the state that a command has committed. Without WithCache it does nothing.
 //
-// A state that was kept encoded stays as it was before the command, and the next load folds the command's events: a
-// decision may have changed maps of the state that it was given, which must never be found in another's.
+// It skips states that are cached in encoded form, because the decision may have modified their maps. For those, the
+// cache keeps the state from before the command, and the next load folds the command's events.
 func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
 	if r.cache == nil || len(pending) == 0 || !r.copier.plain {
 		return
@@ -231,13 +233,13 @@ func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loade
 		f := r.snapshotFacts(stream, base, pending, after.version)
 		after.snapshot, after.snapshotAt, after.replayed, after.types = f.Last, f.LastAt, f.Replayed, f.Events
 		if after.snapshotAt.IsZero() {
-			after.snapshotAt = f.Now // its first event has just been recorded
+			after.snapshotAt = f.Now // the stream's first event has just been recorded
 		}
 	}
 	r.cache.put(stream, resumePoint[S]{state: point, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
 }
 
-// evict drops what is remembered of a stream, as after any error of a command on it. Without WithCache it does nothing.
+// evict removes a stream from the cache, if the repository has one.
 func (r *Repository[S, E]) evict(stream eventstore.StreamID) {
 	if r.cache != nil {
 		r.cache.remove(stream)

@@ -20,7 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// spyObserver notes what an observer is told.
+// spyObserver records the loads and snapshots that it observes.
 type spyObserver struct {
 	eventstore.NopObserver
 	mu    sync.Mutex
@@ -40,7 +40,7 @@ func (w *spyObserver) ObserveSnapshot(s eventstore.SnapshotObservation) {
 	w.snaps = append(w.snaps, s)
 }
 
-// load returns the last load, and forgets all.
+// load returns the latest observed load and clears the recorded loads.
 func (w *spyObserver) load(t *testing.T) eventstore.LoadObservation {
 	t.Helper()
 	w.mu.Lock()
@@ -53,7 +53,7 @@ func (w *spyObserver) load(t *testing.T) eventstore.LoadObservation {
 	return last
 }
 
-// snapshots returns what was observed of snapshots since the last call.
+// snapshots returns the snapshots observed since the last call.
 func (w *spyObserver) snapshots() []eventstore.SnapshotObservation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,16 +80,16 @@ func TestCachedStateCatchesUp(t *testing.T) {
 	wantLoad("second", true, 0)
 	must[aggregate.Result[shelf]](t)(others.Handle(t.Context(), "a", stock("ink", "ink")))
 	if got := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a")); got.Version != 5 || got.State.Stock["ink"] != 2 {
-		t.Errorf("loaded %+v", got)
+		t.Errorf("got %+v, want version 5 with 2 ink", got)
 	}
 	wantLoad("after another process", true, 2)
 	if result := must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", reserve("ink"))); result.Version != 6 || result.Attempts != 1 {
-		t.Errorf("result %+v", result)
+		t.Errorf("got %+v, want version 6 after 1 attempt", result)
 	}
 	wantLoad("command", true, 0)
 	must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 	if l := w.load(t); !l.Cached || l.Events > 1 {
-		t.Errorf("after the command: %+v", l)
+		t.Errorf("load after the command: got %+v, want a cached load of at most 1 event", l)
 	}
 	must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a", aggregate.FromEvents()))
 	wantLoad("from events", false, 6)
@@ -97,7 +97,7 @@ func TestCachedStateCatchesUp(t *testing.T) {
 	wantLoad("at version", false, 4)
 }
 
-// States of plain fields need not be folded again after a command.
+// A plain state is cached as committed, so the next load folds no events.
 func TestPlainStatesAreCachedAfterTheCommit(t *testing.T) {
 	t.Parallel()
 	store, w := newStub(), &spyObserver{}
@@ -105,7 +105,7 @@ func TestPlainStatesAreCachedAfterTheCommit(t *testing.T) {
 	for i := range 3 {
 		result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(4)))
 		if l := w.load(t); result.State.N != 4*i+4 || l.Events != 0 || l.Cached != (i > 0) {
-			t.Errorf("command %d: %+v, load %+v", i, result, l)
+			t.Errorf("command %d: got %+v and load %+v, want 4 more counts and no folded events", i, result, l)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func newCounts(store aggregate.Store, opts ...aggregate.Option) *aggregate.Repos
 	return aggregate.NewRepository(store, aggregate.Define("count", func(s count, _ event) count { s.N++; return s }, countedCatalog), opts...)
 }
 
-// Whatever callers, decisions and Evolve do to maps: what is cached is what the events say.
+// The cached state matches the events, even if callers, decisions and Evolve modify the state's maps.
 func TestCachedStateIsIsolatedFromCallers(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
@@ -145,7 +145,7 @@ func TestCachedStateIsIsolatedFromCallers(t *testing.T) {
 				corrupt(result.State)
 				loaded, err := shelves.Load(context.Background(), id)
 				if err != nil || loaded.State.Stock["pen"] != int(loaded.Version) || loaded.State.Seen != int(loaded.Version) || loaded.State.Stock["spoilt"] != 0 {
-					t.Errorf("loaded %+v, %v", loaded, err)
+					t.Errorf("got %+v, %v, want one pen per version and nothing else", loaded, err)
 				}
 				corrupt(loaded.State)
 			}
@@ -161,7 +161,7 @@ func TestCachedStateIsIsolatedFromCallers(t *testing.T) {
 	}
 }
 
-// R-AC05: what a command decided is forgotten when its commit fails, and also when the store said yes and then lost it.
+// R-AC05: a decided state is not reused if its commit fails, or if the store confirms the append and then loses it.
 func TestUncommittedStatesAreNotUsed(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("the disk is full")
@@ -182,20 +182,20 @@ func TestUncommittedStatesAreNotUsed(t *testing.T) {
 		_, err := counts.Handle(t.Context(), "a", increment(5))
 		_, err2 := shelves.Handle(t.Context(), "a", reserve("pen"))
 		if (name == "commit fails") != errors.Is(err, broken) || (name == "commit fails") != errors.Is(err2, broken) {
-			t.Fatalf("%s: %v, %v", name, err, err2)
+			t.Fatalf("%s: got errors %v and %v, want the store's error only if the commit fails", name, err, err2)
 		}
 		store.append = nil
 		if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a")); loaded.State.N != 1 || loaded.Version != 1 {
-			t.Errorf("%s: %+v", name, loaded)
+			t.Errorf("%s: got %+v, want count 1 at version 1", name, loaded)
 		}
 		if l := w.load(t); l.Cached {
 			t.Errorf("%s: the state came from the cache: %+v", name, l)
 		}
 		if _, err := shelves.Handle(t.Context(), "a", reserve("pen")); err != nil {
-			t.Errorf("%s: the pen that was never taken: %v", name, err)
+			t.Errorf("%s: reserving the only pen: got %v, want success", name, err)
 		}
 		if _, err := shelves.Handle(t.Context(), "a", reserve("pen")); !errors.Is(err, errOutOfStock) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want errOutOfStock", name, err)
 		}
 	}
 }
@@ -227,17 +227,17 @@ func TestErrorEvictsCachedState(t *testing.T) {
 		must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 		must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 		if l := w.load(t); !l.Cached {
-			t.Fatalf("%s: not cached before: %+v", name, l)
+			t.Fatalf("%s: load before the error: got %+v, want a cached load", name, l)
 		}
 		fail()
 		must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 		if l := w.load(t); l.Cached || l.Events != 1 {
-			t.Errorf("%s: the load after it: %+v", name, l)
+			t.Errorf("%s: load after the error: got %+v, want an uncached load of 1 event", name, l)
 		}
 	}
 }
 
-// replaceableStore is a store that is replaced under the feet of its users, as by a restore.
+// replaceableStore is a store whose contents a test can replace, as a database restore does.
 type replaceableStore struct{ now atomic.Pointer[memory.Store] }
 
 func (s *replaceableStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
@@ -270,17 +270,17 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 		for range 2 {
 			got := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 			if int(got.Version) != len(events) || got.State.Stock["ink"] != len(events) || got.State.Stock["pen"] != 0 {
-				t.Errorf("%s: loaded %+v", name, got)
+				t.Errorf("%s: got %+v, want the restored state", name, got)
 			}
 		}
 		result := must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("ink")))
 		if int(result.Version) != len(events)+1 || result.Attempts != 1 {
-			t.Errorf("%s: command %+v", name, result)
+			t.Errorf("%s: got %+v, want the next restored version after 1 attempt", name, result)
 		}
 	}
 }
 
-// endlessStore is a store of any number of streams with one event each, which keeps nothing.
+// endlessStore pretends that every stream has one event, and discards appends.
 type endlessStore struct{ event eventstore.EventData }
 
 func (e *endlessStore) Append(_ context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
@@ -293,7 +293,7 @@ func (e *endlessStore) ReadStream(_ context.Context, id eventstore.StreamID, _ e
 	}
 }
 
-// heapAfter returns how many bytes of the heap f has left in use, together with what it returns.
+// heapAfter returns how many bytes the heap grows by calling f and retaining its result.
 func heapAfter(f func() any) int {
 	var before, after runtime.MemStats
 	runtime.GC()
@@ -305,12 +305,12 @@ func heapAfter(f func() any) int {
 	return int(after.HeapAlloc) - int(before.HeapAlloc)
 }
 
-// R-RL06. It runs alone, because it measures the heap of the process.
+// R-RL06. This test is not parallel, because it measures the heap of the process.
 func TestCacheIsBoundedByBytes(t *testing.T) {
 	testscale.Long(t)
 	streams := max(testscale.N(200_000), 20_000)
 	if testscale.Factor() < 1 {
-		streams = streams * 3 / 5 // which is still several times what a cache takes
+		streams = streams * 3 / 5 // still several times more than the cache holds
 	}
 	data, err := shelfCatalog.Encode(stocked{"pen"})
 	if err != nil {
@@ -350,21 +350,21 @@ func TestCacheIsBoundedByBytes(t *testing.T) {
 	const limit = 1 << 20
 	grown, last := use(limit)
 	if grown > 2*limit+limit/2 {
-		t.Errorf("two caches of %d bytes take %d", limit, grown)
+		t.Errorf("two caches limited to %d bytes each use %d bytes", limit, grown)
 	}
 	if !last[0].Cached || !last[1].Cached {
 		t.Errorf("the last streams are not cached: %+v", last)
 	}
-	// Without the bound it is more: the test can fail.
+	// As a control, an unlimited cache must exceed the limit.
 	if grown, _ := use(1 << 40); grown < 5*limit {
-		t.Errorf("all %d streams take %d bytes only", 2*streams, grown)
+		t.Errorf("an unlimited cache of %d streams uses only %d bytes, so the test proves nothing", 2*streams, grown)
 	}
 	if grown, last := use(100); grown > limit/2 || last[0].Cached {
-		t.Errorf("a cache too small for anything takes %d bytes, %+v", grown, last)
+		t.Errorf("a cache too small for any entry: got %d bytes and loads %+v, want nothing cached", grown, last)
 	}
 }
 
-// The estimate covers what is really taken, for states that are small and for large ones.
+// The cache's size estimate is close to its real memory use for large states.
 func TestCacheCountsItsOverhead(t *testing.T) {
 	data, err := shelfCatalog.Encode(stocked{strings.Repeat("long", 500)})
 	if err != nil {
@@ -380,7 +380,7 @@ func TestCacheCountsItsOverhead(t *testing.T) {
 		return shelves
 	})
 	if grown > limit+limit/4 || grown < limit/4 {
-		t.Errorf("a cache of %d bytes takes %d", limit, grown)
+		t.Errorf("a cache limited to %d bytes uses %d bytes", limit, grown)
 	}
 }
 
@@ -394,7 +394,7 @@ func TestWithCachePanicsOnLossyState(t *testing.T) {
 	text := panicOf(func() { aggregate.NewRepository(newStub(), typ, aggregate.WithCache(1)) })
 	for _, want := range []string{`aggregate: new repository "count": cache: `, "lossy", "index"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("panic %q does not say %q", text, want)
+			t.Errorf("got panic %q, want it to contain %q", text, want)
 		}
 	}
 	for _, none := range []int{0, -1} {

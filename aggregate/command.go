@@ -13,30 +13,31 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// command is one call of Handle or Transact, over all its attempts. attempt.go has the retry loop. This file turns the
-// end of an attempt into the caller's result.
+// command is one call of Handle or Transact, across all its attempts. The retry loop is in attempt.go. The methods in
+// this file convert the result of an attempt into the caller's result.
 type command struct {
 	store     Store
-	operation string // with the aggregate, for errors and keys
-	name      string // without, for metrics
+	operation string // includes the aggregate's ID; used in errors and to compare requests
+	name      string // omits the ID; used in metrics
 	run       func(*Work) error
 	config    handleConfig
 	start     time.Time
-	key       *commandKey // nil: without
+	key       *commandKey // nil without an idempotency key
 
-	work          *Work                       // of the latest run
+	work          *Work                       // the latest unit of work
 	sent          bool                        // the latest attempt sent an append
-	conflicting   member                      // the aggregate whose conflict failed that append, or nil
+	conflicting   member                      // the aggregate on which that append conflicted, or nil
 	resumePoints  map[eventstore.StreamID]any // see [Work]
-	streams       []eventstore.StreamID       // those of the command, as far as known
-	keys          []queueKey                  // those to take
-	heldQueues    []queueKey                  // those taken
+	streams       []eventstore.StreamID       // the streams that the command is known to use
+	keys          []queueKey                  // the per-stream queues that the next attempt must enter
+	heldQueues    []queueKey                  // the queues that the command has entered
 	releaseQueues func()
 
 	attempts, merged int
 }
 
-// refuse answers for a run that did not decide. With a key, a refusal that holds for good is stored first.
+// refuse handles an attempt that ended with err instead of events. If the command has a key and err is a refusal,
+// refuse stores it before returning it.
 func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	c.recordStreams()
 	if c.key == nil {
@@ -47,7 +48,7 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 		return c.resolveDuplicate(ctx, err)
 	}
 	_, streams, _ := c.work.writes()
-	for _, s := range streams { // an erasure finds the refusal by the streams whose state it may quote
+	for _, s := range streams { // the refusal may quote these streams' states, so an erasure must find it
 		outcome.Streams = append(outcome.Streams, eventstore.OutcomeStream{Stream: s.Stream, Version: s.Version - eventstore.Version(s.Events)})
 	}
 	stored, storeErr := c.key.storeOutcome(ctx, c.config.retry, outcome)
@@ -55,7 +56,7 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	case errors.Is(storeErr, eventstore.ErrReusedKey):
 		return c.resolveReusedKey(ctx, storeErr)
 	case storeErr != nil:
-		// The caller must not take as final what a repeat might not find.
+		// Do not return a refusal that was not stored: a duplicate could get a different result.
 		return Receipt{}, wrapStoreError(c.operation, fmt.Errorf("store the refusal: %w", storeErr))
 	case stored.Repeated:
 		return c.duplicateReceipt(stored)
@@ -64,10 +65,11 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 	return Receipt{}, err
 }
 
-// resolveDuplicate answers for a run that ended in an error that is no outcome: the command may have had one all the same.
+// resolveDuplicate handles an error that is not stored as an outcome. It returns the outcome of an earlier call with
+// the same key if there is one, and err otherwise.
 func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, error) {
 	if c.key.likelyDuplicate || c.attempts > 1 {
-		return Receipt{}, err // it was looked for
+		return Receipt{}, err // attempt has already looked up the key
 	}
 	switch outcome, known, lookupErr := c.key.lookUp(ctx); {
 	case known:
@@ -105,7 +107,8 @@ func (c *command) duplicateReceipt(outcome eventstore.Outcome) (Receipt, error) 
 	return c.receipt(outcome)
 }
 
-// resolveReusedKey answers when the key turned out to be that of another request, or of this one, which has expired meanwhile.
+// resolveReusedKey handles ErrReusedKey. The key may belong to another request, or this command may be stored under an
+// alias, for example because it has expired.
 func (c *command) resolveReusedKey(ctx context.Context, err error) (Receipt, error) {
 	first, found, err := c.key.lookUpAliases(ctx, err)
 	if !found {
@@ -114,10 +117,11 @@ func (c *command) resolveReusedKey(ctx context.Context, err error) (Receipt, err
 	return c.duplicateReceipt(first)
 }
 
-// handleAppendError answers for an append that failed, and remembers what is needed to go on from there.
+// handleAppendError converts the error of a failed append. After a conflict, it records the conflicting aggregate, so
+// that the next attempt can merge.
 func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, error) {
 	c.conflicting = nil
-	if c.work == nil { // it never came to a run
+	if c.work == nil { // locking failed before the first decision
 		return Receipt{}, wrapStoreError(c.operation, err)
 	}
 	c.recordStreams()
@@ -137,10 +141,11 @@ func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, er
 	return Receipt{}, wrapStoreError(c.operation, err)
 }
 
-// inlineRefusal returns the refusal in the error of an append, or nil. An inline projection can enforce a rule across streams.
+// inlineRefusal returns the declared refusal that a failed append contains, or nil. An inline projection returns such
+// an error to enforce a rule across streams.
 func (c *command) inlineRefusal(err error) error {
 	// A failed append has broken the caller's transaction, so no refusal could be stored there.
-	if _, inTx := c.store.(interface{ BoundToTransaction() }); inTx || !isRefusal(err) {
+	if _, inTx := c.store.(transactionBound); inTx || !isRefusal(err) {
 		return nil
 	}
 	for _, r := range slices.Concat(c.config.refusals, c.work.refusals()) {
@@ -156,7 +161,8 @@ func (c *command) inlineRefusal(err error) error {
 	return nil
 }
 
-// recordStreams takes from a run which streams and lanes the command needs. Those of Handle are known before.
+// recordStreams remembers the streams that the latest unit of work used, so that the next attempt can queue for them
+// and lock them. Handle knows its stream in advance.
 func (c *command) recordStreams() {
 	queues, streams := c.work.touchedStreams()
 	if len(streams) > 0 {

@@ -17,11 +17,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Commands of one repository on one aggregate do not meet, those on different ones do not wait.
+// Commands on one aggregate run one at a time. Commands on different aggregates do not wait for each other.
 func TestCommandsQueuePerStream(t *testing.T) {
 	t.Parallel()
 	store := newStub()
-	accounts, others := newAccounts(store), newAccounts(store) // lanes are those of the process
+	accounts, others := newAccounts(store), newAccounts(store) // the queues are shared by the whole process
 	var inside, most atomic.Int32
 	attempts := atomic.Int32{}
 	var all sync.WaitGroup
@@ -45,9 +45,9 @@ func TestCommandsQueuePerStream(t *testing.T) {
 	}
 	all.Wait()
 	if most.Load() != 1 || attempts.Load() != 50 {
-		t.Errorf("%d decided at once, %d attempts for 50 commands", most.Load(), attempts.Load())
+		t.Errorf("got %d concurrent decisions and %d attempts, want 1 and 50", most.Load(), attempts.Load())
 	}
-	// Two that wait for each other: only on different streams, or without lanes.
+	// Two decisions can overlap only on different streams, or with WithoutLanes.
 	for name, repository := range map[string]*aggregate.Repository[Account, Event]{
 		"other streams": accounts, "without lanes": newAccounts(store, aggregate.WithoutLanes()),
 	} {
@@ -104,21 +104,21 @@ func TestStreamQueueIsReleasedOnEveryPath(t *testing.T) {
 	start := time.Now()
 	result := must[accountResult](t)(accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("k")))
 	if took := time.Since(start); took > 500*time.Millisecond || result.Repeated {
-		t.Errorf("%s, %+v", took, result)
+		t.Errorf("command after the failures: took %s with result %+v, want a first execution without waiting", took, result)
 	}
-	// Who waits for a lane ends with its context.
+	// Waiting in the queue ends with the context.
 	waits, cancel := context.WithCancel(t.Context())
 	_, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		cancel()
 		_, err := accounts.Handle(waits, "a", Deposit{1}.Decide)
 		return nil, err
 	})
-	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "wait for the commands before it") {
-		t.Errorf("%v", err)
+	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "wait for earlier commands") {
+		t.Errorf("got %v, want context.Canceled while waiting in the queue", err)
 	}
 }
 
-// A command within a command on the same stream goes on after a while, and one with the same key too.
+// A nested command with the same stream and key proceeds after the hold timeout.
 func TestNestedCommandsDoNotHang(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -134,13 +134,13 @@ func TestNestedCommandsDoNotHang(t *testing.T) {
 		}
 		return []Event{Deposited{1}}, nil
 	}, key("k"))
-	// The inner one has stored the key's outcome: it is the outer one's too.
+	// The inner command stored the key's outcome, so the outer one is a duplicate.
 	if err != nil || !result.Repeated || result.Version != 1 || len(streamOf(t, store, "a")) != 1 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v, want a duplicate at version 1", result, err)
 	}
 }
 
-// A transaction takes the lanes of what its first run has touched, in one order.
+// On a retry, Transact enters the queues of the streams that it used, in a global order.
 func TestTransactQueuesAfterConflict(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -166,11 +166,11 @@ func TestTransactQueuesAfterConflict(t *testing.T) {
 	}
 	all.Wait()
 	if a, b := len(streamOf(t, store, "a")), len(streamOf(t, store, "b")); a != 20 || b != 20 {
-		t.Errorf("%d and %d events", a, b)
+		t.Errorf("got %d and %d events, want 20 each", a, b)
 	}
 }
 
-// countingStore counts the events that are read of it.
+// countingStore counts the events that are read from it.
 type countingStore struct {
 	*stub
 	events atomic.Int32
@@ -212,14 +212,14 @@ func TestRetryReadsOnlyNewEvents(t *testing.T) {
 					return nil, err
 				}
 			}
-			s.Stock["pen"] = -1000 // a decision that does what it must not
+			s.Stock["pen"] = -1000 // a decision must not do this
 			return []event{reserved{"pen"}}, nil
 		})
 		if err != nil || runs != 3 || result.Version != 503 {
-			t.Fatalf("%d runs, %+v, %v", runs, result, err)
+			t.Fatalf("got %d runs, %+v, %v, want 3 runs and version 503", runs, result, err)
 		}
 		if n := store.events.Load(); n != 500+2+2 {
-			t.Errorf("%d events were read, want 500, and then twice the one that was known and the one that was not", n)
+			t.Errorf("read %d events, want 500 plus one known and one new event for each of 2 retries", n)
 		}
 	}
 }
@@ -239,17 +239,17 @@ func TestIfVersion(t *testing.T) {
 		result, err := accounts.Handle(ctx, "a", Deposit{1}.Decide, aggregate.IfVersion(test.want))
 		var other *aggregate.VersionError
 		if (err == nil) != test.ok || err != nil && (!errors.As(err, &other) || other.Have != result.Version || result.State.Balance == 0 || !errors.Is(err, aggregate.ErrVersion)) {
-			t.Errorf("%s: %+v, %v", test.want, result, err)
+			t.Errorf("%s: got %+v, %v, want success if the version matches and a VersionError otherwise", test.want, result, err)
 		}
 	}
 	must[accountResult](t)(accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide))
 	if _, err := accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide); !errors.Is(err, aggregate.ErrVersion) {
-		t.Errorf("by the context: %v", err)
+		t.Errorf("version from the context: got %v, want ErrVersion", err)
 	}
 	if _, err := accounts.Handle(aggregate.ContextWithVersion(ctx, eventstore.NoStream), "b", Deposit{1}.Decide, aggregate.IfVersion(eventstore.Exactly(1))); err != nil {
-		t.Errorf("the option does not win: %v", err)
+		t.Errorf("got %v, want the option to override the context", err)
 	}
-	// The claim is about the version that is written, too: nothing is put behind what came in between.
+	// The version is also checked in the append, so the command is not merged.
 	runs := 0
 	_, err := accounts.Handle(ctx, "b", func(Account) ([]Event, error) {
 		if runs++; runs == 1 {
@@ -258,13 +258,13 @@ func TestIfVersion(t *testing.T) {
 		return []Event{Deposited{1}}, nil
 	}, aggregate.IfVersion(eventstore.Exactly(2)))
 	if !errors.Is(err, aggregate.ErrVersion) || runs != 1 {
-		t.Errorf("moved in between: %v after %d runs", err, runs)
+		t.Errorf("concurrent write: got %v after %d runs, want ErrVersion after 1", err, runs)
 	}
-	// A repeat is not checked.
+	// The version of a duplicate is not checked.
 	opts := []aggregate.HandleOption{key("k"), aggregate.IfVersion(eventstore.Exactly(3))}
 	must[accountResult](t)(accounts.Handle(ctx, "b", Deposit{1}.Decide, opts...))
 	if again := must[accountResult](t)(accounts.Handle(ctx, "b", Deposit{1}.Decide, opts...)); !again.Repeated || again.Version != 4 {
-		t.Errorf("%+v", again)
+		t.Errorf("got %+v, want a duplicate at version 4", again)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestRetryStormOnOneKey(t *testing.T) {
 				return []Event{Deposited{1}}, nil
 			}, key("storm"))
 			if err != nil || result.Version != 1 || result.State.Balance != 1 {
-				t.Errorf("%+v, %v", result, err)
+				t.Errorf("got %+v, %v, want version 1 and balance 1", result, err)
 			}
 			if !result.Repeated {
 				firsts.Add(1)
@@ -290,7 +290,7 @@ func TestRetryStormOnOneKey(t *testing.T) {
 	}
 	all.Wait()
 	if runs.Load() != 1 || firsts.Load() != 1 || len(streamOf(t, store, "a")) != 1 {
-		t.Errorf("%d runs, %d first answers", runs.Load(), firsts.Load())
+		t.Errorf("got %d runs and %d results without Repeated, want 1 each", runs.Load(), firsts.Load())
 	}
 }
 
@@ -302,17 +302,17 @@ func TestTellIfRunning(t *testing.T) {
 	var running *eventstore.InProgressError
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		if _, err := accounts.Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) || running.Key != "k" {
-			t.Errorf("in this process: %v", err)
+			t.Errorf("same process: got %v, want an InProgressError", err)
 		}
 		if _, err := newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) {
-			t.Errorf("in another process: %v", err)
+			t.Errorf("other process: got %v, want an InProgressError", err)
 		}
 		return []Event{Deposited{1}}, nil
 	}, tell))
 	if again := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, tell)); !again.Repeated || len(store.once.held) != 0 || store.once.holds != 2 {
-		t.Errorf("%+v, held %v", again, store.once.held)
+		t.Errorf("got %+v with held keys %v, want a duplicate and no held keys", again, store.once.held)
 	}
-	// A panic lets go of everything.
+	// A panic releases the key.
 	func() {
 		defer func() { _ = recover() }()
 		_, _ = accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) { panic("boom") }, key("p", aggregate.TellIfRunning()))
@@ -325,13 +325,13 @@ func TestTellIfRunning(t *testing.T) {
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		cancel()
 		if _, err := accounts.Handle(ctx, "a", mustNotDecide(t), key("w")); !errors.Is(err, context.Canceled) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 		return nil, nil
 	}, key("w")))
 }
 
-// R-AC05: a cached state is not one that was never committed, whichever way the command failed.
+// R-AC05: the cache never holds an uncommitted state, however the command failed.
 func TestFailedCommandsLeaveNoCachedState(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("disk on fire")
@@ -359,20 +359,20 @@ func TestFailedCommandsLeaveNoCachedState(t *testing.T) {
 		want := fail(store)
 		for _, opts := range [][]aggregate.HandleOption{{aggregate.Exclusive()}, {aggregate.Exclusive(), key(name)}} {
 			if _, err := shelves.Handle(t.Context(), "a", reserve("pen"), opts...); !errors.Is(err, want) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want the store's error", name, err)
 			}
 		}
 		store.append, store.lock = nil, nil
-		// A refusal whose decision had its hands in the state, too.
+		// The same holds for a decision that modifies the state and then refuses.
 		_, err := shelves.Handle(t.Context(), "a", func(s shelf) ([]event, error) { s.Stock["pen"] = 0; return nil, errOutOfStock })
 		result, err2 := shelves.Handle(t.Context(), "a", reserve("pen"))
 		if err != errOutOfStock || err2 != nil || result.Version != 2 {
-			t.Errorf("%s: %v, %+v, %v", name, err, result, err2)
+			t.Errorf("%s: got %v, then %+v, %v, want errOutOfStock, then version 2", name, err, result, err2)
 		}
-		// What the caller got is the caller's.
+		// The caller owns the returned state.
 		result.State.Stock["pen"] = 100
 		if loaded := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a")); loaded.State.Stock["pen"] != 0 {
-			t.Errorf("%s: %+v: the result's state is the cache's", name, loaded)
+			t.Errorf("%s: got %+v after modifying a result, want an unchanged cache", name, loaded)
 		}
 	}
 }

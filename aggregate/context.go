@@ -13,53 +13,56 @@ type (
 	versionContextKey     struct{}
 )
 
-// ContextWithIdempotencyKey gives the command that is executed under the context a key, as [WithIdempotencyKey] does for
-// one call. It is for what stands in front of a handler and knows the key but not the call, such as a middleware. An
-// option of the call wins; an empty key takes the context's key away, for a command within a command.
+// ContextWithIdempotencyKey returns a context that gives the next command an idempotency key, as [WithIdempotencyKey]
+// does for one call. Use it in middleware, which knows the key but does not call Handle or Transact itself. An option
+// passed to the call takes precedence. An empty key removes an inherited key, which a nested command needs.
 //
-// Pass [ForRequest], so that a different command under the same key is an error. A command bus does that by itself.
+// Pass [ForRequest], so that reusing the key for a different command is an error. The command bus does this for you.
 //
-// One key is for one Handle or Transact, which may be tried again after an error. A second one, when an outcome of the
-// first is stored, is refused with an error that matches [ErrMisuse] and leaves the first as it is: what belongs together
-// is one [Transact].
+// A key covers one call of Handle or Transact, which may be retried after an error. Once its outcome is stored, a
+// second call with the same context fails with [ErrMisuse] and does not affect the first. Use one [Transact] for
+// changes that belong together.
 func ContextWithIdempotencyKey(ctx context.Context, key string, opts ...KeyOption) context.Context {
 	option := WithIdempotencyKey(key, opts...)
 	option.usage = &keyUsage{inHandler: keydetail.From(ctx) != nil}
 	return context.WithValue(ctx, idempotencyContextKey{}, &option)
 }
 
-// ContextWithVersion gives the Handle that is executed under the context a claim about the aggregate's version, as
-// [IfVersion] does. An option of the call wins. Transact knows which aggregate is meant only in the handler of a
-// command with a key: it checks the one that the command is addressed to, if exactly one member has that ID.
+// ContextWithVersion returns a context that sets the expected version for Handle, as [IfVersion] does. An option passed
+// to the call takes precedence.
+//
+// Transact checks the version only in the handler of a bus command that has a key. It checks the aggregate that the
+// command was sent to, provided that exactly one member has that ID.
 func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) context.Context {
 	return context.WithValue(ctx, versionContextKey{}, v)
 }
 
-// keyUsage is what has become of a key in a context.
+// keyUsage records how a command used the idempotency key of a context.
 type keyUsage struct {
-	inHandler    bool // the handler of a bus command set the key
-	taken, ended atomic.Bool
-	repeated     atomic.Bool
-	refusal      atomic.Pointer[string] // the code
+	inHandler bool                   // the handler of a bus command set the key
+	used      atomic.Bool            // a command has started with the key
+	stored    atomic.Bool            // its outcome is stored
+	repeated  atomic.Bool            // the outcome came from an earlier call
+	refusal   atomic.Pointer[string] // the refusal code; nil if the command was not refused
 }
 
-// KeyUsed reports whether a Handle or Transact has taken the key that [ContextWithIdempotencyKey] put into ctx. After a
-// success without that, nothing is stored under the key, and a repeat would be executed again.
+// KeyUsed reports whether Handle or Transact has used the key that [ContextWithIdempotencyKey] put into ctx. If a
+// handler succeeds without using the key, no outcome is stored, and a duplicate would be executed again.
 func KeyUsed(ctx context.Context) bool {
 	option := keyFromContext(ctx)
-	return option != nil && option.usage.taken.Load()
+	return option != nil && option.usage.used.Load()
 }
 
-// KeyRepeated reports whether the command under the key that [ContextWithIdempotencyKey] put into ctx was a duplicate,
-// and received the outcome of an earlier call.
+// KeyRepeated reports whether the command that used the key in ctx was a duplicate, and received the outcome of an
+// earlier call. See [ContextWithIdempotencyKey].
 func KeyRepeated(ctx context.Context) bool {
 	option := keyFromContext(ctx)
 	return option != nil && option.usage.repeated.Load()
 }
 
-// KeyRefusal reports whether the command under the key that [ContextWithIdempotencyKey] put into ctx was refused, for
-// good, and under which code (see [Refuses]; "" for an error that is not declared): a repeat gets that refusal again,
-// whatever its handler makes of the first.
+// KeyRefusal reports whether a refusal is stored under the key that [ContextWithIdempotencyKey] put into ctx. code is
+// the code declared with [Refuses], or empty for an undeclared error. A duplicate receives that refusal, even if the
+// handler ignored or replaced it the first time.
 func KeyRefusal(ctx context.Context) (code string, refused bool) {
 	if option := keyFromContext(ctx); option != nil {
 		if stored := option.usage.refusal.Load(); stored != nil {

@@ -21,10 +21,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// memoryProcess is a store in memory as one of several processes would have it.
+// memoryProcess wraps an in-memory store, so that it looks like the store of another process.
 type memoryProcess struct{ *memory.Store }
 
-// onEngines runs a test on each engine, with one log that two processes have a store of.
+// onEngines runs a test on each engine, with two stores that share one log as two processes would.
 func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store)) {
 	t.Helper()
 	t.Run("memory", func(t *testing.T) {
@@ -46,7 +46,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 
 const accountCount = 100
 
-// client sends orders, and sends them again: when it lost patience, and sometimes for no reason.
+// client sends orders. It resends them after a timeout, and sometimes sends a duplicate on purpose.
 type client struct {
 	random  *rand.Rand
 	clock   *clock
@@ -58,7 +58,7 @@ type client struct {
 }
 
 func (c *client) send(ctx context.Context, accounts []*aggregate.Repository[Account, Event], n int) error {
-	accountID := min(c.random.IntN(accountCount), c.random.IntN(accountCount)) // some are hotter
+	accountID := min(c.random.IntN(accountCount), c.random.IntN(accountCount)) // favors low IDs, to create contention
 	o := order{take: 1 + c.random.Int64N(40), key: fmt.Sprintf("%d-%d", c.number, n)}
 	if c.random.IntN(5) == 0 {
 		o.take, o.put = 0, o.take
@@ -96,7 +96,7 @@ func (c *client) send(ctx context.Context, accounts []*aggregate.Repository[Acco
 	return fmt.Errorf("%s: no answer", o.key)
 }
 
-// sendAgain sends a duplicate that nobody needs. It must be a repeat.
+// sendAgain resends an order that already has an answer, and checks that it is treated as a duplicate.
 func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[Account, Event], accountID int, o order, first answer) error {
 	called := c.clock.now.Add(1)
 	result, err := accounts.Handle(ctx, fmt.Sprint(accountID), o.Decide, key(o.key, aggregate.InScope("clients")))
@@ -105,15 +105,15 @@ func (c *client) sendAgain(ctx context.Context, accounts *aggregate.Repository[A
 		return err
 	}
 	if !answer.repeated || answer.accepted != first.accepted {
-		return fmt.Errorf("%s: %+v, then %+v", o.key, first, answer)
+		return fmt.Errorf("%s: got %+v, then %+v, want a duplicate of the first answer", o.key, first, answer)
 	}
 	c.resent++
 	c.history[accountID] = append(c.history[accountID], porcupine.Operation{ClientId: c.number, Input: o, Output: answer, Call: called, Return: c.clock.now.Add(1)})
 	return nil
 }
 
-// 64 clients of two processes withdraw from 100 accounts, lose patience, and send again: accepted commands and balances
-// are those of a serial execution, for each account, and sums are exact.
+// 64 clients in two processes withdraw from 100 accounts, time out and retry. Each account's history must be
+// linearizable, and its balance must match the accepted commands.
 func TestManyClients(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -161,7 +161,7 @@ func TestManyClients(t *testing.T) {
 			}
 			loaded, err := accounts[0].Load(t.Context(), fmt.Sprint(i), aggregate.FromEvents())
 			if err != nil || loaded.State.Balance != balance || balance < 0 {
-				t.Errorf("account %d: %+v, %v; the answers make %d", i, loaded, err, balance)
+				t.Errorf("account %d: got %+v, %v, want balance %d", i, loaded, err, balance)
 			}
 			if !linearizable(t, history[i]) {
 				t.Errorf("account %d: no serial order explains %d answers", i, len(history[i]))
@@ -177,7 +177,7 @@ func TestManyClients(t *testing.T) {
 	})
 }
 
-// One key, two processes, many callers: applied once.
+// Many callers in two processes send the same key, and the command takes effect once.
 func TestTwoProcessesWithOneKey(t *testing.T) {
 	t.Parallel()
 	onEngines(t, func(t *testing.T, stores [2]aggregate.Store) {
@@ -193,42 +193,42 @@ func TestTwoProcessesWithOneKey(t *testing.T) {
 				all.Go(func() {
 					result, err := accounts[i%2].Handle(t.Context(), "a", test.o.Decide, key(test.name))
 					if !errors.Is(err, test.want) {
-						t.Errorf("%s: %v", test.name, err)
+						t.Errorf("%s: got the unexpected result %v", test.name, err)
 					}
 					if !result.Repeated {
 						firsts.Add(1)
 					}
 					if err == nil && (result.Version != 1 || result.State.Balance != 5 || result.Token.IsZero()) {
-						t.Errorf("%s: %+v", test.name, result)
+						t.Errorf("%s: got %+v, want version 1, balance 5 and a token", test.name, result)
 					}
 				})
 			}
 			all.Wait()
 			if firsts.Load() != 1 || len(streamOf(t, stores[0], "a")) != 1 {
-				t.Errorf("%s: %d first answers, %d events", test.name, firsts.Load(), len(streamOf(t, stores[0], "a")))
+				t.Errorf("%s: got %d results without Repeated and %d events, want 1 each", test.name, firsts.Load(), len(streamOf(t, stores[0], "a")))
 			}
 		}
-		// Who asks to be told is told by the other process.
+		// TellIfRunning detects a call in the other process.
 		tell := key("tell", aggregate.TellIfRunning())
 		result, err := accounts[0].Handle(t.Context(), "a", func(a Account) ([]Event, error) {
 			if _, err := accounts[1].Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.Is(err, eventstore.ErrInProgress) {
-				t.Errorf("told %v", err)
+				t.Errorf("got %v, want ErrInProgress", err)
 			}
 			return order{put: 1}.Decide(a)
 		}, tell)
 		again, err2 := accounts[1].Handle(t.Context(), "a", differentDecision, tell)
 		if err != nil || err2 != nil || result.Repeated || !again.Repeated || again.Version != result.Version {
-			t.Errorf("%+v, %v, then %+v, %v", result, err, again, err2)
+			t.Errorf("got %+v, %v, then %+v, %v, want a success and its duplicate", result, err, again, err2)
 		}
 	})
 }
 
-// Writers of another process that never rest cannot starve a command: its last try locks them out.
+// Continuous writers in another process cannot starve a command, because its last attempt locks the stream.
 func TestBusyStreamDoesNotStarveCommand(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	onEngines(t, func(t *testing.T, stores [2]aggregate.Store) {
-		others := aggregate.NewRepository(stores[1], Type, aggregate.WithoutLanes(), // nothing is merged here
+		others := aggregate.NewRepository(stores[1], Type, aggregate.WithoutLanes(), // Type has no merge rules
 			aggregate.WithRetry(aggregate.Retry{Retries: 1 << 20, Base: time.Microsecond, Cap: time.Microsecond}))
 		one := aggregate.NewRepository(stores[0], Type)
 		ctx, stop := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -254,7 +254,7 @@ func TestBusyStreamDoesNotStarveCommand(t *testing.T) {
 			select {
 			case <-busy:
 			case <-ctx.Done():
-				t.Fatal("the others stand still")
+				t.Fatal("the other writers make no progress")
 			}
 		}
 		for range 16 {
@@ -275,16 +275,16 @@ func TestBusyStreamDoesNotStarveCommand(t *testing.T) {
 				exclusive++
 			}
 		}
-		// And by choice: one attempt.
+		// With Exclusive, the first attempt succeeds.
 		result, err := one.Handle(ctx, "hot", Deposit{1000}.Decide, aggregate.Exclusive())
 		if err != nil || result.Attempts != 1 {
-			t.Errorf("exclusive: %+v, %v", result, err)
+			t.Errorf("Exclusive: got %+v, %v, want success after 1 attempt", result, err)
 		}
 		stop()
 		all.Wait()
 		loaded := must[aggregate.Loaded[Account]](t)(one.Load(t.Context(), "hot"))
 		if loaded.State.Balance/1000 < 11 || written.Load() == 0 {
-			t.Errorf("%+v, %d written by others", loaded, written.Load())
+			t.Errorf("got %+v with %d writes by others, want all 11 deposits and some other writes", loaded, written.Load())
 		}
 		t.Logf("%d of 10 needed the lock; others wrote %d", exclusive, written.Load())
 	})

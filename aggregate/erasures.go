@@ -10,23 +10,23 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// erasureCounter is a store that knows how many data subjects were forgotten.
+// erasureCounter is implemented by stores that count erased data subjects.
 type erasureCounter interface {
 	Erasures(ctx context.Context) (uint64, error)
 }
 
-// loadObserver is a store that follows where loaded personal values go.
+// loadObserver is implemented by stores that track which callers load personal fields.
 type loadObserver interface {
 	NotePersonalLoad(ctx context.Context)
 }
 
-// erasureTracker keeps a state that was folded from personal fields from outliving an erasure. Cached states and snapshots
-// carry the store's count from before they were loaded, and are used only while it is current.
+// erasureTracker prevents a state that was folded from personal fields from outliving an erasure. Cached states and
+// snapshots carry the store's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {
-	personal bool
-	counter  erasureCounter // nil if the store has none
-	observer loadObserver   // nil if the store is none
-	last     atomic.Uint64
+	personal bool           // some event has personal fields
+	counter  erasureCounter // nil without personal fields or store support
+	observer loadObserver   // nil without personal fields or store support
+	last     atomic.Uint64  // the most recently read erasure count
 }
 
 func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker {
@@ -41,7 +41,7 @@ func newErasureTracker(store Store, catalog *eventstore.Catalog) *erasureTracker
 	return e
 }
 
-// countErasures returns the current count, and empties the cache when it has changed.
+// countErasures returns the store's erasure count, and clears the cache if the count has changed.
 func (r *Repository[S, E]) countErasures(ctx context.Context) (uint64, error) {
 	if r.erasures.counter == nil {
 		return 0, nil
@@ -53,7 +53,8 @@ func (r *Repository[S, E]) countErasures(ctx context.Context) (uint64, error) {
 	return n, err
 }
 
-// fingerprint names the snapshots that are valid at an erasure count. The SQL function erase_copies parses the suffix.
+// fingerprint identifies the snapshots that are valid at an erasure count. The SQL function erase_copies parses the
+// suffix.
 func (r *Repository[S, E]) fingerprint(erasures uint64) string {
 	if !r.erasures.personal {
 		return r.snapshots.fingerprint

@@ -26,7 +26,7 @@ type erasingStore struct {
 
 func (s *erasingStore) Erasures(context.Context) (uint64, error) { return s.erasures, s.err }
 
-// people has the store's erasure count at the time of the fold as its state.
+// people returns a type whose state is the store's erasure count at the time of the fold.
 func (s *erasingStore) people() *aggregate.Type[uint64, personNamed] {
 	return aggregate.Define("person", func(uint64, personNamed) uint64 { return s.erasures },
 		eventstore.NewCatalog(eventstore.TypeOf[personNamed]("person.named")))
@@ -62,7 +62,7 @@ func TestAnErasureInvalidatesCachesAndSnapshots(t *testing.T) {
 
 	store.err = errors.New("key store is down")
 	if _, err := repo.Load(ctx, "1"); !errors.Is(err, store.err) {
-		t.Errorf("load without the count: %v", err)
+		t.Errorf("load with an unreadable erasure count: got %v, want the store's error", err)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestCacheOfPersonalFieldsNeedsTheErasureCount(t *testing.T) {
 	store := &erasingStore{Store: memory.New(memory.Config{})}
 	defer func() {
 		if text := fmt.Sprint(recover()); !strings.Contains(text, "has no method Erasures") {
-			t.Errorf("panic: %s", text)
+			t.Errorf("got panic %s, want one about Erasures", text)
 		}
 	}()
 	aggregate.NewRepository(struct{ aggregate.Store }{store}, store.people(), aggregate.WithCache(1<<20))

@@ -11,22 +11,23 @@ import (
 )
 
 var (
-	// ErrExists: [Member.Create] found that the aggregate has events already. Details are in [*ExistsError].
+	// ErrExists means that [Member.Create] found an aggregate that already has events. See [ExistsError].
 	ErrExists = errors.New("aggregate: exists already")
-	// ErrMisuse: a [Work] was used in a way that cannot be right. The text says how; mend the code. Nothing was written.
-	ErrMisuse = errors.New("aggregate: misuse of a work")
-	// ErrVersion: the aggregate is not at the version that [IfVersion] demands. Details are in [*VersionError].
-	ErrVersion = errors.New("aggregate: another version")
-	// ErrRefused: the command was refused when it was first executed. Details are in [*RefusedError].
-	ErrRefused = errors.New("aggregate: refused before")
-	// ErrExpired: the command's time was over before it could be executed. Details are in [*ExpiredError].
+	// ErrMisuse means that a [Work], a [Member] or an option was used incorrectly. It indicates a bug in the calling
+	// code, which the error's text describes. Nothing was written.
+	ErrMisuse = errors.New("aggregate: invalid use of a unit of work")
+	// ErrVersion means that the aggregate is not at the version that [IfVersion] requires. See [VersionError].
+	ErrVersion = errors.New("aggregate: version mismatch")
+	// ErrRefused means that an earlier call with the same idempotency key was refused. See [RefusedError].
+	ErrRefused = errors.New("aggregate: command was already refused")
+	// ErrExpired means that the command's deadline passed before it was executed. See [ExpiredError].
 	ErrExpired = errors.New("aggregate: expired")
 )
 
-// ExistsError names the aggregate that was to be created. It matches [ErrExists]. Nothing was written.
+// ExistsError reports that [Member.Create] found an existing aggregate. It matches [ErrExists]. Nothing was written.
 type ExistsError struct {
 	Stream eventstore.StreamID
-	// Version is the version that the stream had.
+	// Version is the version of the existing aggregate.
 	Version eventstore.Version
 }
 
@@ -35,16 +36,15 @@ func (e *ExistsError) Error() string {
 	return fmt.Sprintf("aggregate: %s exists already, at version %d", e.Stream, e.Version)
 }
 
-// Is matches [ErrExists].
+// Is reports whether target is [ErrExists].
 func (e *ExistsError) Is(target error) bool { return target == ErrExists }
 
-// VersionError says which version the caller demanded and which the aggregate has. It matches [ErrVersion]. Nothing was
-// decided or written, and nothing is remembered under the command's key: the caller may send it again with another
-// demand.
+// VersionError reports that an aggregate is not at the expected version. It matches [ErrVersion]. Nothing was written
+// and no outcome is stored, so the caller may retry with the same idempotency key and another version.
 type VersionError struct {
 	Stream eventstore.StreamID
 	Want   eventstore.ExpectedVersion
-	// Have is the version of the aggregate; 0 when it does not exist.
+	// Have is the aggregate's version, or 0 if it does not exist.
 	Have eventstore.Version
 }
 
@@ -53,23 +53,23 @@ func (e *VersionError) Error() string {
 	return fmt.Sprintf("aggregate: %s is at version %d, not at %s", e.Stream, e.Have, e.Want)
 }
 
-// Is matches [ErrVersion].
+// Is reports whether target is [ErrVersion].
 func (e *VersionError) Is(target error) bool { return target == ErrVersion }
 
-// RefusedError is the answer to a command that was sent again after it had been refused: the first refusal, from the
-// store. It matches [ErrRefused], and the domain's own error if that was declared with [Refuses]. Nothing was written.
+// RefusedError is returned for a duplicate of a refused command, and holds the stored refusal. It matches [ErrRefused].
+// It also matches the original error if that was declared with [Refuses]. Nothing was written.
 type RefusedError struct {
-	// Code is what [Refuses] calls the rule, "" when the error was not declared.
+	// Code is the code declared with [Refuses], or empty if the error was not declared.
 	Code string
-	// Text is the text of the first refusal.
+	// Text is the text of the original error.
 	Text string
-	// At is when it was stored.
+	// At is the time at which the refusal was stored.
 	At time.Time
 
 	sentinel error
 }
 
-// Error is the text of the first refusal.
+// Error returns the text of the original error.
 func (e *RefusedError) Error() string {
 	if e.Text == "" {
 		return ErrRefused.Error()
@@ -77,36 +77,36 @@ func (e *RefusedError) Error() string {
 	return e.Text
 }
 
-// Is matches [ErrRefused] and the declared error.
+// Is reports whether target is [ErrRefused] or matches the declared error.
 func (e *RefusedError) Is(target error) bool {
 	return target == ErrRefused || e.sentinel != nil && errors.Is(e.sentinel, target)
 }
 
-// ExpiredError names a command that ended unexecuted; see [Expire]. It matches [ErrExpired]. It was not and will not be
-// executed.
+// ExpiredError reports that a command was not executed and never will be, because [Expire] was called for its key. It
+// matches [ErrExpired]. To try again, send the command with a new key.
 type ExpiredError struct {
 	Scope, Key string
-	// At is when that was stored.
+	// At is the time at which the expiry was stored.
 	At time.Time
 }
 
-// Error names the command.
+// Error names the command's key.
 func (e *ExpiredError) Error() string {
 	return fmt.Sprintf("aggregate: the command with key %q expired: it was not executed and will not be", e.Key)
 }
 
-// Is matches [ErrExpired].
+// Is reports whether target is [ErrExpired].
 func (e *ExpiredError) Is(target error) bool { return target == ErrExpired }
 
-// transientError marks an error that another run may not meet.
+// transientError marks an error that a retry may resolve.
 type transientError struct{ err error }
 
 func (e *transientError) Error() string { return e.err.Error() }
 func (e *transientError) Unwrap() error { return e.err }
 
-// Transient marks an error of a decision as one that another run may not meet, such as a service that did not answer.
-// It is never remembered as the outcome of a command with a key, so the same command may be sent again. Its text is
-// that of err, which errors.Is and errors.As find. Transient(nil) is nil.
+// Transient marks an error as temporary, such as the timeout of another service. A transient error is never stored as
+// the outcome of a command, so the caller can retry with the same idempotency key. The result wraps err and has the
+// same text. Transient returns nil if err is nil.
 func Transient(err error) error {
 	if err == nil {
 		return nil
@@ -115,22 +115,23 @@ func Transient(err error) error {
 }
 
 // IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion],
-// [eventstore.ErrUnknownType], [eventstore.ErrUnavailable] or privacy.ErrUnavailable. A network failure and the outage of
-// any PostgreSQL server are transient too.
+// [eventstore.ErrUnknownType], [eventstore.ErrUnavailable] or privacy.ErrUnavailable. Network failures and outages of
+// any PostgreSQL server are also transient.
 func IsTransient(err error) bool {
 	var transient *transientError
 	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
 		errors.Is(err, personal.ErrUnavailable) || outage.Suspected(err)
 }
 
-// retryableError marks an error of the store after which the work is run again. An error of the domain never carries
-// it, so a rule that happens to return a conflict of its own is not run again.
+// retryableError marks a store error after which the command is retried. An error that a decision returns is never
+// wrapped in it, so a decision that returns a conflict of its own is not retried.
 type retryableError struct{ err error }
 
 func (e *retryableError) Error() string { return e.err.Error() }
 func (e *retryableError) Unwrap() error { return e.err }
 
-// storeError is an error of the store. A decision that met one in a command of its own has not refused anything.
+// storeError marks a store error that is not retried. If a decision returns one from a nested command, it does not
+// count as a refusal.
 type storeError struct {
 	operation string
 	err       error
@@ -139,7 +140,7 @@ type storeError struct {
 func (e *storeError) Error() string { return fmt.Sprintf("aggregate: %s: %v", e.operation, e.err) }
 func (e *storeError) Unwrap() error { return e.err }
 
-// wrapStoreError wraps an error of the store.
+// wrapStoreError wraps err in a retryableError or a storeError.
 func wrapStoreError(operation string, err error) error {
 	if eventstore.IsRetryable(err) && !errors.Is(err, eventstore.ErrUnconfirmed) {
 		return &retryableError{err}

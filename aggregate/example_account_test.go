@@ -12,7 +12,7 @@ import (
 
 var ErrFunds = errors.New("account: not enough money")
 
-// Event is what can happen to an account.
+// Event is implemented by all events of an account.
 //
 //sumtype:decl
 type Event interface{ isAccountEvent() }
@@ -27,7 +27,7 @@ func (Opened) isAccountEvent()    {}
 func (Deposited) isAccountEvent() {}
 func (Withdrawn) isAccountEvent() {}
 
-// Account is what decisions need to know.
+// Account is the state that decisions need.
 type Account struct {
 	Owner   string
 	Balance int64
@@ -53,7 +53,7 @@ type (
 
 func (c Open) Decide(a Account) ([]Event, error) {
 	if a.Owner == c.Owner {
-		return nil, nil // done already
+		return nil, nil // already open
 	}
 	return []Event{Opened{c.Owner}}, nil
 }
@@ -71,7 +71,8 @@ var Type = aggregate.Define("account", Account.Evolve, eventstore.NewCatalog(
 	eventstore.TypeOf[Opened]("account.opened"), eventstore.TypeOf[Deposited]("account.deposited"),
 	eventstore.TypeOf[Withdrawn]("account.withdrawn")))
 
-// An account from its events to its commands. In a program, everything up to Type is a package of its own.
+// This example defines an account with its events and commands. In a real program, everything up to Type belongs in a
+// domain package.
 func Example() {
 	ctx := context.Background()
 	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)

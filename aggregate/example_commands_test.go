@@ -10,8 +10,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A client that got no answer sends its command again under the same key. It takes effect once; the refusal that it had
-// had stands, though there is money by now. ForRequest makes a different command under a used key an error.
+// A client that got no response resends its command with the same key, and the command takes effect once. A refusal is
+// repeated too, even though the account has enough money by then. ForRequest makes it an error to reuse a key for a
+// different command.
 func ExampleWithIdempotencyKey() {
 	ctx := context.Background()
 	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)
@@ -48,16 +49,16 @@ func ExampleWithIdempotencyKey() {
 	// salary: the key belongs to a different command
 }
 
-// A deposit meets a withdrawal of another process. It is not decided again, since no withdrawal can make it wrong; its
-// event is put behind the other's.
+// A deposit conflicts with a withdrawal from another process. A withdrawal cannot invalidate a deposit, so the deposit
+// is appended after it without being decided again.
 func ExampleUnaffected() {
 	ctx := context.Background()
 	var (
 		deposited = eventstore.TypeOf[Deposited]("account.deposited")
 		withdrawn = eventstore.TypeOf[Withdrawn]("account.withdrawn")
 		typ       = aggregate.Define("account", Account.Evolve, eventstore.NewCatalog(deposited, withdrawn),
-			aggregate.Unaffected(deposited, deposited, withdrawn), // a deposit is always right
-			aggregate.Unaffected(withdrawn, deposited))            // more money does no harm; less may
+			aggregate.Unaffected(deposited, deposited, withdrawn), // a deposit is always valid
+			aggregate.Unaffected(withdrawn, deposited))            // a withdrawal stays valid after a deposit
 	)
 	store := memory.New(memory.Config{})
 	here := aggregate.NewRepository(store, typ)
@@ -78,7 +79,7 @@ func ExampleUnaffected() {
 	// 45 3 attempts: 1 merged: 1 <nil>
 }
 
-// The caller has seen version 1 and means that one, as a request with If-Match does.
+// The caller has seen version 1 and requires that version, as an If-Match header does.
 func ExampleIfVersion() {
 	ctx := context.Background()
 	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// A command on a long stream reads the snapshot and the few events behind it.
+// A command on a long stream reads the latest snapshot and only the events after it.
 func ExampleWithSnapshots() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})
@@ -21,14 +21,14 @@ func ExampleWithSnapshots() {
 			fmt.Println(err)
 		}
 	}
-	// Snapshots are stored beside the commands; a program that ends may wait for those that are on their way.
+	// Snapshots are stored in the background. Wait for them before the program exits.
 	if err := accounts.Snapshots().Drain(ctx); err != nil {
 		fmt.Println(err)
 	}
 	account, err := accounts.Load(ctx, "ada")
 	fmt.Println(account.State.Balance, account.Version, err)
 
-	// The events are the truth; a snapshot only saves reading them.
+	// A full replay gives the same state.
 	replayed, err := accounts.Load(ctx, "ada", aggregate.FromEvents())
 	fmt.Println(replayed == account, err)
 	// Output:
@@ -60,14 +60,14 @@ func ExampleWithCache() {
 	// 6 6 <nil>
 }
 
-// loads prints what loads took.
+// loads prints how each load was served.
 type loads struct{ eventstore.NopObserver }
 
 func (loads) ObserveLoad(l eventstore.LoadObservation) {
 	fmt.Printf("cached: %v, events folded: %d\n", l.Cached, l.Events)
 }
 
-// A mistake in Evolve was mended: what it left in snapshots is made anew.
+// After fixing a bug in Evolve, rebuild the snapshots that the buggy code took.
 func ExampleSnapshotKeeper_Rebuild() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A transfer: both accounts move, or neither.
+// A transfer changes both accounts or neither.
 func ExampleTransact() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})
@@ -42,10 +42,10 @@ func ExampleTransact() {
 	// bob 70 1 <nil>
 }
 
-// PostingEvent is what can happen to a posting: once it is made, nothing.
+// PostingEvent is implemented by all events of a posting.
 type PostingEvent interface{ isPosting() }
 
-// Posted is the one event of a posting, which is a stream of its own so that it is made at most once.
+// Posted is the only event of a posting. Each posting has its own stream, so it can be created only once.
 type Posted struct {
 	Account string
 	Cents   int64
@@ -56,8 +56,8 @@ func (Posted) isPosting() {}
 var Postings = aggregate.Define("posting", func(struct{}, PostingEvent) struct{} { return struct{}{} },
 	eventstore.NewCatalog(eventstore.TypeOf[Posted]("posting.posted")))
 
-// Importing a file again: each line becomes an aggregate that can be created only once, in the same append as the
-// deposit.
+// Importing a file twice is safe: each line creates an aggregate in the same append as its deposit, and the second
+// creation fails.
 func ExampleMember_Create() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})
@@ -86,7 +86,7 @@ func ExampleMember_Create() {
 	// 20 <nil>
 }
 
-// The state as it was, for a history or an audit.
+// AtVersion loads a past state, for example for an audit.
 func ExampleAtVersion() {
 	ctx := context.Background()
 	accounts := aggregate.NewRepository(memory.New(memory.Config{}), Type)

@@ -2,22 +2,23 @@ package aggregate
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// Exclusive lets a command decide while nobody else, in any process, can append to its streams. It then meets no
-// conflict, at the price of a connection and of everybody else's waiting for as long as it loads and decides. It is for
-// streams that are written all the time, and for decisions that are costly to repeat; the last try of every command
-// is made in this way.
+// Exclusive locks the command's streams while it loads and decides, so that no process can append to them and the
+// command cannot conflict. The lock holds a database connection and makes other writers wait. Use it for heavily
+// contended streams, and for decisions that are expensive to repeat. Without this option, only the last retry takes the
+// lock.
 //
-// The store must be an [eventstore.StreamLocker]; with another one, such as a store that is bound to a caller's
-// transaction, the option has no effect. Handle locks its stream from the first try on; Transact, which does not know its
-// streams before, those that the try before has touched. A command on the same streams from within the decision would
-// wait for itself until its context ends.
+// Handle locks its stream from the first attempt. Transact does not know its streams in advance, so each retry locks
+// the streams that the previous attempt used. A nested command on a locked stream blocks until its context ends.
+//
+// The option has no effect unless the store is an [eventstore.StreamLocker]. A store that is bound to a caller's
+// transaction is not one.
 func Exclusive() HandleOption { return exclusiveOption{} }
 
 type exclusiveOption struct{}
 
 func (exclusiveOption) applyHandle(c *handleConfig) { c.exclusive = true }
 
-// locker returns what locks the streams of this try, or nil if it is to go without.
+// locker returns the locker for this attempt, or nil if the attempt runs without locks.
 func (c *command) locker(last bool) eventstore.StreamLocker {
 	if len(c.streams) == 0 || !last && !c.config.exclusive {
 		return nil

@@ -16,7 +16,7 @@ func TestLastAttemptLocksStreams(t *testing.T) {
 	store := newStub()
 	others := 0
 	store.append = func(next appendFunc, writes []eventstore.Write) (eventstore.AppendResult, error) {
-		if len(store.locked) == 0 { // somebody is always faster, until the streams are locked
+		if len(store.locked) == 0 { // another writer always wins until the streams are locked
 			others++
 			data, err := shelfCatalog.Encode(stocked{"pen"})
 			if err != nil {
@@ -30,9 +30,9 @@ func TestLastAttemptLocksStreams(t *testing.T) {
 	}
 	result, err := newShelves(store).Handle(t.Context(), "a", reserveUnchecked("pen"))
 	if err != nil || result.Attempts != 4 || others != 3 || len(store.locked) != 1 || result.State.Stock["pen"] != 2 {
-		t.Errorf("%+v, %v, locked %v", result, err, store.locked)
+		t.Errorf("got %+v, %v, locks %v, want success on attempt 4 with one lock", result, err, store.locked)
 	}
-	// A transaction locks what the run before has touched.
+	// Transact locks the streams that the previous attempt used.
 	store.locked, others = nil, 0
 	shelves := newShelves(store)
 	var waits sleeps
@@ -45,11 +45,11 @@ func TestLastAttemptLocksStreams(t *testing.T) {
 	}, aggregate.WithRetry(waits.retry()), key("k"))
 	want := []eventstore.StreamID{shelfType.Stream("b"), shelfType.Stream("a")}
 	if err != nil || receipt.Attempts != 4 || len(store.locked) != 1 || !slices.Equal(store.locked[0], want) {
-		t.Errorf("%+v, %v, locked %v", receipt, err, store.locked)
+		t.Errorf("got %+v, %v, locks %v, want success on attempt 4 with b and a locked", receipt, err, store.locked)
 	}
 }
 
-// reserveUnchecked reserves whether there is any or not.
+// reserveUnchecked reserves an item even if it is out of stock.
 func reserveUnchecked(item string) func(shelf) ([]event, error) {
 	return func(shelf) ([]event, error) { return []event{reserved{item}}, nil }
 }
@@ -68,7 +68,7 @@ func TestExclusive(t *testing.T) {
 			result, err := accounts.Handle(t.Context(), "a", test.decide, opts...)
 			repeated := try == 2
 			if !errors.Is(err, test.want) || result.Repeated != repeated || repeated == (len(store.locked) == 1) {
-				t.Errorf("%d, %d: %+v, %v, locked %v", i, try, result, err, store.locked)
+				t.Errorf("case %d, call %d: got %+v, %v, locks %v, want one lock unless the call is a duplicate", i, try, result, err, store.locked)
 			}
 		}
 	}
@@ -79,29 +79,29 @@ func TestExclusive(t *testing.T) {
 		}
 	}
 	wantEvents(2)
-	// Another process stored the outcome before the lock was there.
+	// Another process stores the outcome before the lock is acquired.
 	store.lock = func(f func() error) error {
 		store.lock = nil
 		must[accountResult](t)(newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", Deposit{1}.Decide, key("late")))
 		return f()
 	}
 	if result, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, exclusive, key("late")); err != nil || !result.Repeated {
-		t.Errorf("late: %+v, %v", result, err)
+		t.Errorf("outcome stored before the lock: got %+v, %v, want a duplicate", result, err)
 	}
 	wantEvents(3)
-	// A store that locks no streams.
+	// Exclusive has no effect on a store that cannot lock streams.
 	plain := &plainStore{newStub()}
 	if result, err := newAccounts(plain).Handle(t.Context(), "a", Deposit{1}.Decide, exclusive); err != nil || result.Version != 1 {
-		t.Errorf("plain: %+v, %v", result, err)
+		t.Errorf("store without locks: got %+v, %v, want version 1", result, err)
 	}
 	// Locking fails.
 	store.lock = func(func() error) error { return fmt.Errorf("wait: %w", context.DeadlineExceeded) }
 	if _, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, exclusive); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("no lock: %v", err)
+		t.Errorf("lock timeout: got %v, want context.DeadlineExceeded", err)
 	}
 	store.lock = func(f func() error) error { return errors.Join(f(), errors.New("disk on fire")) }
 	if _, err := accounts.Handle(t.Context(), "a", Withdraw{0}.nothing, exclusive); err != nil {
-		t.Errorf("nothing was to be stored, and yet: %v", err)
+		t.Errorf("failed lock without events: got %v, want success", err)
 	}
 	busy := 0
 	store.lock = func(f func() error) error {
@@ -111,14 +111,14 @@ func TestExclusive(t *testing.T) {
 		return f()
 	}
 	if result, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, exclusive); err != nil || result.Attempts != 1 || busy != 3 {
-		t.Errorf("busy: %+v, %v after %d", result, err, busy)
+		t.Errorf("busy lock: got %+v, %v after %d tries, want 1 decision after 3 tries", result, err, busy)
 	}
 	wantEvents(4)
-	// A panic within.
+	// The decision panics under the lock.
 	func() {
 		defer func() {
 			if recover() != "boom" {
-				t.Error("the panic did not pass through")
+				t.Error("the panic did not propagate")
 			}
 		}()
 		_, _ = accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) { panic("boom") }, exclusive)
@@ -126,7 +126,7 @@ func TestExclusive(t *testing.T) {
 	wantEvents(4)
 }
 
-// The commit of the lock's transaction is not confirmed: the same events are sent again, without the lock.
+// If the commit of the lock's transaction is unconfirmed, the same events are sent again without the lock.
 func TestUnconfirmedLockedAppendIsResent(t *testing.T) {
 	t.Parallel()
 	for _, stored := range []bool{false, true} {
@@ -149,7 +149,7 @@ func TestUnconfirmedLockedAppendIsResent(t *testing.T) {
 				return []Event{Deposited{3}}, nil
 			}, append(opts, aggregate.Exclusive())...)
 			if err != nil || runs != 1 || result.Repeated || result.Version != 1 || len(streamOf(t, store, "a")) != 1 {
-				t.Errorf("stored %v: %+v, %v after %d runs", stored, result, err, runs)
+				t.Errorf("stored %v: got %+v, %v after %d runs, want version 1 after 1 run", stored, result, err, runs)
 			}
 		}
 	}

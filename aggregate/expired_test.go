@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// failingLookupStore is a store whose look-up of whether a command has expired fails.
+// failingLookupStore fails the lookup of whether a command has expired.
 type failingLookupStore struct {
 	*memory.Store
 	fails error
@@ -24,8 +24,8 @@ func (s *failingLookupStore) FirstOutcome(ctx context.Context, c eventstore.Clai
 	return s.Store.FirstOutcome(ctx, c)
 }
 
-// A command that has expired, and a store that cannot say so, or no time to hear it: nobody is told that the key belongs
-// to another request, which would be for good.
+// If the lookup of an expired command fails, the caller gets that failure. ErrReusedKey would be wrong, because callers
+// treat it as permanent.
 func TestFailedExpiryLookupIsNotReusedKey(t *testing.T) {
 	t.Parallel()
 	store := &failingLookupStore{Store: memory.New(memory.Config{})}
@@ -33,7 +33,7 @@ func TestFailedExpiryLookupIsNotReusedKey(t *testing.T) {
 	if _, err := aggregate.Expire(t.Context(), store, "k"); err != nil {
 		t.Fatal(err)
 	}
-	for _, fault := range []error{eventstore.ErrBusy, context.DeadlineExceeded, errors.New("the store is away")} {
+	for _, fault := range []error{eventstore.ErrBusy, context.DeadlineExceeded, errors.New("store unavailable")} {
 		store.fails = fault
 		if _, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("k")); !errors.Is(err, fault) || errors.Is(err, eventstore.ErrReusedKey) {
 			t.Errorf("got %v, want %v", err, fault)

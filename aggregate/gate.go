@@ -7,21 +7,22 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// keyLocks is the gate of this process: calls with one key go one after the other, whichever repository they come
-// through. It belongs to no repository because a key does not. It holds the keys in use and nothing else.
+// keyLocks serializes the calls in this process that share an idempotency key. It is global because a key is not tied
+// to a repository. It holds only the keys in use.
 var keyLocks = newKeyedMutex[keyLockID](holdTimeout)
 
-// keyLockID names a command with a key in a store.
+// keyLockID identifies an idempotency key in a store.
 type keyLockID struct {
 	store      any
 	scope, key string
 }
 
-// lock waits for other calls with the key. With [TellIfRunning] it returns an [*eventstore.InProgressError] instead,
-// also for a call in another process. If an outcome is stored, leave releases all waiting calls at once.
+// lock waits for other calls with the same key. With [TellIfRunning] it returns an [*eventstore.InProgressError]
+// instead, even if the other call runs in another process. If an outcome is stored, unlock wakes all waiting calls at
+// once.
 func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err error) {
 	id, history := keyLockID{k, k.claim.Scope, k.claim.Key}, (*keyHistory)(nil)
-	if reflect.ValueOf(k.store).Comparable() { // otherwise the store has no identity, and the call shares nothing
+	if reflect.ValueOf(k.store).Comparable() { // otherwise the store has no identity, and the call shares no lock or history
 		id.store, history = k.store, historyOf(k.store)
 	}
 	var held *ticket

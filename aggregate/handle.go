@@ -7,26 +7,27 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Result is what a command did.
+// Result describes the outcome of [Repository.Handle].
 type Result[S any] struct {
-	// State is the state after the command. It belongs to the caller, and equals what the next Load would find. On a
-	// repeat it is the state after the first call; see StateErr. A repeated refusal has none.
+	// State is the state after the command, as a load at Version would return it. The caller owns it. For a duplicate
+	// it is the state after the original call; see StateErr. It is zero for a duplicate of a refused command.
 	State S
-	// Version is the version after the command. When nothing was written it is the version that was read.
+	// Version is the aggregate's version after the command, or the loaded version if nothing was written.
 	Version eventstore.Version
-	// Written is the number of events that the command wrote, when it was first executed.
+	// Written is the number of events that the command wrote when it was first executed.
 	Written int
-	// Token is what a reader waits for to see the command's events; see [eventstore.Token]. It is zero when nothing
-	// was written: the events that the decision was made on have tokens of their own.
+	// Token lets a reader wait until it sees the command's events; see [eventstore.Token]. It is zero if nothing was
+	// written.
 	Token eventstore.Token
-	// Repeated: the command's key was known, and this is the outcome of the first call.
+	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
 	Repeated bool
-	// Attempts is how often the decision was made, from 1; 0 when a repeat was recognised before.
+	// Attempts is the number of times that the decision ran. It is 0 if a duplicate was detected first.
 	Attempts int
-	// Merged is how often the events were put behind others that left the decision right; see [Unaffected].
+	// Merged is the number of times that the events were appended after a conflict without deciding again; see
+	// [Unaffected].
 	Merged int
-	// StateErr is why State is missing from a repeat: the stream could not be loaded. The command took effect all the
-	// same. Nil otherwise.
+	// StateErr is set if the command was a duplicate and its State could not be loaded. The command has still taken
+	// effect.
 	StateErr error
 }
 
@@ -34,27 +35,28 @@ type versionOption struct{ want eventstore.ExpectedVersion }
 
 func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.want }
 
-// IfVersion lets Handle decide only if the claim about the aggregate's version holds when it is loaded, and when its
-// events are stored; else the answer is a [*VersionError]. It is for callers who have seen a version and mean that
-// one, such as a request with If-Match. A repeat of a command with a key is not checked: its version was right when it
-// was first executed. For Handle only; with [Transact], which has [Member.Version], it is an error that
-// matches [ErrMisuse].
+// IfVersion makes Handle return a [*VersionError] unless the aggregate is at the expected version, both when it is
+// loaded and when its events are stored. Use it when the caller acts on a version that it has seen, as with the
+// If-Match header. A duplicate is not checked, because the original call was.
+//
+// [Transact] rejects this option with [ErrMisuse]. Compare [Member.Version] instead.
 func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption{v} }
 
-// Handle lets the aggregate id decide, and stores its events.
-//
-// It loads the aggregate, calls decide with the state, and appends the events under the claim that the version is the
-// one that was loaded. When another command was faster, or the database was busy, it loads what it has not seen and
-// decides again, as often as [Retry] says; but see [Unaffected]. So decide may run more than once, and must depend on
-// nothing but the state and the command: time, actor and random numbers are fields of the command.
+// Handle executes a command on one aggregate. It loads the aggregate, calls decide with its state, and appends the
+// returned events, provided that the aggregate is still at the loaded version.
 //
 //	result, err := accounts.Handle(ctx, "42", account.Withdraw{Cents: 40}.Decide)
 //
-// Commands of one repository on one aggregate follow each other in the order in which they came; see [WithoutLanes].
+// After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
+// decide may therefore run more than once. It must have no side effects, and must not modify maps or slices of the
+// state. Pass the time, the actor and random values as fields of the command.
 //
-// No events are a success: nothing is written, and the version is not checked. An error of decide comes back as it is,
-// with the state that it was decided on in the Result; nothing is written. Other errors are those of [Transact]. A
-// panic of decide passes through, and nothing is written.
+// If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
+// Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
+// is written in either case. For other errors, see [Transact].
+//
+// Within a process, commands on one aggregate run in arrival order; see [WithoutLanes]. Event metadata comes from ctx;
+// see [eventstore.WithMetadata].
 func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S) ([]E, error), opts ...HandleOption) (Result[S], error) {
 	stream := r.typ.Stream(id)
 	c := command{
@@ -96,16 +98,16 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	case err == nil:
 		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
 	case m != nil && m.work.failed == nil && len(m.pending) == 0:
-		// Refused by the domain: what it was decided on is known and can be shown.
+		// The command failed after loading, so report the state that it saw.
 		result.State, result.Version = m.state, m.base.version
 	}
 	return result, err
 }
 
-// loadOriginalState loads the state that the first call of a repeated command has led to.
+// loadOriginalState fills in the result of a duplicate with the state after the original call.
 func (r *Repository[S, E]) loadOriginalState(ctx context.Context, stream eventstore.StreamID, result *Result[S], receipt Receipt) {
 	version, known := receipt.Versions[stream]
-	current, err := r.load(ctx, stream) // most repeats come before anything else, and this way is short
+	current, err := r.load(ctx, stream) // usually the stream has not changed since, and this load can use the cache
 	if err == nil && known && current.version != version {
 		current, err = r.loadAt(ctx, stream, version)
 	}

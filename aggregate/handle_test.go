@@ -24,18 +24,18 @@ func TestHandleWritesAndReturnsTheState(t *testing.T) {
 		t.Fatal(err)
 	}
 	if result.Version != 2 || result.Written != 2 || result.Attempts != 1 || result.State.Stock["pen"] != 1 || result.Token.IsZero() {
-		t.Errorf("result %+v", result)
+		t.Errorf("got %+v, want 2 events written in 1 attempt, with a token", result)
 	}
 	events := history(t, store, "a")
 	if events[0].Metadata.Actor != "ada" || events[1].Metadata.CorrelationID != "c1" || events[0].Metadata.CausationID != "" {
-		t.Errorf("metadata %+v", events[0].Metadata)
+		t.Errorf("got metadata %+v, want that of the context", events[0].Metadata)
 	}
 	if events[0].ID.Version() != 7 {
 		t.Errorf("event id %s is not of version 7", events[0].ID)
 	}
 	loaded, err := shelves.Load(ctx, "a")
 	if err != nil || loaded.Version != 2 || loaded.State.Seen != 2 {
-		t.Errorf("loaded %+v, %v", loaded, err)
+		t.Errorf("got %+v, %v, want version 2", loaded, err)
 	}
 }
 
@@ -48,10 +48,10 @@ func TestHandleReturnsDomainErrorsUntouched(t *testing.T) {
 		runs := 0
 		result, err := shelves.Handle(t.Context(), "a", func(shelf) ([]event, error) { runs++; return nil, domain })
 		if err != domain {
-			t.Errorf("got error %v, want the very same as the decision's, %v", err, domain)
+			t.Errorf("got error %v, want the decision's error %v, unwrapped", err, domain)
 		}
 		if runs != 1 || result.Version != 1 || result.State.Stock["pen"] != 1 || result.Written != 0 || !result.Token.IsZero() {
-			t.Errorf("%v: %d runs, result %+v; want one run and the state decided on", domain, runs, result)
+			t.Errorf("%v: got %d runs and %+v, want 1 run and the loaded state", domain, runs, result)
 		}
 	}
 	wantVersion(t, store, "a", 1)
@@ -69,7 +69,7 @@ func TestHandleWithoutEventsSkipsVersionCheck(t *testing.T) {
 		return nil, nil
 	})
 	if err != nil || result.Version != 1 || result.Written != 0 || !result.Token.IsZero() {
-		t.Fatalf("result %+v, %v", result, err)
+		t.Fatalf("got %+v, %v, want version 1, no events and no token", result, err)
 	}
 	if len(store.appends) != 2 {
 		t.Errorf("%d appends, want none for a decision without events", len(store.appends))
@@ -126,7 +126,7 @@ func TestHandleGivesUpAfterBoundedRetries(t *testing.T) {
 	}
 	for i, d := range waits {
 		if d < 0 || d > min(time.Millisecond<<i, 2*time.Millisecond) {
-			t.Errorf("wait %d is %s", i+1, d)
+			t.Errorf("wait %d: got %s, want it within the backoff limit", i+1, d)
 		}
 	}
 	if want := "aggregate: handle shelf-a: gave up after 4 attempts: eventstore: conflict on stream"; !strings.HasPrefix(err.Error(), want) {
@@ -158,15 +158,15 @@ func TestHandleRunsAgainWhenTheStoreIsBusy(t *testing.T) {
 	}
 	shelves := newShelves(store)
 	if result, err := shelves.Handle(t.Context(), "a", stock("pen")); err != nil || result.Attempts != 2 {
-		t.Fatalf("append busy once: %+v, %v", result, err)
+		t.Fatalf("append busy once: got %+v, %v, want 2 attempts", result, err)
 	}
 	store.append, store.read, failures = nil, busy, 2
 	if result, err := shelves.Handle(t.Context(), "a", stock("pen")); err != nil || result.Attempts != 3 || result.Version != 2 {
-		t.Fatalf("read busy twice: %+v, %v", result, err)
+		t.Fatalf("read busy twice: got %+v, %v, want 3 attempts", result, err)
 	}
 	failures = 100
 	if _, err := shelves.Handle(t.Context(), "a", stock("pen")); !errors.Is(err, eventstore.ErrBusy) {
-		t.Fatalf("always busy: %v", err)
+		t.Fatalf("always busy: got %v, want ErrBusy", err)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestFailedAppendLeavesNothingBehind(t *testing.T) {
 	}
 	store.append = nil
 	if _, err := shelves.Handle(t.Context(), "a", reserve("pen")); err != errOutOfStock {
-		t.Fatalf("got %v: the second command saw what was never stored", err)
+		t.Fatalf("got %v, want errOutOfStock because the first command was not stored", err)
 	}
 	wantVersion(t, store, "a", 0)
 }
@@ -211,7 +211,7 @@ func TestPanickingDecisionWritesNothing(t *testing.T) {
 	func() {
 		defer func() {
 			if recover() != "boom" {
-				t.Error("the panic did not pass through")
+				t.Error("the panic did not propagate")
 			}
 		}()
 		_, _ = shelves.Handle(t.Context(), "a", func(shelf) ([]event, error) { panic("boom") })
@@ -277,7 +277,7 @@ func TestUnconfirmedAppendIsResent(t *testing.T) {
 			}
 			_, err := newShelves(store).Handle(t.Context(), "a", func(s shelf) ([]event, error) { runs++; return stock("pen")(s) })
 			if !errors.Is(err, test.want) || eventstore.IsRetryable(err) {
-				t.Fatalf("got %v, want %v, and not one that invites another run", err, test.want)
+				t.Fatalf("got %v, want %v and not a retryable error", err, test.want)
 			}
 			if runs != test.runs || n > 10 {
 				t.Errorf("%d runs and %d appends, want %d runs", runs, n, test.runs)
@@ -305,15 +305,15 @@ func TestEventThatCannotBeReadBackIsRefused(t *testing.T) {
 	store := newStub()
 	_, err := aggregate.NewRepository(store, typ).Handle(t.Context(), "a", func(unchangedState) ([]event, error) { return []event{unreadableEvent{}}, nil })
 	if err == nil || !strings.Contains(err.Error(), "cannot be read") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the decoding error", err)
 	}
 	wantVersion(t, store, "a", 0)
 	_, err = newShelves(store).Handle(t.Context(), "a", func(shelf) ([]event, error) { return []event{unreadableEvent{}}, nil })
 	if !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("an event outside the catalog: got %v", err)
+		t.Errorf("event outside the catalog: got %v, want ErrInvalid", err)
 	}
 	_, err = newShelves(store).Handle(t.Context(), "", stock("pen"))
 	if !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("an empty id: got %v", err)
+		t.Errorf("empty ID: got %v, want ErrInvalid", err)
 	}
 }

@@ -16,11 +16,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The driver reads on for a moment after a connection is closed.
+	// The driver's background reader briefly outlives a closed connection.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead"))
 }
 
-// The domain of these tests is a shelf with a stock, which has a map, so that sharing would show.
+// The test domain is a shelf. Its state contains a map, so that tests can detect shared memory.
 
 type event interface{ shelfEvent() }
 
@@ -78,14 +78,14 @@ var shelfCatalog = eventstore.NewCatalog(
 
 var shelfType = aggregate.Define("shelf", shelf.Evolve, shelfCatalog)
 
-// stub is a store whose appends and reads a test can make fail. It counts appends.
+// stub is an in-memory store that records appends. Its hooks let a test make appends, reads and locks fail.
 type stub struct {
 	*memory.Store
 	append func(next appendFunc, writes []eventstore.Write) (eventstore.AppendResult, error)
 	read   func() error
 
 	once outcomes
-	lock func(f func() error) error // instead of running f under a lock
+	lock func(f func() error) error // if set, WithStreamsLocked calls it instead of f
 
 	mu      sync.Mutex
 	appends [][]eventstore.Write
@@ -116,7 +116,7 @@ func (s *stub) ReadStream(ctx context.Context, id eventstore.StreamID, r eventst
 	return s.Store.ReadStream(ctx, id, r)
 }
 
-// sleeps is a Retry whose waits are recorded and take no time.
+// sleeps records the waits of a Retry instead of sleeping.
 type sleeps []time.Duration
 
 func (s *sleeps) retry() aggregate.Retry {

@@ -10,41 +10,42 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// errNoSnapshots: the repository was made without them.
 var errNoSnapshots = errors.New("the repository has no snapshots: make it with aggregate.WithSnapshots")
 
-// SnapshotKeeper looks after the snapshots of a repository; [Repository.Snapshots] returns it. Commands may run
-// meanwhile, and are never made wrong or wait. It is safe for concurrent use.
+// SnapshotKeeper rebuilds, drops and audits the snapshots of a repository. Get one from [Repository.Snapshots]. It is
+// safe for concurrent use. Commands that run meanwhile stay correct and are not blocked.
 type SnapshotKeeper struct {
 	rebuild, drop  func(ctx context.Context, id string) error
 	dropAll, drain func(ctx context.Context) error
 	audit          func(ctx context.Context, ids []string) (bool, error)
 }
 
-// Snapshots returns the keeper of the repository's snapshots. Without [WithSnapshots] its methods return an error, but
-// for Drain and Audit.
+// Snapshots returns the repository's [SnapshotKeeper]. Without [WithSnapshots], Drain and Audit do nothing, and the
+// other methods return an error.
 func (r *Repository[S, E]) Snapshots() *SnapshotKeeper {
 	return &SnapshotKeeper{rebuild: r.rebuildSnapshot, drop: r.dropSnapshots, dropAll: r.dropAllSnapshots, drain: r.drainSnapshots, audit: r.auditSnapshots}
 }
 
-// Rebuild folds all events of the aggregate id and puts the result in the place of its snapshots, as when they may have
-// been taken by an Evolve with a mistake. Whatever this repository has in memory of the aggregate is dropped, and what
-// is on its way to become a snapshot. Other processes must run the right code by then; a command of theirs that began
-// before may still leave a snapshot of its own. An aggregate without events is left without snapshots.
+// Rebuild replaces the snapshots of an aggregate with a new one, folded from all its events. Use it after fixing a bug
+// in Evolve. It also discards the aggregate's cached state and queued snapshots in this repository. An aggregate
+// without events is left without a snapshot.
 //
-// The snapshots of other releases, with states of another shape, are removed too; they come back by themselves.
+// Deploy the fix to all processes first. A command that is already running in another process may still store a
+// snapshot of its own.
+//
+// Rebuild also removes the snapshots of releases whose state type has a different shape. Those releases take new ones.
 func (k *SnapshotKeeper) Rebuild(ctx context.Context, id string) error { return k.rebuild(ctx, id) }
 
-// Drop removes the snapshots of the aggregate id, of every shape. The next load reads its events. Commands go on taking
-// snapshots when they are due.
+// Drop removes all snapshots of an aggregate, including those of other releases. The next load reads its events, and
+// commands take new snapshots as they become due.
 func (k *SnapshotKeeper) Drop(ctx context.Context, id string) error { return k.drop(ctx, id) }
 
-// DropAll removes the snapshots of all aggregates of the repository's type, of every shape, in small steps. After an
-// error, a part of them is removed.
+// DropAll is like Drop for all aggregates of the repository's type. It deletes in small batches, so some snapshots may
+// remain after an error.
 func (k *SnapshotKeeper) DropAll(ctx context.Context) error { return k.dropAll(ctx) }
 
-// Drain waits until every snapshot that was due is stored or given up, as before a program ends; or until ctx ends,
-// whose error it returns then. Nothing depends on it: what is not stored is due again later.
+// Drain waits until every queued snapshot has been stored or has failed. It returns the context's error if ctx ends
+// first. Call it before closing the store. Skipping it is safe, because a lost snapshot becomes due again.
 func (k *SnapshotKeeper) Drain(ctx context.Context) error { return k.drain(ctx) }
 
 func (r *Repository[S, E]) drainSnapshots(ctx context.Context) error {
@@ -93,8 +94,8 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 	})
 }
 
-// withSnapshotsSuspended runs do while loads of the stream, or of all, use nothing but events, and after everything that came of
-// earlier loads is out of the way: states in memory, and snapshots that wait or are being stored.
+// withSnapshotsSuspended calls do while loads of the stream bypass the cache and snapshots. A nil stream means all
+// streams. It first discards cached states and queued snapshots, and waits for a snapshot that is being stored.
 func (r *Repository[S, E]) withSnapshotsSuspended(ctx context.Context, stream *eventstore.StreamID, operation string, do func() error) error {
 	fail := func(err error) error { return fmt.Errorf("aggregate: %s: %w", operation, err) }
 	if r.snapshots == nil {
@@ -121,18 +122,20 @@ func (r *Repository[S, E]) withSnapshotsSuspended(ctx context.Context, stream *e
 	return nil
 }
 
-// cacheGenerations tell states that were loaded before snapshots were dropped from later ones: what came of the former must not
-// become a snapshot, or be cached, any more. The zero value is ready. It is safe for concurrent use.
+// cacheGenerations distinguishes states that were loaded before snapshots were dropped from those loaded afterwards. A
+// state of an earlier generation must not be cached or stored as a snapshot. The zero value is ready for use. It is
+// safe for concurrent use.
 type cacheGenerations struct {
 	current   atomic.Uint64
-	suspended atomic.Int64 // how many suspensions there are; 0, nearly always, spares the lock
+	suspended atomic.Int64 // the number of suspensions; nearly always 0, which lets begin skip the lock
 
 	mu      sync.Mutex
-	all     int
-	streams map[eventstore.StreamID]int
+	all     int                         // suspensions of all streams
+	streams map[eventstore.StreamID]int // suspensions of single streams
 }
 
-// begin is called before a load. It returns the era of what is loaded, and whether nothing but events may be used.
+// begin is called before a load. It returns the current generation, and whether the load must bypass the cache and
+// snapshots.
 func (e *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64, eventsOnly bool) {
 	generation = e.current.Load()
 	if e.suspended.Load() == 0 {
@@ -143,11 +146,11 @@ func (e *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64,
 	return generation, e.all > 0 || e.streams[stream] > 0
 }
 
-// isCurrent reports whether what was loaded in an era may still be kept.
+// isCurrent reports whether a state that was loaded in generation may still be cached or stored.
 func (e *cacheGenerations) isCurrent(generation uint64) bool { return e.current.Load() == generation }
 
-// suspend makes loads of the stream, or of all, use nothing but events until end is called, and begins a new era. In
-// this order: who sees the new era sees the suspension.
+// suspend makes loads of the stream bypass the cache and snapshots until end is called. A nil stream means all streams.
+// It starts a new generation last, so that a load that sees the new generation also sees the suspension.
 func (e *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// storeWrongSnapshots counts in tens, as an Evolve with a mistake would, and leaves snapshots of that.
+// storeWrongSnapshots executes commands with a buggy Evolve that counts in tens, and stores its snapshots.
 func storeWrongSnapshots(t *testing.T, store *memory.Store, id string, commands int) {
 	t.Helper()
 	typ := aggregate.Define("count", func(s count, _ event) count { s.N += 10; return s }, countedCatalog)
@@ -31,7 +31,7 @@ func TestRebuildEqualsAReplay(t *testing.T) {
 		storeWrongSnapshots(t, store, "a", 7)
 		counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100)), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
 		if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a")); loaded.State.N != 70 {
-			t.Fatalf("the mistake does not show: %+v", loaded)
+			t.Fatalf("before the rebuild: got %+v, want the wrong count 70", loaded)
 		}
 		if err := counts.Snapshots().Rebuild(t.Context(), "a"); err != nil {
 			t.Fatal(err)
@@ -41,10 +41,10 @@ func TestRebuildEqualsAReplay(t *testing.T) {
 			l := w.load(t)
 			slow := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a", aggregate.FromEvents()))
 			if fast != slow || fast.State.N != 7 || l.Events != 0 || !l.Snapshot && !l.Cached {
-				t.Errorf("cache of %d: %+v by %+v, %+v by events", cacheBytes, fast, l, slow)
+				t.Errorf("cache of %d bytes: got %+v from load %+v, want the replayed state %+v without folding", cacheBytes, fast, l, slow)
 			}
 		}
-		if err := counts.Snapshots().Rebuild(t.Context(), "nobody"); err != nil {
+		if err := counts.Snapshots().Rebuild(t.Context(), "missing"); err != nil {
 			t.Error(err)
 		}
 	}
@@ -89,11 +89,11 @@ func TestDropRemovesOnlySelectedSnapshots(t *testing.T) {
 	drain(t, counts.Snapshots())
 	must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a"))
 	if l := w.load(t); !l.Snapshot || l.Events != 0 {
-		t.Errorf("none is taken after a drop: %+v", l)
+		t.Errorf("load after a new command: got %+v, want a new snapshot", l)
 	}
 }
 
-// A command that loaded a wrong snapshot before a rebuild leaves nothing of it behind.
+// A command that loaded a wrong snapshot before a rebuild neither caches nor snapshots its state.
 func TestRebuildInvalidatesRunningCommands(t *testing.T) {
 	t.Parallel()
 	for _, cacheBytes := range []int{0, 1 << 20} {
@@ -107,21 +107,21 @@ func TestRebuildInvalidatesRunningCommands(t *testing.T) {
 			counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)), aggregate.WithCache(cacheBytes))
 			must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", func(s count) ([]event, error) {
 				if s.N != 30 {
-					t.Errorf("decides on %+v", s)
+					t.Errorf("got state %+v, want the wrong count 30", s)
 				}
 				return []event{counted{}}, repair(counts.Snapshots())
 			}))
 			drain(t, counts.Snapshots())
 			for range 2 {
 				if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a")); loaded.State.N != 4 {
-					t.Errorf("%s, cache of %d: %+v", name, cacheBytes, loaded)
+					t.Errorf("%s, cache of %d bytes: got %+v, want count 4", name, cacheBytes, loaded)
 				}
 			}
 		}
 	}
 }
 
-// What is kept in memory of other aggregates stays, and goes on to become snapshots.
+// After a rebuild, other aggregates stay cached and still get snapshots.
 func TestRebuildKeepsOtherAggregatesCached(t *testing.T) {
 	t.Parallel()
 	q := newGatedRepository(10, aggregate.WithCache(1<<20))
@@ -134,7 +134,7 @@ func TestRebuildKeepsOtherAggregatesCached(t *testing.T) {
 	for want := range eventstore.Version(3) {
 		q.increment(t, "a")
 		if l := q.w.load(t); !l.Cached || l.Events != 0 {
-			t.Errorf("load %+v", l)
+			t.Errorf("got load %+v, want a cached load without events", l)
 		}
 		drain(t, q.Snapshots())
 		if got := q.snapshotVersion(t, "a"); got != want+2 {
@@ -143,7 +143,7 @@ func TestRebuildKeepsOtherAggregatesCached(t *testing.T) {
 	}
 }
 
-// What waits in the queue when snapshots are dropped is not stored, and what is being stored is waited for.
+// Drop discards a queued snapshot, and waits for one that is being stored.
 func TestDropDiscardsQueuedSnapshots(t *testing.T) {
 	t.Parallel()
 	q := newGatedRepository(10)
@@ -153,7 +153,7 @@ func TestDropDiscardsQueuedSnapshots(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := q.Snapshots().Drop(ended, "a"); !errors.Is(err, context.Canceled) {
-		t.Errorf("drop while one is being stored: %v", err)
+		t.Errorf("Drop during a save: got %v, want context.Canceled", err)
 	}
 	done := make(chan error)
 	go func() { done <- q.Snapshots().Drop(context.Background(), "a") }()
@@ -163,11 +163,11 @@ func TestDropDiscardsQueuedSnapshots(t *testing.T) {
 	}
 	drain(t, q.Snapshots())
 	if a, b := q.snapshotVersion(t, "a"), q.snapshotVersion(t, "b"); a != 0 || b != 1 {
-		t.Errorf("snapshots at %d and %d, want none of a, and b's", a, b)
+		t.Errorf("got snapshots at versions %d and %d, want none for a and 1 for b", a, b)
 	}
 }
 
-// Rebuilds beside commands that use and take snapshots: every state is right at all times.
+// Commands see correct states while snapshots are rebuilt and dropped concurrently.
 func TestRebuildDuringCommands(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
@@ -188,7 +188,7 @@ func TestRebuildDuringCommands(t *testing.T) {
 				id := ids[(g+i)%len(ids)]
 				result, err := counts.Handle(context.Background(), id, increment(1), aggregate.WithRetry(aggregate.Retry{Retries: 1000}))
 				if err != nil || result.State.N != int(result.Version) {
-					t.Errorf("%+v, %v", result, err)
+					t.Errorf("got %+v, %v, want a count equal to the version", result, err)
 				}
 				if i%7 == g {
 					k := counts.Snapshots()
@@ -208,7 +208,7 @@ func TestRebuildDuringCommands(t *testing.T) {
 	for _, id := range ids {
 		for _, repository := range []*aggregate.Repository[count, event]{counts, newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Never))} {
 			if loaded := must[aggregate.Loaded[count]](t)(repository.Load(t.Context(), id)); loaded.Version != 85 || loaded.State.N != 85 {
-				t.Errorf("%s: %+v", id, loaded)
+				t.Errorf("%s: got %+v, want count and version 85", id, loaded)
 			}
 		}
 	}
@@ -220,7 +220,7 @@ func TestSnapshotKeeperErrors(t *testing.T) {
 	without := newCounts(store).Snapshots()
 	for _, err := range []error{without.Rebuild(t.Context(), "a"), without.Drop(t.Context(), "a"), without.DropAll(t.Context())} {
 		if err == nil || !strings.Contains(err.Error(), "WithSnapshots") || !strings.HasPrefix(err.Error(), "aggregate: ") {
-			t.Errorf("without snapshots: %v", err)
+			t.Errorf("without snapshots: got %v, want an error that names WithSnapshots", err)
 		}
 	}
 	if err := without.Drain(t.Context()); err != nil {
@@ -229,23 +229,23 @@ func TestSnapshotKeeperErrors(t *testing.T) {
 	with := newCounts(store, aggregate.WithSnapshots(&brokenStore{Store: store.Snapshots()}, snapshot.Every(1))).Snapshots()
 	for _, err := range []error{with.Rebuild(t.Context(), ""), with.Drop(t.Context(), "")} {
 		if !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("no id: %v", err)
+			t.Errorf("empty ID: got %v, want ErrInvalid", err)
 		}
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := with.DropAll(ended); !errors.Is(err, context.Canceled) {
-		t.Errorf("ended context: %v", err)
+		t.Errorf("canceled context: got %v, want context.Canceled", err)
 	}
 	broken := &brokenStore{Store: store.Snapshots()}
 	broken.save.Store(true)
 	counts := newCounts(store, aggregate.WithSnapshots(broken, quiet(snapshot.Never)))
 	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 	if err := counts.Snapshots().Rebuild(t.Context(), "a"); !errors.Is(err, errTable) {
-		t.Errorf("rebuild without a table: %v", err)
+		t.Errorf("Rebuild with a broken store: got %v, want errTable", err)
 	}
 	mute := quiet(snapshot.Policy{Codec: &panicCodec{eventstore.Msgpack, true}})
 	if err := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), mute)).Snapshots().Rebuild(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "cannot write today") {
-		t.Errorf("rebuild with a codec that panics: %v", err)
+		t.Errorf("Rebuild with a panicking codec: got %v, want the panic as an error", err)
 	}
 }

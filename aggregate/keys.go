@@ -14,22 +14,27 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// WithIdempotencyKey gives a command a name, so that it takes effect once however often it is sent, by whichever
-// process: the first outcome is stored with its events, and the same command gets it again, marked as Repeated. That
-// holds for refusals too: a [*RefusedError] is the answer also when the rule would allow the command by now.
+// WithIdempotencyKey makes a command take effect once, however often and from whichever process it is sent. The outcome
+// of the first call is stored in the same transaction as its events. A duplicate receives that outcome, with Repeated
+// set. Refusals are stored too: the duplicate of a refused command gets a [*RefusedError], even if the command would
+// now succeed.
 //
 // Always pass [ForRequest]. Handle and Transact see only a function, so without it they cannot tell a retry from a
-// different command that reuses the key, and report that one as Repeated too:
+// different command that reuses the key, and treat both as duplicates.
 //
 //	aggregate.WithIdempotencyKey(key, aggregate.ForRequest(body))
 //
-// The key belongs to the caller (see [InScope]) and to one request: the same key with another operation or other bytes
-// is an [*eventstore.ReusedKeyError]. While the first call is being executed, others of this process wait for it, or are
-// told; see [TellIfRunning].
+// A key belongs to one caller (see [InScope]) and one request. Reusing it for another operation or request returns an
+// [*eventstore.ReusedKeyError].
 //
-// Not remembered is what says nothing about the command: errors of the store, the end of the context, [Transient]
-// errors, a [*VersionError], and a panic. Keys need a store that is an [eventstore.OnceAppender], and are kept as
-// long as the store says.
+// While the first call runs, duplicates in the same process wait for it; see [TellIfRunning]. Two processes may both
+// run the decision, but only one outcome is stored. The key does not protect side effects outside the store.
+//
+// Store errors, context errors, [Transient] errors, a [*VersionError] and panics are not stored as outcomes, so the
+// command can be retried with the same key.
+//
+// The store must be an [eventstore.OnceAppender], and determines how long keys are retained. A store that is bound to a
+// caller's transaction does not support keys.
 func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
 	option := IdempotencyOption{key: key}
 	for _, opt := range opts {
@@ -38,45 +43,47 @@ func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
 	return option
 }
 
-// IdempotencyOption is made by [WithIdempotencyKey].
+// IdempotencyOption is the option that [WithIdempotencyKey] returns.
 type IdempotencyOption struct {
 	key           string
 	scope         *string
 	request       []byte
 	failIfRunning bool
-	usage         *keyUsage // of a key in a context, else nil
+	usage         *keyUsage // nil unless the key came from a context
 }
 
 func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }
 
-// KeyOption changes what a key stands for.
+// KeyOption configures an idempotency key.
 type KeyOption func(*IdempotencyOption)
 
-// InScope says whose key it is; equal keys of two scopes never meet. At most 200 bytes. Default: tenant and actor of
-// the context's metadata, see [eventstore.WithMetadata], as "tenant/actor", with a hash in their place when they are long;
-// "" when there are none.
+// InScope sets the namespace of a key, which usually identifies the caller. Equal keys in different scopes are
+// unrelated. A scope has at most 200 bytes. The default is [ScopeOf] the context's metadata; see
+// [eventstore.WithMetadata].
 func InScope(scope string) KeyOption { return func(o *IdempotencyOption) { o.scope = &scope } }
 
-// ForRequest says what is asked for, in any form that is equal for equal requests, such as the body of a request.
-// Another command with the same key but other bytes is refused. Only a keyed hash is stored. The operation, such as
-// "handle account-42", is always part of the comparison.
+// ForRequest binds a key to a request, so that reusing the key for a different request is an error. Pass any bytes that
+// are equal for equal requests, such as an HTTP body. Only a keyed hash of them is stored. The operation, such as
+// "handle account-42", is always compared as well.
 func ForRequest(request []byte) KeyOption {
 	return func(o *IdempotencyOption) { o.request = append([]byte{}, request...) }
 }
 
-// TellIfRunning returns an [*eventstore.InProgressError] at once while a command with the key is being executed, instead
-// of waiting for its outcome. Other processes are noticed if their calls ask to be told as well.
+// TellIfRunning makes a duplicate fail at once with an [*eventstore.InProgressError] while the original call is still
+// running, instead of waiting for its outcome. A call in another process is detected only if it also uses this option.
+// Detection is best effort; the command takes effect once in any case.
 func TellIfRunning() KeyOption { return func(o *IdempotencyOption) { o.failIfRunning = true } }
 
-// maxScope is the longest scope that stores take.
+// maxScope is the length in bytes of the longest scope that stores accept.
 const maxScope = 200
 
-// ScopeOf is the scope of a key without [InScope].
+// ScopeOf returns the default scope of a key, "tenant/actor". It returns a hash instead if that is longer than 200
+// bytes, and an empty string if both are empty.
 func ScopeOf(m eventstore.Metadata) string {
 	if m.Tenant == "" && m.Actor == "" {
 		return ""
 	}
-	// Escaped, so that "a/b" and "c" are not "a" and "b/c".
+	// Escaping distinguishes tenant "a/b" with actor "c" from tenant "a" with actor "b/c".
 	scope := url.PathEscape(m.Tenant) + "/" + url.PathEscape(m.Actor)
 	if len(scope) > maxScope {
 		sum := sha256.Sum256([]byte(scope))
@@ -85,7 +92,7 @@ func ScopeOf(m eventstore.Metadata) string {
 	return scope
 }
 
-// claim returns the claim that stands for the key when it is used for the operation.
+// claim returns the store's claim for using the key in operation.
 func (o *IdempotencyOption) claim(ctx context.Context, operation string) (eventstore.Claim, error) {
 	scope := ScopeOf(eventstore.MetadataFrom(ctx))
 	if o.scope != nil {
@@ -99,20 +106,20 @@ func (o *IdempotencyOption) claim(ctx context.Context, operation string) (events
 	return claim, claim.Validate()
 }
 
-// encodeRequest joins operation and request; the former has no zero byte.
+// encodeRequest joins operation and request with a zero byte, which operation never contains.
 func encodeRequest(operation string, request []byte) []byte {
 	return append(append([]byte(operation), 0), request...)
 }
 
-// commandKey is a command's key, ready for use.
+// commandKey is the idempotency key of one running command.
 type commandKey struct {
 	store    eventstore.OnceAppender
 	claim    eventstore.Claim
 	option   *IdempotencyOption
 	refusals []Refusal
-	// aliases are other requests under which the same command may be stored.
+	// aliases are other encodings of the request, under which the same command may be stored.
 	aliases [][]byte
-	// likelyDuplicate: there is reason to think that an outcome is stored, so it is looked for before anything is decided.
+	// likelyDuplicate makes the command look up its outcome before it decides.
 	likelyDuplicate bool
 	stored          bool // an outcome is known to be stored
 	unchecked       bool // there is no request to compare, and no handler has derived the key
@@ -128,11 +135,11 @@ func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, op
 		return nil, &storeError{operation, err}
 	}
 	if usage := option.usage; usage != nil {
-		if usage.ended.Load() {
-			return nil, misuse("%s is a second command under the key of one context, which the first has used up: "+
-				"put what belongs together into one Transact, or take the key away for the other (ContextWithIdempotencyKey with an empty key)", operation)
+		if usage.stored.Load() {
+			return nil, misuse("%s is a second command with the idempotency key of one context: "+
+				"combine both in one Transact, or remove the key by calling ContextWithIdempotencyKey with an empty key", operation)
 		}
-		usage.taken.Store(true)
+		usage.used.Store(true)
 	}
 	k := &commandKey{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
 	k.aliases = [][]byte{encodeRequest(expireOperation, option.request)} // Expire does not know the operation
@@ -143,7 +150,7 @@ func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, op
 	return k, nil
 }
 
-// detail returns what a command bus adds to the request, or nil.
+// detail returns the bytes that a command bus adds to the request, or nil.
 func (o *IdempotencyOption) detail(ctx context.Context) []byte {
 	describe := keydetail.From(ctx)
 	if describe == nil {
@@ -152,7 +159,7 @@ func (o *IdempotencyOption) detail(ctx context.Context) []byte {
 	return describe(keydetail.Key{Name: o.key, Inherited: o.usage != nil && !o.usage.inHandler, HasRequest: o.request != nil})
 }
 
-// lookUp looks up the first outcome.
+// lookUp returns the outcome that is stored under the key, and whether there is one.
 func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, error) {
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {
@@ -161,7 +168,8 @@ func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, erro
 	return outcome, found, err
 }
 
-// lookUpAliases looks for the outcome of a key that the store reports as reused. It returns reused if no alias matches.
+// lookUpAliases looks for the outcome of a key that the store has reported as reused. It returns the error reused if no
+// alias matches.
 func (k *commandKey) lookUpAliases(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
 	claim := k.claim
 	for _, claim.Request = range k.aliases {
@@ -173,7 +181,7 @@ func (k *commandKey) lookUpAliases(ctx context.Context, reused error) (eventstor
 	return eventstore.Outcome{}, false, reused
 }
 
-// storeOutcome stores an outcome without events.
+// storeOutcome stores an outcome that has no events.
 func (k *commandKey) storeOutcome(ctx context.Context, retry Retry, outcome eventstore.Outcome) (eventstore.Outcome, error) {
 	send := func() (eventstore.Outcome, error) { return k.store.AppendOnce(ctx, k.claim, outcome) }
 	stored, err := send()
@@ -183,7 +191,8 @@ func (k *commandKey) storeOutcome(ctx context.Context, retry Retry, outcome even
 	return stored, err
 }
 
-// markStored notes that an outcome is stored under the key, for who gave it by a context.
+// markStored records that an outcome is stored. If the key came from a context, it also records the details for
+// [KeyRefusal] and [KeyRepeated].
 func (k *commandKey) markStored(outcome eventstore.Outcome) {
 	k.stored = true
 	if usage := k.option.usage; usage != nil {
@@ -191,11 +200,11 @@ func (k *commandKey) markStored(outcome eventstore.Outcome) {
 			usage.refusal.Store(&outcome.Code)
 		}
 		usage.repeated.Store(outcome.Repeated)
-		usage.ended.Store(true)
+		usage.stored.Store(true)
 	}
 }
 
-// refusalOutcome returns the outcome to store for an error of a decision, and whether there is one.
+// refusalOutcome converts the error of a decision into an outcome. It reports false if the error is not a refusal.
 func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventstore.Outcome, bool) {
 	if !isRefusal(err) {
 		return eventstore.Outcome{}, false
@@ -210,7 +219,8 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 	return outcome, true
 }
 
-// isRefusal reports whether an error of a decision says something about the command, rather than about the moment.
+// isRefusal reports whether the error of a decision is a final answer to the command, rather than a temporary failure
+// or a bug in the caller.
 func isRefusal(err error) bool {
 	var store *storeError
 	if eventstore.IsRetryable(err) || IsTransient(err) || errors.As(err, &store) {
@@ -226,9 +236,10 @@ func isRefusal(err error) bool {
 	return true
 }
 
+// maxRefusalText limits the stored text and code of a refusal, in bytes.
 const maxRefusalText = 8 << 10
 
-// outcomeError turns a stored outcome into this call's error.
+// outcomeError marks the outcome as stored and returns the error that it represents, or nil for a success.
 func (k *commandKey) outcomeError(outcome eventstore.Outcome) error {
 	k.markStored(outcome)
 	switch outcome.Kind {

@@ -24,13 +24,13 @@ var (
 	withdrawn = eventstore.TypeOf[Withdrawn]("account.withdrawn")
 	catalog   = eventstore.NewCatalog(eventstore.TypeOf[Opened]("account.opened"), deposited, withdrawn)
 
-	// mergingAccounts are accounts whose commands may pass each other.
+	// mergingAccounts is the account type with merge rules.
 	mergingAccounts = aggregate.Define("account", Account.Evolve, catalog,
 		aggregate.Unaffected(deposited, deposited, withdrawn), aggregate.Unaffected(withdrawn, deposited),
 		aggregate.Refuses("funds", ErrFunds))
 )
 
-// otherProcess is what another process has: it does not wait for the lanes of this one.
+// otherProcess returns a repository that bypasses the per-stream queue, as one in another process does.
 func otherProcess(store aggregate.Store) *aggregate.Repository[Account, Event] {
 	return newAccounts(store, aggregate.WithoutLanes())
 }
@@ -40,10 +40,13 @@ func key(name string, opts ...aggregate.KeyOption) aggregate.HandleOption {
 }
 
 func mustNotDecide(t *testing.T) func(Account) ([]Event, error) {
-	return func(Account) ([]Event, error) { t.Error("decided"); return nil, errors.New("decided") }
+	return func(Account) ([]Event, error) {
+		t.Error("the decision ran unexpectedly")
+		return nil, errors.New("decided")
+	}
 }
 
-// differentDecision is the decision of a repeat. It may be made, but must not be stored.
+// differentDecision is the decision for duplicates. It may run, but its event must not be stored.
 func differentDecision(Account) ([]Event, error) { return []Event{Deposited{999}}, nil }
 
 type accountResult = aggregate.Result[Account]
@@ -55,15 +58,15 @@ func TestDuplicateReturnsFirstOutcome(t *testing.T) {
 	ctx := t.Context()
 	first := must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{100}.Decide, key("k")))
 	if first.Repeated || first.Version != 1 || first.Written != 1 || first.Attempts != 1 {
-		t.Errorf("first %+v", first)
+		t.Errorf("first call: got %+v, want 1 event written in 1 attempt", first)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Withdraw{30}.Decide))
 	again := must[accountResult](t)(newAccounts(store).Handle(ctx, "a", differentDecision, key("k")))
 	if !again.Repeated || again.Version != 1 || again.Written != 1 || again.State.Balance != 100 || again.Token.String() != first.Token.String() || again.StateErr != nil {
-		t.Errorf("repeat %+v, first %+v", again, first)
+		t.Errorf("duplicate: got %+v, want the first result %+v", again, first)
 	}
 	if len(store.appends) != 2 {
-		t.Errorf("%d appends", len(store.appends))
+		t.Errorf("got %d appends, want 2", len(store.appends))
 	}
 }
 
@@ -76,7 +79,7 @@ func TestDuplicateSucceedsWhenLoadFails(t *testing.T) {
 	store.read = func() error { return broken }
 	again, err := accounts.Handle(t.Context(), "a", differentDecision, key("k"))
 	if err != nil || !again.Repeated || again.Version != first.Version || !errors.Is(again.StateErr, broken) {
-		t.Errorf("%+v, %v", again, err)
+		t.Errorf("got %+v, %v, want a duplicate with StateErr set", again, err)
 	}
 }
 
@@ -93,21 +96,21 @@ func TestDuplicateReturnsStoredRefusal(t *testing.T) {
 	again, err := accounts.Handle(ctx, "a", differentDecision, key("k"))
 	var refused *aggregate.RefusedError
 	if !errors.As(err, &refused) || !errors.Is(err, ErrFunds) || !errors.Is(err, aggregate.ErrRefused) || refused.Code != "funds" || err.Error() != odd.Error() || !again.Repeated {
-		t.Errorf("%+v, %v", again, err)
+		t.Errorf("got %+v, %v, want the stored refusal with code funds", again, err)
 	}
-	// Not declared: the text remains.
+	// An undeclared error keeps only its text.
 	shelves := newShelves(store)
 	for range 2 {
 		_, err = shelves.Handle(ctx, "s", reserve("pen"), key("k2"))
 	}
 	if !errors.Is(err, aggregate.ErrRefused) || errors.Is(err, errOutOfStock) || err.Error() != errOutOfStock.Error() {
-		t.Errorf("undeclared: %v", err)
+		t.Errorf("undeclared error: got %v, want ErrRefused with the original text", err)
 	}
-	// Declared for the call.
+	// An error can be declared per call.
 	_, err = shelves.Handle(ctx, "s", reserve("pen"), key("k3"), aggregate.Refuses("stock", errOutOfStock))
 	_, again2 := shelves.Handle(ctx, "s", reserve("pen"), key("k3"), aggregate.Refuses("stock", errOutOfStock))
 	if err != errOutOfStock || !errors.Is(again2, errOutOfStock) {
-		t.Errorf("declared for the call: %v, then %v", err, again2)
+		t.Errorf("declared per call: got %v, then %v, want errOutOfStock twice", err, again2)
 	}
 	wantVersion(t, store, "s", 0)
 }
@@ -121,9 +124,9 @@ func TestOutcomeWithoutEventsIsStored(t *testing.T) {
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", Open{"bob"}.Decide))
 	again := must[accountResult](t)(accounts.Handle(t.Context(), "a", Open{"ada"}.Decide, key("k")))
 	if first.Version != 1 || first.Written != 0 || !again.Repeated || again.Version != 1 || again.State.Owner != "ada" {
-		t.Errorf("first %+v, again %+v", first, again)
+		t.Errorf("got %+v, then %+v, want no events and a duplicate at version 1", first, again)
 	}
-	// R-AC08 with a key: what moves in between is no conflict for a decision without events.
+	// R-AC08 with a key: a decision without events does not conflict with a concurrent write.
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		runs++
@@ -131,12 +134,12 @@ func TestOutcomeWithoutEventsIsStored(t *testing.T) {
 		return nil, nil
 	}, key("k2"))
 	if err != nil || runs != 1 || result.Attempts != 1 || result.Version != 2 {
-		t.Errorf("%d runs, %+v, %v", runs, result, err)
+		t.Errorf("got %d runs, %+v, %v, want 1 run at version 2", runs, result, err)
 	}
-	// A repeat has the state that it was decided on, not what came later.
+	// A duplicate returns the state that the original call saw, not a later one.
 	late := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, key("k2")))
 	if !late.Repeated || late.Version != 2 || late.State.Balance != 0 || late.Written != 0 {
-		t.Errorf("repeat %+v", late)
+		t.Errorf("duplicate: got %+v, want version 2 and balance 0", late)
 	}
 }
 
@@ -177,15 +180,15 @@ func TestKeysAreForOneRequestAndScope(t *testing.T) {
 	} {
 		repeated, err := handle(test.ctx, test.id, test.opts...)
 		if repeated != test.repeated || !errors.Is(err, test.err) {
-			t.Errorf("%d: repeated %v, %v", i, repeated, err)
+			t.Errorf("case %d: got repeated %v, %v, want %v, %v", i, repeated, err, test.repeated, test.err)
 		}
 	}
 	if _, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("")); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("an empty key: %v", err)
+		t.Errorf("empty key: got %v, want ErrInvalid", err)
 	}
 }
 
-// What says nothing about the command is not its outcome.
+// An error that is not a refusal is not stored as the command's outcome.
 func TestTransientErrorsAreNotStored(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -209,20 +212,20 @@ func TestTransientErrorsAreNotStored(t *testing.T) {
 		func() {
 			defer func() { _ = recover() }()
 			if _, err := accounts.Handle(t.Context(), "a", decide, k); err == nil {
-				t.Errorf("%d: no error", i)
+				t.Errorf("case %d: got success, want an error", i)
 			}
 		}()
 		if result, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, k); err != nil || result.Repeated {
-			t.Errorf("%d: %+v, %v: the first failure was remembered", i, result, err)
+			t.Errorf("case %d: got %+v, %v, want the retry to be executed", i, result, err)
 		}
 	}
 	_, err := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("v"), aggregate.IfVersion(eventstore.NoStream))
 	result, err2 := accounts.Handle(t.Context(), "a", Deposit{1}.Decide, key("v"), aggregate.IfVersion(eventstore.Exactly(10)))
 	if !errors.Is(err, aggregate.ErrVersion) || err2 != nil || result.Repeated {
-		t.Errorf("version: %v, then %+v, %v", err, result, err2)
+		t.Errorf("got %v, then %+v, %v, want ErrVersion, then a first execution", err, result, err2)
 	}
 	if aggregate.Transient(nil) != nil {
-		t.Error("no error became one")
+		t.Error("Transient(nil) is not nil")
 	}
 }
 
@@ -231,15 +234,15 @@ func TestRefusalTextIsSanitized(t *testing.T) {
 	accounts := newAccounts(newStub())
 	bad := errors.New("bad \x00 \xff " + strings.Repeat("é", 5000))
 	if _, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) { return nil, bad }, key("k")); err != bad {
-		t.Fatalf("%v", err)
+		t.Fatalf("got %v, want the decision's error", err)
 	}
 	_, err := accounts.Handle(t.Context(), "a", differentDecision, key("k"))
 	if !errors.Is(err, aggregate.ErrRefused) || len(err.Error()) > 8<<10 || !strings.HasSuffix(err.Error(), "é…") {
-		t.Errorf("%d bytes: %.40s", len(err.Error()), err)
+		t.Errorf("got %d bytes: %.40s, want a refusal truncated to 8 KiB", len(err.Error()), err)
 	}
 }
 
-// A refusal that could not be stored is not given to the caller as final.
+// If a refusal cannot be stored, the caller gets the store's error instead.
 func TestRefusalThatCannotBeStored(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -249,7 +252,7 @@ func TestRefusalThatCannotBeStored(t *testing.T) {
 	}
 	_, err := newAccounts(store).Handle(t.Context(), "a", Withdraw{1}.Decide, key("k"))
 	if !errors.Is(err, broken) || errors.Is(err, ErrFunds) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want only the store's error", err)
 	}
 }
 
@@ -275,11 +278,11 @@ func TestUnconfirmedAppendWithKeyIsResent(t *testing.T) {
 			}
 			result, err := newAccounts(store).Handle(t.Context(), "a", command, key("k"))
 			if err != want || result.Repeated || n != 2 || store.once.claims[0].Call != store.once.claims[1].Call {
-				t.Errorf("refused %v, stored %v: %+v, %v after %d appends", refused, stored, result, err, n)
+				t.Errorf("refused %v, stored %v: got %+v, %v after %d appends, want 2 appends with one call ID", refused, stored, result, err, n)
 			}
 		}
 	}
-	// Timeout, then retry: the caller never learns; the command is there, or it is not, and the retry is right.
+	// No append is ever confirmed, but the caller's retry finds the stored outcome.
 	store := newStub()
 	store.once.intercept = func(next onceFunc, _ eventstore.Claim, _ eventstore.Outcome) (eventstore.Outcome, error) {
 		_, _ = next()
@@ -290,11 +293,11 @@ func TestUnconfirmedAppendWithKeyIsResent(t *testing.T) {
 	}
 	result, err := newAccounts(store).Handle(t.Context(), "a", differentDecision, key("k"))
 	if err != nil || !result.Repeated || result.State.Balance != 7 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v, want a duplicate with balance 7", result, err)
 	}
 }
 
-// Another process carries the command out between this one's look and its append.
+// Another process executes the command between this call's decision and its append.
 func TestOutcomeOfAnotherProcessIsFound(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -310,24 +313,24 @@ func TestOutcomeOfAnotherProcessIsFound(t *testing.T) {
 		runs := 0
 		result, err := newAccounts(store).Handle(t.Context(), "a", func(a Account) ([]Event, error) {
 			if runs++; runs == 1 {
-				// Through another store value, which the gate of this process does not see as the same.
+				// Use another store value, so that the in-process key lock does not apply.
 				_, _ = newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", test.command, key("k"))
 			}
 			return test.decided(a)
 		}, key("k"))
 		if !errors.Is(err, test.want) || !result.Repeated || runs != 1 {
-			t.Errorf("%s: %+v, %v after %d runs", test.name, result, err, runs)
+			t.Errorf("%s: got %+v, %v after %d runs, want the other process's outcome after 1 run", test.name, result, err, runs)
 		}
 		if test.want == nil && (result.Version != 1 || result.State.Balance != 1) {
-			t.Errorf("%s: %+v", test.name, result)
+			t.Errorf("%s: got %+v, want version 1 and balance 1", test.name, result)
 		}
 		if events := len(streamOf(t, store, "a")); (events == 1) != (test.want == nil) {
-			t.Errorf("%s: %d events", test.name, events)
+			t.Errorf("%s: got %d events, want 1 only if the first call was accepted", test.name, events)
 		}
 	}
 }
 
-// otherProcessStore is a store as another process has it.
+// otherProcessStore wraps a stub, so that it looks like the store of another process.
 type otherProcessStore struct{ *stub }
 
 func streamOf(t *testing.T, store eventstore.StreamReader, id string) (events []eventstore.RecordedEvent) {
@@ -364,27 +367,27 @@ func TestKeysInTransactions(t *testing.T) {
 	first, err := aggregate.Transact(t.Context(), store, run(4), key("k"))
 	again, err2 := aggregate.Transact(t.Context(), store, run(4), key("k"))
 	if err != nil || err2 != nil || runs != 1 || first.Repeated || !again.Repeated || !bytes.Equal(again.Result, []byte("receipt 7")) || !bytes.Equal(first.Result, again.Result) {
-		t.Fatalf("%+v, %v, then %+v, %v after %d runs", first, err, again, err2, runs)
+		t.Fatalf("got %+v, %v, then %+v, %v after %d runs, want the same result twice after 1 run", first, err, again, err2, runs)
 	}
 	if again.Versions[mergingAccounts.Stream("a")] != 2 || again.Versions[mergingAccounts.Stream("b")] != 1 || again.Token.String() != first.Token.String() || !again.RecordedAt.Equal(first.RecordedAt) {
-		t.Errorf("%+v, want as in %+v", again, first)
+		t.Errorf("got %+v, want the versions, token and time of %+v", again, first)
 	}
 	_, err = aggregate.Transact(t.Context(), store, run(100), key("k2"))
 	_, err2 = aggregate.Transact(t.Context(), store, run(100), key("k2"), aggregate.Refuses("funds", ErrFunds))
 	var refused *aggregate.RefusedError
 	if err != ErrFunds || !errors.As(err2, &refused) || refused.Code != "funds" || !errors.Is(err2, ErrFunds) {
-		t.Errorf("refused: %v, then %v", err, err2)
+		t.Errorf("got %v, then %v, want ErrFunds, then its stored refusal", err, err2)
 	}
 	create := func(w *aggregate.Work) error { return accounts.In(w, "a").Create(Deposit{1}.Decide) }
 	_, err = aggregate.Transact(t.Context(), store, create, key("k3"))
 	_, err2 = aggregate.Transact(t.Context(), store, create, key("k3"))
 	var exists *aggregate.ExistsError
 	if !errors.As(err, &exists) || exists.Version != 2 || !errors.Is(err2, aggregate.ErrExists) || !errors.Is(err2, aggregate.ErrRefused) {
-		t.Errorf("exists: %v, then %v", err, err2)
+		t.Errorf("got %v, then %v, want an ExistsError, then its stored refusal", err, err2)
 	}
 	plain, err := aggregate.Transact(t.Context(), store, run(1))
 	if err != nil || string(plain.Result) != "receipt 7" {
-		t.Errorf("without a key: %+v, %v", plain, err)
+		t.Errorf("without a key: got %+v, %v, want the result that was set", plain, err)
 	}
 }
 
@@ -400,19 +403,19 @@ func TestKeyFromContext(t *testing.T) {
 		return must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{1}.Decide, opts...)).Repeated
 	}
 	if repeated(withKey()) || !repeated(withKey()) || !repeated(t.Context(), key("k", aggregate.InScope("s"))) {
-		t.Error("the key of the context is not that of the option")
+		t.Error("the same key differs between the context and the option")
 	}
 	if repeated(withKey(), key("other")) || !repeated(withKey(), key("other")) {
-		t.Error("the option does not win")
+		t.Error("the option does not override the context's key")
 	}
 	for range 2 {
 		if repeated(aggregate.ContextWithIdempotencyKey(withKey(), "")) {
-			t.Error("the empty key does not take the key away")
+			t.Error("an empty key does not remove the context's key")
 		}
 	}
 	run := func(w *aggregate.Work) error { return accounts.In(w, "b").Decide(Deposit{1}.Decide) }
 	if _, err := aggregate.Transact(withKey(), store, run); !errors.Is(err, eventstore.ErrReusedKey) {
-		t.Errorf("another operation under the same key: %v", err)
+		t.Errorf("another operation with the same key: got %v, want ErrReusedKey", err)
 	}
 }
 
@@ -425,28 +428,28 @@ func TestExpire(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		outcome, err := aggregate.Expire(ctx, store, "late", request)
 		if err != nil || outcome.Kind != eventstore.OutcomeExpired || outcome.Repeated != repeated {
-			t.Fatalf("%+v, %v", outcome, err)
+			t.Fatalf("got %+v, %v, want OutcomeExpired, repeated only the second time", outcome, err)
 		}
 	}
 	_, err := accounts.Handle(ctx, "a", differentDecision, key("late", request))
 	var expired *aggregate.ExpiredError
 	if !errors.As(err, &expired) || expired.Key != "late" || !errors.Is(err, aggregate.ErrExpired) {
-		t.Errorf("after it expired: %v", err)
+		t.Errorf("expired command: got %v, want an ExpiredError", err)
 	}
 	if _, err = accounts.Handle(ctx, "a", differentDecision, key("late")); !errors.Is(err, eventstore.ErrReusedKey) {
-		t.Errorf("another request: %v", err)
+		t.Errorf("another request: got %v, want ErrReusedKey", err)
 	}
 	must[accountResult](t)(accounts.Handle(ctx, "a", Deposit{1}.Decide, key("early", request)))
 	if outcome, err := aggregate.Expire(ctx, store, "early", request); err != nil || outcome.Kind != eventstore.OutcomeDone || !outcome.Repeated {
-		t.Errorf("after it ran: %+v, %v", outcome, err)
+		t.Errorf("Expire after the command: got %+v, %v, want a repeated OutcomeDone", outcome, err)
 	}
-	// While it is decided.
+	// The command expires during its decision.
 	_, err = accounts.Handle(ctx, "a", func(Account) ([]Event, error) {
 		_, err := aggregate.Expire(ctx, store, "both")
 		return []Event{Deposited{1}}, err
 	}, key("both"))
 	if !errors.Is(err, aggregate.ErrExpired) || len(streamOf(t, store, "a")) != 1 {
-		t.Errorf("expired meanwhile: %v", err)
+		t.Errorf("expired during the decision: got %v, want ErrExpired", err)
 	}
 	for _, opts := range [][]aggregate.HandleOption{{key("locked"), aggregate.Exclusive()}, {key("refused")}} {
 		_, err = accounts.Handle(ctx, "a", func(a Account) ([]Event, error) {
@@ -457,11 +460,11 @@ func TestExpire(t *testing.T) {
 			return []Event{Deposited{1}}, err
 		}, opts...)
 		if !errors.Is(err, aggregate.ErrExpired) || len(streamOf(t, store, "a")) != 1 {
-			t.Errorf("expired meanwhile, %d options: %v", len(opts), err)
+			t.Errorf("expired during the decision, %d options: got %v, want ErrExpired", len(opts), err)
 		}
 	}
 	if _, err := aggregate.Expire(ctx, store, ""); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("no key: %v", err)
+		t.Errorf("empty key: got %v, want ErrInvalid", err)
 	}
 }
 
@@ -473,7 +476,7 @@ func TestKeysRequireOnceAppender(t *testing.T) {
 	store := &plainStore{memory.New(memory.Config{})}
 	_, err := newAccounts(store).Handle(t.Context(), "a", differentDecision, key("k"))
 	if err == nil || !strings.Contains(err.Error(), "OnceAppender") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error that names OnceAppender", err)
 	}
 }
 
@@ -483,7 +486,7 @@ func TestRefusesPanicsOnInvalidArguments(t *testing.T) {
 		func() { aggregate.Refuses("", ErrFunds) }, func() { aggregate.Refuses("x", nil) }, func() { aggregate.Refuses("a\x00", ErrFunds) },
 	} {
 		if text := panicOf(f); !strings.HasPrefix(text, "aggregate: refuses") {
-			t.Errorf("%q", text)
+			t.Errorf("got panic %q, want one from Refuses", text)
 		}
 	}
 }
@@ -511,15 +514,15 @@ func TestCommandsAreObserved(t *testing.T) {
 		{Name: "handle account", Attempts: 1, Err: ErrFunds}, {Name: "transact", Attempts: 1},
 	}
 	if len(o.commands) != len(want) {
-		t.Fatalf("%+v", o.commands)
+		t.Fatalf("got %+v, want %+v", o.commands, want)
 	}
 	for i, c := range o.commands {
 		if c.Duration <= 0 || c.Duration > time.Minute {
-			t.Errorf("%d took %s", i, c.Duration)
+			t.Errorf("command %d: got the implausible duration %s", i, c.Duration)
 		}
 		c.Duration = 0
 		if c != want[i] {
-			t.Errorf("%d: %+v, want %+v", i, c, want[i])
+			t.Errorf("command %d: got %+v, want %+v", i, c, want[i])
 		}
 	}
 }

@@ -10,30 +10,30 @@ import (
 func TestKeyUsed(t *testing.T) {
 	store := memory.New(memory.Config{})
 	if aggregate.KeyUsed(t.Context()) {
-		t.Fatal("used without a key")
+		t.Fatal("KeyUsed is true without a key")
 	}
 	handle := aggregate.ContextWithIdempotencyKey(t.Context(), "k")
 	if aggregate.KeyUsed(handle) {
-		t.Fatal("used before anything was done")
+		t.Fatal("KeyUsed is true before any command")
 	}
 	accounts := newAccounts(store)
 	if _, err := accounts.Load(handle, "1"); err != nil || aggregate.KeyUsed(handle) {
-		t.Fatalf("used by a load, %v", err)
+		t.Fatalf("Load: got error %v or a used key, want neither", err)
 	}
 	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide, key("another")); err != nil || aggregate.KeyUsed(handle) {
-		t.Fatalf("used by a command with a key of its own, %v", err)
+		t.Fatalf("Handle with its own key: got error %v or a used context key, want neither", err)
 	}
 	if _, err := accounts.Handle(handle, "1", Deposit{1}.Decide); err != nil || !aggregate.KeyUsed(handle) {
-		t.Fatalf("not used by Handle, %v", err)
+		t.Fatalf("Handle: got error %v or an unused key, want neither", err)
 	}
 	transact := aggregate.ContextWithIdempotencyKey(handle, "l")
 	if aggregate.KeyUsed(transact) {
-		t.Fatal("a new key was used before it was there")
+		t.Fatal("KeyUsed is true for a new key")
 	}
 	if _, err := aggregate.Transact(transact, store, func(*aggregate.Work) error { return nil }); err != nil || !aggregate.KeyUsed(transact) {
-		t.Fatalf("not used by Transact, %v", err)
+		t.Fatalf("Transact: got error %v or an unused key, want neither", err)
 	}
 	if aggregate.KeyUsed(aggregate.ContextWithIdempotencyKey(handle, "")) {
-		t.Fatal("used, although the key was taken away")
+		t.Fatal("KeyUsed is true after the key was removed")
 	}
 }

@@ -10,21 +10,24 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// holdTimeout is how long a turn may last before the next begins beside it.
+// holdTimeout is how long a command may hold a stream's queue or an idempotency key before the next one starts anyway.
 const holdTimeout = time.Second
 
-// WithoutLanes lets the commands of a repository on one stream run side by side, as those of different processes do,
-// instead of one after the other with all that this process has for the stream. Each still decides on what is stored, or again.
+// WithoutLanes turns off the per-stream queue for a repository. Its commands on one aggregate then run concurrently, as
+// those of different processes do. Conflicts are still detected and retried.
+//
+// By default, a process runs the commands on one aggregate in arrival order, across all repositories on the same store
+// value. The queue only avoids conflicts, and correctness does not depend on it. A command that runs for longer than a
+// second stops blocking the next one, so a nested command on the same aggregate is delayed by that second.
 func WithoutLanes() Option {
 	return optionFunc(func(c *repositoryConfig) { c.noQueues = true })
 }
 
-// keyedMutex lets those who name the same key go one after the other, in the order in which they came. It is a courtesy that
-// saves work, never a lock that something depends on: who has had the turn for longer than patience loses it to the next
-// in line. So a command that is given from within another one on the same key cannot hang for ever, and what is slow
-// gains one companion in each such time, not all that wait.
+// keyedMutex serializes callers that lock the same key, in FIFO order. It only avoids wasted work, and correctness must
+// not depend on it: a holder that exceeds timeout loses the lock to the next waiter. A nested command on the same key
+// therefore cannot deadlock, and a slow holder admits one waiter per timeout instead of all at once.
 //
-// It takes memory only for keys in use, and is safe for concurrent use.
+// It uses memory only for keys in use, and is safe for concurrent use.
 type keyedMutex[K comparable] struct {
 	timeout time.Duration
 
@@ -32,21 +35,22 @@ type keyedMutex[K comparable] struct {
 	queues map[K]*waitQueue
 }
 
-// waitQueue is who has the turn, and who waits.
+// waitQueue has the holder and the waiters of one key.
 type waitQueue struct {
 	holder  *ticket
-	since   time.Time
+	since   time.Time // when holder got the lock
 	waiting []*ticket
 }
 
-// ticket is one who came. Its channel is closed when its turn has come.
+// ticket identifies one caller of lock. granted is closed when a waiting caller gets the lock. It is nil if the caller
+// did not wait.
 type ticket struct{ granted chan struct{} }
 
 func newKeyedMutex[K comparable](timeout time.Duration) *keyedMutex[K] {
 	return &keyedMutex[K]{timeout: timeout, queues: map[K]*waitQueue{}}
 }
 
-// enter waits until it is the caller's turn, which the caller leaves. Waiting ends with ctx, whose error comes back then.
+// lock waits for the key, and returns the ticket to pass to unlock. It returns the context's error if ctx ends first.
 func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
 	own, first := m.enqueue(key)
 	if first {
@@ -67,7 +71,7 @@ func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
 	}
 }
 
-// tryLock takes the turn if nobody has it; else it returns nil.
+// tryLock locks the key if it is free, and returns nil otherwise.
 func (m *keyedMutex[K]) tryLock(key K) *ticket {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -93,7 +97,8 @@ func (m *keyedMutex[K]) enqueue(key K) (own *ticket, first bool) {
 	return own, false
 }
 
-// leave ends a turn; leaving again, or after the turn was lost, is harmless. open lets all that wait go at once.
+// unlock passes the key to the next waiter or, with wakeAll, releases all waiters at once. It does nothing if the
+// ticket does not hold the lock.
 func (m *keyedMutex[K]) unlock(key K, own *ticket, wakeAll bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,7 +116,7 @@ func (m *keyedMutex[K]) unlock(key K, own *ticket, wakeAll bool) {
 	delete(m.queues, key)
 }
 
-// cancel leaves the line, or the turn that came in the same moment.
+// cancel removes a waiter. If the waiter was granted the lock at the same moment, cancel passes the lock on.
 func (m *keyedMutex[K]) cancel(key K, own *ticket) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -125,7 +130,7 @@ func (m *keyedMutex[K]) cancel(key K, own *ticket) {
 	}
 }
 
-// hurry passes the turn on when it has lasted too long, and returns the time until the next look.
+// preempt passes the lock on if its holder has exceeded the timeout. It returns the time until the next check.
 func (m *keyedMutex[K]) preempt(key K) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -150,16 +155,16 @@ func (m *keyedMutex[K]) grantNext(key K, q *waitQueue) {
 	close(q.holder.granted)
 }
 
-// queueKey is the way to one stream of a store.
+// queueKey identifies the queue of one stream in a store.
 type queueKey struct {
 	store  any
 	stream eventstore.StreamID
 }
 
-// streamQueues are the commands of this process that are on their way to a stream, through whichever repository.
+// streamQueues serializes the commands of this process per stream, across all repositories.
 var streamQueues = newKeyedMutex[queueKey](holdTimeout)
 
-// lockQueues takes the lanes, one after the other.
+// lockQueues locks all keys in the given order. After an error it holds none of them.
 func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKey) (unlock func(), err error) {
 	held := make([]*ticket, 0, len(keys))
 	unlock = func() {
@@ -178,7 +183,7 @@ func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKe
 	return unlock, nil
 }
 
-// enterQueues takes the lanes that the command is known to need, unless it has them.
+// enterQueues enters the queues that the command is known to need, unless it already holds them.
 func (c *command) enterQueues(ctx context.Context) error {
 	if slices.Equal(c.keys, c.heldQueues) {
 		return nil
@@ -187,7 +192,7 @@ func (c *command) enterQueues(ctx context.Context) error {
 	keys := slices.Clone(c.keys)
 	unlock, err := lockQueues(ctx, streamQueues, keys)
 	if err != nil {
-		return fmt.Errorf("aggregate: %s: wait for the commands before it: %w", c.operation, err)
+		return fmt.Errorf("aggregate: %s: wait for earlier commands: %w", c.operation, err)
 	}
 	c.releaseQueues, c.heldQueues = unlock, keys
 	return nil

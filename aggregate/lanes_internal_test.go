@@ -43,27 +43,27 @@ func TestKeyedMutexIsFIFO(t *testing.T) {
 				mu.Lock()
 				order = append(order, i)
 				if inside++; inside != 1 {
-					t.Errorf("%d at once", inside)
+					t.Errorf("got %d concurrent holders, want 1", inside)
 				}
 				mu.Unlock()
-				time.Sleep(10 * time.Millisecond) // of the bubble
+				time.Sleep(10 * time.Millisecond) // synctest's fake clock
 				mu.Lock()
 				inside--
 				mu.Unlock()
 				locks.unlock("a", own, false)
-				locks.unlock("a", own, true) // more are harmless
+				locks.unlock("a", own, true) // a second unlock does nothing
 			}()
-			synctest.Wait() // it stands in line
+			synctest.Wait() // the goroutine is now queued
 		}
 		locks.unlock("a", held, false)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if len(order) != 20 || !slices.IsSorted(order) {
-			t.Errorf("order %v", order)
+			t.Errorf("got order %v, want 0 to 19", order)
 		}
 		locks.unlock("b", other, false)
 		if n := locks.size(); n != 0 {
-			t.Errorf("%d keys are remembered when nobody waits", n)
+			t.Errorf("got %d keys after the last unlock, want 0", n)
 		}
 	})
 }
@@ -86,19 +86,19 @@ func TestKeyedMutexPreemptsSlowHolder(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		for i, d := range entered { // one joins in each second, not all at once
+		for i, d := range entered { // one waiter is admitted per second
 			if want := time.Duration(i+1) * time.Second; d < want || d > want+10*time.Millisecond {
-				t.Errorf("%d entered after %s, want %s", i, d, want)
+				t.Errorf("waiter %d got the lock after %s, want %s", i, d, want)
 			}
 		}
-		locks.unlock("a", held, true) // lost long ago: it must not end another's turn
+		locks.unlock("a", held, true) // a preempted holder must not release the current holder's lock
 		locks.unlock("a", all[0], false)
 		if locks.tryLock("a") != nil {
-			t.Error("who had lost the turn gave away another's")
+			t.Error("a preempted holder released the current holder's lock")
 		}
 		locks.unlock("a", all[2], false)
 		if n := locks.size(); n != 0 {
-			t.Errorf("%d keys are remembered", n)
+			t.Errorf("got %d keys after the last unlock, want 0", n)
 		}
 	})
 }
@@ -128,16 +128,15 @@ func TestKeyedMutexWaitEndsWithContext(t *testing.T) {
 			}
 		}
 		if len(errs) != 5 {
-			t.Errorf("%d gave up", len(errs))
+			t.Errorf("got %d waiters that timed out, want 5", len(errs))
 		}
 		locks.unlock("a", held, false)
 		if n := locks.size(); n != 0 {
-			t.Errorf("%d keys are remembered", n)
+			t.Errorf("got %d keys after the last unlock, want 0", n)
 		}
 	})
 }
 
-// When there is nothing to wait for any more, all go at once.
 func TestKeyedMutexWakesAllWaiters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -159,15 +158,15 @@ func TestKeyedMutexWakesAllWaiters(t *testing.T) {
 		}
 		synctest.Wait()
 		locks.unlock("a", held, true)
-		all.Wait() // all have entered, none has left
+		all.Wait() // every lock call has returned, and no waiter has unlocked
 		if n := locks.size(); n != 0 {
-			t.Errorf("%d keys are remembered", n)
+			t.Errorf("got %d keys after waking all waiters, want 0", n)
 		}
 		close(start)
 	})
 }
 
-// A turn that comes in the very moment in which its owner gives up goes to the next.
+// If a waiter is granted the lock just as it cancels, the lock passes to the next waiter.
 func TestKeyedMutexSurvivesCanceledWaiters(t *testing.T) {
 	t.Parallel()
 	locks := newKeyedMutex[int](time.Hour)
@@ -184,7 +183,7 @@ func TestKeyedMutexSurvivesCanceledWaiters(t *testing.T) {
 	}
 	all.Wait()
 	if n := locks.size(); n != 0 {
-		t.Errorf("%d keys are remembered", n)
+		t.Errorf("got %d keys after the last unlock, want 0", n)
 	}
 }
 
@@ -199,15 +198,15 @@ func TestLockQueuesTakesAllOrNone(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := lockQueues(ctx, queues, []queueKey{a, b}); !errors.Is(err, context.Canceled) || queues.size() != 1 {
-		t.Errorf("%v, %d lanes are taken", err, queues.size())
+		t.Errorf("got %v with %d queues held, want context.Canceled and 1", err, queues.size())
 	}
 	unlockB()
 	unlockBoth, err := lockQueues(t.Context(), queues, []queueKey{a, b})
 	if err != nil || queues.size() != 2 {
-		t.Fatalf("%v, %d lanes", err, queues.size())
+		t.Fatalf("got %v with %d queues held, want 2", err, queues.size())
 	}
 	unlockBoth()
 	if queues.size() != 0 {
-		t.Errorf("%d lanes are taken", queues.size())
+		t.Errorf("got %d queues held, want 0", queues.size())
 	}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// An account as one machine that does one thing after the other. What commands that ran at once have answered must be
-// what this machine answers in some order in which no command comes before one that had ended when it began.
+// This file checks linearizability. The results of concurrent commands must match those of a sequential model, in some
+// order that keeps each command after all commands that ended before it began.
 
-// order is a command: take so much and put so much, or be refused.
+// order is a command that withdraws take and deposits put. It is refused if take exceeds the balance.
 type order struct {
 	take, put int64
 	key       string
@@ -42,9 +42,9 @@ func (o order) Decide(a Account) (events []Event, _ error) {
 
 type answer struct {
 	accepted         bool
-	version, balance int64 // after it, or on which it was refused; -1: not told
+	version, balance int64 // after the command, or as loaded for a refusal; -1 if unknown
 	repeated         bool
-	unsure           bool // an earlier call with the key may have been the first
+	unsure           bool // an earlier attempt with the same key may have taken effect
 }
 
 type modelState struct {
@@ -90,7 +90,7 @@ func (a answer) matches(version, balance int64) bool {
 	return (a.version < 0 || a.version == version) && (a.balance < 0 || a.balance == balance)
 }
 
-// answerOf is what a call of Handle has answered.
+// answerOf converts the result of Handle into an answer. It returns an error if the command has no known outcome.
 func answerOf(result accountResult, err error) (answer, error) {
 	a := answer{accepted: err == nil, version: int64(result.Version), balance: result.State.Balance, repeated: result.Repeated}
 	switch {
@@ -111,7 +111,7 @@ func answerOf(result accountResult, err error) (answer, error) {
 // clock orders calls and returns.
 type clock struct{ now atomic.Int64 }
 
-// linearizable reports whether a history of one account is one of the machine's.
+// linearizable reports whether the history of one account matches the sequential model.
 func linearizable(t interface{ Fatalf(string, ...any) }, history []porcupine.Operation) bool {
 	switch porcupine.CheckOperationsTimeout(accountModel, history, time.Minute) {
 	case porcupine.Ok:
@@ -119,11 +119,11 @@ func linearizable(t interface{ Fatalf(string, ...any) }, history []porcupine.Ope
 	case porcupine.Illegal:
 		return false
 	}
-	t.Fatalf("no answer in time about %d operations", len(history))
+	t.Fatalf("checking %d operations timed out", len(history))
 	return false
 }
 
-// runConcurrently executes orders on one account so that all have decided before any appends.
+// runConcurrently executes orders on one account, and makes all of them decide before any appends.
 func runConcurrently(repositories []*aggregate.Repository[Account, Event], c *clock, orders []order) (history []porcupine.Operation, merged int, _ error) {
 	var mu sync.Mutex
 	var all, decided sync.WaitGroup
@@ -132,7 +132,7 @@ func runConcurrently(repositories []*aggregate.Repository[Account, Event], c *cl
 	for i, o := range orders {
 		all.Go(func() {
 			arrived := sync.OnceFunc(decided.Done)
-			defer arrived() // a repeat decides nothing
+			defer arrived() // a duplicate may never decide
 			var opts []aggregate.HandleOption
 			if o.key != "" {
 				opts = append(opts, key(o.key))
@@ -156,7 +156,7 @@ func runConcurrently(repositories []*aggregate.Repository[Account, Event], c *cl
 	return history, merged, errors.Join(errs...)
 }
 
-// unqueuedRepositories returns repositories whose commands meet, for processes of their own.
+// unqueuedRepositories returns n repositories whose commands can conflict, as those of separate processes do.
 func unqueuedRepositories(store aggregate.Store, typ *aggregate.Type[Account, Event], n int, opts ...aggregate.Option) (all []*aggregate.Repository[Account, Event]) {
 	for range n {
 		all = append(all, aggregate.NewRepository(store, typ, append([]aggregate.Option{
@@ -166,8 +166,8 @@ func unqueuedRepositories(store aggregate.Store, typ *aggregate.Type[Account, Ev
 	return all
 }
 
-// Merged execution accepts, refuses and ends as a serial one does: for random histories and commands, with duplicates of
-// keys, and with and without a cache.
+// Merged commands give the same results as a serial execution. The test uses random commands and duplicates, with and
+// without a cache.
 func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 	t.Parallel()
 	merges := 0
@@ -220,20 +220,20 @@ func TestMergedExecutionEqualsASerialOne(t *testing.T) {
 				r.Fatal(err)
 			}
 			if end = end.Evolve(payload.(Event)); end.Balance < 0 {
-				r.Fatalf("balance %d after version %d", end.Balance, e.Version)
+				r.Fatalf("got the negative balance %d at version %d", end.Balance, e.Version)
 			}
 		}
 		loaded, err := repositories[0].Load(context.Background(), "a")
 		if err != nil || loaded.State != end {
-			r.Fatalf("loaded %+v, %v; the events say %+v", loaded, err, end)
+			r.Fatalf("got %+v, %v, want the replayed state %+v", loaded, err, end)
 		}
 	})
 	if merges == 0 {
-		t.Error("nothing was ever merged")
+		t.Error("no command was merged, so the test proves nothing")
 	}
 }
 
-// The control: a wrong direction is noticed by what the property test looks at.
+// As a control, the linearizability check must reject a wrong Unaffected rule.
 func TestModelDetectsWrongUnaffectedRule(t *testing.T) {
 	t.Parallel()
 	wrong := aggregate.Define("account", Account.Evolve, catalog, aggregate.Unaffected(withdrawn, deposited, withdrawn))

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// Loaded is the state of an aggregate at a version. It belongs to the caller.
+// Loaded is the state of an aggregate at a version. The caller owns the state.
 type Loaded[S any] struct {
 	State   S
 	Version eventstore.Version
@@ -24,7 +24,7 @@ type Loaded[S any] struct {
 // Exists reports whether the aggregate has events.
 func (l Loaded[S]) Exists() bool { return l.Version > 0 }
 
-// LoadOption changes one call of [Repository.Load].
+// LoadOption configures one call of [Repository.Load].
 type LoadOption func(*loadConfig)
 
 type loadConfig struct {
@@ -33,8 +33,8 @@ type loadConfig struct {
 	replay bool
 }
 
-// AtVersion loads the state as it was after the event with version v; 0 is the state before the first. A version that
-// the stream has not reached is an [*eventstore.InvalidError]. Snapshots are not used.
+// AtVersion loads the state after the event with version v, without using snapshots. Version 0 is the state before the
+// first event. A version that the stream has not reached is an [*eventstore.InvalidError].
 func AtVersion(v eventstore.Version) LoadOption {
 	return func(c *loadConfig) { c.at = &v }
 }
@@ -50,16 +50,20 @@ func AsOf(t time.Time) LoadOption {
 	return func(c *loadConfig) { c.asOf = &t }
 }
 
-// FromEvents loads by folding every event, without a snapshot. Comparing its result with that of a plain Load at the
-// same version shows whether the snapshots tell the truth.
+// FromEvents loads the state by folding every event, without using snapshots or the cache. To verify a snapshot,
+// compare the result with that of a plain Load at the same version.
 func FromEvents() LoadOption { return func(c *loadConfig) { c.replay = true } }
 
-// Load returns the current state of the aggregate id. An aggregate without events has the zero state and version 0;
-// that is no error, see [Loaded.Exists]. Nothing is locked: by the time Load returns, the aggregate may have moved on.
-// To decide on a state, use Handle or Transact.
+// Load returns the current state of an aggregate. An aggregate without events has the zero state and version 0, which
+// is not an error; see [Loaded.Exists]. Load takes no lock, so the state may be stale when it returns. To act on a
+// state, use [Repository.Handle] or [Transact].
 //
-// Errors: an [*eventstore.InvalidError] for an id that cannot be one, an [*eventstore.UnknownTypeError] or
-// [*eventstore.DecodeError] for an event that today's code does not know, and what the store reports.
+// Besides errors of the store, Load returns:
+//
+//   - [*eventstore.InvalidError] for an invalid ID.
+//   - [*eventstore.UnknownTypeError] for an event that is not in the catalog. Deploy a release that knows the event.
+//   - [eventstore.ErrNewerVersion] for an event that a newer release wrote. Send the request to a newer process.
+//   - [*eventstore.DecodeError] for an event that this release cannot decode.
 func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOption) (Loaded[S], error) {
 	var config loadConfig
 	for _, opt := range opts {
@@ -86,35 +90,36 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 	return Loaded[S]{State: state.state, Version: state.version}, nil
 }
 
-// loaded is what is known of an aggregate before it decides.
+// loaded is the result of a load, before any decision.
 type loaded[S any] struct {
 	state S
 	stateInfo
-	// resumePoint is the state as it was read, when that is at hand without further work; see aside.
+	// resumePoint is a copy of state, if the load already has one. See newResumePoint.
 	resumePoint *resumePoint[S]
-	// folded is how many events this load folded; cached: into a state from memory.
-	folded int
-	cached bool
+	folded      int  // the number of events that this load folded
+	cached      bool // the load started from a resume point
 }
 
-// stateInfo is how a state came about.
+// stateInfo describes how a state was loaded. The cache and the snapshot policy use it.
 type stateInfo struct {
 	version eventstore.Version
-	// lastID is the id of the event at version.
+	// lastID is the ID of the event at version.
 	lastID uuid.UUID
-	// snapshot is the version of the last snapshot that is known to be of use; 0: none.
+	// snapshot is the version of the latest snapshot that is known to be usable, or 0.
 	snapshot eventstore.Version
-	// snapshotAt is when it was taken; without one, when the first event was recorded.
+	// snapshotAt is when that snapshot was taken. Without a snapshot, it is when the first event was recorded.
 	snapshotAt time.Time
-	// replayed is the most events that a load has folded since the snapshot.
+	// replayed is the largest number of events that one load has folded since the snapshot.
 	replayed int
-	// types are those of the events since the snapshot, each once. The slice is shared and never changed.
+	// types is the set of event types since the snapshot. The slice is shared and must not be modified.
 	types []string
-	// unusable: a snapshot is there that does not belong to the stream or cannot be read, and is in the way.
+	// unusable is set if a stored snapshot is unreadable or does not match the stream, and must be deleted.
 	unusable bool
-	// generation is when the load began; see eras. seen is how many snapshots were stored by then.
-	generation, snapshotCount uint64
-	// erasures is the count of forgotten subjects when the load began.
+	// generation is the cache generation when the load began.
+	generation uint64
+	// snapshotCount is the number of snapshots that the queue had stored when the load began.
+	snapshotCount uint64
+	// erasures is the store's erasure count when the load began.
 	erasures uint64
 }
 
@@ -122,7 +127,7 @@ func (t stateInfo) endsWith(e eventstore.RecordedEvent) bool {
 	return e.Version == t.version && e.ID == t.lastID
 }
 
-// withType adds a name to a set of few, which may be shared.
+// withType adds name to a small set. It does not modify types, which may be shared.
 func withType(types []string, name string) []string {
 	if slices.Contains(types, name) {
 		return types
@@ -130,11 +135,13 @@ func withType(types []string, name string) []string {
 	return append(slices.Clip(types), name)
 }
 
-// load returns the current state: from memory if it still stands, else from a snapshot, else from the events.
+// load returns the current state. It starts from the cache if possible, then from a snapshot, then from the first
+// event.
 func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
 	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) { return r.read(ctx, stream) })
 }
 
+// read is load without the span and the observation.
 func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID) (state loaded[S], err error) {
 	erasures, err := r.countErasures(ctx)
 	if err != nil {
@@ -143,7 +150,7 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	generation, eventsOnly := r.generations.begin(stream)
 	if r.cache != nil && !eventsOnly {
 		if from, ok := r.cache.get(stream); ok {
-			from.generation = generation // what was not thrown away then is as good as loaded now
+			from.generation = generation // the entry has survived all drops so far
 			var valid bool
 			if state, valid, err = r.resume(ctx, stream, from); err == nil && valid {
 				r.cacheLoaded(stream, &state)
@@ -172,7 +179,8 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	return state, nil
 }
 
-// observeLoad runs load inside a span and reports it. promised is true if the snapshot policy applies to it.
+// observeLoad runs load inside a span and reports it to the observer. If policyApplies, it also reports by how many
+// events the load exceeded the snapshot policy's bound.
 func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.StreamID, policyApplies bool,
 	load func(context.Context) (loaded[S], error)) (state loaded[S], err error) {
 	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
@@ -247,14 +255,15 @@ func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamI
 	return state, err
 }
 
-// fold folds events into state. Their versions must continue that of state.
+// fold folds events into state. The first event must directly follow the version of state.
 func (r *Repository[S, E]) fold(state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) error {
 	_, err := r.foldAfter(state, stream, events, nil, nil)
 	return err
 }
 
-// foldAfter is fold for events that begin with the last event of state. isLast recognizes that event; found is false if
-// it is missing. each sees the current type of every folded event. Both functions may be nil.
+// foldAfter is like fold, but events begins with the last event that state already includes. isLast recognizes that
+// event, and found is false if it is missing. each is called with the upcast type of every folded event. Both functions
+// may be nil.
 func (r *Repository[S, E]) foldAfter(
 	state *loaded[S], stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error],
 	isLast func(eventstore.RecordedEvent) bool, each func(eventType string),
@@ -277,10 +286,10 @@ func (r *Repository[S, E]) foldAfter(
 	return found, nil
 }
 
-// foldOne folds a stored event. It counts as one version, also if it is split or retired.
+// foldOne folds a stored event. The event counts as one version, even if an upcaster splits or retires it.
 func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID, recorded eventstore.RecordedEvent, each func(string)) error {
 	if recorded.Version != state.version+1 {
-		// Going on would decide on a state that never was.
+		// Skipping an event would produce a state that never existed.
 		return fmt.Errorf("stream %q has version %d where %d must follow: its history is not complete", stream, recorded.Version, state.version+1)
 	}
 	apply := func(eventType string, event E) {

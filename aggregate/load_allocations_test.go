@@ -24,7 +24,7 @@ func TestLoadAllocatesOnlyInterfaceValues(t *testing.T) {
 	}
 }
 
-// allocationsPerFold leaves out the allocations of the store.
+// allocationsPerFold returns a load's allocations per event, excluding those of the store.
 func allocationsPerFold[E any](t *testing.T, event E) float64 {
 	const events = 1000
 	store := memory.New(memory.Config{})
@@ -39,7 +39,7 @@ func allocationsPerFold[E any](t *testing.T, event E) float64 {
 	})
 	load := testing.AllocsPerRun(10, func() {
 		if got, err := points.Load(t.Context(), "1"); err != nil || got.State != events {
-			t.Fatalf("loaded %+v, %v", got, err)
+			t.Fatalf("got %+v, %v, want state %d", got, err, events)
 		}
 	})
 	return (load - read) / events

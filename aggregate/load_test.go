@@ -19,25 +19,25 @@ func TestLoad(t *testing.T) {
 	ctx := t.Context()
 	missing := must[aggregate.Loaded[shelf]](t)(shelves.Load(ctx, "a"))
 	if missing.Exists() || missing.Version != 0 || missing.State.Seen != 0 {
-		t.Errorf("missing: %+v", missing)
+		t.Errorf("missing aggregate: got %+v, want the zero state at version 0", missing)
 	}
 	must[aggregate.Result[shelf]](t)(shelves.Handle(ctx, "a", stock("pen", "pen", "ink")))
 	for version, pens := range []int{0, 1, 2, 2} {
 		got := must[aggregate.Loaded[shelf]](t)(shelves.Load(ctx, "a", aggregate.AtVersion(eventstore.Version(version))))
 		if int(got.Version) != version || got.State.Seen != version || got.State.Stock["pen"] != pens {
-			t.Errorf("at %d: %+v", version, got)
+			t.Errorf("AtVersion(%d): got %+v, want %d pens", version, got, pens)
 		}
 	}
 	for _, bad := range []eventstore.Version{-1, 4} {
 		_, err := shelves.Load(ctx, "a", aggregate.AtVersion(bad))
 		var invalid *eventstore.InvalidError
 		if !errors.As(err, &invalid) || invalid.Field != "AtVersion" || invalid.Remedy == "" {
-			t.Errorf("at %d: %v", bad, err)
+			t.Errorf("AtVersion(%d): got %v, want an InvalidError with a remedy", bad, err)
 		}
 	}
 	for _, opts := range [][]aggregate.LoadOption{nil, {aggregate.AtVersion(0)}, {aggregate.FromEvents()}} {
 		if _, err := shelves.Load(ctx, "", opts...); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("empty id: %v", err)
+			t.Errorf("empty ID: got %v, want ErrInvalid", err)
 		}
 	}
 	other, err := shelfCatalog.Encode(stocked{"pen"})
@@ -50,14 +50,14 @@ func TestLoad(t *testing.T) {
 	}
 	var unknown *eventstore.UnknownTypeError
 	if _, err := shelves.Load(ctx, "a"); !errors.As(err, &unknown) || unknown.Version != 4 {
-		t.Errorf("unknown type: %v", err)
+		t.Errorf("got %v, want an UnknownTypeError at version 4", err)
 	}
 	if got, err := shelves.Load(ctx, "a", aggregate.AtVersion(3)); err != nil || got.Version != 3 {
-		t.Errorf("before the unknown type: %+v, %v", got, err)
+		t.Errorf("load before the unknown event: got %+v, %v, want version 3", got, err)
 	}
 }
 
-// gappedStore leaves out the second event of every stream.
+// gappedStore omits the second event of every stream.
 type gappedStore struct{ *stub }
 
 func (h gappedStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
@@ -76,7 +76,7 @@ func TestLoadRejectsVersionGap(t *testing.T) {
 	must[aggregate.Result[shelf]](t)(newShelves(store).Handle(t.Context(), "a", stock("pen", "pen", "ink")))
 	shelves := newShelves(gappedStore{store})
 	if _, err := shelves.Load(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "has version 3 where 2 must follow") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about the missing version", err)
 	}
 	if _, err := shelves.Handle(t.Context(), "a", stock("pen")); err == nil {
 		t.Error("a decision was made on an incomplete history")
@@ -122,16 +122,16 @@ func TestDefinePanicsOnInvalidArguments(t *testing.T) {
 		text := panicOf(test.define)
 		for _, want := range append(test.texts, "aggregate: ") {
 			if !strings.Contains(text, want) {
-				t.Errorf("%s: panic %q does not say %q", test.name, text, want)
+				t.Errorf("%s: got panic %q, want it to contain %q", test.name, text, want)
 			}
 		}
 	}
 	counts := aggregate.Define("count", single, eventstore.NewCatalog(eventstore.TypeOf[foreign]("count.up")))
 	if got := counts.Fold(1, foreign{}, foreign{}); got != 3 {
-		t.Errorf("folded to %d", got)
+		t.Errorf("Fold = %d, want 3", got)
 	}
 	if counts.Category() != "count" || counts.Stream("7").String() != "count-7" || counts.Catalog() == nil {
-		t.Errorf("type %+v", counts)
+		t.Errorf("got type %+v, want category count with a catalog", counts)
 	}
 }
 

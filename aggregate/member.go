@@ -7,34 +7,33 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Member is one aggregate in a [Work]; [Repository.In] makes it. Like the Work, it is for one goroutine, and over when
-// the run is.
+// Member is one aggregate in a unit of work. Get one from [Repository.In]. Like its [Work], it is not safe for
+// concurrent use, and is valid only until the function passed to [Transact] returns.
 //
-// Once a method has failed because of the store, the Work cannot succeed any more: Transact returns that error, or runs
-// the work again, whatever run makes of it.
+// After a method has failed with a store error, the unit of work cannot succeed. Transact retries or returns that
+// error, even if the function ignores it.
 type Member[S, E any] struct {
 	m   *typedMember[S, E]
 	err error
 }
 
-// In returns the aggregate id as a member of w. Asking twice gives the same member. Nothing is read until it is needed;
-// [Repository.Preload] reads several aggregates at once.
+// In returns an aggregate as a member of the unit of work w. Calling it again with the same ID returns the same member.
+// The aggregate is loaded on first use; [Repository.Preload] loads several at once.
 //
-// The member's methods return an error that matches [ErrMisuse] when w belongs to another store than r, when w is over,
-// or when another repository has taken part in w with the same aggregate: two of them could not see each other's
-// decisions.
+// The member's methods return [ErrMisuse] if w has ended or uses a different store than r. They also do if w already
+// uses the aggregate through another repository, because the two could not see each other's decisions.
 func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] {
 	stream := r.typ.Stream(id)
 	if w.ended.Load() {
-		return Member[S, E]{err: misuse("%s was asked for after the run of the work was over: use a Work only inside its run", stream)}
+		return Member[S, E]{err: misuse("%s was requested after the unit of work ended: use a Work only inside the function passed to Transact", stream)}
 	}
 	if w.store != r.store { // NewRepository has checked that r.store is comparable
-		return Member[S, E]{err: w.fail(misuse("%s belongs to a repository on another store than the work: one append cannot span both", stream))}
+		return Member[S, E]{err: w.fail(misuse("%s belongs to another store: use one store for the whole unit of work", stream))}
 	}
 	if known, found := w.members[stream]; found {
 		m, ok := known.(*typedMember[S, E])
 		if !ok || m.repository != r {
-			return Member[S, E]{err: w.fail(misuse("%s takes part through two repositories: use one repository for it", stream))}
+			return Member[S, E]{err: w.fail(misuse("%s is used through two repositories: use one repository per aggregate", stream))}
 		}
 		return Member[S, E]{m: m}
 	}
@@ -44,10 +43,10 @@ func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] {
 	return Member[S, E]{m: m}
 }
 
-// State returns the state of the aggregate with everything that the work has decided for it so far, reading it first
-// if need be. The zero state of an aggregate without events is no error; see Version.
+// State returns the aggregate's state, including the events decided so far in this unit of work. It loads the aggregate
+// if necessary. An aggregate without events has the zero state; see [Member.Version].
 //
-// The state is a value, but maps and slices in it are those that the next decision sees: they must not be changed.
+// Do not modify maps or slices of the state, because later decisions share them.
 func (m Member[S, E]) State() (S, error) {
 	if err := m.ready(true); err != nil {
 		var none S
@@ -57,8 +56,8 @@ func (m Member[S, E]) State() (S, error) {
 	return m.m.state, nil
 }
 
-// Version returns the version that the aggregate will have when the work succeeds as it stands, reading the aggregate
-// first if need be. 0 means that it does not exist.
+// Version returns the aggregate's version, including the events decided so far in this unit of work. It loads the
+// aggregate if necessary. Version 0 means that the aggregate does not exist.
 func (m Member[S, E]) Version() (eventstore.Version, error) {
 	if err := m.ready(true); err != nil {
 		return 0, err
@@ -67,9 +66,9 @@ func (m Member[S, E]) Version() (eventstore.Version, error) {
 	return m.m.version(), nil
 }
 
-// Decide lets the aggregate decide. Its events are stored when the run is over, and later decisions of this work see
-// them. An error of decide comes back as it is and leaves the member as it was; run may go on. No events: nothing is
-// written to the aggregate.
+// Decide calls decide with the aggregate's state and adds the returned events to the unit of work. Later decisions see
+// these events, and [Transact] stores them at the end. If decide returns an error, Decide returns it unchanged and adds
+// no events; the unit of work may continue.
 func (m Member[S, E]) Decide(decide func(S) ([]E, error)) error {
 	if err := m.ready(true); err != nil {
 		return err
@@ -77,9 +76,11 @@ func (m Member[S, E]) Decide(decide func(S) ([]E, error)) error {
 	return m.m.decide(decide)
 }
 
-// Create lets an aggregate decide that does not exist yet. It is not read: the claim that it has no events is made in
-// the append. If it has, Transact returns an [*ExistsError], without trying again. When the work has read the aggregate
-// already and found events, Create itself returns that error, and run may go on.
+// Create is like Decide for an aggregate that must not exist yet. It does not load the aggregate. Instead, the append
+// checks that the stream is empty, and Transact returns an [*ExistsError] without retrying if it is not.
+//
+// If the unit of work already knows that the aggregate has events, Create itself returns that error, and the unit of
+// work may continue.
 func (m Member[S, E]) Create(decide func(S) ([]E, error)) error {
 	if err := m.ready(false); err != nil {
 		return err
@@ -88,22 +89,22 @@ func (m Member[S, E]) Create(decide func(S) ([]E, error)) error {
 		m.m.stateObserved = true
 		return &ExistsError{Stream: m.m.id, Version: v}
 	}
-	if !m.m.hasBase { // after an error, the count is out of date and the state is not kept
+	if !m.m.hasBase { // on error the count stays 0, and a state with a stale count is never reused
 		m.m.base.erasures, _ = m.m.repository.countErasures(m.m.work.ctx)
 	}
 	m.m.hasBase, m.m.creating = true, true
 	return m.m.decide(decide)
 }
 
-// ready reports why the member cannot be used, and loads it if asked to.
+// ready returns an error if the member cannot be used. If load is true, it also loads the aggregate.
 func (m Member[S, E]) ready(load bool) error {
 	switch {
 	case m.err != nil:
 		return m.err
 	case m.m == nil:
-		return misuse("a Member was used that Repository.In did not make")
+		return misuse("the Member is a zero value: get one from Repository.In")
 	case m.m.work.ended.Load():
-		return misuse("%s was used after the run of the work was over: use a Member only inside its run", m.m.id)
+		return misuse("%s was used after the unit of work ended: use a Member only inside the function passed to Transact", m.m.id)
 	case m.m.work.failed != nil:
 		return m.m.work.failed
 	}
@@ -113,24 +114,23 @@ func (m Member[S, E]) ready(load bool) error {
 	return nil
 }
 
-// typedMember is the aggregate behind a [Member]. It holds what is pending for as long as the run, and no longer: a run
-// that fails leaves nothing behind that a later command could see.
+// typedMember implements [Member]. It holds the pending events for one attempt only, so a later command never sees the
+// events of a failed attempt.
 type typedMember[S, E any] struct {
 	repository    *Repository[S, E]
 	work          *Work
 	id            eventstore.StreamID
-	hasBase       bool // base and state are set
-	creating      bool
-	stateObserved bool      // the run has learnt more about the state than that its decisions were right
-	base          loaded[S] // as read; its state is given to decisions
-	state         S         // with what is pending
+	hasBase       bool      // base and state are set
+	creating      bool      // Create was called
+	stateObserved bool      // the caller may depend on the state in a way that [Unaffected] does not cover
+	base          loaded[S] // as loaded; decisions share its maps and slices
+	state         S         // includes the pending events
 	pending       []eventstore.EventData
-	// resumePoint is base where nothing can change it, if canMerge.
-	resumePoint resumePoint[S]
-	canMerge    bool
+	resumePoint   resumePoint[S] // an immutable copy of base; valid if canMerge
+	canMerge      bool
 }
 
-// load reads the aggregate, or what an earlier run of the command has not seen of it.
+// load loads the aggregate on first use. On a retry it reads only the events that the previous attempt did not see.
 func (m *typedMember[S, E]) load() error {
 	if m.hasBase {
 		return nil
@@ -154,14 +154,14 @@ func (r *Repository[S, E]) loadMember(ctx context.Context, w *Work, stream event
 	return r.load(ctx, stream)
 }
 
-// setBase goes on from what was read, and sets it aside before a decision has it in its hands.
+// setBase makes base the member's state. It copies the state first, before a decision can modify it.
 func (m *typedMember[S, E]) setBase(base loaded[S]) {
 	m.resumePoint, m.canMerge = m.repository.newResumePoint(base)
 	if m.canMerge {
 		m.work.resumePoints[m.id] = m.resumePoint
 	} else {
 		delete(m.work.resumePoints, m.id)
-		m.canMerge = base.version == 0 // the state of no events needs no keeping
+		m.canMerge = base.version == 0 // an empty stream has the zero state, which needs no copy
 	}
 	m.base, m.state, m.hasBase = base, base.state, true
 }
@@ -169,7 +169,7 @@ func (m *typedMember[S, E]) setBase(base loaded[S]) {
 func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
 	events, err := decide(m.state)
 	if err != nil || len(events) == 0 {
-		m.stateObserved = true // who goes on now does so because of the state
+		m.stateObserved = true // if the unit of work continues, it does so knowing this result
 		return err
 	}
 	typ := m.repository.typ
@@ -178,7 +178,7 @@ func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
 	for i, event := range events {
 		stored[i], decoded[i], err = typ.encode(m.id, m.version()+eventstore.Version(i)+1, event)
 		if err != nil {
-			// Not an answer of the domain: run cannot sensibly go on without an event that it decided.
+			// This is not a refusal. The unit of work cannot continue without an event that it decided.
 			return m.work.fail(&storeError{m.work.operation, fmt.Errorf("event %d of %s: %w", i+1, m.id, err)})
 		}
 	}
@@ -214,14 +214,14 @@ func (m *typedMember[S, E]) write() (eventstore.Write, bool) {
 
 func (m *typedMember[S, E]) committed(ctx context.Context) {
 	if len(m.pending) > 0 {
-		// In this order: a snapshot, which is stored beside us, is noted with the state that is remembered.
+		// Cache first: the background save records the snapshot in the cached entry.
 		m.repository.cacheCommitted(m.id, m.base, m.pending, m.state)
 		m.repository.takeSnapshot(ctx, m.id, m.base, m.pending, m.committedState)
 	}
 }
 
-// committedState is the state that the stored events lead to. That of the member has been in the hands of decisions, which may
-// have changed a map of it, and a snapshot must not keep that.
+// committedState returns the state to store in a snapshot. It folds the pending events into a fresh copy where
+// possible, because a decision may have modified the maps of m.state.
 func (m *typedMember[S, E]) committedState() (state S, err error) {
 	r := m.repository
 	switch {

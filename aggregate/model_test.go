@@ -36,7 +36,7 @@ func (m move) do(w *aggregate.Work, shelves *aggregate.Repository[shelf, event])
 	return nil
 }
 
-// apply is the same on a model: one number for each shelf and item.
+// apply performs the move on a model, which has one count per shelf and item.
 func (m move) apply(held map[string]int) (events int, ok bool) {
 	for range m.n {
 		if m.from != "" {
@@ -52,8 +52,8 @@ func (m move) apply(held map[string]int) (events int, ok bool) {
 	return events, true
 }
 
-// Random commands run at once. Then the log says in which order they took effect, and in that order, one after the
-// other, each must be allowed by a simple model and lead to as many events. Snapshots are taken and used meanwhile.
+// Random commands run concurrently, with snapshots. The test then applies them to a model in log order. The model must
+// accept each command and produce the same number of events.
 func TestConcurrentCommandsEqualASerialRun(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(r *rapid.T) {
@@ -72,7 +72,7 @@ func TestConcurrentCommandsEqualASerialRun(t *testing.T) {
 		held := map[string]int{}
 		for _, group := range groups(r, store) {
 			if !succeeded[group.command] {
-				r.Fatalf("command %d has events but did not succeed, or has them in two places", group.command)
+				r.Fatalf("command %d has events, but failed or was stored twice", group.command)
 			}
 			delete(succeeded, group.command)
 			events, ok := moves[group.command].apply(held)
@@ -81,7 +81,7 @@ func TestConcurrentCommandsEqualASerialRun(t *testing.T) {
 			}
 		}
 		if len(succeeded) > 0 {
-			r.Fatalf("commands %v succeeded without a trace", succeeded)
+			r.Fatalf("commands %v succeeded but have no events", succeeded)
 		}
 		for _, id := range []string{"a", "b", "c"} {
 			plain, err := newShelves(store).Load(context.Background(), id)
@@ -133,7 +133,7 @@ func runAtOnce(r *rapid.T, store *memory.Store, policy snapshot.Policy, moves []
 
 type group struct{ command, events int }
 
-// groups returns the runs of events of one command in the log; this engine writes an append in one piece.
+// groups splits the log into consecutive events of one command. The in-memory store never interleaves appends.
 func groups(r *rapid.T, store *memory.Store) (found []group) {
 	for e, err := range store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {

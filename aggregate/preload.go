@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 )
 
-// preloadBatchSize is how many streams share a round trip. Each may buffer a page of events and a snapshot.
+// preloadBatchSize is the number of streams that share a round trip. Each may buffer a page of events and a snapshot.
 const preloadBatchSize = 16
 
 type preloadKey struct {
@@ -24,7 +24,7 @@ type preloadKey struct {
 func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	switch {
 	case w.ended.Load():
-		return misuse("Preload was called after the unit of work ended: use a Work only inside its run")
+		return misuse("Preload was called after the unit of work ended: use a Work only inside the function passed to Transact")
 	case w.store != r.store:
 		return w.fail(misuse("Preload was called on a repository of another store: one append cannot span both"))
 	case w.failed != nil:
@@ -70,7 +70,7 @@ func (r *Repository[S, E]) preload(w *Work, streams []eventstore.StreamID) error
 	return nil
 }
 
-// predictRead predicts the read that loadMember starts with. A wrong prediction only costs a round trip.
+// predictRead predicts the first read of loadMember. A wrong prediction only costs a round trip.
 func (r *Repository[S, E]) predictRead(w *Work, stream eventstore.StreamID, erasures uint64) prefetch.Read {
 	read := prefetch.Read{Stream: stream}
 	_, eventsOnly := r.generations.begin(stream)

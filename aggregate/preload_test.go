@@ -64,7 +64,7 @@ func (*preloadTrips) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEnd
 func (*preloadTrips) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
 func (*preloadTrips) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
 
-// preloadStore is a wrapper that sees every read.
+// preloadStore calls onRead before every read.
 type preloadStore struct {
 	*postgres.Store
 	trips  preloadTrips
@@ -144,7 +144,7 @@ func TestPreloadConflictsOnlyOnUsedAggregates(t *testing.T) {
 			return r.In(w, "used").Decide(pileUp(1))
 		}, aggregate.Exclusive())
 		if err != nil || runs != 2 || len(receipt.Versions) != 1 {
-			t.Errorf("%T: %d runs, versions %v: %v", s, runs, receipt.Versions, err)
+			t.Errorf("%T: got %d runs, versions %v, error %v, want 2 runs and 1 stream", s, runs, receipt.Versions, err)
 		}
 	}
 }
@@ -158,14 +158,14 @@ func TestPreloadMisuse(t *testing.T) {
 		return aggregate.NewRepository(s, pileType).Preload(w)
 	})
 	if late := aggregate.NewRepository(s, pileType).Preload(ended, "a"); err != nil || !errors.Is(late, aggregate.ErrMisuse) {
-		t.Errorf("during the run: %v; after it: %v", err, late)
+		t.Errorf("got %v during the unit of work and %v after it, want nil and ErrMisuse", err, late)
 	}
 	_, err = aggregate.Transact(t.Context(), s, func(w *aggregate.Work) error {
 		_ = aggregate.NewRepository(memory.New(memory.Config{}), pileType).Preload(w, "a")
 		return nil
 	})
 	if !errors.Is(err, aggregate.ErrMisuse) {
-		t.Errorf("another store: %v", err)
+		t.Errorf("another store: got %v, want ErrMisuse", err)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestPreloadDiscardsResultsAfterADrop(t *testing.T) {
 	growPile(t, r, "a", 1)
 	growPile(t, r, "b", 1)
 	s.onRead = func(id string) {
-		if id == "b" { // fetched with a
+		if id == "b" { // b was already fetched together with a
 			growPile(t, aggregate.NewRepository(s.Store, pileType), "b", 1)
 			if err := r.Snapshots().Drop(t.Context(), "b"); err != nil {
 				t.Error(err)

@@ -11,42 +11,42 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// snapshotJob is a snapshot that is to be stored. Its state is encoded, so that nobody can change it any more.
+// snapshotJob is a snapshot that waits to be stored. Its state is already encoded, so later changes cannot affect it.
 type snapshotJob struct {
-	ctx      context.Context // of the command, without its end
+	ctx      context.Context // the command's context, without its cancellation
 	stream   eventstore.StreamID
 	version  eventstore.Version
-	lastID   uuid.UUID // of the event at version
-	unusable bool      // what is there must go first
-	erasures uint64    // see trail
+	lastID   uuid.UUID // the ID of the event at version
+	unusable bool      // delete the stream's existing snapshots first
+	erasures uint64    // see stateInfo
 	data     []byte
 	takenAt  time.Time
 	start    time.Time
 }
 
-// snapshotQueue stores snapshots one after the other, beside the commands that caused them. Its goroutine lives only
-// while there is work, so a repository has nothing to be closed. It is safe for concurrent use.
+// snapshotQueue stores snapshots in the background, one at a time. Its goroutine runs only while there are jobs, so a
+// repository needs no Close method. It is safe for concurrent use.
 type snapshotQueue struct {
 	limit int
-	store func(snapshotJob) bool // must not panic
-	count atomic.Uint64          // how many were stored
+	store func(snapshotJob) bool // reports success; must not panic
+	count atomic.Uint64          // the number of snapshots stored so far
 
 	mu      sync.Mutex
 	waiting map[eventstore.StreamID]*snapshotJob
-	order   []eventstore.StreamID // of waiting, first come first
-	running *snapshotJob          // what the goroutine is at
-	done    chan struct{}         // closed when running is stored
-	idle    chan struct{}         // closed when there is no work left; nil: there is no goroutine
-	// stored are the last of some streams, the oldest of which are forgotten.
+	order   []eventstore.StreamID // the keys of waiting, in FIFO order
+	running *snapshotJob          // the job that is being stored
+	done    chan struct{}         // closed when running has finished
+	idle    chan struct{}         // closed when the queue is empty; nil if no goroutine runs
+	// stored has the latest snapshot of at most limit streams. oldest lists its keys in eviction order.
 	stored map[eventstore.StreamID]storedSnapshot
 	oldest []eventstore.StreamID
 }
 
-// storedSnapshot is what is remembered of a job.
+// storedSnapshot describes a job that succeeded.
 type storedSnapshot struct {
 	version  eventstore.Version
 	takenAt  time.Time
-	sequence uint64 // count, when it was stored
+	sequence uint64 // the queue's count after this snapshot was stored
 }
 
 func newSnapshotQueue(limit int, store func(snapshotJob) bool) *snapshotQueue {
@@ -56,8 +56,9 @@ func newSnapshotQueue(limit int, store func(snapshotJob) bool) *snapshotQueue {
 	}
 }
 
-// offer takes a job, in the place of an older one of its stream. It is dropped, and offer returns false, when the queue
-// is full. A job that is not valid, which is asked when nobody can empty the queue, is left out.
+// offer enqueues a job, replacing an older one for the same stream. It drops the job and returns false if the queue is
+// full. It ignores the job if valid returns false. valid runs under the lock, so drop cannot run between the check and
+// the insert.
 func (q *snapshotQueue) offer(job snapshotJob, valid func() bool) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -83,8 +84,8 @@ func (q *snapshotQueue) offer(job snapshotJob, valid func() bool) bool {
 	return true
 }
 
-// latest returns the version and time of the latest snapshot of a stream that who has read when count was seen cannot
-// know: it is about to be stored, or was stored since. 0: none.
+// latest returns the version and time of the stream's newest snapshot that an earlier load could not have seen, or
+// version 0. Such a snapshot is still queued, or was stored after the queue's count was countAtLoad.
 func (q *snapshotQueue) latest(stream eventstore.StreamID, countAtLoad uint64) (v eventstore.Version, takenAt time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,7 +110,8 @@ func (q *snapshotQueue) work() {
 	}
 }
 
-// next says whether the job before was stored, and returns another; nil: there is none, and the goroutine must end.
+// next finishes the running job and returns the next one. It returns nil if the queue is empty, and the goroutine must
+// then exit.
 func (q *snapshotQueue) next(stored bool) *snapshotJob {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -142,7 +144,7 @@ func (q *snapshotQueue) recordStored(job *snapshotJob) {
 	q.stored[job.stream] = storedSnapshot{job.version, job.takenAt, q.count.Add(1)}
 }
 
-// drain waits until there is no work, or ctx ends.
+// drain waits until the queue is empty or ctx ends.
 func (q *snapshotQueue) drain(ctx context.Context) error {
 	q.mu.Lock()
 	idle := q.idle
@@ -150,7 +152,7 @@ func (q *snapshotQueue) drain(ctx context.Context) error {
 	return waitFor(ctx, idle)
 }
 
-// drop takes out what waits, of one stream or, without one, of all, and waits for what is being stored.
+// drop removes the queued job of a stream, and waits for the stream's running job. A nil stream means all streams.
 func (q *snapshotQueue) drop(ctx context.Context, stream *eventstore.StreamID) error {
 	q.mu.Lock()
 	var remaining []eventstore.StreamID
@@ -162,7 +164,7 @@ func (q *snapshotQueue) drop(ctx context.Context, stream *eventstore.StreamID) e
 		delete(q.waiting, s)
 	}
 	q.order = remaining
-	for s, existing := range q.stored { // it remains known, with nothing to tell
+	for s, existing := range q.stored { // keep the entry, because oldest lists it, but hide it from latest
 		if stream == nil || s == *stream {
 			existing.sequence = 0
 			q.stored[s] = existing
@@ -176,7 +178,7 @@ func (q *snapshotQueue) drop(ctx context.Context, stream *eventstore.StreamID) e
 	return waitFor(ctx, done)
 }
 
-// waitFor waits for a channel, if there is one, to be closed.
+// waitFor waits until c is closed or ctx ends. It returns at once if c is nil.
 func waitFor(ctx context.Context, c <-chan struct{}) error {
 	if c == nil {
 		return nil

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// gatedStore is a snapshot store whose saves wait to be let through.
+// gatedStore is a snapshot store whose saves block until the test releases them.
 type gatedStore struct {
 	snapshot.Store
 	arrived chan snapshot.Snapshot
@@ -49,7 +49,7 @@ func quiet(p snapshot.Policy) snapshot.Policy {
 	return p
 }
 
-// gatedRepository is a repository with a store whose saves a test lets through.
+// gatedRepository is a repository whose snapshots go to a gatedStore.
 type gatedRepository struct {
 	*aggregate.Repository[count, event]
 	store *memory.Store
@@ -105,7 +105,7 @@ func TestSnapshotQueueIsBoundedAndKeepsNewest(t *testing.T) {
 		short, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := q.Snapshots().Drain(short); !errors.Is(err, context.Canceled) {
-			t.Errorf("drain with an ended context: %v", err)
+			t.Errorf("Drain with a canceled context: got %v, want context.Canceled", err)
 		}
 		close(q.gate.release)
 		drain(t, q.Snapshots())
@@ -117,18 +117,18 @@ func TestSnapshotQueueIsBoundedAndKeepsNewest(t *testing.T) {
 				t.Errorf("%s: snapshot at %d, want %d", id, got, want)
 			}
 		}
-		q.increment(t, "d") // what was dropped is due again
+		q.increment(t, "d") // the dropped snapshot is due again
 		drain(t, q.Snapshots())
 		if got := q.snapshotVersion(t, "d"); got != 2 {
 			t.Errorf("d: snapshot at %d, want 2", got)
 		}
 		if n := len(q.w.snapshots()); n != 4 {
-			t.Errorf("%d stored were observed, want 4", n)
+			t.Errorf("observed %d stored snapshots, want 4", n)
 		}
 	}
 }
 
-// What is about to be stored counts as taken: commands in between do not encode the state again.
+// A queued snapshot counts as taken, so later commands do not encode the state again.
 func TestQueuedSnapshotIsNotTakenAgain(t *testing.T) {
 	t.Parallel()
 	for _, cacheBytes := range []int{0, 1 << 20} {
@@ -144,12 +144,12 @@ func TestQueuedSnapshotIsNotTakenAgain(t *testing.T) {
 		if encoded != 1 {
 			t.Errorf("encoded %d times for 5 events, want once", encoded)
 		}
-		<-gate.arrived // it is being stored, and is not replaced any more
+		<-gate.arrived // the running job can no longer be replaced
 		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 		if encoded != 2 {
 			t.Errorf("encoded %d times for 6 events, want twice", encoded)
 		}
-		// A save that fails leaves it due.
+		// After a failed save, the snapshot is still due.
 		gate.release <- errTable
 		gate.release <- errTable
 		drain(t, counts.Snapshots())
@@ -161,7 +161,7 @@ func TestQueuedSnapshotIsNotTakenAgain(t *testing.T) {
 		drain(t, counts.Snapshots())
 		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(2)))
 		if encoded != 3 {
-			t.Errorf("encoded %d times, the last is just stored", encoded)
+			t.Errorf("encoded %d times, want 3 because a snapshot was just stored", encoded)
 		}
 		failed := 0
 		for _, s := range w.snapshots() {
@@ -187,7 +187,7 @@ func (c *countingCodec) Marshal(v any) ([]byte, error) {
 
 type traceKey struct{}
 
-// A snapshot does not end with the request that caused it, and is not waited for without end.
+// A save ignores the cancellation of its command, but has its own timeout.
 func TestSnapshotsOutliveTheirCommand(t *testing.T) {
 	t.Parallel()
 	q := newGatedRepository(2)
@@ -201,19 +201,19 @@ func TestSnapshotsOutliveTheirCommand(t *testing.T) {
 	}
 	deadline, limited := q.gate.ctx.Deadline()
 	if !limited || deadline.After(time.Now().Add(15*time.Second)) || q.gate.ctx.Value(traceKey{}) != "trace" {
-		t.Errorf("context with deadline %v, %v, value %v", deadline, limited, q.gate.ctx.Value(traceKey{}))
+		t.Errorf("got deadline %v (set: %v) and value %v, want at most 15 s and the command's value", deadline, limited, q.gate.ctx.Value(traceKey{}))
 	}
 }
 
-// panicStore panics wherever it is told to.
+// panicStore panics in Save.
 type panicStore struct{ snapshot.Store }
 
-func (panicStore) Save(context.Context, snapshot.Snapshot, int) error { panic("the store is confused") }
+func (panicStore) Save(context.Context, snapshot.Snapshot, int) error { panic("store panicked") }
 
 type panicObserver struct{ spyObserver }
 
 func (*panicObserver) ObserveSnapshot(eventstore.SnapshotObservation) {
-	panic("the observer is confused")
+	panic("observer panicked")
 }
 
 func TestSnapshotQueueSurvivesPanics(t *testing.T) {
@@ -234,16 +234,16 @@ func TestSnapshotQueueSurvivesPanics(t *testing.T) {
 			drain(t, counts.Snapshots())
 		}
 		if loaded := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), name)); loaded.State.N != 3 {
-			t.Errorf("%s: %+v", name, loaded)
+			t.Errorf("%s: got %+v, want count 3", name, loaded)
 		}
 	}
 }
 
 type panicCondition struct{}
 
-func (panicCondition) Due(snapshot.Facts) bool { panic("the condition is confused") }
+func (panicCondition) Due(snapshot.Facts) bool { panic("condition panicked") }
 
-// Many commands beside a store that works: everything ends, and what is kept is right.
+// Under many concurrent commands the queue drains, and snapshots and cache match a replay.
 func TestSnapshotQueueUnderLoad(t *testing.T) {
 	t.Parallel()
 	store, w := memory.New(memory.Config{}), &spyObserver{}
@@ -274,12 +274,12 @@ func TestSnapshotQueueUnderLoad(t *testing.T) {
 	}
 	for _, s := range w.snapshots() {
 		if s.Err != nil {
-			t.Errorf("snapshot %+v", s)
+			t.Errorf("got the failed snapshot %+v", s)
 		}
 	}
 }
 
-// A snapshot that is stored between the load and the commit of another command counts for that command.
+// A command's policy sees a snapshot that was stored between its load and its commit.
 func TestPolicySeesSnapshotStoredDuringCommand(t *testing.T) {
 	t.Parallel()
 	for _, cacheBytes := range []int{0, 1 << 20} {
@@ -295,27 +295,27 @@ func TestPolicySeesSnapshotStoredDuringCommand(t *testing.T) {
 				}
 				return []event{counted{}}, nil
 			}))
-			if i == 2 { // the next one, at 6
+			if i == 2 { // the next snapshot is due at version 6
 				gate.release <- nil
 				drain(t, counts.Snapshots())
 			}
 		}
 		if n := countSaved(t, w); n != 2 {
-			t.Errorf("cache of %d: %d stored for 8 events, want 2", cacheBytes, n)
+			t.Errorf("cache of %d bytes: got %d snapshots for 8 events, want 2", cacheBytes, n)
 		}
-		// Who loads afterwards believes the store: what others dropped is due again.
+		// A later load trusts the store, so a snapshot that another process deleted is due again.
 		if err := store.Snapshots().Delete(t.Context(), countStream); err != nil {
 			t.Fatal(err)
 		}
 		if cacheBytes > 0 {
-			continue // a cached state does not ask for snapshots
+			continue // a cached load does not read snapshots
 		}
 		close(gate.release)
 		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(0)))
 		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 		drain(t, counts.Snapshots())
 		if n := countSaved(t, w); n != 1 {
-			t.Errorf("%d stored after others dropped all, want 1", n)
+			t.Errorf("got %d snapshots after the deletion, want 1", n)
 		}
 	}
 }

@@ -9,24 +9,28 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Refusal is made by [Refuses]. It is an option of [Define], for all commands of a type, and of Handle and Transact.
+// Refusal is the option that [Refuses] returns. Pass it to [Define] for all commands of a type, or to one call of
+// Handle or Transact.
 type Refusal struct {
 	code string
 	err  error
 }
 
-// Refuses declares an error with which decisions refuse commands, under a code. When a command with a key is refused,
-// the code is stored with the outcome; the repeated refusal, a [*RefusedError], carries it and matches err by errors.Is,
-// although it came from the store. A code, once used, must keep its meaning. Of several errors that match, the first
-// declared counts. Transact knows the declarations of the types that took part when it refuses, but those of its own
-// options only when it repeats.
+// Refuses declares a domain error with which decisions refuse commands, and gives it a stable code. When a command with
+// an idempotency key is refused, the code is stored with the outcome. A duplicate then gets a [*RefusedError] that has
+// the code and matches err with [errors.Is]. Never change the meaning of a code. If several declarations match an
+// error, the first one applies.
 //
-// An inline projection can refuse with a declared error too: the append is rolled back, and the refusal is stored.
+// Transact takes the code from its options or from the types of its members. For a duplicate it uses only its options,
+// so pass the declaration to Transact as well.
 //
-// It panics when code or err is empty, as what it declares could never be found again.
+// An inline projection can also refuse a command with a declared error. The append is rolled back, and the refusal is
+// stored.
+//
+// Refuses panics if err is nil, or if code is empty or cannot be stored.
 func Refuses(code string, err error) Refusal {
 	if code == "" || err == nil {
-		panic(fmt.Sprintf("aggregate: refuses %q, %v: give the error and a code, for example \"insufficient_funds\"", code, err))
+		panic(fmt.Sprintf("aggregate: refuses %q, %v: pass an error and a code, for example \"insufficient_funds\"", code, err))
 	}
 	if len(code) > maxRefusalText || !safetext.Valid(code) {
 		panic(fmt.Sprintf("aggregate: refuses %q: the code cannot be stored: use a short text", code))
@@ -37,21 +41,21 @@ func Refuses(code string, err error) Refusal {
 func (r Refusal) applyType(c *typeConfig)     { c.refusals = append(c.refusals, r) }
 func (r Refusal) applyHandle(c *handleConfig) { c.refusals = append(c.refusals, r) }
 
-// builtinRefusals are the refusals of this package itself.
+// builtinRefusals are the refusals that apply to every command.
 var builtinRefusals = []Refusal{{"aggregate.exists", ErrExists}}
 
-// expireOperation stands in the place of the operation of a command that was never executed.
+// expireOperation is the operation under which [Expire] stores its outcome.
 const expireOperation = "expire"
 
-// Expire ends a command with a key unexecuted: from now on it is answered with an [*ExpiredError] and can never run. It is
-// for who carries commands and finds that their deadline has passed.
+// Expire ensures that the command with an idempotency key is never executed. Later calls with the key return an
+// [*ExpiredError]. A dispatcher calls it when the deadline of a queued command has passed. Pass the same key and
+// options that the command would be executed with.
 //
-// Key and options must be those that the command would be executed with. When an outcome is stored already, the command
-// has had its answer: Repeated is set then, and executing it returns that answer. Kind is [eventstore.OutcomeExpired] if
-// it was this one, and [eventstore.OutcomeDone], with nothing else filled, if the command itself had come first, however
-// it ended.
+// If the key already has an outcome, that outcome stays, and the result has Repeated set. Its Kind is
+// [eventstore.OutcomeExpired] if the key had already expired. If the command ran first, Kind is
+// [eventstore.OutcomeDone] even after a refusal, and no other field is set; execute the command to get its outcome.
 //
-// It is safe to call at any time, also while the command is being executed: one of the two is stored.
+// It is safe to call Expire while the command is running. Exactly one of the two outcomes is stored.
 func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts ...KeyOption) (eventstore.Outcome, error) {
 	option := WithIdempotencyKey(key, opts...)
 	k, err := newCommandKey(ctx, store, &option, expireOperation, nil)

@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// While nobody repeats anything, keys cost no look-up of their own. When clients begin to send again, repeats are looked
-// up, and not decided in vain. Not parallel: what the process has seen counts.
+// New keys cost no extra lookup. Once clients send duplicates, keys are looked up before the decision runs. This test
+// is not parallel, because the prediction uses process-wide state.
 func TestKeyIsLookedUpOnlyForLikelyDuplicates(t *testing.T) {
 	store := newStub()
 	accounts := newAccounts(store)
@@ -38,54 +38,54 @@ func TestKeyIsLookedUpOnlyForLikelyDuplicates(t *testing.T) {
 		}
 	}
 	if store.once.lookups != looks {
-		t.Errorf("%d look-ups for 50 new commands", store.once.lookups-looks)
+		t.Errorf("got %d lookups for 50 new commands, want 0", store.once.lookups-looks)
 	}
 	wasted := 0
 	for n := range 50 {
 		wasted += send(n)
 	}
 	if wasted > 5 {
-		t.Errorf("%d of 50 repeats were decided again", wasted)
+		t.Errorf("%d of 50 duplicates were decided again, want at most 5", wasted)
 	}
 	loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "a"))
 	if loaded.State.Balance != fresh+50 {
-		t.Errorf("balance %d", loaded.State.Balance)
+		t.Errorf("got balance %d, want one deposit per key", loaded.State.Balance)
 	}
 }
 
-// What was refused for good is known at the first call, however the handler puts it; and one key is for one command.
+// KeyRefusal reports a stored refusal from the first call on, and a context's key covers only one command.
 func TestContextKeyCoversOneCommand(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
 	for range 2 {
 		ctx := aggregate.ContextWithIdempotencyKey(t.Context(), "k")
 		if code, refused := aggregate.KeyRefusal(ctx); code != "" || refused {
-			t.Error("refused before it was decided")
+			t.Error("KeyRefusal reports a refusal before the command")
 		}
 		_, err := accounts.Handle(ctx, "a", Withdraw{1}.Decide)
 		if code, refused := aggregate.KeyRefusal(ctx); !errors.Is(err, ErrFunds) || code != "funds" || !refused {
-			t.Errorf("%v, refused: %t, code %q", err, refused, code)
+			t.Errorf("got %v, refused %t, code %q, want a stored refusal with code funds", err, refused, code)
 		}
 	}
 	retried := aggregate.ContextWithIdempotencyKey(t.Context(), "l")
 	_, err := accounts.Handle(retried, "a", func(Account) ([]Event, error) { return nil, aggregate.Transient(errors.New("later")) })
 	if _, refused := aggregate.KeyRefusal(retried); err == nil || !aggregate.IsTransient(err) || refused {
-		t.Errorf("%v, refused: %t", err, refused)
+		t.Errorf("got %v, refused %t, want a transient error and no refusal", err, refused)
 	}
-	_, err = accounts.Handle(retried, "a", Deposit{1}.Decide) // tried again
+	_, err = accounts.Handle(retried, "a", Deposit{1}.Decide) // a retry with the same context
 	if _, refused := aggregate.KeyRefusal(retried); err != nil || refused {
-		t.Errorf("%v, refused: %t", err, refused)
+		t.Errorf("retry: got %v, refused %t, want success", err, refused)
 	}
-	// A second command under the key would be lost, as the first one's outcome is its answer.
+	// A second command with the same key would be lost, because it would look like a duplicate.
 	if _, err = accounts.Handle(retried, "a", Deposit{5}.Decide); !errors.Is(err, aggregate.ErrMisuse) {
-		t.Errorf("a second command: %v", err)
+		t.Errorf("second command: got %v, want ErrMisuse", err)
 	}
 	if now := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "a")); now.State.Balance != 1 {
-		t.Errorf("balance %d", now.State.Balance)
+		t.Errorf("got balance %d, want 1", now.State.Balance)
 	}
 }
 
-// A decision that cannot be made on what has become of the state does not hide the first outcome.
+// A duplicate whose decision panics on the newer state still returns the first outcome.
 func TestPanickingDuplicateReturnsFirstOutcome(t *testing.T) {
 	t.Parallel()
 	accounts := newAccounts(newStub())
@@ -94,19 +94,19 @@ func TestPanickingDuplicateReturnsFirstOutcome(t *testing.T) {
 	for _, opts := range [][]aggregate.HandleOption{{key("k")}, {key("k"), aggregate.Exclusive()}} {
 		again, err := accounts.Handle(t.Context(), "a", panics, opts...)
 		if err != nil || !again.Repeated || again.Version != first.Version || again.State.Balance != 100 {
-			t.Errorf("%+v, %v", again, err)
+			t.Errorf("got %+v, %v, want a duplicate with balance 100", again, err)
 		}
 	}
 	defer func() {
 		if p := recover(); p != "not made for this state" {
-			t.Errorf("panic %v", p)
+			t.Errorf("got panic %v, want the decision's panic", p)
 		}
 	}()
 	_, _ = accounts.Handle(t.Context(), "a", panics, key("another"))
-	t.Error("the panic of a new command is lost")
+	t.Error("the panic of a new command did not propagate")
 }
 
-// What is bound to a caller's transaction must not be read by anybody else, and IfVersion needs an aggregate.
+// WithSnapshots rejects a store that is bound to a transaction, and Transact rejects IfVersion.
 func TestIncompatibleOptionsAreRejected(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
@@ -117,7 +117,7 @@ func TestIncompatibleOptionsAreRejected(t *testing.T) {
 	func() {
 		defer func() {
 			if text := fmt.Sprint(recover()); !strings.Contains(text, "leave WithSnapshots out") {
-				t.Errorf("panic %q", text)
+				t.Errorf("got panic %q, want one about WithSnapshots", text)
 			}
 		}()
 		aggregate.NewRepository(&bound, Type, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
@@ -125,7 +125,7 @@ func TestIncompatibleOptionsAreRejected(t *testing.T) {
 	aggregate.NewRepository(&bound, Type)
 	_, err := aggregate.Transact(t.Context(), store, func(*aggregate.Work) error { return nil }, aggregate.IfVersion(eventstore.NoStream))
 	if !errors.Is(err, aggregate.ErrMisuse) {
-		t.Errorf("IfVersion of a Transact: %v", err)
+		t.Errorf("Transact with IfVersion: got %v, want ErrMisuse", err)
 	}
 }
 

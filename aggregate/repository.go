@@ -9,23 +9,25 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// Repository loads aggregates of one type and lets them decide. It is small and safe for concurrent use. It keeps no
-// state of any aggregate between calls, except with [WithCache], and then asks the store whether the state still stands;
-// so a command never decides on something that was not committed.
+// Repository loads aggregates of one type and executes commands on them. It is safe for concurrent use.
+//
+// By default, every command reads the aggregate's whole stream. Use [WithSnapshots] for streams of more than a few
+// hundred events, and [WithCache] for aggregates that receive many commands. With either, a command decides only on
+// committed events.
 type Repository[S, E any] struct {
 	store       Store
 	typ         *Type[S, E]
 	retry       Retry
 	observer    eventstore.Observer
-	snapshots   *snapshots[S]   // nil: none
-	copier      *stateCopier[S] // nil: states of this type cannot be kept aside
-	cache       *cache[S]       // nil: none
+	snapshots   *snapshots[S]   // nil without WithSnapshots
+	copier      *stateCopier[S] // nil if states of this type cannot be copied; retries then reload them
+	cache       *cache[S]       // nil without WithCache
 	generations cacheGenerations
 	erasures    *erasureTracker
 	useQueues   bool
 }
 
-// Option sets what most repositories leave out; see [WithSnapshots], [WithCache], [WithObserver] and [WithRetry].
+// Option configures a [Repository]. See [WithSnapshots], [WithCache], [WithObserver], [WithRetry] and [WithoutLanes].
 type Option interface{ applyRepository(*repositoryConfig) }
 
 type repositoryConfig struct {
@@ -34,41 +36,41 @@ type repositoryConfig struct {
 	policy        snapshot.Policy
 	observer      eventstore.Observer
 	noQueues      bool
-	// cacheBytes is how much memory states may take between calls.
-	cacheBytes int
+	cacheBytes    int
 }
 
 type optionFunc func(*repositoryConfig)
 
 func (f optionFunc) applyRepository(c *repositoryConfig) { f(c) }
 
-// WithSnapshots keeps the states of long streams in s, which must read the same events as the repository's store:
-// take it from there, as in store.Snapshots(). Policy says how often: snapshot.Every(100).
+// WithSnapshots stores snapshots in s, so that a load reads only the events after the latest one. s must belong to the
+// repository's event store, and policy determines when a snapshot is due. With an App, use App.Snapshots instead.
 //
-// A state that would not read back exactly gets no snapshot, and a warning names the field. Examples are a value in a
+//	aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(100))
+//
+// Snapshots are stored in the background, one at a time. If more than Policy.Queue are waiting, further ones are
+// dropped and become due again later. Call [SnapshotKeeper.Drain] before closing the store.
+//
+// A state that would not decode exactly gets no snapshot, and a warning names the field. Examples are a value in a
 // field tagged "-", a time that is not in UTC, and two references to one map.
 //
-// They are stored beside the commands, one after the other; see [Repository.Snapshots], whose Drain waits for them before
-// a program closes its store. When more are due than fit into Policy.Queue, the rest is dropped and due again later.
-//
-// Do not give it to a repository on a store that is bound to a caller's transaction: what stores snapshots reads from the
-// store in a goroutine of its own, and would use the transaction beside the caller. NewRepository panics then.
+// [NewRepository] panics if the event store is bound to a caller's transaction, because the background goroutine would
+// use that transaction concurrently.
 func WithSnapshots(s snapshot.Store, policy snapshot.Policy) Option {
 	return optionFunc(func(c *repositoryConfig) { c.snapshotStore, c.policy = s, policy })
 }
 
-// NewRepository returns a repository for aggregates of type typ in store.
+// NewRepository returns a repository for aggregates of type typ in store. With an App, use daybook.Aggregate instead.
 //
-// It panics when store or typ is nil, when store is a value that cannot be compared with ==, and when snapshots or a
-// cache are asked for but the codec cannot store every part of the state, which would come back incomplete. The text
-// names the field and the remedy.
+// It panics if store or typ is nil, or if store is not comparable with ==. With snapshots or a cache, it also panics if
+// the codec cannot encode every field of the state. The message names the field and the remedy.
 func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repository[S, E] {
 	switch {
 	case typ == nil:
-		panic("aggregate: new repository: typ is nil: pass the value that aggregate.Define made")
+		panic("aggregate: new repository: typ is nil: pass the value that aggregate.Define returned")
 	case store == nil:
 		panic(fmt.Sprintf("aggregate: new repository %q: store is nil: pass an event store", typ.category))
-	case !reflect.TypeOf(store).Comparable(): // a Work could not tell whether it is its own
+	case !reflect.TypeOf(store).Comparable(): // Repository.In compares it with the store of the Work
 		panic(fmt.Sprintf("aggregate: new repository %q: a store of type %T cannot be compared: pass a pointer to it", typ.category, store))
 	}
 	var config repositoryConfig
@@ -76,7 +78,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		opt.applyRepository(&config)
 	}
 	if _, bound := store.(transactionBound); bound && config.snapshotStore != nil {
-		// They would be stored by another goroutine, in the middle of what the transaction's owner does with it.
+		// The background goroutine would use the transaction concurrently with its owner.
 		panic(fmt.Sprintf("aggregate: new repository %q: snapshots on a store that is bound to a transaction: leave WithSnapshots out", typ.category))
 	}
 	r := &Repository[S, E]{store: store, typ: typ, retry: config.retry, observer: instrument.Of(store).Beside(config.observer)}
@@ -104,14 +106,14 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
 		r.snapshots = snapshots
-		if r.copier == nil { // a snapshot is made from a copy that no decision has touched
+		if r.copier == nil { // a snapshot is taken from a copy that no decision has modified
 			r.copier = snapshots.copier
 		}
 	}
 	return r
 }
 
-// transactionBound is a store that lives in a transaction of its caller's.
+// transactionBound is implemented by stores that run inside a caller's transaction.
 type transactionBound interface{ BoundToTransaction() }
 
 // Type returns the type of the repository's aggregates.

@@ -11,26 +11,24 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// Retry says how often a command is tried again after a conflict or a busy database, and how long it waits in between.
-// The zero value is the default.
+// Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults.
 //
-// The last try is made as with [Exclusive] when the store can lock streams: a command that has lost against others all
-// the time decides while none of them can write, and so gets through.
+// If the store supports it, the last retry locks its streams as [Exclusive] does, so other writers cannot starve a
+// command.
 type Retry struct {
-	// Retries is the greatest number of tries after the first. An append behind events that leave the decision right
-	// (see [Unaffected]) is a try like any other, except that the first such needs no wait. A negative number means none.
-	// Default 3.
+	// Retries is the maximum number of attempts after the first. A merge (see [Unaffected]) counts as an attempt, but
+	// the first merge does not wait. A negative value disables retries. The default is 3.
 	Retries int
-	// Base is the longest wait before the first retry; it doubles with each further one. The wait itself is random
-	// between nothing and that, so that commands which met once do not meet again. Default 10 ms.
+	// Base is the maximum wait before the first retry, and doubles with each further retry. The actual wait is random
+	// between zero and that maximum, so that conflicting commands spread out. The default is 10 ms.
 	Base time.Duration
-	// Cap is the longest wait of all. Default 500 ms.
+	// Cap limits every wait. The default is 500 ms.
 	Cap time.Duration
-	// Sleep waits for d or until ctx ends, and returns the error of ctx. It is for tests. Default: a timer.
+	// Sleep replaces the timer in tests. It must wait for d or until ctx ends, and return the context's error.
 	Sleep func(ctx context.Context, d time.Duration) error
 }
 
-// WithDefaults is r with the default for what is not set.
+// WithDefaults returns r with its unset fields set to their defaults.
 func (r Retry) WithDefaults() Retry {
 	if r.Retries == 0 {
 		r.Retries = 3
@@ -50,7 +48,7 @@ func (r Retry) WithDefaults() Retry {
 	return r
 }
 
-// Wait waits as long as r says before a retry, counted from 1, or until ctx ends, and returns the error of ctx then.
+// Wait sleeps for the backoff before the given retry, counted from 1. It returns the context's error if ctx ends first.
 func (r Retry) Wait(ctx context.Context, retry int) error {
 	r = r.WithDefaults()
 	longest := r.Cap

@@ -19,14 +19,14 @@ import (
 // saveTimeout limits storing one snapshot in the background. It allows for several round trips to a slow database.
 const saveTimeout = 15 * time.Second
 
-var errNewerSnapshot = errors.New("it is newer than the stream")
+var errNewerSnapshot = errors.New("the snapshot is newer than the stream")
 
-// snapshots keeps the states of one repository.
+// snapshots holds a repository's snapshot configuration and its background queue.
 type snapshots[S any] struct {
 	store       snapshot.Store
 	policy      snapshot.Policy
 	fingerprint string
-	bound       int // the most events that the policy lets a load fold; negative: it promises nothing
+	bound       int // the most events that the policy expects a load to fold; negative if unbounded
 	failures    failureLog
 	queue       *snapshotQueue
 	copier      *stateCopier[S]                                      // encodes with the policy's codec
@@ -78,8 +78,8 @@ func (s *snapshots[S]) decode(data []byte) (state S, err error) {
 	return state, err
 }
 
-// loadWithSnapshot folds what came after the newest snapshot into its state. If that cannot be used, for whatever
-// reason, an older one is tried, as many as are kept, and then the events; there is one warning and never an error.
+// loadWithSnapshot loads the newest snapshot and folds the events after it. If that snapshot is unusable, it tries the
+// older ones, and finally replays the whole stream. A snapshot failure causes one warning, never an error.
 func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded[S], error) {
 	if err := stream.Validate(); err != nil {
 		return loaded[S]{}, err
@@ -125,7 +125,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 		}
 		unusable = true
 		if stored.Version <= 1 || before > 0 && stored.Version >= before {
-			break // there can be none before it
+			break // no older snapshot can exist
 		}
 		before = stored.Version
 	}
@@ -134,8 +134,8 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 	return state, err
 }
 
-// fromSnapshot folds events, which begin with the last one in the snapshot, into its state; why says what keeps the
-// snapshot from being used.
+// fromSnapshot decodes a snapshot and folds the events after it. events must begin with the snapshot's last event. A
+// non-nil rejection explains why the snapshot is unusable.
 func (r *Repository[S, E]) fromSnapshot(
 	stream eventstore.StreamID, stored snapshot.Snapshot, events iter.Seq2[eventstore.RecordedEvent, error],
 ) (state loaded[S], rejection, err error) {
@@ -148,7 +148,7 @@ func (r *Repository[S, E]) fromSnapshot(
 		if e.Version == stored.Version && e.Position == stored.Position {
 			return true
 		}
-		rejection = fmt.Errorf("it was taken at position %s, where the stream has version %d at position %s", stored.Position, e.Version, e.Position)
+		rejection = fmt.Errorf("the snapshot was taken at position %s, but the stream has version %d at position %s", stored.Position, e.Version, e.Position)
 		return false
 	}, nil)
 	if !found {
@@ -157,8 +157,8 @@ func (r *Repository[S, E]) fromSnapshot(
 	return state, nil, nil
 }
 
-// takeSnapshot keeps the state that a command has reached, if it is time to: it is encoded here, where nobody else has
-// it, and stored beside the command. The command is committed: nothing that happens here may change its outcome.
+// takeSnapshot encodes and enqueues a snapshot after a command, if one is due. It encodes synchronously, before the
+// caller can modify the state. The command has already committed, so failures are only logged and observed.
 func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, state func() (S, error)) {
 	if r.snapshots == nil || len(pending) == 0 {
 		return
@@ -172,7 +172,7 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 			r.observer.ObserveSnapshot(eventstore.SnapshotObservation{Category: stream.Category, Duration: time.Since(start), Err: err})
 		}
 	}()
-	defer recoverAs(&err, "decide whether it is due") // a condition of the user's, for example
+	defer recoverAs(&err, "take snapshot") // the policy, for example, may call user code
 	facts := r.snapshotFacts(stream, before, pending, version)
 	if !s.policy.Due(facts) {
 		return
@@ -190,7 +190,7 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 		ctx: context.WithoutCancel(ctx), stream: stream, version: version, lastID: pending[len(pending)-1].ID,
 		unusable: before.unusable, erasures: before.erasures, data: data, takenAt: facts.Now, start: start,
 	}
-	// A state of its own events alone is right whatever was dropped before.
+	// The state of a new stream depends on no snapshot, so a drop cannot invalidate it.
 	if !s.queue.offer(job, func() bool { return before.version == 0 || r.generations.isCurrent(before.generation) }) {
 		r.observer.ObserveSnapshot(eventstore.SnapshotObservation{
 			Category: stream.Category, Bytes: len(data), Dropped: true, Duration: time.Since(start),
@@ -198,6 +198,7 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 	}
 }
 
+// snapshotFacts returns the input for the snapshot policy after a command. It includes queued snapshots.
 func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
 	f := snapshot.Facts{
 		Last: before.snapshot, Version: version, LastAt: before.snapshotAt, Now: r.snapshots.policy.Clock(),
@@ -215,12 +216,12 @@ func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, before load
 	return f
 }
 
-// storeSnapshot is what the queue does with a job. It returns whether it is stored.
+// storeSnapshot runs one job of the queue, and reports whether the snapshot was stored.
 func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
 	observation := eventstore.SnapshotObservation{Category: job.stream.Category, Bytes: len(job.data)}
 	ctx, cancel := context.WithTimeout(job.ctx, saveTimeout)
 	defer cancel()
-	defer func() { _ = recover() }() // of a logger or an observer: nobody is there to be told
+	defer func() { _ = recover() }() // a panicking logger or observer must not end the process
 	if observation.Err = r.saveSnapshot(ctx, job); observation.Err != nil {
 		r.snapshots.failures.recordFailure(ctx, cannotSave, job.stream, job.version, observation.Err)
 	} else {
@@ -235,8 +236,8 @@ func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
 }
 
 func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (err error) {
-	defer recoverAs(&err, "store it")
-	// The append does not tell the position of each stream, so the last event is read back.
+	defer recoverAs(&err, "store snapshot")
+	// The append does not return a position per stream, so read the last event back.
 	var last eventstore.RecordedEvent
 	for recorded, err := range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {
 		if err != nil {
@@ -245,13 +246,13 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 		last = recorded
 	}
 	if last.Version != job.version || last.ID != job.lastID {
-		return errors.New("its last event cannot be read back")
+		return errors.New("the snapshot's last event is not in the stream")
 	}
 	s := r.snapshots
 	if job.unusable {
-		// It may claim a later version and would never be replaced.
+		// The unusable snapshot may have a higher version, and would then never be replaced.
 		if err := s.store.Delete(ctx, job.stream); err != nil {
-			return fmt.Errorf("delete the unusable one: %w", err)
+			return fmt.Errorf("delete unusable snapshots: %w", err)
 		}
 	}
 	if erasures, err := r.countErasures(ctx); err != nil || erasures != job.erasures {
@@ -263,12 +264,13 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 	}, s.policy.Keep)
 }
 
-// isCanceled: the caller gave up, which says nothing about snapshots. A deadline may well be over because of them.
+// isCanceled reports whether the caller canceled ctx, which is not a snapshot failure. An exceeded deadline does count
+// as one, because a slow snapshot store may have caused it.
 func isCanceled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
 
-// checkState refuses states of which a snapshot would keep only a part. The codecs of eventstore look at the whole type
-// before they encode a value, so an empty list, or a nil pointer, of states brings up every fault without a state; the
-// pointer keeps the fault's path short. A codec of the user's own answers for itself.
+// checkState returns an error if codec cannot encode every field of S. The built-in codecs check the whole type before
+// they encode a value, so encoding an empty slice or a nil pointer finds every problem. Structs use the pointer, which
+// keeps the field path in the error short. Custom codecs are not checked.
 func checkState[S any](codec eventstore.Codec) error {
 	if codec != eventstore.Msgpack && codec != eventstore.JSON {
 		return nil

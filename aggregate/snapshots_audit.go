@@ -19,11 +19,11 @@ import (
 const (
 	// auditBudget is the budget of one call of [SnapshotKeeper.Audit].
 	auditBudget = 50_000
-	// initialCredit is the budget of a repository's loads for the snapshots of each other build. Every load that trusts
-	// such a snapshot adds creditPerLoad, so about one in a hundred is still checked later.
+	// initialCredit is the budget that loads may spend on auditing the snapshots of one other build. Every load that
+	// trusts such a snapshot adds creditPerLoad, so about one in a hundred is still audited later.
 	initialCredit = 10_000
 	creditPerLoad = 2
-	// minAuditCost also charges the round trips for a short stream.
+	// minAuditCost is the minimum charge for an audit. It accounts for the round trips.
 	minAuditCost = 200
 	// maxBuilds bounds the builds that a repository remembers.
 	maxBuilds = 256
@@ -35,18 +35,18 @@ const discardTimeout = 2 * time.Second
 // buildParameter precedes the build in the content type of a snapshot.
 const buildParameter = "; build="
 
-// builds decides which snapshots of other builds are checked against a replay, because their Evolve may differ. Each
-// process decides alone. During a rolling deployment and after a rollback, each build therefore loads its own states.
-// It is safe for concurrent use.
+// builds decides which snapshots to audit, that is, to compare with a replay. Snapshots from another build of the
+// program need audits because its Evolve may differ. Each process decides independently, so every build loads correct
+// states during a rolling deployment and after a rollback. It is safe for concurrent use.
 type builds struct {
-	own string // empty if the store names no build, which turns the checks on load off
-	// report, if set, tells the store's App of stale snapshots, which a process without audits could not do later.
+	own string // this build; empty if the store names none, which disables these audits on load
+	// report, if set, notifies the App of stale snapshots at once, because this process may run no periodic audit.
 	report func(ctx context.Context, category string)
 
 	mu         sync.Mutex
-	credit     map[string]int
-	stale      map[string]bool
-	unreported bool // a load has found a stale snapshot since the last audit
+	credit     map[string]int  // the remaining audit budget, by build
+	stale      map[string]bool // the builds whose snapshots differed from a replay
+	unreported bool            // a load has found a stale snapshot since the last audit
 }
 
 // newBuilds includes the name of evolve in the build, so that tests can run two releases in one executable.
@@ -80,7 +80,7 @@ func (b *builds) isForeign(stored snapshot.Snapshot) bool {
 	return b.own != "" && build != b.own
 }
 
-// isStale reports whether the build of a snapshot is known to produce other states.
+// isStale reports whether a snapshot comes from a build that is known to produce different states.
 func (b *builds) isStale(stored snapshot.Snapshot) bool {
 	if stored.IsZero() || !b.isForeign(stored) {
 		return false
@@ -91,7 +91,7 @@ func (b *builds) isStale(stored snapshot.Snapshot) bool {
 	return b.stale[build]
 }
 
-// chargeAudit reports whether a load checks the snapshot of another build, and charges its cost.
+// chargeAudit reports whether the budget allows auditing a snapshot of another build. If so, it deducts the cost.
 func (b *builds) chargeAudit(stored snapshot.Snapshot) bool {
 	_, build := splitContentType(stored)
 	b.mu.Lock()
@@ -111,7 +111,7 @@ func (b *builds) chargeAudit(stored snapshot.Snapshot) bool {
 	return true
 }
 
-// markStale notes that a snapshot differs from a replay. It reports whether that is news about its build.
+// markStale records that a snapshot differs from a replay. It reports whether its build was not yet marked.
 func (b *builds) markStale(stored snapshot.Snapshot) bool {
 	_, build := splitContentType(stored)
 	b.mu.Lock()
@@ -133,11 +133,12 @@ func (b *builds) takeUnreported() (found bool) {
 	return found
 }
 
-// Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, Audit calls
-// [SnapshotKeeper.DropAll] and reports true. It also does so if a load has found such a snapshot since the last call.
+// Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, Audit
+// calls [SnapshotKeeper.DropAll] and reports true. It also does so if a load has found such a snapshot since the last
+// call.
 //
-// After the first snapshot, it skips those that would take it beyond 50,000 events. An App calls it with random IDs at
-// start and every hour. Without [WithSnapshots] it does nothing.
+// After the first aggregate, Audit skips any that would bring the total above 50,000 replayed events. An App calls it
+// with random IDs at start and every hour. Without [WithSnapshots] it does nothing.
 func (k *SnapshotKeeper) Audit(ctx context.Context, ids ...string) (stale bool, err error) {
 	return k.audit(ctx, ids)
 }
@@ -182,8 +183,8 @@ func (r *Repository[S, E]) auditStream(ctx context.Context, stream eventstore.St
 	return stale, nil
 }
 
-// compareSnapshot returns how a snapshot differs from a replay up to its version. It is stale if only other code explains
-// the difference, and neither damage, a lossy encoding, a restore nor an erasure.
+// compareSnapshot returns how a snapshot differs from a replay up to its version. stale is true if only a code change
+// can explain the difference, as opposed to corruption, a lossy encoding, a restore or an erasure.
 func (r *Repository[S, E]) compareSnapshot(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot, replayed *loaded[S],
 ) (stale bool, difference error) {
@@ -205,11 +206,11 @@ func (r *Repository[S, E]) compareSnapshot(
 	if !stale || err != nil || r.fingerprint(erasures) != fingerprint {
 		return false, difference
 	}
-	return true, errors.New("it was taken with another Evolve or upcaster")
+	return true, errors.New("the snapshot was taken with a different Evolve or upcaster")
 }
 
-// discardStale drops all snapshots when a load first finds a stale one of a build, for the sake of the other processes.
-// This process ignores that build from now on, and the next audit removes any that remain.
+// discardStale drops all snapshots when a load finds the first stale one of a build, so that other processes stop using
+// them. This process then ignores that build's snapshots, and the next audit removes any that remain.
 func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Snapshot) {
 	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.markStale(stored) {
 		return

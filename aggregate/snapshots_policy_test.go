@@ -12,13 +12,13 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// A stream of 32,850 events, written by commands of all sizes: whenever the queue is drained, a load folds fewer events
-// than the policy says.
+// Commands of varying sizes write 32,850 events. Whenever the queue is drained, a load folds fewer events than the
+// policy's interval.
 func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 	t.Parallel()
 	for _, every := range []int{100, 1000} {
 		store, w := memory.New(memory.Config{}), &spyObserver{}
-		open := func() *aggregate.Repository[count, event] { // as a new program would
+		open := func() *aggregate.Repository[count, event] { // simulates a restart
 			return newCounts(store, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(every)), aggregate.WithObserver(w))
 		}
 		total := 0
@@ -27,10 +27,10 @@ func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 			counts := open()
 			result := must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(n)))
 			if l := w.load(t); l.Events >= every || l.Overshoot != 0 || l.Snapshot != (total >= every) {
-				t.Errorf("every %d, at %d: %+v", every, total, l)
+				t.Errorf("Every(%d) at version %d: got load %+v, want fewer events than the interval", every, total, l)
 			}
 			if total += n; result.State.N != total || int(result.Version) != total {
-				t.Fatalf("after %d events: %+v", total, result)
+				t.Fatalf("after %d events: got %+v, want that count and version", total, result)
 			}
 			drain(t, counts.Snapshots())
 		}
@@ -49,7 +49,7 @@ func TestLongStreamsAreReadFromTheirSnapshots(t *testing.T) {
 		}
 		loaded := must[aggregate.Loaded[count]](t)(open().Load(t.Context(), "a"))
 		if l := w.load(t); loaded.State.N != total || l.Events >= every || !l.Snapshot {
-			t.Errorf("every %d: %+v by %+v", every, loaded, l)
+			t.Errorf("Every(%d): got %+v from load %+v, want the full count from a snapshot", every, loaded, l)
 		}
 	}
 }
@@ -73,20 +73,20 @@ func TestOvershootIsObserved(t *testing.T) {
 		if l := w.load(t); l.Events != 25 || l.Overshoot != test.want || l.Snapshot {
 			t.Errorf("%s: %+v, want an overshoot of %d", name, l, test.want)
 		}
-		// Who asks for more events has not met late snapshots.
+		// A requested replay is not an overshoot.
 		must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), "a", aggregate.FromEvents()))
 		if l := w.load(t); l.Overshoot != 0 {
-			t.Errorf("%s from events: %+v", name, l)
+			t.Errorf("%s, FromEvents: got %+v, want no overshoot", name, l)
 		}
 	}
 }
 
-// countSaved is what the watcher has seen stored.
+// countSaved returns the number of snapshots that w has observed since the last call. All must have been stored.
 func countSaved(t *testing.T, w *spyObserver) (n int) {
 	t.Helper()
 	for _, s := range w.snapshots() {
 		if s.Err != nil || s.Dropped || s.Bytes == 0 || s.Category != "count" || s.Duration <= 0 {
-			t.Errorf("snapshot %+v", s)
+			t.Errorf("got %+v, want a stored snapshot", s)
 		}
 		n++
 	}
@@ -99,7 +99,7 @@ func (yearEnd) shelfEvent() {}
 
 var yearEnded = eventstore.TypeOf[yearEnd]("count.year-ended")
 
-// Each policy, as repositories see it: with and without a cache, and in new programs each time.
+// Each policy is tested with a cache, and without one on a new repository per command.
 func TestSnapshotPolicies(t *testing.T) {
 	t.Parallel()
 	start := time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC)
@@ -150,7 +150,7 @@ func TestSnapshotPolicies(t *testing.T) {
 					return events, nil
 				}))
 				drain(t, counts.Snapshots())
-				// Who keeps states in memory has less to replay.
+				// With a cache, loads replay fewer events, so WhenReplayed is not due.
 				if got := countSaved(t, w); got != step.taken && !(cacheBytes > 0 && name == "when replayed") {
 					t.Errorf("%s, cache of %d, step %d: %d taken, want %d", name, cacheBytes, i, got, step.taken)
 				}
@@ -159,7 +159,7 @@ func TestSnapshotPolicies(t *testing.T) {
 	}
 }
 
-// A long way that was folded once is paid for by the next command, also when the state was cached in between.
+// A long replay makes a snapshot due at the next command, even if that command loads from the cache.
 func TestWhenReplayedCountsReplayBeforeCaching(t *testing.T) {
 	t.Parallel()
 	store, w := memory.New(memory.Config{}), &spyObserver{}
@@ -175,13 +175,13 @@ func TestWhenReplayedCountsReplayBeforeCaching(t *testing.T) {
 	}
 }
 
-// When the newest cannot be used, the one before it is, and only then the events.
+// If the newest snapshot is unusable, a load tries the older ones before it replays the stream.
 func TestOlderSnapshotsAreTriedBeforeTheEvents(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		keep   int
-		damage []eventstore.Version // of those at 10, 20, 30
+		damage []eventstore.Version // which of the snapshots at versions 10, 20 and 30
 		folded int
 		text   string
 	}{
@@ -217,7 +217,7 @@ func TestOlderSnapshotsAreTriedBeforeTheEvents(t *testing.T) {
 	}
 }
 
-// panicCodec panics on bytes that say so.
+// panicCodec panics when it decodes the text "panic". If marshal is set, it also panics when it encodes.
 type panicCodec struct {
 	eventstore.Codec
 	marshal bool
@@ -237,7 +237,7 @@ func (c *panicCodec) Unmarshal(data []byte, v any) error {
 	return c.Codec.Unmarshal(data, v)
 }
 
-// corrupt damages the snapshots of the stream at the versions.
+// corrupt damages the stream's snapshots at the given versions.
 func (c *counter) corrupt(t *testing.T, keep int, damage string, versions []eventstore.Version) {
 	t.Helper()
 	snapshots, all, before := c.store.Snapshots(), []snapshot.Snapshot{}, eventstore.Version(0)

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// Snapshots and cache on PostgreSQL, with what a database can do to them.
+// Snapshots and the cache work on PostgreSQL, even after snapshot rows are corrupted.
 func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -29,7 +29,7 @@ func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 		t.Helper()
 		loaded := must[aggregate.Loaded[count]](t)(of.Load(t.Context(), "a"))
 		if l := w.load(t); loaded.State.N != 3399 || loaded.Version != 3399 || l.Cached != cached || l.Snapshot != snapshot || l.Events != events {
-			t.Errorf("%s: %+v by %+v", what, loaded, l)
+			t.Errorf("%s: got %+v from load %+v, want cached %v, snapshot %v, %d events", what, loaded, l, cached, snapshot, events)
 		}
 	}
 	want("cached", counts, true, false, 0)
@@ -41,11 +41,11 @@ func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 		}
 	}
 	corrupt(`UPDATE daybook.stream_snapshots SET data = '\x00' WHERE version = 3300`)
-	want("the one before", open(), false, true, 1199)
+	want("previous snapshot", open(), false, true, 1199)
 	corrupt(`UPDATE daybook.stream_snapshots SET version = 9000 WHERE version = 3300`)
-	want("from the future", open(), false, true, 1199)
+	want("snapshot newer than the stream", open(), false, true, 1199)
 	corrupt(`UPDATE daybook.stream_snapshots SET position = position - 1 WHERE version = 2200`)
-	want("none is of use", open(), false, false, 3399)
+	want("all snapshots unusable", open(), false, false, 3399)
 	want("still cached", counts, true, false, 0)
 	if err := counts.Snapshots().Rebuild(t.Context(), "a"); err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ type count struct{ N int }
 
 type countAndSum struct{ N, Sum int }
 
-// counter makes repositories of a counter as new programs would, and counts the events that they fold.
+// counter creates a new repository for each use, as after a restart, and counts the events that it folds.
 type counter struct {
 	store *memory.Store
 	log   bytes.Buffer
@@ -106,7 +106,7 @@ func TestLoadTakesVersionFromSnapshot(t *testing.T) {
 	}
 	shelves := c.repository(c.policy(2), 1)
 	if loaded := must[aggregate.Loaded[count]](t)(shelves.Load(t.Context(), "a")); loaded.Version != 2 || loaded.State.N != 2 || c.folds != 0 {
-		t.Fatalf("loaded %+v after %d folds", loaded, c.folds)
+		t.Fatalf("got %+v after %d folds, want version 2 without folding", loaded, c.folds)
 	}
 	if result := c.handle(t, c.policy(2), 1); result.Version != 3 || result.Attempts != 1 || result.State.N != 3 {
 		t.Fatalf("next command: %+v, want version 3 without a conflict", result)
@@ -126,7 +126,7 @@ func TestSnapshotsAreUsed(t *testing.T) {
 	}
 	all := must[aggregate.Loaded[count]](t)(c.repository(c.policy(100), 1).Load(t.Context(), "a", aggregate.FromEvents()))
 	if all != loaded || c.folds != 250 {
-		t.Fatalf("a full replay gives %+v after %d folds", all, c.folds)
+		t.Fatalf("full replay: got %+v after %d folds, want the same state after 250", all, c.folds)
 	}
 }
 
@@ -142,16 +142,16 @@ func TestSnapshotsOfOtherCodeAreIgnored(t *testing.T) {
 	}, countedCatalog)
 	repository := aggregate.NewRepository(c.store, summed, aggregate.WithSnapshots(c.store.Snapshots(), c.policy(2)))
 	if loaded := must[aggregate.Loaded[countAndSum]](t)(repository.Load(t.Context(), "a")); loaded.State != (countAndSum{4, 8}) {
-		t.Errorf("another shape: %+v", loaded)
+		t.Errorf("another state type: got %+v, want count 4 and sum 8", loaded)
 	}
-	// Evolve now counts in tens, and its author raised the revision.
+	// Evolve changes to count in tens, and the revision is raised.
 	policy := c.policy(2)
 	policy.Revision = 1
 	if loaded := must[aggregate.Loaded[count]](t)(c.repository(policy, 10).Load(t.Context(), "a")); loaded.State.N != 40 {
-		t.Errorf("another revision: %+v", loaded)
+		t.Errorf("another revision: got %+v, want count 40", loaded)
 	}
 	if c.log.Len() != 0 {
-		t.Errorf("warnings for what is normal: %s", &c.log)
+		t.Errorf("got log %s, want no warnings", &c.log)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestSnapshotVersionIsThatOfItsLastEvent(t *testing.T) {
 		total += step.events
 		loaded := must[aggregate.Loaded[count]](t)(c.repository(c.policy(3), 1).Load(t.Context(), "a"))
 		if loaded.State.N != total || int(loaded.Version) != total || c.folds >= 3 {
-			t.Errorf("after %d events: %+v, %d folds", total, loaded, c.folds)
+			t.Errorf("after %d events: got %+v with %d folds, want the full count with fewer than 3", total, loaded, c.folds)
 		}
 		if kept := c.newestSnapshot(t); int(kept.Version) != step.snapshot {
 			t.Errorf("after %d events: snapshot at %d, want %d", total, kept.Version, step.snapshot)
@@ -197,18 +197,18 @@ func TestFailedSnapshotDoesNotFailCommand(t *testing.T) {
 	repository := aggregate.NewRepository(c.store, typ, aggregate.WithSnapshots(c.store.Snapshots(), c.policy(1)), aggregate.WithObserver(w))
 	result, err := repository.Handle(t.Context(), "a", func(moodyState) ([]event, error) { return []event{counted{}}, nil })
 	if err != nil || result.Version != 1 {
-		t.Fatalf("result %+v, %v", result, err)
+		t.Fatalf("got %+v, %v, want version 1", result, err)
 	}
 	for _, want := range []string{"level=WARN", "aggregate=count-a", "version=1", "Inner.Mood", "not today"} {
 		if !strings.Contains(c.log.String(), want) {
-			t.Errorf("log %q does not say %q", &c.log, want)
+			t.Errorf("got log %q, want it to contain %q", &c.log, want)
 		}
 	}
 	if seen := w.snapshots(); len(seen) != 1 || seen[0].Err == nil || seen[0].Dropped {
-		t.Errorf("observed %+v", seen)
+		t.Errorf("observed %+v, want one failed snapshot", seen)
 	}
 	if loaded := must[aggregate.Loaded[moodyState]](t)(repository.Load(t.Context(), "a")); loaded.State.N != 1 {
-		t.Errorf("loaded %+v", loaded)
+		t.Errorf("got %+v, want count 1", loaded)
 	}
 }
 
@@ -235,13 +235,13 @@ func TestUnusableSnapshotsCostAReplayAndAreReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		if loaded := must[aggregate.Loaded[count]](t)(c.repository(c.policy(3), 1).Load(t.Context(), "a")); loaded.State.N != 3 || loaded.Version != 3 {
-			t.Errorf("%s: %+v", test.name, loaded)
+			t.Errorf("%s: got %+v, want count and version 3", test.name, loaded)
 		}
 		if log := c.log.String(); !strings.Contains(log, test.text) || !strings.Contains(log, "aggregate=count-a") {
-			t.Errorf("%s: log %q does not say %q", test.name, log, test.text)
+			t.Errorf("%s: got log %q, want it to contain %q", test.name, log, test.text)
 		}
 		if result := c.handle(t, c.policy(3), 1); result.State.N != 4 {
-			t.Errorf("%s: command %+v", test.name, result)
+			t.Errorf("%s: got %+v, want count 4", test.name, result)
 		}
 		if kept := c.newestSnapshot(t); kept.Version != 4 {
 			t.Errorf("%s: the snapshot is at %d, want it replaced by one at 4", test.name, kept.Version)
@@ -263,7 +263,7 @@ func TestSnapshotsAreTakenByTransactions(t *testing.T) {
 		t.Errorf("snapshot at %d, want 3", kept.Version)
 	}
 	if loaded := must[aggregate.Loaded[count]](t)(c.repository(c.policy(2), 1).Load(t.Context(), "a")); loaded.State.N != 3 || c.folds != 0 {
-		t.Errorf("loaded %+v after %d folds", loaded, c.folds)
+		t.Errorf("got %+v after %d folds, want count 3 without folding", loaded, c.folds)
 	}
 }
 
@@ -301,11 +301,11 @@ func TestWithSnapshotsPanicsOnLossyState(t *testing.T) {
 		text := panicOf(make)
 		for _, want := range []string{`aggregate: new repository "count"`, "field ", name, "hidden"} {
 			if !strings.Contains(text, want) {
-				t.Errorf("%s: panic %q does not say %q", name, text, want)
+				t.Errorf("%s: got panic %q, want it to contain %q", name, text, want)
 			}
 		}
 	}
-	// Without snapshots nothing is stored, so anything may be a state.
+	// Without snapshots, the state is never stored, so any type is allowed.
 	typ := aggregate.Define("count", func(s hidden, _ event) hidden { s.inner.secret++; return s }, countedCatalog)
 	aggregate.NewRepository(store, typ)
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// A decision that changes a map of the state that it was given spoils neither the cache nor the snapshots, which others
-// would load.
+// A decision that modifies a map of its state corrupts neither the cache nor the snapshots.
 func TestMutatedStateIsNeitherCachedNorSnapshotted(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
@@ -29,7 +28,7 @@ func TestMutatedStateIsNeitherCachedNorSnapshotted(t *testing.T) {
 	for name, r := range map[string]*aggregate.Repository[shelf, event]{"the same": corrupting, "another": aggregate.NewRepository(store, shelfType, withSnapshots)} {
 		l := must[aggregate.Loaded[shelf]](t)(r.Load(t.Context(), "a"))
 		if l.Version != 3 || l.State.Stock["pen"] != 3 || l.State.Stock["never stocked"] != 0 {
-			t.Errorf("%s repository: %+v", name, l)
+			t.Errorf("%s repository: got %+v, want only 3 pens", name, l)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestKeyInProgressInOneStoreIsFreeInAnother(t *testing.T) {
 			return err
 		}, key)
 		if err != nil || inner.Repeated || outer.Repeated || inner.Attempts != 1 {
-			t.Errorf("%s: inner %+v, outer %+v, error %v", name, inner, outer, err)
+			t.Errorf("%s: got inner %+v, outer %+v, error %v, want both executed", name, inner, outer, err)
 		}
 	}
 }

@@ -10,14 +10,13 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// outcomes is the part of the stub that knows how commands with a key ended. Its appends go through the stub's, so that
-// a test can make them fail.
+// outcomes stores the stub's idempotency keys. Its appends go through the stub, so that a test can make them fail.
 type outcomes struct {
 	mu     sync.Mutex
 	stored map[[2]string]storedOutcome
-	// intercept, if not nil, stands in for an append with an outcome; next carries it out.
+	// intercept, if set, replaces AppendOnce. It can call next to perform the real append.
 	intercept func(next onceFunc, claim eventstore.Claim, outcome eventstore.Outcome) (eventstore.Outcome, error)
-	claims    []eventstore.Claim // of all appends
+	claims    []eventstore.Claim // the claims of all AppendOnce calls
 	lookups   int
 	held      map[[2]string]bool
 	holds     int
@@ -104,7 +103,7 @@ func (s *stub) HoldKey(_ context.Context, claim eventstore.Claim) (func(), error
 	}, nil
 }
 
-// WithStreamsLocked locks nothing; it says what would be locked.
+// WithStreamsLocked records the streams without locking them.
 func (s *stub) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, streams []eventstore.StreamID, f func(context.Context, eventstore.LockedStreams) error) error {
 	s.mu.Lock()
 	s.locked = append(s.locked, streams)
@@ -115,7 +114,7 @@ func (s *stub) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, s
 	return f(ctx, s)
 }
 
-// redirectingStore reads and writes another stream than it is asked for.
+// redirectingStore redirects all reads and appends to the stream now, if that is set.
 type redirectingStore struct {
 	*stub
 	now eventstore.StreamID

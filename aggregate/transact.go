@@ -10,13 +10,13 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
-// Store is what an aggregate needs of an event store; every engine has it.
+// Store is the part of an event store that this package needs. The PostgreSQL and in-memory stores implement it.
 type Store interface {
 	eventstore.Appender
 	eventstore.StreamReader
 }
 
-// HandleOption changes one call of [Repository.Handle] or [Transact].
+// HandleOption configures one call of [Repository.Handle] or [Transact].
 type HandleOption interface{ applyHandle(*handleConfig) }
 
 type handleConfig struct {
@@ -28,71 +28,79 @@ type handleConfig struct {
 	observer        eventstore.Observer
 }
 
-// RetryOption is made by [WithRetry].
+// RetryOption is the option that [WithRetry] returns.
 type RetryOption struct{ retry Retry }
 
 func (o RetryOption) applyHandle(c *handleConfig)         { c.retry = o.retry }
 func (o RetryOption) applyRepository(c *repositoryConfig) { c.retry = o.retry }
 
-// WithRetry sets how a command is tried again, for one call or, given to [NewRepository], for all calls of Handle.
+// WithRetry sets the retry policy. Pass it to one call of Handle or Transact, or to [NewRepository] for all calls of
+// Handle.
 func WithRetry(r Retry) RetryOption { return RetryOption{r} }
 
-// ObserverOption is made by [WithObserver].
+// ObserverOption is the option that [WithObserver] returns.
 type ObserverOption struct{ observer eventstore.Observer }
 
 func (o ObserverOption) applyHandle(c *handleConfig)         { c.observer = o.observer }
 func (o ObserverOption) applyRepository(c *repositoryConfig) { c.observer = o.observer }
 
-// WithObserver tells o about commands, for one call or, given to [NewRepository], about all loads, commands and snapshots
-// of the repository. Default: [eventstore.NopObserver].
+// WithObserver reports to o. Pass it to Handle or Transact to observe one command, or to [NewRepository] to observe all
+// loads, commands and snapshots of the repository. The default is [eventstore.NopObserver].
 func WithObserver(o eventstore.Observer) ObserverOption { return ObserverOption{o} }
 
-// Receipt says what a transaction did.
+// Receipt describes the outcome of [Transact].
 type Receipt struct {
-	// Token is what a reader waits for to see what was written; see [eventstore.Token]. It is zero when nothing was.
+	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
 	Token eventstore.Token
-	// Versions holds the version of every stream that was touched: after the append, or as read when nothing was
-	// written.
+	// Versions has the version of every stream that was read or written. It is the version after the append, or the
+	// loaded version if nothing was written.
 	Versions map[eventstore.StreamID]eventstore.Version
-	// RecordedAt is the time stored in all events of the transaction; zero when nothing was written.
+	// RecordedAt is the timestamp of all appended events. It is zero if nothing was written.
 	RecordedAt time.Time
-	// Result is what [Work.SetResult] was given.
+	// Result is the data passed to [Work.SetResult].
 	Result []byte
-	// Repeated: the command's key was known, and this is the outcome of the first call, which wrote what is told here.
+	// Repeated reports that the command was a duplicate, and that this is the receipt of the original call.
 	Repeated bool
-	// Attempts is how often the work was run, from 1; 0 when a repeat was recognised before.
+	// Attempts is the number of times that the unit of work ran. It is 0 if a duplicate was detected first.
 	Attempts int
-	// Merged is how often what was decided was put behind events that left it right; see [Unaffected].
+	// Merged is the number of times that the events were appended after a conflict without deciding again; see
+	// [Unaffected].
 	Merged int
 
-	events map[eventstore.StreamID]int // of the whole command, by stream
+	events map[eventstore.StreamID]int // the number of events written to each stream
 }
 
-// Transact runs a unit of work over any number of aggregates, of any types, and stores everything that it decided in
-// one append: all of it, or nothing.
+// Transact executes a command on any number of aggregates, of any types, and stores all their events in one atomic
+// append.
 //
-// run gets a fresh [Work] and reaches aggregates through [Repository.In]. An aggregate that was read but has nothing to
-// write is checked in the append: if it moved on since it was read, that is a conflict too, so what was decided holds
-// for all that was read. After a conflict, or when the database was busy, everything is run again from the start, as
-// [Retry] says; run must therefore have no effects but through the Work. When run writes nothing, nothing is checked
-// and nothing sent, but for the outcome of a command with a key.
+// run receives a new [Work] and accesses aggregates through [Repository.In]. The append checks the version of every
+// aggregate that run has read, including those without new events. Two commands that each read an aggregate that the
+// other changes therefore cannot both succeed. If run decides no events, no version is checked, and only the outcome
+// for an idempotency key is stored.
 //
-// An error of run comes back as it is and nothing is written. When the tries are used up, the last error comes back
-// wrapped: an [*eventstore.ConflictError], or one that matches [eventstore.ErrBusy]. An append whose answer was lost is
-// sent again under the same event ids, so that the caller gets a certain answer; only if that fails too, the error
-// matches [eventstore.ErrUnconfirmed]. A panic of run passes through, and nothing is written.
+// After a conflict or a busy database, Transact calls run again; see [Retry]. run must therefore have no side effects
+// except through the Work. If run returns an error, Transact returns it unchanged. If run panics, the panic propagates.
+// Nothing is written in either case.
 //
-// See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for streams that are written
-// all the time.
+// Besides the errors of [Repository.Load] and those of this package, Transact and Handle return:
+//
+//   - [*eventstore.ConflictError] or [eventstore.ErrBusy] if the retries are exhausted. Try again later.
+//   - [*eventstore.InvalidError] for an ID or event that cannot be stored. Correct the field that it names.
+//   - [eventstore.ErrStreamClosed] if an aggregate accepts no more events. Treat it as a refusal.
+//   - [eventstore.ErrUnconfirmed] if it is unknown whether the append committed. An unconfirmed append is first sent
+//     again with the same event IDs, so it is never stored twice. If this error remains, retry with the same
+//     idempotency key, or read the stream before retrying.
+//
+// See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for contended streams.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
 	c := command{store: store, operation: "transact", name: "transact", run: run}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
 	if c.config.expectedVersion != nil {
-		return Receipt{}, misuse("IfVersion was given to Transact, which does not know the aggregate that is meant: compare Member.Version in the work")
+		return Receipt{}, misuse("Transact does not support IfVersion: compare Member.Version instead")
 	}
-	// Only under the command's key is this call known to be the handler's one append.
+	// The context's version applies only to the handler's main append, which is the call that uses the context's key.
 	if want := versionFromContext(ctx); want != nil && c.config.key == nil && keyFromContext(ctx) != nil {
 		c.run = func(w *Work) error {
 			err := run(w)

@@ -39,13 +39,13 @@ func TestTransactWritesAllOrNothing(t *testing.T) {
 		return errors.Join(x.shelves.In(w, "b").Decide(reserve("pen")), x.shelves.In(w, "a").Decide(stock("pen")))
 	})
 	if err != nil || receipt.Token.IsZero() || receipt.Attempts != 1 || receipt.RecordedAt.IsZero() {
-		t.Fatalf("receipt %+v, %v", receipt, err)
+		t.Fatalf("got %+v, %v, want a token and a time after 1 attempt", receipt, err)
 	}
 	if receipt.Versions[shelfType.Stream("a")] != 1 || receipt.Versions[shelfType.Stream("b")] != 2 {
-		t.Errorf("versions %v", receipt.Versions)
+		t.Errorf("got versions %v, want a at 1 and b at 2", receipt.Versions)
 	}
 	if writes := x.store.appends[1]; writes[0].Stream.ID != "b" || writes[1].Stream.ID != "a" {
-		t.Errorf("writes %v, want them as first touched", writes)
+		t.Errorf("got writes %v, want them in order of first use", writes)
 	}
 	_, err = x.run(t, func(w *aggregate.Work) error {
 		if err := x.shelves.In(w, "a").Decide(stock("ink")); err != nil {
@@ -82,7 +82,7 @@ func TestDecisionsInTransactSeeEachOther(t *testing.T) {
 		return errors.Join(err, err2)
 	})
 	if err != nil || receipt.Versions[shelfType.Stream("a")] != 2 || len(x.store.appends) != 1 {
-		t.Fatalf("receipt %+v, %v, %d appends", receipt, err, len(x.store.appends))
+		t.Fatalf("got %+v, %v, %d appends, want version 2 after 1 append", receipt, err, len(x.store.appends))
 	}
 	wantVersion(t, x.store, "a", 2)
 }
@@ -99,7 +99,7 @@ func TestTransactChecksReadOnlyAggregates(t *testing.T) {
 			return err
 		}
 		if runs == 1 {
-			x.stock(t, "a", "pen") // another writer moves what was read
+			x.stock(t, "a", "pen") // another writer changes the aggregate that was read
 		}
 		items := make([]string, state.Stock["pen"])
 		for i := range items {
@@ -108,7 +108,7 @@ func TestTransactChecksReadOnlyAggregates(t *testing.T) {
 		return x.shelves.In(w, "b").Decide(stock(items...))
 	})
 	if err != nil || runs != 2 || receipt.Attempts != 2 {
-		t.Fatalf("%d runs, %+v, %v; want the work to run again", runs, receipt, err)
+		t.Fatalf("got %d runs, %+v, %v, want 2 runs", runs, receipt, err)
 	}
 	wantVersion(t, x.store, "b", 2)
 	wantVersion(t, x.store, "a", 2)
@@ -124,7 +124,7 @@ func TestTransactWithoutEventsSendsNothing(t *testing.T) {
 		return errors.Join(err, x.shelves.In(w, "b").Decide(nothing))
 	})
 	if err != nil || !receipt.Token.IsZero() || len(x.store.appends) != 2 {
-		t.Fatalf("receipt %+v, %v, %d appends", receipt, err, len(x.store.appends))
+		t.Fatalf("got %+v, %v, %d appends, want no token and no append by Transact", receipt, err, len(x.store.appends))
 	}
 	if v := receipt.Versions; v[shelfType.Stream("a")] != 1 || v[shelfType.Stream("b")] != 0 || len(v) != 2 {
 		t.Errorf("versions %v, want those that were read", v)
@@ -144,7 +144,7 @@ func TestCreateDoesNotReadAndIsNotRetried(t *testing.T) {
 		return x.shelves.In(w, "entry").Decide(reserve("pen")) // sees the first decision, still without reading
 	}
 	if _, err := x.run(t, post); err != nil || reads != 0 {
-		t.Fatalf("%v after %d reads", err, reads)
+		t.Fatalf("got %v after %d reads, want success without reading", err, reads)
 	}
 	_, err := x.run(t, post)
 	var exists *aggregate.ExistsError
@@ -152,7 +152,7 @@ func TestCreateDoesNotReadAndIsNotRetried(t *testing.T) {
 		t.Fatalf("got %v after %d runs, want *ExistsError and no retry", err, runs)
 	}
 	if errors.Is(err, eventstore.ErrConflict) {
-		t.Error("an aggregate that exists is no conflict: it cannot be retried")
+		t.Error("the ExistsError matches ErrConflict, so callers would retry it")
 	}
 	_, err = x.run(t, func(w *aggregate.Work) error {
 		entry := x.shelves.In(w, "entry")
@@ -162,7 +162,7 @@ func TestCreateDoesNotReadAndIsNotRetried(t *testing.T) {
 		if err := entry.Create(stock("pen")); !errors.Is(err, aggregate.ErrExists) {
 			return fmt.Errorf("Create after reading events: %w", err)
 		}
-		return entry.Decide(stock("ink")) // the run may go on
+		return entry.Decide(stock("ink")) // the unit of work may continue
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -185,7 +185,7 @@ func TestTransactWithCreateRetriesOtherConflicts(t *testing.T) {
 		return x.shelves.In(w, "entry").Create(stock("pen"))
 	})
 	if err != nil || runs != 2 {
-		t.Fatalf("%v after %d runs", err, runs)
+		t.Fatalf("got %v after %d runs, want success after 2", err, runs)
 	}
 	wantVersion(t, x.store, "a", 2)
 	wantVersion(t, x.store, "entry", 1)
@@ -201,7 +201,7 @@ func TestFailedReadCannotBeSwallowed(t *testing.T) {
 		return x.shelves.In(w, "b").Create(stock("pen"))
 	})
 	if !errors.Is(err, broken) || len(x.store.appends) != 0 {
-		t.Fatalf("got %v, %d appends", err, len(x.store.appends))
+		t.Fatalf("got %v and %d appends, want the read error and no append", err, len(x.store.appends))
 	}
 }
 
@@ -220,7 +220,7 @@ func TestWorkMisuse(t *testing.T) {
 		}, `another store`},
 		{"two repositories", func(w *aggregate.Work) error {
 			return errors.Join(x.shelves.In(w, "a").Decide(stock("pen")), newShelves(x.store).In(w, "a").Decide(nothing))
-		}, `shelf-a takes part through two repositories`},
+		}, `shelf-a is used through two repositories`},
 		{"swallowed", func(w *aggregate.Work) error {
 			_ = newShelves(memory.New(memory.Config{})).In(w, "a").Decide(nothing)
 			return nil
@@ -231,12 +231,12 @@ func TestWorkMisuse(t *testing.T) {
 				return errOutOfStock
 			}
 			return x.shelves.In(late, "a").Decide(nothing)
-		}, `after the run`},
-		{"late member", func(*aggregate.Work) error { return member.Decide(nothing) }, `after the run`},
-		{"made by hand", func(*aggregate.Work) error {
+		}, `after the unit of work ended`},
+		{"late member", func(*aggregate.Work) error { return member.Decide(nothing) }, `after the unit of work ended`},
+		{"zero member", func(*aggregate.Work) error {
 			_, err := aggregate.Member[shelf, event]{}.Version()
 			return err
-		}, `did not make`},
+		}, `is a zero value`},
 	} {
 		if test.name == "late work" {
 			if _, err := x.run(t, test.run); err != errOutOfStock {
@@ -245,7 +245,7 @@ func TestWorkMisuse(t *testing.T) {
 		}
 		_, err := x.run(t, test.run)
 		if !errors.Is(err, aggregate.ErrMisuse) || !strings.Contains(err.Error(), test.text) {
-			t.Errorf("%s: got %v, want a misuse with %q", test.name, err, test.text)
+			t.Errorf("%s: got %v, want ErrMisuse containing %q", test.name, err, test.text)
 		}
 	}
 	wantVersion(t, x.store, "a", 0)
@@ -261,6 +261,6 @@ func TestPartitionKeyIsGivenWithEveryWrite(t *testing.T) {
 	must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "1b", stock("pen")))
 	a, b := history(t, store, "1a")[0], history(t, store, "1b")[0]
 	if a.PartitionKey != "room-1" || b.PartitionKey != "room-1" || a.Partition != b.Partition {
-		t.Errorf("keys %q and %q", a.PartitionKey, b.PartitionKey)
+		t.Errorf("got partition keys %q and %q, want room-1 and one partition", a.PartitionKey, b.PartitionKey)
 	}
 }

@@ -10,34 +10,34 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// failureKind is one way in which snapshots can fail a repository.
+// failureKind is one way in which snapshots can fail.
 type failureKind uint8
 
 const (
-	cannotRead   failureKind = iota // the store: every stream is affected
-	cannotSave                      // the store as well
-	cannotEncode                    // the state of one stream
-	cannotUse                       // the snapshot of one stream
-	failureKinds
+	cannotRead   failureKind = iota // the snapshot store fails, which affects every stream
+	cannotSave                      // likewise, for writes
+	cannotEncode                    // the state of one stream cannot be encoded
+	cannotUse                       // the snapshot of one stream is unusable
+	failureKinds                    // the number of kinds
 )
 
 var failureMessages = [failureKinds]struct{ begins, ends string }{
-	cannotRead:   {"snapshots cannot be read; whole streams are", "snapshots can be read again"},
-	cannotSave:   {"no snapshot was taken", "snapshots are taken again"},
-	cannotEncode: {"no snapshot was taken, the state cannot be encoded", "the state can be encoded again"},
-	cannotUse:    {"a snapshot cannot be used; an older one or the events are", "the snapshot is no longer in the way"},
+	cannotRead:   {"snapshots cannot be read; replaying whole streams", "snapshots can be read again"},
+	cannotSave:   {"snapshots cannot be stored", "snapshots can be stored again"},
+	cannotEncode: {"snapshot skipped because the state cannot be encoded", "the state can be encoded again"},
+	cannotUse:    {"a snapshot cannot be used; loading from an older one or from the events", "the unusable snapshot is gone"},
 }
 
-// suppressFor bounds how long the trouble of one stream keeps that of others out of the log.
+// suppressFor limits how long the failure of one stream suppresses log lines about other streams.
 const suppressFor = time.Hour
 
-// failureLog writes a line when a trouble begins and one when it ends, however many commands there are in between. It
-// remembers one stream for each kind, never one per aggregate. It is safe for concurrent use.
+// failureLog logs one line when a failure begins and one when it ends, however many commands it affects. It tracks only
+// one stream per kind of failure. It is safe for concurrent use.
 type failureLog struct {
 	logger *slog.Logger
 	clock  func() time.Time
 
-	mu     sync.Mutex // held while a line is written, so that lines are in the order of the changes
+	mu     sync.Mutex // held while logging, so that lines appear in the order of the changes
 	active [failureKinds]atomic.Pointer[activeFailure]
 }
 
@@ -47,11 +47,11 @@ type activeFailure struct {
 	count  atomic.Int64
 }
 
-// affectsStore: a trouble of the store ends with the first success, whatever the stream. One of a stream ends only there:
-// else a stream that fails and one that works would take turns in the log.
+// affectsStore reports whether the failure concerns the whole store, and so ends with a success on any stream. Other
+// failures end only with a success on the same stream. Otherwise a failing and a healthy stream would flood the log.
 func (kind failureKind) affectsStore() bool { return kind == cannotRead || kind == cannotSave }
 
-// recordFailure notes a failure; only the one that begins a trouble is logged.
+// recordFailure counts a failure, and logs it if it is the first of its kind.
 func (l *failureLog) recordFailure(ctx context.Context, kind failureKind, stream eventstore.StreamID, v eventstore.Version, err error) {
 	if l.countIfLogged(kind, stream) {
 		return
@@ -68,7 +68,7 @@ func (l *failureLog) recordFailure(ctx context.Context, kind failureKind, stream
 		"aggregate", stream.String(), "version", int64(v), "error", err.Error())
 }
 
-// countIfLogged reports whether the failure belongs to a trouble that has been logged, and counts it.
+// countIfLogged reports whether a failure of this kind has already been logged. If so, it counts the new occurrence.
 func (l *failureLog) countIfLogged(kind failureKind, stream eventstore.StreamID) bool {
 	failure := l.active[kind].Load()
 	if failure == nil || !kind.affectsStore() && failure.stream != stream && l.clock().Sub(failure.since) >= suppressFor {
@@ -78,7 +78,7 @@ func (l *failureLog) countIfLogged(kind failureKind, stream eventstore.StreamID)
 	return true
 }
 
-// recordSuccess notes a success.
+// recordSuccess ends the active failure that the success resolves, if any, and logs the recovery.
 func (l *failureLog) recordSuccess(ctx context.Context, kind failureKind, stream eventstore.StreamID) {
 	if !l.endedBy(kind, stream) {
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// brokenStore is a snapshot store whose table can be taken away.
+// brokenStore is a snapshot store whose loads and saves can be made to fail.
 type brokenStore struct {
 	snapshot.Store
 	load, save atomic.Bool
@@ -37,7 +37,7 @@ func (s *brokenStore) Save(ctx context.Context, kept snapshot.Snapshot, keep int
 	return s.Store.Save(ctx, kept, keep)
 }
 
-// lines returns what was logged since the last call, from the level on.
+// lines returns the log lines since the last call, without their timestamps.
 func (c *counter) lines() (short []string) {
 	for line := range strings.Lines(c.log.String()) {
 		_, line, _ = strings.Cut(line, "level=")
@@ -55,12 +55,12 @@ func (c *counter) wantLine(t *testing.T, when string, parts ...string) {
 	}
 	for _, part := range parts {
 		if !strings.Contains(lines[0], part) {
-			t.Errorf("%s: line %q does not say %q", when, lines[0], part)
+			t.Errorf("%s: got line %q, want it to contain %q", when, lines[0], part)
 		}
 	}
 }
 
-// A table that is away for many commands is one line, and so is its return.
+// An outage that affects many commands logs one line, and its end logs another.
 func TestSnapshotOutageIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -84,7 +84,7 @@ func TestSnapshotOutageIsLoggedOnce(t *testing.T) {
 	}
 	commands()
 	if lines := c.lines(); len(lines) != 0 {
-		t.Fatalf("lines without trouble: %q", lines)
+		t.Fatalf("got log %q before any failure, want none", lines)
 	}
 	for range 2 { // it can break again
 		store.load.Store(true)
@@ -96,14 +96,13 @@ func TestSnapshotOutageIsLoggedOnce(t *testing.T) {
 
 		store.save.Store(true)
 		commands()
-		c.wantLine(t, "saving breaks", "WARN", "no snapshot was taken", "aggregate=count-", "version=", "no such table")
+		c.wantLine(t, "saving breaks", "WARN", "snapshots cannot be stored", "aggregate=count-", "version=", "no such table")
 		store.save.Store(false)
 		commands()
-		c.wantLine(t, "saving works", "INFO", "snapshots are taken again", "failures=15")
+		c.wantLine(t, "saving works", "INFO", "snapshots can be stored again", "failures=15")
 	}
 }
 
-// A caller that gives up is no trouble of snapshots.
 func TestCanceledLoadLogsNoSnapshotFailure(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -114,14 +113,15 @@ func TestCanceledLoadLogsNoSnapshotFailure(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := repository.Load(ctx, "a"); !errors.Is(err, context.Canceled) {
-		t.Errorf("load: %v", err)
+		t.Errorf("got %v, want context.Canceled", err)
 	}
 	if lines := c.lines(); len(lines) != 0 {
-		t.Errorf("lines: %q", lines)
+		t.Errorf("got log %q, want none", lines)
 	}
 }
 
-// Trouble of one stream ends only with that stream; streams that work in between do not make it new each time.
+// The failure of one stream ends only when that stream recovers. Loads of healthy streams do not cause it to be logged
+// again.
 func TestUnusableSnapshotIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -146,7 +146,7 @@ func TestUnusableSnapshotIsLoggedOnce(t *testing.T) {
 		for range 5 {
 			for _, id := range ids {
 				if loaded := must[aggregate.Loaded[count]](t)(repository.Load(t.Context(), id)); loaded.State.N != 3 {
-					t.Fatalf("%s: %+v", id, loaded)
+					t.Fatalf("%s: got %+v, want count 3", id, loaded)
 				}
 			}
 		}
@@ -160,10 +160,10 @@ func TestUnusableSnapshotIsLoggedOnce(t *testing.T) {
 	c.wantLine(t, "two are broken", "WARN", "a snapshot cannot be used", "aggregate=count-a", "version=50", "newer than the stream")
 	now = now.Add(time.Hour)
 	load("a", "sound", "b")
-	c.wantLine(t, "the other is not hidden for ever", "WARN", "a snapshot cannot be used", "aggregate=count-b")
+	c.wantLine(t, "after an hour, the second stream", "WARN", "a snapshot cannot be used", "aggregate=count-b")
 	if err := c.store.Snapshots().Delete(t.Context(), eventstore.NewStreamID("count", "b")); err != nil {
 		t.Fatal(err)
 	}
 	load("b", "sound")
-	c.wantLine(t, "it is gone", "INFO", "no longer in the way", "aggregate=count-b")
+	c.wantLine(t, "after the deletion", "INFO", "the unusable snapshot is gone", "aggregate=count-b")
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Type describes one kind of aggregate: the category of its streams, how an event changes the state, and which events
-// there are. It is made once by [Define], kept in a package variable, and safe for concurrent use.
+// Type describes one kind of aggregate: the category of its streams, its events, and how an event changes its state.
+// Create it once with [Define] and keep it in a package variable. It is safe for concurrent use.
 //
-// S is the state; its zero value is the state of an aggregate without events. E is the type of the events, usually a
-// sealed interface.
+// S is the state, whose zero value is the state of an aggregate without events. E is the event type, usually a sealed
+// interface.
 type Type[S, E any] struct {
 	category     string
 	evolve       func(S, E) S
@@ -22,7 +22,7 @@ type Type[S, E any] struct {
 	refusals     []Refusal
 }
 
-// TypeOption sets what most types leave out; see [PartitionedBy], [Unaffected] and [Refuses].
+// TypeOption configures a [Type]. See [PartitionedBy], [Unaffected] and [Refuses].
 type TypeOption interface{ applyType(*typeConfig) }
 
 type typeConfig struct {
@@ -35,20 +35,22 @@ type typeOptionFunc func(*typeConfig)
 
 func (f typeOptionFunc) applyType(c *typeConfig) { f(c) }
 
-// PartitionedBy keeps aggregates together in the order of delivery: consumers see the events of all aggregates with
-// the same key, of any type, in the order of the log, one at a time. The key of an aggregate is fixed by its first
-// event; changing the function later changes new aggregates only. An empty key, the default, stands for the aggregate
-// alone.
+// PartitionedBy derives an aggregate's partition key from its ID. Consumers receive the events of all aggregates with
+// the same key, of any type, one at a time and in log order. With an empty key, the default, each aggregate is ordered
+// on its own.
+//
+// An aggregate's first event fixes its key, so changing the function affects only new aggregates.
 func PartitionedBy(key func(id string) string) TypeOption {
 	return typeOptionFunc(func(c *typeConfig) { c.partitionKey = key })
 }
 
-// Define makes the type whose streams are "category-id". evolve folds one event into the state: it must be pure and
-// total, since what it is given has happened. It may change maps and slices of the state in place.
+// Define returns an aggregate type whose streams are named "category-id". evolve applies one event to the state. It
+// must be deterministic and must accept every event, because the event has already happened. It may modify the state's
+// maps and slices in place.
 //
-// Define runs while package variables are set up, so that a mistake stops every program and test before main. It
-// panics, naming the remedy, when the category cannot be part of a stream id, when evolve or catalog is nil, when an
-// event of the catalog is not an E, and when [Unaffected] names an event that is not in the catalog.
+// Define panics if category is not valid in a stream ID, if evolve or catalog is nil, if an event in the catalog is not
+// an E, or if [Unaffected] names an event that is not in the catalog. Call it in a package variable's initializer, so
+// that such a mistake stops the program at start-up.
 func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.Catalog, opts ...TypeOption) *Type[S, E] {
 	fail := func(format string, args ...any) {
 		panic(fmt.Sprintf("aggregate: define %q: ", category) + fmt.Sprintf(format, args...))
@@ -79,7 +81,7 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 	}
 }
 
-// checkEvents refuses a catalog in which not every event is an E.
+// checkEvents returns an error unless every event in the catalog is or implements the type event.
 func checkEvents(catalog *eventstore.Catalog, event reflect.Type) error {
 	if event.Kind() == reflect.Interface {
 		return catalog.CheckImplements(event)
@@ -95,15 +97,15 @@ func checkEvents(catalog *eventstore.Catalog, event reflect.Type) error {
 // Category returns the category of the type's streams.
 func (t *Type[S, E]) Category() string { return t.category }
 
-// Catalog returns the events of the type.
+// Catalog returns the catalog of the type's events.
 func (t *Type[S, E]) Catalog() *eventstore.Catalog { return t.catalog }
 
-// Stream returns the stream of the aggregate id. It does not check id; loading and appending do.
+// Stream returns the stream ID of an aggregate. It does not validate id; loads and appends do.
 func (t *Type[S, E]) Stream(id string) eventstore.StreamID {
 	return eventstore.NewStreamID(t.category, id)
 }
 
-// Fold returns the state that events lead to, from state on. It is what a load does, without a store.
+// Fold applies events to state and returns the result, as a load does. It needs no store.
 func (t *Type[S, E]) Fold(state S, events ...E) S {
 	for _, e := range events {
 		state = t.evolve(state, e)
@@ -117,9 +119,9 @@ func (t *Type[S, E]) decode(recorded eventstore.RecordedEvent) (E, error) {
 	return event.Payload, err
 }
 
-// encode returns the stored form of an event, under a new id, and the event as it will be read back. Folding the
-// latter makes the state after a command the one that the next load finds, and an event that could be written but
-// never read again is refused before it can block its stream.
+// encode returns the stored form of an event, with a new ID, and the event decoded from that form. Folding the decoded
+// event makes the state after a command equal to the result of the next load. An event that cannot be decoded is
+// rejected here, before it can make its stream unreadable.
 func (t *Type[S, E]) encode(stream eventstore.StreamID, version eventstore.Version, event E) (eventstore.EventData, E, error) {
 	var none E
 	data, err := t.catalog.Encode(event)

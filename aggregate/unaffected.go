@@ -3,25 +3,28 @@ package aggregate
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Unaffected says that a decision which produced `mine` stays right when events `by` came in between: the same decision,
-// made after them, would have produced the same events. A command that meets such events, and no others, is appended
-// behind them without being decided again.
+// Unaffected declares that concurrent events of the types in by cannot invalidate a decision that produced an event of
+// type decided. A command that conflicts only with such events is merged: its events are appended after them, with the
+// same IDs, and it is not decided again.
 //
-//	aggregate.Unaffected(deposited, deposited, withdrawn) // a deposit is always right
-//	aggregate.Unaffected(withdrawn, deposited)            // money that came in does no harm; another withdrawal may
+//	aggregate.Unaffected(deposited, deposited, withdrawn) // a deposit is always valid
+//	aggregate.Unaffected(withdrawn, deposited)            // a withdrawal stays valid after a deposit
 //
-// It has a direction, and it is a promise about every decision of the type's commands: a wrong one breaks a rule of the
-// domain without an error. Nothing of an event of mine may come from the state either, such as a balance or a running
-// number. Several declarations for the same mine add up. A decision with several kinds of events stays right only if each
-// of them does.
+// The declaration is not symmetric, and must hold for every command of the aggregate type. The decided event must not
+// contain values from the state, such as a balance or a sequence number. A wrong declaration silently breaks a business
+// rule, so test that concurrent commands give the same results as some serial order.
 //
-// A command is decided again all the same when its [Work] has looked at the aggregate in another way: by asking for its
-// State or Version, by a decision that was refused or had no events, or under [IfVersion]. What a decision copies out of
-// the state into variables of the run is not noticed: use State for that.
+// Several declarations for one event type add up. A decision with several event types is merged only if all of them
+// allow it.
+//
+// A command is still decided again if it has observed the state in another way: through [Member.State],
+// [Member.Version] or [IfVersion], or through a decision that returned an error or no events. Values that a decision
+// copies from the state into outer variables cannot be detected, so read them with Member.State.
 func Unaffected(decided eventstore.AnyEventType, by ...eventstore.AnyEventType) TypeOption {
 	return typeOptionFunc(func(c *typeConfig) { c.unaffected = append(c.unaffected, unaffectedRule{decided, by}) })
 }
@@ -31,20 +34,20 @@ type unaffectedRule struct {
 	by      []eventstore.AnyEventType
 }
 
-// mergeRules holds the wire names of the events that leave a decision right, by the wire name of what was decided.
+// mergeRules maps the stored name of a decided event to the names of the events that cannot invalidate it.
 type mergeRules map[string]map[string]bool
 
 func newMergeRules(catalog *eventstore.Catalog, rules []unaffectedRule) (mergeRules, error) {
 	u := mergeRules{}
 	for _, rule := range rules {
 		if rule.decided == nil || len(rule.by) == 0 {
-			return nil, fmt.Errorf("Unaffected names no events: say by which events which decision stays right, or leave it out")
+			return nil, fmt.Errorf("Unaffected names no events: pass the decided event and at least one concurrent event")
 		}
 		decided := rule.decided.Name()
 		if u[decided] == nil {
 			u[decided] = map[string]bool{}
 		}
-		for _, by := range append(rule.by[:len(rule.by):len(rule.by)], rule.decided) {
+		for _, by := range append(slices.Clip(rule.by), rule.decided) {
 			if by == nil || !catalog.Contains(by.Name()) {
 				return nil, fmt.Errorf("Unaffected names %s, which is not in the catalog: add it there, or name an event of this type", nameOf(by))
 			}
@@ -63,7 +66,7 @@ func nameOf(t eventstore.AnyEventType) string {
 	return fmt.Sprintf("%q", t.Name())
 }
 
-// allows reports whether a decision that produced all of mine stays right when an event came in between.
+// allows reports whether all decided events stay valid after a concurrent event of type by.
 func (u mergeRules) allows(decided []eventstore.EventData, by string) bool {
 	for i := range decided {
 		if !u[decided[i].Type][by] {
@@ -73,7 +76,7 @@ func (u mergeRules) allows(decided []eventstore.EventData, by string) bool {
 	return len(decided) > 0
 }
 
-// mergeable reports whether there are events behind which what is pending could be appended as it is.
+// mergeable reports whether the pending events could be merged after some concurrent events.
 func (m *typedMember[S, E]) mergeable() bool {
 	if m.creating || m.stateObserved || !m.canMerge || len(m.pending) == 0 {
 		return false
@@ -86,9 +89,9 @@ func (m *typedMember[S, E]) mergeable() bool {
 	return true
 }
 
-// merge reads what has come in between, and if it leaves the decisions right, puts what is pending behind it. False
-// means that the aggregate must decide again. What was read is kept for that.
-// Errors are dropped, because the next load meets them again.
+// merge reads the concurrent events and, if the rules allow it, rebases the pending events onto them. If it returns
+// false, the command must decide again, and the next load reuses the events that merge has read. merge ignores errors,
+// because that load reports them.
 func (m *typedMember[S, E]) merge(ctx context.Context) bool {
 	if !m.mergeable() {
 		return false

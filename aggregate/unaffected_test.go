@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// handleWithInterference runs a command that meets others between its decision and its append: between is called at its first run.
+// handleWithInterference executes a command and calls between during its first decision, to cause a conflict.
 func handleWithInterference(t *testing.T, store *stub, id string, decide func(Account) ([]Event, error), between func(other *aggregate.Repository[Account, Event]), opts ...aggregate.HandleOption) (accountResult, error) {
 	t.Helper()
 	runs := 0
@@ -21,7 +21,7 @@ func handleWithInterference(t *testing.T, store *stub, id string, decide func(Ac
 		return decide(a)
 	}, opts...)
 	if runs != result.Attempts && !result.Repeated {
-		t.Errorf("%d runs, %d attempts", runs, result.Attempts)
+		t.Errorf("got %d runs but %d reported attempts", runs, result.Attempts)
 	}
 	return result, err
 }
@@ -59,15 +59,15 @@ func TestUnaffectedDecisionIsMerged(t *testing.T) {
 		attempts, merged int
 		balance          int64
 	}{
-		{"a deposit behind a withdrawal", deposit, []command{withdraw}, 1, 1, 100},
-		{"a deposit behind much", deposit, []command{withdraw, deposit, deposit}, 1, 1, 120},
-		{"a withdrawal behind a deposit", withdraw, []command{deposit}, 1, 1, 100},
-		{"a withdrawal behind a withdrawal", withdraw, []command{withdraw}, 2, 0, 80},
-		{"a withdrawal behind both", withdraw, []command{deposit, withdraw}, 2, 0, 90},
-		{"a deposit behind what nobody spoke of", deposit, []command{open}, 2, 0, 110},
-		{"what nobody spoke of", open, []command{deposit}, 2, 0, 110},
+		{"a deposit after a withdrawal", deposit, []command{withdraw}, 1, 1, 100},
+		{"a deposit after several events", deposit, []command{withdraw, deposit, deposit}, 1, 1, 120},
+		{"a withdrawal after a deposit", withdraw, []command{deposit}, 1, 1, 100},
+		{"a withdrawal after a withdrawal", withdraw, []command{withdraw}, 2, 0, 80},
+		{"a withdrawal after both", withdraw, []command{deposit, withdraw}, 2, 0, 90},
+		{"a deposit after an undeclared event", deposit, []command{open}, 2, 0, 110},
+		{"a decision without a rule", open, []command{deposit}, 2, 0, 110},
 		{"two kinds of events", combine(deposit, withdraw), []command{deposit}, 1, 1, 110},
-		{"two kinds of events, one of which does not stay right", combine(deposit, withdraw), []command{withdraw}, 2, 0, 90},
+		{"two kinds of events, one of which is affected", combine(deposit, withdraw), []command{withdraw}, 2, 0, 90},
 	} {
 		for _, keyed := range []bool{false, true} {
 			store := newStub()
@@ -79,21 +79,21 @@ func TestUnaffectedDecisionIsMerged(t *testing.T) {
 			}
 			result, err := handleWithInterference(t, store, "a", test.decided, runCommands(t, "a", test.others...), opts...)
 			if err != nil || result.Attempts != test.attempts || result.Merged != test.merged || result.State.Balance != test.balance {
-				t.Errorf("%s: %+v, %v", test.name, result, err)
+				t.Errorf("%s: got %+v, %v, want %d attempts, %d merges and balance %d", test.name, result, err, test.attempts, test.merged, test.balance)
 			}
 			if loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "a")); loaded.State != result.State || loaded.Version != result.Version {
-				t.Errorf("%s: %+v, loaded %+v", test.name, result, loaded)
+				t.Errorf("%s: got %+v, want the loaded state %+v", test.name, result, loaded)
 			}
 			if test.merged == 1 {
 				first, last := store.appends[1], store.appends[len(store.appends)-1]
 				if first[0].Events[0].ID != last[0].Events[0].ID {
-					// The first append of the stub is the one that conflicted, or one of the others'.
+					// The other commands append first, so search for the append that conflicted.
 					conflicted := false
 					for _, writes := range store.appends[:len(store.appends)-1] {
 						conflicted = conflicted || writes[0].Events[0].ID == last[0].Events[0].ID
 					}
 					if !conflicted {
-						t.Errorf("%s: merged under another event id", test.name)
+						t.Errorf("%s: the merged event has a new ID", test.name)
 					}
 				}
 			}
@@ -106,11 +106,11 @@ func TestMergeOnNewStream(t *testing.T) {
 	store := newStub()
 	result, err := handleWithInterference(t, store, "new", Deposit{1}.Decide, runCommands(t, "new", Deposit{2}.Decide, Deposit{3}.Decide))
 	if err != nil || result.Attempts != 1 || result.Merged != 1 || result.Version != 3 || result.State.Balance != 6 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v, want 1 merge, version 3 and balance 6", result, err)
 	}
 }
 
-// What the work has seen of the state in another way than by decisions with events is decided again.
+// A unit of work is decided again if it has observed the state other than through decisions that returned events.
 func TestObservedStatePreventsMerge(t *testing.T) {
 	t.Parallel()
 	type member = aggregate.Member[Account, Event]
@@ -127,9 +127,9 @@ func TestObservedStatePreventsMerge(t *testing.T) {
 			_, err2 := a.Version()
 			return errors.Join(err, err2)
 		}, 0},
-		{"refused, and went on", func(a member) error { _ = a.Decide(Withdraw{1000}.Decide); return a.Decide(Deposit{1}.Decide) }, 0},
-		{"nothing to do, and went on", func(a member) error { return errors.Join(a.Decide(Deposit{1}.Decide), a.Decide(Withdraw{0}.nothing)) }, 0},
-		{"exists, and went on", func(a member) error {
+		{"ignored refusal", func(a member) error { _ = a.Decide(Withdraw{1000}.Decide); return a.Decide(Deposit{1}.Decide) }, 0},
+		{"decision without events", func(a member) error { return errors.Join(a.Decide(Deposit{1}.Decide), a.Decide(Withdraw{0}.nothing)) }, 0},
+		{"ignored ErrExists", func(a member) error {
 			err := a.Decide(Deposit{1}.Decide)
 			if !errors.Is(a.Create(Deposit{1}.Decide), aggregate.ErrExists) {
 				return errors.New("created")
@@ -150,17 +150,16 @@ func TestObservedStatePreventsMerge(t *testing.T) {
 			return errors.Join(err, accounts.In(w, "b").Decide(Deposit{1}.Decide))
 		}, aggregate.WithRetry(waits.retry()))
 		if err != nil || receipt.Merged != test.merged || receipt.Attempts != 2-test.merged {
-			t.Errorf("%s: %+v, %v", test.name, receipt, err)
+			t.Errorf("%s: got %+v, %v, want %d merges", test.name, receipt, err, test.merged)
 		}
 		if v := receipt.Versions[mergingAccounts.Stream("a")]; int(v) != len(streamOf(t, store, "a")) || test.merged == 1 && len(waits) != 0 {
-			t.Errorf("%s: %+v, %d events, waits %v", test.name, receipt, len(streamOf(t, store, "a")), waits)
+			t.Errorf("%s: got %+v, %d events, waits %v, want a matching version and no wait for a merge", test.name, receipt, len(streamOf(t, store, "a")), waits)
 		}
 	}
 }
 
 func (Withdraw) nothing(Account) ([]Event, error) { return nil, nil }
 
-// A member that is only read, or created, is what it was.
 func TestCreatedAndReadOnlyMembersAreNotMerged(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -175,7 +174,7 @@ func TestCreatedAndReadOnlyMembersAreNotMerged(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, aggregate.ErrExists) || runs != 1 {
-		t.Errorf("created: %v after %d runs", err, runs)
+		t.Errorf("created member: got %v after %d runs, want ErrExists after 1", err, runs)
 	}
 	runs = 0
 	receipt, err := aggregate.Transact(t.Context(), store, func(w *aggregate.Work) error {
@@ -186,18 +185,18 @@ func TestCreatedAndReadOnlyMembersAreNotMerged(t *testing.T) {
 		return errors.Join(err, accounts.In(w, "c").Decide(Deposit{a.Balance}.Decide))
 	})
 	if loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), "c")); err != nil || receipt.Merged != 0 || loaded.State.Balance != 10 {
-		t.Errorf("read: %+v, %v, %+v", receipt, err, loaded)
+		t.Errorf("read-only member: got %+v, %v, state %+v, want no merge and balance 10", receipt, err, loaded)
 	}
 }
 
-// Two members of one work, both overtaken, and again while it is merged.
+// Both members of a unit of work conflict, and conflict again after each merge.
 func TestMergesOfSeveralMembers(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
 	others := 0
 	store.append = func(next appendFunc, writes []eventstore.Write) (eventstore.AppendResult, error) {
-		if len(writes) == 2 && others < 4 { // somebody is faster, four times
+		if len(writes) == 2 && others < 4 { // another writer wins four times
 			others++
 			id := writes[others%2].Stream
 			data, err := catalog.Encode(Deposited{1000})
@@ -217,17 +216,17 @@ func TestMergesOfSeveralMembers(t *testing.T) {
 		return errors.Join(accounts.In(w, "a").Decide(Deposit{1}.Decide), accounts.In(w, "b").Decide(Deposit{2}.Decide))
 	}, aggregate.WithRetry(retry))
 	if err != nil || receipt.Attempts != 1 || receipt.Merged != 4 || len(waits) != 3 {
-		t.Errorf("%+v, %v, waits %v", receipt, err, waits)
+		t.Errorf("got %+v, %v, waits %v, want 1 attempt, 4 merges and 3 waits", receipt, err, waits)
 	}
 	for id, want := range map[string]int64{"a": 2001, "b": 2002} {
 		loaded := must[aggregate.Loaded[Account]](t)(accounts.Load(t.Context(), id))
 		if loaded.State.Balance != want || receipt.Versions[mergingAccounts.Stream(id)] != 3 {
-			t.Errorf("%s: %+v, %+v", id, loaded, receipt)
+			t.Errorf("%s: got %+v, %+v, want balance %d at version 3", id, loaded, receipt, want)
 		}
 	}
 }
 
-// Merges are bounded like other tries, and a closed stream ends them.
+// Merges count against the retry limit, and a closed stream ends them.
 func TestMergesAreBounded(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -246,9 +245,9 @@ func TestMergesAreBounded(t *testing.T) {
 		return next()
 	}
 	result, err := newAccounts(store).Handle(t.Context(), "a", Deposit{1}.Decide)
-	// Four tries: the first, two merges, and the last, which decides under the lock.
+	// There are four attempts: the first, two merges, and the last, which decides under the lock.
 	if !errors.Is(err, eventstore.ErrConflict) || result.Attempts != 2 || result.Merged != 2 || len(store.locked) != 1 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v, want ErrConflict after 2 decisions and 2 merges", result, err)
 	}
 	store = newStub()
 	n := 0
@@ -260,11 +259,11 @@ func TestMergesAreBounded(t *testing.T) {
 	}
 	result, err = handleWithInterference(t, store, "a", Deposit{1}.Decide, runCommands(t, "a", Deposit{5}.Decide))
 	if !errors.Is(err, eventstore.ErrStreamClosed) || result.Merged != 1 || n != 3 {
-		t.Errorf("closed: %+v, %v after %d appends", result, err, n)
+		t.Errorf("closed stream: got %+v, %v after %d appends, want ErrStreamClosed after 3", result, err, n)
 	}
 }
 
-// When the stream is not what it was, nothing is merged, and the decision is made on what it is.
+// If the stream's history was replaced, the command is not merged but decided again on the new history.
 func TestRestoredHistoryPreventsMerge(t *testing.T) {
 	t.Parallel()
 	store := &redirectingStore{stub: newStub()}
@@ -276,12 +275,12 @@ func TestRestoredHistoryPreventsMerge(t *testing.T) {
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "x", func(a Account) ([]Event, error) {
 		if runs++; runs == 1 {
-			store.now = mergingAccounts.Stream("new") // restored from elsewhere
+			store.now = mergingAccounts.Stream("new") // simulates a restore
 		}
 		return Withdraw{2}.Decide(a)
 	})
 	if err != nil || result.Merged != 0 || result.Attempts != 2 || result.State.Balance != 0 {
-		t.Errorf("%+v, %v", result, err)
+		t.Errorf("got %+v, %v, want 2 attempts without a merge", result, err)
 	}
 }
 
@@ -299,7 +298,7 @@ func TestDefinePanicsOnInvalidUnaffected(t *testing.T) {
 	} {
 		text := panicOf(func() { aggregate.Define("account", Account.Evolve, catalog, test.option) })
 		if !strings.HasPrefix(text, "aggregate: define ") || !strings.Contains(text, test.text) {
-			t.Errorf("%q does not say %q", text, test.text)
+			t.Errorf("got panic %q, want it to contain %q", text, test.text)
 		}
 	}
 }

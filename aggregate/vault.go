@@ -10,13 +10,14 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// stateCopier keeps states aside so that nobody can change them: neither a caller who was given the state, nor an Evolve
-// that changes maps in place. It is safe for concurrent use; it holds nothing itself.
+// stateCopier makes private copies of aggregate state. Neither a caller nor an Evolve that modifies maps in place can
+// change a copy. It is safe for concurrent use.
 //
-// States of plain fields are kept by assignment. Others are kept encoded, if the codec is sure to bring back all of it.
+// A plain state, which has no maps, slices or pointers, is copied by assignment. Any other state is encoded, and the
+// copy is verified to decode exactly.
 type stateCopier[S any] struct {
 	plain      bool
-	hasStrings bool // a plain state with strings, whose size depends on the value
+	hasStrings bool // the state is plain and contains strings, so its size depends on the value
 	codec      eventstore.Codec
 	verifier   roundtrip.Verifier
 }
@@ -25,7 +26,7 @@ func newEncodingCopier[S any](codec eventstore.Codec) *stateCopier[S] {
 	return &stateCopier[S]{codec: codec, verifier: verifierFor[S](codec)}
 }
 
-// newStateCopier returns an error, with a remedy, when states of the type cannot be kept.
+// newStateCopier returns a copier for S, or an error with a remedy if states of that type cannot be copied.
 func newStateCopier[S any]() (*stateCopier[S], error) {
 	t := reflect.TypeFor[S]()
 	if hasStrings, plain := inspectType(t); plain {
@@ -38,14 +39,14 @@ func newStateCopier[S any]() (*stateCopier[S], error) {
 	return c, nil
 }
 
-// stateCopy is a state in a vault. It never changes and may be opened by several goroutines at once.
+// stateCopy is an immutable copy of a state. It is safe for concurrent use.
 type stateCopy[S any] struct {
 	copier *stateCopier[S]
 	plain  S
 	data   []byte
 }
 
-// keep returns the state as it is now. The state remains the caller's. It fails when the copy would not be exact.
+// copy returns a copy of state. It fails if the copy would not be exact.
 func (c *stateCopier[S]) copy(state S) (copied stateCopy[S], err error) {
 	if c.plain {
 		return stateCopy[S]{copier: c, plain: state}, nil
@@ -62,7 +63,7 @@ func (c *stateCopier[S]) copy(state S) (copied stateCopy[S], err error) {
 	})
 }
 
-// open returns a state of the caller's own.
+// restore returns a new state that the caller may modify.
 func (copied stateCopy[S]) restore() (state S, err error) {
 	if copied.copier.plain {
 		return copied.plain, nil
@@ -72,7 +73,7 @@ func (copied stateCopy[S]) restore() (state S, err error) {
 	return state, err
 }
 
-// size returns the bytes of memory that the state takes, about.
+// size estimates the memory that the copy uses, in bytes.
 func (copied stateCopy[S]) size() int {
 	n := int(unsafe.Sizeof(copied)) + cap(copied.data)
 	if copied.copier.hasStrings {
@@ -81,7 +82,7 @@ func (copied stateCopy[S]) size() int {
 	return n
 }
 
-// recoverAs turns a panic of a marshaller of the user's into an error.
+// recoverAs converts a panic in user code, such as a marshal method, into an error. It must be deferred directly.
 func recoverAs(err *error, operation string) {
 	if p := recover(); p != nil {
 		*err = fmt.Errorf("%s: panic: %v", operation, p)
@@ -90,7 +91,8 @@ func recoverAs(err *error, operation string) {
 
 var timeType = reflect.TypeFor[time.Time]()
 
-// inspectType reports whether an assignment copies all of a value that could change, and whether there are strings in it.
+// inspectType reports whether t is plain, which means that assignment makes an independent copy. For a plain type it
+// also reports whether t contains strings.
 func inspectType(t reflect.Type) (hasStrings, plain bool) {
 	if t == timeType {
 		return false, true // its location never changes
@@ -116,7 +118,7 @@ func inspectType(t reflect.Type) (hasStrings, plain bool) {
 	}
 }
 
-// stringBytes returns the length of all strings in a plain value.
+// stringBytes returns the total length of the strings in a plain value.
 func stringBytes(v reflect.Value) (n int) {
 	switch v.Kind() {
 	case reflect.String:

@@ -61,7 +61,7 @@ func (*panickingState) UnmarshalText([]byte) error  { return nil }
 
 func TestInspectType(t *testing.T) {
 	t.Parallel()
-	for value, want := range map[any][2]bool{ // strings in it, plain
+	for value, want := range map[any][2]bool{ // {hasStrings, plain}
 		new(int): {false, true}, new(string): {true, true}, new(time.Time): {false, true}, new(plainState): {true, true},
 		new(struct{}): {false, true}, new([4]bool): {false, true}, new([2][2]string): {true, true},
 		new([]int): {false, false}, new(map[int]int): {false, false}, new(*int): {false, false}, new(any): {false, false},
@@ -73,7 +73,7 @@ func TestInspectType(t *testing.T) {
 	} {
 		of := reflect.TypeOf(value).Elem()
 		if texts, plain := inspectType(of); texts != want[0] || plain != want[1] {
-			t.Errorf("%s: strings %v, plain %v, want %v", of, texts, plain, want)
+			t.Errorf("%s: got hasStrings %v, plain %v, want %v", of, texts, plain, want)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func typeError[S any]() string {
 	return ""
 }
 
-// copyError returns why a value of an accepted type cannot be cached.
+// copyError returns why a value of an accepted type cannot be copied.
 func copyError[S any](state S) string {
 	v, err := newStateCopier[S]()
 	if err != nil {
@@ -115,7 +115,7 @@ func TestCopierRejectsLossyStates(t *testing.T) {
 	} {
 		for _, part := range test.parts {
 			if !strings.Contains(test.got, part) {
-				t.Errorf("%s: %q does not say %q", name, test.got, part)
+				t.Errorf("%s: got error %q, want it to contain %q", name, test.got, part)
 			}
 		}
 	}
@@ -126,7 +126,7 @@ func TestCopierRejectsLossyStates(t *testing.T) {
 		"list":         copyError(listNode{&listNode{}}), "unset skipped field": copyError(skippedFieldState{}),
 	} {
 		if got != "" {
-			t.Errorf("%s: %s", name, got)
+			t.Errorf("%s: got error %s, want none", name, got)
 		}
 	}
 }
@@ -158,7 +158,7 @@ func TestStateCopyIsImmutable(t *testing.T) {
 		all.Go(func() {
 			got, err := k.restore()
 			if err != nil || !reflect.DeepEqual(got, make()) {
-				t.Errorf("opened %+v, %v", got, err)
+				t.Errorf("restored %+v, %v, want the original state", got, err)
 			}
 			corrupt(got)
 		})
@@ -181,7 +181,7 @@ func TestPlainStateIsCopiedByAssignment(t *testing.T) {
 	before := given
 	given.Sums[1].Cents, given.Name = 9, "eve"
 	if got, err := k.restore(); err != nil || got != before {
-		t.Errorf("opened %+v, %v", got, err)
+		t.Errorf("restored %+v, %v, want the original state", got, err)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 		return k.size()
 	}
 	if empty, full := size(plainState{}), size(plainState{Name: long, notes: long}); full-empty != 20_000 || empty < int(reflect.TypeFor[plainState]().Size()) {
-		t.Errorf("sizes %d and %d", empty, full)
+		t.Errorf("got sizes %d and %d, want at least the struct's size and a difference of 20,000", empty, full)
 	}
 	v, err := newStateCopier[map[string]string]()
 	if err != nil {
@@ -205,7 +205,7 @@ func TestStateCopySizeIncludesReferencedData(t *testing.T) {
 	}
 	k, err := v.copy(map[string]string{"a": long})
 	if err != nil || k.size() < 10_000 || k.size() > 25_000 {
-		t.Errorf("size %d, %v", k.size(), err)
+		t.Errorf("got size %d, %v, want 10,000 to 25,000", k.size(), err)
 	}
 }
 
@@ -216,9 +216,9 @@ func TestPanicsOfMarshallersAreErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := v.copy(panickingState{}); err == nil || !strings.Contains(err.Error(), "not today") {
-		t.Errorf("keep: %v", err)
+		t.Errorf("copy: got %v, want the panic as an error", err)
 	}
 	if _, err := (stateCopy[panickingState]{copier: v, data: []byte{0xc1}}).restore(); err == nil {
-		t.Error("bytes that are no state were opened")
+		t.Error("restore accepted invalid data")
 	}
 }

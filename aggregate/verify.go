@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// maxAudited bounds how many streams a repository remembers an audited snapshot for.
+// maxAudited limits the number of streams for which a repository remembers a successful audit.
 const maxAudited = 10_000
 
 func verifierFor[S any](codec eventstore.Codec) roundtrip.Verifier {
@@ -25,7 +25,7 @@ func verifierFor[S any](codec eventstore.Codec) roundtrip.Verifier {
 	return roundtrip.NewVerifier(reflect.TypeFor[S](), tag)
 }
 
-// exactFormat reports whether the format that contentType names holds every state exactly.
+// exactFormat reports whether the codec with this content type encodes every value of S without loss.
 func exactFormat[S any](contentType string) bool {
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON} {
 		if codec.ContentType() == contentType {
@@ -35,8 +35,8 @@ func exactFormat[S any](contentType string) bool {
 	return false
 }
 
-// contentType is stored with each snapshot. Where a state type can lose data, a parameter records that this snapshot
-// did not. Releases that do not verify snapshots ignore the parameter and never write it.
+// contentType returns the content type to store with a snapshot. If encoding S can lose data, a parameter records that
+// this snapshot was verified. Releases that do not verify snapshots ignore the parameter and never write it.
 func (s *snapshots[S]) contentType() string {
 	if s.exact {
 		return s.policy.Codec.ContentType()
@@ -62,8 +62,8 @@ func (s *snapshots[S]) needsAudit(stream eventstore.StreamID, stored snapshot.Sn
 	return !exact || s.builds.chargeAudit(stored)
 }
 
-// loadAndAudit loads a stream from its events and compares an unverified snapshot with the state at its version. Later loads
-// use a snapshot that matches. The result counts as having no snapshot, so that a verified one becomes due.
+// loadAndAudit loads a stream from its events, and compares a snapshot with the state at its version. If they match,
+// later loads use the snapshot. The result counts as having no snapshot, so that a verified one becomes due.
 func (r *Repository[S, E]) loadAndAudit(ctx context.Context, stream eventstore.StreamID, fingerprint string, stored snapshot.Snapshot) (loaded[S], error) {
 	s := r.snapshots
 	state, err := r.replay(ctx, stream, eventstore.Range{To: stored.Version})
@@ -75,7 +75,7 @@ func (r *Repository[S, E]) loadAndAudit(ctx context.Context, stream eventstore.S
 		r.discardStale(ctx, stored)
 	}
 	if state.unusable = difference != nil; state.unusable {
-		s.failures.recordFailure(ctx, cannotUse, stream, stored.Version, fmt.Errorf("it differs from a replay: %w", difference))
+		s.failures.recordFailure(ctx, cannotUse, stream, stored.Version, fmt.Errorf("compare with a replay: %w", difference))
 	} else {
 		s.audited.Add(eventstore.NewStreamID(stream.Category, strings.Clone(stream.ID)), stored.Position)
 	}

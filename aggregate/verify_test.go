@@ -31,7 +31,7 @@ func (h *halfStored) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// fragile has no opaque part, but its values can lose a time zone or shared memory.
+// fragile can be encoded, but some of its values lose a time zone or shared memory.
 type fragile struct {
 	Due     time.Time
 	A, B    map[string]int
@@ -53,7 +53,7 @@ func storeUnverified(t *testing.T, c *counter, state any) {
 	}
 }
 
-// matchesReplay checks new snapshots, stored unverified ones, and the cache, against a plain fold.
+// matchesReplay checks that new snapshots, unverified snapshots and the cache all give the same state as a plain fold.
 func matchesReplay[S any](t *testing.T, field string, evolve func(S, event) S) {
 	t.Helper()
 	typ := aggregate.Define("count", evolve, countedCatalog)

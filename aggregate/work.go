@@ -9,39 +9,39 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Work is one run of a unit of work. It is for the goroutine that runs it, and ends when run returns; using it later
-// is an error that matches [ErrMisuse].
+// Work is a unit of work: one attempt of [Transact]. It is not safe for concurrent use. It ends when the function
+// passed to Transact returns, and any later use fails with [ErrMisuse].
 type Work struct {
-	ctx       context.Context // of the Transact that made it; a Work lives no longer than that call
+	ctx       context.Context // the context of the Transact call, which the Work never outlives
 	store     Store
 	operation string
 	members   map[eventstore.StreamID]member
-	order     []member           // as first touched
-	preloaded map[preloadKey]any // a loaded of the repository's state type
-	// resumePoints holds what earlier runs have read: a resumePoint for each stream, of the type of its member.
+	order     []member           // members in order of first use
+	preloaded map[preloadKey]any // each value is a loaded[S] of the repository's state type
+	// resumePoints has a resumePoint[S] for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]any
 	result       []byte
-	failed       error // the first failure of the store, or misuse: the work cannot succeed any more
+	failed       error // the first store error or misuse; once it is set, the unit of work cannot succeed
 	ended        atomic.Bool
 }
 
-// member is the part of an aggregate in a work that does not depend on its types.
+// member is the part of typedMember that does not depend on its type parameters.
 type member interface {
 	stream() eventstore.StreamID
-	version() eventstore.Version // with what is pending
+	version() eventstore.Version // includes the pending events
 	write() (w eventstore.Write, touched bool)
 	created() bool
 	queueKey() (queueKey, bool)
 	refusals() []Refusal
-	// mergeable and merge are about appending what is pending behind what came in between; see [Unaffected].
+	// mergeable and merge append the pending events after concurrent ones; see [Unaffected].
 	mergeable() bool
 	merge(ctx context.Context) bool
 	committed(ctx context.Context)
 	evict()
 }
 
-// SetResult gives the transaction a result, which is found in the [Receipt]. With a key it is stored with the events, and
-// a repeat returns it; at most 1 MiB. The last call of a run that succeeds counts. The bytes are copied.
+// SetResult sets [Receipt.Result] to a copy of data. The last call in the successful attempt counts. With an
+// idempotency key, the result is stored with the events and returned to duplicates, and is limited to 1 MiB.
 func (w *Work) SetResult(data []byte) { w.result = append([]byte{}, data...) }
 
 func (w *Work) fail(err error) error {
@@ -51,8 +51,8 @@ func (w *Work) fail(err error) error {
 	return err
 }
 
-// writes returns what the members have pending, and what they have read, in the order in which they were first touched,
-// with the resulting versions and the number of events.
+// writes returns a write for every member that was loaded or created, in order of first use. It also returns the
+// resulting version of each stream and the total number of events.
 func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.OutcomeStream, events int) {
 	for _, m := range w.order {
 		if write, touched := m.write(); touched {
@@ -64,7 +64,7 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 	return writes, streams, events
 }
 
-// touchedStreams returns the lanes, in the order in which they are taken, and the streams of the touched members.
+// touchedStreams returns the streams of the members that were loaded or created, and their queues in lock order.
 func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
 	for _, m := range w.order {
 		if _, touched := m.write(); !touched {
@@ -75,7 +75,7 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 			queues = append(queues, key)
 		}
 	}
-	// One order for all, so that commands that share several lanes do not wait for each other in a circle.
+	// A global lock order prevents deadlocks between commands that share several queues.
 	slices.SortFunc(queues, func(a, b queueKey) int { return strings.Compare(a.stream.String(), b.stream.String()) })
 	return queues, streams
 }
@@ -93,7 +93,7 @@ func (w *Work) committed(ctx context.Context) {
 	}
 }
 
-// evict drops what repositories remember of the aggregates: after an error nobody should rely on it.
+// evict removes the members from their repositories' caches, so that no cached state survives a failed attempt.
 func (w *Work) evict() {
 	for _, m := range w.order {
 		m.evict()

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 )
 
-// Scenario is one history of one aggregate. It is for the goroutine of its test.
+// Scenario tests the decisions of one aggregate against a history of events. It is not safe for concurrent use.
 type Scenario[S, E any] struct {
 	t       testing.TB
 	typ     *aggregate.Type[S, E]
@@ -22,24 +22,24 @@ type Scenario[S, E any] struct {
 	version eventstore.Version
 
 	decided   bool // When was called
-	unchecked bool // nothing has looked at its outcome yet
+	unchecked bool // the outcome of the last When has not been checked yet
 	events    []E
 	err       error
 }
 
-// For begins a scenario of an aggregate without events.
+// For starts a scenario for an aggregate that has no events.
 func For[S, E any](t testing.TB, typ *aggregate.Type[S, E]) *Scenario[S, E] {
 	t.Helper()
 	s := &Scenario[S, E]{t: t, typ: typ}
 	t.Cleanup(func() {
 		if s.unchecked && !t.Failed() {
-			t.Errorf("aggregatetest: nothing looked at the outcome of the last When: end the scenario with Then, ThenError or ThenState")
+			t.Errorf("aggregatetest: the outcome of the last When was not checked: end the scenario with Then, ThenError or ThenState")
 		}
 	})
 	return s
 }
 
-// Given adds events to the history, in addition to those that were given or decided before.
+// Given appends events to the history.
 func (s *Scenario[S, E]) Given(events ...E) *Scenario[S, E] {
 	s.t.Helper()
 	s.requireChecked("Given")
@@ -48,7 +48,8 @@ func (s *Scenario[S, E]) Given(events ...E) *Scenario[S, E] {
 	return s
 }
 
-// GivenStored is Given for events as earlier code stored them. They pass through the catalog's upcasters.
+// GivenStored is like Given, but takes events in the form in which an earlier release stored them. They pass through
+// the catalog's upcasters.
 func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S, E] {
 	s.t.Helper()
 	s.Given()
@@ -65,8 +66,7 @@ func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S
 	return s
 }
 
-// When lets the aggregate decide on the state that the history has led to. What it decides becomes part of the
-// history.
+// When calls decide with the current state, and appends the resulting events to the history.
 func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 	s.t.Helper()
 	s.requireChecked("When")
@@ -80,8 +80,8 @@ func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 	return s
 }
 
-// Then demands that the decision led to exactly these events, in this order. Then without events demands that nothing
-// happened, and that it was no error.
+// Then asserts that the decision returned exactly these events, in this order. With no arguments, it asserts that the
+// decision returned neither events nor an error.
 func (s *Scenario[S, E]) Then(events ...E) *Scenario[S, E] {
 	s.t.Helper()
 	s.requireDecision("Then")
@@ -92,12 +92,12 @@ func (s *Scenario[S, E]) Then(events ...E) *Scenario[S, E] {
 		return s
 	}
 	if diff := cmp.Diff(events, s.events, everything, cmpopts.EquateEmpty()); diff != "" {
-		s.t.Fatalf("aggregatetest: Then: other events than expected (-want +got):\n%s", diff)
+		s.t.Fatalf("aggregatetest: Then: events differ (-want +got):\n%s", diff)
 	}
 	return s
 }
 
-// ThenError demands that the decision was refused with an error that matches target, as errors.Is does.
+// ThenError asserts that the decision returned an error that matches target, according to [errors.Is].
 func (s *Scenario[S, E]) ThenError(target error) *Scenario[S, E] {
 	s.t.Helper()
 	s.requireDecision("ThenError")
@@ -105,24 +105,24 @@ func (s *Scenario[S, E]) ThenError(target error) *Scenario[S, E] {
 	case target == nil:
 		s.t.Fatalf("aggregatetest: ThenError: the target is nil: use Then to expect success")
 	case s.err == nil:
-		s.t.Fatalf("aggregatetest: ThenError: want the error %q, but the decision led to %s", target, describe(s.events))
+		s.t.Fatalf("aggregatetest: ThenError: got %s, want the error %q", describe(s.events), target)
 	case !errors.Is(s.err, target):
-		s.t.Fatalf("aggregatetest: ThenError: want an error that is %q, got %q", target, s.err)
+		s.t.Fatalf("aggregatetest: ThenError: got the error %q, want %q", s.err, target)
 	}
 	return s
 }
 
-// ThenState demands that the history so far, decided events included, has led to this state.
+// ThenState asserts that the state equals want. The state includes the events of all decisions so far.
 func (s *Scenario[S, E]) ThenState(want S) *Scenario[S, E] {
 	s.t.Helper()
 	if diff := cmp.Diff(want, s.State(), everything, cmpopts.EquateEmpty()); diff != "" {
-		s.t.Fatalf("aggregatetest: ThenState: another state than expected (-want +got):\n%s", diff)
+		s.t.Fatalf("aggregatetest: ThenState: state differs (-want +got):\n%s", diff)
 	}
 	return s
 }
 
-// State returns the state that the history has led to, to look at a part of it by hand. A decision that was refused
-// fails the test: look at it with ThenError first.
+// State returns the current state, for custom assertions. It fails the test if the last decision returned an error that
+// was not checked with ThenError.
 func (s *Scenario[S, E]) State() S {
 	s.t.Helper()
 	if s.unchecked && s.err != nil {
@@ -134,7 +134,7 @@ func (s *Scenario[S, E]) State() S {
 
 var everything = cmptest.Everything
 
-// record folds events as they come back from the codec.
+// record encodes and decodes each event, checks that it is unchanged, and folds it into the state.
 func (s *Scenario[S, E]) record(step string, events []E) {
 	s.t.Helper()
 	for i, event := range events {
@@ -151,34 +151,34 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 		}
 		readBack, ok := decoded.(E)
 		if !ok {
-			s.t.Fatalf("aggregatetest: %s: event %d, %T, comes back as %T", step, i+1, event, decoded)
+			s.t.Fatalf("aggregatetest: %s: event %d, %T, is read back as %T", step, i+1, event, decoded)
 		}
 		if diff := cmp.Diff(event, readBack, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
-			s.t.Fatalf("aggregatetest: %s: event %d, %T, comes back as another (-stored +read):\n%s", step, i+1, event, diff)
+			s.t.Fatalf("aggregatetest: %s: event %d, %T, differs when read back (-stored +read):\n%s", step, i+1, event, diff)
 		}
 		s.state = s.typ.Fold(s.state, readBack)
 	}
 }
 
-// requireChecked refuses to go on from an outcome that nobody has looked at.
+// requireChecked fails the test if the outcome of the previous When was not checked.
 func (s *Scenario[S, E]) requireChecked(step string) {
 	s.t.Helper()
 	if s.unchecked {
-		s.t.Fatalf("aggregatetest: %s: nothing looked at the outcome of the When before: put Then or ThenError in between", step)
+		s.t.Fatalf("aggregatetest: %s: the outcome of the previous When was not checked: call Then or ThenError first", step)
 	}
 }
 
 func (s *Scenario[S, E]) requireDecision(step string) {
 	s.t.Helper()
 	if !s.decided {
-		s.t.Fatalf("aggregatetest: %s: there is no decision to look at: call When first", step)
+		s.t.Fatalf("aggregatetest: %s: there is no decision to check: call When first", step)
 	}
 	s.unchecked = false
 }
 
 func describe[E any](events []E) string {
 	if len(events) == 0 {
-		return "nothing"
+		return "no events"
 	}
 	texts := make([]string, len(events))
 	for i, event := range events {

@@ -29,7 +29,7 @@ func (switched) lampEvent() {}
 func (measured) lampEvent() {}
 func (lossy) lampEvent()    {}
 
-// short forgets all but its first byte when it is stored.
+// short keeps only its first byte when it is encoded.
 type short string
 
 func (s short) MarshalText() ([]byte, error) { return []byte(s[:1]), nil }
@@ -84,11 +84,11 @@ func TestScenarios(t *testing.T) {
 		Given(switched{}).When(turnOn).ThenState(lamp{On: true, Count: 3, log: []string{
 		"aggregatetest_test.switched", "aggregatetest_test.switched", "aggregatetest_test.switched"}})
 	if got := aggregatetest.For(t, lampType).Given(switched{On: true}).State(); !got.On {
-		t.Errorf("state %+v", got)
+		t.Errorf("got %+v, want a lamp that is on", got)
 	}
 }
 
-// fakeTB records what a test would have been told.
+// fakeTB records failures instead of failing the test.
 type fakeTB struct {
 	testing.TB
 	text     strings.Builder
@@ -109,7 +109,7 @@ func (f *fakeTB) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// failureText runs a scenario as a test would, and returns what it was told; "" is a test that passes.
+// failureText runs a scenario and returns its failure messages, or an empty string if it passes.
 func failureText(run func(s *aggregatetest.Scenario[lamp, event])) string {
 	f := &fakeTB{}
 	done := make(chan struct{})
@@ -134,7 +134,7 @@ func TestScenarioFailures(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		run   func(s scenario)
-		texts []string // none: it passes
+		texts []string // nil if the scenario passes
 	}{
 		{"passes", func(s scenario) { s.When(turnOn).Then(switched{On: true, At: noon}) }, nil},
 		{"wrong field", func(s scenario) { s.When(turnOn).Then(switched{At: noon}) }, []string{"Then:", "-want +got", "On:", "false", "true"}},
@@ -145,31 +145,31 @@ func TestScenarioFailures(t *testing.T) {
 		{"wrong order", func(s scenario) { s.When(decide(switched{}, measured{})).Then(measured{}, switched{}) }, []string{"-want +got"}},
 		{"refused", func(s scenario) { s.Given(switched{On: true}).When(turnOn).Then() }, []string{"the decision was refused: refused: lamp: on already"}},
 		{"refused, state", func(s scenario) { s.Given(switched{On: true}).When(turnOn).ThenState(lamp{}) }, []string{"was refused"}},
-		{"not refused", func(s scenario) { s.When(turnOn).ThenError(errAlready) }, []string{"ThenError", "led to aggregatetest_test.switched{On:true"}},
-		{"nothing, not refused", func(s scenario) { s.When(idle).ThenError(errAlready) }, []string{"led to nothing"}},
+		{"not refused", func(s scenario) { s.When(turnOn).ThenError(errAlready) }, []string{"ThenError", "got aggregatetest_test.switched{On:true"}},
+		{"nothing, not refused", func(s scenario) { s.When(idle).ThenError(errAlready) }, []string{"got no events"}},
 		{"other error", func(s scenario) { s.Given(switched{On: true}).When(turnOn).ThenError(errors.New("other")) }, []string{`"other"`, "on already"}},
 		{"nil error", func(s scenario) { s.When(turnOn).ThenError(nil) }, []string{"target is nil"}},
 		{"wrong state", func(s scenario) { s.Given(switched{On: true}).ThenState(lamp{On: true, Count: 1}) }, []string{"ThenState", "log"}},
-		{"no outcome", func(s scenario) { s.When(turnOn) }, []string{"nothing looked at the outcome"}},
-		{"skipped outcome", func(s scenario) { s.When(turnOn).When(turnOn).ThenError(errAlready) }, []string{"When: nothing looked at"}},
-		{"skipped before Given", func(s scenario) { s.When(turnOn).Given(switched{}) }, []string{"Given: nothing looked at"}},
+		{"no outcome", func(s scenario) { s.When(turnOn) }, []string{"the outcome of the last When was not checked"}},
+		{"skipped outcome", func(s scenario) { s.When(turnOn).When(turnOn).ThenError(errAlready) }, []string{"When: the outcome of the previous When was not checked"}},
+		{"skipped before Given", func(s scenario) { s.When(turnOn).Given(switched{}) }, []string{"Given: the outcome of the previous When was not checked"}},
 		{"no When", func(s scenario) { s.Given(switched{}).Then() }, []string{"call When first"}},
 		{"no When after Given", func(s scenario) { s.When(idle).Then().Given(switched{}).ThenError(errAlready) }, []string{"call When first"}},
 		{"not in JSON", func(s scenario) { s.Given(measured{Lux: math.NaN()}) }, []string{"Given: event 1", "measured", "cannot be stored"}},
 		{"decided, not in JSON", func(s scenario) { s.When(decide(switched{}, measured{Lux: math.Inf(1)})).Then() }, []string{"When: event 2", "cannot be stored"}},
-		{"comes back as another", func(s scenario) { s.Given(lossy{"long"}) }, []string{"comes back as another", "long"}},
-		{"cannot come back", func(s scenario) { s.Given(lossy{"!"}) }, []string{"cannot be read back", "unreadable"}},
+		{"lossy event", func(s scenario) { s.Given(lossy{"long"}) }, []string{"differs when read back", "long"}},
+		{"unreadable event", func(s scenario) { s.Given(lossy{"!"}) }, []string{"cannot be read back", "unreadable"}},
 		{"events and error", func(s scenario) {
 			s.When(func(lamp) ([]event, error) { return []event{switched{}}, errAlready })
 		}, []string{"one or the other"}},
 	} {
 		got := failureText(test.run)
 		if (got != "") != (test.texts != nil) {
-			t.Errorf("%s: the test was told %q", test.name, got)
+			t.Errorf("%s: got failure %q, want %q", test.name, got, test.texts)
 		}
 		for _, want := range test.texts {
 			if !strings.Contains(got, want) {
-				t.Errorf("%s: the test was told %q, want %q in it", test.name, got, want)
+				t.Errorf("%s: got failure %q, want it to contain %q", test.name, got, want)
 			}
 		}
 	}

@@ -1,22 +1,17 @@
-// Package aggregatetest tests aggregates as given / when / then, without a store.
+// Package aggregatetest tests an aggregate's decisions in given/when/then style, without a store.
 //
 //	aggregatetest.For(t, account.Type).
 //		Given(account.Opened{Owner: "ada"}, account.Deposited{Cents: 100}).
 //		When(account.Withdraw{Cents: 40}.Decide).
 //		Then(account.Withdrawn{Cents: 40})
 //
-// # Guarantees
+// Use [Scenario.ThenError] to expect a refusal, and [Scenario.ThenState] to check the resulting state. A failing step
+// stops the test and shows a diff. The test also fails if the outcome of a When is never checked.
 //
-//   - Every event, given or decided, is encoded by the type's catalog and decoded again, and the state is folded from
-//     what came back. A scenario thus fails on an event that cannot be stored, or that comes back as another.
-//   - A When whose outcome nothing looks at fails the test when it ends.
-//   - A step that fails ends the test at once; what differs is shown as a diff.
+// Every event is encoded with the type's catalog and decoded again before it is folded. A scenario therefore also
+// detects events that cannot be stored, or that change when they are read back.
 //
-// # Caveats
-//
-// A scenario knows nothing of versions, conflicts and metadata. Test those with the engine of eventstore/memory.
-//
-// # Errors
-//
-// There are none: what goes wrong fails the test, naming the step.
+// A scenario does not cover versions, conflicts or metadata. Test those with a repository on
+// [github.com/daybook-go/daybook/eventstore/memory], or test a whole App with
+// [github.com/daybook-go/daybook/daybooktest].
 package aggregatetest
