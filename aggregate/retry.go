@@ -2,11 +2,8 @@ package aggregate
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/internal/backoff"
 )
@@ -56,12 +53,4 @@ func (r Retry) Wait(ctx context.Context, retry int) error {
 		longest = r.Base << shift
 	}
 	return r.Sleep(ctx, rand.N(longest+1))
-}
-
-func newEventID() (uuid.UUID, error) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return id, fmt.Errorf("make event id: %w", err)
-	}
-	return id, nil
 }

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/eventstore"
 )
 
@@ -133,4 +135,12 @@ func (t *Type[S, E]) encode(stream eventstore.StreamID, version eventstore.Versi
 	}
 	decoded, err := t.decode(eventstore.RecordedEvent{EventData: data, Stream: stream, Version: version})
 	return data, decoded, err
+}
+
+func newEventID() (uuid.UUID, error) {
+	id, err := uuid.NewV7()
+	if err != nil {
+		return id, fmt.Errorf("make event id: %w", err)
+	}
+	return id, nil
 }

@@ -1,0 +1,62 @@
+package aggregate
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// cacheGenerations distinguishes states that were loaded before snapshots were dropped from those loaded afterwards. A
+// state of an earlier generation must not be cached or stored as a snapshot. The zero value is ready for use. It is
+// safe for concurrent use.
+type cacheGenerations struct {
+	current   atomic.Uint64
+	suspended atomic.Int64 // the number of suspensions; nearly always 0, which lets begin skip the lock
+
+	mu      sync.Mutex
+	all     int                         // suspensions of all streams
+	streams map[eventstore.StreamID]int // suspensions of single streams
+}
+
+// begin is called before a load. It returns the current generation, and whether the load must bypass the cache and
+// snapshots.
+func (e *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64, eventsOnly bool) {
+	generation = e.current.Load()
+	if e.suspended.Load() == 0 {
+		return generation, false
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return generation, e.all > 0 || e.streams[stream] > 0
+}
+
+// isCurrent reports whether a state that was loaded in generation may still be cached or stored.
+func (e *cacheGenerations) isCurrent(generation uint64) bool { return e.current.Load() == generation }
+
+// suspend makes loads of the stream bypass the cache and snapshots until end is called. A nil stream means all streams.
+// It starts a new generation last, so that a load that sees the new generation also sees the suspension.
+func (e *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.suspended.Add(1)
+	if stream == nil {
+		e.all++
+	} else {
+		if e.streams == nil {
+			e.streams = map[eventstore.StreamID]int{}
+		}
+		e.streams[*stream]++
+	}
+	e.current.Add(1)
+	return func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.suspended.Add(-1)
+		if stream == nil {
+			e.all--
+		} else if e.streams[*stream]--; e.streams[*stream] == 0 {
+			delete(e.streams, *stream)
+		}
+	}
+}
