@@ -165,8 +165,7 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 const maxResend = 5
 
 // resend resolves an unconfirmed append by sending it again. send must use the same event IDs and call ID each time.
-// The store then finds the earlier append, stores the new one, or rejects it. A rejection proves that nothing was
-// stored.
+// The store then finds the earlier append, stores the new one, or rejects it because nothing was stored.
 func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
 	var result eventstore.Outcome
 	var err error

@@ -40,9 +40,9 @@ type resumePoint[S any] struct {
 // two nodes, the entry's share of a map that grew by doubling, and allocator rounding.
 const entryOverhead = 320
 
-func (point resumePoint[S]) size(stream eventstore.StreamID) int {
-	n := entryOverhead + int(unsafe.Sizeof(point)) + point.state.size() + 2*len(stream.ID)
-	for _, name := range point.types {
+func (p resumePoint[S]) size(stream eventstore.StreamID) int {
+	n := entryOverhead + int(unsafe.Sizeof(p)) + p.state.size() + 2*len(stream.ID)
+	for _, name := range p.types {
 		n += int(unsafe.Sizeof(name)) + len(name)
 	}
 	return n
@@ -184,11 +184,11 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 	if erasures, err := r.countErasures(ctx); err != nil || erasures != from.erasures {
 		return state, false, err
 	}
-	opened, err := from.state.restore()
+	restored, err := from.state.restore()
 	if err != nil {
 		return state, false, nil
 	}
-	state = loaded[S]{state: opened, stateInfo: from.stateInfo, cached: true}
+	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true}
 	valid, err = r.foldAfter(&state, stream, r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
 	if !valid {
 		return loaded[S]{}, false, err
@@ -222,7 +222,7 @@ func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loade
 	if r.cache == nil || len(pending) == 0 || !r.copier.plain {
 		return
 	}
-	point, err := r.copier.copy(state)
+	copied, err := r.copier.copy(state)
 	if err != nil {
 		return
 	}
@@ -236,7 +236,7 @@ func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loade
 			after.snapshotAt = f.Now // the stream's first event has just been recorded
 		}
 	}
-	r.cache.put(stream, resumePoint[S]{state: point, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
+	r.cache.put(stream, resumePoint[S]{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
 }
 
 // evict removes a stream from the cache, if the repository has one.

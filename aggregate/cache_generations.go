@@ -21,42 +21,42 @@ type cacheGenerations struct {
 
 // begin is called before a load. It returns the current generation, and whether the load must bypass the cache and
 // snapshots.
-func (e *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64, eventsOnly bool) {
-	generation = e.current.Load()
-	if e.suspended.Load() == 0 {
+func (g *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64, eventsOnly bool) {
+	generation = g.current.Load()
+	if g.suspended.Load() == 0 {
 		return generation, false
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return generation, e.all > 0 || e.streams[stream] > 0
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return generation, g.all > 0 || g.streams[stream] > 0
 }
 
 // isCurrent reports whether a state that was loaded in generation may still be cached or stored.
-func (e *cacheGenerations) isCurrent(generation uint64) bool { return e.current.Load() == generation }
+func (g *cacheGenerations) isCurrent(generation uint64) bool { return g.current.Load() == generation }
 
 // suspend makes loads of the stream bypass the cache and snapshots until end is called. A nil stream means all streams.
 // It starts a new generation last, so that a load that sees the new generation also sees the suspension.
-func (e *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.suspended.Add(1)
+func (g *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.suspended.Add(1)
 	if stream == nil {
-		e.all++
+		g.all++
 	} else {
-		if e.streams == nil {
-			e.streams = map[eventstore.StreamID]int{}
+		if g.streams == nil {
+			g.streams = map[eventstore.StreamID]int{}
 		}
-		e.streams[*stream]++
+		g.streams[*stream]++
 	}
-	e.current.Add(1)
+	g.current.Add(1)
 	return func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.suspended.Add(-1)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.suspended.Add(-1)
 		if stream == nil {
-			e.all--
-		} else if e.streams[*stream]--; e.streams[*stream] == 0 {
-			delete(e.streams, *stream)
+			g.all--
+		} else if g.streams[*stream]--; g.streams[*stream] == 0 {
+			delete(g.streams, *stream)
 		}
 	}
 }

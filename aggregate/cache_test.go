@@ -239,14 +239,14 @@ func TestErrorEvictsCachedState(t *testing.T) {
 }
 
 // replaceableStore is a store whose contents a test can replace, as a database restore does.
-type replaceableStore struct{ now atomic.Pointer[memory.Store] }
+type replaceableStore struct{ current atomic.Pointer[memory.Store] }
 
 func (s *replaceableStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	return s.now.Load().Append(ctx, writes...)
+	return s.current.Load().Append(ctx, writes...)
 }
 
 func (s *replaceableStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	return s.now.Load().ReadStream(ctx, id, r)
+	return s.current.Load().ReadStream(ctx, id, r)
 }
 
 func TestCacheDetectsRestoredHistory(t *testing.T) {
@@ -258,7 +258,7 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 		"empty":                       {},
 	} {
 		var store replaceableStore
-		store.now.Store(memory.New(memory.Config{}))
+		store.current.Store(memory.New(memory.Config{}))
 		w := &spyObserver{}
 		shelves := newShelves(&store, aggregate.WithCache(1<<20), aggregate.WithObserver(w))
 		must[aggregate.Result[shelf]](t)(shelves.Handle(t.Context(), "a", stock("pen", "pen", "pen")))
@@ -267,7 +267,7 @@ func TestCacheDetectsRestoredHistory(t *testing.T) {
 		if len(events) > 0 {
 			must[aggregate.Result[shelf]](t)(newShelves(restored).Handle(t.Context(), "a", stock(events...)))
 		}
-		store.now.Store(restored)
+		store.current.Store(restored)
 		for range 2 {
 			got := must[aggregate.Loaded[shelf]](t)(shelves.Load(t.Context(), "a"))
 			if int(got.Version) != len(events) || got.State.Stock["ink"] != len(events) || got.State.Stock["pen"] != 0 {

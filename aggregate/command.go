@@ -29,7 +29,7 @@ type command struct {
 	conflicting   member                      // the aggregate on which that append conflicted, or nil
 	resumePoints  map[eventstore.StreamID]any // see [Work]
 	streams       []eventstore.StreamID       // the streams that the command is known to use
-	keys          []queueKey                  // the per-stream queues that the next attempt must enter
+	queues        []queueKey                  // the per-stream queues that the next attempt must enter
 	heldQueues    []queueKey                  // the queues that the command has entered
 	releaseQueues func()
 
@@ -166,7 +166,7 @@ func (c *command) inlineRefusal(err error) error {
 func (c *command) recordStreams() {
 	queues, streams := c.work.touchedStreams()
 	if len(streams) > 0 {
-		c.keys, c.streams = queues, streams
+		c.queues, c.streams = queues, streams
 	}
 }
 

@@ -49,7 +49,7 @@ func TestCommandsQueuePerStream(t *testing.T) {
 	}
 	// Two decisions can overlap only on different streams, or with WithoutLanes.
 	for name, repository := range map[string]*aggregate.Repository[Account, Event]{
-		"other streams": accounts, "without lanes": newAccounts(store, aggregate.WithoutLanes()),
+		"other streams": accounts, "WithoutLanes": newAccounts(store, aggregate.WithoutLanes()),
 	} {
 		var both sync.WaitGroup
 		both.Add(2)
@@ -298,18 +298,18 @@ func TestTellIfRunning(t *testing.T) {
 	t.Parallel()
 	store := newStub()
 	accounts := newAccounts(store)
-	tell := key("k", aggregate.TellIfRunning())
+	failFast := key("k", aggregate.TellIfRunning())
 	var running *eventstore.InProgressError
 	must[accountResult](t)(accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
-		if _, err := accounts.Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) || running.Key != "k" {
+		if _, err := accounts.Handle(t.Context(), "a", mustNotDecide(t), failFast); !errors.As(err, &running) || running.Key != "k" {
 			t.Errorf("same process: got %v, want an InProgressError", err)
 		}
-		if _, err := newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.As(err, &running) {
+		if _, err := newAccounts(&otherProcessStore{store}).Handle(t.Context(), "a", mustNotDecide(t), failFast); !errors.As(err, &running) {
 			t.Errorf("other process: got %v, want an InProgressError", err)
 		}
 		return []Event{Deposited{1}}, nil
-	}, tell))
-	if again := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, tell)); !again.Repeated || len(store.once.held) != 0 || store.once.holds != 2 {
+	}, failFast))
+	if again := must[accountResult](t)(accounts.Handle(t.Context(), "a", differentDecision, failFast)); !again.Repeated || len(store.once.held) != 0 || store.once.holds != 2 {
 		t.Errorf("got %+v with held keys %v, want a duplicate and no held keys", again, store.once.held)
 	}
 	// A panic releases the key.

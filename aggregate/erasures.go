@@ -53,8 +53,7 @@ func (r *Repository[S, E]) countErasures(ctx context.Context) (uint64, error) {
 	return n, err
 }
 
-// fingerprint identifies the snapshots that are valid at an erasure count. The SQL function erase_copies parses the
-// suffix.
+// fingerprint identifies the snapshots that are valid at an erasure count. erase_copies in SQL parses the suffix.
 func (r *Repository[S, E]) fingerprint(erasures uint64) string {
 	if !r.erasures.personal {
 		return r.snapshots.fingerprint

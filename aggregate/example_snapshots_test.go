@@ -75,7 +75,7 @@ func ExampleSnapshotKeeper_Rebuild() {
 		return aggregate.NewRepository(store, aggregate.Define("account", evolve, Type.Catalog()),
 			aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(2)))
 	}
-	wrong := repository(func(a Account, e Event) Account { return Account{Owner: "everybody", Balance: a.Evolve(e).Balance} })
+	wrong := repository(func(a Account, e Event) Account { return Account{Owner: "wrong", Balance: a.Evolve(e).Balance} })
 	if _, err := wrong.Handle(ctx, "ada", Deposit{Cents: 1}.Decide); err != nil {
 		fmt.Println(err)
 	}
@@ -93,7 +93,7 @@ func ExampleSnapshotKeeper_Rebuild() {
 	after, err := right.Load(ctx, "ada")
 	fmt.Printf("%+v %v\n", after.State, err)
 	// Output:
-	// {Owner:everybody Balance:2} <nil>
+	// {Owner:wrong Balance:2} <nil>
 	// <nil>
 	// {Owner: Balance:2} <nil>
 }

@@ -4,14 +4,12 @@ import "github.com/daybook-go/daybook/eventstore"
 
 // Exclusive locks the command's streams while it loads and decides, so that no process can append to them and the
 // command cannot conflict. The lock holds a database connection and makes other writers wait. Use it for heavily
-// contended streams, and for decisions that are expensive to repeat. Without this option, only the last retry takes the
-// lock.
+// contended streams, and for decisions that are expensive to repeat. By default, only the last retry takes the lock.
 //
 // Handle locks its stream from the first attempt. Transact does not know its streams in advance, so each retry locks
 // the streams that the previous attempt used. A nested command on a locked stream blocks until its context ends.
 //
-// The option has no effect unless the store is an [eventstore.StreamLocker]. A store that is bound to a caller's
-// transaction is not one.
+// The option needs an [eventstore.StreamLocker]. It has no effect on other stores, such as one bound to a transaction.
 func Exclusive() HandleOption { return exclusiveOption{} }
 
 type exclusiveOption struct{}

@@ -16,18 +16,15 @@ type Result[S any] struct {
 	Version eventstore.Version
 	// Written is the number of events that the command wrote when it was first executed.
 	Written int
-	// Token lets a reader wait until it sees the command's events; see [eventstore.Token]. It is zero if nothing was
-	// written.
+	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
 	Token eventstore.Token
 	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
 	Repeated bool
 	// Attempts is the number of times that the decision ran. It is 0 if a duplicate was detected first.
 	Attempts int
-	// Merged is the number of times that the events were appended after a conflict without deciding again; see
-	// [Unaffected].
+	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
 	Merged int
-	// StateErr is set if the command was a duplicate and its State could not be loaded. The command has still taken
-	// effect.
+	// StateErr is set if the State of a duplicate could not be loaded. The command has still taken effect.
 	StateErr error
 }
 
@@ -69,7 +66,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	}
 	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
 	if r.useQueues {
-		c.keys = []queueKey{{r.store, stream}}
+		c.queues = []queueKey{{r.store, stream}}
 	}
 	var m *typedMember[S, E]
 	c.run = func(w *Work) error {

@@ -87,19 +87,19 @@ func (o *outcomes) find(claim eventstore.Claim) (eventstore.Outcome, bool, error
 func (s *stub) HoldKey(_ context.Context, claim eventstore.Claim) (func(), error) {
 	s.once.mu.Lock()
 	defer s.once.mu.Unlock()
-	place := [2]string{claim.Scope, claim.Key}
-	if s.once.held[place] {
+	id := [2]string{claim.Scope, claim.Key}
+	if s.once.held[id] {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
 	if s.once.held == nil {
 		s.once.held = map[[2]string]bool{}
 	}
-	s.once.held[place] = true
+	s.once.held[id] = true
 	s.once.holds++
 	return func() {
 		s.once.mu.Lock()
 		defer s.once.mu.Unlock()
-		delete(s.once.held, place)
+		delete(s.once.held, id)
 	}, nil
 }
 
@@ -114,25 +114,25 @@ func (s *stub) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, s
 	return f(ctx, s)
 }
 
-// redirectingStore redirects all reads and appends to the stream now, if that is set.
+// redirectingStore redirects all reads and appends to the stream target, if that is set.
 type redirectingStore struct {
 	*stub
-	now eventstore.StreamID
+	target eventstore.StreamID
 }
 
 func (s *redirectingStore) ReadStream(ctx context.Context, id eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	if s.now != (eventstore.StreamID{}) {
-		id = s.now
+	if s.target != (eventstore.StreamID{}) {
+		id = s.target
 	}
 	return s.stub.ReadStream(ctx, id, r)
 }
 
 func (s *redirectingStore) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	if s.now == (eventstore.StreamID{}) {
+	if s.target == (eventstore.StreamID{}) {
 		return s.stub.Append(ctx, writes...)
 	}
 	asked := writes[0].Stream
-	writes[0].Stream = s.now
+	writes[0].Stream = s.target
 	result, err := s.stub.Append(ctx, writes...)
 	var conflict *eventstore.ConflictError
 	if errors.As(err, &conflict) {

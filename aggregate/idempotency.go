@@ -58,8 +58,7 @@ func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }
 type KeyOption func(*IdempotencyOption)
 
 // InScope sets the namespace of a key, which usually identifies the caller. Equal keys in different scopes are
-// unrelated. A scope has at most 200 bytes. The default is [ScopeOf] the context's metadata; see
-// [eventstore.WithMetadata].
+// unrelated. A scope has at most 200 bytes. By default, [ScopeOf] derives it from the context's metadata.
 func InScope(scope string) KeyOption { return func(o *IdempotencyOption) { o.scope = &scope } }
 
 // ForRequest binds a key to a request, so that reusing the key for a different request is an error. Pass any bytes that
@@ -122,7 +121,7 @@ type commandKey struct {
 	// likelyDuplicate makes the command look up its outcome before it decides.
 	likelyDuplicate bool
 	stored          bool // an outcome is known to be stored
-	unchecked       bool // there is no request to compare, and no handler has derived the key
+	unchecked       bool // a duplicate cannot be verified: there is no ForRequest and no bus command
 }
 
 func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
@@ -168,9 +167,8 @@ func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, erro
 	return outcome, found, err
 }
 
-// lookUpAliases looks for the outcome of a key that the store has reported as reused. It returns the error reused if no
-// alias matches.
-func (k *commandKey) lookUpAliases(ctx context.Context, reused error) (eventstore.Outcome, bool, error) {
+// lookUpAliases looks for the outcome of a key that the store reports as reused. It returns reusedErr if none matches.
+func (k *commandKey) lookUpAliases(ctx context.Context, reusedErr error) (eventstore.Outcome, bool, error) {
 	claim := k.claim
 	for _, claim.Request = range k.aliases {
 		outcome, found, err := k.store.FirstOutcome(ctx, claim)
@@ -178,7 +176,7 @@ func (k *commandKey) lookUpAliases(ctx context.Context, reused error) (eventstor
 			return outcome, err == nil, err
 		}
 	}
-	return eventstore.Outcome{}, false, reused
+	return eventstore.Outcome{}, false, reusedErr
 }
 
 // storeOutcome stores an outcome that has no events.

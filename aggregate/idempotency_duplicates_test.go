@@ -31,14 +31,14 @@ func TestKeyIsLookedUpOnlyForLikelyDuplicates(t *testing.T) {
 	for n := range fresh {
 		send(n)
 	}
-	looks := store.once.lookups
+	lookups := store.once.lookups
 	for n := fresh; n < fresh+50; n++ {
 		if send(n) != 1 {
 			t.Fatal("a new command was not decided")
 		}
 	}
-	if store.once.lookups != looks {
-		t.Errorf("got %d lookups for 50 new commands, want 0", store.once.lookups-looks)
+	if store.once.lookups != lookups {
+		t.Errorf("got %d lookups for 50 new commands, want 0", store.once.lookups-lookups)
 	}
 	wasted := 0
 	for n := range 50 {

@@ -123,8 +123,8 @@ type stateInfo struct {
 	erasures uint64
 }
 
-func (t stateInfo) endsWith(e eventstore.RecordedEvent) bool {
-	return e.Version == t.version && e.ID == t.lastID
+func (s stateInfo) endsWith(e eventstore.RecordedEvent) bool {
+	return e.Version == s.version && e.ID == s.lastID
 }
 
 // withType adds name to a small set. It does not modify types, which may be shared.
@@ -135,8 +135,7 @@ func withType(types []string, name string) []string {
 	return append(slices.Clip(types), name)
 }
 
-// load returns the current state. It starts from the cache if possible, then from a snapshot, then from the first
-// event.
+// load returns the current state. It starts from the cache if possible, or else from a snapshot or the first event.
 func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
 	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) { return r.read(ctx, stream) })
 }
@@ -301,7 +300,7 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 			state.types = withType(state.types, eventType)
 		}
 	}
-	if r.typ.catalog.Contains(recorded.Type) { // a current type needs no slice of parts
+	if r.typ.catalog.Contains(recorded.Type) { // fast path: an event with a current type decodes to one value, so no slice is needed
 		event, err := r.typ.decode(recorded)
 		if err != nil {
 			return err

@@ -38,14 +38,14 @@ type unaffectedRule struct {
 type mergeRules map[string]map[string]bool
 
 func newMergeRules(catalog *eventstore.Catalog, rules []unaffectedRule) (mergeRules, error) {
-	u := mergeRules{}
+	allowed := mergeRules{}
 	for _, rule := range rules {
 		if rule.decided == nil || len(rule.by) == 0 {
 			return nil, fmt.Errorf("Unaffected names no events: pass the decided event and at least one concurrent event")
 		}
 		decided := rule.decided.Name()
-		if u[decided] == nil {
-			u[decided] = map[string]bool{}
+		if allowed[decided] == nil {
+			allowed[decided] = map[string]bool{}
 		}
 		for _, by := range append(slices.Clip(rule.by), rule.decided) {
 			if by == nil || !catalog.Contains(by.Name()) {
@@ -53,10 +53,10 @@ func newMergeRules(catalog *eventstore.Catalog, rules []unaffectedRule) (mergeRu
 			}
 		}
 		for _, by := range rule.by {
-			u[decided][by.Name()] = true
+			allowed[decided][by.Name()] = true
 		}
 	}
-	return u, nil
+	return allowed, nil
 }
 
 func nameOf(t eventstore.AnyEventType) string {
@@ -67,9 +67,9 @@ func nameOf(t eventstore.AnyEventType) string {
 }
 
 // allows reports whether all decided events stay valid after a concurrent event of type by.
-func (u mergeRules) allows(decided []eventstore.EventData, by string) bool {
+func (allowed mergeRules) allows(decided []eventstore.EventData, by string) bool {
 	for i := range decided {
-		if !u[decided[i].Type][by] {
+		if !allowed[decided[i].Type][by] {
 			return false
 		}
 	}
@@ -82,7 +82,7 @@ func (m *typedMember[S, E]) mergeable() bool {
 		return false
 	}
 	for i := range m.pending {
-		if len(m.repository.typ.unaffected[m.pending[i].Type]) == 0 {
+		if len(m.repository.typ.mergeRules[m.pending[i].Type]) == 0 {
 			return false
 		}
 	}
@@ -107,7 +107,7 @@ func (m *typedMember[S, E]) merge(ctx context.Context) bool {
 	}
 	valid := true
 	found, err := r.foldAfter(&next, m.id, r.store.ReadStream(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {
-		valid = valid && r.typ.unaffected.allows(m.pending, by)
+		valid = valid && r.typ.mergeRules.allows(m.pending, by)
 	})
 	if err != nil || !found {
 		return false

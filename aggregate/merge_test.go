@@ -271,11 +271,11 @@ func TestRestoredHistoryPreventsMerge(t *testing.T) {
 	must[accountResult](t)(accounts.Handle(t.Context(), "old", Deposit{100}.Decide))
 	must[accountResult](t)(accounts.Handle(t.Context(), "new", Deposit{1}.Decide))
 	must[accountResult](t)(accounts.Handle(t.Context(), "new", Deposit{1}.Decide))
-	store.now = mergingAccounts.Stream("old")
+	store.target = mergingAccounts.Stream("old")
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "x", func(a Account) ([]Event, error) {
 		if runs++; runs == 1 {
-			store.now = mergingAccounts.Stream("new") // simulates a restore
+			store.target = mergingAccounts.Stream("new") // simulates a restore
 		}
 		return Withdraw{2}.Decide(a)
 	})

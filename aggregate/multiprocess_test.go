@@ -209,14 +209,14 @@ func TestTwoProcessesWithOneKey(t *testing.T) {
 			}
 		}
 		// TellIfRunning detects a call in the other process.
-		tell := key("tell", aggregate.TellIfRunning())
+		failFast := key("tell", aggregate.TellIfRunning())
 		result, err := accounts[0].Handle(t.Context(), "a", func(a Account) ([]Event, error) {
-			if _, err := accounts[1].Handle(t.Context(), "a", mustNotDecide(t), tell); !errors.Is(err, eventstore.ErrInProgress) {
+			if _, err := accounts[1].Handle(t.Context(), "a", mustNotDecide(t), failFast); !errors.Is(err, eventstore.ErrInProgress) {
 				t.Errorf("got %v, want ErrInProgress", err)
 			}
 			return order{put: 1}.Decide(a)
-		}, tell)
-		again, err2 := accounts[1].Handle(t.Context(), "a", differentDecision, tell)
+		}, failFast)
+		again, err2 := accounts[1].Handle(t.Context(), "a", differentDecision, failFast)
 		if err != nil || err2 != nil || result.Repeated || !again.Repeated || again.Version != result.Version {
 			t.Errorf("got %+v, %v, then %+v, %v, want a success and its duplicate", result, err, again, err2)
 		}

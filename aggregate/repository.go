@@ -12,8 +12,7 @@ import (
 // Repository loads aggregates of one type and executes commands on them. It is safe for concurrent use.
 //
 // By default, every command reads the aggregate's whole stream. Use [WithSnapshots] for streams of more than a few
-// hundred events, and [WithCache] for aggregates that receive many commands. With either, a command decides only on
-// committed events.
+// hundred events, and [WithCache] for aggregates that receive many commands.
 type Repository[S, E any] struct {
 	store       Store
 	typ         *Type[S, E]

@@ -8,10 +8,8 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults.
-//
-// If the store supports it, the last retry locks its streams as [Exclusive] does, so other writers cannot starve a
-// command.
+// Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults. If
+// the store supports it, the last retry is [Exclusive], so that other writers cannot starve a command.
 type Retry struct {
 	// Retries is the maximum number of attempts after the first. A merge (see [Unaffected]) counts as an attempt, but
 	// the first merge does not wait. A negative value disables retries. The default is 3.

@@ -66,8 +66,8 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 }
 
 func (s *snapshots[S]) encode(state S) (data []byte, err error) {
-	k, err := s.copier.copy(state)
-	return k.data, err
+	copied, err := s.copier.copy(state)
+	return copied.data, err
 }
 
 func (s *snapshots[S]) decode(data []byte) (state S, err error) {
@@ -159,12 +159,12 @@ func (r *Repository[S, E]) fromSnapshot(
 
 // takeSnapshot encodes and enqueues a snapshot after a command, if one is due. It encodes synchronously, before the
 // caller can modify the state. The command has already committed, so failures are only logged and observed.
-func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, state func() (S, error)) {
+func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state func() (S, error)) {
 	if r.snapshots == nil || len(pending) == 0 {
 		return
 	}
 	s, start := r.snapshots, time.Now()
-	version := before.version + eventstore.Version(len(pending))
+	version := base.version + eventstore.Version(len(pending))
 	var err error
 	defer func() {
 		if err != nil {
@@ -173,25 +173,25 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 		}
 	}()
 	defer recoverAs(&err, "take snapshot") // the policy, for example, may call user code
-	facts := r.snapshotFacts(stream, before, pending, version)
+	facts := r.snapshotFacts(stream, base, pending, version)
 	if !s.policy.Due(facts) {
 		return
 	}
-	reached, err := state()
+	committed, err := state()
 	if err != nil {
 		return
 	}
-	data, err := s.encode(reached)
+	data, err := s.encode(committed)
 	if err != nil {
 		return
 	}
 	s.failures.recordSuccess(ctx, cannotEncode, stream)
 	job := snapshotJob{
 		ctx: context.WithoutCancel(ctx), stream: stream, version: version, lastID: pending[len(pending)-1].ID,
-		unusable: before.unusable, erasures: before.erasures, data: data, takenAt: facts.Now, start: start,
+		unusable: base.unusable, erasures: base.erasures, data: data, takenAt: facts.Now, start: start,
 	}
 	// The state of a new stream depends on no snapshot, so a drop cannot invalidate it.
-	if !s.queue.offer(job, func() bool { return before.version == 0 || r.generations.isCurrent(before.generation) }) {
+	if !s.queue.offer(job, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) }) {
 		r.observer.ObserveSnapshot(eventstore.SnapshotObservation{
 			Category: stream.Category, Bytes: len(data), Dropped: true, Duration: time.Since(start),
 		})
@@ -199,14 +199,14 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 }
 
 // snapshotFacts returns the input for the snapshot policy after a command. It includes queued snapshots.
-func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, before loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
+func (r *Repository[S, E]) snapshotFacts(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, version eventstore.Version) snapshot.Facts {
 	f := snapshot.Facts{
-		Last: before.snapshot, Version: version, LastAt: before.snapshotAt, Now: r.snapshots.policy.Clock(),
-		Replayed: before.replayed, Events: before.types,
+		Last: base.snapshot, Version: version, LastAt: base.snapshotAt, Now: r.snapshots.policy.Clock(),
+		Replayed: base.replayed, Events: base.types,
 	}
-	if v, takenAt := r.snapshots.queue.latest(stream, before.snapshotCount); v > f.Last {
-		f.Last, f.LastAt, f.Replayed = v, takenAt, int(max(before.version-v, 0))
-		if v >= before.version {
+	if v, takenAt := r.snapshots.queue.latest(stream, base.snapshotCount); v > f.Last {
+		f.Last, f.LastAt, f.Replayed = v, takenAt, int(max(base.version-v, 0))
+		if v >= base.version {
 			f.Events = nil
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-var errNoSnapshots = errors.New("the repository has no snapshots: make it with aggregate.WithSnapshots")
+var errNoSnapshots = errors.New("the repository has no snapshots: create it with aggregate.WithSnapshots")
 
 // SnapshotKeeper rebuilds, drops and audits the snapshots of a repository. Get one from [Repository.Snapshots]. It is
 // safe for concurrent use. Commands that run meanwhile stay correct and are not blocked.
@@ -64,7 +64,7 @@ func (r *Repository[S, E]) dropSnapshots(ctx context.Context, id string) error {
 }
 
 func (r *Repository[S, E]) dropAllSnapshots(ctx context.Context) error {
-	return r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop snapshots of all of %q", r.typ.category), func() error {
+	return r.withSnapshotsSuspended(ctx, nil, fmt.Sprintf("drop all snapshots of %q", r.typ.category), func() error {
 		_, err := r.snapshots.store.DeleteCategory(ctx, r.typ.category)
 		return err
 	})

@@ -239,13 +239,13 @@ func TestSnapshotKeeperErrors(t *testing.T) {
 	}
 	broken := &brokenStore{Store: store.Snapshots()}
 	broken.save.Store(true)
-	counts := newCounts(store, aggregate.WithSnapshots(broken, quiet(snapshot.Never)))
+	counts := newCounts(store, aggregate.WithSnapshots(broken, withoutLogs(snapshot.Never)))
 	must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(1)))
 	if err := counts.Snapshots().Rebuild(t.Context(), "a"); !errors.Is(err, errTable) {
 		t.Errorf("Rebuild with a broken store: got %v, want errTable", err)
 	}
-	mute := quiet(snapshot.Policy{Codec: &panicCodec{eventstore.Msgpack, true}})
-	if err := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), mute)).Snapshots().Rebuild(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "cannot write today") {
+	panicking := withoutLogs(snapshot.Policy{Codec: &panicCodec{eventstore.Msgpack, true}})
+	if err := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), panicking)).Snapshots().Rebuild(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "cannot write today") {
 		t.Errorf("Rebuild with a panicking codec: got %v, want the panic as an error", err)
 	}
 }

@@ -25,7 +25,7 @@ const (
 	creditPerLoad = 2
 	// minAuditCost is the minimum charge for an audit. It accounts for the round trips.
 	minAuditCost = 200
-	// maxBuilds bounds the builds that a repository remembers.
+	// maxBuilds limits the number of builds that a repository remembers.
 	maxBuilds = 256
 )
 
@@ -133,9 +133,8 @@ func (b *builds) takeUnreported() (found bool) {
 	return found
 }
 
-// Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, Audit
-// calls [SnapshotKeeper.DropAll] and reports true. It also does so if a load has found such a snapshot since the last
-// call.
+// Audit compares the newest snapshots of the given aggregates with a replay of their events. If one differs, or if a
+// load has found such a snapshot since the last call, Audit calls [SnapshotKeeper.DropAll] and reports true.
 //
 // After the first aggregate, Audit skips any that would bring the total above 50,000 replayed events. An App calls it
 // with random IDs at start and every hour. Without [WithSnapshots] it does nothing.

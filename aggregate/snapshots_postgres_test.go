@@ -17,7 +17,7 @@ func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	store := livetest.Store(t, pool, postgres.Config{})
 	w := &spyObserver{}
 	open := func(opts ...aggregate.Option) *aggregate.Repository[count, event] {
-		return newCounts(store, append(opts, aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Every(100))), aggregate.WithObserver(w))...)
+		return newCounts(store, append(opts, aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Every(100))), aggregate.WithObserver(w))...)
 	}
 	counts := open(aggregate.WithCache(1 << 20))
 	for range 3 {

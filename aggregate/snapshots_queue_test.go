@@ -44,7 +44,7 @@ func (g *gatedStore) Save(ctx context.Context, s snapshot.Snapshot, keep int) er
 	return err
 }
 
-func quiet(p snapshot.Policy) snapshot.Policy {
+func withoutLogs(p snapshot.Policy) snapshot.Policy {
 	p.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	return p
 }
@@ -60,7 +60,7 @@ type gatedRepository struct {
 func newGatedRepository(length int, opts ...aggregate.Option) *gatedRepository {
 	q := &gatedRepository{store: memory.New(memory.Config{}), w: &spyObserver{}}
 	q.gate = newGatedStore(q.store.Snapshots())
-	policy := quiet(snapshot.Every(1))
+	policy := withoutLogs(snapshot.Every(1))
 	policy.Queue = length
 	q.Repository = newCounts(q.store, append(opts, aggregate.WithSnapshots(q.gate, policy), aggregate.WithObserver(q.w))...)
 	return q
@@ -135,7 +135,7 @@ func TestQueuedSnapshotIsNotTakenAgain(t *testing.T) {
 		store, w := memory.New(memory.Config{}), &spyObserver{}
 		gate := newGatedStore(store.Snapshots())
 		encoded := 0
-		policy := quiet(snapshot.Every(3))
+		policy := withoutLogs(snapshot.Every(3))
 		policy.Codec = &countingCodec{eventstore.Msgpack, &encoded}
 		counts := newCounts(store, aggregate.WithSnapshots(gate, policy), aggregate.WithObserver(w), aggregate.WithCache(cacheBytes))
 		for range 5 {
@@ -220,11 +220,11 @@ func TestSnapshotQueueSurvivesPanics(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
 	for name, opts := range map[string][]aggregate.Option{
-		"store":    {aggregate.WithSnapshots(panicStore{store.Snapshots()}, quiet(snapshot.Every(1)))},
-		"observer": {aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Every(1))), aggregate.WithObserver(&panicObserver{})},
-		"codec": {aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Policy{
+		"store":    {aggregate.WithSnapshots(panicStore{store.Snapshots()}, withoutLogs(snapshot.Every(1)))},
+		"observer": {aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Every(1))), aggregate.WithObserver(&panicObserver{})},
+		"codec": {aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Policy{
 			When: snapshot.Every(1).When, Codec: &panicCodec{eventstore.Msgpack, true}, Revision: 1}))},
-		"condition": {aggregate.WithSnapshots(store.Snapshots(), quiet(snapshot.Policy{When: panicCondition{}}))},
+		"condition": {aggregate.WithSnapshots(store.Snapshots(), withoutLogs(snapshot.Policy{When: panicCondition{}}))},
 	} {
 		counts := newCounts(store, opts...)
 		for range 3 {
@@ -247,7 +247,7 @@ func (panicCondition) Due(snapshot.Facts) bool { panic("condition panicked") }
 func TestSnapshotQueueUnderLoad(t *testing.T) {
 	t.Parallel()
 	store, w := memory.New(memory.Config{}), &spyObserver{}
-	policy := quiet(snapshot.Every(2))
+	policy := withoutLogs(snapshot.Every(2))
 	policy.Queue = 3
 	counts := newCounts(store, aggregate.WithSnapshots(store.Snapshots(), policy), aggregate.WithObserver(w), aggregate.WithCache(4000))
 	var all sync.WaitGroup
@@ -285,7 +285,7 @@ func TestPolicySeesSnapshotStoredDuringCommand(t *testing.T) {
 	for _, cacheBytes := range []int{0, 1 << 20} {
 		store, w := memory.New(memory.Config{}), &spyObserver{}
 		gate := newGatedStore(store.Snapshots())
-		counts := newCounts(store, aggregate.WithSnapshots(gate, quiet(snapshot.Every(3))), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
+		counts := newCounts(store, aggregate.WithSnapshots(gate, withoutLogs(snapshot.Every(3))), aggregate.WithCache(cacheBytes), aggregate.WithObserver(w))
 		must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", increment(3)))
 		for i := range 5 {
 			must[aggregate.Result[count]](t)(counts.Handle(t.Context(), "a", func(count) ([]event, error) {

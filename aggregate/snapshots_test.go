@@ -173,29 +173,29 @@ func TestSnapshotVersionIsThatOfItsLastEvent(t *testing.T) {
 	}
 }
 
-type moody struct{ Bad bool }
+type failingMarshaler struct{ Bad bool }
 
-func (m moody) MarshalText() ([]byte, error) {
+func (m failingMarshaler) MarshalText() ([]byte, error) {
 	if m.Bad {
 		return nil, errors.New("not today")
 	}
 	return []byte("ok"), nil
 }
 
-func (m *moody) UnmarshalText([]byte) error { return nil }
+func (m *failingMarshaler) UnmarshalText([]byte) error { return nil }
 
-type moodyState struct {
+type failingState struct {
 	N     int
-	Inner struct{ Mood moody }
+	Inner struct{ Mood failingMarshaler }
 }
 
 // R-SN05
 func TestFailedSnapshotDoesNotFailCommand(t *testing.T) {
 	t.Parallel()
 	c, w := newCounter(), &spyObserver{}
-	typ := aggregate.Define("count", func(s moodyState, _ event) moodyState { s.N++; s.Inner.Mood.Bad = true; return s }, countedCatalog)
+	typ := aggregate.Define("count", func(s failingState, _ event) failingState { s.N++; s.Inner.Mood.Bad = true; return s }, countedCatalog)
 	repository := aggregate.NewRepository(c.store, typ, aggregate.WithSnapshots(c.store.Snapshots(), c.policy(1)), aggregate.WithObserver(w))
-	result, err := repository.Handle(t.Context(), "a", func(moodyState) ([]event, error) { return []event{counted{}}, nil })
+	result, err := repository.Handle(t.Context(), "a", func(failingState) ([]event, error) { return []event{counted{}}, nil })
 	if err != nil || result.Version != 1 {
 		t.Fatalf("got %+v, %v, want version 1", result, err)
 	}
@@ -207,14 +207,14 @@ func TestFailedSnapshotDoesNotFailCommand(t *testing.T) {
 	if seen := w.snapshots(); len(seen) != 1 || seen[0].Err == nil || seen[0].Dropped {
 		t.Errorf("observed %+v, want one failed snapshot", seen)
 	}
-	if loaded := must[aggregate.Loaded[moodyState]](t)(repository.Load(t.Context(), "a")); loaded.State.N != 1 {
+	if loaded := must[aggregate.Loaded[failingState]](t)(repository.Load(t.Context(), "a")); loaded.State.N != 1 {
 		t.Errorf("got %+v, want count 1", loaded)
 	}
 }
 
 func TestUnusableSnapshotsCostAReplayAndAreReplaced(t *testing.T) {
 	t.Parallel()
-	lie, err := eventstore.Msgpack.Marshal(count{N: 99})
+	wrongData, err := eventstore.Msgpack.Marshal(count{N: 99})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,8 +223,8 @@ func TestUnusableSnapshotsCostAReplayAndAreReplaced(t *testing.T) {
 		damage func(s *snapshot.Snapshot)
 		text   string
 	}{
-		{"newer than the stream", func(s *snapshot.Snapshot) { s.Version, s.Data = 50, lie }, "newer than the stream"},
-		{"of another history", func(s *snapshot.Snapshot) { s.Position, s.Data = eventstore.PositionAt(1<<40), lie }, "position"},
+		{"newer than the stream", func(s *snapshot.Snapshot) { s.Version, s.Data = 50, wrongData }, "newer than the stream"},
+		{"of another history", func(s *snapshot.Snapshot) { s.Position, s.Data = eventstore.PositionAt(1<<40), wrongData }, "position"},
 		{"cut off", func(s *snapshot.Snapshot) { s.Data = s.Data[:1] }, "decode"},
 	} {
 		c := newCounter()
@@ -280,7 +280,7 @@ func TestPolicyNeverStillReadsSnapshots(t *testing.T) {
 	}
 }
 
-type hidden struct {
+type hiddenFields struct {
 	Shown int
 	inner struct{ secret int }
 }
@@ -290,11 +290,11 @@ func TestWithSnapshotsPanicsOnLossyState(t *testing.T) {
 	store := memory.New(memory.Config{})
 	for name, make := range map[string]func(){
 		"inner": func() {
-			typ := aggregate.Define("count", func(s hidden, _ event) hidden { s.inner.secret++; return s }, countedCatalog)
+			typ := aggregate.Define("count", func(s hiddenFields, _ event) hiddenFields { s.inner.secret++; return s }, countedCatalog)
 			aggregate.NewRepository(store, typ, aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(1)))
 		},
 		"[].inner": func() {
-			typ := aggregate.Define("count", func(s []hidden, _ event) []hidden { return s }, countedCatalog)
+			typ := aggregate.Define("count", func(s []hiddenFields, _ event) []hiddenFields { return s }, countedCatalog)
 			aggregate.NewRepository(store, typ, aggregate.WithSnapshots(store.Snapshots(), snapshot.Policy{Codec: eventstore.JSON}))
 		},
 	} {
@@ -306,6 +306,6 @@ func TestWithSnapshotsPanicsOnLossyState(t *testing.T) {
 		}
 	}
 	// Without snapshots, the state is never stored, so any type is allowed.
-	typ := aggregate.Define("count", func(s hidden, _ event) hidden { s.inner.secret++; return s }, countedCatalog)
+	typ := aggregate.Define("count", func(s hiddenFields, _ event) hiddenFields { s.inner.secret++; return s }, countedCatalog)
 	aggregate.NewRepository(store, typ)
 }

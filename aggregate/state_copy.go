@@ -64,20 +64,20 @@ func (c *stateCopier[S]) copy(state S) (copied stateCopy[S], err error) {
 }
 
 // restore returns a new state that the caller may modify.
-func (copied stateCopy[S]) restore() (state S, err error) {
-	if copied.copier.plain {
-		return copied.plain, nil
+func (c stateCopy[S]) restore() (state S, err error) {
+	if c.copier.plain {
+		return c.plain, nil
 	}
 	defer recoverAs(&err, "decode the state")
-	err = copied.copier.codec.Unmarshal(copied.data, &state)
+	err = c.copier.codec.Unmarshal(c.data, &state)
 	return state, err
 }
 
 // size estimates the memory that the copy uses, in bytes.
-func (copied stateCopy[S]) size() int {
-	n := int(unsafe.Sizeof(copied)) + cap(copied.data)
-	if copied.copier.hasStrings {
-		n += stringBytes(reflect.ValueOf(&copied.plain).Elem())
+func (c stateCopy[S]) size() int {
+	n := int(unsafe.Sizeof(c)) + cap(c.data)
+	if c.copier.hasStrings {
+		n += stringBytes(reflect.ValueOf(&c.plain).Elem())
 	}
 	return n
 }

@@ -35,8 +35,8 @@ func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKe
 			mutex.unlock(keys[i], own, false)
 		}
 	}
-	for _, q := range keys {
-		own, err := mutex.lock(ctx, q)
+	for _, key := range keys {
+		own, err := mutex.lock(ctx, key)
 		if err != nil {
 			unlock()
 			return nil, err
@@ -48,11 +48,11 @@ func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKe
 
 // enterQueues enters the queues that the command is known to need, unless it already holds them.
 func (c *command) enterQueues(ctx context.Context) error {
-	if slices.Equal(c.keys, c.heldQueues) {
+	if slices.Equal(c.queues, c.heldQueues) {
 		return nil
 	}
 	c.leaveQueues()
-	keys := slices.Clone(c.keys)
+	keys := slices.Clone(c.queues)
 	unlock, err := lockQueues(ctx, streamQueues, keys)
 	if err != nil {
 		return fmt.Errorf("aggregate: %s: wait for earlier commands: %w", c.operation, err)

@@ -34,8 +34,7 @@ type RetryOption struct{ retry Retry }
 func (o RetryOption) applyHandle(c *handleConfig)         { c.retry = o.retry }
 func (o RetryOption) applyRepository(c *repositoryConfig) { c.retry = o.retry }
 
-// WithRetry sets the retry policy. Pass it to one call of Handle or Transact, or to [NewRepository] for all calls of
-// Handle.
+// WithRetry sets the retry policy. Pass it to Handle or Transact, or to [NewRepository] for all calls of Handle.
 func WithRetry(r Retry) RetryOption { return RetryOption{r} }
 
 // ObserverOption is the option that [WithObserver] returns.
@@ -63,8 +62,7 @@ type Receipt struct {
 	Repeated bool
 	// Attempts is the number of times that the unit of work ran. It is 0 if a duplicate was detected first.
 	Attempts int
-	// Merged is the number of times that the events were appended after a conflict without deciding again; see
-	// [Unaffected].
+	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
 	Merged int
 
 	events map[eventstore.StreamID]int // the number of events written to each stream
@@ -112,7 +110,7 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 	return receipt, err
 }
 
-// checkVersion compares want with the aggregate that target names, if the work has read exactly one such aggregate.
+// checkVersion compares want with the version of the aggregate that target names, if exactly one member matches.
 func (w *Work) checkVersion(target string, want eventstore.ExpectedVersion) error {
 	_, streams, _ := w.writes()
 	streams = slices.DeleteFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.ID != target && s.Stream.String() != target })

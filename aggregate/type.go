@@ -20,7 +20,7 @@ type Type[S, E any] struct {
 	evolve       func(S, E) S
 	catalog      *eventstore.Catalog
 	partitionKey func(id string) string
-	unaffected   mergeRules
+	mergeRules   mergeRules
 	refusals     []Refusal
 }
 
@@ -79,7 +79,7 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 	}
 	return &Type[S, E]{
 		category: category, evolve: evolve, catalog: catalog,
-		partitionKey: config.partitionKey, unaffected: rules, refusals: config.refusals,
+		partitionKey: config.partitionKey, mergeRules: rules, refusals: config.refusals,
 	}
 }
 

@@ -169,7 +169,7 @@ func (m *typedMember[S, E]) setBase(base loaded[S]) {
 func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
 	events, err := decide(m.state)
 	if err != nil || len(events) == 0 {
-		m.stateObserved = true // if the unit of work continues, it does so knowing this result
+		m.stateObserved = true // the caller may act on this result, which depends on the state
 		return err
 	}
 	typ := m.repository.typ
