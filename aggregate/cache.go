@@ -73,11 +73,10 @@ func newCache[S any](maxBytes int) *cache[S] {
 func (c *cache[S]) get(stream eventstore.StreamID) (resumePoint[S], bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	found, ok := c.lru.Get(stream)
-	if !ok {
-		return resumePoint[S]{}, false
+	if found, ok := c.lru.Get(stream); ok {
+		return *found.state, true
 	}
-	return *found.state, true
+	return resumePoint[S]{}, false
 }
 
 // put caches a state, unless a newer version is cached or valid returns false. valid runs under the lock, so the cache
@@ -178,9 +177,6 @@ func (r *Repository[S, E]) loadFrom(ctx context.Context, stream eventstore.Strea
 // resume is loadFrom without the fallback. valid is false if the stream no longer has the resume point's last event, if
 // a data subject was erased since, or if the copy cannot be decoded.
 func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamID, from resumePoint[S]) (state loaded[S], valid bool, err error) {
-	if from.version == 0 {
-		return state, false, nil
-	}
 	if erasures, err := r.countErasures(ctx); err != nil || erasures != from.erasures {
 		return state, false, err
 	}
@@ -219,13 +215,10 @@ func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S])
 // It skips states that are cached in encoded form, because the decision may have modified their maps. For those, the
 // cache keeps the state from before the command, and the next load folds the command's events.
 func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
-	if r.cache == nil || len(pending) == 0 || !r.copier.plain {
+	if r.cache == nil || !r.copier.plain {
 		return
 	}
-	copied, err := r.copier.copy(state)
-	if err != nil {
-		return
-	}
+	copied, _ := r.copier.copy(state) // copying a plain state cannot fail
 	after := base.stateInfo
 	after.version += eventstore.Version(len(pending))
 	after.lastID = pending[len(pending)-1].ID

@@ -15,8 +15,7 @@ type cacheGenerations struct {
 	suspended atomic.Int64 // the number of suspensions; nearly always 0, which lets begin skip the lock
 
 	mu      sync.Mutex
-	all     int                         // suspensions of all streams
-	streams map[eventstore.StreamID]int // suspensions of single streams
+	streams map[eventstore.StreamID]int // suspensions by stream; the zero ID counts those of all streams
 }
 
 // begin is called before a load. It returns the current generation, and whether the load must bypass the cache and
@@ -28,7 +27,7 @@ func (g *cacheGenerations) begin(stream eventstore.StreamID) (generation uint64,
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return generation, g.all > 0 || g.streams[stream] > 0
+	return generation, g.streams[eventstore.StreamID{}] > 0 || g.streams[stream] > 0
 }
 
 // isCurrent reports whether a state that was loaded in generation may still be cached or stored.
@@ -37,26 +36,24 @@ func (g *cacheGenerations) isCurrent(generation uint64) bool { return g.current.
 // suspend makes loads of the stream bypass the cache and snapshots until end is called. A nil stream means all streams.
 // It starts a new generation last, so that a load that sees the new generation also sees the suspension.
 func (g *cacheGenerations) suspend(stream *eventstore.StreamID) (end func()) {
+	var key eventstore.StreamID
+	if stream != nil {
+		key = *stream
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.suspended.Add(1)
-	if stream == nil {
-		g.all++
-	} else {
-		if g.streams == nil {
-			g.streams = map[eventstore.StreamID]int{}
-		}
-		g.streams[*stream]++
+	if g.streams == nil {
+		g.streams = map[eventstore.StreamID]int{}
 	}
+	g.suspended.Add(1)
+	g.streams[key]++
 	g.current.Add(1)
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.suspended.Add(-1)
-		if stream == nil {
-			g.all--
-		} else if g.streams[*stream]--; g.streams[*stream] == 0 {
-			delete(g.streams, *stream)
+		if g.streams[key]--; g.streams[key] == 0 {
+			delete(g.streams, key)
 		}
 	}
 }

@@ -118,8 +118,8 @@ func Transient(err error) error {
 // [eventstore.ErrUnknownType], [eventstore.ErrUnavailable] or privacy.ErrUnavailable. Network failures and outages of
 // any PostgreSQL server are also transient.
 func IsTransient(err error) bool {
-	var transient *transientError
-	return errors.As(err, &transient) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
+	_, marked := errors.AsType[*transientError](err)
+	return marked || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
 		errors.Is(err, personal.ErrUnavailable) || outage.Suspected(err)
 }
 

@@ -224,14 +224,9 @@ func isRefusal(err error) bool {
 	if eventstore.IsRetryable(err) || IsTransient(err) || errors.As(err, &store) {
 		return false
 	}
-	for _, temporary := range [...]error{
+	return !slices.ContainsFunc([]error{
 		context.Canceled, context.DeadlineExceeded, eventstore.ErrUnconfirmed, eventstore.ErrInProgress, ErrMisuse, ErrVersion,
-	} {
-		if errors.Is(err, temporary) {
-			return false
-		}
-	}
-	return true
+	}, func(target error) bool { return errors.Is(err, target) })
 }
 
 // maxRefusalText limits the stored text and code of a refusal, in bytes.

@@ -39,8 +39,8 @@ func newKeyedMutex[K comparable](timeout time.Duration) *keyedMutex[K] {
 
 // lock waits for the key, and returns the ticket to pass to unlock. It returns the context's error if ctx ends first.
 func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
-	own, first := m.enqueue(key)
-	if first {
+	own := m.enqueue(key, true)
+	if own.granted == nil {
 		return own, nil
 	}
 	timer := time.NewTimer(m.timeout)
@@ -59,29 +59,20 @@ func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
 }
 
 // tryLock locks the key if it is free, and returns nil otherwise.
-func (m *keyedMutex[K]) tryLock(key K) *ticket {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.queues[key] != nil {
-		return nil
-	}
-	own := &ticket{}
-	m.queues[key] = &waitQueue{holder: own, since: time.Now()}
-	return own
-}
+func (m *keyedMutex[K]) tryLock(key K) *ticket { return m.enqueue(key, false) }
 
-func (m *keyedMutex[K]) enqueue(key K) (own *ticket, first bool) {
+// enqueue locks the key if it is free. Otherwise it adds a waiter if wait is true, and returns nil if not.
+func (m *keyedMutex[K]) enqueue(key K, wait bool) (own *ticket) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	q := m.queues[key]
-	if q == nil {
+	if q := m.queues[key]; q == nil {
 		own = &ticket{}
 		m.queues[key] = &waitQueue{holder: own, since: time.Now()}
-		return own, true
+	} else if wait {
+		own = &ticket{granted: make(chan struct{})}
+		q.waiting = append(q.waiting, own)
 	}
-	own = &ticket{granted: make(chan struct{})}
-	q.waiting = append(q.waiting, own)
-	return own, false
+	return own
 }
 
 // unlock passes the key to the next waiter or, with wakeAll, releases all waiters at once. It does nothing if the

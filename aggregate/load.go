@@ -103,24 +103,17 @@ type loaded[S any] struct {
 // stateInfo describes how a state was loaded. The cache and the snapshot policy use it.
 type stateInfo struct {
 	version eventstore.Version
-	// lastID is the ID of the event at version.
-	lastID uuid.UUID
-	// snapshot is the version of the latest snapshot that is known to be usable, or 0.
-	snapshot eventstore.Version
-	// snapshotAt is when that snapshot was taken. Without a snapshot, it is when the first event was recorded.
-	snapshotAt time.Time
-	// replayed is the largest number of events that one load has folded since the snapshot.
-	replayed int
-	// types is the set of event types since the snapshot. The slice is shared and must not be modified.
-	types []string
-	// unusable is set if a stored snapshot is unreadable or does not match the stream, and must be deleted.
-	unusable bool
-	// generation is the cache generation when the load began.
-	generation uint64
-	// snapshotCount is the number of snapshots that the queue had stored when the load began.
-	snapshotCount uint64
-	// erasures is the store's erasure count when the load began.
-	erasures uint64
+	lastID  uuid.UUID // the ID of the event at version
+
+	snapshot   eventstore.Version // the version of the latest snapshot that is known to be usable, or 0
+	snapshotAt time.Time          // when that snapshot was taken, or else when the first event was recorded
+	replayed   int                // the most events that one load has folded since the snapshot
+	types      []string           // the set of event types since the snapshot; shared, so never modified
+	unusable   bool               // a stored snapshot is unreadable or does not match the stream, and must be deleted
+
+	generation    uint64 // the cache generation when the load began
+	snapshotCount uint64 // the snapshot queue's count when the load began
+	erasures      uint64 // the store's erasure count when the load began
 }
 
 func (s stateInfo) endsWith(e eventstore.RecordedEvent) bool {
@@ -151,7 +144,7 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 		if from, ok := r.cache.get(stream); ok {
 			from.generation = generation // the entry has survived all drops so far
 			var valid bool
-			if state, valid, err = r.resume(ctx, stream, from); err == nil && valid {
+			if state, valid, err = r.resume(ctx, stream, from); valid {
 				r.cacheLoaded(stream, &state)
 				return state, nil
 			}

@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 
@@ -89,10 +90,8 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
 			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
 	}
-	copier, err := newStateCopier[S]()
-	if err == nil {
-		r.copier = copier
-	}
+	var err error
+	r.copier, err = newStateCopier[S]() // only a cache requires a copier
 	if config.cacheBytes > 0 {
 		if err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
@@ -100,14 +99,10 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		r.cache = newCache[S](config.cacheBytes)
 	}
 	if config.snapshotStore != nil {
-		snapshots, err := newSnapshots[S](config.snapshotStore, config.policy, typ.catalog, typ.evolve, r.storeSnapshot)
-		if err != nil {
+		if r.snapshots, err = newSnapshots[S](config.snapshotStore, config.policy, typ.catalog, typ.evolve, r.storeSnapshot); err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: snapshots: %v", typ.category, err))
 		}
-		r.snapshots = snapshots
-		if r.copier == nil { // a snapshot is taken from a copy that no decision has modified
-			r.copier = snapshots.copier
-		}
+		r.copier = cmp.Or(r.copier, r.snapshots.copier) // a snapshot is taken from a copy that no decision has modified
 	}
 	return r
 }

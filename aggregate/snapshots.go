@@ -52,10 +52,7 @@ func newSnapshots[S any](store snapshot.Store, policy snapshot.Policy, events *e
 		}
 	}
 	fingerprint := snapshot.Fingerprint(reflect.TypeFor[S](), format, policy.Revision)
-	audited, err := lru.New[eventstore.StreamID, eventstore.Position](maxAudited)
-	if err != nil {
-		return nil, err
-	}
+	audited, _ := lru.New[eventstore.StreamID, eventstore.Position](maxAudited) // the size is valid
 	return &snapshots[S]{
 		store: store, policy: policy, fingerprint: fingerprint, bound: bound,
 		failures: failureLog{logger: policy.Logger, clock: policy.Clock},
@@ -160,7 +157,7 @@ func (r *Repository[S, E]) fromSnapshot(
 // takeSnapshot encodes and enqueues a snapshot after a command, if one is due. It encodes synchronously, before the
 // caller can modify the state. The command has already committed, so failures are only logged and observed.
 func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state func() (S, error)) {
-	if r.snapshots == nil || len(pending) == 0 {
+	if r.snapshots == nil {
 		return
 	}
 	s, start := r.snapshots, time.Now()
@@ -239,11 +236,10 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 	defer recoverAs(&err, "store snapshot")
 	// The append does not return a position per stream, so read the last event back.
 	var last eventstore.RecordedEvent
-	for recorded, err := range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {
+	for last, err = range r.store.ReadStream(ctx, job.stream, eventstore.Range{From: job.version, To: job.version}) {
 		if err != nil {
 			return err
 		}
-		last = recorded
 	}
 	if last.Version != job.version || last.ID != job.lastID {
 		return errors.New("the snapshot's last event is not in the stream")

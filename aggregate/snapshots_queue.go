@@ -2,6 +2,8 @@ package aggregate
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,12 +103,8 @@ func (q *snapshotQueue) latest(stream eventstore.StreamID, countAtLoad uint64) (
 }
 
 func (q *snapshotQueue) work() {
-	for done := false; ; {
-		job := q.next(done)
-		if job == nil {
-			return
-		}
-		done = q.store(*job)
+	for job := q.next(false); job != nil; {
+		job = q.next(q.store(*job))
 	}
 }
 
@@ -154,24 +152,18 @@ func (q *snapshotQueue) drain(ctx context.Context) error {
 
 // drop removes the queued job of a stream, and waits for the stream's running job. A nil stream means all streams.
 func (q *snapshotQueue) drop(ctx context.Context, stream *eventstore.StreamID) error {
+	matches := func(s eventstore.StreamID) bool { return stream == nil || s == *stream }
 	q.mu.Lock()
-	var remaining []eventstore.StreamID
-	for _, s := range q.order {
-		if stream != nil && s != *stream {
-			remaining = append(remaining, s)
-			continue
-		}
-		delete(q.waiting, s)
-	}
-	q.order = remaining
+	q.order = slices.DeleteFunc(q.order, matches)
+	maps.DeleteFunc(q.waiting, func(s eventstore.StreamID, _ *snapshotJob) bool { return matches(s) })
 	for s, existing := range q.stored { // keep the entry, because oldest lists it, but hide it from latest
-		if stream == nil || s == *stream {
+		if matches(s) {
 			existing.sequence = 0
 			q.stored[s] = existing
 		}
 	}
 	done := q.done
-	if q.running != nil && stream != nil && q.running.stream != *stream {
+	if q.running != nil && !matches(q.running.stream) {
 		done = nil
 	}
 	q.mu.Unlock()

@@ -28,15 +28,13 @@ func newEncodingCopier[S any](codec eventstore.Codec) *stateCopier[S] {
 
 // newStateCopier returns a copier for S, or an error with a remedy if states of that type cannot be copied.
 func newStateCopier[S any]() (*stateCopier[S], error) {
-	t := reflect.TypeFor[S]()
-	if hasStrings, plain := inspectType(t); plain {
+	if hasStrings, plain := inspectType(reflect.TypeFor[S]()); plain {
 		return &stateCopier[S]{plain: true, hasStrings: hasStrings}, nil
 	}
-	c := newEncodingCopier[S](eventstore.Msgpack)
-	if err := checkState[S](c.codec); err != nil {
+	if err := checkState[S](eventstore.Msgpack); err != nil {
 		return nil, err
 	}
-	return c, nil
+	return newEncodingCopier[S](eventstore.Msgpack), nil
 }
 
 // stateCopy is an immutable copy of a state. It is safe for concurrent use.

@@ -52,12 +52,11 @@ func (c *command) enterQueues(ctx context.Context) error {
 		return nil
 	}
 	c.leaveQueues()
-	keys := slices.Clone(c.queues)
-	unlock, err := lockQueues(ctx, streamQueues, keys)
+	unlock, err := lockQueues(ctx, streamQueues, c.queues)
 	if err != nil {
 		return fmt.Errorf("aggregate: %s: wait for earlier commands: %w", c.operation, err)
 	}
-	c.releaseQueues, c.heldQueues = unlock, keys
+	c.releaseQueues, c.heldQueues = unlock, c.queues
 	return nil
 }
 

@@ -27,7 +27,6 @@ type Work struct {
 
 // member is the part of typedMember that does not depend on its type parameters.
 type member interface {
-	stream() eventstore.StreamID
 	version() eventstore.Version // includes the pending events
 	write() (w eventstore.Write, touched bool)
 	created() bool
@@ -67,12 +66,11 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 // touchedStreams returns the streams of the members that were loaded or created, and their queues in lock order.
 func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
 	for _, m := range w.order {
-		if _, touched := m.write(); !touched {
-			continue
-		}
-		streams = append(streams, m.stream())
-		if key, ok := m.queueKey(); ok {
-			queues = append(queues, key)
+		if write, touched := m.write(); touched {
+			streams = append(streams, write.Stream)
+			if key, ok := m.queueKey(); ok {
+				queues = append(queues, key)
+			}
 		}
 	}
 	// A global lock order prevents deadlocks between commands that share several queues.

@@ -187,8 +187,6 @@ func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
 	return nil
 }
 
-func (m *typedMember[S, E]) stream() eventstore.StreamID { return m.id }
-
 func (m *typedMember[S, E]) version() eventstore.Version {
 	return m.base.version + eventstore.Version(len(m.pending))
 }
