@@ -201,7 +201,7 @@ func TestRetryReadsOnlyNewEvents(t *testing.T) {
 		runs := 0
 		result, err := shelves.Handle(t.Context(), "a", func(s shelf) ([]event, error) {
 			if s.Stock["pen"] != 500-runs {
-				t.Errorf("run %d decides on %d pens", runs, s.Stock["pen"])
+				t.Errorf("run %d: got %d pens, want one fewer than 500 per earlier run", runs, s.Stock["pen"])
 			}
 			if runs++; runs < 3 {
 				encoded, err := shelfCatalog.Encode(reserved{"pen"})

@@ -116,7 +116,7 @@ func TestDefinePanicsOnInvalidArguments(t *testing.T) {
 		}, []string{"shelf.pointed", "pointer receiver"}},
 		{"one struct", func() { aggregate.Define("count", single, shelfCatalog) }, []string{"shelf.reserved", "aggregate_test.foreign"}},
 		{"no type", func() { aggregate.NewRepository[shelf, event](newStub(), nil) }, []string{"typ is nil"}},
-		{"odd store", func() { aggregate.NewRepository(incomparableStore{}, shelfType) }, []string{"aggregate_test.odd cannot be compared", "pointer"}},
+		{"incomparable store", func() { aggregate.NewRepository(incomparableStore{}, shelfType) }, []string{"aggregate_test.incomparableStore cannot be compared", "pointer"}},
 		{"no store", func() { aggregate.NewRepository(nil, shelfType) }, []string{"store is nil", `"shelf"`}},
 	} {
 		text := panicOf(test.define)

@@ -87,7 +87,7 @@ func TestConcurrentCommandsEqualASerialRun(t *testing.T) {
 			plain, err := newShelves(store).Load(context.Background(), id)
 			fast, err2 := newShelves(store, aggregate.WithSnapshots(store.Snapshots(), policy)).Load(context.Background(), id)
 			if err != nil || err2 != nil || plain.Version != fast.Version || plain.State.Seen != fast.State.Seen || !maps.Equal(plain.State.Stock, fast.State.Stock) {
-				r.Fatalf("shelf %s: %+v, %v by events, %+v, %v by snapshot", id, plain, err, fast, err2)
+				r.Fatalf("shelf %s: a replay gives %+v, %v, but the snapshot gives %+v, %v", id, plain, err, fast, err2)
 			}
 			for _, item := range []string{"pen", "ink"} {
 				if plain.State.Stock[item] != held[id+item] {
@@ -121,7 +121,7 @@ func runAtOnce(r *rapid.T, store *memory.Store, policy snapshot.Policy, moves []
 				succeeded[i] = err == nil
 				mu.Unlock()
 				if err != nil && !errors.Is(err, errOutOfStock) {
-					r.Errorf("%+v: %v", moves[i], err)
+					r.Errorf("move %+v: got %v, want success or errOutOfStock", moves[i], err)
 				}
 			}
 		})

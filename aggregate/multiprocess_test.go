@@ -269,7 +269,7 @@ func TestBusyStreamDoesNotStarveCommand(t *testing.T) {
 			}
 			result, err := one.Handle(ctx, "hot", Deposit{1000}.Decide, opts...)
 			if err != nil {
-				t.Errorf("%d: %v after %d attempts", i, err, result.Attempts)
+				t.Errorf("command %d: got %v after %d attempts, want success", i, err, result.Attempts)
 			}
 			if result.Attempts == 4 {
 				exclusive++

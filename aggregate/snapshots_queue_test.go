@@ -229,7 +229,7 @@ func TestSnapshotQueueSurvivesPanics(t *testing.T) {
 		counts := newCounts(store, opts...)
 		for range 3 {
 			if _, err := counts.Handle(t.Context(), name, increment(1)); err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("panicking %s: got %v, want success", name, err)
 			}
 			drain(t, counts.Snapshots())
 		}
@@ -269,7 +269,7 @@ func TestSnapshotQueueUnderLoad(t *testing.T) {
 		slow := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), id, aggregate.FromEvents()))
 		cached := must[aggregate.Loaded[count]](t)(counts.Load(t.Context(), id))
 		if fast != slow || cached != slow {
-			t.Errorf("%s: %+v by snapshot, %+v by cache, %+v by events", id, fast, cached, slow)
+			t.Errorf("%s: got %+v from the snapshot and %+v from the cache, want the replayed %+v", id, fast, cached, slow)
 		}
 	}
 	for _, s := range w.snapshots() {
