@@ -9,51 +9,50 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// To says what the command is addressed to. Which commands need it depends on how their type is handled:
+// To sets the address of a command. Its meaning depends on how the handler was registered:
 //
-//	HandleAddressed              the id of the aggregate; must be given
-//	HandleAggregate              the payload says it: leave To out, or give the id that it says
-//	Handle, with bus.Target      the same, with the target that it says
-//	Handle                       any text; it becomes the Target as it is
+//	HandleAddressed          the ID of the aggregate; required
+//	HandleAggregate          optional; must equal the aggregate ID in the payload
+//	Handle, with bus.Target  optional; must equal the target derived from the payload
+//	Handle                   optional; any text, which becomes Command.Target
 //
-// Another id than that of the payload is an [*InvalidCommandError] with an [*eventstore.InvalidError] in it, and so is an
-// address that cannot be one. An empty id is as none.
+// An address that is malformed or contradicts the payload causes an [*InvalidCommandError] that wraps an
+// [*eventstore.InvalidError]. An empty id means no address.
 func To(id string) SendOption { return func(c *Command) { c.To = id } }
 
-// Undoes says that the command undoes the one with this id. It travels with the command, and its handler finds it in
-// [CommandFrom]. Let the handler use it, and not the id of the command that it carries out, as its idempotency key towards
-// others, such as a provider of payments: several undos of one command then have one effect there. The handler must be
-// harmless when nothing was done.
+// Undoes marks the command as the compensation of the command with the given ID. The handler reads that ID with
+// [CommandFrom], and should use it as the idempotency key for external services such as a payment provider. Repeated
+// compensations of one command then take effect there once. The handler must succeed when there is nothing to undo.
 func Undoes(id uuid.UUID) SendOption { return func(c *Command) { c.Undoes = id } }
 
-// routing says what the commands of a type are about. At most one of target and stream is set.
+// routing determines the target of the commands of one type. At most one of target and stream is set.
 type routing struct {
-	// target is the ordering key that the payload says.
+	// target derives the ordering key from the payload.
 	target func(payload any) string
-	// says is what a command may be addressed to, as its payload says it.
-	says func(payload any) string
-	// stream is what a command is about that is addressed to an id.
+	// payloadAddress returns the only value of Command.To that agrees with the payload.
+	payloadAddress func(payload any) string
+	// stream maps Command.To to an aggregate's stream. Only HandleAddressed sets it.
 	stream func(id string) eventstore.StreamID
 }
 
-// direct sets the target of a command, and leaves in To what the payload does not say.
-func (r *route) direct(c *Command) error {
+// resolveTarget validates c.To and sets c.Target. It clears c.To if the payload already contains the address.
+func (r *route) resolveTarget(c *Command) error {
 	switch {
 	case r.stream != nil:
-		return r.address(c)
-	case r.says != nil:
+		return r.resolveStream(c)
+	case r.payloadAddress != nil:
 		if c.To != "" {
-			if says := r.says(c.Payload); c.To != says {
+			if address := r.payloadAddress(c.Payload); c.To != address {
 				return &eventstore.InvalidError{
-					Field: "Command.To", Value: c.To, Reason: fmt.Sprintf("is not %q, which its payload says", says),
-					Remedy: "leave bus.To out, or give what the payload says",
+					Field: "Command.To", Value: c.To, Reason: fmt.Sprintf("differs from %q, the address in the payload", address),
+					Remedy: "omit bus.To, or pass the payload's address",
 				}
 			}
 			c.To = ""
 		}
 	case c.To != "":
 		if c.Target != "" && c.Target != c.To {
-			return differs(c)
+			return targetMismatch(c)
 		}
 		c.Target = c.To
 	}
@@ -63,13 +62,13 @@ func (r *route) direct(c *Command) error {
 	return nil
 }
 
-// address directs a command of a type that is handled by what it is addressed to.
-func (r *route) address(c *Command) error {
+// resolveStream is resolveTarget for HandleAddressed. It derives c.Target from c.To, or the reverse.
+func (r *route) resolveStream(c *Command) error {
 	if c.To == "" && c.Target != "" {
 		stream, err := eventstore.ParseStreamID(c.Target)
 		if err != nil || stream.Category != r.stream("").Category {
 			return &eventstore.InvalidError{
-				Field: "Command.Target", Value: c.Target, Reason: fmt.Sprintf("is no stream of category %q", r.stream("").Category),
+				Field: "Command.Target", Value: c.Target, Reason: fmt.Sprintf("is not a stream of category %q", r.stream("").Category),
 				Remedy: "address the command with bus.To",
 			}
 		}
@@ -78,7 +77,7 @@ func (r *route) address(c *Command) error {
 	}
 	if c.To == "" {
 		return &eventstore.InvalidError{
-			Field: "Command.To", Reason: "names nobody", Remedy: "say with bus.To which aggregate the command is for, or pass its id to App.Send or App.Enqueue",
+			Field: "Command.To", Reason: "is empty, but this command needs an address", Remedy: "pass the aggregate's ID to bus.To, App.Send or App.Enqueue",
 		}
 	}
 	stream := r.stream(c.To)
@@ -86,19 +85,19 @@ func (r *route) address(c *Command) error {
 		return fmt.Errorf("Command.To: %w", err)
 	}
 	if c.Target != "" && c.Target != stream.String() {
-		return differs(c)
+		return targetMismatch(c)
 	}
 	c.Target = stream.String()
 	return nil
 }
 
-func differs(c *Command) error {
+func targetMismatch(c *Command) error {
 	return &eventstore.InvalidError{
-		Field: "Command.To", Value: c.To, Reason: fmt.Sprintf("is not what its Target says, %q", c.Target), Remedy: "give one of the two",
+		Field: "Command.To", Value: c.To, Reason: fmt.Sprintf("does not match Command.Target %q", c.Target), Remedy: "set only one of the two fields",
 	}
 }
 
-// idInTarget is the id of the aggregate that a command is addressed to; a category has no dash.
+// idInTarget returns the aggregate ID in c.Target. It cuts at the first dash, because a category cannot contain one.
 func idInTarget(c *Command) string {
 	_, id, _ := strings.Cut(c.Target, "-")
 	return id

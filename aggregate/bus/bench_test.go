@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// What the bus adds to a handler that does nothing.
+// BenchmarkSend measures the overhead of the bus around a handler that does nothing.
 func BenchmarkSend(b *testing.B) {
 	gate, err := admission.New(admission.Config{})
 	if err != nil {
@@ -25,13 +25,13 @@ func BenchmarkSend(b *testing.B) {
 		},
 	} {
 		b.Run(name, func(b *testing.B) {
-			w := newWorld(b, bus.Config{}, func(*store) []bus.Middleware { return middleware })
-			w.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, nil }
+			f := newFixture(b, bus.Config{}, func(*store) []bus.Middleware { return middleware })
+			f.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, nil }
 			ctx, cancel := context.WithTimeout(b.Context(), time.Hour)
 			defer cancel()
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := w.Send(ctx, anything{}); err != nil {
+				if _, err := f.Send(ctx, anything{}); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -16,23 +16,23 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Config says how a [Bus] behaves. The zero value works.
+// Config configures a [Bus]. The zero value is ready to use.
 type Config struct {
-	// Logger gets the stacks of panics, and of their values the types; what else is logged is up to [Log]. Default:
-	// slog.Default().
+	// Logger receives the stack traces of panics, and warnings about unknown fields in stored commands. Use [Log] to
+	// log every command. Default: [slog.Default].
 	Logger *slog.Logger
-	// Clock says whether a deadline has passed. Default: time.Now.
+	// Clock returns the time against which deadlines are checked. Default: [time.Now].
 	Clock func() time.Time
-	// StrictFields extends the check for renamed fields (see [Upcasters]) to absent omitempty fields and to types that are
-	// encoded as JSON. Types with upcasters are always checked so. daybook.App sets it.
+	// StrictFields extends the check for renamed fields (see [Upcasters]) to absent omitempty fields and to types that
+	// are encoded as JSON. Types with upcasters always get the strict check. An App sets this field.
 	StrictFields bool
-	// RetryableTimeouts keeps a deadline of the context of [Bus.Send] from becoming the command's. A call that times out
-	// can then always be retried under its key; only [WithDeadline] expires the command. daybook.App sets it.
+	// RetryableTimeouts stops [Bus.Send] from using the context's deadline as the command's deadline. A call that times
+	// out can then be retried with the same key, and only [WithDeadline] expires a command. An App sets this field.
 	RetryableTimeouts bool
 }
 
-// Bus finds the handler of a command and runs it behind the middleware. Handlers are registered at set-up; Bus is safe
-// for concurrent use, registration included. It has no goroutines and nothing to close.
+// Bus routes each command through the middleware to its handler. It is safe for concurrent use, including registration.
+// It starts no goroutines and does not need to be closed.
 type Bus struct {
 	logger *slog.Logger
 	clock  func() time.Time
@@ -41,18 +41,18 @@ type Bus struct {
 
 	retryableTimeouts bool
 
-	mu     sync.Mutex // held while a route is added
+	mu     sync.Mutex // serializes registration
 	routes atomic.Pointer[routes]
 }
 
-// routes are never changed once a bus has them.
+// routes is an immutable routing table. Registration replaces it with a copy, so lookups need no lock.
 type routes struct {
 	byName map[string]*route
 	byType map[reflect.Type]*route
 }
 
-// New returns a bus without handlers. The first middleware is the outermost; doc.go has the order that gives the
-// guarantees of the package. New panics when a middleware is nil, or returns nil.
+// New returns a bus without handlers. The first middleware is the outermost; the package documentation gives the
+// recommended order. New panics if a middleware is nil or returns a nil handler.
 func New(config Config, middleware ...Middleware) *Bus {
 	b := &Bus{logger: config.Logger, clock: config.Clock, strict: config.StrictFields, retryableTimeouts: config.RetryableTimeouts}
 	if b.logger == nil {
@@ -65,75 +65,78 @@ func New(config Config, middleware ...Middleware) *Bus {
 	b.chain = b.execute
 	for i := len(middleware) - 1; i >= 0; i-- {
 		if middleware[i] == nil {
-			panic(fmt.Sprintf("bus: new: middleware %d is nil: leave it out", i+1))
+			panic(fmt.Sprintf("bus: new: middleware %d is nil: remove it", i+1))
 		}
 		if b.chain = middleware[i](b.chain); b.chain == nil {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
-		b.chain = b.guarded(b.chain)
+		b.chain = b.withRecovery(b.chain)
 	}
 	return b
 }
 
-// Handle registers the handler of a command type. Each type has one.
+// Handle registers h as the only handler of a command type. Use it for commands that change several aggregates or call
+// other services. For a single aggregate, [HandleAggregate] and [HandleAddressed] are shorter.
 //
-// The handler runs under a context that ends with the command's deadline and carries its metadata, with the command's
-// id as the causation id, so that what it appends says where it came from. It may run more than once, see
-// [Repository.Handle] and [Retry]; what it does beside appending is covered by no key.
+// The handler's context ends at the command's deadline. It carries the command's metadata, with the command's ID as the
+// causation ID, and appended events inherit that metadata.
 //
-// Handle panics, naming the remedy, when the name or the Go type has a handler already, and when an argument is missing.
+// The handler may run more than once; see [Retry] and [Idempotent]. The idempotency key covers only the events that the
+// handler appends, so a side effect such as an email may happen twice. A command that the handler sends commits
+// separately and needs its own key. Derive that key from the outer command's ID; see [CommandFrom].
 //
-// [Repository.Handle]: https://pkg.go.dev/github.com/daybook-go/daybook/aggregate#Repository.Handle
+// Handle panics if an argument is missing, or if the name or the Go type already has a handler.
 func Handle[C any](b *Bus, t CommandType[C], h func(ctx context.Context, c C) (Reply, error)) {
 	if h == nil {
-		refuse(t, "the handler is nil: pass the function that carries the command out")
+		failRegistration(t, "the handler is nil: pass the function that executes the command")
 	}
-	add(b, t, routing{}, func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) })
+	register(b, t, routing{}, func(ctx context.Context, c *Command) (Reply, error) { return h(ctx, c.Payload.(C)) })
 }
 
-// HandleAggregate registers a command that one aggregate decides: id says which, and decide is usually a method
-// expression such as Withdraw.Decide. The reply names the stream, its version and the token; it has no Result.
+// HandleAggregate registers a command that one aggregate decides. The function id returns the aggregate's ID from the
+// payload, and decide is usually a method expression such as Withdraw.Decide. The reply has the stream, its version and
+// a consistency token, but no Result.
 //
-// Unless the type says otherwise, commands that travel through the outbox are ordered by that stream. HandleAggregate
-// panics as [Handle] does.
+// Asynchronous commands of the type are ordered by that stream, unless the type has a [Target]. HandleAggregate panics
+// in the same cases as [Handle].
 func HandleAggregate[C, S, E any](b *Bus, t CommandType[C], repository *aggregate.Repository[S, E], id func(C) string,
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
 	switch {
 	case repository == nil:
-		refuse(t, "the repository is nil: pass the one that aggregate.NewRepository made")
+		failRegistration(t, "the repository is nil: pass the result of aggregate.NewRepository")
 	case id == nil:
-		refuse(t, "id is nil: pass the function that names the aggregate of a command")
+		failRegistration(t, "id is nil: pass a function that returns the command's aggregate ID")
 	case decide == nil:
-		refuse(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
+		failRegistration(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
 	}
-	of := func(payload any) string { return id(payload.(C)) }
-	by := routing{
-		target: func(payload any) string { return repository.Type().Stream(of(payload)).String() },
-		says:   of,
+	idOf := func(payload any) string { return id(payload.(C)) }
+	addressing := routing{
+		target:         func(payload any) string { return repository.Type().Stream(idOf(payload)).String() },
+		payloadAddress: idOf,
 	}
-	add(b, t, by, decided(repository, func(c *Command) string { return of(c.Payload) }, decide, opts))
+	register(b, t, addressing, aggregateHandler(repository, func(c *Command) string { return idOf(c.Payload) }, decide, opts))
 }
 
-// HandleAddressed is [HandleAggregate] for commands that do not say which aggregate decides them: that is what they are
-// addressed to, by [To]. The target is always the stream, so a type with the option [Target] is refused. A command that
-// is addressed to nobody, or to what cannot be an id, is an [*InvalidCommandError].
+// HandleAddressed is like [HandleAggregate], but takes the aggregate's ID from the option [To] instead of the payload.
+// A command with a missing or malformed ID fails with an [*InvalidCommandError]. A prepared or stored command keeps its
+// address in Command.Target.
 //
-// A command that is dispatched as it was prepared, stored or sent has its address in Command.Target.
+// The target is always the aggregate's stream, so HandleAddressed panics if the type has a [Target].
 func HandleAddressed[C, S, E any](b *Bus, t CommandType[C], repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), opts ...aggregate.HandleOption) {
 	switch {
 	case repository == nil:
-		refuse(t, "the repository is nil: pass the one that aggregate.NewRepository made")
+		failRegistration(t, "the repository is nil: pass the result of aggregate.NewRepository")
 	case decide == nil:
-		refuse(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
+		failRegistration(t, "decide is nil: pass the decision, for example %s.Decide", reflect.TypeFor[C]())
 	case t.config.target != nil:
-		refuse(t, "the type has a Target, but what it is addressed to is its target: leave the option out, or use HandleAggregate")
+		failRegistration(t, "the type has a Target, but HandleAddressed always targets the aggregate's stream: remove the option, or use HandleAggregate")
 	}
-	add(b, t, routing{stream: repository.Type().Stream}, decided(repository, idInTarget, decide, opts))
+	register(b, t, routing{stream: repository.Type().Stream}, aggregateHandler(repository, idInTarget, decide, opts))
 }
 
-// decided is the handler of a command that one aggregate decides.
-func decided[C, S, E any](repository *aggregate.Repository[S, E], id func(*Command) string, decide func(C, S) ([]E, error),
+// aggregateHandler returns a handler that runs decide on one aggregate of repository.
+func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id func(*Command) string, decide func(C, S) ([]E, error),
 	opts []aggregate.HandleOption) Handler {
 	return func(ctx context.Context, c *Command) (Reply, error) {
 		command := c.Payload.(C)
@@ -147,43 +150,43 @@ func decided[C, S, E any](repository *aggregate.Repository[S, E], id func(*Comma
 		return Reply{
 			Stream: repository.Type().Stream(aggregateID), Version: result.Version, Token: result.Token,
 			Attempts: result.Attempts, Repeated: result.Repeated,
-			Refused: refusal != nil && errors.Is(err, refusal) && !transient(err),
+			Refused: refusal != nil && errors.Is(err, refusal) && !isTransient(err),
 		}, err
 	}
 }
 
-// transient reports an error after which the same command may succeed, so that it is no answer.
-func transient(err error) bool {
+// isTransient reports whether the same command may succeed after err. Such an error is never a refusal.
+func isTransient(err error) bool {
 	return eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
 		aggregate.IsTransient(err)
 }
 
-func add[C any](b *Bus, t CommandType[C], by routing, h Handler) {
+func register[C any](b *Bus, t CommandType[C], addressing routing, h Handler) {
 	if b == nil {
-		refuse(t, "the bus is nil: pass the one that bus.New made")
+		failRegistration(t, "the bus is nil: pass the result of bus.New")
 	}
 	if t.name == "" {
-		refuse(t, "the type has no name: pass the value that bus.TypeOf made")
+		failRegistration(t, "the type has no name: pass the result of bus.TypeOf")
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	known, made := b.routes.Load(), newRoute(t, by, h)
-	made.logger, made.strict = b.logger, b.strict || made.chain.Version() > 1
-	if other, taken := known.byName[made.name]; taken {
-		refuse(t, "the name has a handler already, for %s: give each command a name of its own and register it once", other.goType)
+	current, added := b.routes.Load(), newRoute(t, addressing, h)
+	added.logger, added.strict = b.logger, b.strict || added.chain.Version() > 1
+	if other, taken := current.byName[added.name]; taken {
+		failRegistration(t, "the name already has a handler, for %s: give each command a unique name and register it once", other.goType)
 	}
-	if other, taken := known.byType[made.goType]; taken {
-		refuse(t, "the Go type has a handler already, as %q: declare a type for each command", other.name)
+	if other, taken := current.byType[added.goType]; taken {
+		failRegistration(t, "the Go type already has a handler, as %q: declare a type for each command", other.name)
 	}
-	grown := &routes{byName: maps.Clone(known.byName), byType: maps.Clone(known.byType)}
-	grown.byName[made.name], grown.byType[made.goType] = made, made
-	b.routes.Store(grown)
+	updated := &routes{byName: maps.Clone(current.byName), byType: maps.Clone(current.byType)}
+	updated.byName[added.name], updated.byType[added.goType] = added, added
+	b.routes.Store(updated)
 }
 
-func refuse[C any](t CommandType[C], format string, args ...any) {
+func failRegistration[C any](t CommandType[C], format string, args ...any) {
 	panic(fmt.Sprintf("bus: handle %q (%s): ", t.name, reflect.TypeFor[C]()) + fmt.Sprintf(format, args...))
 }
 
-// Types returns the wire names of the commands that have a handler, sorted. The slice belongs to the caller.
+// Types returns the sorted wire names of the registered commands. The caller may modify the slice.
 func (b *Bus) Types() []string { return slices.Sorted(maps.Keys(b.routes.Load().byName)) }

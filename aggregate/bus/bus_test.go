@@ -16,23 +16,23 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func TestSendFindsTheHandlerByGoType(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
-	reply, err := w.Send(t.Context(), payIn{"1", 100})
+func TestSendRoutesByGoType(t *testing.T) {
+	f := newFixture(t, bus.Config{}, noMiddleware)
+	reply, err := f.Send(t.Context(), payIn{"1", 100})
 	if err != nil || reply.Version != 1 || reply.Stream != tillType.Stream("1") || reply.Attempts != 1 || reply.Token.IsZero() {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want version 1 of till 1, one attempt and a token", reply, err)
 	}
-	reply, err = w.Send(t.Context(), payOut{"1", 101})
+	reply, err = f.Send(t.Context(), payOut{"1", 101})
 	if err != errEmpty || !reply.Refused || reply.Version != 1 {
-		t.Fatalf("a refusal came back as %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want a refusal at version 1", reply, err)
 	}
-	if got, want := w.Types(), []string{"test.anything", "till.pay-in", "till.pay-out"}; !cmp.Equal(got, want) {
-		t.Fatalf("types %v, want %v", got, want)
+	if got, want := f.Types(), []string{"test.anything", "till.pay-in", "till.pay-out"}; !cmp.Equal(got, want) {
+		t.Fatalf("got types %v, want %v", got, want)
 	}
 }
 
-func TestWhatCannotBeRouted(t *testing.T) {
-	w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware {
+func TestUnroutableCommandsSkipMiddleware(t *testing.T) {
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{func(bus.Handler) bus.Handler {
 			return func(context.Context, *bus.Command) (bus.Reply, error) {
 				t.Error("middleware saw a command without a handler")
@@ -40,56 +40,55 @@ func TestWhatCannotBeRouted(t *testing.T) {
 			}
 		}}
 	})
-	type stranger struct{}
+	type unregistered struct{}
 	for name, tc := range map[string]struct {
 		send func() error
 		want error
 		text string
 	}{
-		"an unknown Go type":  {func() error { _, err := w.Send(t.Context(), stranger{}); return err }, bus.ErrUnknownCommand, "bus_test.stranger"},
-		"nil":                 {func() error { _, err := w.Send(t.Context(), nil); return err }, bus.ErrUnknownCommand, "nil"},
-		"a pointer":           {func() error { _, err := w.Send(t.Context(), &payIn{}); return err }, bus.ErrUnknownCommand, "not a pointer"},
-		"an unknown name":     {func() error { _, err := w.Dispatch(t.Context(), bus.Command{Type: "no.such"}); return err }, bus.ErrUnknownCommand, `"no.such"`},
-		"no name":             {func() error { _, err := w.Dispatch(t.Context(), bus.Command{}); return err }, bus.ErrUnknownCommand, "no handler"},
-		"encoding a stranger": {func() error { _, err := w.Encode(stranger{}); return err }, bus.ErrUnknownCommand, "stranger"},
-		"another payload": {func() error {
-			_, err := w.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", Payload: payOut{}})
+		"an unknown Go type":       {func() error { _, err := f.Send(t.Context(), unregistered{}); return err }, bus.ErrUnknownCommand, "bus_test.unregistered"},
+		"nil":                      {func() error { _, err := f.Send(t.Context(), nil); return err }, bus.ErrUnknownCommand, "nil"},
+		"a pointer":                {func() error { _, err := f.Send(t.Context(), &payIn{}); return err }, bus.ErrUnknownCommand, "not a pointer"},
+		"an unknown name":          {func() error { _, err := f.Dispatch(t.Context(), bus.Command{Type: "no.such"}); return err }, bus.ErrUnknownCommand, `"no.such"`},
+		"no name":                  {func() error { _, err := f.Dispatch(t.Context(), bus.Command{}); return err }, bus.ErrUnknownCommand, "no handler"},
+		"encoding an unknown type": {func() error { _, err := f.Encode(unregistered{}); return err }, bus.ErrUnknownCommand, "unregistered"},
+		"a payload of the wrong type": {func() error {
+			_, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", Payload: payOut{}})
 			return err
 		}, bus.ErrInvalidCommand, "bus_test.payOut"},
 		"an unknown content type": {func() error {
-			_, err := w.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: "text/html", Data: []byte("x")})
+			_, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: "text/html", Data: []byte("x")})
 			return err
 		}, bus.ErrInvalidCommand, `"text/html"`},
-		"data that do not decode": {func() error {
-			_, err := w.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: "application/json", Data: []byte(`{"Cents":"much"}`)})
+		"undecodable data": {func() error {
+			_, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: "application/json", Data: []byte(`{"Cents":"much"}`)})
 			return err
 		}, bus.ErrInvalidCommand, "decode"},
-		"no data": {func() error { _, err := w.Dispatch(t.Context(), bus.Command{Type: "till.pay-in"}); return err }, bus.ErrInvalidCommand, "decode"},
+		"no data": {func() error { _, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in"}); return err }, bus.ErrInvalidCommand, "decode"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := tc.send()
 			if !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.text) {
-				t.Fatalf("got %v, want one that is %v and names %s", err, tc.want, tc.text)
+				t.Fatalf("got %v, want an error that matches %v and contains %s", err, tc.want, tc.text)
 			}
 		})
 	}
 }
 
-func TestDataIsReadInEveryKnownForm(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
+func TestDispatchNormalizesContentType(t *testing.T) {
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	for i, contentType := range []string{"application/json", "Application/JSON; charset=utf-8", " application/json"} {
-		reply, err := w.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: contentType, Data: []byte(`{"Till":"1","Cents":5}`)})
+		reply, err := f.Dispatch(t.Context(), bus.Command{Type: "till.pay-in", ContentType: contentType, Data: []byte(`{"Till":"1","Cents":5}`)})
 		if err != nil || int(reply.Version) != i+1 {
-			t.Fatalf("%s: %+v, %v", contentType, reply, err)
+			t.Fatalf("%s: got %+v, %v; want the next version", contentType, reply, err)
 		}
 	}
 }
 
-// Everything that a command carries survives the way through bytes: whatever is sent, storing and dispatching it ends
-// as sending does.
+// Encoding a command and dispatching it has the same result as sending it, for any payload and options.
 func TestDispatchFromBytesEqualsSend(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		sent, stored := newWorld(t, bus.Config{}, idempotent), newWorld(t, bus.Config{}, idempotent)
+		sent, stored := newFixture(t, bus.Config{}, idempotent), newFixture(t, bus.Config{}, idempotent)
 		commands := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) any {
 			till, cents := rapid.SampledFrom([]string{"1", "2", ""}).Draw(rt, "till"), rapid.Int64Range(-3, 10).Draw(rt, "cents")
 			if rapid.Bool().Draw(rt, "in") {
@@ -118,16 +117,16 @@ func TestDispatchFromBytesEqualsSend(t *testing.T) {
 				rt.Fatal(err)
 			}
 			if command.Payload != nil || command.Data == nil || command.Target != "till-"+tillOf(payload) {
-				rt.Fatalf("encoded as %+v", command)
+				rt.Fatalf("got %+v, want Data, a target and no Payload", command)
 			}
 			other, otherErr := stored.Dispatch(context.Background(), command)
-			got, want := endOf(other, otherErr), endOf(one, oneErr)
+			got, want := resultOf(other, otherErr), resultOf(one, oneErr)
 			if diff := cmp.Diff(want, got); diff != "" {
 				rt.Fatalf("command %d, %+v: (-sent +dispatched)\n%s", i, payload, diff)
 			}
 		}
 		for _, till := range []string{"1", "2"} {
-			want, got := contents(t, sent.store, till), contents(t, stored.store, till)
+			want, got := eventData(t, sent.store, till), eventData(t, stored.store, till)
 			if diff := cmp.Diff(want, got); diff != "" {
 				rt.Fatalf("till %s: (-sent +dispatched)\n%s", till, diff)
 			}
@@ -135,72 +134,72 @@ func TestDispatchFromBytesEqualsSend(t *testing.T) {
 	})
 }
 
-func TestPrepareTakesDeadlineAndMetadataOfTheContext(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
+func TestPrepareInheritsDeadlineAndMetadata(t *testing.T) {
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	at := time.Now().Add(time.Hour)
 	ctx, cancel := context.WithDeadline(t.Context(), at)
 	defer cancel()
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Tenant: "acme", Actor: "ada", Headers: map[string]string{"a": "1"}})
-	c, err := w.Prepare(ctx, payIn{"7", 1}, bus.WithMetadata(eventstore.Metadata{Actor: "bob"}), bus.WithClass(admission.Bulk), bus.ReplyTo("ends"),
+	c, err := f.Prepare(ctx, payIn{"7", 1}, bus.WithMetadata(eventstore.Metadata{Actor: "bob"}), bus.WithClass(admission.Bulk), bus.ReplyTo("ends"),
 		bus.WithDeadline(at.Add(time.Hour)), bus.IfVersion(eventstore.NoStream))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !c.Deadline.Equal(at) || c.Scope != "acme/bob" || c.Key != c.ID.String() || c.Target != "till-7" || c.Class != admission.Bulk || c.ReplyTo != "ends" ||
 		c.Metadata.Headers["a"] != "1" || *c.Expected != eventstore.NoStream || c.Type != "till.pay-in" || c.ContentType != "application/msgpack" {
-		t.Fatalf("prepared %+v", c)
+		t.Fatalf("got %+v, want the values of the context and the options", c)
 	}
-	if c, err := w.Prepare(ctx, payIn{}, bus.InScope("mine"), bus.WithKey("k"), bus.WithDeadline(noon)); err != nil || c.Scope != "mine" || c.Key != "k" || !c.Deadline.Equal(noon) {
-		t.Fatalf("prepared %+v, %v", c, err)
+	if c, err := f.Prepare(ctx, payIn{}, bus.InScope("mine"), bus.WithKey("k"), bus.WithDeadline(noon)); err != nil || c.Scope != "mine" || c.Key != "k" || !c.Deadline.Equal(noon) {
+		t.Fatalf("got %+v, %v; want the scope, key and deadline of the options", c, err)
 	}
 	if headers := eventstore.MetadataFrom(ctx).Headers; len(headers) != 1 {
 		t.Fatalf("the context's headers were changed: %v", headers)
 	}
 }
 
-func TestEventsSayWhichCommandTheyComeFrom(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
+func TestEventsCarryCommandMetadata(t *testing.T) {
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "acme", CausationID: "before"})
 	var inner, outer bus.Command
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		outer, _ = bus.CommandFrom(ctx)
-		return w.Send(ctx, payIn{"1", 1}, bus.WithID(id(2)))
+		return f.Send(ctx, payIn{"1", 1}, bus.WithID(id(2)))
 	}
-	bus.Handle(w.Bus, bus.TypeOf[probe]("test.probe"), func(ctx context.Context, _ probe) (bus.Reply, error) {
+	bus.Handle(f.Bus, bus.TypeOf[probe]("test.probe"), func(ctx context.Context, _ probe) (bus.Reply, error) {
 		inner, _ = bus.CommandFrom(ctx)
 		return bus.Reply{}, nil
 	})
-	if _, err := w.Send(ctx, anything{}, bus.WithID(id(1))); err != nil {
+	if _, err := f.Send(ctx, anything{}, bus.WithID(id(1))); err != nil {
 		t.Fatal(err)
 	}
-	m := events(t, w.store, "1")[0].Metadata
+	m := events(t, f.store, "1")[0].Metadata
 	if m.Tenant != "acme" || m.CausationID != id(2).String() || m.CorrelationID != id(1).String() {
-		t.Fatalf("the event has %+v", m)
+		t.Fatalf("got metadata %+v, want the tenant, the inner command as cause and the outer one as correlation", m)
 	}
 	if outer.ID != id(1) || outer.Metadata.CausationID != "before" {
-		t.Fatalf("the handler saw %+v", outer)
+		t.Fatalf("the handler saw %+v, want the sender's ID and causation ID", outer)
 	}
-	if _, err := w.Send(ctx, probe{}); err != nil || inner.Type != "test.probe" {
-		t.Fatalf("the handler saw %+v, %v", inner, err)
+	if _, err := f.Send(ctx, probe{}); err != nil || inner.Type != "test.probe" {
+		t.Fatalf("the handler saw %+v, %v; want the probe command", inner, err)
 	}
 	if _, ok := bus.CommandFrom(ctx); ok {
-		t.Fatal("there is a command outside of a handler")
+		t.Fatal("CommandFrom found a command outside a handler")
 	}
 }
 
 func TestExpectedVersion(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
-	if _, err := w.Send(t.Context(), payIn{"1", 1}, bus.IfVersion(eventstore.NoStream)); err != nil {
+	f := newFixture(t, bus.Config{}, noMiddleware)
+	if _, err := f.Send(t.Context(), payIn{"1", 1}, bus.IfVersion(eventstore.NoStream)); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.Send(t.Context(), payIn{"1", 1}, bus.IfVersion(eventstore.NoStream))
+	_, err := f.Send(t.Context(), payIn{"1", 1}, bus.IfVersion(eventstore.NoStream))
 	var version *aggregate.VersionError
 	if !errors.As(err, &version) || version.Have != 1 {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want a VersionError at version 1", err)
 	}
-	// What a command demands is not demanded of the commands that its handler sends.
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) { return w.Send(ctx, payIn{"1", 1}) }
-	if reply, err := w.Send(t.Context(), anything{}, bus.IfVersion(eventstore.Exactly(7))); err != nil || reply.Version != 2 {
-		t.Fatalf("got %+v, %v", reply, err)
+	// A nested command does not inherit the expected version of the outer command.
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) { return f.Send(ctx, payIn{"1", 1}) }
+	if reply, err := f.Send(t.Context(), anything{}, bus.IfVersion(eventstore.Exactly(7))); err != nil || reply.Version != 2 {
+		t.Fatalf("got %+v, %v; want version 2", reply, err)
 	}
 }

@@ -10,131 +10,142 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Command is a request on its way to its handler: what is asked, by whom, under which name, and until when. It is a
-// plain value that can be stored and sent; [Bus.Prepare] makes one, [Bus.Dispatch] carries it out. Middleware gets a
-// pointer to a copy that belongs to the one dispatch.
+// Command is the envelope of a payload: its type, sender, idempotency key and deadline. It is a plain value that can be
+// stored or sent to another process. [Bus.Prepare] creates a Command, and [Bus.Dispatch] executes it. Middleware
+// receives a pointer to a copy that is private to the dispatch.
 type Command struct {
-	// ID names the command. Zero: the bus makes one.
+	// ID identifies the command. If it is zero, the bus generates an ID.
 	ID uuid.UUID
 	// Type is the wire name, such as "account.withdraw".
 	Type string
-	// Payload is the Go value of the type. With a Payload, Data is of no account; without, it is decoded from Data.
+	// Payload is the command's Go value. If it is set, Data is ignored. If it is nil, it is decoded from Data.
 	Payload any
-	// Data is the stored form of the payload, and ContentType says in which form it is: that of the type's own codec, or
-	// that of [eventstore.Msgpack] or [eventstore.JSON]. Empty: that of the type's own codec. With [Upcasters] it also names
-	// the version, so store both.
+	// Data is the encoded payload, and ContentType names the codec: the type's own, [eventstore.Msgpack] or
+	// [eventstore.JSON]. An empty ContentType means the type's own codec. With [Upcasters], ContentType also holds the
+	// payload's version, so store both fields.
 	Data        []byte
 	ContentType string
 
-	// Key is the idempotency key, at most 255 bytes. Empty: the text of ID.
+	// Key is the idempotency key, at most 255 bytes. Default: ID as a string.
 	Key string
-	// Scope says whose key it is: keys of two scopes never meet; at most 200 bytes. Empty: tenant and
-	// actor of the metadata, as in [aggregate.InScope].
+	// Scope is the namespace of Key, at most 200 bytes. Equal keys in different scopes are unrelated. Default: the
+	// tenant and actor of Metadata, as in [aggregate.InScope].
 	Scope string
-	// Expected is what the stream's version must be for the command to be carried out; nil: any. It holds for what the
-	// handler loads with Repository.Handle.
+	// Expected is the required version of the stream that the handler loads with Repository.Handle. Nil allows any
+	// version.
 	Expected *eventstore.ExpectedVersion
-	// Deadline is the time from which on the command must not begin to run. Zero: none.
+	// Deadline is the time at which the command expires if it has not started. Zero means no deadline. The handler's
+	// context ends then too, but an append in progress may still commit. The command then fails with the context's
+	// error, and only sending it again reveals its outcome.
 	Deadline time.Time
-	// Class is how important the command is when not all can be carried out.
+	// Class is the command's priority under overload; see [Admit].
 	Class admission.Class
-	// To is what the command is addressed to, for types whose payload does not say it; see the option [To]. It is for who
-	// sends: Target follows from it, and is where handlers find it.
+	// To is the address that the sender gave with the option [To]. The bus derives Target from it. Handlers read
+	// Target.
 	To string
-	// Target orders commands that travel through the outbox: those of one target are carried out in the order in which
-	// they were sent. Usually the text of a stream. Empty: the command stands alone.
+	// Target is the ordering key of an asynchronous command, usually a stream ID. Commands with the same target are
+	// executed in the order in which they were sent. A command without a target is unordered.
 	Target string
-	// Undoes is the id of the command that this one undoes; zero: none. See the option [Undoes].
+	// Undoes is the ID of the command that this command compensates, or zero. See the option [Undoes].
 	Undoes uuid.UUID
-	// ReplyTo is the topic to which the end of a command that travels is published. Empty: it is not.
+	// ReplyTo is the topic to which the result of an asynchronous command is published. If it is empty, none is
+	// published.
 	ReplyTo string
-	// Metadata says who gives the command and as part of what. Its headers carry the trace, see [Trace].
+	// Metadata identifies the sender and the business transaction. Its headers carry the trace context; see [Trace].
 	Metadata eventstore.Metadata
 
-	run *dispatch // what the bus knows about this dispatch; nil outside of one
+	state *dispatchState // nil outside a dispatch
 }
 
-// PastDeadline reports whether the command may not begin any more at time now.
+// PastDeadline reports whether the command has a deadline that is not after now.
 func (c *Command) PastDeadline(now time.Time) bool {
 	return !c.Deadline.IsZero() && !now.Before(c.Deadline)
 }
 
-// Reply is the answer to a command.
+// Reply is the result of a command.
+//
+// For work done under the command's idempotency key, the bus sets Repeated, Refused and Code. A handler that is
+// declared [WithoutKey], or that uses another key, must set them itself.
 type Reply struct {
-	// Result is what the handler returns beside the versions; often nil.
+	// Result is an optional value from the handler.
 	Result any
-	// Stream is the stream that the command was about, and Version its version afterwards. Zero when the handler does
-	// not say.
+	// Stream is the stream that the command addressed, and Version is its version after the command. Both are zero
+	// unless the handler sets them.
 	Stream  eventstore.StreamID
 	Version eventstore.Version
-	// Token is what a reader waits for to see the command's events; see [eventstore.Token].
+	// Token is a consistency token. A read that waits for it sees the command's events.
 	Token eventstore.Token
-	// Repeated: the command had been carried out, or refused, before; this is the first answer again.
+	// Repeated reports that the command was executed or refused earlier, and that this reply repeats that outcome.
 	Repeated bool
-	// Refused: the error that comes with the reply is an answer of the domain, not a failure. The bus sets it when the
-	// refusal is stored under the command's key, and [HandleAggregate] always; a handler of your own may.
+	// Refused reports that the accompanying error is a business rule's refusal, not a failure. The bus sets it if the
+	// refusal is stored under the command's key, and [HandleAggregate] sets it for every refusal. Other handlers may
+	// set it.
 	Refused bool
-	// Code is the one under which [aggregate.Refuses] declares the error of a refusal, "" of one that is not declared. The
-	// bus sets it when the refusal is stored under the command's key, first or repeated; of others a handler of your own may.
+	// Code is the code that [aggregate.Refuses] declares for the refusal, or "" if there is none. The bus sets it if
+	// the refusal is stored under the command's key, on the first call and on repeats. Otherwise the handler may set
+	// it.
 	Code string
-	// Stored: the refusal is stored under the command's key, so that each repeat gets it again, with the same Code. Only the
-	// bus knows; what a handler sets is of no account.
+	// Stored reports that the refusal is stored under the command's key, so every repeat gets the same refusal and
+	// Code. The bus overwrites any value that a handler sets.
 	Stored bool
-	// Settled: the command came past its deadline, and there is an outcome under its key now, which it had before or which is
-	// that it expired. It can have no other. Only [Idempotent] knows.
+	// Settled reports that the command arrived after its deadline and has a final outcome under its key: either an
+	// earlier result or its expiry. Only [Idempotent] sets it.
 	Settled bool
-	// Attempts is how often it was decided; 0 when the handler does not say.
+	// Attempts is the number of times the decision ran, or 0 if the handler does not report it.
 	Attempts int
 }
 
-// Handler carries out a command. Middleware sees handlers in this form; those of commands are typed, see [Handle].
+// Handler executes a command. It is the untyped form that middleware wraps; applications register typed handlers with
+// [Handle].
 type Handler func(ctx context.Context, c *Command) (Reply, error)
 
-// Middleware wraps a handler. It passes on the reply also when there is an error. It may run next more than once, or
-// not at all, and is called from many goroutines at once.
+// Middleware wraps a handler. It must return the reply of next even if there is an error. It may call next any number
+// of times, or not at all. The handler that it returns must be safe for concurrent use.
 type Middleware func(next Handler) Handler
 
-// SendOption changes a command before it is sent.
+// SendOption sets a field of a command before it is sent.
 type SendOption func(*Command)
 
-// WithID names the command. Without it each Send makes a new id.
+// WithID sets the command's ID. By default, each call generates a new ID.
 func WithID(id uuid.UUID) SendOption { return func(c *Command) { c.ID = id } }
 
-// WithKey gives the command an idempotency key other than its id; see [Idempotent].
+// WithKey sets the command's idempotency key; see [Idempotent]. The default key is the command's ID, which is new for
+// each call. A sender that may retry must therefore pass WithKey or [WithID].
 func WithKey(key string) SendOption { return func(c *Command) { c.Key = key } }
 
-// InScope says whose key it is, instead of tenant and actor of the metadata.
+// InScope sets the namespace of the idempotency key. The default is the tenant and actor of the metadata.
 func InScope(scope string) SendOption { return func(c *Command) { c.Scope = scope } }
 
-// IfVersion lets the command be carried out only if the stream's version is as expected.
+// IfVersion makes the command fail with an [*aggregate.VersionError] unless the stream has the expected version.
 func IfVersion(expected eventstore.ExpectedVersion) SendOption {
 	return func(c *Command) { c.Expected = &expected }
 }
 
-// WithDeadline sets the time from which on the command must not begin to run. An earlier deadline of the context wins.
+// WithDeadline sets the time at which the command expires if it has not started; see [Command.Deadline]. An earlier
+// deadline of the context takes precedence, except under [Config.RetryableTimeouts].
 func WithDeadline(t time.Time) SendOption { return func(c *Command) { c.Deadline = t } }
 
-// WithClass says how important the command is.
+// WithClass sets the command's priority under overload; see [Admit].
 func WithClass(class admission.Class) SendOption { return func(c *Command) { c.Class = class } }
 
-// ReplyTo asks for the end of a command that travels to be published to a topic.
+// ReplyTo sets the topic to which the result of an asynchronous command is published.
 func ReplyTo(topic string) SendOption { return func(c *Command) { c.ReplyTo = topic } }
 
-// WithMetadata sets metadata; fields that are empty in m stay those of the context.
+// WithMetadata sets the command's metadata. Fields that are empty in m keep their values from the context.
 func WithMetadata(m eventstore.Metadata) SendOption {
 	return func(c *Command) { c.Metadata = m.Merge(c.Metadata) }
 }
 
 type commandKey struct{}
 
-// CommandFrom returns the command that is being carried out under ctx, with its id, key and deadline, and false outside
-// of a handler.
+// CommandFrom returns the command whose handler received ctx, including its ID, key and deadline. It returns false
+// outside a handler.
 func CommandFrom(ctx context.Context) (Command, bool) {
 	c, ok := ctx.Value(commandKey{}).(*Command)
 	if !ok {
 		return Command{}, false
 	}
 	found := *c
-	found.run = nil
+	found.state = nil
 	return found, true
 }

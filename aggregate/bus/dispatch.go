@@ -17,90 +17,92 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// dispatch is what the bus and its middleware know about one command under way. It is for one goroutine at a time.
-type dispatch struct {
+// dispatchState is shared by the bus and its middleware during one dispatch. It is not safe for concurrent use.
+type dispatchState struct {
 	bus   *Bus
 	route *route
-	// base is the caller's context, which does not end with the command's deadline.
+	// base is the caller's context, without the command's deadline.
 	base context.Context
-	// attempts is how often the command was decided.
+	// attempts counts the decisions of all runs of the handler.
 	attempts int
-	// keyed: Idempotent covers it, so that it may be tried again after an append without an answer.
+	// keyed is set by Idempotent. It makes a retry after an unconfirmed append safe.
 	keyed bool
-	// late: the last run did not begin, because the deadline had passed.
+	// late is set if the last run skipped the handler because the deadline had passed.
 	late bool
-	// settled: its outcome is stored; the handler runs past the deadline too, to bring the first answer.
+	// settled is set if the key already has an outcome. The handler then runs despite the deadline, to return that
+	// outcome.
 	settled bool
-	// ending: it is only to be ended, see End; no handler is called.
+	// ending is set by Bus.End, which never calls the handler.
 	ending bool
 }
 
-// Send carries out a command given as a Go value, in this process, and returns when it is done. It is Dispatch of what
-// [Bus.Prepare] makes, without the way through bytes.
+// Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
+// the same effect and errors as [Bus.Prepare] followed by [Bus.Dispatch], but the payload is not decoded from bytes.
 //
-// A deadline of ctx becomes the command's: past it the command does not begin. See [Config.RetryableTimeouts].
+// A deadline of ctx becomes the command's deadline, unless [Config.RetryableTimeouts] is set.
 func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply Reply, err error) {
 	c := Command{}
-	defer b.guard(ctx, &c, &err)
+	defer b.recoverPanic(ctx, &c, &err)
 	inherited := ctx
 	if b.retryableTimeouts {
 		inherited = context.WithoutCancel(ctx)
 	}
-	made, route, err := b.command(inherited, payload, opts)
+	built, route, err := b.newCommand(inherited, payload, opts)
 	if err != nil {
 		return Reply{}, err
 	}
-	c = made
-	return b.through(ctx, &c, route)
+	c = built
+	return b.runChain(ctx, &c, route)
 }
 
-// Dispatch carries out a command, in this process, and returns when it is done. Without a Payload it is decoded from
-// Data. An error of the handler comes back as it is.
+// Dispatch executes a command in this process and returns its result. If the command has no Payload, Data is decoded.
+// The handler's error is returned unchanged.
 //
-// A command that has no handler is an [*UnknownCommandError], one that cannot be read an [*InvalidCommandError]; neither
-// reaches the middleware. A panic, wherever it happens, is a [*PanicError].
+// A command without a handler fails with an [*UnknownCommandError], and one that cannot be decoded with an
+// [*InvalidCommandError]. Neither reaches the middleware, so [Log] does not see them. Any panic is returned as a
+// [*PanicError].
 func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err error) {
 	c := command
-	defer b.guard(ctx, &c, &err)
-	c.run = nil
+	defer b.recoverPanic(ctx, &c, &err)
+	c.state = nil
 	route, known := b.routes.Load().byName[c.Type]
 	if !known {
-		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle or daybook.Command, or deploy the code that has it"}
+		return Reply{}, noHandlerError(c.Type)
 	}
-	if err := route.read(&c); err != nil {
+	if err := route.decodePayload(&c); err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
-	if err := c.complete(route); err != nil {
+	if err := c.fillDefaults(route); err != nil {
 		return Reply{}, err
 	}
-	return b.through(ctx, &c, route)
+	return b.runChain(ctx, &c, route)
 }
 
-// Prepare makes a command that can be stored, sent, and dispatched later, here or elsewhere: with its Data, and without
-// Payload. The deadline and the metadata of ctx become the command's.
+// Prepare encodes a payload as a command that can be stored and later passed to [Bus.Dispatch], in any process. The
+// command has Data but no Payload, and takes its deadline and metadata from ctx.
 //
-// A payload whose Go type has no handler is an [*UnknownCommandError], one that cannot be encoded, or is addressed to what
-// it cannot be for, an [*InvalidCommandError].
+// Prepare returns an [*UnknownCommandError] if the payload's Go type has no handler. It returns an
+// [*InvalidCommandError] if the payload cannot be encoded or the address is invalid.
 func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (command Command, err error) {
-	defer b.guard(ctx, &command, &err)
-	c, route, err := b.command(ctx, payload, opts)
+	defer b.recoverPanic(ctx, &command, &err)
+	c, route, err := b.newCommand(ctx, payload, opts)
 	if err != nil {
 		return Command{}, err
 	}
-	if err := route.write(&c); err != nil {
+	if err := route.encodePayload(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	c.Payload = nil
 	return c, nil
 }
 
-// Encode is [Bus.Prepare] without a context.
+// Encode calls [Bus.Prepare] with the background context.
 func (b *Bus) Encode(payload any, opts ...SendOption) (Command, error) {
 	return b.Prepare(context.Background(), payload, opts...)
 }
 
-func (b *Bus) command(ctx context.Context, payload any, opts []SendOption) (Command, *route, error) {
+func (b *Bus) newCommand(ctx context.Context, payload any, opts []SendOption) (Command, *route, error) {
 	route, err := b.routeOf(reflect.TypeOf(payload))
 	if err != nil {
 		return Command{}, nil, err
@@ -109,38 +111,38 @@ func (b *Bus) command(ctx context.Context, payload any, opts []SendOption) (Comm
 	for _, opt := range opts {
 		opt(&c)
 	}
-	c.Type, c.Payload, c.Data, c.ContentType, c.run = route.name, payload, nil, "", nil
-	c.Metadata = c.Metadata.Merge(eventstore.Metadata{}) // headers of its own
+	c.Type, c.Payload, c.Data, c.ContentType, c.state = route.name, payload, nil, "", nil
+	c.Metadata = c.Metadata.Merge(eventstore.Metadata{}) // copies the headers
 	if deadline, ok := ctx.Deadline(); ok && (c.Deadline.IsZero() || deadline.Before(c.Deadline)) {
 		c.Deadline = deadline
 	}
-	if err := c.complete(route); err != nil {
+	if err := c.fillDefaults(route); err != nil {
 		return Command{}, nil, err
 	}
 	return c, route, nil
 }
 
-// complete fills what a command may leave to the bus.
-func (c *Command) complete(r *route) error {
+// fillDefaults sets the ID, key, scope and target if they are missing.
+func (c *Command) fillDefaults(r *route) error {
 	if c.ID == uuid.Nil {
 		id, err := uuid.NewV7()
 		if err != nil {
-			return fmt.Errorf("bus: make an id for command %s: %w", shorten(c.Type), err)
+			return fmt.Errorf("bus: generate an ID for command %s: %w", quoteShort(c.Type), err)
 		}
 		c.ID = id
 	}
-	c.defaultKey()
-	if err := r.direct(c); err != nil {
+	c.fillKeyAndScope()
+	if err := r.resolveTarget(c); err != nil {
 		return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	return nil
 }
 
-// read sees to it that the command has a payload of the route's type.
-func (r *route) read(c *Command) error {
+// decodePayload sets c.Payload from c.Data. If c already has a payload, it checks the payload's type and clears Data.
+func (r *route) decodePayload(c *Command) error {
 	if c.Payload != nil {
 		if got := reflect.TypeOf(c.Payload); got != r.goType {
-			return fmt.Errorf("its payload is a %s, where the handler takes a %s: pass that, or the data alone", got, r.goType)
+			return fmt.Errorf("the payload has type %s, but the handler takes %s: pass that type, or set only Data", got, r.goType)
 		}
 		c.Data, c.ContentType = nil, ""
 		return nil
@@ -156,8 +158,8 @@ func (r *route) read(c *Command) error {
 	return nil
 }
 
-// write sees to it that the command has the data of its payload.
-func (r *route) write(c *Command) error {
+// encodePayload sets c.Data from c.Payload, unless c already has data.
+func (r *route) encodePayload(c *Command) error {
 	if c.Data != nil {
 		return nil
 	}
@@ -169,15 +171,15 @@ func (r *route) write(c *Command) error {
 	return nil
 }
 
-// through sends a complete command through the middleware.
-func (b *Bus) through(ctx context.Context, c *Command, r *route) (Reply, error) {
+// runChain passes a complete command through the middleware to its handler.
+func (b *Bus) runChain(ctx context.Context, c *Command, r *route) (Reply, error) {
 	if replay.Active(ctx) {
 		return Reply{Repeated: true}, nil
 	}
-	c.To = "" // Target has it
-	c.run = &dispatch{bus: b, route: r, base: ctx}
-	ctx = c.describe(ctx)
-	// A command that is late already keeps a living context: that it is late has yet to be stored.
+	c.To = "" // the address is in Target from here on
+	c.state = &dispatchState{bus: b, route: r, base: ctx}
+	ctx = c.withMetadata(ctx)
+	// An expired command gets no timeout, because its expiry must still be stored.
 	if left := c.Deadline.Sub(b.clock()); !c.Deadline.IsZero() && left > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, left)
@@ -186,21 +188,21 @@ func (b *Bus) through(ctx context.Context, c *Command, r *route) (Reply, error) 
 	return b.chain(ctx, c)
 }
 
-// execute is the end of the chain: it calls the handler.
+// execute is the innermost Handler of the chain. It checks the deadline and calls the registered handler.
 func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) {
-	run := c.run
+	state := c.state
 	now := b.clock()
-	if run.late = run.ending || !run.settled && c.PastDeadline(now); run.late {
+	if state.late = state.ending || !state.settled && c.PastDeadline(now); state.late {
 		return Reply{}, &ExpiredError{Type: c.Type, ID: c.ID, Deadline: c.Deadline, At: now}
 	}
 	if err := ctx.Err(); err != nil {
-		return Reply{}, notBegun(c, err)
+		return Reply{}, notStartedError(c, err)
 	}
-	within := handlerContext(ctx, c)
+	handlerCtx := handlerContext(ctx, c)
 	defer func() {
-		run.attempts += max(1, reply.Attempts)
+		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
-		reply.Repeated = reply.Repeated || run.keyed && aggregate.KeyRepeated(within)
+		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
 		if inline, ok := errors.AsType[*sentinel.InlineRefusal](err); ok {
 			reply.Refused, reply.Code = true, inline.Code
 		}
@@ -209,32 +211,32 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		}
 		if refused := new(aggregate.RefusedError); errors.As(err, &refused) {
 			reply.Code, reply.Stored = refused.Code, true
-		} else if code, stored := aggregate.KeyRefusal(within); err != nil && stored && !errors.As(err, new(*PanicError)) {
-			reply.Refused, reply.Code, reply.Stored = true, code, true // as a repeat will be told
+		} else if code, stored := aggregate.KeyRefusal(handlerCtx); err != nil && stored && !errors.As(err, new(*PanicError)) {
+			reply.Refused, reply.Code, reply.Stored = true, code, true // the same values that a repeat gets
 		}
 	}()
-	defer b.guard(ctx, c, &err)
-	return run.route.handle(within, c)
+	defer b.recoverPanic(ctx, c, &err)
+	return state.route.handle(handlerCtx, c)
 }
 
-// guarded makes an error of a panic at once, so that the middleware around sees all ends of a command in one form.
-func (b *Bus) guarded(h Handler) Handler {
+// withRecovery converts a panic in h into an error, so that the outer middleware sees it like any other failure.
+func (b *Bus) withRecovery(h Handler) Handler {
 	return func(ctx context.Context, c *Command) (reply Reply, err error) {
-		defer b.guard(ctx, c, &err)
+		defer b.recoverPanic(ctx, c, &err)
 		return h(ctx, c)
 	}
 }
 
-// now is the time by the clock of the command's bus.
+// now returns the time of the bus's clock, or the real time outside a dispatch.
 func (c *Command) now() time.Time {
-	if c.run == nil {
+	if c.state == nil {
 		return time.Now()
 	}
-	return c.run.bus.clock()
+	return c.state.bus.clock()
 }
 
-// defaultKey derives a missing key from the ID and a missing scope from the metadata.
-func (c *Command) defaultKey() {
+// fillKeyAndScope derives a missing key from the ID and a missing scope from the metadata.
+func (c *Command) fillKeyAndScope() {
 	if c.Key == "" {
 		c.Key = c.ID.String()
 	}

@@ -10,48 +10,54 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// End ends a command for good, unexecuted, and calls no handler: its type may be unknown here, its data unreadable, its
-// sender forbidden to give it. It is for who tells a sender that a command failed, and must know before that it has had no
-// effect and never has one. The command must be as it is dispatched, with its Data, and with its id or key.
+// End cancels a command permanently by storing it as expired under its idempotency key. Call it before reporting to a
+// sender that a command failed: a command that this bus cannot execute may still have taken effect in another process.
+// End calls no handler, so it also works if the type is unknown, the data is unreadable or the sender is forbidden.
+// Pass the command as it was dispatched, with its Data and its ID or key.
 //
-// The error tells how the command has ended. One that is [ErrExpired]: unexecuted, now or before. nil: it has another
-// outcome, which it had before. That is so for good when Settled is set in the reply. It is not when the bus has no
-// [Idempotent], or when the type is declared [WithoutKey] here: then the error is ErrExpired all the same, and nothing is
-// stored. Any other error says what kept it from being ended.
+// The error gives the outcome:
 //
-// The command goes through the middleware with a deadline that has passed, and without Payload when there is none to be had;
-// [Authorize], [Validate] and [Admit] let it pass, one of your own may keep it back. It is safe to call while the command
-// is being executed, here or elsewhere: one of the two is stored.
+//   - [ErrExpired]: the command has expired, in this call or earlier, and was not executed.
+//   - nil: the command already had another outcome.
+//   - Any other error: End failed.
+//
+// The outcome is final if Reply.Settled is set. If the bus has no [Idempotent] middleware, or the type is declared
+// [WithoutKey], End stores nothing and returns ErrExpired without Settled.
+//
+// The command passes through the middleware with an expired deadline. Its Payload is nil if it cannot be decoded.
+// [Authorize], [Validate] and [Admit] let it through, but custom middleware may reject it. End is safe to call while
+// any process executes the command: either the result or the expiry is stored, never both.
 func (b *Bus) End(ctx context.Context, command Command) (reply Reply, err error) {
 	c := command
-	defer b.guard(ctx, &c, &err)
+	defer b.recoverPanic(ctx, &c, &err)
 	if c.ID == uuid.Nil && c.Key == "" {
-		return Reply{}, &InvalidCommandError{Type: c.Type, Err: errors.New("it has neither id nor key: end the command that was dispatched")}
+		return Reply{}, &InvalidCommandError{Type: c.Type, Err: errors.New("ID and Key are both empty: pass the command as it was dispatched")}
 	}
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
-	c.defaultKey()
+	c.fillKeyAndScope()
 	route, known := b.routes.Load().byName[c.Type]
 	if !known {
-		route = unknown
+		route = unknownRoute
 	}
-	if err := b.legible(&c, route, known); err != nil {
+	if err := b.prepareEnd(&c, route, known); err != nil {
 		return Reply{}, err
 	}
 	if now := b.clock(); !c.PastDeadline(now) {
 		c.Deadline = now
 	}
 	c.To = ""
-	c.run = &dispatch{bus: b, route: route, base: ctx, ending: true}
-	return b.chain(c.describe(ctx), &c)
+	c.state = &dispatchState{bus: b, route: route, base: ctx, ending: true}
+	return b.chain(c.withMetadata(ctx), &c)
 }
 
-// legible gives the command the payload of its data, if there is one to be had, and sees to it that it has data.
-func (b *Bus) legible(c *Command, r *route, known bool) (err error) {
+// prepareEnd decodes the payload if possible. Undecodable data is not an error, because such a command must still
+// expire.
+func (b *Bus) prepareEnd(c *Command, r *route, known bool) error {
 	if c.Payload != nil {
 		if !known {
-			return &UnknownCommandError{Type: c.Type, GoType: fmt.Sprintf("%T", c.Payload), reason: "end it by its Data"}
+			return &UnknownCommandError{Type: c.Type, GoType: fmt.Sprintf("%T", c.Payload), reason: "pass it to End with Data instead of Payload"}
 		}
-		if err := r.read(c); err != nil {
+		if err := r.decodePayload(c); err != nil {
 			return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 		}
 		return nil
@@ -59,26 +65,26 @@ func (b *Bus) legible(c *Command, r *route, known bool) (err error) {
 	if c.Data == nil {
 		c.Data = []byte{}
 	}
-	if known && b.tryRead(c, r) != nil {
+	if known && b.tryDecodePayload(c, r) != nil {
 		c.Payload = nil
 	}
 	return nil
 }
 
-// tryRead is read, of which a panic is an error too.
-func (b *Bus) tryRead(c *Command, r *route) (err error) {
-	defer decodePanic(&err)
-	return r.read(c)
+// tryDecodePayload is like decodePayload, but converts a panic into an error.
+func (b *Bus) tryDecodePayload(c *Command, r *route) (err error) {
+	defer recoverDecodePanic(&err)
+	return r.decodePayload(c)
 }
 
-// unknown stands for the types that have no handler.
-var unknown = &route{
+// unknownRoute is the route that End uses for a type without a handler.
+var unknownRoute = &route{
 	codec:    eventstore.Msgpack,
 	validate: func(any) error { return nil },
 	handle: func(_ context.Context, c *Command) (Reply, error) {
-		return Reply{}, &UnknownCommandError{Type: c.Type, reason: "register one with bus.Handle or daybook.Command, or deploy the code that has it"}
+		return Reply{}, noHandlerError(c.Type)
 	},
 }
 
-// ending reports that the command is only to be ended.
-func (c *Command) ending() bool { return c.run != nil && c.run.ending }
+// isEnding reports whether the dispatch was started by Bus.End.
+func (c *Command) isEnding() bool { return c.state != nil && c.state.ending }

@@ -6,28 +6,35 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/aggregate"
 )
 
 var (
-	// ErrUnknownCommand: no handler is registered for the command. Details are in [*UnknownCommandError].
+	// ErrUnknownCommand means that no handler is registered for the command. See [UnknownCommandError].
 	ErrUnknownCommand = errors.New("bus: unknown command")
-	// ErrInvalidCommand: the command cannot be read, or says of itself that it is not valid. Nothing was done. Details
-	// are in [*InvalidCommandError].
+	// ErrInvalidCommand means that the command is unreadable, wrongly addressed or invalid. See [InvalidCommandError].
 	ErrInvalidCommand = errors.New("bus: invalid command")
-	// ErrForbidden: whoever gave the command may not. Nothing was done. Details are in [*ForbiddenError].
+	// ErrForbidden means that the sender is not allowed to send the command. See [ForbiddenError].
 	ErrForbidden = errors.New("bus: forbidden")
-	// ErrKeyUnused: a handler succeeded, but nothing that it did is covered by the command's key; a repeat would do it
-	// again. Mend the handler. Details are in [*KeyUnusedError].
+	// ErrKeyUnused means that a handler succeeded without using the idempotency key. See [KeyUnusedError].
 	ErrKeyUnused = errors.New("bus: idempotency key not used")
+	// ErrExpired means that the command's deadline passed before it started. It is [aggregate.ErrExpired]. The error is
+	// an [*ExpiredError], or an [*aggregate.ExpiredError] if a command that expired earlier is sent again.
+	ErrExpired = aggregate.ErrExpired
 )
 
-// UnknownCommandError names a command that has no handler. It matches [ErrUnknownCommand].
+// UnknownCommandError reports a command without a handler. It matches [ErrUnknownCommand].
 type UnknownCommandError struct {
-	// Type is the wire name; empty when a Go value was sent whose type is not registered.
+	// Type is the wire name. It is empty if the payload's Go type is not registered.
 	Type string
-	// GoType is the Go type of the payload, when there was one.
+	// GoType is the Go type of the payload, if there was one.
 	GoType string
 	reason string
+}
+
+func noHandlerError(wireName string) error {
+	return &UnknownCommandError{Type: wireName, reason: "register one with bus.Handle or daybook.Command, or deploy the code that has it"}
 }
 
 // Error names the command and the remedy.
@@ -35,24 +42,24 @@ func (e *UnknownCommandError) Error() string {
 	if e.Type == "" {
 		return fmt.Sprintf("bus: no handler for a payload of type %s: %s", e.GoType, e.reason)
 	}
-	return fmt.Sprintf("bus: no handler for command %s: %s", shorten(e.Type), e.reason)
+	return fmt.Sprintf("bus: no handler for command %s: %s", quoteShort(e.Type), e.reason)
 }
 
 // Is matches [ErrUnknownCommand].
 func (e *UnknownCommandError) Is(target error) bool { return target == ErrUnknownCommand }
 
-// InvalidCommandError says why a command cannot be carried out as it is. It matches [ErrInvalidCommand]. Sending the
-// same again is of no use.
+// InvalidCommandError reports a command that cannot be encoded or decoded, has an invalid address, or fails validation.
+// The command was not executed, and retrying it unchanged fails again. The error matches [ErrInvalidCommand].
 type InvalidCommandError struct {
 	Type string
 	ID   uuid.UUID
-	// Err is what Validate returned, or what keeps the data from being read.
+	// Err is the cause, such as the error of the payload's Validate method.
 	Err error
 }
 
 // Error names the command and the cause.
 func (e *InvalidCommandError) Error() string {
-	return fmt.Sprintf("bus: command %s is not valid: %v", name(e.Type, e.ID), e.Err)
+	return fmt.Sprintf("bus: command %s is not valid: %v", commandLabel(e.Type, e.ID), e.Err)
 }
 
 // Is matches [ErrInvalidCommand].
@@ -61,19 +68,20 @@ func (e *InvalidCommandError) Is(target error) bool { return target == ErrInvali
 // Unwrap returns the cause.
 func (e *InvalidCommandError) Unwrap() error { return e.Err }
 
-// ForbiddenError says that the sender may not give the command. It matches [ErrForbidden].
+// ForbiddenError reports a command that [Authorize] rejected. The command was not executed. The error matches
+// [ErrForbidden].
 type ForbiddenError struct {
 	Type string
 	ID   uuid.UUID
-	// Actor and Tenant are those of the command's metadata.
+	// Actor and Tenant come from the command's metadata.
 	Actor, Tenant string
-	// Err is what the check returned.
+	// Err is the error of the authorization check.
 	Err error
 }
 
 // Error names the command, the sender and the cause.
 func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf("bus: command %s is not allowed to %q of %q: %v", name(e.Type, e.ID), e.Actor, e.Tenant, e.Err)
+	return fmt.Sprintf("bus: command %s is forbidden for actor %q of tenant %q: %v", commandLabel(e.Type, e.ID), e.Actor, e.Tenant, e.Err)
 }
 
 // Is matches [ErrForbidden].
@@ -82,42 +90,45 @@ func (e *ForbiddenError) Is(target error) bool { return target == ErrForbidden }
 // Unwrap returns the cause.
 func (e *ForbiddenError) Unwrap() error { return e.Err }
 
-// ExpiredError says that a command came too late to begin. It matches [ErrExpired]. It was not executed; under
-// [Idempotent] it never will be.
+// ExpiredError reports a command whose deadline passed before it started. The command was not executed, and under
+// [Idempotent] it never will be. To try again, send a new command with a new key. The error matches [ErrExpired].
 type ExpiredError struct {
 	Type     string
 	ID       uuid.UUID
 	Deadline time.Time
-	// At is when it was about to run.
+	// At is the time at which the command was found to be late.
 	At time.Time
 }
 
 // Error names the command and how late it was.
 func (e *ExpiredError) Error() string {
-	return fmt.Sprintf("bus: command %s expired, unexecuted: its deadline %s had passed by %s",
-		name(e.Type, e.ID), e.Deadline.UTC().Format(time.RFC3339Nano), e.At.Sub(e.Deadline))
+	return fmt.Sprintf("bus: command %s expired and was not executed: its deadline %s had passed by %s",
+		commandLabel(e.Type, e.ID), e.Deadline.UTC().Format(time.RFC3339Nano), e.At.Sub(e.Deadline))
 }
 
 // Is matches [ErrExpired].
 func (e *ExpiredError) Is(target error) bool { return target == ErrExpired }
 
-// PanicError says that a handler or a middleware panicked. The bus goes on; the stack is in the log, not in the text.
-// The value may hold what was sent, and is in neither: of it the log has the type, and the text of a [runtime.Error].
+// PanicError reports a panic in a handler, a middleware or a method of a payload. The bus remains usable. The command's
+// idempotency key stays unused, unless an outcome was stored before the panic.
+//
+// The stack trace goes only to [Config.Logger]. The panic value may contain payload data, so the error's text omits it.
+// The log has only the value's type, and the text of a [runtime.Error].
 type PanicError struct {
-	// Type and ID name the command.
+	// Type and ID identify the command.
 	Type string
 	ID   uuid.UUID
-	// Value is what was passed to panic.
+	// Value is the argument of panic.
 	Value any
 }
 
 // Error names the command.
 func (e *PanicError) Error() string {
-	return fmt.Sprintf("bus: command %s panicked: the log has the stack", name(e.Type, e.ID))
+	return fmt.Sprintf("bus: command %s panicked: the log has the stack", commandLabel(e.Type, e.ID))
 }
 
-// KeyUnusedError names a command whose handler did not use the idempotency key. It matches [ErrKeyUnused]. What the
-// handler did, it did.
+// KeyUnusedError reports a handler that succeeded without using the command's idempotency key. This is a bug in the
+// handler: its effects have happened, and a repeat would cause them again. The error matches [ErrKeyUnused].
 type KeyUnusedError struct {
 	Type string
 	ID   uuid.UUID
@@ -126,22 +137,22 @@ type KeyUnusedError struct {
 // Error names the command and the remedy.
 func (e *KeyUnusedError) Error() string {
 	return fmt.Sprintf("bus: command %s succeeded without using its idempotency key, so a repeat would do it again: "+
-		"call Repository.Handle or aggregate.Transact with the handler's context, or declare the type bus.WithoutKey()", name(e.Type, e.ID))
+		"call Repository.Handle or aggregate.Transact with the handler's context, or declare the type bus.WithoutKey()", commandLabel(e.Type, e.ID))
 }
 
 // Is matches [ErrKeyUnused].
 func (e *KeyUnusedError) Is(target error) bool { return target == ErrKeyUnused }
 
-// name is how errors call a command.
-func name(wire string, id uuid.UUID) string {
+// commandLabel identifies a command in error messages.
+func commandLabel(wireName string, id uuid.UUID) string {
 	if id == uuid.Nil {
-		return shorten(wire)
+		return quoteShort(wireName)
 	}
-	return shorten(wire) + " " + id.String()
+	return quoteShort(wireName) + " " + id.String()
 }
 
-// shorten quotes a text that may come from anywhere.
-func shorten(text string) string {
+// quoteShort quotes untrusted text, truncated to 128 bytes.
+func quoteShort(text string) string {
 	const limit = 128
 	if len(text) > limit {
 		return fmt.Sprintf("%q…", text[:limit])

@@ -26,7 +26,7 @@ func (Deposited) isAccountEvent() {}
 func (Withdrawn) isAccountEvent() {}
 func (Frozen) isAccountEvent()    {}
 
-// Account is what decisions need to know.
+// Account is the state of the aggregate.
 type Account struct{ Balance int64 }
 
 func (a Account) Evolve(e Event) Account {
@@ -76,6 +76,7 @@ var (
 	WithdrawType = bus.TypeOf[Withdraw]("account.withdraw", bus.EncodedAs(eventstore.JSON))
 )
 
+// newAccounts returns a bus with handlers for Deposit and Withdraw, on an in-memory store.
 func newAccounts(middleware func(eventstore.OnceAppender) []bus.Middleware) *bus.Bus {
 	store := memory.New(memory.Config{})
 	accounts := aggregate.NewRepository(store, AccountType)
@@ -85,7 +86,7 @@ func newAccounts(middleware func(eventstore.OnceAppender) []bus.Middleware) *bus
 	return b
 }
 
-// A bus whose commands are decided by an aggregate. What is sent as a Go value may also come as bytes.
+// Send executes a command from a Go value, and Dispatch executes one from bytes.
 func Example() {
 	ctx := context.Background()
 	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
@@ -110,13 +111,13 @@ func Example() {
 	// true cents must be positive
 }
 
-// A command with a key takes effect once. A repeat gets the first answer, refusals included.
+// A command with a key takes effect once. A repeat gets the first outcome, even if that was a refusal.
 func ExampleIdempotent() {
 	ctx := context.Background()
 	b := newAccounts(func(store eventstore.OnceAppender) []bus.Middleware { return []bus.Middleware{bus.Idempotent(store)} })
 
 	show := func(reply bus.Reply, err error) {
-		fmt.Printf("version %d, repeated %t, funds short %t, error: %v\n", reply.Version, reply.Repeated, errors.Is(err, ErrFunds), err)
+		fmt.Printf("version %d, repeated %t, ErrFunds %t, error: %v\n", reply.Version, reply.Repeated, errors.Is(err, ErrFunds), err)
 	}
 	show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
 	show(b.Send(ctx, Deposit{Account: "42", Cents: 100}, bus.WithKey("second")))
@@ -124,18 +125,19 @@ func ExampleIdempotent() {
 	show(b.Send(ctx, Withdraw{Account: "42", Cents: 60}, bus.WithKey("first")))
 
 	_, err := b.Send(ctx, Withdraw{Account: "42", Cents: 70}, bus.WithKey("first"))
-	fmt.Println("another request:", errors.Is(err, eventstore.ErrReusedKey))
+	fmt.Println("key reused:", errors.Is(err, eventstore.ErrReusedKey))
 	// Output:
-	// version 0, repeated false, funds short true, error: account: not enough money
-	// version 1, repeated false, funds short false, error: <nil>
-	// version 1, repeated true, funds short false, error: <nil>
-	// version 0, repeated true, funds short true, error: account: not enough money
-	// another request: true
+	// version 0, repeated false, ErrFunds true, error: account: not enough money
+	// version 1, repeated false, ErrFunds false, error: <nil>
+	// version 1, repeated true, ErrFunds false, error: <nil>
+	// version 0, repeated true, ErrFunds true, error: account: not enough money
+	// key reused: true
 }
 
-// Middleware is a function around a handler.
+// Custom middleware wraps the next handler. This one prints the outcome of each command, including those that Authorize
+// rejects.
 func ExampleMiddleware() {
-	counting := func(next bus.Handler) bus.Handler {
+	printOutcome := func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 			reply, err := next(ctx, c)
 			fmt.Printf("%s ended as %s\n", c.Type, bus.StateOf(reply, err))
@@ -143,9 +145,9 @@ func ExampleMiddleware() {
 		}
 	}
 	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware {
-		return []bus.Middleware{counting, bus.Authorize(func(_ context.Context, c *bus.Command) error {
+		return []bus.Middleware{printOutcome, bus.Authorize(func(_ context.Context, c *bus.Command) error {
 			if c.Metadata.Actor == "" {
-				return errors.New("say who you are")
+				return errors.New("the sender is not signed in")
 			}
 			return nil
 		})}
@@ -163,7 +165,7 @@ func ExampleMiddleware() {
 	// false
 }
 
-// A command that is sent apart from its sender travels as a value, and is dispatched where it arrives.
+// Prepare encodes a command so that it can be stored, and dispatched later by any process.
 func ExampleBus_Prepare() {
 	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return nil })
 	ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{Tenant: "acme", Actor: "ada"})
@@ -180,12 +182,12 @@ func ExampleBus_Prepare() {
 	// account: not enough money
 }
 
-// Freeze says nothing about which account it is for: that is what it is addressed to.
+// Freeze has no account ID. The sender passes one with bus.To.
 type Freeze struct{ Reason string }
 
 func (Freeze) Decide(Account) ([]Event, error) { return []Event{Frozen{}}, nil }
 
-// A command that is addressed finds its aggregate by the address, also when it has been stored and sent meanwhile.
+// The address selects the aggregate. A prepared command keeps its address in Target.
 func ExampleHandleAddressed() {
 	ctx := context.Background()
 	b := bus.New(bus.Config{})
@@ -206,10 +208,10 @@ func ExampleHandleAddressed() {
 	// account-42 1 <nil>
 	// account-43 <nil>
 	// account-43 1 <nil>
-	// eventstore: Command.To "" names nobody: say with bus.To which aggregate the command is for, or pass its id to App.Send or App.Enqueue
+	// eventstore: Command.To "" is empty, but this command needs an address: pass the aggregate's ID to bus.To, App.Send or App.Enqueue
 }
 
-// Where the payload says whom a command is for, To may say the same, and nothing else.
+// If the payload contains the aggregate's ID, To is optional and must equal that ID.
 func ExampleTo() {
 	b := newAccounts(func(eventstore.OnceAppender) []bus.Middleware { return nil })
 	for _, to := range []string{"", "42", "43"} {
@@ -219,11 +221,11 @@ func ExampleTo() {
 	// Output:
 	// account-42 <nil>
 	// account-42 <nil>
-	//  eventstore: Command.To "43" is not "42", which its payload says: leave bus.To out, or give what the payload says
+	//  eventstore: Command.To "43" differs from "42", the address in the payload: omit bus.To, or pass the payload's address
 }
 
-// A handler of an undo finds what it undoes, and uses that as its key towards others: two undos of one command are one
-// refund.
+// The handler passes the ID of the original payment to the provider as the idempotency key, so two compensations cause
+// one refund.
 func ExampleUndoes() {
 	type Refund struct{ Cents int64 }
 	b := bus.New(bus.Config{})

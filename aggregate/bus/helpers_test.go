@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The domain of these tests is a till.
+// The tests use a till (a cash register) as their aggregate.
 
 type event interface{ tillEvent() }
 
@@ -43,7 +43,7 @@ func (s till) Evolve(e event) till {
 	return s
 }
 
-var errEmpty = errors.New("till: not enough in it")
+var errEmpty = errors.New("till: insufficient funds")
 
 type payIn struct {
 	Till  string
@@ -73,7 +73,7 @@ func (c payOut) Validate() error {
 	return nil
 }
 
-// anything is a command whose handler is up to the test.
+// anything is a command whose handler each test can replace; see fixture.handle.
 type anything struct{ Secret string }
 
 var (
@@ -85,46 +85,46 @@ var (
 		eventstore.TypeOf[paidIn]("till.paid-in"), eventstore.TypeOf[paidOut]("till.paid-out")))
 )
 
-// world is a bus on a store.
-type world struct {
+// fixture is a bus with the till's commands, on an in-memory store.
+type fixture struct {
 	*bus.Bus
 	store *memory.Store
 	tills *aggregate.Repository[till, event]
-	// handle is the handler of anything; ran counts how often it was called.
+	// handle is the handler of anything, and calls counts its calls.
 	handle func(ctx context.Context, c anything) (bus.Reply, error)
-	ran    atomic.Int32
+	calls  atomic.Int32
 }
 
-// newWorld makes a bus whose middleware may need the store.
-func newWorld(t testing.TB, config bus.Config, middleware func(*memory.Store) []bus.Middleware) *world {
+// newFixture creates a store, and a bus with the middleware for that store.
+func newFixture(t testing.TB, config bus.Config, middleware func(*memory.Store) []bus.Middleware) *fixture {
 	t.Helper()
 	store := memory.New(memory.Config{})
-	w := &world{store: store, tills: aggregate.NewRepository(store, tillType)}
+	f := &fixture{store: store, tills: aggregate.NewRepository(store, tillType)}
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	w.Bus = bus.New(config, middleware(store)...)
-	bus.HandleAggregate(w.Bus, payInType, w.tills, func(c payIn) string { return c.Till }, payIn.Decide)
-	bus.HandleAggregate(w.Bus, payOutType, w.tills, func(c payOut) string { return c.Till }, payOut.Decide)
-	bus.Handle(w.Bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
-		w.ran.Add(1)
-		return w.handle(ctx, c)
+	f.Bus = bus.New(config, middleware(store)...)
+	bus.HandleAggregate(f.Bus, payInType, f.tills, func(c payIn) string { return c.Till }, payIn.Decide)
+	bus.HandleAggregate(f.Bus, payOutType, f.tills, func(c payOut) string { return c.Till }, payOut.Decide)
+	bus.Handle(f.Bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
+		f.calls.Add(1)
+		return f.handle(ctx, c)
 	})
-	// Unless a test says otherwise, it pays one cent into the till "any".
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		result, err := w.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
+	// The default handler pays one cent into the till "any".
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		result, err := f.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
 		return bus.Reply{Version: result.Version, Repeated: result.Repeated, Result: result.State.Cents}, err
 	}
-	return w
+	return f
 }
 
-func bare(*memory.Store) []bus.Middleware { return nil }
+func noMiddleware(*memory.Store) []bus.Middleware { return nil }
 
 func idempotent(store *memory.Store) []bus.Middleware {
 	return []bus.Middleware{bus.Idempotent(store)}
 }
 
-// clock is a clock that a test sets.
+// clock is a fake clock that only advance moves.
 type clock struct{ now atomic.Int64 }
 
 func newClock(t time.Time) *clock {
@@ -149,19 +149,19 @@ func events(t testing.TB, store *memory.Store, id string) (found []eventstore.Re
 	return found
 }
 
-// wantNoKey fails unless a command may still be sent under the key for the first time.
+// wantNoKey fails the test if an outcome is stored under the key.
 func wantNoKey(t *testing.T, store *memory.Store, scope, key string) {
 	t.Helper()
 	_, found, err := store.FirstOutcome(context.Background(), eventstore.Claim{Scope: scope, Key: key, Request: []byte("whatever")})
 	if found || err != nil {
-		t.Fatalf("a key was stored: %v, %v", found, err)
+		t.Fatalf("FirstOutcome: got found %v, error %v; want an unused key", found, err)
 	}
 }
 
 func wantError(t *testing.T, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
-		t.Fatalf("got error %v, want one that is %v", err, want)
+		t.Fatalf("got error %v, want %v", err, want)
 	}
 }
 
@@ -181,8 +181,8 @@ func tillOf(payload any) string {
 	return ""
 }
 
-// end is how a command ended, without what differs from store to store.
-type end struct {
+// sendResult is the part of a reply and its error that is equal across stores.
+type sendResult struct {
 	Version           eventstore.Version
 	Stream            string
 	Err               string
@@ -190,8 +190,8 @@ type end struct {
 	Repeated, Refused bool
 }
 
-func endOf(reply bus.Reply, err error) end {
-	e := end{Version: reply.Version, Stream: reply.Stream.String(), State: bus.StateOf(reply, err), Repeated: reply.Repeated, Refused: reply.Refused}
+func resultOf(reply bus.Reply, err error) sendResult {
+	e := sendResult{Version: reply.Version, Stream: reply.Stream.String(), State: bus.StateOf(reply, err), Repeated: reply.Repeated, Refused: reply.Refused}
 	var expired *bus.ExpiredError
 	switch {
 	case errors.As(err, &expired):
@@ -200,13 +200,13 @@ func endOf(reply bus.Reply, err error) end {
 		e.Err = err.Error()
 	}
 	if errors.Is(err, eventstore.ErrReusedKey) {
-		e.Version = 0 // whether the stream was loaded before the key was looked up is of no account
+		e.Version = 0 // depends on whether the stream was loaded before the key was looked up
 	}
 	return e
 }
 
-// contents are the events of a till, without what differs from store to store.
-func contents(t testing.TB, store *memory.Store, id string) (found []eventstore.EventData) {
+// eventData returns the events of a till without their IDs, which differ between stores.
+func eventData(t testing.TB, store *memory.Store, id string) (found []eventstore.EventData) {
 	t.Helper()
 	for _, e := range events(t, store, id) {
 		data := e.EventData

@@ -9,32 +9,39 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// storeTimeout bounds storing that a command expired, which happens after its own time is over.
+// storeTimeout limits the write that stores an expiry. The command's own deadline has passed by then.
 const storeTimeout = 5 * time.Second
 
-// IdempotentOption changes [Idempotent]; see [TellIfRunning].
+// IdempotentOption configures [Idempotent].
 type IdempotentOption func(*idempotent)
 
-// TellIfRunning returns an [*eventstore.InProgressError] at once while a command with the same key is being executed,
-// instead of waiting for its outcome.
-func TellIfRunning() IdempotentOption { return func(i *idempotent) { i.tell = true } }
+// TellIfRunning makes a command fail at once with an [*eventstore.InProgressError] if another command with the same key
+// is running. By default, the command waits for the other one's outcome.
+func TellIfRunning() IdempotentOption { return func(i *idempotent) { i.failIfRunning = true } }
 
 type idempotent struct {
-	store eventstore.OnceAppender
-	tell  bool
+	store         eventstore.OnceAppender
+	failIfRunning bool
 }
 
-// Idempotent lets each command take effect once, however often it is sent: under its key and scope, the first outcome is
-// stored in one transaction with the events, and a repeat gets that outcome again, refusals included. What was asked is
-// compared by type, data and [To], so a repeat is sent in the same form. The same key with another request is an
-// [*eventstore.ReusedKeyError]. store must be the one that the handlers' repositories use, and the handler of a command
-// must do what it does in one Repository.Handle or aggregate.Transact, with its own context. A handler that succeeds
-// without either is a [*KeyUnusedError], unless its type is declared [WithoutKey].
+// Idempotent returns middleware that makes each command take effect once per key and scope. The first outcome is stored
+// in the same transaction as the events. A repeat gets that outcome, even if it was a refusal, with Reply.Repeated set.
 //
-// A command past its deadline is stored as expired, and never runs, now or later, here or elsewhere. If it had run
-// before, the handler is called all the same, as it then returns the first answer.
+// The store must be the one that the handlers' repositories use. Each handler must append through a single call of
+// Repository.Handle or [aggregate.Transact], with the context that it received. A handler that succeeds without such a
+// call causes a [*KeyUnusedError], unless its type is declared [WithoutKey].
+//
+// Reusing a key for a different request causes an [*eventstore.ReusedKeyError]. Requests are compared by type, encoded
+// data and address. The same payload in another codec, or encoded by a release with other fields, is a different
+// request, so resend the stored bytes. A command that expired under the key is reported as expired, whatever its
+// address.
+//
+// A command past its deadline is stored as expired. It then never runs, even in a process whose clock is behind. If a
+// late and a timely copy race, either both get the timely copy's result or both expire. A command that already has an
+// outcome keeps it, and its handler is called to return that outcome. If the deadline interrupts outer middleware, such
+// as [Authorize] or [Admit], the command fails with that middleware's error and nothing is stored.
 func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middleware {
-	mustHave(store != nil, "idempotent", "the store is nil: pass the one that the handlers' repositories use")
+	requireArg(store != nil, "idempotent", "the store is nil: pass the one that the handlers' repositories use")
 	i := idempotent{store: store}
 	for _, opt := range opts {
 		opt(&i)
@@ -45,55 +52,55 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 }
 
 func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Reply, error) {
-	run := c.run
-	if run == nil || run.route.withoutKey {
+	state := c.state
+	if state == nil || state.route.withoutKey {
 		return next(ctx, c)
 	}
-	if err := run.route.write(c); err != nil {
+	if err := state.route.encodePayload(c); err != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 	}
 	options := []aggregate.KeyOption{aggregate.InScope(c.Scope), aggregate.ForRequest(requestOf(c))}
-	if i.tell {
+	if i.failIfRunning {
 		options = append(options, aggregate.TellIfRunning())
 	}
-	run.keyed = true
+	state.keyed = true
 	ctx = aggregate.ContextWithIdempotencyKey(ctx, c.Key, options...)
-	run.late = false
+	state.late = false
 	reply, err := next(ctx, c)
-	if !run.late {
-		return keptUnderKey(ctx, c, reply, err)
+	if !state.late {
+		return requireKeyUsed(ctx, c, reply, err)
 	}
 	if err := i.expire(ctx, c, options); err != nil {
 		return Reply{Settled: errors.Is(err, ErrExpired)}, err
 	}
-	if run.ending {
+	if state.ending {
 		return Reply{Settled: true}, nil
 	}
-	run.settled = true
-	living, cancel := outlive(ctx, run.base)
+	state.settled = true
+	repeatCtx, cancel := withCancelOf(ctx, state.base)
 	defer cancel()
-	reply, err = next(living, c)
-	reply, err = keptUnderKey(ctx, c, reply, err)
+	reply, err = next(repeatCtx, c)
+	reply, err = requireKeyUsed(ctx, c, reply, err)
 	reply.Settled = true
 	return reply, err
 }
 
-// keptUnderKey refuses the success of a handler that a repeat would carry out again.
-func keptUnderKey(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {
+// requireKeyUsed turns a success into a KeyUnusedError if the handler did not use the idempotency key.
+func requireKeyUsed(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {
 	if err == nil && !aggregate.KeyUsed(ctx) {
 		return reply, &KeyUnusedError{Type: c.Type, ID: c.ID}
 	}
 	return reply, err
 }
 
-// expire ends the command, unless there is an outcome already; then it returns nil.
+// expire stores the command as expired and returns an ExpiredError. It returns nil if the key has another outcome.
 func (i *idempotent) expire(ctx context.Context, c *Command, options []aggregate.KeyOption) error {
-	if ended(c.run.base) {
-		return notBegun(c, c.run.base.Err())
+	if errors.Is(c.state.base.Err(), context.Canceled) { // the caller gave up, which is not an expiry
+		return notStartedError(c, c.state.base.Err())
 	}
-	within, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	storeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
-	outcome, err := aggregate.Expire(within, i.store, c.Key, options...)
+	outcome, err := aggregate.Expire(storeCtx, i.store, c.Key, options...)
 	if err != nil {
 		return err
 	}
@@ -103,7 +110,8 @@ func (i *idempotent) expire(ctx context.Context, c *Command, options []aggregate
 	return nil
 }
 
-// requestOf is what is compared when a key is used again; a type has no zero byte.
+// requestOf returns the bytes that are compared when a key is reused. A zero byte separates the type from the data,
+// because a type name cannot contain one.
 func requestOf(c *Command) []byte {
 	request := make([]byte, 0, len(c.Type)+1+len(c.Data))
 	return append(append(append(request, c.Type...), 0), c.Data...)

@@ -15,128 +15,128 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-func TestARepeatGetsTheFirstAnswer(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
-	first, err := w.Send(t.Context(), payIn{"1", 100}, bus.WithID(id(1)))
+func TestRepeatGetsFirstOutcome(t *testing.T) {
+	f := newFixture(t, bus.Config{}, idempotent)
+	first, err := f.Send(t.Context(), payIn{"1", 100}, bus.WithID(id(1)))
 	if err != nil || first.Repeated {
-		t.Fatalf("got %+v, %v", first, err)
+		t.Fatalf("got %+v, %v; want a first execution", first, err)
 	}
-	if _, err := w.Send(t.Context(), payIn{"1", 1}); err != nil {
+	if _, err := f.Send(t.Context(), payIn{"1", 1}); err != nil {
 		t.Fatal(err)
 	}
-	again, err := w.Send(t.Context(), payIn{"1", 100}, bus.WithID(id(1)))
+	again, err := f.Send(t.Context(), payIn{"1", 100}, bus.WithID(id(1)))
 	if err != nil || !again.Repeated || again.Version != 1 || again.Stream != first.Stream {
-		t.Fatalf("the repeat got %+v, %v", again, err)
+		t.Fatalf("the repeat got %+v, %v; want the first reply, marked as repeated", again, err)
 	}
-	if n := len(events(t, w.store, "1")); n != 2 {
-		t.Fatalf("%d events, want 2", n)
+	if n := len(events(t, f.store, "1")); n != 2 {
+		t.Fatalf("got %d events, want 2", n)
 	}
-	_, err = w.Send(t.Context(), payIn{"1", 99}, bus.WithID(id(1)))
+	_, err = f.Send(t.Context(), payIn{"1", 99}, bus.WithID(id(1)))
 	wantError(t, err, eventstore.ErrReusedKey)
-	_, err = w.Send(t.Context(), payOut{"1", 100}, bus.WithID(id(1)))
+	_, err = f.Send(t.Context(), payOut{"1", 100}, bus.WithID(id(1)))
 	wantError(t, err, eventstore.ErrReusedKey)
-	// The same key of somebody else is another key.
-	if reply, err := w.Send(t.Context(), payIn{"1", 99}, bus.WithID(id(1)), bus.InScope("other")); err != nil || reply.Repeated {
-		t.Fatalf("got %+v, %v", reply, err)
+	// The same key in another scope is unrelated.
+	if reply, err := f.Send(t.Context(), payIn{"1", 99}, bus.WithID(id(1)), bus.InScope("other")); err != nil || reply.Repeated {
+		t.Fatalf("got %+v, %v; want a first execution", reply, err)
 	}
 }
 
-func TestARepeatedRefusal(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
-	_, err := w.Send(t.Context(), payOut{"1", 5}, bus.WithKey("k"))
+func TestRepeatGetsStoredRefusal(t *testing.T) {
+	f := newFixture(t, bus.Config{}, idempotent)
+	_, err := f.Send(t.Context(), payOut{"1", 5}, bus.WithKey("k"))
 	if err != errEmpty {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want errEmpty", err)
 	}
-	if _, err := w.Send(t.Context(), payIn{"1", 5}); err != nil {
+	if _, err := f.Send(t.Context(), payIn{"1", 5}); err != nil {
 		t.Fatal(err)
 	}
-	reply, err := w.Send(t.Context(), payOut{"1", 5}, bus.WithKey("k"))
+	reply, err := f.Send(t.Context(), payOut{"1", 5}, bus.WithKey("k"))
 	wantError(t, err, aggregate.ErrRefused)
 	if !reply.Refused || !reply.Repeated || bus.StateOf(reply, err) != bus.OperationRefused {
-		t.Fatalf("the repeat got %+v", reply)
+		t.Fatalf("the repeat got %+v, want a repeated refusal", reply)
 	}
 }
 
-// A command without a scope has the one that a key without a scope has.
-func TestScopeIsThatOfKeysWithoutOne(t *testing.T) {
+// The bus and package aggregate derive the same default scope from the metadata.
+func TestDefaultScopeMatchesRepository(t *testing.T) {
 	for _, m := range []eventstore.Metadata{
 		{}, {Tenant: "acme"}, {Actor: "ada"}, {Tenant: "a/b", Actor: "c d"}, {Tenant: strings.Repeat("ü", 90), Actor: "x"},
 	} {
-		w := newWorld(t, bus.Config{}, idempotent)
+		f := newFixture(t, bus.Config{}, idempotent)
 		var c bus.Command
-		w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			c, _ = bus.CommandFrom(ctx)
-			_, err := w.tills.Handle(ctx, "1", payIn{Cents: 1}.Decide)
+			_, err := f.tills.Handle(ctx, "1", payIn{Cents: 1}.Decide)
 			return bus.Reply{}, err
 		}
 		ctx := eventstore.WithMetadata(t.Context(), m)
-		if _, err := w.Send(ctx, anything{}, bus.WithKey("k")); err != nil {
+		if _, err := f.Send(ctx, anything{}, bus.WithKey("k")); err != nil {
 			t.Fatal(err)
 		}
 		request := append([]byte(c.Type+"\x00"), c.Data...)
-		result, err := w.tills.Handle(ctx, "1", payIn{Cents: 1}.Decide, aggregate.WithIdempotencyKey("k", aggregate.ForRequest(request)))
+		result, err := f.tills.Handle(ctx, "1", payIn{Cents: 1}.Decide, aggregate.WithIdempotencyKey("k", aggregate.ForRequest(request)))
 		if err != nil || !result.Repeated {
-			t.Fatalf("%+v: %+v, %v", m, result, err)
+			t.Fatalf("metadata %+v: got %+v, %v; want a repeat", m, result, err)
 		}
 	}
 }
 
-func TestALateCommandNeverRuns(t *testing.T) {
-	for name, order := range map[string]func(*memory.Store) []bus.Middleware{"alone": idempotent, "as documented": documented} {
+func TestExpiredCommandNeverRuns(t *testing.T) {
+	for name, order := range map[string]func(*memory.Store) []bus.Middleware{"alone": idempotent, "as documented": allMiddleware} {
 		t.Run(name, func(t *testing.T) {
 			now := newClock(noon)
-			w := newWorld(t, bus.Config{Clock: now.time}, order)
+			f := newFixture(t, bus.Config{Clock: now.time}, order)
 			late := func() error {
-				_, err := w.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("s"), bus.WithDeadline(noon), bus.WithID(id(1)))
+				_, err := f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.InScope("s"), bus.WithDeadline(noon), bus.WithID(id(1)))
 				return err
 			}
 			var expired *bus.ExpiredError
 			if err := late(); !errors.As(err, &expired) || !expired.Deadline.Equal(noon) || expired.Type != "test.anything" || expired.ID != id(1) {
-				t.Fatalf("got %v", err)
+				t.Fatalf("got %v, want an ExpiredError with the command's type, ID and deadline", err)
 			}
 			wantError(t, expired, aggregate.ErrExpired)
 			now.advance(-time.Hour) // as in another process, whose clock is behind
 			wantError(t, late(), bus.ErrExpired)
-			if n := len(events(t, w.store, "any")); n != 0 {
-				t.Fatalf("it ran: %d events", n)
+			if n := len(events(t, f.store, "any")); n != 0 {
+				t.Fatalf("got %d events, want 0", n)
 			}
 		})
 	}
 }
 
-func TestLateTwiceAtOnce(t *testing.T) {
+func TestConcurrentLateCommandsExpire(t *testing.T) {
 	now := newClock(noon)
-	w := newWorld(t, bus.Config{Clock: now.time}, documented)
+	f := newFixture(t, bus.Config{Clock: now.time}, allMiddleware)
 	var group sync.WaitGroup
 	for range 8 {
 		group.Go(func() {
-			_, err := w.Send(t.Context(), anything{}, bus.WithKey("k"), bus.WithDeadline(noon))
+			_, err := f.Send(t.Context(), anything{}, bus.WithKey("k"), bus.WithDeadline(noon))
 			if !errors.Is(err, bus.ErrExpired) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want ErrExpired", err)
 			}
 		})
 	}
 	group.Wait()
-	if n := w.ran.Load(); n != 0 {
-		t.Fatalf("the handler ran %d times", n)
+	if n := f.calls.Load(); n != 0 {
+		t.Fatalf("the handler ran %d times, want 0", n)
 	}
 }
 
-// One of two that come at once is late: either both get the answer of the one that ran, or it takes no effect.
-func TestLateWhileItRuns(t *testing.T) {
+// A late copy stores the expiry while a timely copy is still deciding. Both must expire.
+func TestExpiryWinsOverRunningCommand(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	w := newWorld(t, bus.Config{Clock: now.time}, idempotent)
-	deciding, goOn := make(chan struct{}), make(chan struct{})
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		_, err := w.tills.Handle(ctx, "any", func(till) ([]event, error) {
+	f := newFixture(t, bus.Config{Clock: now.time}, idempotent)
+	deciding, resume := make(chan struct{}), make(chan struct{})
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, "any", func(till) ([]event, error) {
 			close(deciding)
-			<-goOn
+			<-resume
 			return []event{paidIn{1}}, nil
 		})
 		return bus.Reply{}, err
 	}
 	send := func() error {
-		_, err := w.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Key: "k", Deadline: noon})
+		_, err := f.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Key: "k", Deadline: noon})
 		return err
 	}
 	ran := make(chan error)
@@ -144,46 +144,46 @@ func TestLateWhileItRuns(t *testing.T) {
 	<-deciding
 	now.advance(time.Hour)
 	late := send()
-	close(goOn)
+	close(resume)
 	wantError(t, late, bus.ErrExpired)
 	wantError(t, <-ran, bus.ErrExpired)
-	if n := len(events(t, w.store, "any")); n != 0 {
-		t.Fatalf("a command that had expired took effect: %d events", n)
+	if n := len(events(t, f.store, "any")); n != 0 {
+		t.Fatalf("got %d events from an expired command, want 0", n)
 	}
 }
 
-func TestLateButDoneBefore(t *testing.T) {
+func TestLateRepeatKeepsOutcome(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	w := newWorld(t, bus.Config{Clock: now.time}, documented)
-	c, err := w.Encode(payIn{"1", 5}, bus.WithDeadline(noon))
+	f := newFixture(t, bus.Config{Clock: now.time}, allMiddleware)
+	c, err := f.Encode(payIn{"1", 5}, bus.WithDeadline(noon))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Dispatch(t.Context(), c); err != nil {
+	if _, err := f.Dispatch(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	refusing, err := w.Encode(payOut{"1", 6}, bus.WithDeadline(noon))
+	refusing, err := f.Encode(payOut{"1", 6}, bus.WithDeadline(noon))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Dispatch(t.Context(), refusing); err != errEmpty {
+	if _, err := f.Dispatch(t.Context(), refusing); err != errEmpty {
 		t.Fatal(err)
 	}
 	now.advance(time.Hour)
-	reply, err := w.Dispatch(t.Context(), c)
+	reply, err := f.Dispatch(t.Context(), c)
 	if err != nil || !reply.Repeated || reply.Version != 1 {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want a repeat of version 1", reply, err)
 	}
-	reply, err = w.Dispatch(t.Context(), refusing)
+	reply, err = f.Dispatch(t.Context(), refusing)
 	if !errors.Is(err, aggregate.ErrRefused) || !reply.Refused {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want the stored refusal", reply, err)
 	}
 }
 
-// The deadline passes on the way to the handler.
-func TestLateBehindTheKey(t *testing.T) {
+// The deadline passes between Idempotent and the handler.
+func TestExpiryInInnerMiddlewareIsStored(t *testing.T) {
 	now := newClock(noon.Add(-time.Minute))
-	w := newWorld(t, bus.Config{Clock: now.time}, func(s *store) []bus.Middleware {
+	f := newFixture(t, bus.Config{Clock: now.time}, func(s *store) []bus.Middleware {
 		return append(idempotent(s), func(next bus.Handler) bus.Handler {
 			return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 				now.advance(time.Hour)
@@ -192,197 +192,197 @@ func TestLateBehindTheKey(t *testing.T) {
 		})
 	})
 	send := func() error {
-		_, err := w.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Key: "k", Deadline: noon})
+		_, err := f.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Key: "k", Deadline: noon})
 		return err
 	}
 	wantError(t, send(), bus.ErrExpired)
 	now.advance(-5 * time.Hour)
 	wantError(t, send(), bus.ErrExpired)
-	if n := len(events(t, w.store, "any")); n != 0 {
-		t.Fatalf("it ran: %d events", n)
+	if n := len(events(t, f.store, "any")); n != 0 {
+		t.Fatalf("got %d events, want 0", n)
 	}
 }
 
-// In process, the deadline is that of the context, which is over when there is something to store.
-func TestTheContextsDeadline(t *testing.T) {
+// Send takes its deadline from the context. The expiry must be stored although that context has ended.
+func TestContextDeadlineExpiresCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware {
+		f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
 			return append([]bus.Middleware{func(next bus.Handler) bus.Handler {
 				return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 					<-ctx.Done()
 					return next(ctx, c)
 				}
-			}}, documented(s)...)
+			}}, allMiddleware(s)...)
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := w.Send(ctx, anything{}, bus.WithKey("k"), bus.InScope("s"))
+		_, err := f.Send(ctx, anything{}, bus.WithKey("k"), bus.InScope("s"))
 		wantError(t, err, bus.ErrExpired)
-		outcome, found, err := w.store.FirstOutcome(t.Context(), eventstore.Claim{Scope: "s", Key: "k", Request: []byte("x")})
+		outcome, found, err := f.store.FirstOutcome(t.Context(), eventstore.Claim{Scope: "s", Key: "k", Request: []byte("x")})
 		if !errors.Is(err, eventstore.ErrReusedKey) {
-			t.Fatalf("it was not stored: %+v, %v, %v", outcome, found, err)
+			t.Fatalf("FirstOutcome: got %+v, %v, %v; want ErrReusedKey because the expiry is stored", outcome, found, err)
 		}
-		// One that its sender gave up is not stored.
+		// Nothing is stored if the sender cancels.
 		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 		go cancel()
-		_, err = w.Send(ctx, anything{}, bus.WithKey("l"), bus.InScope("s"))
+		_, err = f.Send(ctx, anything{}, bus.WithKey("l"), bus.InScope("s"))
 		wantError(t, err, context.Canceled)
-		wantNoKey(t, w.store, "s", "l")
+		wantNoKey(t, f.store, "s", "l")
 	})
 }
 
-// The deadline passes on the way to the handler of a command that was done before.
-func TestLateOnTheWayButDoneBefore(t *testing.T) {
+// The deadline of a repeat passes between Idempotent and the handler. The repeat still gets the first outcome.
+func TestRepeatKeepsOutcomeWhenDeadlinePasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware {
+		f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
 			return append(idempotent(s), func(next bus.Handler) bus.Handler {
 				return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 					if wait, ok := ctx.Value(probe{}).(time.Duration); ok {
-						<-time.After(wait) // by the bubble's clock
+						<-time.After(wait) // synctest's fake time
 					}
 					return next(ctx, c)
 				}
 			})
 		})
-		c, err := w.Encode(payIn{"1", 1}, bus.WithDeadline(time.Now().Add(time.Second)))
+		c, err := f.Encode(payIn{"1", 1}, bus.WithDeadline(time.Now().Add(time.Second)))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.Dispatch(t.Context(), c); err != nil {
+		if _, err := f.Dispatch(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
-		reply, err := w.Dispatch(context.WithValue(t.Context(), probe{}, 2*time.Second), c)
+		reply, err := f.Dispatch(context.WithValue(t.Context(), probe{}, 2*time.Second), c)
 		if err != nil || !reply.Repeated || reply.Version != 1 {
-			t.Fatalf("got %+v, %v", reply, err)
+			t.Fatalf("got %+v, %v; want a repeat of version 1", reply, err)
 		}
 	})
 }
 
-// For a sender who has gone nothing is begun, and nothing stored.
-func TestTheSenderHasGone(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
+// A command with a cancelled context does not start, and stores nothing.
+func TestCancelledSendStoresNothing(t *testing.T) {
+	f := newFixture(t, bus.Config{}, idempotent)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, opts := range [][]bus.SendOption{{bus.WithDeadline(noon)}, nil} {
-		_, err := w.Send(ctx, anything{}, append(opts, bus.WithKey("k"), bus.InScope("s"))...)
+		_, err := f.Send(ctx, anything{}, append(opts, bus.WithKey("k"), bus.InScope("s"))...)
 		wantError(t, err, context.Canceled)
-		wantNoKey(t, w.store, "s", "k")
+		wantNoKey(t, f.store, "s", "k")
 	}
-	if n := w.ran.Load(); n != 0 {
-		t.Fatalf("the handler ran %d times", n)
+	if n := f.calls.Load(); n != 0 {
+		t.Fatalf("the handler ran %d times, want 0", n)
 	}
 }
 
-// With a payload, data are of no account.
-func TestThePayloadIsTheRequest(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
-	if _, err := w.Send(t.Context(), payIn{"1", 1}, bus.WithID(id(1))); err != nil {
+// Data is ignored if Payload is set.
+func TestPayloadOverridesData(t *testing.T) {
+	f := newFixture(t, bus.Config{}, idempotent)
+	if _, err := f.Send(t.Context(), payIn{"1", 1}, bus.WithID(id(1))); err != nil {
 		t.Fatal(err)
 	}
-	reply, err := w.Dispatch(t.Context(), bus.Command{ID: id(1), Type: "till.pay-in", Payload: payIn{"1", 1}, Data: []byte("else"), ContentType: "text/plain"})
+	reply, err := f.Dispatch(t.Context(), bus.Command{ID: id(1), Type: "till.pay-in", Payload: payIn{"1", 1}, Data: []byte("else"), ContentType: "text/plain"})
 	if err != nil || !reply.Repeated {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("got %+v, %v; want a repeat", reply, err)
 	}
 }
 
-func TestTheHandlerHasTheDeadline(t *testing.T) {
+func TestHandlerContextEndsAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, bus.Config{}, bare)
-		w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		f := newFixture(t, bus.Config{}, noMiddleware)
+		f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 			<-ctx.Done()
 			return bus.Reply{}, ctx.Err()
 		}
-		reply, err := w.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Deadline: time.Now().Add(time.Second)})
+		reply, err := f.Dispatch(t.Context(), bus.Command{Type: "test.anything", Payload: anything{}, Deadline: time.Now().Add(time.Second)})
 		wantError(t, err, context.DeadlineExceeded)
 		if errors.Is(err, bus.ErrExpired) || bus.StateOf(reply, err) != bus.OperationFailed {
-			t.Fatalf("a command that had begun ended as expired: %v", err)
+			t.Fatalf("got %v, want a failure instead of an expiry because the handler had started", err)
 		}
 	})
 }
 
 func TestTypesWithoutKey(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
-	bus.Handle(w.Bus, bus.TypeOf[probe]("test.probe", bus.WithoutKey()), func(ctx context.Context, _ probe) (bus.Reply, error) {
-		_, err := w.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
+	f := newFixture(t, bus.Config{}, idempotent)
+	bus.Handle(f.Bus, bus.TypeOf[probe]("test.probe", bus.WithoutKey()), func(ctx context.Context, _ probe) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
 		return bus.Reply{}, err
 	})
 	for range 2 {
-		if _, err := w.Send(t.Context(), probe{}, bus.WithKey("k")); err != nil {
+		if _, err := f.Send(t.Context(), probe{}, bus.WithKey("k")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := len(events(t, w.store, "any")); n != 2 {
-		t.Fatalf("%d events, want 2", n)
+	if n := len(events(t, f.store, "any")); n != 2 {
+		t.Fatalf("got %d events, want 2", n)
 	}
-	// A key that somebody put into the context is not theirs either.
+	// The type also ignores a key in the context.
 	for range 2 {
-		if _, err := w.Send(aggregate.ContextWithIdempotencyKey(t.Context(), "k"), probe{}); err != nil {
+		if _, err := f.Send(aggregate.ContextWithIdempotencyKey(t.Context(), "k"), probe{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := len(events(t, w.store, "any")); n != 4 {
-		t.Fatalf("%d events, want 4", n)
+	if n := len(events(t, f.store, "any")); n != 4 {
+		t.Fatalf("got %d events, want 4", n)
 	}
-	// Within a command that has a key, too.
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		if _, err := w.Send(ctx, probe{}); err != nil {
+	// As a nested command, it does not use the key of the outer command.
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		if _, err := f.Send(ctx, probe{}); err != nil {
 			return bus.Reply{}, err
 		}
-		_, err := w.tills.Handle(ctx, "other", payIn{Cents: 1}.Decide)
+		_, err := f.tills.Handle(ctx, "other", payIn{Cents: 1}.Decide)
 		return bus.Reply{}, err
 	}
-	if _, err := w.Send(t.Context(), anything{}); err != nil {
+	if _, err := f.Send(t.Context(), anything{}); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestTellIfRunning(t *testing.T) {
-	w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{bus.Idempotent(s, bus.TellIfRunning())}
 	})
-	deciding, goOn := make(chan struct{}), make(chan struct{})
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		_, err := w.tills.Handle(ctx, "any", func(till) ([]event, error) {
+	deciding, resume := make(chan struct{}), make(chan struct{})
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, "any", func(till) ([]event, error) {
 			close(deciding)
-			<-goOn
+			<-resume
 			return nil, nil
 		})
 		return bus.Reply{}, err
 	}
 	ran := make(chan error)
 	go func() {
-		_, err := w.Send(context.Background(), anything{}, bus.WithKey("k"))
+		_, err := f.Send(context.Background(), anything{}, bus.WithKey("k"))
 		ran <- err
 	}()
 	<-deciding
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-		_, err := w.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
 		return bus.Reply{}, err
 	}
-	_, err := w.Send(t.Context(), anything{}, bus.WithKey("k"))
-	close(goOn)
+	_, err := f.Send(t.Context(), anything{}, bus.WithKey("k"))
+	close(resume)
 	wantError(t, err, eventstore.ErrInProgress)
 	if err := <-ran; err != nil {
 		t.Fatal(err)
 	}
 }
 
-// The key of a command covers what its own handler does, not what the commands do that it sends.
-func TestTheKeyStaysWithItsCommand(t *testing.T) {
-	w, other := newWorld(t, bus.Config{}, idempotent), newWorld(t, bus.Config{}, bare)
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+// A nested command does not inherit the key of the outer command.
+func TestNestedCommandDoesNotInheritKey(t *testing.T) {
+	f, other := newFixture(t, bus.Config{}, idempotent), newFixture(t, bus.Config{}, noMiddleware)
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		for range 2 {
 			if reply, err := other.Send(ctx, payIn{"1", 1}); err != nil || reply.Repeated {
-				t.Errorf("got %+v, %v", reply, err)
+				t.Errorf("got %+v, %v; want a first execution", reply, err)
 			}
 		}
-		_, err := w.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
+		_, err := f.tills.Handle(ctx, "any", payIn{Cents: 1}.Decide)
 		return bus.Reply{}, err
 	}
-	if _, err := w.Send(t.Context(), anything{}); err != nil {
+	if _, err := f.Send(t.Context(), anything{}); err != nil {
 		t.Fatal(err)
 	}
 	if n := len(events(t, other.store, "1")); n != 2 {
-		t.Fatalf("%d events, want 2", n)
+		t.Fatalf("got %d events, want 2", n)
 	}
 }

@@ -16,7 +16,7 @@ func TestJSONTagsCannotDropACommandField(t *testing.T) {
 	}
 	defer func() {
 		if text := fmt.Sprint(recover()); !strings.Contains(text, "field withdraw.Account") {
-			t.Errorf("got %s, want a refusal of the field", text)
+			t.Errorf("got %s, want a panic that names the field", text)
 		}
 	}()
 	bus.TypeOf[withdraw]("withdraw", bus.EncodedAs(eventstore.MsgpackJSONTags))

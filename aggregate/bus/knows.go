@@ -5,8 +5,8 @@ import (
 	"reflect"
 )
 
-// Knows returns nil when payloads of a Go type have a handler, else an [*UnknownCommandError]. It asks neither handlers nor
-// the functions of the type. Handlers that are registered later are known then.
+// Knows returns nil if a handler is registered for the Go type, and an [*UnknownCommandError] otherwise. It calls no
+// application code.
 func (b *Bus) Knows(payload reflect.Type) error {
 	_, err := b.routeOf(payload)
 	return err

@@ -12,61 +12,61 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Log writes one line for each command, when it has ended: its type and id, the outcome, how long it took by the bus's
-// clock, and how often it was decided. What was refused, or came too late, is at level Info; a fault is at level Error,
-// with its text. Payload, key and scope are never written, and of refusals not even the text, which may quote them.
+// Log returns middleware that logs one line per finished command, with its type, ID, outcome, duration and number of
+// attempts. The duration is measured with the bus's clock. Failures and panics are logged at level Error with the
+// error's text, and all other outcomes at level Info. The payload, key and scope are never logged. Neither is the text
+// of a refusal, which may quote them.
 //
-// refusals are errors of the domain, sentinels that errors.Is finds, which are refusals and no faults. Those of
-// [HandleAggregate], and those that the packages below declare, need not be named.
+// Errors that match one of refusals, by [errors.Is], count as refusals instead of failures. There is no need to list
+// the refusals of [HandleAggregate] or those that Daybook's own packages define.
 //
-// A nil logger is slog.Default().
+// A nil logger means [slog.Default].
 func Log(logger *slog.Logger, refusals ...error) Middleware {
 	if logger == nil {
 		logger = slog.Default()
 	}
 	for _, err := range refusals {
-		mustHave(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
+		requireArg(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
 	}
 	return func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
-			began := c.now()
+			start := c.now()
 			reply, err := next(ctx, c)
 			for _, refusal := range refusals {
-				reply.Refused = reply.Refused || err != nil && !transient(err) && errors.Is(err, refusal)
+				reply.Refused = reply.Refused || err != nil && !isTransient(err) && errors.Is(err, refusal)
 			}
-			logEnd(context.WithoutCancel(ctx), logger, c, c.now().Sub(began), reply, err)
+			logOutcome(context.WithoutCancel(ctx), logger, c, c.now().Sub(start), reply, err)
 			return reply, err
 		}
 	}
 }
 
-func logEnd(ctx context.Context, logger *slog.Logger, c *Command, took time.Duration, reply Reply, err error) {
-	outcome, fault := endOf(reply, err)
+func logOutcome(ctx context.Context, logger *slog.Logger, c *Command, took time.Duration, reply Reply, err error) {
+	outcome, failed := classifyOutcome(reply, err)
 	level := slog.LevelInfo
 	attributes := []slog.Attr{
 		slog.String("type", c.Type), slog.String("id", c.ID.String()), slog.String("outcome", outcome),
 		slog.Duration("duration", took),
 	}
-	if c.run != nil {
-		attributes = append(attributes, slog.Int("attempts", c.run.attempts))
+	if c.state != nil {
+		attributes = append(attributes, slog.Int("attempts", c.state.attempts))
 	}
-	if fault {
+	if failed {
 		level = slog.LevelError
 		attributes = append(attributes, slog.String("error", err.Error()))
 	}
 	logger.LogAttrs(ctx, level, "bus: command", attributes...)
 }
 
-// endOf says in a word how a command ended, and whether that is a fault.
-func endOf(reply Reply, err error) (outcome string, fault bool) {
+// resultOf returns the value of the log attribute "outcome", and whether the outcome is a failure.
+func classifyOutcome(reply Reply, err error) (outcome string, failed bool) {
 	if err == nil {
 		if reply.Repeated {
 			return "repeated", false
 		}
 		return "done", false
 	}
-	var panicked *PanicError
-	if errors.As(err, &panicked) {
+	if _, ok := errors.AsType[*PanicError](err); ok {
 		return "panicked", true
 	}
 	for _, known := range [...]struct {
@@ -80,38 +80,39 @@ func endOf(reply Reply, err error) (outcome string, fault bool) {
 			return known.outcome, false
 		}
 	}
-	if refused(reply, err) {
+	if isRefusal(reply, err) {
 		return "refused", false
 	}
 	return "failed", true
 }
 
-// refused reports an error that is an answer: sending the same command again brings it again.
-func refused(reply Reply, err error) bool {
-	if transient(err) {
+// isRefusal reports whether err is a final rejection, which the same command would get again.
+func isRefusal(reply Reply, err error) bool {
+	if isTransient(err) {
 		return false
 	}
-	for _, answer := range [...]error{
+	for _, refusal := range [...]error{
 		aggregate.ErrRefused, aggregate.ErrVersion, aggregate.ErrExists, ErrForbidden, ErrInvalidCommand, eventstore.ErrReusedKey,
 		eventstore.ErrInvalid, eventstore.ErrStreamClosed, personal.ErrForgotten,
 	} {
-		if errors.Is(err, answer) {
+		if errors.Is(err, refusal) {
 			return true
 		}
 	}
 	return reply.Refused
 }
 
-// StateOf says what became of a command, given what Dispatch or Send returned: [OperationDone], [OperationRefused] when
-// the error is an answer that the same command would get again, [OperationExpired], or [OperationFailed]. A failure may
-// pass: [eventstore.IsRetryable], the end of a context, and [admission.ErrOverloaded] say so.
+// StateOf classifies the result of [Bus.Send] or [Bus.Dispatch] as [OperationDone], [OperationRefused],
+// [OperationExpired] or [OperationFailed]. A refusal is an error that the same command would get again. A failure may
+// be temporary, as it is for a context error, [admission.ErrOverloaded] and the errors that [eventstore.IsRetryable]
+// accepts.
 func StateOf(reply Reply, err error) OperationState {
 	switch {
 	case err == nil:
 		return OperationDone
 	case errors.Is(err, ErrExpired):
 		return OperationExpired
-	case refused(reply, err):
+	case isRefusal(reply, err):
 		return OperationRefused
 	}
 	return OperationFailed

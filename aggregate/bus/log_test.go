@@ -19,8 +19,8 @@ import (
 
 var errDeclined = errors.New("declined")
 
-// How each error is logged, and what it says of the command.
-func TestHowCommandsEnd(t *testing.T) {
+// Each result has the expected log level, outcome attribute and operation state, and no secret is logged.
+func TestLogClassifiesOutcomes(t *testing.T) {
 	id := id(1).String()
 	for _, tc := range []struct {
 		reply   bus.Reply
@@ -53,29 +53,29 @@ func TestHowCommandsEnd(t *testing.T) {
 		{bus.Reply{}, aggregate.ErrMisuse, "failed", "ERROR", bus.OperationFailed},
 		{bus.Reply{}, &bus.KeyUnusedError{}, "failed", "ERROR", bus.OperationFailed},
 		{bus.Reply{}, errStranger, "failed", "ERROR", bus.OperationFailed},
-		{bus.Reply{}, fmt.Errorf("no: %w", errDeclined), "refused", "INFO", bus.OperationFailed}, // known to Log alone
+		{bus.Reply{}, fmt.Errorf("no: %w", errDeclined), "refused", "INFO", bus.OperationFailed}, // only Log was told that this is a refusal
 		{bus.Reply{}, &bus.PanicError{}, "panicked", "ERROR", bus.OperationFailed},
 	} {
 		t.Run(fmt.Sprintf("%s %v", tc.outcome, tc.err), func(t *testing.T) {
 			var logged bytes.Buffer
 			now := newClock(noon)
-			w := newWorld(t, bus.Config{Clock: now.time}, func(*store) []bus.Middleware {
+			f := newFixture(t, bus.Config{Clock: now.time}, func(*store) []bus.Middleware {
 				return []bus.Middleware{bus.Log(slog.New(slog.NewJSONHandler(&logged, nil)), errDeclined)}
 			})
-			w.handle = func(context.Context, anything) (bus.Reply, error) {
+			f.handle = func(context.Context, anything) (bus.Reply, error) {
 				now.advance(3 * time.Millisecond)
 				return tc.reply, tc.err
 			}
-			_, err := w.Send(t.Context(), anything{Secret: "hunter2"}, bus.WithKey("hunter2"), bus.InScope("hunter2"), bus.WithID([16]byte{15: 1, 6: 0x40, 8: 0x80}))
+			_, err := f.Send(t.Context(), anything{Secret: "hunter2"}, bus.WithKey("hunter2"), bus.InScope("hunter2"), bus.WithID([16]byte{15: 1, 6: 0x40, 8: 0x80}))
 			if err != tc.err {
 				t.Fatalf("got %v, want the handler's own error", err)
 			}
 			if got := bus.StateOf(tc.reply, tc.err); got != tc.state {
-				t.Fatalf("state %s, want %s", got, tc.state)
+				t.Fatalf("got state %s, want %s", got, tc.state)
 			}
 			line := map[string]any{}
 			if err := json.Unmarshal(logged.Bytes(), &line); err != nil {
-				t.Fatalf("not one line: %s", logged.String())
+				t.Fatalf("got log %s, want one JSON line", logged.String())
 			}
 			if strings.Contains(logged.String(), "hunter2") {
 				t.Fatalf("a secret is in the log: %s", logged.String())
@@ -96,47 +96,47 @@ func TestHowCommandsEnd(t *testing.T) {
 
 func TestLogCountsAttempts(t *testing.T) {
 	var logged bytes.Buffer
-	w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware {
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware {
 		return []bus.Middleware{
 			bus.Log(slog.New(slog.NewTextHandler(&logged, nil))),
 			bus.Retry(aggregate.Retry{Base: time.Nanosecond, Cap: time.Nanosecond}),
 		}
 	})
-	w.handle = func(context.Context, anything) (bus.Reply, error) {
-		if w.ran.Load() == 1 {
+	f.handle = func(context.Context, anything) (bus.Reply, error) {
+		if f.calls.Load() == 1 {
 			return bus.Reply{Attempts: 4}, eventstore.ErrConflict
 		}
 		return bus.Reply{Attempts: 2}, nil
 	}
-	if _, err := w.Send(t.Context(), anything{}); err != nil {
+	if _, err := f.Send(t.Context(), anything{}); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(logged.String(), "attempts=6") {
 		t.Fatal(logged.String())
 	}
 	logged.Reset()
-	if _, err := w.Send(t.Context(), anything{}, bus.WithDeadline(noon)); !errors.Is(err, bus.ErrExpired) || !strings.Contains(logged.String(), "outcome=expired") ||
+	if _, err := f.Send(t.Context(), anything{}, bus.WithDeadline(noon)); !errors.Is(err, bus.ErrExpired) || !strings.Contains(logged.String(), "outcome=expired") ||
 		!strings.Contains(logged.String(), "attempts=0") {
-		t.Fatalf("%v: %s", err, logged.String())
+		t.Fatalf("got error %v and log %s; want an expiry with 0 attempts", err, logged.String())
 	}
 }
 
-// A refusal of a decision needs no declaration, a transient error of one is none.
-func TestRefusalsOfAggregates(t *testing.T) {
+// HandleAggregate reports any error of the decision as a refusal, unless the error is transient.
+func TestHandleAggregateMarksRefusals(t *testing.T) {
 	type flaky struct{}
-	w := newWorld(t, bus.Config{}, bare)
-	bus.HandleAggregate(w.Bus, bus.TypeOf[flaky]("till.flaky"), w.tills, func(flaky) string { return "1" },
+	f := newFixture(t, bus.Config{}, noMiddleware)
+	bus.HandleAggregate(f.Bus, bus.TypeOf[flaky]("till.flaky"), f.tills, func(flaky) string { return "1" },
 		func(flaky, till) ([]event, error) { return nil, aggregate.Transient(errStranger) })
-	reply, err := w.Send(t.Context(), flaky{})
+	reply, err := f.Send(t.Context(), flaky{})
 	if !errors.Is(err, errStranger) || reply.Refused {
-		t.Fatalf("got %+v, %v", reply, err)
+		t.Fatalf("transient error: got %+v, %v; want a failure", reply, err)
 	}
-	if reply, err := w.Send(t.Context(), payOut{"1", 1}); err != errEmpty || !reply.Refused {
-		t.Fatalf("got %+v, %v", reply, err)
+	if reply, err := f.Send(t.Context(), payOut{"1", 1}); err != errEmpty || !reply.Refused {
+		t.Fatalf("domain error: got %+v, %v; want a refusal", reply, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if reply, err := w.Send(ctx, payOut{"1", 1}); !errors.Is(err, context.Canceled) || reply.Refused {
-		t.Fatalf("got %+v, %v", reply, err)
+	if reply, err := f.Send(ctx, payOut{"1", 1}); !errors.Is(err, context.Canceled) || reply.Refused {
+		t.Fatalf("cancelled context: got %+v, %v; want a failure", reply, err)
 	}
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Trace calls begin before a command and what begin returned after it, with the command's error. begin returns the
-// context that the command runs under; the function may be nil.
+// Trace returns middleware that wraps each command in a span. It calls begin before the command. begin returns the
+// command's context and an optional function, which is called afterwards with the command's error.
 //
-// The trace travels in the headers of the command's metadata, under [eventstore.HeaderTraceparent] and
-// [eventstore.HeaderTracestate]: begin finds the sender's there, and may set its own, which then are those of the events
-// that the command appends. The headers are never nil there.
+// The trace context is in the headers of the command's metadata, under [eventstore.HeaderTraceparent] and
+// [eventstore.HeaderTracestate]. begin can read the sender's values there and replace them; the map is never nil.
+// Events that the command appends inherit these headers.
 func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(error))) Middleware {
-	mustHave(begin != nil, "trace", "begin is nil: pass the function that begins a span")
+	requireArg(begin != nil, "trace", "begin is nil: pass the function that begins a span")
 	return func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
-			// Headers of its own: what is set here is no business of whoever holds the command outside.
+			// Copy the headers, so that begin cannot change the sender's map.
 			headers := make(map[string]string, len(c.Metadata.Headers)+2)
 			maps.Copy(headers, c.Metadata.Headers)
 			c.Metadata.Headers = headers
@@ -34,22 +34,23 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 	}
 }
 
-// Authorize lets a command pass only if check returns nil. Its error comes back in a [*ForbiddenError]; nothing is
-// executed, and no key stored. That check could not be made is something else: an error of ctx, one that matches
-// [eventstore.ErrBusy], and one that [aggregate.Transient] marked come back as they are. check is called from many
-// goroutines. It is not asked about a command that is only to be ended ([Bus.End]), which whoever carries commands decides.
+// Authorize returns middleware that rejects a command if check returns an error. The error is wrapped in a
+// [*ForbiddenError]. The command is not executed, and its idempotency key stays unused.
+//
+// An error that means the check itself failed is returned unwrapped: a context error, [eventstore.ErrBusy], or an error
+// marked with [aggregate.Transient]. check must be safe for concurrent use. It is not called for [Bus.End].
 func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
-	mustHave(check != nil, "authorize", "check is nil: pass the function that says who may do what")
+	requireArg(check != nil, "authorize", "check is nil: pass a function that authorizes a command")
 	return func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
-			if c.ending() {
+			if c.isEnding() {
 				return next(ctx, c)
 			}
 			err := check(ctx, c)
 			switch {
 			case err == nil:
 				return next(ctx, c)
-			case transient(err) || errors.Is(err, ErrForbidden):
+			case isTransient(err) || errors.Is(err, ErrForbidden):
 				return Reply{}, err
 			}
 			return Reply{}, &ForbiddenError{Type: c.Type, ID: c.ID, Actor: c.Metadata.Actor, Tenant: c.Metadata.Tenant, Err: err}
@@ -57,15 +58,16 @@ func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 	}
 }
 
-// Validate asks payloads that have a method Validate() error, on the value or on its pointer, whether they can be right
-// at all. Their error comes back in an [*InvalidCommandError]; nothing is executed, and no key stored.
+// Validate returns middleware that calls the payload's method Validate() error, if it has one. The receiver may be a
+// value or a pointer. An error is wrapped in an [*InvalidCommandError]. The command is then not executed, and its
+// idempotency key stays unused.
 func Validate() Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
-			if c.run == nil || c.run.ending {
+			if c.state == nil || c.state.ending {
 				return next(ctx, c)
 			}
-			if err := c.run.route.validate(c.Payload); err != nil {
+			if err := c.state.route.validate(c.Payload); err != nil {
 				return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}
 			}
 			return next(ctx, c)
@@ -73,8 +75,9 @@ func Validate() Middleware {
 	}
 }
 
-func mustHave(given bool, middleware, fault string) {
-	if !given {
-		panic("bus: " + middleware + ": " + fault)
+// requireArg panics if a middleware was given an invalid argument.
+func requireArg(ok bool, middleware, problem string) {
+	if !ok {
+		panic("bus: " + middleware + ": " + problem)
 	}
 }

@@ -19,16 +19,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// documented is the middleware in the order that the package documents.
-func documented(s *memory.Store) []bus.Middleware {
+// allMiddleware returns all middleware in the documented order.
+func allMiddleware(s *memory.Store) []bus.Middleware {
 	gate, err := admission.New(admission.Config{})
 	if err != nil {
 		panic(err)
 	}
-	return inOrder(s, gate, slog.New(slog.DiscardHandler))
+	return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler))
 }
 
-func inOrder(s *memory.Store, gate *admission.Gate, logger *slog.Logger) []bus.Middleware {
+func allMiddlewareWith(s *memory.Store, gate *admission.Gate, logger *slog.Logger) []bus.Middleware {
 	return []bus.Middleware{
 		bus.Log(logger),
 		bus.Trace(func(ctx context.Context, _ *bus.Command) (context.Context, func(error)) { return ctx, nil }),
@@ -47,14 +47,14 @@ func inOrder(s *memory.Store, gate *admission.Gate, logger *slog.Logger) []bus.M
 
 var errStranger = errors.New("a stranger")
 
-func TestWhatIsTurnedAwayLeavesNoKey(t *testing.T) {
+func TestRejectedCommandLeavesKeyUnused(t *testing.T) {
 	gate, err := admission.New(admission.Config{Queue: 1, MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, MaxWaitNormal: time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var logged bytes.Buffer
-	w := newWorld(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(s *store) []bus.Middleware {
-		return inOrder(s, gate, slog.New(slog.DiscardHandler))
+	f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(s *store) []bus.Middleware {
+		return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler))
 	})
 	key := []bus.SendOption{bus.WithKey("k"), bus.InScope("s")}
 	full := func(t *testing.T) {
@@ -81,7 +81,7 @@ func TestWhatIsTurnedAwayLeavesNoKey(t *testing.T) {
 			return errors.As(err, &invalid) && invalid.Type == "till.pay-out" && errors.Is(err, bus.ErrInvalidCommand) && errors.Is(err, errNegative)
 		}},
 		{"shed", full, payIn{"1", 1}, nil, func(err error) bool { return errors.Is(err, admission.ErrOverloaded) }},
-		{"unauthorised although there is no room", full, payIn{"1", 1}, []bus.SendOption{bus.WithMetadata(eventstore.Metadata{Actor: "mallory"})},
+		{"unauthorised under overload", full, payIn{"1", 1}, []bus.SendOption{bus.WithMetadata(eventstore.Metadata{Actor: "mallory"})},
 			func(err error) bool { return errors.Is(err, bus.ErrForbidden) }},
 		{"panicking", nil, anything{Secret: "hunter2"}, nil, func(err error) bool {
 			var panicked *bus.PanicError
@@ -93,40 +93,40 @@ func TestWhatIsTurnedAwayLeavesNoKey(t *testing.T) {
 			if tc.before != nil {
 				tc.before(t)
 			}
-			w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
-				_, err := w.tills.Handle(ctx, "1", func(till) ([]event, error) { panic("ouch") })
+			f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+				_, err := f.tills.Handle(ctx, "1", func(till) ([]event, error) { panic("ouch") })
 				return bus.Reply{}, err
 			}
-			reply, err := w.Send(t.Context(), tc.payload, append(tc.opts, key...)...)
+			reply, err := f.Send(t.Context(), tc.payload, append(tc.opts, key...)...)
 			if !tc.check(err) || reply.Version != 0 || reply.Refused || !reply.Token.IsZero() {
-				t.Fatalf("got %+v, %v", reply, err)
+				t.Fatalf("got %+v, %v; want the error of the test case and an empty reply", reply, err)
 			}
-			if n := len(events(t, w.store, "1")); n != 0 {
-				t.Fatalf("%d events", n)
+			if n := len(events(t, f.store, "1")); n != 0 {
+				t.Fatalf("got %d events, want 0", n)
 			}
-			wantNoKey(t, w.store, "s", "k")
+			wantNoKey(t, f.store, "s", "k")
 		})
 	}
 	if text := logged.String(); !strings.Contains(text, "panic=string ") || strings.Contains(text, "ouch") || !strings.Contains(text, "middleware_test.go") || strings.Contains(text, "hunter2") {
-		t.Fatalf("the log of the bus: %s", text)
+		t.Fatalf("got log %s, want the panic's type and stack, without its value or the payload", text)
 	}
-	// The bus goes on, and the key is free.
-	if reply, err := w.Send(t.Context(), payIn{"1", 1}, key...); err != nil || reply.Version != 1 {
-		t.Fatalf("got %+v, %v", reply, err)
+	// The bus still works, and the key is unused.
+	if reply, err := f.Send(t.Context(), payIn{"1", 1}, key...); err != nil || reply.Version != 1 {
+		t.Fatalf("got %+v, %v; want version 1", reply, err)
 	}
 }
 
-// leak is a value of a panic that holds what was sent.
+// leak is a panic value that contains the payload.
 type leak struct{ payIn }
 
 func (l leak) Error() string { return fmt.Sprint("no more than ", l.Cents) }
 
 func pay(till string, cents int64) { panic(leak{payIn{till, cents}}) }
 
-// Whatever is passed to panic may hold what was sent; what the runtime passes does not.
-func TestWhatIsLoggedOfAPanic(t *testing.T) {
+// A panic value may contain the payload, so only its type is logged. Runtime errors are logged with their text.
+func TestPanicLogOmitsValue(t *testing.T) {
 	var logged bytes.Buffer
-	w := newWorld(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, bare)
+	f := newFixture(t, bus.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, noMiddleware)
 	for want, boom := range map[string]func(anything){
 		"panic=string ":              func(c anything) { panic("cannot pay " + c.Secret) },
 		"panic=*errors.errorString ": func(c anything) { panic(errors.New(c.Secret)) },
@@ -142,14 +142,14 @@ func TestWhatIsLoggedOfAPanic(t *testing.T) {
 		"panic=\"*runtime.PanicNilError: ": func(anything) { panic(nil) },
 	} {
 		logged.Reset()
-		w.handle = func(_ context.Context, c anything) (bus.Reply, error) {
+		f.handle = func(_ context.Context, c anything) (bus.Reply, error) {
 			boom(c)
 			return bus.Reply{}, nil
 		}
-		_, err := w.Send(t.Context(), anything{Secret: "hunter2"})
+		_, err := f.Send(t.Context(), anything{Secret: "hunter2"})
 		var panicked *bus.PanicError
 		if !errors.As(err, &panicked) || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: %v", want, err)
+			t.Errorf("%s: got %v, want a PanicError without the payload", want, err)
 		}
 		if text := logged.String(); !strings.Contains(text, want) || !strings.Contains(text, "middleware_test.go") ||
 			strings.Contains(text, "hunter2") || strings.Contains(text, "987654321") || strings.Contains(text, "0x") {
@@ -160,35 +160,35 @@ func TestWhatIsLoggedOfAPanic(t *testing.T) {
 
 func TestPanicsOfMiddlewareAndPayloads(t *testing.T) {
 	var logged, traced bytes.Buffer
-	w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware {
+	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
 		return []bus.Middleware{
 			bus.Log(slog.New(slog.NewTextHandler(&logged, nil))),
 			bus.Trace(func(ctx context.Context, _ *bus.Command) (context.Context, func(error)) {
-				return ctx, func(err error) { traced.WriteString(text(err)) }
+				return ctx, func(err error) { traced.WriteString(errorText(err)) }
 			}),
 			func(bus.Handler) bus.Handler {
 				return func(context.Context, *bus.Command) (bus.Reply, error) { panic(errStranger) }
 			},
 		}
 	})
-	_, err := w.Send(t.Context(), payIn{}, bus.WithID(id(3)))
+	_, err := f.Send(t.Context(), payIn{}, bus.WithID(id(3)))
 	var panicked *bus.PanicError
 	if !strings.Contains(logged.String(), "outcome=panicked") || !strings.Contains(traced.String(), "panicked") {
-		t.Fatalf("those around a panic saw %s, %s", logged.String(), traced.String())
+		t.Fatalf("got log %s and trace %s, want the panic in both", logged.String(), traced.String())
 	}
 	if !errors.As(err, &panicked) || panicked.Value != error(errStranger) || panicked.ID != id(3) || errors.Is(err, errStranger) {
-		t.Fatalf("got %v", err)
+		t.Fatalf("got %v, want a PanicError that holds the value but does not wrap it", err)
 	}
-	bus.Handle(w.Bus, bus.TypeOf[probe]("test.probe", bus.Target(func(probe) string { panic("target") })), handler)
-	if _, err := w.Encode(probe{}); !errors.As(err, &panicked) {
-		t.Fatalf("got %v", err)
+	bus.Handle(f.Bus, bus.TypeOf[probe]("test.probe", bus.Target(func(probe) string { panic("target") })), noopHandler)
+	if _, err := f.Encode(probe{}); !errors.As(err, &panicked) {
+		t.Fatalf("Encode: got %v, want a PanicError", err)
 	}
-	if _, err := w.Send(t.Context(), probe{}); !errors.As(err, &panicked) {
-		t.Fatalf("got %v", err)
+	if _, err := f.Send(t.Context(), probe{}); !errors.As(err, &panicked) {
+		t.Fatalf("Send: got %v, want a PanicError", err)
 	}
 }
 
-func TestMiddlewareRunsFromTheFirstToTheLast(t *testing.T) {
+func TestMiddlewareOrder(t *testing.T) {
 	var order []string
 	note := func(name string) bus.Middleware {
 		return func(next bus.Handler) bus.Handler {
@@ -198,22 +198,22 @@ func TestMiddlewareRunsFromTheFirstToTheLast(t *testing.T) {
 			}
 		}
 	}
-	w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{note("a"), note("b"), note("c")} })
-	if _, err := w.Send(t.Context(), payIn{}); err != nil {
+	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{note("a"), note("b"), note("c")} })
+	if _, err := f.Send(t.Context(), payIn{}); err != nil {
 		t.Log(err)
 	}
 	if got := strings.Join(order, ""); got != "abc" {
-		t.Fatalf("order %s", got)
+		t.Fatalf("got order %s, want abc", got)
 	}
 }
 
-func TestAuthorizeTellsARefusalFromAFailure(t *testing.T) {
+func TestAuthorizeReturnsCheckFailuresUnwrapped(t *testing.T) {
 	for _, failure := range []error{eventstore.ErrBusy, context.DeadlineExceeded, &bus.ForbiddenError{Type: "x"}, aggregate.Transient(errStranger)} {
-		w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware {
+		f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
 			return []bus.Middleware{bus.Authorize(func(context.Context, *bus.Command) error { return failure })}
 		})
-		if _, err := w.Send(t.Context(), payIn{}); err != failure {
-			t.Fatalf("got %v, want %v as it is", err, failure)
+		if _, err := f.Send(t.Context(), payIn{}); err != failure {
+			t.Fatalf("got %v, want %v unwrapped", err, failure)
 		}
 	}
 }
@@ -222,48 +222,48 @@ type pointerValidated struct{ Cents int64 }
 
 func (c *pointerValidated) Validate() error { return errNegative }
 
-func TestValidateOnThePointer(t *testing.T) {
-	w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
-	bus.Handle(w.Bus, bus.TypeOf[pointerValidated]("test.pointer"), handler)
-	_, err := w.Send(t.Context(), pointerValidated{})
+func TestValidateWithPointerReceiver(t *testing.T) {
+	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Validate()} })
+	bus.Handle(f.Bus, bus.TypeOf[pointerValidated]("test.pointer"), noopHandler)
+	_, err := f.Send(t.Context(), pointerValidated{})
 	wantError(t, err, errNegative)
-	if _, err := w.Send(t.Context(), payIn{"1", -1}); err != nil {
+	if _, err := f.Send(t.Context(), payIn{"1", -1}); err != nil {
 		t.Fatalf("a payload without Validate was refused: %v", err)
 	}
 }
 
-// Commands within a command that was let in do not queue behind it.
-func TestAdmitOnce(t *testing.T) {
+// A nested command skips the gate. Otherwise it would wait for the slot that the outer command holds.
+func TestAdmitSkipsAdmittedContexts(t *testing.T) {
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Admit(gate)} })
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware { return []bus.Middleware{bus.Admit(gate)} })
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		if s := gate.Stats(); s.Running != 1 {
-			t.Errorf("while it runs: %+v", s)
+			t.Errorf("in the handler: got %+v, want 1 running", s)
 		}
-		return w.Send(ctx, payIn{"1", 1})
+		return f.Send(ctx, payIn{"1", 1})
 	}
-	if _, err := w.Send(t.Context(), anything{}); err != nil {
+	if _, err := f.Send(t.Context(), anything{}); err != nil {
 		t.Fatal(err)
 	}
 	if s := gate.Stats(); s.Running != 0 {
-		t.Fatalf("a place was not given back: %+v", s)
+		t.Fatalf("after the command: got %+v, want 0 running", s)
 	}
-	w.handle = func(context.Context, anything) (bus.Reply, error) {
+	f.handle = func(context.Context, anything) (bus.Reply, error) {
 		if s := gate.Stats(); s.Running != 0 {
-			t.Errorf("asked again: %+v", s)
+			t.Errorf("under Admitted: got %+v, want 0 running", s)
 		}
 		return bus.Reply{}, nil
 	}
-	if _, err := w.Send(bus.Admitted(t.Context()), anything{}); err != nil {
+	if _, err := f.Send(bus.Admitted(t.Context()), anything{}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// What is late is not sent away: it is stored that it never runs.
-func TestAdmitLetsThroughWhatIsLate(t *testing.T) {
+// A late command skips a full gate, so that its expiry is stored.
+func TestAdmitSkipsLateCommands(t *testing.T) {
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, MaxWaitNormal: time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
@@ -273,49 +273,49 @@ func TestAdmitLetsThroughWhatIsLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pass.Done(nil)
-	w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware { return inOrder(s, gate, slog.New(slog.DiscardHandler)) })
-	_, err = w.Send(t.Context(), payIn{"1", 1}, bus.WithDeadline(noon))
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
+	_, err = f.Send(t.Context(), payIn{"1", 1}, bus.WithDeadline(noon))
 	wantError(t, err, bus.ErrExpired)
 }
 
 func TestTrace(t *testing.T) {
 	type span struct{}
 	var ended []error
-	w := newWorld(t, bus.Config{}, func(*store) []bus.Middleware {
+	f := newFixture(t, bus.Config{}, func(*store) []bus.Middleware {
 		return []bus.Middleware{bus.Trace(func(ctx context.Context, c *bus.Command) (context.Context, func(error)) {
 			c.Metadata.Headers[eventstore.HeaderTraceparent] = "child of " + c.Metadata.Headers[eventstore.HeaderTraceparent]
 			return context.WithValue(ctx, span{}, true), func(err error) { ended = append(ended, err) }
 		})}
 	})
 	headers := map[string]string{eventstore.HeaderTraceparent: "root"}
-	c, err := w.Encode(payIn{"1", 1}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
+	c, err := f.Encode(payIn{"1", 1}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Dispatch(t.Context(), c); err != nil {
+	if _, err := f.Dispatch(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	if got := events(t, w.store, "1")[0].Metadata.Headers[eventstore.HeaderTraceparent]; got != "child of root" {
-		t.Fatalf("the event's trace is %q", got)
+	if got := events(t, f.store, "1")[0].Metadata.Headers[eventstore.HeaderTraceparent]; got != "child of root" {
+		t.Fatalf("got traceparent %q, want the value that begin set", got)
 	}
 	if headers[eventstore.HeaderTraceparent] != "root" || c.Metadata.Headers[eventstore.HeaderTraceparent] != "root" {
 		t.Fatal("the sender's headers were changed")
 	}
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		if ctx.Value(span{}) == nil {
-			t.Error("the handler is not under the span")
+			t.Error("the handler's context lacks the span")
 		}
 		return bus.Reply{}, errStranger
 	}
-	if _, err := w.Send(t.Context(), anything{}); err != errStranger {
+	if _, err := f.Send(t.Context(), anything{}); err != errStranger {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]string{"", "a stranger"}, []string{text(ended[0]), text(ended[1])}); diff != "" {
+	if diff := cmp.Diff([]string{"", "a stranger"}, []string{errorText(ended[0]), errorText(ended[1])}); diff != "" {
 		t.Fatal(diff)
 	}
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}

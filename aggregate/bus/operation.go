@@ -12,26 +12,26 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// OperationState says how far a command is that is carried out apart from its sender.
+// OperationState is the state of an asynchronous command.
 type OperationState string
 
-// The states of an operation. The last four are ends: nothing changes after them.
+// The states of an operation. The last four are final.
 const (
-	// OperationAccepted: it is stored, and will be carried out.
+	// OperationAccepted means that the command is stored and waits to be executed.
 	OperationAccepted OperationState = "accepted"
-	// OperationRunning: a handler has begun.
+	// OperationRunning means that the handler has started.
 	OperationRunning OperationState = "running"
-	// OperationDone: it was carried out.
+	// OperationDone means that the command succeeded.
 	OperationDone OperationState = "done"
-	// OperationRefused: a rule refused it, for good; nothing was written.
+	// OperationRefused means that a business rule refused the command. Nothing was written.
 	OperationRefused OperationState = "refused"
-	// OperationExpired: its deadline passed before it could begin; it never ran.
+	// OperationExpired means that the deadline passed before the command started. It never ran.
 	OperationExpired OperationState = "expired"
-	// OperationFailed: it could not be carried out, and is not tried again.
+	// OperationFailed means that the command failed and will not be retried.
 	OperationFailed OperationState = "failed"
 )
 
-// Finished reports whether the state is an end.
+// Finished reports whether the state is final.
 func (s OperationState) Finished() bool {
 	switch s {
 	case OperationDone, OperationRefused, OperationExpired, OperationFailed:
@@ -40,65 +40,68 @@ func (s OperationState) Finished() bool {
 	return false
 }
 
-// Operation is what is known of a command that is carried out apart from its sender.
+// Operation is the status of an asynchronous command.
 type Operation struct {
-	// ID names the operation within its Scope: it is the id of the command that was accepted first under its key.
+	// ID identifies the operation within its Scope. It is the ID of the first command accepted under the idempotency
+	// key.
 	ID uuid.UUID
-	// Scope says whose operation it is, Type is the command's wire name.
+	// Scope is the command's scope, and Type is its wire name.
 	Scope, Type string
 	State       OperationState
-	// Progress is a fraction from 0 to 1, Note what a person may read about it. Both come from the handler.
+	// Progress is a fraction from 0 to 1, and Note describes it for users. The handler reports both.
 	Progress float64
 	Note     string
-	// Code names the rule that refused the command, or the fault, for programs; Reason is its text, for people.
+	// Code is the machine-readable cause of a refusal or failure, and Reason is the human-readable one.
 	Code, Reason string
-	// Result is what the command returned, encoded as ContentType says.
+	// Result is the handler's result, encoded with the codec that ContentType names.
 	Result      []byte
 	ContentType string
-	// Stream is the stream that the command was about, Version its version afterwards. Zero when unknown.
+	// Stream is the stream that the command addressed, and Version is its version after the command. Both are zero if
+	// unknown.
 	Stream  eventstore.StreamID
 	Version eventstore.Version
-	// Token is what a reader waits for to see the command's events.
+	// Token is a consistency token. A read that waits for it sees the command's events.
 	Token eventstore.Token
-	// Revision rises with each change of the operation, from 1.
+	// Revision starts at 1 and increases with each change of the operation.
 	Revision int64
-	// AcceptedAt, StartedAt, ChangedAt and FinishedAt are zero until then.
+	// Each of these times is zero until the operation reaches that point.
 	AcceptedAt, StartedAt, ChangedAt, FinishedAt time.Time
-	// Deadline is the time from which on the command does not begin any more; zero: none.
+	// Deadline is the time at which the command expires if it has not started. Zero means no deadline.
 	Deadline time.Time
 }
 
-// Finished reports whether the operation has come to an end.
+// Finished reports whether the operation is in a final state.
 func (o Operation) Finished() bool { return o.State.Finished() }
 
-// Operations accepts commands and tells what has become of them. It is safe for concurrent use.
+// Operations queues asynchronous commands and reports their status. An App's Queue method returns an implementation.
+// Implementations must be safe for concurrent use.
 type Operations interface {
-	// Enqueue stores the command, durably, and returns the id under which its operation is found. A command whose id, or
-	// whose scope and key, is known already is not stored again: the id is that of the first. The command needs its Data;
-	// [Bus.Prepare] makes it.
+	// Enqueue stores the command durably and returns the ID of its operation. The command must have Data; see
+	// [Bus.Prepare]. If a command with the same ID, or the same scope and key, is already stored, Enqueue returns that
+	// command's ID and stores nothing.
 	Enqueue(ctx context.Context, c Command) (uuid.UUID, error)
-	// Operation returns the operation as it is now. One that is not there, was removed, or belongs to another scope is a
-	// [*NoOperationError]. A command that did not come by Enqueue, but in a transaction of its sender's, may have none before
-	// its end.
+	// Operation returns the current status of an operation. It returns a [*NoOperationError] if the operation does not
+	// exist, was removed, or belongs to another scope. A command that was enqueued in the sender's own transaction,
+	// instead of with Enqueue, may have no operation until it finishes.
 	Operation(ctx context.Context, scope string, id uuid.UUID) (Operation, error)
-	// Watch yields the operation as it is now and after each change, and ends after the state that is an end. Changes in
-	// quick succession may come as one. An error is the last thing that it yields.
+	// Watch yields the current status and then each change, and stops when the operation finishes. Rapid changes may be
+	// merged. The sequence ends after an error.
 	Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2[Operation, error]
 }
 
-// ErrNoOperation: there is no such operation. Details are in [*NoOperationError].
+// ErrNoOperation means that an operation was not found. See [NoOperationError].
 var ErrNoOperation = errors.New("bus: no such operation")
 
-// NoOperationError names an operation that was asked for. It matches [ErrNoOperation].
+// NoOperationError reports an operation that was not found. It matches [ErrNoOperation].
 type NoOperationError struct {
 	Scope string
 	ID    uuid.UUID
 }
 
-// Error names the operation, and what may be the reason.
+// Error names the operation and the likely causes.
 func (e *NoOperationError) Error() string {
-	return fmt.Sprintf("bus: operation %s of scope %q is not known: it may have another scope, or have been removed after its end; "+
-		"a command that was sent in a transaction (commands.Enqueue) without a key has an operation only from its end on", e.ID, e.Scope)
+	return fmt.Sprintf("bus: operation %s of scope %q was not found: it may have another scope, or have been removed after it finished; "+
+		"a command that was sent in a transaction (commands.Enqueue) without a key has no operation until it finishes", e.ID, e.Scope)
 }
 
 // Is matches [ErrNoOperation].

@@ -7,8 +7,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// guard makes an error of a panic.
-func (b *Bus) guard(ctx context.Context, c *Command, err *error) {
+// recoverPanic, when deferred, logs a panic and stores a PanicError in *err.
+func (b *Bus) recoverPanic(ctx context.Context, c *Command, err *error) {
 	value := recover()
 	if value == nil {
 		return

@@ -8,38 +8,38 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// checkPayload refuses payloads of which the codec would carry only a part. The codecs of eventstore look at the whole
-// type before they encode a value, so a nil pointer brings up every fault; a field that a tag keeps out is none to them,
-// as it may be in an event. A codec of the user's own answers for itself.
+// checkPayload returns an error if codec would lose part of a C. It does not check custom codecs.
 func checkPayload[C any](codec eventstore.Codec) error {
-	tag, own := "msgpack", roundtrip.WriteMsgpack
+	tag, marshalers := "msgpack", roundtrip.WriteMsgpack
 	switch codec {
 	case eventstore.Msgpack:
 	case eventstore.MsgpackJSONTags:
-		if err := checkExcluded[C](tag, own); err != nil {
+		if err := checkExcluded[C](tag, marshalers); err != nil {
 			return err
 		}
 		tag = "json"
 	case eventstore.JSON:
-		tag, own = "json", roundtrip.WriteJSON
+		tag, marshalers = "json", roundtrip.WriteJSON
 	default:
 		return nil
 	}
+	// The built-in codecs check the whole type before they encode, so a nil pointer reveals every unsupported field.
+	// They accept fields tagged "-", which events may have, so checkExcluded looks for those.
 	if _, err := codec.Marshal(new(*C)); err != nil {
 		return err
 	}
-	return checkExcluded[C](tag, own)
+	return checkExcluded[C](tag, marshalers)
 }
 
-func checkExcluded[C any](tag string, own roundtrip.Methods) error {
-	excluded := roundtrip.Excluded(reflect.TypeFor[C](), tag, own)
+func checkExcluded[C any](tag string, marshalers roundtrip.Methods) error {
+	excluded := roundtrip.Excluded(reflect.TypeFor[C](), tag, marshalers)
 	if len(excluded) == 0 {
 		return nil
 	}
-	remedy := "give it a name in the tag, or take it out of the command"
+	remedy := "name the field in the tag, or remove it from the command"
 	if tag == "json" {
-		remedy = "give it a name in the tag, or leave EncodedAs away (bodies of HTTP are JSON all the same)"
+		remedy = "name the field in the tag, or remove EncodedAs (HTTP bodies are JSON without it too)"
 	}
-	return fmt.Errorf("field %s: its tag `%s:\"-\"` keeps it from being stored, sent and compared when a key comes again: %s",
+	return fmt.Errorf("field %s: its tag `%s:\"-\"` excludes it from storage and from the comparison of repeated requests: %s",
 		excluded[0].Path, tag, remedy)
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A reply has the code of a refusal that is stored under the key, at the first call as at a repeat.
-func TestTheCodeOfARefusalIsToldTheSameTwice(t *testing.T) {
+// The reply has the code of a stored refusal, both on the first call and on a repeat.
+func TestRepeatKeepsRefusalCode(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
-	tired, odd := errors.New("tired"), errors.New("nobody declared this")
+	tired, undeclared := errors.New("tired"), errors.New("undeclared refusal")
 	b := bus.New(bus.Config{}, bus.Idempotent(store))
 	for name, withoutKey := range map[string]bool{"till.pay-out": false, "till.pay-in": true} {
 		handle := func(ctx context.Context, cents int64) (bus.Reply, error) {
-			refusal := map[int64]error{1: tired, 2: odd, 3: nil}[cents]
+			refusal := map[int64]error{1: tired, 2: undeclared, 3: nil}[cents]
 			_, err := aggregate.Transact(ctx, store, func(*aggregate.Work) error { return refusal }, aggregate.Refuses("tired", tired))
 			if err != nil {
 				err = fmt.Errorf("pay: %w", err)
@@ -47,35 +47,35 @@ func TestTheCodeOfARefusalIsToldTheSameTwice(t *testing.T) {
 		for i := range 2 {
 			reply, err := b.Send(t.Context(), c.payload, bus.WithKey(c.key))
 			if (err != nil) != c.refused || reply.Code != c.code || reply.Refused != c.refused || reply.Stored != c.stored {
-				t.Errorf("%+v, call %d: %+v, %v", c.payload, i+1, reply, err)
+				t.Errorf("%+v, call %d: got %+v, %v; want the Code, Refused and Stored of the test case", c.payload, i+1, reply, err)
 			}
 		}
 	}
 }
 
-// A refusal that is stored under the key is one at the first call, too, although the handler did not say so.
-func TestARefusalOfAWorkIsToldTheSameTwice(t *testing.T) {
+// A stored refusal sets Refused on the first call too, even if the handler does not set it.
+func TestTransactRepeatsStoredRefusal(t *testing.T) {
 	t.Parallel()
 	store := memory.New(memory.Config{})
-	odd := errors.New("nobody declared this")
+	undeclared := errors.New("undeclared refusal")
 	b := bus.New(bus.Config{}, bus.Idempotent(store))
 	bus.Handle(b, bus.TypeOf[payOut]("till.pay_out"), func(ctx context.Context, c payOut) (bus.Reply, error) {
 		_, err := aggregate.Transact(ctx, store, func(*aggregate.Work) error {
 			if c.Cents > 100 {
-				return aggregate.Transient(odd)
+				return aggregate.Transient(undeclared)
 			}
-			return odd
+			return undeclared
 		})
 		return bus.Reply{}, err
 	})
 	for i := range 2 {
 		reply, err := b.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k"))
-		if err == nil || err.Error() != odd.Error() || !reply.Refused || reply.Repeated != (i == 1) || bus.StateOf(reply, err) != bus.OperationRefused {
-			t.Errorf("call %d: %+v, %v", i+1, reply, err)
+		if err == nil || err.Error() != undeclared.Error() || !reply.Refused || reply.Repeated != (i == 1) || bus.StateOf(reply, err) != bus.OperationRefused {
+			t.Errorf("refusal, call %d: got %+v, %v; want refused, and repeated on call 2", i+1, reply, err)
 		}
 		reply, err = b.Send(t.Context(), payOut{"1", 101}, bus.WithKey("l"))
 		if err == nil || reply.Refused || reply.Repeated || bus.StateOf(reply, err) != bus.OperationFailed {
-			t.Errorf("passing, call %d: %+v, %v", i+1, reply, err)
+			t.Errorf("transient error, call %d: got %+v, %v; want a failure", i+1, reply, err)
 		}
 	}
 }

@@ -9,32 +9,32 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Retry runs a command again, as often as r says, after a conflict or a busy database ([eventstore.IsRetryable]), and
-// after an append without an answer ([eventstore.ErrUnconfirmed]) if [Idempotent] stands behind it: without a key the
-// command might take effect twice, so that error comes back at once.
+// Retry returns middleware that retries a command after a conflict or a busy database; see [eventstore.IsRetryable]. It
+// also retries after [eventstore.ErrUnconfirmed], but only if [Idempotent] follows it in the chain. Without an
+// idempotency key, the command might take effect twice.
 //
-// Repositories try again themselves, which is quicker. Retry is for handlers that do not use one, and for storms that
-// outlast a repository's patience; each of its runs has all of the repository's attempts.
-func Retry(r aggregate.Retry) Middleware {
-	r = r.WithDefaults()
+// Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
+// outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
+func Retry(policy aggregate.Retry) Middleware {
+	policy = policy.WithDefaults()
 	return func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			for attempt := 1; ; attempt++ {
 				reply, err := next(ctx, c)
-				if err == nil || reply.Refused || !again(c, err) || attempt > r.Retries {
+				if err == nil || reply.Refused || !shouldRetry(c, err) || attempt > policy.Retries {
 					return reply, err
 				}
-				if waited := r.Wait(ctx, attempt); waited != nil {
-					return reply, fmt.Errorf("bus: command %s: %w after %d runs, the last: %w", name(c.Type, c.ID), waited, attempt, err)
+				if waitErr := policy.Wait(ctx, attempt); waitErr != nil {
+					return reply, fmt.Errorf("bus: command %s: %w after %d runs; last error: %w", commandLabel(c.Type, c.ID), waitErr, attempt, err)
 				}
 			}
 		}
 	}
 }
 
-func again(c *Command, err error) bool {
+func shouldRetry(c *Command, err error) bool {
 	if errors.Is(err, eventstore.ErrUnconfirmed) {
-		return c.run != nil && c.run.keyed
+		return c.state != nil && c.state.keyed
 	}
 	return eventstore.IsRetryable(err)
 }

@@ -14,16 +14,16 @@ func wantRepeated(t *testing.T, want bool) func(bus.Reply, error) {
 	return func(reply bus.Reply, err error) {
 		t.Helper()
 		if err != nil || reply.Repeated != want {
-			t.Errorf("Repeated is %v, want %v; error: %v", reply.Repeated, want, err)
+			t.Errorf("got Repeated %v, want %v; error: %v", reply.Repeated, want, err)
 		}
 	}
 }
 
 func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, bus.Config{}, bare)
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	send := func(key string, cents int64) (bus.Reply, error) {
-		return w.Send(aggregate.ContextWithIdempotencyKey(t.Context(), key), payIn{"a", cents})
+		return f.Send(aggregate.ContextWithIdempotencyKey(t.Context(), key), payIn{"a", cents})
 	}
 	wantRepeated(t, false)(send("k", 100))
 	wantRepeated(t, true)(send("k", 100))
@@ -31,7 +31,7 @@ func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
 	wantError(t, err, eventstore.ErrReusedKey)
 
 	// Earlier releases stored such a key without a request.
-	if _, err := w.tills.Handle(t.Context(), "a", payIn{"a", 100}.Decide, aggregate.WithIdempotencyKey("old")); err != nil {
+	if _, err := f.tills.Handle(t.Context(), "a", payIn{"a", 100}.Decide, aggregate.WithIdempotencyKey("old")); err != nil {
 		t.Fatal(err)
 	}
 	wantRepeated(t, true)(send("old", 100))
@@ -39,27 +39,27 @@ func TestContextKeyIsComparedWithTheCommand(t *testing.T) {
 
 func TestKeyPassedOnByAHandler(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, bus.Config{}, bare)
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	derived := ""
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
 		c, _ := bus.CommandFrom(ctx)
-		result, err := w.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, cmp.Or(derived, c.Key)), "a", payIn{Cents: 1}.Decide)
+		result, err := f.tills.Handle(aggregate.ContextWithIdempotencyKey(ctx, cmp.Or(derived, c.Key)), "a", payIn{Cents: 1}.Decide)
 		return bus.Reply{Repeated: result.Repeated}, err
 	}
-	wantRepeated(t, false)(w.Send(t.Context(), anything{"100"}, bus.WithKey("k")))
-	_, err := w.Send(t.Context(), anything{"99900"}, bus.WithKey("k"))
+	wantRepeated(t, false)(f.Send(t.Context(), anything{"100"}, bus.WithKey("k")))
+	_, err := f.Send(t.Context(), anything{"99900"}, bus.WithKey("k"))
 	wantError(t, err, eventstore.ErrReusedKey)
 
 	derived = "welcome bonus" // shared by different commands on purpose
-	wantRepeated(t, false)(w.Send(t.Context(), anything{"sign up"}))
-	wantRepeated(t, true)(w.Send(t.Context(), anything{"first order"}))
+	wantRepeated(t, false)(f.Send(t.Context(), anything{"sign up"}))
+	wantRepeated(t, true)(f.Send(t.Context(), anything{"first order"}))
 }
 
 func TestKeyIsComparedWithTheAddress(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, bus.Config{}, idempotent)
+	f := newFixture(t, bus.Config{}, idempotent)
 	send := func(key, to string) (bus.Reply, error) {
-		return w.Send(t.Context(), anything{}, bus.WithKey(key), bus.To(to))
+		return f.Send(t.Context(), anything{}, bus.WithKey(key), bus.To(to))
 	}
 	wantRepeated(t, false)(send("k", "ada"))
 	wantRepeated(t, true)(send("k", "ada"))
@@ -67,12 +67,12 @@ func TestKeyIsComparedWithTheAddress(t *testing.T) {
 	wantError(t, err, eventstore.ErrReusedKey)
 
 	// Earlier releases stored type and data only.
-	c, err := w.Encode(anything{})
+	c, err := f.Encode(anything{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	old := aggregate.WithIdempotencyKey("old", aggregate.ForRequest(append([]byte(c.Type+"\x00"), c.Data...)))
-	if _, err := w.tills.Handle(t.Context(), "any", payIn{Cents: 1}.Decide, old); err != nil {
+	if _, err := f.tills.Handle(t.Context(), "any", payIn{Cents: 1}.Decide, old); err != nil {
 		t.Fatal(err)
 	}
 	wantRepeated(t, true)(send("old", "ada"))

@@ -16,7 +16,7 @@ import (
 type (
 	withInterface struct{ Any any }
 	withHidden    struct{ hidden int }
-	withFloat     struct{ Wait chan int }
+	withChannel   struct{ Wait chan int }
 	withPath      struct {
 		ID    string `json:"-"`
 		Cents int
@@ -45,8 +45,8 @@ func (o ownJSON) MarshalJSON() ([]byte, error) { return json.Marshal(o.ID) }
 
 func (o *ownJSON) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &o.ID) }
 
-// What the codec of the type carries is all of a command; the tags of others do not matter.
-func TestFieldsLeftOut(t *testing.T) {
+// TypeOf ignores the tag "-" of other codecs, on unexported fields, and in types that marshal themselves.
+func TestTypeOfAllowsHarmlessExclusions(t *testing.T) {
 	_ = withMemo{cache: 1, next: nil}
 	bus.TypeOf[withMemo]("x", bus.EncodedAs(eventstore.JSON))
 	bus.TypeOf[withPath]("x")
@@ -54,15 +54,15 @@ func TestFieldsLeftOut(t *testing.T) {
 	bus.TypeOf[withSecret]("x", bus.EncodedAs(eventstore.JSON))
 }
 
-func handler[C any](context.Context, C) (bus.Reply, error) { return bus.Reply{}, nil }
+func noopHandler[C any](context.Context, C) (bus.Reply, error) { return bus.Reply{}, nil }
 
 func tillID(c payIn) string { return c.Till }
 
-// Mistakes stop a program before it takes commands, and say what to do.
-func TestMistakesAtSetUp(t *testing.T) {
+// Each configuration mistake panics with a message that names the problem or its remedy.
+func TestSetupMistakesPanic(t *testing.T) {
 	_ = withHidden{hidden: 1}
 	fresh := func() *bus.Bus { return bus.New(bus.Config{}) }
-	tills := newWorld(t, bus.Config{}, bare).tills
+	tills := newFixture(t, bus.Config{}, noMiddleware).tills
 	for name, tc := range map[string]struct {
 		do   func()
 		want string
@@ -77,32 +77,32 @@ func TestMistakesAtSetUp(t *testing.T) {
 		"interface":            {func() { bus.TypeOf[event]("x") }, "declare one"},
 		"field of any type":    {func() { bus.TypeOf[withInterface]("x") }, "field Any"},
 		"unexported field":     {func() { bus.TypeOf[withHidden]("x", bus.EncodedAs(eventstore.JSON)) }, "hidden"},
-		"channel":              {func() { bus.TypeOf[withFloat]("x") }, "field Wait"},
+		"channel":              {func() { bus.TypeOf[withChannel]("x") }, "field Wait"},
 		"field left out": {func() { bus.TypeOf[withPath]("x", bus.EncodedAs(eventstore.JSON)) },
-			"field withPath.ID: its tag `json:\"-\"` keeps it from being stored, sent and compared when a key comes again: give it a name in the tag, or leave EncodedAs away"},
+			"field withPath.ID: its tag `json:\"-\"` excludes it from storage and from the comparison of repeated requests: name the field in the tag, or remove EncodedAs"},
 		"field left out by msgpack": {func() { bus.TypeOf[withSecret]("x") }, "field withSecret.Note: its tag `msgpack:\"-\"`"},
 		"nested field left out":     {func() { bus.TypeOf[withNested]("x", bus.EncodedAs(eventstore.JSON)) }, "field withNested.Lines[][].ID"},
 		"embedded fields left out":  {func() { bus.TypeOf[withEmbed]("x", bus.EncodedAs(eventstore.JSON)) }, "field withEmbed.inner"},
 		"nil codec":                 {func() { bus.TypeOf[payIn]("x", bus.EncodedAs(nil)) }, "codec is nil"},
 		"nil target":                {func() { bus.TypeOf[payIn]("x", bus.Target[payIn](nil)) }, "Target has no function"},
-		"target of another":         {func() { bus.TypeOf[payIn]("x", bus.Target(func(payOut) string { return "" })) }, "bus_test.payOut"},
+		"target of another type":    {func() { bus.TypeOf[payIn]("x", bus.Target(func(payOut) string { return "" })) }, "bus_test.payOut"},
 		"nil middleware":            {func() { bus.New(bus.Config{}, nil) }, "middleware 1 is nil"},
 		"middleware that returns nil": {func() {
 			bus.New(bus.Config{}, func(bus.Handler) bus.Handler { return nil })
 		}, "returned a nil handler"},
 		"nil handler": {func() { bus.Handle[payIn](fresh(), payInType, nil) }, "handler is nil"},
-		"nil bus":     {func() { bus.Handle(nil, payInType, handler) }, "bus is nil"},
-		"no type":     {func() { bus.Handle(fresh(), bus.CommandType[payIn]{}, handler) }, "bus.TypeOf"},
+		"nil bus":     {func() { bus.Handle(nil, payInType, noopHandler) }, "bus is nil"},
+		"no type":     {func() { bus.Handle(fresh(), bus.CommandType[payIn]{}, noopHandler) }, "bus.TypeOf"},
 		"one name twice": {func() {
 			b := fresh()
-			bus.Handle(b, payInType, handler)
-			bus.Handle(b, bus.TypeOf[payOut]("till.pay-in"), handler)
-		}, "name has a handler already, for bus_test.payIn"},
+			bus.Handle(b, payInType, noopHandler)
+			bus.Handle(b, bus.TypeOf[payOut]("till.pay-in"), noopHandler)
+		}, "name already has a handler, for bus_test.payIn"},
 		"one Go type twice": {func() {
 			b := fresh()
-			bus.Handle(b, payInType, handler)
-			bus.Handle(b, bus.TypeOf[payIn]("till.other"), handler)
-		}, `Go type has a handler already, as "till.pay-in"`},
+			bus.Handle(b, payInType, noopHandler)
+			bus.Handle(b, bus.TypeOf[payIn]("till.other"), noopHandler)
+		}, `Go type already has a handler, as "till.pay-in"`},
 		"nil repository": {func() {
 			bus.HandleAggregate(fresh(), payInType, (*aggregate.Repository[till, event])(nil), tillID, payIn.Decide)
 		}, "repository is nil"},
@@ -118,7 +118,7 @@ func TestMistakesAtSetUp(t *testing.T) {
 			defer func() {
 				text := fmt.Sprint(recover())
 				if !strings.HasPrefix(text, "bus: ") || !strings.Contains(text, tc.want) {
-					t.Fatalf("panicked with %q, want a text about the bus with %q", text, tc.want)
+					t.Fatalf("got panic %q, want the package prefix and %q", text, tc.want)
 				}
 			}()
 			tc.do()
@@ -126,35 +126,35 @@ func TestMistakesAtSetUp(t *testing.T) {
 	}
 }
 
-func TestTargetOfTheTypeWins(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
+func TestTargetOptionOverridesStream(t *testing.T) {
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	type move struct{ From, To string }
-	bus.HandleAggregate(w.Bus, bus.TypeOf[move]("till.move", bus.Target(func(c move) string { return "all-moves" })), w.tills,
+	bus.HandleAggregate(f.Bus, bus.TypeOf[move]("till.move", bus.Target(func(c move) string { return "all-moves" })), f.tills,
 		func(c move) string { return c.From }, func(move, till) ([]event, error) { return nil, nil })
-	c, err := w.Encode(move{"1", "2"})
+	c, err := f.Encode(move{"1", "2"})
 	if err != nil || c.Target != "all-moves" {
-		t.Fatalf("target %q, %v", c.Target, err)
+		t.Fatalf("got target %q, %v; want all-moves", c.Target, err)
 	}
-	if c, err = w.Encode(anything{}); err != nil || c.Target != "" {
-		t.Fatalf("target %q, %v", c.Target, err)
+	if c, err = f.Encode(anything{}); err != nil || c.Target != "" {
+		t.Fatalf("got target %q, %v; want none", c.Target, err)
 	}
 }
 
 // Handlers may be added while commands are sent.
 func TestHandleWhileSending(t *testing.T) {
-	w := newWorld(t, bus.Config{}, bare)
+	f := newFixture(t, bus.Config{}, noMiddleware)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		bus.Handle(w.Bus, bus.TypeOf[probe]("test.probe"), handler)
+		bus.Handle(f.Bus, bus.TypeOf[probe]("test.probe"), noopHandler)
 	}()
 	for range 100 {
-		if _, err := w.Send(t.Context(), payIn{"1", 1}); err != nil {
+		if _, err := f.Send(t.Context(), payIn{"1", 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	<-done
-	if _, err := w.Send(t.Context(), probe{}); err != nil {
+	if _, err := f.Send(t.Context(), probe{}); err != nil {
 		t.Fatal(err)
 	}
 }

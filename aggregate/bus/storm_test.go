@@ -13,21 +13,22 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// Many senders, each command sent several times at once: each takes effect once, and all of its senders get one answer.
-func TestStormOnFewKeys(t *testing.T) {
+// Several senders send each command concurrently. Each command takes effect once, and all its senders get the same
+// result.
+func TestConcurrentRepeatsTakeEffectOnce(t *testing.T) {
 	const keys, senders = 20, 8
 	gate, err := admission.New(admission.Config{Queue: keys * senders, MaxWaitNormal: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, bus.Config{}, func(s *store) []bus.Middleware { return inOrder(s, gate, slog.New(slog.DiscardHandler)) })
+	f := newFixture(t, bus.Config{}, func(s *store) []bus.Middleware { return allMiddlewareWith(s, gate, slog.New(slog.DiscardHandler)) })
 	var mu sync.Mutex
 	versions := map[string]map[string]int{}
 	var group sync.WaitGroup
 	for n := range keys * senders {
 		group.Go(func() {
 			key := fmt.Sprint(n % keys)
-			reply, err := w.Send(t.Context(), payIn{"1", 1}, bus.WithKey(key))
+			reply, err := f.Send(t.Context(), payIn{"1", 1}, bus.WithKey(key))
 			mu.Lock()
 			defer mu.Unlock()
 			if versions[key] == nil {
@@ -37,35 +38,35 @@ func TestStormOnFewKeys(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if n := len(events(t, w.store, "1")); n != keys {
-		t.Fatalf("%d events, want %d", n, keys)
+	if n := len(events(t, f.store, "1")); n != keys {
+		t.Fatalf("got %d events, want %d", n, keys)
 	}
 	for key, answers := range versions {
 		if len(answers) != 1 {
-			t.Fatalf("key %s has several answers: %v", key, answers)
+			t.Fatalf("key %s: got results %v, want one", key, answers)
 		}
 	}
 }
 
-// One answer, too, when the rule would say something else by now.
-func TestStormOfRefusals(t *testing.T) {
-	w := newWorld(t, bus.Config{}, idempotent)
-	if _, err := w.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k")); err != errEmpty {
+// Concurrent repeats get the stored refusal, although the decision would now succeed.
+func TestConcurrentRepeatsGetStoredRefusal(t *testing.T) {
+	f := newFixture(t, bus.Config{}, idempotent)
+	if _, err := f.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k")); err != errEmpty {
 		t.Fatal(err)
 	}
 	var group sync.WaitGroup
 	for range 16 {
 		group.Go(func() {
-			if _, err := w.Send(t.Context(), payIn{"1", 1}); err != nil {
+			if _, err := f.Send(t.Context(), payIn{"1", 1}); err != nil {
 				t.Error(err)
 			}
-			if reply, err := w.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k")); !errors.Is(err, aggregate.ErrRefused) || !reply.Repeated {
-				t.Errorf("got %+v, %v", reply, err)
+			if reply, err := f.Send(t.Context(), payOut{"1", 1}, bus.WithKey("k")); !errors.Is(err, aggregate.ErrRefused) || !reply.Repeated {
+				t.Errorf("got %+v, %v; want the repeated refusal", reply, err)
 			}
 		})
 	}
 	group.Wait()
-	if n := len(events(t, w.store, "1")); n != 16 {
-		t.Fatalf("%d events, want 16", n)
+	if n := len(events(t, f.store, "1")); n != 16 {
+		t.Fatalf("got %d events, want 16", n)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// CommandType ties a Go type to the name under which its commands are sent. Make it with [TypeOf] and keep it in a
-// package variable. It is immutable and safe for concurrent use.
+// CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
+// usually in a package variable. It is immutable and safe for concurrent use.
 type CommandType[C any] struct {
 	name   string
 	config typeConfig
@@ -25,84 +25,85 @@ type CommandType[C any] struct {
 // Name returns the wire name.
 func (t CommandType[C]) Name() string { return t.name }
 
-// TypeOption sets what most command types leave out; see [EncodedAs], [Target], [Upcasters] and [WithoutKey].
+// TypeOption configures a command type; see [EncodedAs], [Target], [Upcasters] and [WithoutKey].
 type TypeOption func(*typeConfig)
 
 type typeConfig struct {
 	codec      eventstore.Codec
-	steps      []eventstore.TypeOption
+	upcasters  []eventstore.TypeOption
 	target     func(payload any) string
-	targetType reflect.Type // of the payload that target takes
+	targetType reflect.Type // the parameter type of the function passed to Target
 	withoutKey bool
-	noTarget   bool // Target was given nil
+	nilTarget  bool // Target was given nil
 }
 
-// EncodedAs sends commands of the type in the form of codec instead of [eventstore.Msgpack]. Data in the form of
-// [eventstore.Msgpack] and [eventstore.JSON] is read all the same.
+// EncodedAs encodes commands of the type with codec instead of [eventstore.Msgpack]. Data encoded with
+// [eventstore.Msgpack] or [eventstore.JSON] can still be decoded.
 func EncodedAs(codec eventstore.Codec) TypeOption { return func(c *typeConfig) { c.codec = codec } }
 
-// Target gives the ordering key of a command that travels through the outbox: commands with one key are carried out in
-// the order in which they were sent. Usually the text of the stream that the command is about, which is what
-// [HandleAggregate] takes without this option.
+// Target sets the function that returns the ordering key of an asynchronous command. Commands with the same key are
+// executed in the order in which they were sent. The key is usually a stream ID, which is the default for
+// [HandleAggregate].
 func Target[C any](key func(C) string) TypeOption {
 	return func(c *typeConfig) {
-		c.targetType, c.noTarget = reflect.TypeFor[C](), key == nil
+		c.targetType, c.nilTarget = reflect.TypeFor[C](), key == nil
 		c.target = func(payload any) string { return key(payload.(C)) }
 	}
 }
 
-// WithoutKey lets commands of the type pass [Idempotent] without a key: their handlers have effects that no key covers,
-// and which a repeat may have again.
+// WithoutKey exempts commands of the type from [Idempotent]. Use it for a handler whose effects no idempotency key can
+// cover. A repeated command may then cause those effects again.
 func WithoutKey() TypeOption { return func(c *typeConfig) { c.withoutKey = true } }
 
-// TypeOf gives the struct type C a wire name such as "account.withdraw". Commands are stored and sent under the name, so
-// it must not change when the Go type is renamed or moved.
+// TypeOf gives the struct type C a wire name such as "account.withdraw". Commands are stored and sent under that name,
+// so keep it when the Go type is renamed or moved.
 //
-// TypeOf runs while package variables are set up, so that a mistake stops every program and test before main. It
-// panics, naming the remedy, when the name is malformed, when C is not a named struct, when the codec cannot carry every
-// part of C (see [eventstore.Msgpack] for the rules), and when Target was given a function of another type.
+// TypeOf panics if the name is malformed, C is not a named struct, the codec would lose part of C, or [Target] was
+// given a function of another type. Call it in a package variable's initializer, so that a mistake stops the program at
+// start. See [eventstore.Msgpack] for the types that the default codec supports.
 //
-// An exported field with the codec's tag "-", in C or in what it holds, is a part that would be lost: not stored, not sent,
-// and not compared when a key comes again. Tags of other codecs do not matter, such as json:"-" for what a body of HTTP
-// must not set, without EncodedAs. An unexported field may have the tag, and types that marshal themselves are believed.
+// An exported field that has the codec's tag "-", at any depth, counts as lost: it would not be stored, sent or
+// compared when a key is reused. Unexported fields may have the tag, and types that marshal themselves are not
+// inspected. Tags of other codecs are ignored. With the default codec, json:"-" can therefore keep an HTTP body from
+// setting a field.
 func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	goType := reflect.TypeFor[C]()
 	config := typeConfig{codec: eventstore.Msgpack}
 	for _, opt := range opts {
 		opt(&config)
 	}
-	refuse := func(format string, args ...any) {
+	fail := func(format string, args ...any) {
 		panic(fmt.Sprintf("bus: command type %q (%s): ", name, goType) + fmt.Sprintf(format, args...))
 	}
 	if fault := safetext.TypeNameFault(name); fault != "" {
-		refuse("the name %s: use a text like \"account.withdraw\"", fault)
+		fail("the name %s: use a name like \"account.withdraw\"", fault)
 	}
 	switch {
 	case goType.Kind() == reflect.Pointer:
-		refuse("the Go type is a pointer: name the struct itself")
+		fail("the Go type is a pointer: name the struct itself")
 	case goType.Kind() != reflect.Struct || goType.Name() == "":
-		refuse("the Go type is not a named struct: declare one for the command")
+		fail("the Go type is not a named struct: declare one for the command")
 	case config.codec == nil || config.codec.ContentType() == "":
-		refuse("the codec is nil or has no content type: leave out EncodedAs, or pass eventstore.Msgpack or eventstore.JSON")
-	case config.noTarget:
-		refuse("Target has no function: pass one, or leave the option out")
+		fail("the codec is nil or has no content type: remove EncodedAs, or pass eventstore.Msgpack or eventstore.JSON")
+	case config.nilTarget:
+		fail("Target has no function: pass one, or remove the option")
 	case config.targetType != nil && config.targetType != goType:
-		refuse("Target takes a %s: pass a function of %s", config.targetType, goType)
+		fail("Target takes a %s: pass a function of %s", config.targetType, goType)
 	}
 	if err := checkPayload[C](config.codec); err != nil {
-		refuse("%v", err)
+		fail("%v", err)
 	}
 	if err := personal.Check(config.codec, goType); err != nil {
-		refuse("%v", err)
+		fail("%v", err)
 	}
-	chain, err := stored.NewChain(goType, config.codec, config.steps)
+	chain, err := stored.NewChain(goType, config.codec, config.upcasters)
 	if err != nil {
-		refuse("Upcasters: %v", err)
+		fail("Upcasters: %v", err)
 	}
 	return CommandType[C]{name: name, config: config, chain: chain}
 }
 
-// route is a command type as a bus keeps it.
+// route is a registered command type with its handler.
 type route struct {
 	name   string
 	goType reflect.Type
@@ -112,14 +113,14 @@ type route struct {
 	chain      *upcast.Chain
 	logger     *slog.Logger
 	strict     bool
-	warned     atomic.Bool // about an unknown field
+	warned     atomic.Bool // an unknown field has been logged
 	validate   func(payload any) error
 	handle     Handler
 }
 
-func newRoute[C any](t CommandType[C], by routing, handle Handler) *route {
+func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
 	r := &route{
-		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: by, withoutKey: t.config.withoutKey,
+		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
 		handle: handle, chain: t.chain,
 		validate: func(payload any) error {
 			command := payload.(C)
@@ -131,8 +132,8 @@ func newRoute[C any](t CommandType[C], by routing, handle Handler) *route {
 	}
 	if t.config.target != nil {
 		r.target = t.config.target
-		if r.says == nil {
-			r.says = r.target
+		if r.payloadAddress == nil {
+			r.payloadAddress = r.target
 		}
 	}
 	return r
@@ -140,7 +141,7 @@ func newRoute[C any](t CommandType[C], by routing, handle Handler) *route {
 
 type validator interface{ Validate() error }
 
-// codecFor returns the codec that reads a content type, parameters of which do not matter, and false when there is none.
+// codecFor returns the codec for a content type, ignoring case and parameters. It returns false if there is none.
 func (r *route) codecFor(contentType string) (eventstore.Codec, bool) {
 	contentType, _, _ = strings.Cut(contentType, ";")
 	contentType = strings.ToLower(strings.TrimSpace(contentType))

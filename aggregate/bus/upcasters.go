@@ -9,25 +9,26 @@ import (
 )
 
 // Upcasters migrates commands that were stored before the type changed. The steps are [eventstore.RenameField],
-// [eventstore.DropField] and [eventstore.Upcast]. A version above 1 is part of Command.ContentType.
+// [eventstore.DropField] and [eventstore.Upcast]. A version above 1 is recorded in Command.ContentType.
 //
-// Without a step, a command that has an unknown field and lacks a known one is an [*InvalidCommandError], because the
-// field may have been renamed. So is a command of a newer version; that error also matches [eventstore.ErrNewerVersion].
-// Config.StrictFields says which absent fields count.
+// Without a step, a command that has an unknown field and lacks a known one fails with an [*InvalidCommandError],
+// because the field may have been renamed. [Config.StrictFields] selects which absent fields count. A command of a
+// newer version fails the same way, and its error also matches [eventstore.ErrNewerVersion].
 func Upcasters(steps ...eventstore.TypeOption) TypeOption {
-	return func(c *typeConfig) { c.steps = append(c.steps, steps...) }
+	return func(c *typeConfig) { c.upcasters = append(c.upcasters, steps...) }
 }
 
-// decode returns the payload in data, and the fields of it that the type lacks.
+// decode returns the payload encoded in data, and the stored fields that the Go type lacks.
 func (r *route) decode(contentType string, data []byte) (payload any, unknown []upcast.Dropped, err error) {
 	base, version := stored.ParseContentType(contentType)
 	switch codec, ok := r.codecFor(base); {
 	case !ok:
-		return nil, nil, fmt.Errorf("its content type %s has no codec: send %s", shorten(contentType), stored.ContentType(r.chain))
-	case codec == eventstore.JSON && r.codec != eventstore.JSON: // from another system, which may add and omit fields
+		return nil, nil, fmt.Errorf("its content type %s has no codec: send %s", quoteShort(contentType), stored.ContentType(r.chain))
+	case codec == eventstore.JSON && r.codec != eventstore.JSON: // sent by another system, which may add or omit fields
 		payload, _, err = r.chain.Decode(codec, version, data)
 	default:
 		payload, unknown, err = stored.Decode(r.chain, codec, version, data)
+		// Without StrictFields, only strong evidence of a renamed field is an error, and never for JSON.
 		if e := stored.EvidenceOf(err); e > 0 && !r.strict && (e < stored.Strong || codec == eventstore.JSON) {
 			err = nil
 		}
@@ -55,14 +56,14 @@ func (b *Bus) CheckStored(name, contentType string, data []byte) (unknown []upca
 	if !known {
 		return nil, &UnknownCommandError{Type: name, reason: "register one with bus.Handle or daybook.Command"}
 	}
-	defer decodePanic(&err)
+	defer recoverDecodePanic(&err)
 	_, unknown, err = r.decode(contentType, data)
 	return unknown, err
 }
 
-// decodePanic, when deferred, turns a panic of a codec or an upcaster into an error.
-func decodePanic(err *error) {
+// recoverDecodePanic, when deferred, converts a panic in a codec or an upcaster into an error.
+func recoverDecodePanic(err *error) {
 	if value := recover(); value != nil {
-		*err = fmt.Errorf("decode: a panic with a %T", value)
+		*err = fmt.Errorf("decode: panic with a value of type %T", value)
 	}
 }
