@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -243,4 +245,15 @@ func (c *Command) fillKeyAndScope() {
 	if c.Scope == "" {
 		c.Scope = aggregate.ScopeOf(c.Metadata)
 	}
+}
+
+// recoverPanic, when deferred, logs a panic and stores a PanicError in *err.
+func (b *Bus) recoverPanic(ctx context.Context, c *Command, err *error) {
+	value := recover()
+	if value == nil {
+		return
+	}
+	b.logger.LogAttrs(context.WithoutCancel(ctx), slog.LevelError, "bus: panic", slog.String("type", c.Type), slog.String("id", c.ID.String()),
+		slog.String("panic", safetext.DescribePanic(value)), slog.String("stack", safetext.PanicStack()))
+	*err = &PanicError{Type: c.Type, ID: c.ID, Value: value}
 }

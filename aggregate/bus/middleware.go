@@ -3,9 +3,13 @@ package bus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 )
 
 // Trace returns middleware that wraps each command in a span. It calls begin before the command. begin returns the
@@ -80,4 +84,69 @@ func requireArg(ok bool, middleware, problem string) {
 	if !ok {
 		panic("bus: " + middleware + ": " + problem)
 	}
+}
+
+type admittedKey struct{}
+
+// Admitted returns a context in which [Admit] skips the gate. Use it when the request was admitted before the command
+// existed, for example by an HTTP server before it read the body.
+func Admitted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, admittedKey{}, true)
+}
+
+// Admit returns middleware that sheds load. It asks gate to admit each command, by the command's class and tenant. A
+// rejected command fails with an [*admission.OverloadedError]. It is not executed, and its idempotency key stays
+// unused.
+//
+// Commands sent by a running handler or under [Admitted] skip the gate. So does a command that is already past its
+// deadline, because only its expiry remains to be stored. A command that reaches its deadline while it waits at the
+// gate is rejected.
+func Admit(gate *admission.Gate) Middleware {
+	requireArg(gate != nil, "admit", "the gate is nil: pass the result of admission.New")
+	return func(next Handler) Handler {
+		return func(ctx context.Context, c *Command) (reply Reply, err error) {
+			if ctx.Value(admittedKey{}) != nil || c.PastDeadline(c.now()) {
+				return next(ctx, c)
+			}
+			if c.state != nil {
+				ctx = instrument.ForBus(ctx, c.state.bus) // the gate reports rejections to the App of the bus
+			}
+			pass, err := gate.Admit(ctx, admission.Request{Class: c.Class, Tenant: c.Metadata.Tenant})
+			if err != nil {
+				return Reply{}, err
+			}
+			defer func() { pass.Done(err) }()
+			return next(Admitted(ctx), c)
+		}
+	}
+}
+
+// Retry returns middleware that retries a command after a conflict or a busy database; see [eventstore.IsRetryable]. It
+// also retries after [eventstore.ErrUnconfirmed], but only if [Idempotent] follows it in the chain. Without an
+// idempotency key, the command might take effect twice.
+//
+// Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
+// outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
+func Retry(policy aggregate.Retry) Middleware {
+	policy = policy.WithDefaults()
+	return func(next Handler) Handler {
+		return func(ctx context.Context, c *Command) (Reply, error) {
+			for attempt := 1; ; attempt++ {
+				reply, err := next(ctx, c)
+				if err == nil || reply.Refused || !shouldRetry(c, err) || attempt > policy.Retries {
+					return reply, err
+				}
+				if waitErr := policy.Wait(ctx, attempt); waitErr != nil {
+					return reply, fmt.Errorf("bus: command %s: %w after %d runs; last error: %w", commandLabel(c.Type, c.ID), waitErr, attempt, err)
+				}
+			}
+		}
+	}
+}
+
+func shouldRetry(c *Command, err error) bool {
+	if errors.Is(err, eventstore.ErrUnconfirmed) {
+		return c.state != nil && c.state.keyed
+	}
+	return eventstore.IsRetryable(err)
 }

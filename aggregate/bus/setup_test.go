@@ -158,3 +158,16 @@ func TestHandleWhileSending(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestJSONTagsCannotDropACommandField(t *testing.T) {
+	t.Parallel()
+	type withdraw struct {
+		Account string `json:"-"`
+	}
+	defer func() {
+		if text := fmt.Sprint(recover()); !strings.Contains(text, "field withdraw.Account") {
+			t.Errorf("got %s, want a panic that names the field", text)
+		}
+	}()
+	bus.TypeOf[withdraw]("withdraw", bus.EncodedAs(eventstore.MsgpackJSONTags))
+}
