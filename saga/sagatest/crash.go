@@ -17,150 +17,163 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// World is the store that a scenario of [CrashEverywhere] runs in: a database of its own for each run.
+// World is the database and store of one run of [CrashEverywhere]. Each run has its own.
 type World struct {
 	Pool  *pgxpool.Pool
 	Store *postgres.Store
 }
 
-// Crashes is a scenario of [CrashEverywhere]: one instance, and the receivers of its commands as they really are.
+// Crashes describes the scenario of [CrashEverywhere]: how to start one saga instance, and the real handlers of its
+// commands. Bus and Start are required.
 type Crashes struct {
-	// Bus makes a bus with the handlers of all commands. Give middleware to bus.New before any of your own, and
-	// [bus.Idempotent] with w.Store after it.
+	// Bus returns a bus with the handlers of all the saga's commands. Pass middleware to bus.New first, followed by
+	// [bus.Idempotent] with w.Store and any middleware of your own.
 	Bus func(w World, middleware ...bus.Middleware) *bus.Bus
-	// Start appends the events that begin the instance, and whatever must be there before.
+	// Start appends the events that start the instance, and any data that must exist before them.
 	Start func(ctx context.Context, w World) error
-	// Effects are what its commands have brought about, as lines in any order; they must be the same in every run. Default:
-	// each event of the log, by stream, type and payload.
+	// Effects returns the effects of the saga's commands as lines of text, in any order. Every run must produce the
+	// same lines. By default there is one line per event in the log, with its stream, type and payload.
 	Effects func(ctx context.Context, w World) ([]string, error)
-	// Check, if set, looks at the end of each run, also of those in which a deadline passed, for what must hold in any
-	// case: sums, for example.
+	// Check, if set, verifies your invariants, such as account totals, at the end of each run. It is also called for
+	// runs in which a deadline expired, whose effects may differ.
 	Check func(ctx context.Context, w World, ended State) error
 }
 
-// State is how an instance has ended: "completed" or "compensated".
+// State is the final state of an instance: "completed" or "compensated".
 type State = flow.State
 
-// CrashEverywhere runs a scenario on PostgreSQL, with a manager and a dispatcher, first undisturbed and then disturbed in
-// every way that the world has: killed at each place where that would hurt; with each command and each event delivered
-// twice; with the command of each step carried out after another, events before replies and replies before events; with the
-// answer of each step after its deadline; with each undo before its do; with all commands delivered once more after the end;
-// with keys forgotten at once, or by then. The instance must always end, in the same state and with the same effects as
-// undisturbed. Where a deadline has passed it is compensated, with an undo carried out for each do that was; or, if the step is
-// tried again, all is as undisturbed.
+// CrashEverywhere runs a scenario on PostgreSQL, with a saga manager and a command dispatcher. It runs the scenario
+// once without faults, and then once for each of these faults, as parallel subtests:
 //
-// At the usual scale of tests a tenth of the places is visited, and commands come twice all at once; with FULL=1 all places are,
-// and each command comes twice in a run of its own. Runs go side by side. The definition must be deterministic, and so must the
-// receivers, but for what a repeat may change.
+//   - The manager or the dispatcher is killed at one of its crash points.
+//   - Each command, or each event, is delivered twice.
+//   - The command of one step is delayed until another command has started.
+//   - Events are processed before replies, or replies before events.
+//   - The command of one step is executed after its deadline, or delivered after its compensation.
+//   - All commands are delivered again after the instance has ended.
+//   - Idempotency keys expire at once, or before commands are delivered again.
+//
+// The instance must always end, in the same state and with the same effects as without faults. The exception is an
+// expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
+// must then have been undone.
+//
+// By default, a tenth of the crash points are tested, and all commands are duplicated in a single run. With FULL=1 in
+// the environment, every crash point is tested, and the commands of each step are also duplicated in a run of their
+// own.
+//
+// The definition must be deterministic. So must the handlers, apart from the effects of a repeated command.
 func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
 	t.Helper()
 	if s.Bus == nil || s.Start == nil {
-		t.Fatal("sagatest: CrashEverywhere: Bus and Start are needed: see Crashes")
+		t.Fatal("sagatest: CrashEverywhere: Crashes.Bus or Crashes.Start is nil: set both")
 	}
 	if err := def.Validate(); err != nil {
-		t.Fatalf("sagatest: the definition cannot run:\n%v", err)
+		t.Fatalf("sagatest: invalid definition:\n%v", err)
 	}
-	calm := newCrashRun(t, def, s, disturbance{name: undisturbed})
-	want := calm.run()
+	baseline := newCrashRun(t, def, s, disturbance{name: baselineName})
+	want := baseline.run()
 	if t.Failed() {
 		return
 	}
-	t.Logf("undisturbed it is %s with %d effects; %d places", want.state, len(want.effects), calm.places())
+	t.Logf("without faults the saga is %s, with %d effects and %d crash points", want.state, len(want.effects), baseline.totalVisits())
 
-	for _, d := range disturbances(calm) {
+	for _, d := range disturbances(baseline) {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
 			got := newCrashRun(t, def, s, d).run()
-			got.mustBe(t, want, d.late != "")
+			got.checkAgainst(t, want, d.lateStep != "")
 		})
 	}
 }
 
-const undisturbed = "undisturbed"
+const baselineName = "no faults"
 
-// disturbance is what one run is subjected to.
+// disturbance describes the faults that are injected into one run.
 type disturbance struct {
-	name    string
-	crash   map[string]int // the visit of a place at which the process dies
-	rewind  bool           // at the crash, or at the end, the consumers' progress is lost
-	twice   bool           // each command is sent twice
-	double  string         // the step whose commands are sent twice
-	slow    string         // the step whose command waits until another was carried out
-	late    string         // the step whose command is carried out after its deadline, or, with withhold, after its undo
-	held    bool           // it is not delivered before the instance has ended
-	again   bool           // all commands come once more at the end
-	forget  bool           // the keys of commands are forgotten before
-	amnesia bool           // they are forgotten as soon as a command was carried out
-	behind  string         // the consumer that waits for the other: events or replies
+	name             string
+	crashAt          map[string]int // by crash point, the visit at which the process is killed
+	rewind           bool           // reset the saga's checkpoints at the crash, or at the end if there is no crash
+	duplicateAll     bool           // send every command twice
+	duplicateStep    string         // send this step's commands twice
+	slowStep         string         // delay this step's command until another command has started
+	lateStep         string         // execute this step's command after its deadline
+	withhold         bool           // with lateStep: deliver the command only after the instance has ended
+	redeliver        bool           // deliver all commands again at the end
+	expireKeysAtEnd  bool           // expire the idempotency keys before that redelivery
+	expireKeysAtOnce bool           // expire the idempotency keys after every command
+	slowConsumer     string         // the consumer that waits for the other: eventsConsumer or repliesConsumer
 }
 
-func disturbances(calm *crashRun) []disturbance {
+// disturbances lists the faults to test, based on the steps and crash points that the run without faults reached.
+func disturbances(baseline *crashRun) []disturbance {
 	all := []disturbance{
-		{name: "each command twice", twice: true},
+		{name: "each command twice", duplicateAll: true},
 		{name: "each event twice", rewind: true},
-		{name: "all commands once more", again: true},
-		{name: "all commands once more, keys forgotten", again: true, forget: true},
-		{name: "keys are forgotten at once", amnesia: true, again: true},
-		{name: "replies come before events", behind: events},
-		{name: "events come before replies", behind: replies},
+		{name: "all commands redelivered", redeliver: true},
+		{name: "all commands redelivered, keys expired", redeliver: true, expireKeysAtEnd: true},
+		{name: "keys expire at once", expireKeysAtOnce: true, redeliver: true},
+		{name: "replies come before events", slowConsumer: eventsConsumer},
+		{name: "events come before replies", slowConsumer: repliesConsumer},
 	}
-	for _, step := range calm.steps() {
-		all = append(all, disturbance{name: step + " is slow", slow: step})
+	for _, step := range baseline.startedSteps() {
+		all = append(all, disturbance{name: step + " is slow", slowStep: step})
 		if testscale.Factor() >= 1 {
-			all = append(all, disturbance{name: step + " twice", double: step})
+			all = append(all, disturbance{name: step + " twice", duplicateStep: step})
 		}
-		if !calm.hasDeadline(step) {
+		if !baseline.hasDeadline(step) {
 			continue
 		}
-		all = append(all, disturbance{name: step + " is carried out after its deadline", late: step},
-			disturbance{name: step + " is delivered after its undo", late: step, held: true},
-			disturbance{name: step + " is delivered after its undo, keys forgotten", late: step, held: true, forget: true})
+		all = append(all, disturbance{name: step + " is executed after its deadline", lateStep: step},
+			disturbance{name: step + " is delivered after its undo", lateStep: step, withhold: true},
+			disturbance{name: step + " is delivered after its undo, keys expired", lateStep: step, withhold: true, expireKeysAtEnd: true})
 	}
-	type at struct {
-		place string
+	type crashPoint struct {
+		name  string
 		visit int
 	}
-	var places []at
-	for place, visits := range calm.visits() {
+	var points []crashPoint
+	for point, visits := range baseline.visits() {
 		for visit := 1; visit <= visits; visit++ {
-			places = append(places, at{place, visit})
+			points = append(points, crashPoint{point, visit})
 		}
 	}
-	slices.SortFunc(places, func(a, b at) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
-	step := max(1, len(places)/max(1, testscale.N(len(places)))) // a part of them, spread over all
-	for n := 0; n < len(places); n += step {
-		p := places[n]
-		name := fmt.Sprintf("killed at %s, visit %d", p.place, p.visit)
-		all = append(all, disturbance{name: name, crash: map[string]int{p.place: p.visit}})
-		if n%(3*step) == 0 {
-			all = append(all, disturbance{name: name + ", progress lost", crash: map[string]int{p.place: p.visit}, rewind: true})
+	slices.SortFunc(points, func(a, b crashPoint) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	stride := max(1, len(points)/max(1, testscale.N(len(points)))) // sample the points evenly
+	for n := 0; n < len(points); n += stride {
+		p := points[n]
+		name := fmt.Sprintf("killed at %s, visit %d", p.name, p.visit)
+		all = append(all, disturbance{name: name, crashAt: map[string]int{p.name: p.visit}})
+		if n%(3*stride) == 0 {
+			all = append(all, disturbance{name: name + ", checkpoints reset", crashAt: map[string]int{p.name: p.visit}, rewind: true})
 		}
 	}
 	return all
 }
 
-// result is how a run ended.
+// result is the outcome of a run.
 type result struct {
-	state   State
-	effects []string
-	bare    []string // steps that were carried out, and not undone
+	state     State
+	effects   []string
+	notUndone []string // steps that were executed and not undone
 }
 
-func (got result) mustBe(t *testing.T, want result, late bool) {
+// checkAgainst compares a run with the run without faults. If a step was late, a complete compensation is acceptable
+// too.
+func (got result) checkAgainst(t *testing.T, want result, late bool) {
 	t.Helper()
 	if t.Failed() {
 		return
 	}
 	if late && got.state == flow.Compensated {
-		if len(got.bare) > 0 {
-			t.Errorf("it is compensated, but nothing undid %s", strings.Join(got.bare, ", "))
+		if len(got.notUndone) > 0 {
+			t.Errorf("the saga is compensated, but these steps were not undone: %s", strings.Join(got.notUndone, ", "))
 		}
 		return
 	}
 	if got.state != want.state {
-		t.Errorf("it is %s, undisturbed it is %s", got.state, want.state)
+		t.Errorf("got state %s, want %s as in the run without faults", got.state, want.state)
 	}
 	if diff := gocmp.Diff(want.effects, got.effects); diff != "" {
-		t.Errorf("effects (-undisturbed +got):\n%s", diff)
+		t.Errorf("effects differ from the run without faults (-want +got):\n%s", diff)
 	}
 }

@@ -15,154 +15,157 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// holding is a sender that sends twice, or keeps a command back until the instance has ended.
-type holding struct {
+// faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.
+type faultySender struct {
 	r *crashRun
 
 	mu    sync.Mutex
 	inner *commands.SagaSender
 }
 
-var _ saga.Sender = (*holding)(nil)
+var _ saga.Sender = (*faultySender)(nil)
 
-func (h *holding) set(s *commands.SagaSender) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.inner = s
+func (fs *faultySender) setInner(s *commands.SagaSender) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.inner = s
 }
 
-func (h *holding) to() *commands.SagaSender {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.inner
+func (fs *faultySender) current() *commands.SagaSender {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.inner
 }
 
-func (h *holding) Schema() string { return h.to().Schema() }
+func (fs *faultySender) Schema() string { return fs.current().Schema() }
 
-func (h *holding) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
-	return h.to().Prepare(ctx, to, payload)
+func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
+	return fs.current().Prepare(ctx, to, payload)
 }
 
-func (h *holding) Replies(name string) (saga.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
-	source, decode, err := h.to().Replies(name)
-	return h.r.behind(source, replies), decode, err
+func (fs *faultySender) Replies(name string) (saga.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
+	source, decode, err := fs.current().Replies(name)
+	return fs.r.delaySource(source, repliesConsumer), decode, err
 }
 
-func (h *holding) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
-	d := h.r.d
+func (fs *faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
+	d := fs.r.fault
 	var sent []flow.Command
-	var with []eventstore.Metadata
+	var sentMeta []eventstore.Metadata
 	for i, c := range list {
-		if d.held && c.Step == d.late && c.Direction == flow.Do {
-			continue // it comes when all is over
+		if d.withhold && c.Step == d.lateStep && c.Direction == flow.Do {
+			continue // redeliverCommands sends it after the instance has ended
 		}
-		sent, with = append(sent, c), append(with, meta[i])
-		if d.twice || d.double == c.Step {
-			sent, with = append(sent, c), append(with, meta[i])
+		sent, sentMeta = append(sent, c), append(sentMeta, meta[i])
+		if d.duplicateAll || d.duplicateStep == c.Step {
+			sent, sentMeta = append(sent, c), append(sentMeta, meta[i])
 		}
 	}
 	if len(sent) == 0 {
 		return nil
 	}
-	return h.to().Enqueue(ctx, tx, name, with, sent)
+	return fs.current().Enqueue(ctx, tx, name, sentMeta, sent)
 }
 
 // The two consumers of a saga.
 const (
-	events  = "events"
-	replies = "replies"
+	eventsConsumer  = "events"
+	repliesConsumer = "replies"
 )
 
-// behind lets one of the consumers wait for a while, at each page, until the other has read everything.
-func (r *crashRun) behind(s saga.Source, which string) saga.Source {
-	if r.d.behind != which {
+// delaySource wraps the source of the slow consumer. Before each page, that consumer then waits up to maxDelay for the
+// other one to catch up.
+func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
+	if r.fault.slowConsumer != consumer {
 		return s
 	}
 	other := "saga-" + r.def.Name()
-	if which == events {
+	if consumer == eventsConsumer {
 		other += "-replies"
 	}
-	return waiting{s, func(ctx context.Context) {
-		r.poll(ctx, slowFor, func() bool {
-			return r.ask("SELECT coalesce(min(floor), 0) FROM daybook.segments WHERE consumer = $1", other) >= r.head(ctx)
+	return delayedSource{s, func(ctx context.Context) {
+		r.poll(ctx, maxDelay, func() bool {
+			return r.queryInt("SELECT coalesce(min(floor), 0) FROM daybook.segments WHERE consumer = $1", other) >= r.safeHead(ctx)
 		})
 	}}
 }
 
-type waiting struct {
+// delayedSource calls wait before it reads a page.
+type delayedSource struct {
 	saga.Source
 	wait func(context.Context)
 }
 
-func (w waiting) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	w.wait(ctx)
 	return w.Source.ReadPage(ctx, after, f, limit)
 }
 
-// settle waits until the instance has ended and nothing is under way. What is held back passes its deadline meanwhile.
+// settle waits until the run is idle. If a command is withheld, it first expires the deadline of that step.
 func (r *crashRun) settle(ctx context.Context) {
 	r.t.Helper()
-	if r.d.held {
-		r.pass(ctx, r.d.late)
+	if r.fault.withhold {
+		r.expireDeadline(ctx, r.fault.lateStep)
 	}
-	r.rests(ctx)
+	r.awaitIdle(ctx)
 }
 
-// rests waits until the instance has ended, all commands have, and everybody has read everything.
-func (r *crashRun) rests(ctx context.Context) {
+// awaitIdle waits until the instance has ended, every command has a result and every consumer has caught up.
+func (r *crashRun) awaitIdle(ctx context.Context) {
 	r.t.Helper()
-	over := r.poll(ctx, crashPatience, func() bool { return r.t.Failed() || r.ask(unsettledSQL, r.head(ctx)) == 0 })
-	if r.t.Failed() || !over {
-		r.t.Fatalf("sagatest: it does not end:\n%s", r.story())
+	idle := r.poll(ctx, runTimeout, func() bool { return r.t.Failed() || r.queryInt(unsettledSQL, r.safeHead(ctx)) == 0 })
+	if r.t.Failed() || !idle {
+		r.t.Fatalf("sagatest: the saga did not finish:\n%s", r.report())
 	}
 }
 
-// head is the position up to which everybody must have read.
-func (r *crashRun) head(ctx context.Context) int64 {
-	head, err := r.w.Store.SafeHead(ctx)
-	if err != nil && ctx.Err() == nil { // a process that was killed asks in vain
+// safeHead returns the position that the consumers must reach.
+func (r *crashRun) safeHead(ctx context.Context) int64 {
+	head, err := r.world.Store.SafeHead(ctx)
+	if err != nil && ctx.Err() == nil { // errors are expected in a killed process
 		r.t.Errorf("sagatest: %v", err)
 	}
 	return head.Ordinal()
 }
 
-// unsettledSQL counts what is not done yet.
+// unsettledSQL counts unfinished work: a missing or active instance, commands without a result, blocked keys and
+// consumers behind position $1.
 const unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
   + (SELECT count(*) FROM daybook.sagas WHERE ended_at IS NULL)
   + (SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed)
   + (SELECT count(*) FROM daybook.parked)
   + (SELECT count(*) FROM daybook.segments g JOIN daybook.consumers c USING (consumer, version) WHERE c.kind IN ('saga', 'dispatcher') AND g.floor < $1)`
 
-// atTheEnd delivers everything once more, if the run is about that, and waits again.
-func (r *crashRun) atTheEnd(ctx context.Context) {
+// disturbAfterEnd injects the faults that follow the end of the instance, and waits until the run is idle again.
+func (r *crashRun) disturbAfterEnd(ctx context.Context) {
 	r.t.Helper()
-	d := r.d
-	if d.forget {
-		r.forget(ctx)
+	d := r.fault
+	if d.expireKeysAtEnd {
+		r.expireKeys(ctx)
 	}
-	if d.again || d.held {
-		r.deliver(ctx)
-		r.rests(ctx)
+	if d.redeliver || d.withhold {
+		r.redeliverCommands(ctx)
+		r.awaitIdle(ctx)
 	}
-	if d.rewind && len(d.crash) == 0 {
+	if d.rewind && len(d.crashAt) == 0 {
 		r.rewind()
-		r.rests(ctx)
+		r.awaitIdle(ctx)
 	}
 }
 
-// forget lets the store forget how commands ended.
-func (r *crashRun) forget(ctx context.Context) {
-	for range 2 { // both parts
-		if _, err := r.w.Pool.Exec(ctx, `SELECT daybook.turn_outcomes('1 second', (SELECT since + interval '1 day' FROM daybook.outcome_turn))`); err != nil {
-			r.t.Errorf("sagatest: forget outcomes: %v", err)
+// expireKeys makes the store drop all idempotency keys and their outcomes.
+func (r *crashRun) expireKeys(ctx context.Context) {
+	for range 2 { // outcomes are stored in two generations
+		if _, err := r.world.Pool.Exec(ctx, `SELECT daybook.turn_outcomes('1 second', (SELECT since + interval '1 day' FROM daybook.outcome_turn))`); err != nil {
+			r.t.Errorf("sagatest: expire idempotency keys: %v", err)
 		}
 	}
 }
 
-// deliver sends all commands again, as a broker or a redrive may, also those that were held back.
-func (r *crashRun) deliver(ctx context.Context) {
+// redeliverCommands sends all commands again, including withheld ones, as a broker or a redrive might.
+func (r *crashRun) redeliverCommands(ctx context.Context) {
 	r.t.Helper()
-	rows, err := r.w.Pool.Query(ctx, `SELECT command, step, direction, intent, coalesce(undoes, '00000000-0000-0000-0000-000000000000'), type, target,
+	rows, err := r.world.Pool.Query(ctx, `SELECT command, step, direction, intent, coalesce(undoes, '00000000-0000-0000-0000-000000000000'), type, target,
 		content_type, data FROM daybook.saga_commands ORDER BY sent_at, command`)
 	r.must("read the commands", err)
 	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (c flow.Command, err error) {
@@ -170,44 +173,45 @@ func (r *crashRun) deliver(ctx context.Context) {
 		return c, err
 	})
 	r.must("read the commands", err)
-	err = pgx.BeginFunc(ctx, r.w.Pool, func(tx pgx.Tx) error {
-		return r.sender.to().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
+	err = pgx.BeginFunc(ctx, r.world.Pool, func(tx pgx.Tx) error {
+		return r.sender.current().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
 	})
 	r.must("send the commands again", err)
-	r.w.Store.Wake()
+	r.world.Store.Wake()
 }
 
-// look says how it ended, when everybody has read everything.
-func (r *crashRun) look(ctx context.Context) (got result) {
+// readResult returns the outcome of an idle run, and calls Crashes.Check.
+func (r *crashRun) readResult(ctx context.Context) (got result) {
 	r.t.Helper()
-	err := r.w.Pool.QueryRow(ctx, "SELECT state FROM daybook.sagas WHERE saga = $1 ORDER BY run DESC LIMIT 1", r.def.Name()).Scan(&got.state)
+	err := r.world.Pool.QueryRow(ctx, "SELECT state FROM daybook.sagas WHERE saga = $1 ORDER BY run DESC LIMIT 1", r.def.Name()).Scan(&got.state)
 	r.must("read the state", err)
-	if n := r.ask("SELECT count(*) FROM daybook.sagas"); n != 1 {
-		r.t.Errorf("sagatest: there are %d runs, want 1", n)
+	if n := r.queryInt("SELECT count(*) FROM daybook.sagas"); n != 1 {
+		r.t.Errorf("sagatest: got %d saga runs, want 1", n)
 	}
-	effects := r.s.Effects
+	effects := r.scenario.Effects
 	if effects == nil {
-		effects = eventsOf
+		effects = formatEvents
 	}
-	got.effects, err = effects(ctx, r.w)
-	r.must("look at the effects", err)
+	got.effects, err = effects(ctx, r.world)
+	r.must("read the effects", err)
 	slices.Sort(got.effects)
-	// An answer may have refused what was carried out; then there is nothing to undo.
-	rows, err := r.w.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
+	// A step whose command was executed but whose answer was a refusal has nothing to undo.
+	rows, err := r.world.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
 		AND NOT EXISTS (SELECT FROM daybook.saga_commands u WHERE u.undoes = d.command AND u.state = 'done')
 		AND NOT EXISTS (SELECT FROM daybook.saga_history h WHERE h.kind = 'refused' AND h.step = d.step)`)
-	r.must("look for what was not undone", err)
-	got.bare, err = pgx.CollectRows(rows, pgx.RowTo[string])
-	r.must("look for what was not undone", err)
-	if r.s.Check != nil {
-		if err := r.s.Check(ctx, r.w, got.state); err != nil {
-			r.t.Errorf("sagatest: Check: %v\n%s", err, r.story())
+	r.must("list the steps that were not undone", err)
+	got.notUndone, err = pgx.CollectRows(rows, pgx.RowTo[string])
+	r.must("list the steps that were not undone", err)
+	if r.scenario.Check != nil {
+		if err := r.scenario.Check(ctx, r.world, got.state); err != nil {
+			r.t.Errorf("sagatest: Check: %v\n%s", err, r.report())
 		}
 	}
 	return got
 }
 
-func eventsOf(ctx context.Context, w World) (lines []string, err error) {
+// formatEvents is the default of Crashes.Effects.
+func formatEvents(ctx context.Context, w World) (lines []string, err error) {
 	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
 			return nil, err
@@ -220,20 +224,20 @@ func eventsOf(ctx context.Context, w World) (lines []string, err error) {
 	return lines, nil
 }
 
-// story is what people need to see why.
-func (r *crashRun) story() string {
-	var key, story string
+// report returns the instance's explanation and history, for a failure message.
+func (r *crashRun) report() string {
+	var key, history string
 	ctx := context.Background()
-	if err := r.w.Pool.QueryRow(ctx, "SELECT key FROM daybook.sagas LIMIT 1").Scan(&key); err != nil {
-		return "no instance has begun"
+	if err := r.world.Pool.QueryRow(ctx, "SELECT key FROM daybook.sagas LIMIT 1").Scan(&key); err != nil {
+		return "no instance has started"
 	}
-	e, err := saga.Explain(ctx, r.w.Pool, r.def.Name(), key)
+	e, err := saga.Explain(ctx, r.world.Pool, r.def.Name(), key)
 	if err != nil {
 		return err.Error()
 	}
-	err = r.w.Pool.QueryRow(ctx, "SELECT string_agg(kind || ' ' || step || ' ' || text, E'\\n' ORDER BY run, entry) FROM daybook.saga_history").Scan(&story)
+	err = r.world.Pool.QueryRow(ctx, "SELECT string_agg(kind || ' ' || step || ' ' || text, E'\\n' ORDER BY run, entry) FROM daybook.saga_history").Scan(&history)
 	if err != nil {
 		return e.Sentence + "\n" + err.Error()
 	}
-	return e.Sentence + "\n" + story
+	return e.Sentence + "\n" + history
 }

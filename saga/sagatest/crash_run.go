@@ -28,105 +28,105 @@ import (
 )
 
 const (
-	crashPatience = 60 * time.Second // bounds a run
-	crashLease    = 300 * time.Millisecond
-	steadyLease   = 5 * time.Second
-	slowFor       = 300 * time.Millisecond // a slow command waits no longer for another
+	runTimeout  = 60 * time.Second // limits a whole run
+	crashLease  = 300 * time.Millisecond
+	steadyLease = 5 * time.Second
+	maxDelay    = 300 * time.Millisecond // the longest that a slow command or consumer waits for another
 )
 
 // crashRun is one run of a scenario.
 type crashRun struct {
-	t    *testing.T
-	def  saga.Definition
-	s    Crashes
-	d    disturbance
-	w    World
-	late atomic.Int64 // by how much the manager's clock is ahead, in nanoseconds
+	t           *testing.T
+	def         saga.Definition
+	scenario    Crashes
+	fault       disturbance
+	world       World
+	clockOffset atomic.Int64 // how far the manager's clock is ahead, in nanoseconds
 
-	mu      sync.Mutex
-	count   map[string]int
-	living  map[string]func() // ends the process
-	carried int               // commands that were carried out
-	timed   map[string]bool   // steps with a deadline
-	sender  *holding
+	mu              sync.Mutex
+	visitCounts     map[string]int    // by crash point
+	cancels         map[string]func() // by process name; each stops its process
+	commandsStarted int
+	deadlineSteps   map[string]bool // the steps that have a deadline
+	sender          *faultySender
 }
 
 func newCrashRun(t *testing.T, def saga.Definition, s Crashes, d disturbance) *crashRun {
-	return &crashRun{t: t, def: def, s: s, d: d, count: map[string]int{}, timed: map[string]bool{}, living: map[string]func(){}}
+	return &crashRun{t: t, def: def, scenario: s, fault: d, visitCounts: map[string]int{}, deadlineSteps: map[string]bool{}, cancels: map[string]func(){}}
 }
 
-// The two processes of a run. Each has connections of its own, which go when it is killed.
+// The two simulated processes of a run. Each has its own connection pool, which is closed when the process is killed.
 const (
-	managing    = "manager"
-	dispatching = "dispatcher"
+	managerProcess    = "manager"
+	dispatcherProcess = "dispatcher"
 )
 
 func (r *crashRun) run() result {
 	r.t.Helper()
-	ctx, stop := context.WithTimeout(context.Background(), crashPatience)
+	ctx, stop := context.WithTimeout(context.Background(), runTimeout)
 	defer stop()
-	r.w.Pool = postgrestest.New(r.t)
-	opened, err := postgres.New(ctx, r.w.Pool, postgres.Config{})
+	r.world.Pool = postgrestest.New(r.t)
+	opened, err := postgres.New(ctx, r.world.Pool, postgres.Config{})
 	r.must("open the store", err)
 	r.t.Cleanup(opened.Close)
-	r.w.Store = opened
+	r.world.Store = opened
 	keyset := filepath.Join(r.t.TempDir(), "keyset.json")
 	r.must("create a keyset", privacy.AddLocalKey(keyset))
-	keys, err := privacy.Open(ctx, r.w.Pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
+	keys, err := privacy.Open(ctx, r.world.Pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
 	r.must("open the keys", err)
 	r.t.Cleanup(keys.Close)
-	r.must("install the saga", saga.Install(ctx, r.w.Pool, r.def))
-	r.sender = &holding{r: r}
+	r.must("install the saga", saga.Install(ctx, r.world.Pool, r.def))
+	r.sender = &faultySender{r: r}
 
 	running, end := context.WithCancel(ctx)
 	var processes sync.WaitGroup
-	processes.Go(func() { r.keep(running, managing, r.manage) })
-	processes.Go(func() { r.keep(running, dispatching, r.dispatch) })
+	processes.Go(func() { r.supervise(running, managerProcess, r.runManager) })
+	processes.Go(func() { r.supervise(running, dispatcherProcess, r.runDispatcher) })
 	defer processes.Wait()
 	defer end()
-	r.must("start", r.s.Start(ctx, r.w))
+	r.must("start", r.scenario.Start(ctx, r.world))
 	r.settle(ctx)
-	r.atTheEnd(ctx)
-	return r.look(ctx)
+	r.disturbAfterEnd(ctx)
+	return r.readResult(ctx)
 }
 
-func (r *crashRun) must(what string, err error) {
+func (r *crashRun) must(operation string, err error) {
 	r.t.Helper()
 	if err != nil {
-		r.t.Fatalf("sagatest: %s: %v", what, err)
+		r.t.Fatalf("sagatest: %s: %v", operation, err)
 	}
 }
 
-// keep starts a process again when it was killed, until ctx ends.
-func (r *crashRun) keep(ctx context.Context, name string, process func(context.Context, *pgxpool.Pool) error) {
+// supervise runs a process, and restarts it whenever it is killed, until ctx ends.
+func (r *crashRun) supervise(ctx context.Context, name string, process func(context.Context, *pgxpool.Pool) error) {
 	for ctx.Err() == nil {
-		cfg := r.w.Pool.Config()
+		cfg := r.world.Pool.Config()
 		cfg.ConnConfig.RuntimeParams["application_name"] = name
 		pool, err := pgxpool.NewWithConfig(ctx, cfg)
 		if err != nil {
 			return
 		}
-		life, kill := context.WithCancel(ctx)
+		processCtx, kill := context.WithCancel(ctx)
 		r.mu.Lock()
-		r.living[name] = kill
+		r.cancels[name] = kill
 		r.mu.Unlock()
-		err = process(life, pool)
-		killed := life.Err() != nil
+		err = process(processCtx, pool)
+		killed := processCtx.Err() != nil
 		kill()
 		pool.Close()
 		if err != nil && !killed {
-			r.t.Errorf("sagatest: the %s ended: %v", name, err)
+			r.t.Errorf("sagatest: the %s failed: %v", name, err)
 			return
 		}
 	}
 }
 
-func (r *crashRun) manage(ctx context.Context, pool *pgxpool.Pool) error {
-	b := r.s.Bus(r.w)
-	r.sender.set(commands.ForSagas(b, r.w.Store.Outbox()))
-	m, err := saga.NewManager(pool, r.behind(r.w.Store.Log(), events), probing{r.sender, ctx}, saga.Config{
+func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
+	b := r.scenario.Bus(r.world)
+	r.sender.setInner(commands.ForSagas(b, r.world.Store.Outbox()))
+	m, err := saga.NewManager(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, saga.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
-		Clock: r.now, Wake: r.w.Store.Wake,
+		Clock: r.now, Wake: r.world.Store.Wake,
 	}, r.def)
 	if err != nil {
 		return err
@@ -134,30 +134,30 @@ func (r *crashRun) manage(ctx context.Context, pool *pgxpool.Pool) error {
 	return m.Run(ctx)
 }
 
-// probing is the sender of one manager process. It receives that manager's crash points.
-type probing struct {
-	*holding
-	life context.Context
+// probedSender is the sender of one manager process. The manager reports its crash points to it.
+type probedSender struct {
+	*faultySender
+	ctx context.Context
 }
 
-func (p probing) Reach(at runtime.CrashPoint) { p.r.reach(p.life, managing, string(at)) }
+func (p probedSender) Reach(at runtime.CrashPoint) { p.r.reach(p.ctx, managerProcess, string(at)) }
 
-func (r *crashRun) dispatch(ctx context.Context, pool *pgxpool.Pool) error {
-	b := r.s.Bus(r.w, func(next bus.Handler) bus.Handler {
-		return func(handling context.Context, c *bus.Command) (bus.Reply, error) {
+func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error {
+	b := r.scenario.Bus(r.world, func(next bus.Handler) bus.Handler {
+		return func(commandCtx context.Context, c *bus.Command) (bus.Reply, error) {
 			name := "command " + c.Type
-			r.reach(ctx, dispatching, name+" comes")
-			r.slow(handling, c)
-			reply, err := next(handling, c)
-			if r.d.amnesia {
-				r.forget(context.WithoutCancel(handling)) // a lost lease is no failure of the scenario
+			r.reach(ctx, dispatcherProcess, name+" received")
+			r.delayCommand(commandCtx, c)
+			reply, err := next(commandCtx, c)
+			if r.fault.expireKeysAtOnce {
+				r.expireKeys(context.WithoutCancel(commandCtx)) // a lost lease must not fail the test
 			}
-			r.reach(ctx, dispatching, name+" is done")
+			r.reach(ctx, dispatcherProcess, name+" executed")
 			return reply, err
 		}
 	})
-	d, err := commands.NewDispatcher(pool, commands.Local(r.w.Store.Outbox()), b, commands.Config{
-		Lease: r.lease(), Wake: r.w.Store.Wake, Logger: slog.New(slog.DiscardHandler),
+	d, err := commands.NewDispatcher(pool, commands.Local(r.world.Store.Outbox()), b, commands.Config{
+		Lease: r.lease(), Wake: r.world.Store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -165,89 +165,93 @@ func (r *crashRun) dispatch(ctx context.Context, pool *pgxpool.Pool) error {
 	return d.Run(ctx)
 }
 
-// lease is short only in runs that wait for a takeover. A slow machine loses a short lease, which repeats commands.
+// lease returns the lease duration. It is short only in runs that wait for a takeover, because a slow machine can lose
+// a short lease, which repeats commands.
 func (r *crashRun) lease() time.Duration {
-	if len(r.d.crash) > 0 || r.d.rewind {
+	if len(r.fault.crashAt) > 0 || r.fault.rewind {
 		return crashLease
 	}
 	return steadyLease
 }
 
-// now is the manager's time.
-func (r *crashRun) now() time.Time { return time.Now().Add(time.Duration(r.late.Load())) }
+// now is the manager's clock.
+func (r *crashRun) now() time.Time { return time.Now().Add(time.Duration(r.clockOffset.Load())) }
 
-// reach counts a visit of a place, and kills the process if it is the one to be killed at: its connections are ended by
-// the server, so that nothing that is open commits, and it does not go on.
-func (r *crashRun) reach(ctx context.Context, process, place string) {
+// reach counts a visit to a crash point, and kills the process if the disturbance names this visit. The server
+// terminates the process's connections first, so that no open transaction commits. reach then blocks until ctx ends.
+func (r *crashRun) reach(ctx context.Context, process, point string) {
 	r.mu.Lock()
-	r.count[place]++
-	dies := r.d.crash[place] == r.count[place]
-	kill := r.living[process]
+	r.visitCounts[point]++
+	crashes := r.fault.crashAt[point] == r.visitCounts[point]
+	kill := r.cancels[process]
 	r.mu.Unlock()
-	if !dies {
+	if !crashes {
 		return
 	}
-	r.end(process)
-	if r.d.rewind && process == managing {
+	r.terminateConnections(process)
+	if r.fault.rewind && process == managerProcess {
 		r.rewind()
 	}
 	kill()
 	<-ctx.Done()
 }
 
-// end ends the connections of a process.
-func (r *crashRun) end(process string) {
+func (r *crashRun) terminateConnections(process string) {
 	var n int
-	err := r.w.Pool.QueryRow(context.Background(), `SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_activity
+	err := r.world.Pool.QueryRow(context.Background(), `SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_activity
 		WHERE application_name = $1 AND datname = current_database()`, process).Scan(&n)
 	if err != nil {
-		r.t.Errorf("sagatest: end connections: %v", err)
+		r.t.Errorf("sagatest: terminate connections: %v", err)
 	}
 }
 
-// rewind loses the progress of the saga's consumers: everything comes again.
+// rewind resets the checkpoints of the saga's consumers, so that all events and replies are delivered again.
 func (r *crashRun) rewind() {
 	ctx, st := context.Background(), store.Store{Saga: r.def.Name()}
 	for _, ref := range []registry.Ref{st.Events(), st.Replies()} {
-		err := pgx.BeginFunc(ctx, r.w.Pool, func(tx pgx.Tx) error {
+		err := pgx.BeginFunc(ctx, r.world.Pool, func(tx pgx.Tx) error {
 			return errors.Join(registry.Fence(ctx, tx, ref), registry.Reset(ctx, tx, ref, eventstore.Position{}))
 		})
 		if err != nil {
-			r.t.Errorf("sagatest: lose progress: %v", err)
+			r.t.Errorf("sagatest: reset checkpoint: %v", err)
 		}
 	}
 }
 
-// slow lets the command of a step wait until another was carried out, for a while, or until its step was given up.
-func (r *crashRun) slow(ctx context.Context, c *bus.Command) {
+// delayCommand runs before each command. The slow step's command waits up to maxDelay for another command to start. The
+// late step's command waits until its deadline has expired and compensation has begun.
+func (r *crashRun) delayCommand(ctx context.Context, c *bus.Command) {
 	r.mu.Lock()
-	before := r.carried
-	r.carried++
+	before := r.commandsStarted
+	r.commandsStarted++
 	r.mu.Unlock()
-	if r.d.name == undisturbed {
-		r.notice(c)
+	if r.fault.name == baselineName {
+		r.recordDeadline(c)
 	}
-	is := func(step string) bool { return step != "" && c.ID == r.id(step) }
+	belongsTo := func(step string) bool { return step != "" && c.ID == r.firstCommandID(step) }
 	switch {
-	case is(r.d.slow):
-		r.poll(ctx, slowFor, func() bool {
+	case belongsTo(r.fault.slowStep):
+		r.poll(ctx, maxDelay, func() bool {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			return r.carried > before+1
+			return r.commandsStarted > before+1
 		})
-	case is(r.d.late) && !r.d.held:
-		r.pass(ctx, r.d.late)
-		// Not necessarily its own: that of another step may come first, and is not carried out before this command has ended.
-		r.poll(ctx, crashPatience, func() bool { return r.ask("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'undo'") > 0 })
+	case belongsTo(r.fault.lateStep) && !r.fault.withhold:
+		r.expireDeadline(ctx, r.fault.lateStep)
+		// Wait for any undo. The undo of another step may come first, and is not executed until this command has
+		// finished.
+		r.poll(ctx, runTimeout, func() bool {
+			return r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'undo'") > 0
+		})
 	}
 }
 
-// notice remembers whether the step of a command has a deadline.
-func (r *crashRun) notice(c *bus.Command) {
-	for _, step := range r.steps() {
-		if c.ID == r.id(step) && r.ask(deadlineSQL, step) > 0 {
+// recordDeadline records whether the command's step has a deadline.
+func (r *crashRun) recordDeadline(c *bus.Command) {
+	for _, step := range r.startedSteps() {
+		if c.ID == r.firstCommandID(step) && r.queryInt(deadlineSQL, step) > 0 {
 			r.mu.Lock()
-			r.timed[step] = true
+			r.deadlineSteps[step] = true
 			r.mu.Unlock()
 		}
 	}
@@ -256,41 +260,43 @@ func (r *crashRun) notice(c *bus.Command) {
 func (r *crashRun) hasDeadline(step string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.timed[step]
+	return r.deadlineSteps[step]
 }
 
-// pass lets the deadline of a step pass.
-func (r *crashRun) pass(ctx context.Context, step string) {
-	r.poll(ctx, crashPatience, func() bool { return r.ask(deadlineSQL, step) > 0 })
-	r.late.Store(r.ask(deadlineSQL, step) * int64(time.Millisecond))
+// expireDeadline waits until the step's deadline is set, and advances the manager's clock past it.
+func (r *crashRun) expireDeadline(ctx context.Context, step string) {
+	r.poll(ctx, runTimeout, func() bool { return r.queryInt(deadlineSQL, step) > 0 })
+	r.clockOffset.Store(r.queryInt(deadlineSQL, step) * int64(time.Millisecond))
 }
 
-// deadlineSQL is how far away a step's deadline is by the database's clock, in milliseconds, and a second more; 0: there is none.
+// deadlineSQL returns the milliseconds until one second after a step's deadline, by the database's clock. It returns 0
+// if the step has no deadline.
 const deadlineSQL = `SELECT coalesce(max(extract(epoch FROM t.due_at - clock_timestamp()) * 1000 + 1000), 0)::bigint
   FROM daybook.timers t WHERE t.name LIKE '%' || $1::text || '/deadline'`
 
-// id is that of the first do of a step.
-func (r *crashRun) id(step string) (id [16]byte) {
+// firstCommandID returns the ID of a step's first command, or the zero ID if no instance has started.
+func (r *crashRun) firstCommandID(step string) (id [16]byte) {
 	var key string
-	if err := r.w.Pool.QueryRow(context.Background(), "SELECT key FROM daybook.sagas WHERE saga = $1 LIMIT 1", r.def.Name()).Scan(&key); err != nil {
+	if err := r.world.Pool.QueryRow(context.Background(), "SELECT key FROM daybook.sagas WHERE saga = $1 LIMIT 1", r.def.Name()).Scan(&key); err != nil {
 		return id
 	}
 	return flow.CommandID(flow.Ref{Saga: r.def.Name(), Key: key, Run: 1}, step, flow.Do, 1)
 }
 
-func (r *crashRun) ask(sql string, args ...any) (n int64) {
-	if err := r.w.Pool.QueryRow(context.Background(), sql, args...).Scan(&n); err != nil {
+func (r *crashRun) queryInt(sql string, args ...any) (n int64) {
+	if err := r.world.Pool.QueryRow(context.Background(), sql, args...).Scan(&n); err != nil {
 		r.t.Errorf("sagatest: %s: %v", sql, err)
 	}
 	return n
 }
 
-func (r *crashRun) poll(ctx context.Context, limit time.Duration, is func() bool) bool {
+// poll reports whether condition became true within limit.
+func (r *crashRun) poll(ctx context.Context, limit time.Duration, condition func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond) // most of what is asked costs several queries
+	tick := time.NewTicker(20 * time.Millisecond) // most conditions cost several queries
 	defer tick.Stop()
-	for !is() {
+	for !condition() {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -300,23 +306,23 @@ func (r *crashRun) poll(ctx context.Context, limit time.Duration, is func() bool
 	return true
 }
 
-// visits are the places that were reached, and how often.
+// visits returns how often each crash point was reached.
 func (r *crashRun) visits() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return maps.Clone(r.count)
+	return maps.Clone(r.visitCounts)
 }
 
-func (r *crashRun) places() (n int) {
+func (r *crashRun) totalVisits() (n int) {
 	for _, visits := range r.visits() {
 		n += visits
 	}
 	return n
 }
 
-// steps are those that were begun.
-func (r *crashRun) steps() (names []string) {
-	rows, err := r.w.Pool.Query(context.Background(), "SELECT DISTINCT step FROM daybook.saga_commands WHERE direction = 'do' ORDER BY step")
+// startedSteps returns the names of the steps that have sent a command.
+func (r *crashRun) startedSteps() (names []string) {
+	rows, err := r.world.Pool.Query(context.Background(), "SELECT DISTINCT step FROM daybook.saga_commands WHERE direction = 'do' ORDER BY step")
 	r.must("list the steps", err)
 	defer rows.Close()
 	for rows.Next() {

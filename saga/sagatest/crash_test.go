@@ -15,17 +15,17 @@ import (
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-// A journey books a seat, a room and a car, each at an aggregate of its own, which remembers whether it is booked.
+// The journey saga books a seat, a room and a car. Each of them is a separate booking aggregate.
 type (
-	planned  struct{ Full string } // what has no room
+	planned  struct{ Full string } // Full names the item that is sold out, if any
 	booked   struct{}
 	full     struct{}
 	released struct{}
 
-	book    struct{ What, Journey, Full string }
-	release struct{ What, Journey string }
-	told    struct{}
-	tell    struct{ Journey string }
+	book     struct{ What, Journey, Full string }
+	release  struct{ What, Journey string }
+	notified struct{}
+	notify   struct{ Journey string }
 
 	booking struct{ Held bool }
 	journey struct{ ID, Full string }
@@ -48,18 +48,18 @@ var (
 		return b
 	}, eventstore.NewCatalog(eventstore.TypeOf[booked]("booking.booked"), eventstore.TypeOf[full]("booking.full"),
 		eventstore.TypeOf[released]("booking.released")))
-	tellings = aggregate.Define("telling", func(n int, _ told) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[told]("telling.told")))
-	plans    = eventstore.NewCatalog(eventstore.TypeOf[planned]("journey.planned"))
+	notifications = aggregate.Define("telling", func(n int, _ notified) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[notified]("telling.told")))
+	plans         = eventstore.NewCatalog(eventstore.TypeOf[planned]("journey.planned"))
 
 	bookType    = bus.TypeOf[book]("booking.book")
 	releaseType = bus.TypeOf[release]("booking.release")
-	tellType    = bus.TypeOf[tell]("telling.tell")
+	notifyType  = bus.TypeOf[notify]("telling.tell")
 )
 
 func (c book) decide(b booking) ([]bookingEvent, error) {
 	switch {
 	case b.Held:
-		return nil, errors.New("it is booked already")
+		return nil, errors.New("already booked")
 	case c.Full == c.What:
 		return []bookingEvent{full{}}, nil
 	}
@@ -68,7 +68,7 @@ func (c book) decide(b booking) ([]bookingEvent, error) {
 
 func (c release) decide(b booking) ([]bookingEvent, error) {
 	if !b.Held {
-		return nil, nil // harmless
+		return nil, nil // releasing twice is harmless
 	}
 	return []bookingEvent{released{}}, nil
 }
@@ -78,32 +78,32 @@ func journeyBus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
 	repository := aggregate.NewRepository(w.Store, bookings)
 	bus.HandleAggregate(b, bookType, repository, func(c book) string { return c.What + "-" + c.Journey }, book.decide)
 	bus.HandleAggregate(b, releaseType, repository, func(c release) string { return c.What + "-" + c.Journey }, release.decide)
-	bus.HandleAggregate(b, tellType, aggregate.NewRepository(w.Store, tellings), func(c tell) string { return c.Journey },
-		func(_ tell, _ int) ([]told, error) { return []told{{}}, nil })
+	bus.HandleAggregate(b, notifyType, aggregate.NewRepository(w.Store, notifications), func(c notify) string { return c.Journey },
+		func(_ notify, _ int) ([]notified, error) { return []notified{{}}, nil })
 	return b
 }
 
 func (j journey) booked(saga.Event[booked]) journey { return j }
 func (j journey) full(saga.Event[full]) journey     { return j }
 
-func bookStep(what string) saga.Step[journey] {
+func bookStep(item string) saga.Step[journey] {
 	return saga.Step[journey]{
-		Name:      what,
-		Send:      saga.Send(func(j journey) (string, book) { return "", book{what, j.ID, j.Full} }),
-		Undo:      saga.Send(func(j journey) (string, release) { return "", release{what, j.ID} }),
+		Name:      item,
+		Send:      saga.Send(func(j journey) (string, book) { return "", book{item, j.ID, j.Full} }),
+		Undo:      saga.Send(func(j journey) (string, release) { return "", release{item, j.ID} }),
 		Succeeded: []saga.Answer[journey]{saga.On(journey.booked)}, Refused: []saga.Answer[journey]{saga.On(journey.full)},
 		Deadline: time.Hour,
 	}
 }
 
 var journeys = saga.Define(saga.Process[journey]{
-	Name: "journey", Version: 1, Events: eventstore.Join(plans, bookings.Catalog(), tellings.Catalog()),
+	Name: "journey", Version: 1, Events: eventstore.Join(plans, bookings.Catalog(), notifications.Catalog()),
 	Start: saga.StartOn(func(e saga.Event[planned]) journey { return journey{e.Stream.ID, e.Payload.Full} }),
 	Steps: []saga.Step[journey]{
 		bookStep("seat"),
 		{Name: "stay", Together: []saga.Step[journey]{bookStep("room"), bookStep("car")}},
 	},
-	Completed: saga.Send(func(j journey) (string, tell) { return "", tell{j.ID} }),
+	Completed: saga.Send(func(j journey) (string, notify) { return "", notify{j.ID} }),
 })
 
 func plan(full string) func(context.Context, sagatest.World) error {
@@ -117,11 +117,12 @@ func plan(full string) func(context.Context, sagatest.World) error {
 	}
 }
 
-// consistent: who has not completed holds nothing, who has holds everything, and was told once.
-func consistent(ctx context.Context, w sagatest.World, ended sagatest.State) error {
-	for _, what := range []string{"seat", "room", "car"} {
+// checkBookings verifies that a completed journey holds every item, that a compensated one holds none, and that no item
+// was booked twice.
+func checkBookings(ctx context.Context, w sagatest.World, ended sagatest.State) error {
+	for _, item := range []string{"seat", "room", "car"} {
 		held, n := false, 0
-		for e, err := range w.Store.ReadStream(ctx, eventstore.NewStreamID("booking", what+"-1"), eventstore.Range{}) {
+		for e, err := range w.Store.ReadStream(ctx, eventstore.NewStreamID("booking", item+"-1"), eventstore.Range{}) {
 			if err != nil {
 				return err
 			}
@@ -134,7 +135,7 @@ func consistent(ctx context.Context, w sagatest.World, ended sagatest.State) err
 			}
 		}
 		if held != (ended == "completed") || n > 1 {
-			return fmt.Errorf("%s is held: %t, booked %d times, of a journey that is %s", what, held, n, ended)
+			return fmt.Errorf("%s: got held = %t and %d bookings in a %s journey", item, held, n, ended)
 		}
 	}
 	return nil
@@ -142,10 +143,10 @@ func consistent(ctx context.Context, w sagatest.World, ended sagatest.State) err
 
 func TestCrashEverywhereCompleted(t *testing.T) {
 	testscale.Long(t)
-	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan(""), Check: consistent})
+	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan(""), Check: checkBookings})
 }
 
 func TestCrashEverywhereCompensated(t *testing.T) {
 	testscale.Long(t)
-	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: consistent})
+	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: checkBookings})
 }

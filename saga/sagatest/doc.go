@@ -1,30 +1,49 @@
-// Package sagatest tests sagas as given / when / then, with virtual time and without a database.
+// Package sagatest tests sagas, either as given-when-then scenarios without a database or under injected faults on PostgreSQL.
 //
-//	sagatest.For(t, checkout.Definition).
-//		Given(checkout.OrderPlaced{Account: "a1", Cents: 500}).
-//		When(checkout.StockReserved{}).ThenSends(checkout.TakePayment{Cents: 500}).
-//		WhenDeadline("take-payment").ThenCompensates("take-payment", "reserve-stock").
-//		ThenCompensated()
+// # Testing a saga of an App
 //
-// Events are those of one stream; the first that begins an instance begins it. An answer is caused by the command of the
-// step that waits for it, unless its key finds the instance: say which by [Scenario.WhenCausedBy] and [Scenario.WhenKeyed]
-// where both are possible.
+// Pass [For] the same definition that you register with App.Sagas. The scenario needs no App, bus or store, and its clock
+// advances only when the test says so:
 //
-// # Guarantees
+//	func TestCheckoutCompensatesAfterDeadline(t *testing.T) {
+//		sagatest.For(t, checkout.Definition).
+//			Given(checkout.OrderPlaced{Account: "a1", Cents: 500}).
+//			When(checkout.StockReserved{}).ThenSends(checkout.TakePayment{Cents: 500}).
+//			WhenDeadline("take-payment").ThenCompensates("take-payment", "reserve-stock").
+//			ThenCompensated()
+//	}
 //
-//   - Each event passes through the catalog's codec and back, each command through [eventstore.Msgpack], and the state
-//     through its stored form after each reaction: a scenario fails on what cannot be stored, or comes back as another.
-//   - Each reaction runs twice, on equal instances. One that does not come to the same end is not pure, and fails the test.
-//   - Commands that nothing has looked at fail the test, at the next When or when it ends; the last command of a saga may be
-//     left to ThenCompleted and ThenCompensated.
-//   - A step that fails ends the test at once, and shows the history of the instance.
+// A scenario follows one instance. [Scenario.Given] delivers the events that set it up. The When methods deliver an event, a
+// command's result, a timer or an operator's action. The Then methods check the commands that were sent and the instance's state.
 //
-// # Caveats
+// A scenario runs no command handlers. To test the saga together with them, start the whole App with package daybooktest, and
+// read the outcome with package saga/admin:
 //
-// A scenario knows no bus: whether a command is registered there, and what its handler does, is for other tests. What
-// happens at crashes, repeats and reorderings is for CrashEverywhere, on PostgreSQL.
+//	app := daybooktest.Start(t, daybook.Config{}, register) // register calls app.Sagas
+//	if _, err := app.Send(t.Context(), "812", order.Place{Cents: 500}); err != nil {
+//		t.Fatal(err)
+//	}
+//	app.Settle(t)
+//	e, err := admin.Explain(t.Context(), app.Pool, "checkout", "812")
+//	if err != nil || e.State != "completed" {
+//		t.Errorf("got %v, %v; want a completed instance", e, err)
+//	}
 //
-// # Errors
+// # Testing crashes
 //
-// There are none: what goes wrong fails the test, naming the step.
+// [CrashEverywhere] runs the saga and your real command handlers on PostgreSQL, without an App. It repeats one scenario with
+// crashes and with duplicate, reordered and late deliveries, and compares each outcome with that of a run without faults.
+//
+// # Checks in every scenario
+//
+//   - Values survive storage. Each event is encoded and decoded with its catalog's codec, each command with
+//     [eventstore.Msgpack], and the state in its stored form after each reaction. The test fails if a value cannot be encoded
+//     or changes on the way.
+//   - Reactions are pure. Each runs twice on equal instances, and the test fails if the results differ.
+//   - Commands are checked. A command that no Then method has checked fails the test, at the next When or when the test ends.
+//     The saga's final command may be left to [Scenario.ThenCompleted] or [Scenario.ThenCompensated].
+//
+// No method returns an error. A failed check ends the test at once, names the method and prints the instance's history.
+//
+// See docs/guides/testing.md for the other test helpers.
 package sagatest

@@ -6,9 +6,9 @@ import (
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-// A talk whose second half was asked for is given up: both halves are undone, the last one first.
+// An operator cancels the saga while its second step is waiting. Both steps are compensated, in reverse order.
 func ExampleFor() {
-	_ = func(t *testing.T) { // func TestGivenUp
+	_ = func(t *testing.T) { // the body of a test function
 		sagatest.For(t, definition).
 			Given(asked{}).
 			When(given{"hello"}).ThenSends(ask{"hello"}).

@@ -14,57 +14,58 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// twice runs a reaction two times and demands one outcome.
-func (s *Scenario) twice(name string, in flow.Input, run func() (*flow.Instance, flow.Effects, error)) error {
+// runTwice runs a reaction twice, fails the test unless both results are equal, and applies the result. It returns an
+// error only for a refused operator action.
+func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Instance, flow.Effects, error)) error {
 	s.t.Helper()
 	i, fx, err := run()
 	if refusal := (*saga.ActionError)(nil); errors.As(err, &refusal) {
 		return err
 	}
 	if err != nil {
-		s.fatalf("%s: the reaction failed: %v", name, err)
+		s.fatalf("%s: the reaction failed: %v", method, err)
 	}
 	other, fx2, err := run()
 	if err != nil {
-		s.fatalf("%s: the reaction is not pure: the second time it failed: %v", name, err)
+		s.fatalf("%s: the reaction is not pure: it failed only on the second call: %v", method, err)
 	}
-	if diff := gocmp.Diff(fx, fx2, everything) + gocmp.Diff(i, other, everything); diff != "" {
-		s.fatalf("%s: the reaction is not pure: it depends on more than the state and what came in, such as the time, chance, or the order of a map (-first +second):\n%s", name, diff)
+	if diff := gocmp.Diff(fx, fx2, allFields) + gocmp.Diff(i, other, allFields); diff != "" {
+		s.fatalf("%s: the reaction is not pure: it must depend only on the state and the input, not on the clock, randomness or map order (-first +second):\n%s", method, diff)
 	}
-	back := s.stored(name, i)
-	if diff := gocmp.Diff(i.Data, back.Data, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
-		s.fatalf("%s: the state comes back as another (-stored +read):\n%s", name, diff)
+	decoded := s.roundTrip(method, i)
+	if diff := gocmp.Diff(i.Data, decoded.Data, allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+		s.fatalf("%s: the state changes when it is stored (-original +decoded):\n%s", method, diff)
 	}
-	s.checkCopies(name, in, i.Data, fx.Commands)
-	s.i = back
-	s.carry(fx)
+	s.checkCopies(method, in, i.Data, fx.Commands)
+	s.instance = decoded
+	s.applyEffects(fx)
 	return nil
 }
 
 // checkCopies fails the test if a personal value could not be erased from the state or a command.
-func (s *Scenario) checkCopies(name string, in flow.Input, state any, commands []flow.Command) {
+func (s *Scenario) checkCopies(method string, in flow.Input, state any, commands []flow.Command) {
 	s.t.Helper()
 	if err := flow.CheckCopies(in.Payload, state, commands); err != nil {
-		s.fatalf("%s: %v", name, err)
+		s.fatalf("%s: %v", method, err)
 	}
 }
 
-// stored is an instance as the database gives it back.
-func (s *Scenario) stored(name string, i *flow.Instance) *flow.Instance {
+// roundTrip returns a copy of i that was encoded and decoded, as if it had been loaded from the database.
+func (s *Scenario) roundTrip(method string, i *flow.Instance) *flow.Instance {
 	s.t.Helper()
 	data, contentType, steps, err := s.parts.Machine.Encode(i)
 	if err != nil {
-		s.fatalf("%s: the state cannot be stored: %v", name, err)
+		s.fatalf("%s: the state cannot be encoded: %v", method, err)
 	}
-	back := *i
-	if err := s.parts.Machine.Restore(&back, data, contentType, steps); err != nil {
-		s.fatalf("%s: the state cannot be read back: %v", name, err)
+	decoded := *i
+	if err := s.parts.Machine.Restore(&decoded, data, contentType, steps); err != nil {
+		s.fatalf("%s: the state cannot be decoded: %v", method, err)
 	}
-	return &back
+	return &decoded
 }
 
-// carry does what a manager does with effects.
-func (s *Scenario) carry(fx flow.Effects) {
+// applyEffects records the history, commands and timers of a reaction, as a manager would store them.
+func (s *Scenario) applyEffects(fx flow.Effects) {
 	for _, e := range fx.History {
 		text := e.Kind
 		if e.Step != "" {
@@ -73,17 +74,17 @@ func (s *Scenario) carry(fx flow.Effects) {
 		if e.Text != "" {
 			text += ": " + e.Text
 		}
-		s.lines = append(s.lines, fmt.Sprintf("%8s  %s", "+"+s.now.Sub(StartedAt).String(), text))
+		s.history = append(s.history, fmt.Sprintf("%8s  %s", "+"+s.now.Sub(StartedAt).String(), text))
 	}
 	for _, c := range fx.Commands {
-		if before, ok := s.last[c.ID.String()]; ok && c.Again {
+		if before, ok := s.commandsByID[c.ID.String()]; ok && c.Again {
 			c.Payload = before.Payload
 		}
 		if c.Payload == nil {
-			c.Payload = s.source.payloads[c.Type+string(c.Data)]
+			c.Payload = s.preparer.payloads[c.Type+string(c.Data)]
 		}
-		s.last[c.ID.String()] = c
-		s.sent = append(s.sent, c)
+		s.commandsByID[c.ID.String()] = c
+		s.unchecked = append(s.unchecked, c)
 	}
 	if fx.CancelAll {
 		clear(s.timers)
@@ -96,11 +97,11 @@ func (s *Scenario) carry(fx flow.Effects) {
 		if !t.From.IsZero() {
 			from = t.From
 		}
-		s.timers[t.Name], s.does[t.Name] = from.Add(t.After+t.Spread), t.Does
+		s.timers[t.Name], s.timerActions[t.Name] = from.Add(t.After+t.Spread), t.Does
 	}
 }
 
-// preparer stores commands by the default codec.
+// preparer encodes commands with the default codec, and rejects a payload that changes when it is decoded again.
 type preparer struct{ payloads map[string]any }
 
 func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
@@ -111,12 +112,12 @@ func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Comma
 	if err != nil {
 		return flow.Command{}, err
 	}
-	back := reflect.New(reflect.TypeOf(payload))
-	if err := eventstore.Msgpack.Unmarshal(data, back.Interface()); err != nil {
+	decoded := reflect.New(reflect.TypeOf(payload))
+	if err := eventstore.Msgpack.Unmarshal(data, decoded.Interface()); err != nil {
 		return flow.Command{}, err
 	}
-	if diff := gocmp.Diff(payload, back.Elem().Interface(), everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
-		return flow.Command{}, fmt.Errorf("it comes back as another (-stored +read):\n%s", diff)
+	if diff := gocmp.Diff(payload, decoded.Elem().Interface(), allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+		return flow.Command{}, fmt.Errorf("the command changes when it is stored (-original +decoded):\n%s", diff)
 	}
 	c := flow.Command{Type: reflect.TypeOf(payload).String(), Target: to, ContentType: eventstore.Msgpack.ContentType(), Data: data, Payload: payload}
 	p.payloads[c.Type+string(c.Data)] = payload

@@ -17,51 +17,52 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// StartedAt is when every scenario begins.
+// StartedAt is the virtual time at which every scenario starts.
 var StartedAt = time.Date(2024, time.February, 29, 12, 0, 0, 0, time.UTC)
 
-// Scenario is one instance of a saga. It is for the goroutine of its test.
+// Scenario drives one instance of a saga through a test. Its methods return the scenario, so that calls can be chained.
+// It must be used only from the test's goroutine.
 type Scenario struct {
 	t     testing.TB
 	def   saga.Definition
 	parts flow.Parts
 
-	now    time.Time
-	stream eventstore.StreamID
-	events int
-	i      *flow.Instance // nil: none has begun
-	timers map[string]time.Time
-	does   map[string]string
+	now          time.Time
+	stream       eventstore.StreamID
+	eventCount   int
+	instance     *flow.Instance       // nil until an instance starts
+	timers       map[string]time.Time // due times by timer name
+	timerActions map[string]string    // by timer name, a description of its effect
 
-	sent   []flow.Command // what nothing has looked at yet
-	last   map[string]flow.Command
-	fresh  bool // something has happened that can be looked at
-	lines  []string
-	source preparer
+	unchecked    []flow.Command // sent, and not yet checked by a Then method
+	commandsByID map[string]flow.Command
+	afterWhen    bool // a When method has run since the last Given
+	history      []string
+	preparer     preparer
 }
 
-// For begins a scenario without an instance. A definition that is not valid fails the test.
+// For returns a scenario in which no instance has started yet. An invalid definition fails the test.
 func For(t testing.TB, def saga.Definition) *Scenario {
 	t.Helper()
 	parts, err := def.Parts()
 	if err != nil {
-		t.Fatalf("sagatest: the definition cannot run:\n%v", err)
+		t.Fatalf("sagatest: invalid definition:\n%v", err)
 	}
 	s := &Scenario{
 		t: t, def: def, parts: parts, now: StartedAt, stream: eventstore.NewStreamID("scenario", "1"),
-		timers: map[string]time.Time{}, does: map[string]string{}, last: map[string]flow.Command{},
-		source: preparer{payloads: map[string]any{}},
+		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[string]flow.Command{},
+		preparer: preparer{payloads: map[string]any{}},
 	}
 	t.Cleanup(func() {
-		if left := unseen(s.sent); len(left) > 0 && !t.Failed() {
-			t.Errorf("sagatest: nothing looked at what was sent last, %s: end the scenario with ThenSends or ThenCompensates%s", describe(left), s.story())
+		if left := withoutFinal(s.unchecked); len(left) > 0 && !t.Failed() {
+			t.Errorf("sagatest: unchecked commands %s: end the scenario with ThenSends or ThenCompensates%s", describeCommands(left), s.report())
 		}
 	})
 	return s
 }
 
-// In says in which stream what follows happens, such as "order-812". It matters to sagas whose keys are the ids of streams,
-// and to answers that come by key. Default: "scenario-1".
+// In sets the stream of the following events, such as "order-812". The default is "scenario-1". The stream matters if
+// the saga takes its keys from stream IDs, or matches answers by key.
 func (s *Scenario) In(stream string) *Scenario {
 	s.t.Helper()
 	id, err := eventstore.ParseStreamID(stream)
@@ -72,69 +73,74 @@ func (s *Scenario) In(stream string) *Scenario {
 	return s
 }
 
-// Given lets events happen one after the other. What is sent meanwhile is not looked at.
+// Given delivers events in order, like [Scenario.When], and ignores the commands that they cause.
 func (s *Scenario) Given(events ...any) *Scenario {
 	s.t.Helper()
-	s.settled("Given")
+	s.requireChecked("Given")
 	for _, e := range events {
-		s.happen("Given", e, s.resolve)
+		s.deliverEvent("Given", e, s.routeEvent)
 	}
-	s.sent, s.fresh = nil, false
+	s.unchecked, s.afterWhen = nil, false
 	return s
 }
 
-// When lets an event happen. It is caused by the last command of the step that waits for such an event; one that answers by
-// key comes from outside, and its key must be that of the instance.
+// When delivers an event. If no instance is active and the event is a start event, it starts one.
+//
+// An event for which the definition declares a key is routed by that key, which must be the instance's. Any other event
+// counts as the answer to the last command of the step that waits for it. Use [Scenario.WhenCausedBy] or
+// [Scenario.WhenKeyed] if that is ambiguous.
 func (s *Scenario) When(event any) *Scenario {
 	s.t.Helper()
-	return s.when("When", event, s.resolve)
+	return s.when("When", event, s.routeEvent)
 }
 
-// WhenCausedBy lets an event happen that the last command of a step has caused.
+// WhenCausedBy delivers an event that was caused by the last command of a step.
 func (s *Scenario) WhenCausedBy(step string, event any) *Scenario {
 	s.t.Helper()
 	return s.WhenCausedByAttempt(step, 0, event)
 }
 
-// WhenCausedByAttempt lets an event happen that the nth command of a step has caused, from 1; 0 stands for the last.
+// WhenCausedByAttempt delivers an event that was caused by the nth command of a step, counted from 1. If n is 0, it
+// uses the last command.
 func (s *Scenario) WhenCausedByAttempt(step string, n int, event any) *Scenario {
 	s.t.Helper()
-	return s.when("WhenCausedBy", event, func(name string, in *flow.Input) {
+	return s.when("WhenCausedBy", event, func(method string, in *flow.Input) {
 		s.t.Helper()
-		s.caused(name, step, n, in)
+		s.routeByCause(method, step, n, in)
 	})
 }
 
-// WhenKeyed lets an event happen that no command has caused, and that its key finds.
+// WhenKeyed delivers an event that no command caused, and routes it by its key.
 func (s *Scenario) WhenKeyed(event any) *Scenario {
 	s.t.Helper()
-	return s.when("WhenKeyed", event, func(name string, in *flow.Input) {
+	return s.when("WhenKeyed", event, func(method string, in *flow.Input) {
 		s.t.Helper()
-		if !s.keyed(name, in) {
-			s.fatalf("%s: %T is of no declared key: use OnKey or ReactKey in the definition", name, in.Payload)
+		if !s.routeByKey(method, in) {
+			s.fatalf("%s: %T has no declared key: use OnKey or ReactKey in the definition", method, in.Payload)
 		}
 	})
 }
 
-func (s *Scenario) when(name string, event any, find func(string, *flow.Input)) *Scenario {
+func (s *Scenario) when(method string, event any, route func(string, *flow.Input)) *Scenario {
 	s.t.Helper()
-	s.settled(name)
-	s.happen(name, event, find)
-	s.fresh = true
+	s.requireChecked(method)
+	s.deliverEvent(method, event, route)
+	s.afterWhen = true
 	return s
 }
 
-// settled refuses to go on from commands that nobody has looked at.
-func (s *Scenario) settled(name string) {
+// requireChecked fails the test if the previous When sent commands that no Then method has checked.
+func (s *Scenario) requireChecked(method string) {
 	s.t.Helper()
-	if left := unseen(s.sent); len(left) > 0 && s.fresh {
-		s.fatalf("%s: nothing looked at what was sent before, %s: put ThenSends or ThenCompensates in between", name, describe(left))
+	if left := withoutFinal(s.unchecked); len(left) > 0 && s.afterWhen {
+		s.fatalf("%s: unchecked commands %s: call ThenSends or ThenCompensates first", method, describeCommands(left))
 	}
-	s.sent = nil
+	s.unchecked = nil
 }
 
-// unseen are commands that somebody should look at. The last command of a saga follows from its end.
-func unseen(commands []flow.Command) []flow.Command {
+// withoutFinal returns the commands that a test must check. It omits the saga's final command, which the final state
+// implies.
+func withoutFinal(commands []flow.Command) []flow.Command {
 	var left []flow.Command
 	for _, c := range commands {
 		if c.Direction != flow.End {
@@ -144,69 +150,70 @@ func unseen(commands []flow.Command) []flow.Command {
 	return left
 }
 
-// happen stores an event, reads it back, and gives it to the saga.
-func (s *Scenario) happen(name string, event any, find func(string, *flow.Input)) {
+// deliverEvent encodes and decodes an event and passes it to the saga. route decides how it reaches an existing
+// instance.
+func (s *Scenario) deliverEvent(method string, event any, route func(string, *flow.Input)) {
 	s.t.Helper()
 	in := s.input()
-	in.Event, in.Payload = s.record(name, event)
+	in.Event, in.Payload = s.record(method, event)
 	if s.parts.Reactor != nil {
-		s.reactor(name, in)
+		s.runReactor(method, in)
 		return
 	}
-	if s.i == nil || s.i.State.Over() {
+	if s.instance == nil || s.instance.State.Over() {
 		key, starts, err := s.parts.Machine.Starts(in.Event, in.Payload)
 		if err != nil {
-			s.fatalf("%s: %T: %v", name, event, err)
+			s.fatalf("%s: %T: %v", method, event, err)
 		}
 		if starts {
-			s.begin(name, key, in)
+			s.begin(method, key, in)
 			return
 		}
 	}
-	if s.i == nil {
-		s.fatalf("%s: %T begins no instance, and there is none: give an event that begins one first", name, event)
+	if s.instance == nil {
+		s.fatalf("%s: %T is not a start event, and no instance has started: deliver a start event first", method, event)
 	}
-	find(name, &in)
-	s.react(name, in)
+	route(method, &in)
+	s.react(method, in)
 }
 
-// record passes an event through its codec.
-func (s *Scenario) record(name string, event any) (*eventstore.RecordedEvent, any) {
+// record encodes an event and returns it as a recorded event, together with its decoded payload.
+func (s *Scenario) record(method string, event any) (*eventstore.RecordedEvent, any) {
 	s.t.Helper()
 	data, err := s.parts.Events.Encode(event)
 	if err != nil {
-		s.fatalf("%s: %T cannot be stored: %v", name, event, err)
+		s.fatalf("%s: %T cannot be encoded: %v", method, event, err)
 	}
-	s.events++
-	data.ID = uuid.NewSHA1(uuid.NameSpaceOID, fmt.Appendf(nil, "event %d", s.events))
+	s.eventCount++
+	data.ID = uuid.NewSHA1(uuid.NameSpaceOID, fmt.Appendf(nil, "event %d", s.eventCount))
 	e := &eventstore.RecordedEvent{
-		EventData: data, Stream: s.stream, Version: eventstore.Version(s.events), Position: eventstore.PositionAt(int64(s.events)),
+		EventData: data, Stream: s.stream, Version: eventstore.Version(s.eventCount), Position: eventstore.PositionAt(int64(s.eventCount)),
 		PartitionKey: s.stream.String(), RecordedAt: s.now,
 	}
-	back, err := s.parts.Events.Decode(*e)
+	decoded, err := s.parts.Events.Decode(*e)
 	if err != nil {
-		s.fatalf("%s: %T cannot be read back: %v", name, event, err)
+		s.fatalf("%s: %T cannot be decoded: %v", method, event, err)
 	}
-	if diff := gocmp.Diff(event, back, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
-		s.fatalf("%s: %T comes back as another (-stored +read):\n%s", name, event, diff)
+	if diff := gocmp.Diff(event, decoded, allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+		s.fatalf("%s: %T changes when it is stored (-original +decoded):\n%s", method, event, diff)
 	}
-	return e, back
+	return e, decoded
 }
 
-// resolve finds what the event answers: a key, or the command of the one step that waits for it.
-func (s *Scenario) resolve(name string, in *flow.Input) {
+// routeEvent routes an event by its key if it has one, and otherwise to the only step that it can answer.
+func (s *Scenario) routeEvent(method string, in *flow.Input) {
 	s.t.Helper()
-	if s.keyed(name, in) {
+	if s.routeByKey(method, in) {
 		return
 	}
 	if _, starts, err := s.parts.Machine.Starts(in.Event, in.Payload); err == nil && starts {
-		in.ByKey = true // one more beginning of what is under way
+		in.ByKey = true // a duplicate start event for the active instance
 		return
 	}
 	var waiting, others []string
 	if asker, ok := s.parts.Machine.(flow.Asker); ok {
-		for _, step := range asker.AnsweredBy(s.i, in.Event.Type) {
-			if s.i.Step(step).State == flow.Waiting {
+		for _, step := range asker.AnsweredBy(s.instance, in.Event.Type) {
+			if s.instance.Step(step).State == flow.Waiting {
 				waiting = append(waiting, step)
 			} else {
 				others = append(others, step)
@@ -218,86 +225,88 @@ func (s *Scenario) resolve(name string, in *flow.Input) {
 	}
 	switch len(waiting) {
 	case 0:
-		s.fatalf("%s: %T answers no command that was sent, and no key finds the instance", name, in.Payload)
+		s.fatalf("%s: %T answers no command that was sent, and has no declared key", method, in.Payload)
 	case 1:
-		s.caused(name, waiting[0], 0, in)
+		s.routeByCause(method, waiting[0], 0, in)
 	default:
-		s.fatalf("%s: %T answers each of %s: say which with WhenCausedBy", name, in.Payload, strings.Join(waiting, ", "))
+		s.fatalf("%s: %T can answer several steps (%s): choose one with WhenCausedBy", method, in.Payload, strings.Join(waiting, ", "))
 	}
 }
 
-// keyed reports whether the event finds the instance by its key. One that finds another fails the test.
-func (s *Scenario) keyed(name string, in *flow.Input) bool {
+// routeByKey routes an event by its key, and reports whether it has one. The key of another instance fails the test.
+func (s *Scenario) routeByKey(method string, in *flow.Input) bool {
 	s.t.Helper()
 	keys, err := s.parts.Machine.Keys(in.Event, in.Payload)
 	if err != nil {
-		s.fatalf("%s: the key of %T: %v", name, in.Payload, err)
+		s.fatalf("%s: get the key of %T: %v", method, in.Payload, err)
 	}
-	if len(keys) > 0 && !slices.Contains(keys, s.i.Key) {
-		s.fatalf("%s: %T concerns the instance %q, not %q: correct the event, or the stream with In", name, in.Payload, keys[0], s.i.Key)
+	if len(keys) > 0 && !slices.Contains(keys, s.instance.Key) {
+		s.fatalf("%s: %T has key %q, want %q: correct the event, or set its stream with In", method, in.Payload, keys[0], s.instance.Key)
 	}
 	in.ByKey = len(keys) > 0
 	return in.ByKey
 }
 
-func (s *Scenario) caused(name, step string, n int, in *flow.Input) {
+// routeByCause marks the input as caused by the nth command of a step, or by the last one if n is 0.
+func (s *Scenario) routeByCause(method, step string, n int, in *flow.Input) {
 	s.t.Helper()
-	p := s.i.Step(step)
+	p := s.instance.Step(step)
 	if p == nil || p.Intent == 0 {
-		s.fatalf("%s: no command of step %q was sent", name, step)
+		s.fatalf("%s: no command of step %q was sent", method, step)
 	}
 	n = cmp.Or(n, p.Intent)
-	in.Origin = flow.Origin{ID: flow.CommandID(s.i.Ref, step, flow.Do, n), Step: step, Direction: flow.Do, Intent: n}
+	in.Origin = flow.Origin{ID: flow.CommandID(s.instance.Ref, step, flow.Do, n), Step: step, Direction: flow.Do, Intent: n}
 	in.Event.Metadata.CausationID = in.Origin.ID.String()
 }
 
 func (s *Scenario) input() flow.Input { return flow.Input{Now: s.now} }
 
-func (s *Scenario) begin(name, key string, in flow.Input) {
+func (s *Scenario) begin(method, key string, in flow.Input) {
 	s.t.Helper()
 	ref := flow.Ref{Saga: s.def.Name(), Key: key, Run: 1}
-	if s.i != nil {
-		ref.Run = s.i.Run + 1
-		if key != s.i.Key {
-			s.fatalf("%s: %T begins the instance %q, not %q: a scenario is about one", name, in.Payload, key, s.i.Key)
+	if s.instance != nil {
+		ref.Run = s.instance.Run + 1
+		if key != s.instance.Key {
+			s.fatalf("%s: %T starts instance %q, want %q: a scenario follows only one key", method, in.Payload, key, s.instance.Key)
 		}
 	}
-	s.twice(name, in, func() (*flow.Instance, flow.Effects, error) {
-		return s.parts.Machine.Begin(s.t.Context(), s.source, ref, in)
+	s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
+		return s.parts.Machine.Begin(s.t.Context(), s.preparer, ref, in)
 	})
 }
 
-func (s *Scenario) react(name string, in flow.Input) {
+func (s *Scenario) react(method string, in flow.Input) {
 	s.t.Helper()
-	if err := s.tryReact(name, in); err != nil {
-		s.fatalf("%s: the reaction failed: %v", name, err)
+	if err := s.tryReact(method, in); err != nil {
+		s.fatalf("%s: the reaction failed: %v", method, err)
 	}
 }
 
-// tryReact returns the error of an operator's action that is refused; others fail the test.
-func (s *Scenario) tryReact(name string, in flow.Input) error {
+// tryReact passes an input to the instance. It returns an error if an operator's action is refused; other errors fail
+// the test.
+func (s *Scenario) tryReact(method string, in flow.Input) error {
 	s.t.Helper()
-	before := s.i
-	return s.twice(name, in, func() (*flow.Instance, flow.Effects, error) {
-		i := s.stored(name, before)
-		fx, err := s.parts.Machine.React(s.t.Context(), s.source, i, in)
+	before := s.instance
+	return s.runTwice(method, in, func() (*flow.Instance, flow.Effects, error) {
+		i := s.roundTrip(method, before)
+		fx, err := s.parts.Machine.React(s.t.Context(), s.preparer, i, in)
 		return i, fx, err
 	})
 }
 
-func (s *Scenario) reactor(name string, in flow.Input) {
+func (s *Scenario) runReactor(method string, in flow.Input) {
 	s.t.Helper()
 	var both [2][]flow.Command
 	for n := range both {
 		var err error
-		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.source, in.Event, in.Payload); err != nil {
-			s.fatalf("%s: the reaction failed: %v", name, err)
+		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.preparer, in.Event, in.Payload); err != nil {
+			s.fatalf("%s: the reaction failed: %v", method, err)
 		}
 	}
-	if diff := gocmp.Diff(both[0], both[1], everything); diff != "" {
-		s.fatalf("%s: the reaction is not pure (-first +second):\n%s", name, diff)
+	if diff := gocmp.Diff(both[0], both[1], allFields); diff != "" {
+		s.fatalf("%s: the reaction is not pure (-first +second):\n%s", method, diff)
 	}
-	s.lines = append(s.lines, "          "+in.Event.Type)
-	s.checkCopies(name, in, nil, both[0])
-	s.carry(flow.Effects{Commands: both[0]})
+	s.history = append(s.history, "          "+in.Event.Type)
+	s.checkCopies(method, in, nil, both[0])
+	s.applyEffects(flow.Effects{Commands: both[0]})
 }

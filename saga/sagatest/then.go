@@ -13,13 +13,13 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// ThenSends demands that exactly these commands were sent since the last When, in this order: those that do, undo, and the
-// last command of the saga.
+// ThenSends checks that exactly these commands were sent since the last When, in this order. Compensations and the
+// saga's final command count too.
 func (s *Scenario) ThenSends(payloads ...any) *Scenario {
 	s.t.Helper()
-	s.happened("ThenSends")
-	sent := s.sent
-	s.sent = nil
+	s.requireWhen("ThenSends")
+	sent := s.unchecked
+	s.unchecked = nil
 	got := make([]any, len(sent))
 	for n, c := range sent {
 		got[n] = c.Payload
@@ -27,16 +27,16 @@ func (s *Scenario) ThenSends(payloads ...any) *Scenario {
 	if len(payloads) == 0 && len(got) == 0 {
 		return s
 	}
-	if diff := gocmp.Diff(payloads, got, everything, cmpopts.EquateEmpty()); diff != "" {
-		s.fatalf("ThenSends: other commands than expected (-want +got):\n%s", diff)
+	if diff := gocmp.Diff(payloads, got, allFields, cmpopts.EquateEmpty()); diff != "" {
+		s.fatalf("ThenSends: unexpected commands (-want +got):\n%s", diff)
 	}
 	return s
 }
 
-// ThenSendsTo demands that exactly one command was sent since the last When, and to whom.
+// ThenSendsTo checks that exactly one command was sent since the last When, with this target and payload.
 func (s *Scenario) ThenSendsTo(to string, payload any) *Scenario {
 	s.t.Helper()
-	sent := s.sent
+	sent := s.unchecked
 	s.ThenSends(payload)
 	if got := sent[0].Target; got != to {
 		s.fatalf("ThenSendsTo: %T was sent to %q, want %q", payload, got, to)
@@ -44,98 +44,99 @@ func (s *Scenario) ThenSendsTo(to string, payload any) *Scenario {
 	return s
 }
 
-// ThenNothing demands that nothing was sent since the last When.
+// ThenNothing checks that no command was sent since the last When.
 func (s *Scenario) ThenNothing() *Scenario {
 	s.t.Helper()
 	return s.ThenSends()
 }
 
-// ThenCompensates demands that these steps are undone by commands, one after the other in this order, and no others. Each
-// undo is confirmed before the next is waited for. Steps that have nothing to undo are not named.
+// ThenCompensates checks that exactly these steps are compensated, in this order. It confirms each undo command, so
+// that the saga sends the next. Omit the steps that have no Undo.
 func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 	s.t.Helper()
-	s.happened("ThenCompensates")
+	s.requireWhen("ThenCompensates")
 	for _, step := range steps {
 		undo := s.takeUndo()
 		if undo == nil {
-			s.fatalf("ThenCompensates: want an undo of %q, but none was sent%s", step, s.others())
+			s.fatalf("ThenCompensates: want an undo of %q, but none was sent%s", step, s.describeUnchecked())
 		}
 		if undo.Step != step {
-			s.fatalf("ThenCompensates: want an undo of %q, got one of %q, %T%+v", step, undo.Step, undo.Payload, undo.Payload)
+			s.fatalf("ThenCompensates: want an undo of %q, got an undo of %q (%T%+v)", step, undo.Step, undo.Payload, undo.Payload)
 		}
-		o, _ := s.open(step)
+		o, _ := s.lastCommand(step)
 		s.replyTo("ThenCompensates", o, flow.ReplyDone, "")
 	}
 	if undo := s.takeUndo(); undo != nil {
-		s.fatalf("ThenCompensates: %q is undone too, by %T%+v", undo.Step, undo.Payload, undo.Payload)
+		s.fatalf("ThenCompensates: unexpected undo of %q (%T%+v)", undo.Step, undo.Payload, undo.Payload)
 	}
 	return s
 }
 
-// takeUndo looks at the undo that was sent, if the last thing that was sent is one.
+// takeUndo removes and returns the first unchecked undo command, or nil if there is none.
 func (s *Scenario) takeUndo() *flow.Command {
-	for n, c := range s.sent {
+	for n, c := range s.unchecked {
 		if c.Direction == flow.Undo {
-			s.sent = append(s.sent[:n:n], s.sent[n+1:]...)
+			s.unchecked = append(s.unchecked[:n:n], s.unchecked[n+1:]...)
 			return &c
 		}
 	}
 	return nil
 }
 
-func (s *Scenario) others() string {
-	if len(s.sent) == 0 {
+func (s *Scenario) describeUnchecked() string {
+	if len(s.unchecked) == 0 {
 		return ""
 	}
-	return ", only " + describe(s.sent)
+	return ", only " + describeCommands(s.unchecked)
 }
 
-// ThenCompleted demands that the saga is completed. Its last command is carried out first, if it waits for that.
+// ThenCompleted checks that the saga has completed. If the saga is waiting for the result of its final command, that
+// command is confirmed first.
 func (s *Scenario) ThenCompleted() *Scenario {
 	s.t.Helper()
-	return s.ended("ThenCompleted", flow.Completed)
+	return s.requireEnded("ThenCompleted", flow.Completed)
 }
 
-// ThenCompensated demands that the saga has ended, and everything is undone. Its last command is carried out first, if it
-// waits for that; undos are not: see ThenCompensates.
+// ThenCompensated checks that the saga has ended with all its steps undone. If the saga is waiting for the result of
+// its final command, that command is confirmed first. Use [Scenario.ThenCompensates] to confirm undo commands.
 func (s *Scenario) ThenCompensated() *Scenario {
 	s.t.Helper()
-	return s.ended("ThenCompensated", flow.Compensated)
+	return s.requireEnded("ThenCompensated", flow.Compensated)
 }
 
-func (s *Scenario) ended(name string, want flow.State) *Scenario {
+func (s *Scenario) requireEnded(method string, want flow.State) *Scenario {
 	s.t.Helper()
-	s.begun(name)
-	if p := s.i.Step(string(want)); p != nil && p.State == flow.Waiting && !s.i.State.Over() {
-		if n := len(s.sent); n > 0 && s.sent[n-1].Direction == flow.End {
-			s.sent = s.sent[:n-1]
+	s.requireInstance(method)
+	if p := s.instance.Step(string(want)); p != nil && p.State == flow.Waiting && !s.instance.State.Over() {
+		if n := len(s.unchecked); n > 0 && s.unchecked[n-1].Direction == flow.End {
+			s.unchecked = s.unchecked[:n-1]
 		}
-		o, _ := s.open(string(want))
-		s.replyTo(name, o, flow.ReplyDone, "")
+		o, _ := s.lastCommand(string(want))
+		s.replyTo(method, o, flow.ReplyDone, "")
 	}
-	if s.i.State != want {
-		s.fatalf("%s: the saga is %s%s", name, s.i.State, stuckText(s.i))
+	if s.instance.State != want {
+		s.fatalf("%s: the saga is %s%s", method, s.instance.State, stuckText(s.instance))
 	}
 	return s
 }
 
-// ThenRunning demands that the saga has not ended, does not go back and is not stuck.
+// ThenRunning checks that the saga has not ended, is not compensating and is not stuck.
 func (s *Scenario) ThenRunning() *Scenario {
 	s.t.Helper()
-	s.begun("ThenRunning")
-	if s.i.State != flow.Running || s.i.Stuck.Reason != "" {
-		s.fatalf("ThenRunning: the saga is %s%s", s.i.State, stuckText(s.i))
+	s.requireInstance("ThenRunning")
+	if s.instance.State != flow.Running || s.instance.Stuck.Reason != "" {
+		s.fatalf("ThenRunning: the saga is %s%s", s.instance.State, stuckText(s.instance))
 	}
 	return s
 }
 
-// ThenStuck demands that the saga is reported as stuck, for that reason: "dead_letter", "reply_overdue" or
+// ThenStuck checks that the saga is stuck for the given reason: "dead_letter", "reply_overdue" or
 // "compensation_failed".
 func (s *Scenario) ThenStuck(reason string) *Scenario {
 	s.t.Helper()
-	s.begun("ThenStuck")
-	if s.i.Stuck.Reason != reason {
-		s.fatalf("ThenStuck: want %q, but the saga is %s%s", reason, s.i.State, stuckText(s.i))
+	s.requireInstance("ThenStuck")
+	if s.instance.Stuck.Reason != reason {
+		s.fatalf("ThenStuck: want %q, but the saga is %s%s", reason, s.instance.State, stuckText(s.instance))
 	}
 	return s
 }
@@ -147,57 +148,57 @@ func stuckText(i *flow.Instance) string {
 	return fmt.Sprintf(", stuck at %q (%s: %s)", i.Stuck.Step, i.Stuck.Reason, i.Stuck.Text)
 }
 
-// ThenState demands that the state is now want.
+// ThenState checks that the saga's state equals want.
 func (s *Scenario) ThenState(want any) *Scenario {
 	s.t.Helper()
-	s.begun("ThenState")
-	if diff := gocmp.Diff(want, s.i.Data, everything, cmpopts.EquateEmpty()); diff != "" {
-		s.fatalf("ThenState: another state than expected (-want +got):\n%s", diff)
+	s.requireInstance("ThenState")
+	if diff := gocmp.Diff(want, s.instance.Data, allFields, cmpopts.EquateEmpty()); diff != "" {
+		s.fatalf("ThenState: unexpected state (-want +got):\n%s", diff)
 	}
 	return s
 }
 
-// ThenAwaits demands that text is in what the saga says that it waits for.
+// ThenAwaits checks that the description of the saga's current wait contains text.
 func (s *Scenario) ThenAwaits(text string) *Scenario {
 	s.t.Helper()
-	s.begun("ThenAwaits")
-	if got := s.parts.Machine.Awaits(s.i); !strings.Contains(got, text) {
+	s.requireInstance("ThenAwaits")
+	if got := s.parts.Machine.Awaits(s.instance); !strings.Contains(got, text) {
 		s.fatalf("ThenAwaits: want %q in %q", text, got)
 	}
 	return s
 }
 
-// StateOf returns the state, to look at a part of it by hand. S is the type of the definition's state.
+// StateOf returns the saga's state, for checks of your own. S must be the state type of the definition.
 func StateOf[S any](s *Scenario) S {
 	s.t.Helper()
-	s.begun("StateOf")
-	state, ok := s.i.Data.(S)
+	s.requireInstance("StateOf")
+	state, ok := s.instance.Data.(S)
 	if !ok {
-		s.fatalf("StateOf: the state is a %T, not a %s", s.i.Data, reflect.TypeFor[S]())
+		s.fatalf("StateOf: the state is a %T, not a %s", s.instance.Data, reflect.TypeFor[S]())
 	}
 	return state
 }
 
-// Definition returns what the scenario is about.
+// Definition returns the definition under test.
 func (s *Scenario) Definition() saga.Definition { return s.def }
 
-func (s *Scenario) begun(name string) {
+func (s *Scenario) requireInstance(method string) {
 	s.t.Helper()
-	if s.i == nil {
-		s.fatalf("%s: no instance has begun", name)
+	if s.instance == nil {
+		s.fatalf("%s: no instance has started", method)
 	}
 }
 
-func (s *Scenario) happened(name string) {
+func (s *Scenario) requireWhen(method string) {
 	s.t.Helper()
-	if !s.fresh {
-		s.fatalf("%s: nothing has happened that could be looked at: call When first", name)
+	if !s.afterWhen {
+		s.fatalf("%s: there is nothing to check: call When first", method)
 	}
 }
 
-var everything = cmptest.Everything
+var allFields = cmptest.Everything
 
-func describe(commands []flow.Command) string {
+func describeCommands(commands []flow.Command) string {
 	texts := make([]string, len(commands))
 	for n, c := range commands {
 		texts[n] = fmt.Sprintf("%T%+v", c.Payload, c.Payload)
@@ -205,26 +206,26 @@ func describe(commands []flow.Command) string {
 	return strings.Join(texts, ", ")
 }
 
-// story is what happened, for a test that fails.
-func (s *Scenario) story() string {
-	text := "\nwhat happened:\n" + strings.Join(s.lines, "\n")
-	if len(s.lines) == 0 {
-		text = "\nnothing has happened"
+// report returns the instance's history, state and next timer, for a failure message.
+func (s *Scenario) report() string {
+	text := "\nhistory:\n" + strings.Join(s.history, "\n")
+	if len(s.history) == 0 {
+		text = "\nthe history is empty"
 	}
-	if s.i == nil {
+	if s.instance == nil {
 		return text
 	}
-	text += fmt.Sprintf("\nat %s the saga is %s%s", "+"+s.now.Sub(StartedAt).String(), s.i.State, stuckText(s.i))
-	if awaits := s.parts.Machine.Awaits(s.i); awaits != "" {
+	text += fmt.Sprintf("\nat %s the saga is %s%s", "+"+s.now.Sub(StartedAt).String(), s.instance.State, stuckText(s.instance))
+	if awaits := s.parts.Machine.Awaits(s.instance); awaits != "" {
 		text += " and waits for " + awaits
 	}
 	for name, due := s.nextTimer(); name != ""; name = "" {
-		text += fmt.Sprintf("\nthe next timer, %s, is due at +%s and %s", name, due.Sub(StartedAt), s.does[name])
+		text += fmt.Sprintf("\nthe next timer, %s, is due at +%s and %s", name, due.Sub(StartedAt), s.timerActions[name])
 	}
 	return text
 }
 
 func (s *Scenario) fatalf(format string, args ...any) {
 	s.t.Helper()
-	s.t.Fatalf("sagatest: "+format+"%s", append(args, s.story())...)
+	s.t.Fatalf("sagatest: "+format+"%s", append(args, s.report())...)
 }

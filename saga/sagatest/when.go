@@ -11,49 +11,53 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// maxTimers bounds how many timers fire while time passes: a saga that sets timers for ever is a fault. Tests have a smaller one.
+// maxTimers limits the timers that fire in one advance of the clock, to detect a saga that sets timers endlessly. This
+// package's tests lower it.
 var maxTimers = 10_000
 
-// WhenDeadline lets time pass until the deadline of a step, or, while the step is being undone, that of its undo. What is
-// due before fires before.
+// WhenDeadline advances the clock to a step's deadline and fires it. While the step is being compensated, it uses the
+// deadline of the undo. Timers that are due earlier fire first.
 func (s *Scenario) WhenDeadline(step string) *Scenario {
 	s.t.Helper()
 	for _, name := range []string{step + "/deadline", step + "/undo-deadline"} {
 		if due, ok := s.timers[name]; ok {
-			return s.until("WhenDeadline", due, name)
+			return s.advance("WhenDeadline", due, name)
 		}
 	}
 	s.fatalf("WhenDeadline: step %q has no deadline at the moment: the timers are %s", step, s.timerNames())
 	return s
 }
 
-// WhenTimer lets time pass until a timer fires that a reaction of a Flow has set.
+// WhenTimer advances the clock to a timer that a reaction of a [saga.Flow] has set, and fires it. Timers that are due
+// earlier fire first.
 func (s *Scenario) WhenTimer(name string) *Scenario {
 	s.t.Helper()
 	due, ok := s.timers[name]
 	if !ok {
 		s.fatalf("WhenTimer: %q is not set: the timers are %s", name, s.timerNames())
 	}
-	return s.until("WhenTimer", due, name)
+	return s.advance("WhenTimer", due, name)
 }
 
-// After lets time pass. Timers that are due meanwhile fire, in the order of their times; one with a [saga.Spread] at its end.
+// After advances the clock by d and fires the timers that become due, in order. A timer with a [saga.Spread] is due at
+// the end of its spread.
 func (s *Scenario) After(d time.Duration) *Scenario {
 	s.t.Helper()
-	return s.until("After", s.now.Add(d), "")
+	return s.advance("After", s.now.Add(d), "")
 }
 
-// until fires what is due up to a time. last is the timer that ends it; empty: all of that time.
-func (s *Scenario) until(name string, end time.Time, last string) *Scenario {
+// advance moves the clock to end and fires the timers that are due by then. If last is not empty, no timer fires after
+// the one of that name.
+func (s *Scenario) advance(method string, end time.Time, last string) *Scenario {
 	s.t.Helper()
-	s.settled(name)
+	s.requireChecked(method)
 	for fired := 0; ; fired++ {
 		next, due := s.nextTimer()
 		if next == "" || due.After(end) {
 			break
 		}
 		if fired == maxTimers {
-			s.fatalf("%s: %d timers have fired, and there is no end: the last was %q", name, fired, next)
+			s.fatalf("%s: the saga keeps setting timers: %d have fired, and the next is %q", method, fired, next)
 		}
 		if due.After(s.now) {
 			s.now = due
@@ -61,7 +65,7 @@ func (s *Scenario) until(name string, end time.Time, last string) *Scenario {
 		delete(s.timers, next)
 		in := s.input()
 		in.Timer = next
-		s.react(name, in)
+		s.react(method, in)
 		if next == last {
 			break
 		}
@@ -69,7 +73,7 @@ func (s *Scenario) until(name string, end time.Time, last string) *Scenario {
 	if end.After(s.now) {
 		s.now = end
 	}
-	s.fresh = true
+	s.afterWhen = true
 	return s
 }
 
@@ -97,26 +101,27 @@ func (s *Scenario) timerNames() string {
 	return strings.Join(names, ", ")
 }
 
-// WhenReply lets the dispatcher tell how the carrying out of a step's last command ended: of its undo while it is being undone.
-// The last command of the saga is that of the step "completed" or "compensated". reason is the receiver's words.
+// WhenReply delivers the dispatcher's result for the last command of a step, or for its undo while the step is being
+// compensated. reason is the handler's explanation. To reply to the saga's final command, use the step "completed" or
+// "compensated".
 func (s *Scenario) WhenReply(step string, state saga.ReplyState, reason ...string) *Scenario {
 	s.t.Helper()
-	s.settled("WhenReply")
-	o, ok := s.open(step)
+	s.requireChecked("WhenReply")
+	o, ok := s.lastCommand(step)
 	if !ok {
 		s.fatalf("WhenReply: no command of step %q was sent", step)
 	}
 	s.replyTo("WhenReply", o, state, strings.Join(reason, " "))
-	s.fresh = true
+	s.afterWhen = true
 	return s
 }
 
-// open is the last command of a step.
-func (s *Scenario) open(step string) (flow.Origin, bool) {
-	if s.i == nil || s.i.Step(step) == nil {
+// lastCommand identifies the last command of a step, and reports whether one was sent.
+func (s *Scenario) lastCommand(step string) (flow.Origin, bool) {
+	if s.instance == nil || s.instance.Step(step) == nil {
 		return flow.Origin{}, false
 	}
-	p := s.i.Step(step)
+	p := s.instance.Step(step)
 	o := flow.Origin{Step: step, Direction: flow.Do, Intent: p.Intent}
 	switch {
 	case step == string(flow.Completed) || step == string(flow.Compensated):
@@ -124,49 +129,50 @@ func (s *Scenario) open(step string) (flow.Origin, bool) {
 	case p.State == flow.Undoing:
 		o.Direction, o.Intent = flow.Undo, p.UndoIntent
 	}
-	o.ID = flow.CommandID(s.i.Ref, step, o.Direction, o.Intent)
+	o.ID = flow.CommandID(s.instance.Ref, step, o.Direction, o.Intent)
 	return o, o.Intent > 0
 }
 
-func (s *Scenario) replyTo(name string, o flow.Origin, state saga.ReplyState, reason string) {
+func (s *Scenario) replyTo(method string, o flow.Origin, state saga.ReplyState, reason string) {
 	s.t.Helper()
 	in := s.input()
 	in.Origin, in.Reply = o, &flow.Reply{Command: o.ID, State: state, Reason: reason, At: s.now}
-	s.react(name, in)
+	s.react(method, in)
 }
 
-// Action is what an operator decides; see the Action… constants.
+// Action is an operator's action on an instance.
 type Action string
 
-// What operators decide.
+// The actions that [Scenario.WhenOperator] accepts.
 const (
-	Retry  Action = flow.ActionRetry  // do the step now
-	Answer Action = flow.ActionAnswer // take it as done
-	Refuse Action = "refuse"          // take it as refused
-	Cancel Action = flow.ActionCancel // undo everything
-	Mark   Action = flow.ActionMark   // take the step as undone
+	Retry  Action = flow.ActionRetry  // run the step now
+	Answer Action = flow.ActionAnswer // record the step as done
+	Refuse Action = "refuse"          // record the step as refused
+	Cancel Action = flow.ActionCancel // compensate the instance
+	Mark   Action = flow.ActionMark   // record the step as undone
 )
 
-// WhenOperator lets an operator act on a step; Cancel is about none, "".
+// WhenOperator applies an operator's action to a step. For [Cancel], pass an empty step. A refused action fails the
+// test.
 func (s *Scenario) WhenOperator(action Action, step string) *Scenario {
 	s.t.Helper()
-	s.settled("WhenOperator")
+	s.requireChecked("WhenOperator")
 	if err := s.operate(action, step); err != nil {
 		s.fatalf("WhenOperator: %v", err)
 	}
-	s.fresh = true
+	s.afterWhen = true
 	return s
 }
 
-// WhenOperatorIsRefused demands that an action cannot be taken, with text in the error.
+// WhenOperatorIsRefused checks that the instance refuses an operator's action, with an error that contains text.
 func (s *Scenario) WhenOperatorIsRefused(action Action, step, text string) *Scenario {
 	s.t.Helper()
-	s.settled("WhenOperatorIsRefused")
+	s.requireChecked("WhenOperatorIsRefused")
 	err := s.operate(action, step)
 	refusal := (*saga.ActionError)(nil)
 	switch {
 	case !errors.As(err, &refusal):
-		s.fatalf("WhenOperatorIsRefused: %s was done", action)
+		s.fatalf("WhenOperatorIsRefused: %s was accepted, want a refusal", action)
 	case !strings.Contains(err.Error(), text):
 		s.fatalf("WhenOperatorIsRefused: want %q in the error, got %q", text, err)
 	}
@@ -175,11 +181,11 @@ func (s *Scenario) WhenOperatorIsRefused(action Action, step, text string) *Scen
 
 func (s *Scenario) operate(action Action, step string) error {
 	s.t.Helper()
-	if s.i == nil {
-		s.fatalf("WhenOperator: no instance has begun")
+	if s.instance == nil {
+		s.fatalf("WhenOperator: no instance has started")
 	}
 	in := s.input()
-	in.Action = &flow.Action{Name: string(action), Step: step, Actor: "operator", Reason: "the scenario says so"}
+	in.Action = &flow.Action{Name: string(action), Step: step, Actor: "operator", Reason: "test scenario"}
 	if action == Refuse {
 		in.Action.Name, in.Action.Refuse = flow.ActionAnswer, true
 	}
