@@ -2,17 +2,19 @@ package sagatest
 
 import (
 	"context"
-	"fmt"
-	"slices"
+	"errors"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
 // faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.
@@ -101,41 +103,6 @@ func (w delayedSource) ReadPage(ctx context.Context, after eventstore.Position, 
 	return w.Source.ReadPage(ctx, after, f, limit)
 }
 
-// settle waits until the run is idle. If a command is withheld, it first expires the deadline of that step.
-func (r *crashRun) settle(ctx context.Context) {
-	r.t.Helper()
-	if r.fault.withhold {
-		r.expireDeadline(ctx, r.fault.lateStep)
-	}
-	r.awaitIdle(ctx)
-}
-
-// awaitIdle waits until the instance has ended, every command has a result and every consumer has caught up.
-func (r *crashRun) awaitIdle(ctx context.Context) {
-	r.t.Helper()
-	idle := r.poll(ctx, runTimeout, func() bool { return r.t.Failed() || r.queryInt(unsettledSQL, r.safeHead(ctx)) == 0 })
-	if r.t.Failed() || !idle {
-		r.t.Fatalf("sagatest: the saga did not finish:\n%s", r.report())
-	}
-}
-
-// safeHead returns the position that the consumers must reach.
-func (r *crashRun) safeHead(ctx context.Context) int64 {
-	head, err := r.world.Store.SafeHead(ctx)
-	if err != nil && ctx.Err() == nil { // errors are expected in a killed process
-		r.t.Errorf("sagatest: %v", err)
-	}
-	return head.Ordinal()
-}
-
-// unsettledSQL counts unfinished work: a missing or active instance, commands without a result, blocked keys and
-// consumers behind position $1.
-const unsettledSQL = `SELECT CASE WHEN EXISTS (SELECT FROM daybook.sagas) THEN 0 ELSE 1 END
-  + (SELECT count(*) FROM daybook.sagas WHERE ended_at IS NULL)
-  + (SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed)
-  + (SELECT count(*) FROM daybook.parked)
-  + (SELECT count(*) FROM daybook.segments g JOIN daybook.consumers c USING (consumer, version) WHERE c.kind IN ('saga', 'dispatcher') AND g.floor < $1)`
-
 // disturbAfterEnd injects the faults that follow the end of the instance, and waits until the run is idle again.
 func (r *crashRun) disturbAfterEnd(ctx context.Context) {
 	r.t.Helper()
@@ -180,64 +147,108 @@ func (r *crashRun) redeliverCommands(ctx context.Context) {
 	r.world.Store.Wake()
 }
 
-// readResult returns the outcome of an idle run, and calls Crashes.Check.
-func (r *crashRun) readResult(ctx context.Context) (got result) {
-	r.t.Helper()
-	err := r.world.Pool.QueryRow(ctx, "SELECT state FROM daybook.sagas WHERE saga = $1 ORDER BY run DESC LIMIT 1", r.def.Name()).Scan(&got.state)
-	r.must("read the state", err)
-	if n := r.queryInt("SELECT count(*) FROM daybook.sagas"); n != 1 {
-		r.t.Errorf("sagatest: got %d saga runs, want 1", n)
+// reach counts a visit to a crash point, and kills the process if the disturbance names this visit. The server
+// terminates the process's connections first, so that no open transaction commits. reach then blocks until ctx ends.
+func (r *crashRun) reach(ctx context.Context, process, point string) {
+	r.mu.Lock()
+	r.visitCounts[point]++
+	crashes := r.fault.crashAt[point] == r.visitCounts[point]
+	kill := r.cancels[process]
+	r.mu.Unlock()
+	if !crashes {
+		return
 	}
-	effects := r.scenario.Effects
-	if effects == nil {
-		effects = formatEvents
+	r.terminateConnections(process)
+	if r.fault.rewind && process == managerProcess {
+		r.rewind()
 	}
-	got.effects, err = effects(ctx, r.world)
-	r.must("read the effects", err)
-	slices.Sort(got.effects)
-	// A step whose command was executed but whose answer was a refusal has nothing to undo.
-	rows, err := r.world.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
-		AND NOT EXISTS (SELECT FROM daybook.saga_commands u WHERE u.undoes = d.command AND u.state = 'done')
-		AND NOT EXISTS (SELECT FROM daybook.saga_history h WHERE h.kind = 'refused' AND h.step = d.step)`)
-	r.must("list the steps that were not undone", err)
-	got.notUndone, err = pgx.CollectRows(rows, pgx.RowTo[string])
-	r.must("list the steps that were not undone", err)
-	if r.scenario.Check != nil {
-		if err := r.scenario.Check(ctx, r.world, got.state); err != nil {
-			r.t.Errorf("sagatest: Check: %v\n%s", err, r.report())
-		}
-	}
-	return got
+	kill()
+	<-ctx.Done()
 }
 
-// formatEvents is the default of Crashes.Effects.
-func formatEvents(ctx context.Context, w World) (lines []string, err error) {
-	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
+func (r *crashRun) terminateConnections(process string) {
+	var n int
+	err := r.world.Pool.QueryRow(context.Background(), `SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_activity
+		WHERE application_name = $1 AND datname = current_database()`, process).Scan(&n)
+	if err != nil {
+		r.t.Errorf("sagatest: terminate connections: %v", err)
+	}
+}
+
+// rewind resets the checkpoints of the saga's consumers, so that all events and replies are delivered again.
+func (r *crashRun) rewind() {
+	ctx, st := context.Background(), store.Store{Saga: r.def.Name()}
+	for _, ref := range []registry.Ref{st.Events(), st.Replies()} {
+		err := pgx.BeginFunc(ctx, r.world.Pool, func(tx pgx.Tx) error {
+			return errors.Join(registry.Fence(ctx, tx, ref), registry.Reset(ctx, tx, ref, eventstore.Position{}))
+		})
 		if err != nil {
-			return nil, err
+			r.t.Errorf("sagatest: reset checkpoint: %v", err)
 		}
-		if e.Data, _, err = personal.Reveal(e.Data); err != nil { // ciphertext differs in every run
-			return nil, err
-		}
-		lines = append(lines, fmt.Sprintf("%s %s %q", e.Stream, e.Type, e.Data))
 	}
-	return lines, nil
 }
 
-// report returns the instance's explanation and history, for a failure message.
-func (r *crashRun) report() string {
-	var key, history string
-	ctx := context.Background()
-	if err := r.world.Pool.QueryRow(ctx, "SELECT key FROM daybook.sagas LIMIT 1").Scan(&key); err != nil {
-		return "no instance has started"
+// delayCommand runs before each command. The slow step's command waits up to maxDelay for another command to start. The
+// late step's command waits until its deadline has expired and compensation has begun.
+func (r *crashRun) delayCommand(ctx context.Context, c *bus.Command) {
+	r.mu.Lock()
+	before := r.commandsStarted
+	r.commandsStarted++
+	r.mu.Unlock()
+	if r.fault.name == baselineName {
+		r.recordDeadline(c)
 	}
-	e, err := saga.Explain(ctx, r.world.Pool, r.def.Name(), key)
-	if err != nil {
-		return err.Error()
+	belongsTo := func(step string) bool { return step != "" && c.ID == r.firstCommandID(step) }
+	switch {
+	case belongsTo(r.fault.slowStep):
+		r.poll(ctx, maxDelay, func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return r.commandsStarted > before+1
+		})
+	case belongsTo(r.fault.lateStep) && !r.fault.withhold:
+		r.expireDeadline(ctx, r.fault.lateStep)
+		// Wait for any undo. The undo of another step may come first, and is not executed until this command has
+		// finished.
+		r.poll(ctx, runTimeout, func() bool {
+			return r.queryInt("SELECT count(*) FROM daybook.saga_commands WHERE direction = 'undo'") > 0
+		})
 	}
-	err = r.world.Pool.QueryRow(ctx, "SELECT string_agg(kind || ' ' || step || ' ' || text, E'\\n' ORDER BY run, entry) FROM daybook.saga_history").Scan(&history)
-	if err != nil {
-		return e.Sentence + "\n" + err.Error()
+}
+
+// recordDeadline records whether the command's step has a deadline.
+func (r *crashRun) recordDeadline(c *bus.Command) {
+	for _, step := range r.startedSteps() {
+		if c.ID == r.firstCommandID(step) && r.queryInt(deadlineSQL, step) > 0 {
+			r.mu.Lock()
+			r.deadlineSteps[step] = true
+			r.mu.Unlock()
+		}
 	}
-	return e.Sentence + "\n" + history
+}
+
+func (r *crashRun) hasDeadline(step string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.deadlineSteps[step]
+}
+
+// expireDeadline waits until the step's deadline is set, and advances the manager's clock past it.
+func (r *crashRun) expireDeadline(ctx context.Context, step string) {
+	r.poll(ctx, runTimeout, func() bool { return r.queryInt(deadlineSQL, step) > 0 })
+	r.clockOffset.Store(r.queryInt(deadlineSQL, step) * int64(time.Millisecond))
+}
+
+// deadlineSQL returns the milliseconds until one second after a step's deadline, by the database's clock. It returns 0
+// if the step has no deadline.
+const deadlineSQL = `SELECT coalesce(max(extract(epoch FROM t.due_at - clock_timestamp()) * 1000 + 1000), 0)::bigint
+  FROM daybook.timers t WHERE t.name LIKE '%' || $1::text || '/deadline'`
+
+// firstCommandID returns the ID of a step's first command, or the zero ID if no instance has started.
+func (r *crashRun) firstCommandID(step string) (id [16]byte) {
+	var key string
+	if err := r.world.Pool.QueryRow(context.Background(), "SELECT key FROM daybook.sagas WHERE saga = $1 LIMIT 1", r.def.Name()).Scan(&key); err != nil {
+		return id
+	}
+	return flow.CommandID(flow.Ref{Saga: r.def.Name(), Key: key, Run: 1}, step, flow.Do, 1)
 }
