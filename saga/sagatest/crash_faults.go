@@ -3,7 +3,7 @@ package sagatest
 import (
 	"context"
 	"errors"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,34 +19,20 @@ import (
 
 // faultySender is a [saga.Sender] that duplicates or withholds commands, as the run's disturbance requires.
 type faultySender struct {
-	r *crashRun
-
-	mu    sync.Mutex
-	inner *commands.SagaSender
+	r     *crashRun
+	inner atomic.Pointer[commands.SagaSender] // of the current manager process
 }
 
 var _ saga.Sender = (*faultySender)(nil)
 
-func (fs *faultySender) setInner(s *commands.SagaSender) {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	fs.inner = s
-}
-
-func (fs *faultySender) current() *commands.SagaSender {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	return fs.inner
-}
-
-func (fs *faultySender) Schema() string { return fs.current().Schema() }
+func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
 
 func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
-	return fs.current().Prepare(ctx, to, payload)
+	return fs.inner.Load().Prepare(ctx, to, payload)
 }
 
 func (fs *faultySender) Replies(name string) (saga.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
-	source, decode, err := fs.current().Replies(name)
+	source, decode, err := fs.inner.Load().Replies(name)
 	return fs.r.delaySource(source, repliesConsumer), decode, err
 }
 
@@ -66,7 +52,7 @@ func (fs *faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, met
 	if len(sent) == 0 {
 		return nil
 	}
-	return fs.current().Enqueue(ctx, tx, name, sentMeta, sent)
+	return fs.inner.Load().Enqueue(ctx, tx, name, sentMeta, sent)
 }
 
 // The two consumers of a saga.
@@ -81,9 +67,9 @@ func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
 	if r.fault.slowConsumer != consumer {
 		return s
 	}
-	other := "saga-" + r.def.Name()
+	other := store.EventsConsumer(r.def.Name())
 	if consumer == eventsConsumer {
-		other += "-replies"
+		other = store.RepliesConsumer(r.def.Name())
 	}
 	return delayedSource{s, func(ctx context.Context) {
 		r.poll(ctx, maxDelay, func() bool {
@@ -132,16 +118,15 @@ func (r *crashRun) expireKeys(ctx context.Context) {
 // redeliverCommands sends all commands again, including withheld ones, as a broker or a redrive might.
 func (r *crashRun) redeliverCommands(ctx context.Context) {
 	r.t.Helper()
-	rows, err := r.world.Pool.Query(ctx, `SELECT command, step, direction, intent, coalesce(undoes, '00000000-0000-0000-0000-000000000000'), type, target,
+	rows, _ := r.world.Pool.Query(ctx, `SELECT command, step, direction, intent, coalesce(undoes, '00000000-0000-0000-0000-000000000000'), type, target,
 		content_type, data FROM daybook.saga_commands ORDER BY sent_at, command`)
-	r.must("read the commands", err)
 	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (c flow.Command, err error) {
 		err = row.Scan((*[16]byte)(&c.ID), &c.Step, &c.Direction, &c.Intent, (*[16]byte)(&c.Undoes), &c.Type, &c.Target, &c.ContentType, &c.Data)
 		return c, err
 	})
 	r.must("read the commands", err)
 	err = pgx.BeginFunc(ctx, r.world.Pool, func(tx pgx.Tx) error {
-		return r.sender.current().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
+		return r.sender.inner.Load().Enqueue(ctx, tx, r.def.Name(), make([]eventstore.Metadata, len(list)), list)
 	})
 	r.must("send the commands again", err)
 	r.world.Store.Wake()

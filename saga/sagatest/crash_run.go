@@ -122,7 +122,7 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 
 func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.scenario.Bus(r.world)
-	r.sender.setInner(commands.ForSagas(b, r.world.Store.Outbox()))
+	r.sender.inner.Store(commands.ForSagas(b, r.world.Store.Outbox()))
 	m, err := saga.NewManager(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, saga.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
 		Clock: r.now, Wake: r.world.Store.Wake,
@@ -227,10 +227,9 @@ func (r *crashRun) readResult(ctx context.Context) (got result) {
 	r.must("read the effects", err)
 	slices.Sort(got.effects)
 	// A step whose command was executed but whose answer was a refusal has nothing to undo.
-	rows, err := r.world.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
+	rows, _ := r.world.Pool.Query(ctx, `SELECT step || ' (intent ' || intent || ')' FROM daybook.saga_commands d WHERE direction = 'do' AND state = 'done'
 		AND NOT EXISTS (SELECT FROM daybook.saga_commands u WHERE u.undoes = d.command AND u.state = 'done')
 		AND NOT EXISTS (SELECT FROM daybook.saga_history h WHERE h.kind = 'refused' AND h.step = d.step)`)
-	r.must("list the steps that were not undone", err)
 	got.notUndone, err = pgx.CollectRows(rows, pgx.RowTo[string])
 	r.must("list the steps that were not undone", err)
 	if r.scenario.Check != nil {
@@ -311,14 +310,9 @@ func (r *crashRun) totalVisits() (n int) {
 }
 
 // startedSteps returns the names of the steps that have sent a command.
-func (r *crashRun) startedSteps() (names []string) {
-	rows, err := r.world.Pool.Query(context.Background(), "SELECT DISTINCT step FROM daybook.saga_commands WHERE direction = 'do' ORDER BY step")
+func (r *crashRun) startedSteps() []string {
+	rows, _ := r.world.Pool.Query(context.Background(), "SELECT DISTINCT step FROM daybook.saga_commands WHERE direction = 'do' ORDER BY step")
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	r.must("list the steps", err)
-	defer rows.Close()
-	for rows.Next() {
-		var name string
-		r.must("list the steps", rows.Scan(&name))
-		names = append(names, name)
-	}
 	return names
 }

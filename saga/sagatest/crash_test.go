@@ -22,8 +22,8 @@ type (
 	full     struct{}
 	released struct{}
 
-	book     struct{ What, Journey, Full string }
-	release  struct{ What, Journey string }
+	book     struct{ Item, Journey, Full string }
+	release  struct{ Item, Journey string }
 	notified struct{}
 	notify   struct{ Journey string }
 
@@ -48,19 +48,19 @@ var (
 		return b
 	}, eventstore.NewCatalog(eventstore.TypeOf[booked]("booking.booked"), eventstore.TypeOf[full]("booking.full"),
 		eventstore.TypeOf[released]("booking.released")))
-	notifications = aggregate.Define("telling", func(n int, _ notified) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[notified]("telling.told")))
+	notifications = aggregate.Define("notification", func(n int, _ notified) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[notified]("notification.sent")))
 	plans         = eventstore.NewCatalog(eventstore.TypeOf[planned]("journey.planned"))
 
 	bookType    = bus.TypeOf[book]("booking.book")
 	releaseType = bus.TypeOf[release]("booking.release")
-	notifyType  = bus.TypeOf[notify]("telling.tell")
+	notifyType  = bus.TypeOf[notify]("notification.send")
 )
 
 func (c book) decide(b booking) ([]bookingEvent, error) {
 	switch {
 	case b.Held:
 		return nil, errors.New("already booked")
-	case c.Full == c.What:
+	case c.Full == c.Item:
 		return []bookingEvent{full{}}, nil
 	}
 	return []bookingEvent{booked{}}, nil
@@ -76,8 +76,8 @@ func (c release) decide(b booking) ([]bookingEvent, error) {
 func journeyBus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
 	b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
 	repository := aggregate.NewRepository(w.Store, bookings)
-	bus.HandleAggregate(b, bookType, repository, func(c book) string { return c.What + "-" + c.Journey }, book.decide)
-	bus.HandleAggregate(b, releaseType, repository, func(c release) string { return c.What + "-" + c.Journey }, release.decide)
+	bus.HandleAggregate(b, bookType, repository, func(c book) string { return c.Item + "-" + c.Journey }, book.decide)
+	bus.HandleAggregate(b, releaseType, repository, func(c release) string { return c.Item + "-" + c.Journey }, release.decide)
 	bus.HandleAggregate(b, notifyType, aggregate.NewRepository(w.Store, notifications), func(c notify) string { return c.Journey },
 		func(_ notify, _ int) ([]notified, error) { return []notified{{}}, nil })
 	return b

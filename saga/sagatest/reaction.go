@@ -1,6 +1,7 @@
 package sagatest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -19,7 +21,7 @@ import (
 func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Instance, flow.Effects, error)) error {
 	s.t.Helper()
 	i, fx, err := run()
-	if refusal := (*saga.ActionError)(nil); errors.As(err, &refusal) {
+	if _, refused := errors.AsType[*saga.ActionError](err); refused {
 		return err
 	}
 	if err != nil {
@@ -29,11 +31,11 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	if err != nil {
 		s.fatalf("%s: the reaction is not pure: it failed only on the second call: %v", method, err)
 	}
-	if diff := gocmp.Diff(fx, fx2, allFields) + gocmp.Diff(i, other, allFields); diff != "" {
+	if diff := gocmp.Diff(fx, fx2, cmptest.Everything) + gocmp.Diff(i, other, cmptest.Everything); diff != "" {
 		s.fatalf("%s: the reaction is not pure: it must depend only on the state and the input, not on the clock, randomness or map order (-first +second):\n%s", method, diff)
 	}
 	decoded := s.roundTrip(method, i)
-	if diff := gocmp.Diff(i.Data, decoded.Data, allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+	if diff := diffDecoded(i.Data, decoded.Data); diff != "" {
 		s.fatalf("%s: the state changes when it is stored (-original +decoded):\n%s", method, diff)
 	}
 	s.checkCopies(method, in, i.Data, fx.Commands)
@@ -64,6 +66,11 @@ func (s *Scenario) roundTrip(method string, i *flow.Instance) *flow.Instance {
 	return &decoded
 }
 
+// diffDecoded compares a value with its decoded copy. Nil and empty collections are equal, and so are NaNs.
+func diffDecoded(original, decoded any) string {
+	return gocmp.Diff(original, decoded, cmptest.Everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs())
+}
+
 // applyEffects records the history, commands and timers of a reaction, as a manager would store them.
 func (s *Scenario) applyEffects(fx flow.Effects) {
 	for _, e := range fx.History {
@@ -77,13 +84,13 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 		s.history = append(s.history, fmt.Sprintf("%8s  %s", "+"+s.now.Sub(StartedAt).String(), text))
 	}
 	for _, c := range fx.Commands {
-		if before, ok := s.commandsByID[c.ID.String()]; ok && c.Again {
+		if before, ok := s.commandsByID[c.ID]; ok && c.Again {
 			c.Payload = before.Payload
 		}
 		if c.Payload == nil {
 			c.Payload = s.preparer.payloads[c.Type+string(c.Data)]
 		}
-		s.commandsByID[c.ID.String()] = c
+		s.commandsByID[c.ID] = c
 		s.unchecked = append(s.unchecked, c)
 	}
 	if fx.CancelAll {
@@ -93,10 +100,7 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 		delete(s.timers, name)
 	}
 	for _, t := range fx.Timers {
-		from := s.now
-		if !t.From.IsZero() {
-			from = t.From
-		}
+		from := cmp.Or(t.From, s.now)
 		s.timers[t.Name], s.timerActions[t.Name] = from.Add(t.After+t.Spread), t.Does
 	}
 }
@@ -116,7 +120,7 @@ func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Comma
 	if err := eventstore.Msgpack.Unmarshal(data, decoded.Interface()); err != nil {
 		return flow.Command{}, err
 	}
-	if diff := gocmp.Diff(payload, decoded.Elem().Interface(), allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+	if diff := diffDecoded(payload, decoded.Elem().Interface()); diff != "" {
 		return flow.Command{}, fmt.Errorf("the command changes when it is stored (-original +decoded):\n%s", diff)
 	}
 	c := flow.Command{Type: reflect.TypeOf(payload).String(), Target: to, ContentType: eventstore.Msgpack.ContentType(), Data: data, Payload: payload}

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	gocmp "github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
 )
 
@@ -35,7 +35,7 @@ type Scenario struct {
 	timerActions map[string]string    // by timer name, a description of its effect
 
 	unchecked    []flow.Command // sent, and not yet checked by a Then method
-	commandsByID map[string]flow.Command
+	commandsByID map[uuid.UUID]flow.Command
 	afterWhen    bool // a When method has run since the last Given
 	history      []string
 	preparer     preparer
@@ -50,7 +50,7 @@ func For(t testing.TB, def saga.Definition) *Scenario {
 	}
 	s := &Scenario{
 		t: t, def: def, parts: parts, now: StartedAt, stream: eventstore.NewStreamID("scenario", "1"),
-		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[string]flow.Command{},
+		timers: map[string]time.Time{}, timerActions: map[string]string{}, commandsByID: map[uuid.UUID]flow.Command{},
 		preparer: preparer{payloads: map[string]any{}},
 	}
 	t.Cleanup(func() {
@@ -141,20 +141,14 @@ func (s *Scenario) requireChecked(method string) {
 // withoutFinal returns the commands that a test must check. It omits the saga's final command, which the final state
 // implies.
 func withoutFinal(commands []flow.Command) []flow.Command {
-	var left []flow.Command
-	for _, c := range commands {
-		if c.Direction != flow.End {
-			left = append(left, c)
-		}
-	}
-	return left
+	return slices.DeleteFunc(slices.Clone(commands), func(c flow.Command) bool { return c.Direction == flow.End })
 }
 
 // deliverEvent encodes and decodes an event and passes it to the saga. route decides how it reaches an existing
 // instance.
 func (s *Scenario) deliverEvent(method string, event any, route func(string, *flow.Input)) {
 	s.t.Helper()
-	in := s.input()
+	in := flow.Input{Now: s.now}
 	in.Event, in.Payload = s.record(method, event)
 	if s.parts.Reactor != nil {
 		s.runReactor(method, in)
@@ -194,7 +188,7 @@ func (s *Scenario) record(method string, event any) (*eventstore.RecordedEvent, 
 	if err != nil {
 		s.fatalf("%s: %T cannot be decoded: %v", method, event, err)
 	}
-	if diff := gocmp.Diff(event, decoded, allFields, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
+	if diff := diffDecoded(event, decoded); diff != "" {
 		s.fatalf("%s: %T changes when it is stored (-original +decoded):\n%s", method, event, diff)
 	}
 	return e, decoded
@@ -259,8 +253,6 @@ func (s *Scenario) routeByCause(method, step string, n int, in *flow.Input) {
 	in.Event.Metadata.CausationID = in.Origin.ID.String()
 }
 
-func (s *Scenario) input() flow.Input { return flow.Input{Now: s.now} }
-
 func (s *Scenario) begin(method, key string, in flow.Input) {
 	s.t.Helper()
 	ref := flow.Ref{Saga: s.def.Name(), Key: key, Run: 1}
@@ -303,7 +295,7 @@ func (s *Scenario) runReactor(method string, in flow.Input) {
 			s.fatalf("%s: the reaction failed: %v", method, err)
 		}
 	}
-	if diff := gocmp.Diff(both[0], both[1], allFields); diff != "" {
+	if diff := gocmp.Diff(both[0], both[1], cmptest.Everything); diff != "" {
 		s.fatalf("%s: the reaction is not pure (-first +second):\n%s", method, diff)
 	}
 	s.history = append(s.history, "          "+in.Event.Type)

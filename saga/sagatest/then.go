@@ -18,16 +18,12 @@ import (
 func (s *Scenario) ThenSends(payloads ...any) *Scenario {
 	s.t.Helper()
 	s.requireWhen("ThenSends")
-	sent := s.unchecked
-	s.unchecked = nil
-	got := make([]any, len(sent))
-	for n, c := range sent {
+	got := make([]any, len(s.unchecked))
+	for n, c := range s.unchecked {
 		got[n] = c.Payload
 	}
-	if len(payloads) == 0 && len(got) == 0 {
-		return s
-	}
-	if diff := gocmp.Diff(payloads, got, allFields, cmpopts.EquateEmpty()); diff != "" {
+	s.unchecked = nil
+	if diff := gocmp.Diff(payloads, got, cmptest.Everything, cmpopts.EquateEmpty()); diff != "" {
 		s.fatalf("ThenSends: unexpected commands (-want +got):\n%s", diff)
 	}
 	return s
@@ -152,7 +148,7 @@ func stuckText(i *flow.Instance) string {
 func (s *Scenario) ThenState(want any) *Scenario {
 	s.t.Helper()
 	s.requireInstance("ThenState")
-	if diff := gocmp.Diff(want, s.instance.Data, allFields, cmpopts.EquateEmpty()); diff != "" {
+	if diff := gocmp.Diff(want, s.instance.Data, cmptest.Everything, cmpopts.EquateEmpty()); diff != "" {
 		s.fatalf("ThenState: unexpected state (-want +got):\n%s", diff)
 	}
 	return s
@@ -196,8 +192,6 @@ func (s *Scenario) requireWhen(method string) {
 	}
 }
 
-var allFields = cmptest.Everything
-
 func describeCommands(commands []flow.Command) string {
 	texts := make([]string, len(commands))
 	for n, c := range commands {
@@ -219,7 +213,7 @@ func (s *Scenario) report() string {
 	if awaits := s.parts.Machine.Awaits(s.instance); awaits != "" {
 		text += " and waits for " + awaits
 	}
-	for name, due := s.nextTimer(); name != ""; name = "" {
+	if name, due := s.nextTimer(); name != "" {
 		text += fmt.Sprintf("\nthe next timer, %s, is due at +%s and %s", name, due.Sub(StartedAt), s.timerActions[name])
 	}
 	return text

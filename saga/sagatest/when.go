@@ -3,6 +3,7 @@ package sagatest
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -63,9 +64,7 @@ func (s *Scenario) advance(method string, end time.Time, last string) *Scenario 
 			s.now = due
 		}
 		delete(s.timers, next)
-		in := s.input()
-		in.Timer = next
-		s.react(method, in)
+		s.react(method, flow.Input{Now: s.now, Timer: next})
 		if next == last {
 			break
 		}
@@ -91,11 +90,7 @@ func (s *Scenario) timerNames() string {
 	if len(s.timers) == 0 {
 		return "none"
 	}
-	names := make([]string, 0, len(s.timers))
-	for name := range s.timers {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	names := slices.SortedFunc(maps.Keys(s.timers), func(a, b string) int {
 		return cmp.Or(s.timers[a].Compare(s.timers[b]), strings.Compare(a, b))
 	})
 	return strings.Join(names, ", ")
@@ -135,9 +130,7 @@ func (s *Scenario) lastCommand(step string) (flow.Origin, bool) {
 
 func (s *Scenario) replyTo(method string, o flow.Origin, state saga.ReplyState, reason string) {
 	s.t.Helper()
-	in := s.input()
-	in.Origin, in.Reply = o, &flow.Reply{Command: o.ID, State: state, Reason: reason, At: s.now}
-	s.react(method, in)
+	s.react(method, flow.Input{Now: s.now, Origin: o, Reply: &flow.Reply{Command: o.ID, State: state, Reason: reason, At: s.now}})
 }
 
 // Action is an operator's action on an instance.
@@ -169,9 +162,8 @@ func (s *Scenario) WhenOperatorIsRefused(action Action, step, text string) *Scen
 	s.t.Helper()
 	s.requireChecked("WhenOperatorIsRefused")
 	err := s.operate(action, step)
-	refusal := (*saga.ActionError)(nil)
-	switch {
-	case !errors.As(err, &refusal):
+	switch _, refused := errors.AsType[*saga.ActionError](err); {
+	case !refused:
 		s.fatalf("WhenOperatorIsRefused: %s was accepted, want a refusal", action)
 	case !strings.Contains(err.Error(), text):
 		s.fatalf("WhenOperatorIsRefused: want %q in the error, got %q", text, err)
@@ -184,8 +176,7 @@ func (s *Scenario) operate(action Action, step string) error {
 	if s.instance == nil {
 		s.fatalf("WhenOperator: no instance has started")
 	}
-	in := s.input()
-	in.Action = &flow.Action{Name: string(action), Step: step, Actor: "operator", Reason: "test scenario"}
+	in := flow.Input{Now: s.now, Action: &flow.Action{Name: string(action), Step: step, Actor: "operator", Reason: "test scenario"}}
 	if action == Refuse {
 		in.Action.Name, in.Action.Refuse = flow.ActionAnswer, true
 	}
