@@ -10,17 +10,18 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// CountsCap is the largest number that [Counts] reports. It means "this many or more".
+// CountsCap is the largest number that [Counts] reports. A count of CountsCap means that many or more.
 const CountsCap = 10_000
 
 // Count summarizes the unfinished instances of a saga.
 type Count struct {
 	Saga string `json:"saga"`
-	// Running and Compensating together are all unfinished instances. Stuck counts those that a manager stored as stuck.
+	// Running and Compensating add up to all unfinished instances. Stuck counts the instances that a manager has marked
+	// as stuck.
 	Running      int       `json:"running"`
 	Compensating int       `json:"compensating"`
 	Stuck        int       `json:"stuck"`
-	StuckSince   time.Time `json:"stuck_since,omitzero"` // the earliest
+	StuckSince   time.Time `json:"stuck_since,omitzero"` // of the instance that has been stuck longest
 	Paused       int       `json:"paused"`
 	// Timers counts unclaimed timers that are more than 30 s overdue. OverdueSince is their earliest due time.
 	Timers       int       `json:"overdue_timers"`

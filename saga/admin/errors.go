@@ -25,14 +25,14 @@ var (
 // NoInstanceError names a missing instance and suggests alternatives. It matches [ErrNoInstance].
 type NoInstanceError struct {
 	Saga, Key string
-	Run       int // 0: any
-	// Keys are the neighbouring keys. If the saga has no instances, Sagas names sagas that have some.
+	Run       int // 0 if no particular run was requested
+	// Keys are the existing keys that sort next to Key. If the saga has no instances, Sagas names the sagas that do.
 	Keys, Sagas []string
 	// Letters are the saga's dead letters with this key. The start event may be among them.
 	Letters []uuid.UUID
 }
 
-// Error includes the best suggestion.
+// Error names the instance and adds the most useful suggestion.
 func (e *NoInstanceError) Error() string {
 	text := fmt.Sprintf("saga: no instance %q of %q", e.Key, e.Saga)
 	if e.Run != 0 {
@@ -42,20 +42,20 @@ func (e *NoInstanceError) Error() string {
 	case len(e.Letters) > 0:
 		return text + ": its start event may be a dead letter; see `" + safetext.Command("daybook deadletter show %s", e.Letters[0]) + "`"
 	case len(e.Keys) > 0:
-		return text + ": near it are " + quoteList(e.Keys) + "; `" + safetext.Command("daybook saga list %s", e.Saga) + "` lists them"
+		return text + ": the nearest keys are " + quoteList(e.Keys) + "; `" + safetext.Command("daybook saga list %s", e.Saga) + "` lists all"
 	case len(e.Sagas) > 0:
-		return text + ": that saga has none; there are some of " + quoteList(e.Sagas)
+		return text + ": that saga has no instances; sagas with instances are " + quoteList(e.Sagas)
 	}
 	return text + ": no saga has started in this store"
 }
 
-// Is matches [ErrNoInstance].
+// Is reports whether target is [ErrNoInstance].
 func (e *NoInstanceError) Is(target error) bool { return target == ErrNoInstance }
 
 // OperatorError describes a refused action. It matches [ErrOperatorRefused].
 type OperatorError struct {
 	Action string    // "retry", "answer", "cancel", "mark", "skip", "pause", "resume", "cancel plan", "withdraw"
-	Plan   uuid.UUID // zero when it is not about a plan
+	Plan   uuid.UUID // zero unless the action applied to a plan
 	Reason string
 }
 
@@ -67,13 +67,14 @@ func (e *OperatorError) Error() string {
 	return fmt.Sprintf("saga: %s %s refused: %s", e.Action, e.Plan, e.Reason)
 }
 
-// Is matches [ErrOperatorRefused].
+// Is reports whether target is [ErrOperatorRefused].
 func (e *OperatorError) Is(target error) bool { return target == ErrOperatorRefused }
 
 func refusedError(action string, format string, args ...any) error {
 	return &OperatorError{Action: action, Reason: fmt.Sprintf(format, args...)}
 }
 
+// check validates arguments, and prefixes its errors with "saga".
 const check bulk.Validator = "saga"
 
 // wrapError adds the operation, and a remedy if there is one, to a database error.
@@ -82,9 +83,9 @@ func wrapError(what, schema string, err error) error {
 	case err == nil, errors.Is(err, ErrNoInstance), errors.Is(err, ErrNoPlan), errors.Is(err, ErrOperatorRefused):
 		return err
 	case pgsql.IsMissing(err):
-		return &noTablesError{fmt.Sprintf("saga: %s: no tables of sagas in schema %q: run `daybook migrate`, or call postgres.Migrate", what, schema), err}
+		return &noTablesError{fmt.Sprintf("saga: %s: schema %q has no saga tables: run `daybook migrate`, or call postgres.Migrate", what, schema), err}
 	case pgsql.Is(err, pgsql.QueryCanceled):
-		return fmt.Errorf("saga: %s: it took longer than %v: %w", what, statementTimeout, err)
+		return fmt.Errorf("saga: %s: statement timed out after %v: %w", what, statementTimeout, err)
 	}
 	return fmt.Errorf("saga: %s: %w", what, err)
 }

@@ -16,8 +16,9 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// DB is a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx. The caller commits a pgx.Tx. After an [Operator] has written to one,
-// sequential scans stay off and statements time out after 10 s until it ends.
+// DB is a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx. If you pass a pgx.Tx, you must commit it yourself. After an
+// [Operator] has written in that transaction, sequential scans stay disabled and statements time out after 10 s until
+// it ends.
 type DB interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
@@ -32,23 +33,25 @@ type settings struct {
 	overdue time.Duration
 }
 
-// InSchema names the PostgreSQL schema of the store. Default "daybook".
+// InSchema sets the PostgreSQL schema of the store. The default is "daybook".
 func InSchema(schema string) ExplainOption { return func(o *settings) { o.schema = schema } }
 
-// OfRun selects a run, counted from 1. Default: the unfinished run, else the latest.
+// OfRun selects a run of the instance, counted from 1. The default is the unfinished run, or the latest if all have
+// ended.
 func OfRun(run int) ExplainOption { return func(o *settings) { o.run = run } }
 
-// At sets the current time. Default: the database's clock.
+// At sets the time that is used as the present. The default is the database's clock.
 func At(now time.Time) ExplainOption { return func(o *settings) { o.at = now } }
 
-// OverdueAfter is how long a step without a deadline may wait for an answer before that is a problem. Default 1 h.
+// OverdueAfter sets how long a step without a deadline may wait for an answer before it is reported as a problem. The
+// default is one hour.
 func OverdueAfter(d time.Duration) ExplainOption { return func(o *settings) { o.overdue = d } }
 
 const (
 	defaultOverdue = time.Hour
 	// stallThreshold is the delay after which due work counts as stalled.
 	stallThreshold = 30 * time.Second
-	// statementTimeout bounds each statement, in the server.
+	// statementTimeout is the server-side timeout of each statement.
 	statementTimeout = 10 * time.Second
 )
 
@@ -64,7 +67,7 @@ func applyOptions(options []ExplainOption) settings {
 	return o
 }
 
-// clock is the time set by [At], or NULL for the database's clock.
+// clock returns the time set by [At], or NULL for the database's clock.
 func (o settings) clock() pgtype.Timestamptz {
 	return pgtype.Timestamptz{Time: o.at, Valid: !o.at.IsZero()}
 }
@@ -78,7 +81,7 @@ func (o settings) sql(text string) string { return pgsql.Expand(text, o.schema) 
 func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOption) (Explanation, error) {
 	o := applyOptions(options)
 	err := errors.Join(checkNames(saga, key),
-		check.That(o.run >= 0 && o.run <= math.MaxInt32, "OfRun", o.run, "is no run", "name a run from 1, or leave it out for the last"))
+		check.That(o.run >= 0 && o.run <= math.MaxInt32, "OfRun", o.run, "is out of range", "pass a run number from 1, or omit the option for the latest run"))
 	if err != nil {
 		return Explanation{}, err
 	}
@@ -94,7 +97,7 @@ func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOpt
 	})
 }
 
-// read returns the result of f in a read-only transaction.
+// read runs f in a read-only transaction and returns its result.
 func read[T any](ctx context.Context, db DB, o settings, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
 	if db == nil {
 		return result, fmt.Errorf("saga: %s: db is nil: pass the pool of the store's database", operation)
@@ -109,7 +112,7 @@ func read[T any](ctx context.Context, db DB, o settings, operation string, f fun
 func checkNames(saga string, keys ...string) error {
 	err := check.Required("saga", saga, flow.MaxKey, "name the saga")
 	for _, key := range keys {
-		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey, "name what is stored"))
+		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey, "pass the key of an existing instance"))
 	}
 	return err
 }

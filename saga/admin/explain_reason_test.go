@@ -23,21 +23,21 @@ func TestExplainReplyOverdue(t *testing.T) {
 	w.ends(id, "done", "", "", after(6))
 	w.learns(id, after(7))
 	if e := w.explain(after(3605)); e.Reason != "" {
-		t.Errorf("after an hour: %s", e)
+		t.Errorf("after exactly one hour: got %s, want no problem", e)
 	}
 	e := w.explain(after(3606))
 	w.says(e, ReasonReplyOverdue, `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (1h), reply_overdue: `+
 		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z (1h) and was executed at 2026-01-02T12:00:06Z; no answer has arrived.`)
 	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga answer checkout 812 --step take-payment --reason WHY")
 	if e := w.explain(after(65), OverdueAfter(time.Minute/2)); e.Reason != ReasonReplyOverdue {
-		t.Errorf("with a limit: %s", e)
+		t.Errorf("with OverdueAfter: got %s, want reply_overdue", e)
 	}
-	// A deadline is what it waits for, however long.
+	// A step with a deadline is not overdue, however far away the deadline is.
 	w.timer("take-payment/deadline", "compensates", after(90_000))
 	if e := w.explain(after(7200)); e.Reason != "" {
-		t.Errorf("with a deadline: %s", e)
+		t.Errorf("with a deadline: got %s, want no problem", e)
 	}
-	// An undo.
+	// The answer to an undo can be overdue too.
 	w.exec(`DELETE FROM daybook.timers`)
 	w.set(`state = 'compensating', progress = $1`, w.progress([]flow.Step{{Name: "take-payment", State: flow.Undoing, Intent: 1, UndoIntent: 1, SentAt: after(10)}}))
 	w.send("take-payment", flow.Undo, "Refund", "42", after(10))
@@ -47,7 +47,7 @@ func TestExplainReplyOverdue(t *testing.T) {
 	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY", "daybook saga mark checkout 812 --step take-payment --reason WHY")
 }
 
-// R-ST19: what waits for its due time is no fault, what is overdue is.
+// A timer is a problem only when it is more than 30 s overdue.
 func TestExplainTimerOverdue(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
@@ -56,7 +56,7 @@ func TestExplainTimerOverdue(t *testing.T) {
 	w.timer("take-payment/deadline", "compensates", after(60))
 	for _, now := range []time.Time{after(59), after(90)} {
 		if e := w.explain(now); e.Reason != "" {
-			t.Errorf("at %v: %s", now, e)
+			t.Errorf("at %v: got %s, want no problem", now, e)
 		}
 	}
 	e := w.explain(after(91))
@@ -65,20 +65,20 @@ func TestExplainTimerOverdue(t *testing.T) {
 	w.remedies(e, "daybook status")
 	w.exec(`UPDATE daybook.segments SET expires_at = $1 WHERE consumer = 'saga-checkout'`, after(20))
 	if e := w.explain(after(91)); !strings.Contains(e.Text, "its manager is not running in any process") || e.Problems[0].Remedy != "start a process that runs the manager of checkout" {
-		t.Errorf("%s", e)
+		t.Errorf("got %s, want a report that no process runs the manager", e)
 	}
-	// Somebody has it.
+	// A process has claimed the timer.
 	w.exec(`UPDATE daybook.timers SET owner = 'host-2', visible_at = $1`, after(120))
 	if e := w.explain(after(119)); e.Reason != "" {
-		t.Errorf("claimed: %s", e)
+		t.Errorf("claimed timer: got %s, want no problem", e)
 	}
-	// It failed, and is tried again.
+	// The timer failed and will be retried.
 	w.exec(`UPDATE daybook.timers SET owner = '', attempts = 2, error = 'no such receipt'`)
 	w.says(w.explain(after(119)), ReasonRetrying, `checkout "812": timer take-payment/deadline has failed twice: no such receipt; it is tried again at 2026-01-02T12:02:00Z; `+
 		`next, at 2026-01-02T12:01:00Z, timer take-payment/deadline compensates.`)
 }
 
-// What an instance waits for may have come, and nobody has read it.
+// The awaited event may already be in the log, unread because no process runs the manager.
 func TestExplainAManagerThatDoesNotRun(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
@@ -88,7 +88,7 @@ func TestExplainAManagerThatDoesNotRun(t *testing.T) {
 	w.exec(`SELECT nextval('daybook.log_position') FROM generate_series(1, 5)`)
 	for _, now := range []time.Time{after(59), after(90)} {
 		if e := w.explain(now); e.Reason != "" {
-			t.Errorf("at %v: %s", now, e)
+			t.Errorf("at %v: got %s, want no problem", now, e)
 		}
 	}
 	e := w.explain(after(120))
@@ -98,11 +98,12 @@ func TestExplainAManagerThatDoesNotRun(t *testing.T) {
 	w.says(w.explain(after(121)), ReasonOutboxBlocked, `checkout "812" is stuck since 2026-01-02T12:01:01Z (1m), outbox_blocked: its manager is stopped (the definition has changed), so new events are not processed.`)
 	w.exec(`UPDATE daybook.segments SET floor = 5`)
 	if e := w.explain(after(121)); e.Reason != "" {
-		t.Errorf("it has read all: %s", e)
+		t.Errorf("with no unread events: got %s, want no problem", e)
 	}
 }
 
-// A timer that was given up says so itself, and one of a paused instance does nothing.
+// A timer without attempts left is reported as a dead letter. The timer of a paused instance is only reported as
+// suspended.
 func TestExplainTimersThatStandStill(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
@@ -115,16 +116,16 @@ func TestExplainTimersThatStandStill(t *testing.T) {
 	w.says(e, ReasonDeadLetter, `checkout "812" is stuck since 2026-01-02T12:01:30Z (8m30s), dead_letter: timer take-payment/deadline failed 5 times: no such receipt.`)
 	w.remedies(e, "daybook saga retry checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY")
 	if len(e.Timers) != 1 || !e.Timers[0].FreeAt.IsZero() || !e.Timers[0].DueAt.Equal(after(60)) {
-		t.Errorf("%+v", e.Timers)
+		t.Errorf("got timers %+v, want one with its due time and no FreeAt", e.Timers)
 	}
 	w.set("held = 3, stuck_text = 'what was kept for it failed 3 times: broken'")
 	e = w.explain(after(600))
 	w.remedies(e, "daybook saga retry checkout 812 --reason WHY", "daybook saga skip checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY")
 	if !strings.HasPrefix(e.Problems[0].Remedy, "3 inputs are buffered, and the saga's code fails on the first: ") {
-		t.Errorf("%+v", e.Problems)
+		t.Errorf("got problems %+v, want a remedy for 3 buffered inputs", e.Problems)
 	}
 	w.exec("INSERT INTO daybook.saga_inputs (saga, key, run, kind, body, arrived_at) VALUES ('checkout', '812', 1, 'timer', '', $1), ('checkout', '812', 1, 'event', '', $1)", noon)
-	w.remedies(w.explain(after(600)), "daybook saga retry checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY") // not to pass by a timer
+	w.remedies(w.explain(after(600)), "daybook saga retry checkout 812 --reason WHY", "daybook saga cancel checkout 812 --reason WHY") // skip is not offered for a timer
 	w.set("stuck_text = '', stuck = '', stuck_since = NULL, held = 0")
 	e = w.explain(after(600))
 	w.says(e, ReasonDeadLetter, `checkout "812" is stuck at take-payment since 2026-01-02T12:01:00Z (9m), dead_letter: timer take-payment/deadline has no attempts left: it failed 5 times: no such receipt.`)
@@ -134,7 +135,7 @@ func TestExplainTimersThatStandStill(t *testing.T) {
 		`it has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (2m25s); 1 timer is suspended.`)
 }
 
-// The last command has a step of its own.
+// The final command is reported like a step.
 func TestExplainTheLastCommand(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
@@ -158,7 +159,7 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	position := w.enqueue(id, "TakePayment", "42", after(5))
 	at := func(p int64) string { return eventstore.PositionAt(p).String() }
 	if e := w.explain(after(35)); e.Reason != "" {
-		t.Errorf("after 30 s: %s", e)
+		t.Errorf("after 30 s: got %s, want no problem", e)
 	}
 	begins := `checkout "812" is stuck at take-payment since 2026-01-02T12:00:05Z (1m), outbox_blocked: TakePayment, sent at 2026-01-02T12:00:05Z, ` +
 		`is in the outbox at position ` + at(position) + ` behind 1 other command, waiting for the dispatcher; the dispatcher `
@@ -167,7 +168,7 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	w.says(e, ReasonOutboxBlocked, begins+`has never run`+ends)
 	w.remedies(e, "daybook status")
 	if e.Problems[0].Remedy != "start a process that runs the dispatcher" {
-		t.Error(e.Problems[0].Remedy)
+		t.Errorf("got remedy %q, want advice to start the dispatcher", e.Problems[0].Remedy)
 	}
 	w.consumer(dispatcherName, "dispatcher", 1, 0, after(20), noon)
 	w.says(w.explain(after(65)), ReasonOutboxBlocked, begins+`is not running in any process`+ends)
@@ -177,29 +178,29 @@ func TestExplainOutboxBlocked(t *testing.T) {
 	w.exec(`UPDATE daybook.segments SET expires_at = $1`, after(80))
 	e = w.explain(after(65))
 	w.says(e, ReasonOutboxBlocked, begins+`runs, but has made no progress since 2026-01-02T12:00:05Z (1m)`+ends)
-	// It moves: this takes its time, and is no fault.
+	// A dispatcher that makes progress is slow, not stalled.
 	w.exec(`UPDATE daybook.segments SET committed_at = $1`, after(60))
 	if e := w.explain(after(65)); e.Reason != "" || e.Commands[0].Behind != 1 {
-		t.Errorf("it moves: %s", e)
+		t.Errorf("with a progressing dispatcher: got %s, want no problem and one command ahead", e)
 	}
 
-	// The end is known, and nobody takes it.
+	// The command has a result, but no manager reads it.
 	w.exec(`UPDATE daybook.segments SET floor = 1000`)
 	w.ends(id, "done", "", "", after(60))
 	w.consumer(store.RepliesConsumer("checkout"), "saga", 1, 0, after(20), noon)
 	if e := w.explain(after(90)); e.Reason != "" {
-		t.Errorf("the end is young: %s", e)
+		t.Errorf("with a recent result: got %s, want no problem", e)
 	}
 	e = w.explain(after(120))
 	w.says(e, ReasonOutboxBlocked, `checkout "812" is stuck at take-payment since 2026-01-02T12:01:00Z (1m), outbox_blocked: TakePayment, sent at 2026-01-02T12:00:05Z, `+
 		`was executed at 2026-01-02T12:01:00Z; the saga has not received that result: its manager is not running in any process.`)
 	if e.Problems[0].Remedy != "start a process that runs the manager" {
-		t.Error(e.Problems[0].Remedy)
+		t.Errorf("got remedy %q, want advice to start the manager", e.Problems[0].Remedy)
 	}
-	// What is closed is not waited for.
+	// The instance does not wait for a closed command.
 	w.exec(`UPDATE daybook.saga_commands SET closed = true`)
 	if e := w.explain(after(120)); e.Reason != "" {
-		t.Errorf("closed: %s", e)
+		t.Errorf("with a closed command: got %s, want no problem", e)
 	}
 }
 
@@ -223,11 +224,11 @@ func TestExplainDeadLetters(t *testing.T) {
 	w.learns(id, after(7))
 	w.letter(store.EventsConsumer("checkout"), 1, "", "order-9", "parked", "payment.taken", uuid.NewString(), "of another", after(8))
 	if e := w.explain(after(20)); e.Reason != "" {
-		t.Errorf("of another: %s", e)
+		t.Errorf("with another instance's dead letter: got %s, want no problem", e)
 	}
 	letter := w.letter(store.EventsConsumer("checkout"), 1, "", "payment-7", "retrying", "payment.taken", id.String(), "no such receipt", after(10))
 	if e := w.explain(after(20)); e.Reason != ReasonRetrying || e.Stuck {
-		t.Errorf("it is retried: %s", e)
+		t.Errorf("got %s, want retrying and not stuck", e)
 	}
 	w.exec(`UPDATE daybook.letters SET state = 'parked'`)
 	e := w.explain(after(20))
@@ -235,18 +236,18 @@ func TestExplainDeadLetters(t *testing.T) {
 		`: no such receipt; TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z.`)
 	w.remedies(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())
 	if len(e.Letters) != 1 || e.Letters[0].ID != letter {
-		t.Errorf("%+v", e.Letters)
+		t.Errorf("got dead letters %+v, want only the instance's own", e.Letters)
 	}
 	w.exec(`DELETE FROM daybook.letters`)
 
-	// By its key, and of the replies.
+	// A dead letter of the replies consumer is matched by its key.
 	w.letter(store.RepliesConsumer("checkout"), 1, "", "812", "parked", "reply", "", "broken", after(10))
 	if e := w.explain(after(20)); e.Reason != ReasonDeadLetter {
-		t.Errorf("a reply: %s", e)
+		t.Errorf("with a parked reply: got %s, want dead_letter", e)
 	}
 	w.exec(`DELETE FROM daybook.letters`)
 
-	// The relay has set it aside.
+	// The command is a dead letter of the relay.
 	w.exec(`DELETE FROM daybook.operations`)
 	w.exec(`UPDATE daybook.saga_commands SET state = 'sent', replied_at = NULL`)
 	w.consumer(relayName, "relay", 2, 1000, after(3600), after(5))
@@ -257,7 +258,7 @@ func TestExplainDeadLetters(t *testing.T) {
 	w.remedies(e, "daybook deadletter show "+letter.String(), "daybook deadletter redrive "+letter.String())
 }
 
-// A store with many instances, and a store that was empty when the planner looked.
+// No statement scans a whole table, even if the planner's statistics date from when the tables were empty.
 func TestExplainAndListGoByIndexes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -279,7 +280,7 @@ func TestExplainAndListGoByIndexes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Explain(t.Context(), pool, "checkout", "none"); err == nil {
-		t.Fatal("there is one")
+		t.Fatal("got no error for an unknown key")
 	}
 	if _, err := Counts(t.Context(), pool); err != nil {
 		t.Fatal(err)
@@ -303,12 +304,12 @@ func TestExplainAndListGoByIndexes(t *testing.T) {
 	}
 	plans := w.plans(tr)
 	if len(plans) < 20 {
-		t.Errorf("%d statements", len(plans))
+		t.Errorf("traced %d statements, want at least 20", len(plans))
 	}
 	for sql, plan := range plans {
 		for line := range strings.Lines(plan) {
 			if strings.Contains(line, "Seq Scan on ") && !strings.Contains(line, "Seq Scan on store") {
-				t.Errorf("reads all of a table:\n%s\n%s", sql, plan)
+				t.Errorf("statement uses a sequential scan:\n%s\n%s", sql, plan)
 				break
 			}
 		}

@@ -12,6 +12,7 @@ import (
 // sentenceCommands bounds the commands named in one sentence.
 const sentenceCommands = 3
 
+// sentence returns the one-sentence summary of an explanation.
 func (r *inspection) sentence(e Explanation) string {
 	i := r.row
 	text := fmt.Sprintf("%s %q", sanitize(i.saga, 100), safetext.Shorten(i.key, 100))
@@ -49,13 +50,13 @@ func (r *inspection) sentence(e Explanation) string {
 	return text + r.nextTimer(e) + "."
 }
 
-// sentCommands describes the awaited commands that the main problem does not mention.
+// sentCommands describes the awaited commands that the text of the main problem does not already mention.
 func (r *inspection) sentCommands(e Explanation) string {
 	told := 0
 	text := ""
 	all := r.awaitedCommands()
 	if e.Stuck && r.row.stuckStep != "" && !slices.ContainsFunc(all, func(c CommandInfo) bool { return c.Step == r.row.stuckStep }) {
-		for i := len(r.commands) - 1; i >= 0; i-- { // the latest, finished command of the stuck step
+		for i := len(r.commands) - 1; i >= 0; i-- { // add the stuck step's latest command, which has finished
 			if r.commands[i].Step == r.row.stuckStep {
 				all = append([]CommandInfo{r.commands[i]}, all...)
 				break
@@ -81,6 +82,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 	return text
 }
 
+// nextTimer returns the clause that describes the next timer to fire, if there is one.
 func (r *inspection) nextTimer(e Explanation) string {
 	n := slices.IndexFunc(r.timers, func(t TimerInfo) bool { return !t.suspended() })
 	switch {
@@ -107,7 +109,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 	return text
 }
 
-// ending says how an instance ended.
+// describeEnd returns the clause that says how and when an instance ended.
 func (r *inspection) ending(e Explanation) string {
 	took := formatDuration(r.row.endedAt.Sub(r.row.startedAt))
 	if r.row.state != string(flow.Compensated) {

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// awaitedCommands returns the latest command of each active step, and the unfinished commands outside steps.
+// awaitedCommands returns the latest command of each active step, and the unfinished commands that belong to no step.
 func (r *inspection) awaitedCommands() []CommandInfo {
 	if r.ended() {
 		return nil
@@ -79,7 +79,7 @@ func (r *inspection) explain() Explanation {
 	return e
 }
 
-// offerActions derives the applicable actions from the remedies.
+// offerActions sets Retryable from the remedies of the problems, and sets Cancelable.
 func (r *inspection) offerActions(e *Explanation) {
 	for _, p := range e.Problems {
 		for _, step := range []string{p.Step, ""} {
@@ -97,6 +97,7 @@ func (r *inspection) beforePivot() bool {
 	return r.row.state == string(flow.Running) && r.progress.Extra[flow.NoCancelExtra] == ""
 }
 
+// addSteps sorts the instance's steps into the lists of e by their state.
 func (r *inspection) steps(e *Explanation) {
 	e.Order = slices.Clone(r.progress.Plan)
 	begun := map[string]bool{}
@@ -136,12 +137,12 @@ func (r *inspection) steps(e *Explanation) {
 	}
 }
 
-// isFinalCommand reports whether a step name stands for the command sent when the instance ends.
+// isFinalCommand reports whether a step name denotes the command that is sent when the instance ends.
 func isFinalCommand(name string) bool {
 	return name == string(flow.Completed) || name == string(flow.Compensated)
 }
 
-// awaits describes the instance's current wait and returns its start.
+// describeWait describes the instance's current wait, and returns the time at which it began.
 func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
 	var since time.Time
 	var names []string

@@ -40,9 +40,9 @@ func TestExplainAWaitingInstance(t *testing.T) {
 		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z; `+
 		`next, at 2026-01-02T12:15:05Z (in 12m), timer take-payment/deadline undoes take-payment, then compensates.`)
 	if e.String() != e.Sentence || len(e.Done) != 1 || len(e.Now) != 1 || strings.Join(e.ToCome, " ") != "hand-over" || len(e.Timeline) != 2 || e.Timeline[1].Step != "take-payment" {
-		t.Errorf("%+v", e)
+		t.Errorf("unexpected steps or timeline: %+v", e)
 	}
-	// The names of its JSON are a promise.
+	// The JSON keys are stable API.
 	text, err := json.Marshal(e)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestExplainAWaitingInstance(t *testing.T) {
 			t.Errorf("the JSON lacks %s:\n%s", name, text)
 		}
 	}
-	// In a transaction of the caller's, which goes on as it was.
+	// Explain leaves the settings of the caller's transaction unchanged.
 	tx, err := w.pool.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestExplainAWaitingInstance(t *testing.T) {
 	again, err := Explain(t.Context(), tx, "checkout", "812", At(after(185)), OfRun(1), InSchema("daybook"))
 	var setting string
 	if err2 := tx.QueryRow(t.Context(), `SELECT current_setting('enable_seqscan')`).Scan(&setting); err != nil || err2 != nil || again.Sentence != e.Sentence || setting != "on" {
-		t.Errorf("%v, %v, %s, %s", err, err2, setting, again.Sentence)
+		t.Errorf("got errors %v and %v, enable_seqscan = %s and sentence %q; want no errors, on and the same sentence", err, err2, setting, again.Sentence)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestExplainWhereACommandIs(t *testing.T) {
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'outbox-relay'`, position)
 	w.says(w.explain(after(10)), "", begins+`is published (position `+at(position)+`), and is waiting for the dispatcher.`)
 
-	// The ends.
+	// The command has been dispatched.
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'commands'`, position)
 	w.says(w.explain(after(10)), "", begins+`has left the outbox, and its result is unknown.`)
 	w.exec(`INSERT INTO daybook.operations (id, type, state, started_at) VALUES ($1, 't', 'running', $2)`, id, after(6))
@@ -134,7 +134,7 @@ func TestExplainPaused(t *testing.T) {
 		`it has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (2m55s).`)
 	w.remedies(e, "daybook saga resume checkout 812 --reason WHY")
 	if len(e.Actions) != 1 || e.Actions[0].Action != "pause" || e.Actions[0].Actor != "ann" || e.Actions[0].State != "done" || e.Held != 2 {
-		t.Errorf("%+v", e.Actions)
+		t.Errorf("got actions %+v, want one finished pause and 2 buffered inputs", e.Actions)
 	}
 }
 
@@ -190,16 +190,16 @@ func TestExplainStuck(t *testing.T) {
 	}
 }
 
-// A pause does not move since when an instance is stuck.
+// A pause does not change the time since which an instance has been waiting.
 func TestExplainStuckAndPaused(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
 	w.runs(after(5))
 	w.instance(flow.Running, flow.Step{Name: "hand-over", State: flow.Refused, Intent: 1, SentAt: noon})
 	w.stuck(flow.DeadLetter, "hand-over", "closed", after(10))
-	w.set(`awaits = 'somebody to decide about hand-over', paused_at = $1, paused_by = 'ann', paused_why = 'x', changed_at = $1`, after(60))
+	w.set(`awaits = 'an operator to decide about hand-over', paused_at = $1, paused_by = 'ann', paused_why = 'x', changed_at = $1`, after(60))
 	w.says(w.explain(after(70)), ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (10s): it was paused by ann: x; `+
-		`it has been waiting for somebody to decide about hand-over since 2026-01-02T12:00:10Z (1m).`)
+		`it has been waiting for an operator to decide about hand-over since 2026-01-02T12:00:10Z (1m).`)
 }
 
 func TestExplainTheEnds(t *testing.T) {
@@ -212,12 +212,12 @@ func TestExplainTheEnds(t *testing.T) {
 		{Name: "reserve-stock", State: flow.Undone}, {Name: "take-payment", State: flow.Refused, Text: "card declined"},
 	}))
 	w.says(w.explain(after(3600)), "", `checkout "812" was compensated at 2026-01-02T12:01:30Z, after 1m30s, because take-payment was refused (card declined); undone: reserve-stock.`)
-	// Another run begins: that is the one.
+	// Once a second run has started, Explain describes that one.
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, started_at, changed_at)
 		SELECT saga, key, 2, version, kind, 'running', '{}', content_type, data, started_by, $1, $1 FROM daybook.sagas`, after(100))
 	w.says(w.explain(after(160)), "", `checkout "812" run 2 of 2 has been waiting for its next event since 2026-01-02T12:01:40Z (1m).`)
 	if e := w.explain(after(160), OfRun(1)); e.Run != 1 || e.Runs != 2 || e.State != "compensated" {
-		t.Errorf("run 1: %+v", e)
+		t.Errorf("got %+v, want compensated run 1 of 2", e)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 		_, err := Explain(t.Context(), w.pool, saga, key, options...)
 		var missing *NoInstanceError
 		if !errors.As(err, &missing) || !errors.Is(err, ErrNoInstance) {
-			t.Fatalf("%v", err)
+			t.Fatalf("got %v, want a NoInstanceError", err)
 		}
 		return missing
 	}
@@ -237,10 +237,10 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 		t.Error(err)
 	}
 	w.instance(flow.Running)
-	if err := look("checkout", "81"); err.Error() != `saga: no instance "81" of "checkout": near it are "812"; `+"`daybook saga list checkout` lists them" {
+	if err := look("checkout", "81"); err.Error() != `saga: no instance "81" of "checkout": the nearest keys are "812"; `+"`daybook saga list checkout` lists all" {
 		t.Error(err)
 	}
-	if err := look("chekout", "812"); err.Error() != `saga: no instance "812" of "chekout": that saga has none; there are some of "checkout"` {
+	if err := look("chekout", "812"); err.Error() != `saga: no instance "812" of "chekout": that saga has no instances; sagas with instances are "checkout"` {
 		t.Error(err)
 	}
 	if err := look("checkout", "812", OfRun(3)); !strings.HasPrefix(err.Error(), `saga: no run 3 of instance "812"`) {
@@ -254,7 +254,7 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 	}
 	for _, bad := range [][2]string{{"", "812"}, {"checkout", ""}, {"checkout", "a\x00"}, {"checkout", "\xff"}} {
 		if _, err := Explain(t.Context(), w.pool, bad[0], bad[1]); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("%q: got %v, want ErrInvalid", bad, err)
 		}
 	}
 	if _, err := Explain(t.Context(), w.pool, "checkout", "812", OfRun(-1)); !errors.Is(err, eventstore.ErrInvalid) {
@@ -268,7 +268,7 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 	}
 }
 
-// What others wrote cannot move a cursor or colour a terminal, and what is to be typed means what it says.
+// Stored text cannot inject terminal escape sequences, and suggested commands are quoted for the shell.
 func TestExplainIsSafeForATerminal(t *testing.T) {
 	t.Parallel()
 	w := newRowWorld(t)
@@ -281,15 +281,15 @@ func TestExplainIsSafeForATerminal(t *testing.T) {
 	}
 	w.says(e, ReasonDeadLetter, `checkout "a'b\x1b" is stuck at pay�[31m since 2026-01-02T12:00:00Z (1m), dead_letter: evil���[2Jtext�.`)
 	if got := e.Problems[0].Commands[0]; got != `daybook saga retry checkout "$(printf 'a\047b\033')" --step "$(printf 'pay\033\13331m')" --reason WHY` {
-		t.Errorf("%s", got)
+		t.Errorf("got command %s, want control characters escaped", got)
 	}
 	w.exec(`UPDATE daybook.sagas SET key = '-x'`)
 	if e, err = Explain(t.Context(), w.pool, "checkout", "-x"); err != nil || e.Problems[0].Commands[2] != `daybook saga cancel --reason WHY -- checkout '-x'` {
-		t.Errorf("%v, %+v", err, e.Problems)
+		t.Errorf("got %v, %+v; want -- before a key that starts with a dash", err, e.Problems)
 	}
 	for text, want := range map[string]string{"": "''", "a b": "'a b'", "it's": `'it'\''s'`, "plain-1_x/y.z": "plain-1_x/y.z", "-x": "'-x'", "$(rm)": "'$(rm)'"} {
 		if got := strings.TrimPrefix(safetext.Command("%s", text), "-- "); got != want {
-			t.Errorf("%q: %s, want %s", text, got, want)
+			t.Errorf("%q: got %s, want %s", text, got, want)
 		}
 	}
 }

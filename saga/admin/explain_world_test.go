@@ -20,13 +20,13 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// noon is when everything in these tests is set in motion.
+// noon is the time at which the instances in these tests start.
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// after is so many seconds after noon.
+// after returns the time that many seconds after noon.
 func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-// rowWorld is a store into which rows of sagas are written as managers, dispatchers and relays do.
+// fixture is a database into which a test writes the rows that managers, dispatchers and relays would write.
 type rowWorld struct {
 	t    testing.TB
 	pool *pgxpool.Pool
@@ -51,7 +51,7 @@ func (w *rowWorld) progress(steps []flow.Step, plan ...string) []byte {
 	return text
 }
 
-// instance begins a run of checkout 812 at noon, with the steps that it has begun.
+// addInstance inserts run 1 of checkout 812, started at noon, with the given steps.
 func (w *rowWorld) instance(state flow.State, steps ...flow.Step) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, correlation_id, started_at, changed_at)
@@ -59,19 +59,19 @@ func (w *rowWorld) instance(state flow.State, steps ...flow.Step) {
 		string(state), w.progress(steps, "reserve-stock", "take-payment", "hand-over"), noon)
 }
 
-// set changes the row of the instance.
+// set updates the row of checkout 812.
 func (w *rowWorld) set(assignments string, args ...any) {
 	w.t.Helper()
 	w.exec(`UPDATE daybook.sagas SET `+assignments+` WHERE saga = 'checkout' AND key = '812'`, args...)
 }
 
-// stuck is what a manager stores.
+// markStuck marks the instance as stuck, as a manager would.
 func (w *rowWorld) stuck(reason, step, text string, at time.Time) {
 	w.t.Helper()
 	w.set(`stuck = $1, stuck_step = $2, stuck_text = $3, stuck_since = $4`, reason, step, text, at)
 }
 
-// send is a command that the instance has sent: the first one of a step.
+// send records the first command of a step as sent, and returns its ID.
 func (w *rowWorld) send(step string, direction flow.Direction, kind, target string, at time.Time) uuid.UUID {
 	w.t.Helper()
 	ref := flow.Ref{Saga: "checkout", Key: "812", Run: 1}
@@ -102,14 +102,14 @@ func (w *rowWorld) enqueue(id uuid.UUID, kind, target string, at time.Time) (pos
 	return position
 }
 
-// ends is what a dispatcher stores of a command.
+// storeResult stores a command's result, as a dispatcher would.
 func (w *rowWorld) ends(id uuid.UUID, state, code, reason string, at time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.operations (id, type, state, code, reason, accepted_at, started_at, finished_at) VALUES ($1, 't', $2, $3, $4, $5, $5, $5)`,
 		id, state, code, reason, at)
 }
 
-// learns is what a manager stores when a reply comes.
+// receiveResult copies a command's result to the saga's row, as a manager does when the reply arrives.
 func (w *rowWorld) learns(id uuid.UUID, at time.Time) {
 	w.t.Helper()
 	w.exec(`UPDATE daybook.saga_commands c SET state = o.state, code = o.code, reason = o.reason, replied_at = $2 FROM daybook.operations o WHERE o.id = c.command AND c.command = $1`, id, at)
@@ -121,7 +121,7 @@ func (w *rowWorld) timer(name, does string, due time.Time) {
 		store.TimerQueue("checkout"), store.TimerName(flow.Ref{Saga: "checkout", Key: "812", Run: 1}, name), due, does, noon)
 }
 
-// consumer is a consumer of the store with one segment; whoever owns it has a lease until then.
+// addConsumer registers a consumer with one segment, whose lease expires at until.
 func (w *rowWorld) consumer(name, kind string, version int, floor int64, until, committed time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, $2, $3)`, name, version, kind)
@@ -129,7 +129,7 @@ func (w *rowWorld) consumer(name, kind string, version int, floor int64, until, 
 		SELECT $1, $2, 0, 0, s.partitions - 1, 'host-1', $3, $4, $5 FROM daybook.store s`, name, version, floor, until, committed)
 }
 
-// runs are the manager and the dispatcher, which have all done what there was.
+// addIdleWorkers registers a manager and a dispatcher that are running and have no backlog.
 func (w *rowWorld) runs(at time.Time) {
 	w.t.Helper()
 	w.consumer(store.EventsConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
@@ -146,30 +146,30 @@ func (w *rowWorld) explain(now time.Time, options ...ExplainOption) Explanation 
 	return e
 }
 
-// says checks the reason and the sentence.
+// wantSentence checks the reason, the sentence and the Stuck flag.
 func (w *rowWorld) says(e Explanation, reason, sentence string) {
 	w.t.Helper()
 	if e.Reason != reason || e.Sentence != sentence {
-		w.t.Errorf("reason %q, want %q; the sentence is\n  %s\nwant\n  %s", e.Reason, reason, e.Sentence, sentence)
+		w.t.Errorf("got reason %q, want %q; got sentence\n  %s\nwant\n  %s", e.Reason, reason, e.Sentence, sentence)
 	}
 	if stuck := reason != "" && reason != ReasonRetrying; e.Stuck != stuck {
-		w.t.Errorf("stuck is %v", e.Stuck)
+		w.t.Errorf("got Stuck = %v, want %v", e.Stuck, stuck)
 	}
 }
 
-// remedies checks what is to be typed.
+// wantCommands checks the CLI commands that the main problem suggests.
 func (w *rowWorld) remedies(e Explanation, commands ...string) {
 	w.t.Helper()
 	if len(e.Problems) == 0 || e.Problems[0].Remedy == "" {
-		w.t.Errorf("no remedy: %+v", e.Problems)
+		w.t.Errorf("got problems %+v, want one with a remedy", e.Problems)
 		return
 	}
 	if got := strings.Join(e.Problems[0].Commands, "\n"); got != strings.Join(commands, "\n") {
-		w.t.Errorf("to be typed:\n%s\nwant\n%s", got, strings.Join(commands, "\n"))
+		w.t.Errorf("got commands\n%s\nwant\n%s", got, strings.Join(commands, "\n"))
 	}
 }
 
-// tracer keeps the statements of a pool.
+// tracer records the statements that a pool executes.
 type tracer struct {
 	mu   sync.Mutex
 	seen map[string][]any
@@ -211,7 +211,7 @@ var (
 	planRemoved = regexp.MustCompile(`Rows Removed by (?:Filter|Index Recheck): (\d+)`)
 )
 
-// rowsRead is how many rows of tables a plan has touched.
+// rowsRead returns the number of table rows that a query plan read.
 func rowsRead(t testing.TB, plan string) (read int) {
 	t.Helper()
 	loops := 1
@@ -236,7 +236,7 @@ func rowsRead(t testing.TB, plan string) (read int) {
 	return read
 }
 
-// traced is a pool of the same database whose statements are kept.
+// tracedPool returns another pool on the same database, and the tracer that records its statements.
 func (w *rowWorld) traced() (*pgxpool.Pool, *tracer) {
 	w.t.Helper()
 	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
@@ -249,7 +249,7 @@ func (w *rowWorld) traced() (*pgxpool.Pool, *tracer) {
 	return pool, tr
 }
 
-// plans are the plans of what was traced, as they were carried out.
+// queryPlans runs EXPLAIN ANALYZE on each traced statement, and returns the plans by statement.
 func (w *rowWorld) plans(tr *tracer) map[string]string {
 	w.t.Helper()
 	tr.mu.Lock()

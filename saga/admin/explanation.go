@@ -10,14 +10,14 @@ import (
 
 // The values of [Explanation.Reason] and [Problem.Reason]. All but ReasonRetrying mean that the instance is stuck.
 const (
-	ReasonDeadLetter         = flow.DeadLetter         // a command was abandoned, or an input failed
+	ReasonDeadLetter         = flow.DeadLetter         // a command or an input ran out of attempts
 	ReasonReplyOverdue       = flow.ReplyOverdue       // an answer is overdue
 	ReasonTimerOverdue       = flow.TimerOverdue       // a timer was due more than 30 s ago
 	ReasonCompensationFailed = flow.CompensationFailed // a compensation was refused or ran out of attempts
 	ReasonRetrying           = flow.Retrying           // a failure will be retried automatically
 	ReasonHandlerMissing     = flow.HandlerMissing     // no process has this version of the definition
 	ReasonPaused             = flow.Paused             // paused by an operator
-	ReasonOutboxBlocked      = flow.OutboxBlocked      // a command or its result has not moved for 30 s
+	ReasonOutboxBlocked      = flow.OutboxBlocked      // a command or its result has made no progress for 30 s
 )
 
 // Explanation describes an instance at one moment. Its JSON keys are stable; its sentences may change.
@@ -45,28 +45,29 @@ type Explanation struct {
 	Awaits      string    `json:"awaits,omitempty"`
 	AwaitsSince time.Time `json:"awaits_since,omitzero"`
 
-	// Done, Now and Compensated are the completed, active and compensated steps; Done omits the final command. Other steps were
-	// skipped or refused, or their compensation failed. ToCome names the steps not yet started, or is nil if unknown.
+	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command. Other
+	// holds the steps that were skipped or refused, or whose compensation failed. ToCome names the steps that have not
+	// started; it is nil if they are unknown.
 	Done        []StepInfo `json:"done"`
 	Now         []StepInfo `json:"now"`
 	ToCome      []string   `json:"to_come"`
 	Compensated []StepInfo `json:"compensated"`
 	Other       []StepInfo `json:"other,omitempty"`
-	// Order names all steps in the order of the definition, or of their start if that is unknown. The final command is last.
-	// A group of parallel steps is represented by its members.
+	// Order names all steps in the order of the definition, or in the order in which they started if the definition has
+	// none. The final command is last. A group of parallel steps is represented by its members.
 	Order []string `json:"order,omitempty"`
 
-	// Retryable names the steps with a problem that [Operator.Retry] addresses now. The empty name stands for a failed input
-	// or timer. Cancelable reports whether [Operator.Cancel] applies now.
+	// Retryable names the steps that [Operator.Retry] can help now. An empty name means a failed input or timer.
+	// Cancelable reports whether [Operator.Cancel] applies now.
 	Retryable  []string `json:"retryable,omitempty"`
 	Cancelable bool     `json:"cancelable,omitempty"`
 
-	Commands []CommandInfo `json:"commands"` // the last 100, in the order in which they were sent first
-	Timers   []TimerInfo   `json:"timers"`   // the next 100, the next to fire first
+	Commands []CommandInfo `json:"commands"` // the last 100, ordered by their first send
+	Timers   []TimerInfo   `json:"timers"`   // the next 100, ordered by due time
 	Held     int           `json:"held"`     // the number of buffered inputs
 	Letters  []LetterInfo  `json:"letters,omitempty"`
-	Timeline []Entry       `json:"timeline"` // the last 500 lines of the history, the oldest first
-	Earlier  int64         `json:"earlier"`  // older entries omitted from Timeline
+	Timeline []Entry       `json:"timeline"` // the last 500 history entries, oldest first
+	Earlier  int64         `json:"earlier"`  // the number of older entries that Timeline omits
 	Actions  []ActionInfo  `json:"actions,omitempty"`
 
 	Tenant        string    `json:"tenant,omitempty"`
@@ -78,16 +79,16 @@ type Explanation struct {
 	At            time.Time `json:"at"` // the time of the snapshot
 }
 
-// String is the sentence.
+// String returns e.Sentence.
 func (e Explanation) String() string { return e.Sentence }
 
 // Problem describes one cause of delay and its remedy.
 type Problem struct {
-	Reason string    `json:"reason"` // one of the Reason… constants
+	Reason string    `json:"reason"` // one of the Reason constants, such as [ReasonPaused]
 	Step   string    `json:"step,omitempty"`
 	Text   string    `json:"text"`
 	Since  time.Time `json:"since,omitzero"`
-	// Remedy describes the fix. Commands are CLI commands for it.
+	// Remedy describes the fix. Commands are the CLI commands that apply it.
 	Remedy   string   `json:"remedy"`
 	Commands []string `json:"commands,omitempty"`
 }
@@ -95,20 +96,20 @@ type Problem struct {
 // StepInfo describes the progress of a step.
 type StepInfo struct {
 	Name     string    `json:"name"`
-	State    string    `json:"state"` // "waiting", "retrying", "done", "skipped", "refused", "undoing", "undo later", "undone", "undo failed"
-	Intent   int       `json:"intent,omitempty"`
-	Attempts int       `json:"attempts,omitempty"` // definitely failed attempts
+	State    string    `json:"state"`              // "waiting", "retrying", "done", "skipped", "refused", "undoing", "undo later", "undone", "undo failed"
+	Intent   int       `json:"intent,omitempty"`   // the number of its latest command, from 1
+	Attempts int       `json:"attempts,omitempty"` // attempts that are known to have failed
 	Undos    int       `json:"undos,omitempty"`    // failed compensation attempts
 	Carried  bool      `json:"carried,omitempty"`  // its command was executed
 	Marked   bool      `json:"marked,omitempty"`   // an operator set the result
-	Text     string    `json:"text,omitempty"`     // why it was refused, or failed last
+	Text     string    `json:"text,omitempty"`     // the cause of the refusal or of the last failure
 	BeganAt  time.Time `json:"began_at,omitzero"`
 	SentAt   time.Time `json:"sent_at,omitzero"`
 	EndedAt  time.Time `json:"ended_at,omitzero"`
 }
 
-// StateText formats the state and its cause. A "refused" step whose command was abandoned has an unknown external outcome,
-// and reads "given up: attempts_exhausted: the bank is away".
+// StateText formats the step's state and its cause. If a "refused" step ran out of attempts, its external outcome is
+// unknown, and the text reads like "given up: attempts_exhausted: the bank is unavailable".
 func (s StepInfo) StateText() string {
 	verb, why := s.State, s.Text
 	if verb == string(flow.Refused) {
@@ -117,7 +118,7 @@ func (s StepInfo) StateText() string {
 	return joinReason(verb, why)
 }
 
-// Entry is a line of the history.
+// Entry is one entry of an instance's history.
 type Entry struct {
 	Entry    int64     `json:"entry"`
 	At       time.Time `json:"at"`
@@ -139,19 +140,20 @@ type TimerInfo struct {
 	Attempts int       `json:"attempts"`        // failed attempts
 	Owner    string    `json:"owner,omitempty"` // the process that claimed it
 	Error    string    `json:"error,omitempty"` // of the last attempt
-	// FreeAt is the earliest next claim: the due time, or the end of a lease or backoff. It is zero if the instance is paused or
-	// the timer has used up its attempts.
+	// FreeAt is the earliest time at which a process can claim the timer: its due time, or the end of a lease or
+	// backoff. It is zero if the instance is paused or the timer has used up its attempts.
 	FreeAt time.Time `json:"free_at,omitzero"`
 
-	visible time.Time // as it is stored
+	visible time.Time // the column visible_at, from which FreeAt is derived
 	id      int64
 }
 
 // suspended reports whether the timer is paused or has used up its attempts.
 func (t TimerInfo) suspended() bool { return t.FreeAt.IsZero() }
 
-// LetterInfo describes a related dead letter; see package outbox/deadletter. It is also a [Problem] if one of the instance's
-// commands caused it, or if it has the key of the unfinished instance. Otherwise it only shares the correlation ID.
+// LetterInfo describes a dead letter that is related to an instance; see package outbox/deadletter. It is also a
+// [Problem] if one of the instance's commands caused it, or if it has the key of an unfinished instance. Otherwise it
+// only shares the instance's correlation ID.
 type LetterInfo struct {
 	ID       uuid.UUID `json:"id"`
 	Consumer string    `json:"consumer"`

@@ -14,7 +14,8 @@ func sanitize(text string, limit int) string {
 	return safetext.Printable(safetext.Shorten(text, limit))
 }
 
-// storedPhrases rewords the openings of stored causes. The stored text cannot change, because earlier releases parse it.
+// storedPhrases maps the openings of stored causes to plainer wording. The stored text cannot change, because earlier
+// releases parse it.
 var storedPhrases = []struct {
 	stored *regexp.Regexp
 	plain  string
@@ -25,6 +26,7 @@ var storedPhrases = []struct {
 	{regexp.MustCompile(`^((?:undoing )?failed \d+ times), at last:`), "$1; last error:"},
 }
 
+// plainCause rewords a stored cause for display.
 func plainCause(text string) string {
 	for _, phrase := range storedPhrases {
 		text = phrase.stored.ReplaceAllString(text, phrase.plain)
@@ -53,11 +55,11 @@ func formatDuration(d time.Duration) string {
 	return formatUnits(int(d/(24*time.Hour)), "d", int(d/time.Hour)%24, "h")
 }
 
-func formatUnits(n int, unit string, rest int, below string) string {
+func formatUnits(n int, unit string, rest int, restUnit string) string {
 	if rest == 0 {
 		return fmt.Sprintf("%d%s", n, unit)
 	}
-	return fmt.Sprintf("%d%s%d%s", n, unit, rest, below)
+	return fmt.Sprintf("%d%s%d%s", n, unit, rest, restUnit)
 }
 
 func formatCount(n int, thing string) string {
@@ -84,7 +86,8 @@ func joinReason(code, reason string) string {
 
 var repeatedFailure = regexp.MustCompile(`^failed \d+ times, `)
 
-// describeRefusal splits a refused step's text into a verb ("given up", "expired" or "refused") and the cause.
+// describeRefusal splits the stored text of a refused step into a verb ("given up", "expired" or "refused") and the
+// cause.
 func describeRefusal(text string) (verb, why string) {
 	if repeatedFailure.MatchString(text) {
 		return "given up", plainCause(text)

@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
+// The most history entries, commands and timers that an explanation holds.
 const (
 	maxEntries  = 500
 	maxCommands = 100
@@ -36,16 +37,17 @@ type inspection struct {
 	history  []Entry
 	commands []CommandInfo
 	timers   []TimerInfo
-	letters  []openLetter // related to the instance
+	letters  []openLetter // the dead letters that are related to the instance
 	actions  []ActionInfo
 
 	// Facts shared by all instances of the saga.
 	consumers map[string]consumerStatus
 	open      []openLetter
-	relayed   bool               // a relay publishes the commands
+	relayed   bool               // whether a relay publishes the commands
 	applied   map[string][]int64 // checkpoints by consumer and partition
 }
 
+// instanceRow is a row of the table sagas.
 type instanceRow struct {
 	saga, key                     string
 	run, runs, version            int
@@ -60,10 +62,10 @@ type instanceRow struct {
 	held                          int
 	firstInput                    string // the kind of the first buffered input
 	startedAt, changedAt, endedAt time.Time
-	waitsSince, retriesSince      time.Time // indexed hints for List
+	waitsSince, retriesSince      time.Time // indexed columns by which List finds overdue and retrying steps
 }
 
-// inspect reads the facts that all instances of a saga share.
+// inspect starts an inspection by reading the facts that all instances of a saga share.
 func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspection, error) {
 	r := &inspection{settings: o, tx: tx, row: instanceRow{saga: saga}}
 	var partitions int
@@ -99,7 +101,7 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 	return r.locateCommands(ctx)
 }
 
-// queueFacts queues the reads of the instance's commands and timers.
+// queueFacts queues the queries for the instance's commands and timers.
 func (r *inspection) queueFacts(b *pgx.Batch) {
 	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands).Query(r.scanCommands)
 	names := timers.Prefix(store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
@@ -115,7 +117,7 @@ func (r *inspection) scanRow(row pgx.Row) error {
 		return err
 	}
 	if err := json.Unmarshal(i.progress, &r.progress); err != nil && json.Unmarshal(i.progress, &r.progress.Steps) != nil {
-		return fmt.Errorf("the progress of %q cannot be read: %w", i.key, err)
+		return fmt.Errorf("decode the progress of %q: %w", i.key, err)
 	}
 	return nil
 }
@@ -128,7 +130,7 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
        coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), '')
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
 
-// notFound returns a NoInstanceError with hints.
+// notFound returns a [*NoInstanceError] with suggestions.
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	missing := &NoInstanceError{Saga: r.row.saga, Key: key, Run: r.run}
 	r.row.key = key
@@ -149,7 +151,7 @@ SELECT DISTINCT k.key FROM (
   UNION ALL
   (SELECT s.key FROM {schema}.sagas s WHERE s.saga = $1 AND s.key >= $2 ORDER BY s.key, s.run LIMIT 2)) k ORDER BY 1`
 
-// sagas returns the names of sagas that have instances, by a skip scan.
+// sagaNames returns the names of the sagas that have instances. It uses a skip scan.
 func (o settings) sagas(ctx context.Context, tx pgx.Tx, most int) ([]string, error) {
 	rows, _ := tx.Query(ctx, o.sql(sagaNamesSQL), most)
 	return pgx.CollectRows(rows, pgx.RowTo[string])
@@ -187,7 +189,7 @@ func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
 	return err
 }
 
-// An instance has few timers: they are sorted here.
+// timersSQL reads by name and sorts by due time afterwards, which is cheap because an instance has few timers.
 const timersSQL = `
 SELECT k.* FROM (
   SELECT t.name, t.due_at, t.visible_at, t.does, t.set_at, t.attempts, t.owner, t.error, t.id FROM {schema}.timers t

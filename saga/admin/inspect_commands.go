@@ -27,7 +27,7 @@ const (
 	WhereRefused   Whereabouts = "refused"   // rejected by its handler
 	WhereExpired   Whereabouts = "expired"   // it never ran, and never will
 	WhereFailed    Whereabouts = "failed"    // abandoned by the dispatcher
-	WhereSetAside  Whereabouts = "set aside" // blocked by a dead letter of the relay
+	WhereSetAside  Whereabouts = "set aside" // blocked: it, or an earlier command of its key, is a dead letter of the relay
 	WhereUnknown   Whereabouts = "unknown"   // no longer in the outbox, result unknown
 )
 
@@ -41,17 +41,17 @@ type CommandInfo struct {
 	Type       string      `json:"type"`
 	Target     string      `json:"target,omitempty"`
 	SentAt     time.Time   `json:"sent_at"`
-	ResentAt   time.Time   `json:"resent_at,omitzero"` // the last time
+	ResentAt   time.Time   `json:"resent_at,omitzero"` // the time of the latest resend
 	Where      Whereabouts `json:"where"`
 	Closed     bool        `json:"closed,omitempty"`   // its step has ended, so it will not run
-	Position   string      `json:"position,omitempty"` // in the outbox
-	Behind     int         `json:"behind,omitempty"`   // earlier commands waiting in its partition
+	Position   string      `json:"position,omitempty"` // its position in the outbox
+	Behind     int         `json:"behind,omitempty"`   // the number of earlier commands waiting in its partition
 	Code       string      `json:"code,omitempty"`     // the result code
 	Reason     string      `json:"reason,omitempty"`
 	StartedAt  time.Time   `json:"started_at,omitzero"` // start of execution, if known
 	FinishedAt time.Time   `json:"finished_at,omitzero"`
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
-	Letter     uuid.UUID   `json:"letter,omitzero"`     // of the relay
+	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
 	head partitionHead
 }
@@ -120,10 +120,10 @@ SELECT k.command, k.step, k.direction, k.intent, k.undoes, k.type, k.target, k.s
   LEFT JOIN {schema}.operations o ON o.id = k.command
  ORDER BY k.sent_at, k.command`
 
-// Bounds of the outbox search: commands per instance, and rows per command.
+// Limits of the outbox search.
 const (
-	maxLocated  = 10
-	maxSearched = 5000
+	maxLocated  = 10   // commands per instance
+	maxSearched = 5000 // outbox rows per command
 )
 
 // locateCommands searches the outbox for commands without a known state, newest first.
@@ -161,7 +161,7 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	switch {
 	case err != nil:
 		return err
-	case position == 0 && examined == maxSearched: // beyond the searched rows
+	case position == 0 && examined == maxSearched: // the command is further back in the queue than the search reached
 		c.Where, c.Behind = WhereOutbox, examined
 	case position == 0:
 	case r.relayed && position <= r.applied[relayName][partition]:
@@ -175,7 +175,8 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	return err
 }
 
-// searchOutbox finds a command after a consumer's checkpoint and records its position and the partition's head.
+// searchOutbox looks for a command after a consumer's checkpoint. If it finds it, it records the command's position and
+// the head of its partition in c. Otherwise position is 0.
 func (r *inspection) searchOutbox(ctx context.Context, c *CommandInfo, consumer string, partition int) (position int64, examined int, err error) {
 	head := partitionHead{consumer: consumer}
 	err = r.tx.QueryRow(ctx, r.sql(searchOutboxSQL), partition, r.applied[consumer][partition], maxSearched, c.ID).
@@ -201,8 +202,8 @@ SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2
    AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
 )
 
-// WhereText describes the delivery state: "is in the outbox at position 77, waiting for the dispatcher". It is safe for a
-// terminal.
+// WhereText describes the delivery state as a predicate, such as "is in the outbox at position 77, waiting for the
+// dispatcher". The text is safe for a terminal.
 func (c CommandInfo) WhereText(now time.Time) string {
 	at := func(t time.Time) string {
 		if t.IsZero() {

@@ -11,19 +11,19 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// consumerStatus is a consumer of the store at one moment.
+// consumerStatus is the state of one consumer at the time of the inspection. Its name is empty if it is not registered.
 type consumerStatus struct {
 	name           string
 	version        int
 	state, reason  string
 	since          time.Time
-	segments, live int
+	segments, live int       // all segments, and those with an unexpired lease
 	committedAt    time.Time // the latest commit of any segment
 	until          time.Time // the latest lease expiry
 	behind         bool      // a segment has unread events
 }
 
-// describe completes a sentence about the consumer, such as "has never run".
+// describe returns the consumer's state as a predicate, such as "has never run".
 func (c consumerStatus) describe() string {
 	switch {
 	case c.name == "":
@@ -63,7 +63,7 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 	}
 	r.consumers, r.applied = map[string]consumerStatus{}, map[string][]int64{}
 	for _, c := range all {
-		r.consumers[c.name] = c // the highest version counts
+		r.consumers[c.name] = c // rows are ordered by version, so the highest wins
 	}
 	for _, name := range names[1:] { // the consumers of the outbox
 		applied, err := registry.Progress(ctx, r.tx, registry.Ref{Store: r.schema, Name: name, Version: r.consumers[name].version})
@@ -85,15 +85,16 @@ SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int,
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
  WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
 
-// openLetter is an open dead letter of one of the saga's consumers.
+// openLetter is an unresolved dead letter of one of the saga's consumers.
 type openLetter struct {
 	LetterInfo
 	causation, correlation string
-	sequence, tail         string // tail is the stream ID without its category
+	sequence, tail         string // streamKey is the stream ID without its category
 	blocks                 bool   // it blocks the instance, rather than only sharing its correlation ID
 }
 
-// maxLettersRead bounds the dead letters read per consumer. No index relates them to instances.
+// maxLettersRead limits the dead letters read per consumer. They are matched in memory, because no index relates them
+// to instances.
 const maxLettersRead = 2000
 
 // readOpenLetters reads the open dead letters of the saga's consumers.
@@ -118,8 +119,8 @@ func (r *inspection) readOpenLetters(ctx context.Context) error {
 // maxLettersShown bounds the dead letters reported per consumer.
 const maxLettersShown = 10
 
-// matchLetters selects the dead letters related to the instance. Only a late answer to one of its own commands can block an
-// ended instance.
+// matchLetters selects the dead letters that are related to the instance. An instance that has ended is blocked only by
+// a late answer to one of its own commands.
 func (r *inspection) matchLetters() {
 	caused := map[string]bool{}
 	for _, c := range r.commands {
@@ -143,7 +144,7 @@ func (r *inspection) matchLetters() {
 	})
 }
 
-// lettersSQL reads by the index of open letters.
+// lettersSQL orders its inner query to match the index of open dead letters.
 const lettersSQL = `
 SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail FROM (
   SELECT l.letter, l.consumer, l.version, l.state, l.type, left(coalesce(l.errors[1], ''), 2000) AS error, l.last_failed_at, l.causation_id,

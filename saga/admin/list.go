@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
-// Summary is an instance in a list.
+// Summary describes one instance in the result of [List].
 type Summary struct {
 	Saga    string `json:"saga"`
 	Key     string `json:"key"`
@@ -18,8 +18,8 @@ type Summary struct {
 	Version int    `json:"version"`
 	Kind    string `json:"kind"`
 	State   string `json:"state"`
-	// Stuck is as in [Explanation]. Reasons lists all problems, most specific first. Reason, Step, Text and StuckSince describe
-	// the main one, which is a pause only if nothing else blocks the instance.
+	// Stuck is as in [Explanation]. Reasons lists all problems, most specific first. Reason, Step, Text and StuckSince
+	// describe the main problem. A pause is the main problem only if nothing else blocks the instance.
 	Stuck      bool      `json:"stuck"`
 	Reasons    []string  `json:"reasons,omitempty"`
 	Reason     string    `json:"reason,omitempty"`
@@ -43,12 +43,13 @@ type Page struct {
 
 // List returns a page of the instances that f selects. It accepts [InSchema], [At] and [OverdueAfter].
 //
-// Instances are sorted by key, or with State by their last change or end, oldest first. With Stuck or Reason, those stored
-// as stuck come first, then paused ones, then those blocked by dead letters, timers, answers or consumers. List and
-// [Explain] use the same rules. The cost does not grow with the number of healthy instances.
+// Instances are sorted by key. With Filter.State, they are sorted by the time of their last change or their end, oldest
+// first. With Filter.Stuck or Filter.Reason, instances marked as stuck come first, then paused ones, then those blocked
+// by dead letters, timers, answers or consumers. List and [Explain] use the same rules. The cost does not grow with the
+// number of healthy instances.
 //
-// An instance may be missed or repeated only if it changes between pages, or if its command was resent to a dispatcher that
-// is not running.
+// An instance may be missed or repeated only if it changes between pages, or if its command was resent to a dispatcher
+// that is not running.
 func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page, error) {
 	if err := f.validate(); err != nil {
 		return Page{}, err
@@ -102,6 +103,7 @@ func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page
 	return page, nil
 }
 
+// cursorAt returns the cursor that continues the list after s.
 func (f Filter) cursorAt(s Summary) listCursor {
 	c := listCursor{Order: f.order().name, Key: s.Key, Run: s.Run}
 	switch f.order() {
@@ -116,6 +118,7 @@ func (f Filter) cursorAt(s Summary) listCursor {
 const summaryColumns = `s.saga, s.key, s.run, s.version, s.kind, s.state, s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.awaits,
        s.started_at, s.changed_at, s.ended_at, s.stuck <> '', CASE WHEN s.stuck <> '' THEN ARRAY[s.stuck] END`
 
+// targets returns the scan destinations for summaryColumns.
 func (s *Summary) targets() []any {
 	return []any{
 		&s.Saga, &s.Key, &s.Run, &s.Version, &s.Kind, &s.State, &s.Reason, &s.Step, &s.Text, &s.StuckSince, &s.PausedAt, &s.Awaits,

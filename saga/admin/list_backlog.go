@@ -22,7 +22,8 @@ func (r *inspection) firstCommand(is func(CommandInfo) bool) uuid.UUID {
 	return uuid.Nil
 }
 
-// backlogStage finds instances through the messages after a consumer's checkpoints. An empty topic means the saga's replies.
+// backlogStage returns a stage that finds instances through the outbox messages that a consumer has not processed. An
+// empty topic means the saga's replies. commandExpr is the SQL expression for the ID of a message's command.
 func backlogStage(name, topic, command string, places func(*listing) []int64, active func(*listing) bool, is func(CommandInfo) bool) *listStage {
 	sql := fmt.Sprintf(listBacklogSQL, command)
 	return &listStage{
@@ -47,7 +48,8 @@ func backlogStage(name, topic, command string, places func(*listing) []int64, ac
 	}
 }
 
-// backlog searches the next outbox rows of a partition for the saga's messages of a topic, and of a key unless that is nil.
+// searchBacklog reads the next outbox rows of a partition, and returns the instances behind the messages of a topic. If
+// key is not nil, only messages with that key count.
 func (l *listing) backlog(ctx context.Context, sql string, partition int, topic string, key *string, at listCursor, most int) ([]candidate, *listCursor, error) {
 	most = max(most, 500)
 	rows, _ := l.tx.Query(ctx, l.sql(sql), partition, at.Number, most, topic, l.f.Saga, key)
@@ -68,7 +70,7 @@ SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0) FROM (
 func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
 	relay := l.consumers[relayName].version
 	for {
-		// Continue with the cursor's key, or the next blocked one.
+		// Continue with the cursor's key if it has more rows, and otherwise with the next blocked key.
 		var sequence string
 		var partition int
 		var position int64
@@ -135,7 +137,7 @@ func findLetters(ctx context.Context, l *listing, from listCursor, most int) (fo
 	})
 }
 
-// listLettersSQL relies on only the latest few runs of a key being unfinished.
+// listLettersSQL assumes that an unfinished run is among the latest 20 runs of its key.
 const listLettersSQL = `
 SELECT c.key, c.run FROM unnest($2::text[]) u(id)
  CROSS JOIN LATERAL (SELECT x.key, x.run FROM {schema}.saga_commands x WHERE x.command = u.id::uuid AND x.saga = $1 AND x.run > 0 OFFSET 0) c

@@ -16,21 +16,23 @@ import (
 
 // Filter selects instances of one saga.
 type Filter struct {
-	// Saga is required.
+	// Saga is the name of the saga. It is required.
 	Saga string
-	// Stuck selects the instances that need intervention. [List] applies the rule of [Explain], which includes overdue timers
-	// and answers, stalled commands, dead letters and pauses. [Matching] selects only instances stored as stuck.
+	// Stuck selects the instances that need intervention. [List] applies the rule of [Explain], which includes overdue
+	// timers and answers, stalled commands, dead letters and pauses. [Matching] selects only the instances that a
+	// manager has marked as stuck.
 	Stuck bool
-	// Reason selects the instances with this problem, one of the Reason… constants. [Matching] accepts only the stored reasons:
-	// dead_letter, reply_overdue, compensation_failed, handler_missing and paused.
+	// Reason selects the instances with this problem. It is one of the Reason constants. [Matching] accepts only the
+	// reasons that managers store: dead_letter, reply_overdue, compensation_failed, handler_missing and paused.
 	Reason string
 	// State is "running", "compensating", "completed" or "compensated".
 	State string
-	// Older is the minimum time since the last change, or with Stuck or Reason the minimum age of the problem.
+	// Older is the minimum time since the instance last changed. With Stuck or Reason, it is the minimum age of the
+	// problem.
 	Older time.Duration
-	// After is the Next of the page before; empty for the first page. Only [List] reads it and Limit.
+	// After is [Page.Next] of the previous page, or empty for the first page. Only [List] uses After and Limit.
 	After string
-	// Limit is the page size. Default 100, at most 1,000.
+	// Limit is the page size, at most 1,000. The default is 100.
 	Limit int
 }
 
@@ -39,16 +41,16 @@ func (f Filter) validate() error {
 	states := []flow.State{"", flow.Running, flow.Compensating, flow.Completed, flow.Compensated}
 	return cmp.Or(
 		check.Required("Filter.Saga", f.Saga, flow.MaxKey, "name the saga"),
-		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is no reason", "use one of "+strings.Join(reasons, ", ")),
-		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is no state", `use "running", "compensating", "completed" or "compensated"`),
-		check.That(f.Older >= 0, "Filter.Older", f.Older, "is below 0", "name a time like 1h"),
+		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is not a known reason", "use one of "+strings.Join(reasons, ", ")),
+		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is not a known state", `use "running", "compensating", "completed" or "compensated"`),
+		check.That(f.Older >= 0, "Filter.Older", f.Older, "is negative", "use a duration such as 1h"),
 		check.Limit(f.Limit))
 }
 
 // storedReasons are the reasons that managers store with instances.
 var storedReasons = []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing, ReasonPaused}
 
-// byProblem reports whether the filter needs the rules of Explain.
+// byProblem reports whether the filter selects by problem, which needs the rules of [Explain].
 func (f Filter) byProblem() bool { return f.Stuck || f.Reason != "" }
 
 // String describes the filter.
@@ -69,7 +71,7 @@ func (f Filter) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// index is an index of the table sagas: its name in cursors, its predicate and its time column.
+// index describes an index of the table sagas by its name in cursors, its predicate and its time column.
 type index struct{ name, where, column string }
 
 var (
@@ -80,6 +82,7 @@ var (
 	byKey    = index{name: "key"}
 )
 
+// order returns the index that serves the filter.
 func (f Filter) order() index {
 	switch {
 	case f.Reason == flow.Paused:
@@ -94,19 +97,19 @@ func (f Filter) order() index {
 	return byChange
 }
 
-// listCursor is the end of a page. Order names an index or a stage.
+// listCursor marks the end of a page. Order names an index or a stage.
 type listCursor struct {
 	Order     string    `json:"o"`
 	At        time.Time `json:"a,omitzero"`
 	Key       string    `json:"k,omitempty"`
 	Run       int       `json:"r,omitempty"`
-	Name      string    `json:"n,omitempty"` // of a timer, or a sequence
-	Number    int64     `json:"i,omitempty"` // of a timer, or a position
+	Name      string    `json:"n,omitempty"` // a timer's name or a partition key
+	Number    int64     `json:"i,omitempty"` // a timer's ID or an outbox position
 	Partition int       `json:"p,omitempty"`
-	Over      bool      `json:"e,omitempty"` // at the end of the stage
+	Over      bool      `json:"e,omitempty"` // the stage has no more candidates
 }
 
-// accepts reports whether a list with this filter can have returned the cursor.
+// accepts reports whether c is a valid cursor for this filter.
 func (f Filter) accepts(c listCursor) bool {
 	ok := c.Order == f.order().name
 	if f.byProblem() {
@@ -118,7 +121,7 @@ func (f Filter) accepts(c listCursor) bool {
 
 func (c listCursor) String() string { return bulk.EncodeCursor(c) }
 
-// query translates the filter into conditions on the table sagas, named s.
+// query translates the filter into conditions on the table sagas, with the alias s.
 func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
 	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
 	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()

@@ -16,7 +16,8 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// listStages are all stages, in the order of lists.
+// listStages holds all stages, in the order in which their instances are listed. Their names appear in cursors, and
+// must not change.
 var listStages = []*listStage{
 	rowStage(byStuck, []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
 		func(l *listing, r *inspection) bool {
@@ -74,12 +75,13 @@ var listStages = []*listStage{
 		func(l *listing) time.Time { return l.now.Add(timers.Never) }),
 }
 
-// oldEnough applies Filter.Older.
+// oldEnough reports whether a problem that began at since satisfies Filter.Older.
 func (l *listing) oldEnough(since time.Time) bool {
 	return since.Before(l.ago(l.f.Older)) || l.f.Older == 0
 }
 
-// openStage finds all unfinished instances of a state while their manager is stalled.
+// unfinishedStage returns a stage that finds all unfinished instances in a state. It is active only while their manager
+// is stalled.
 func openStage(state flow.State) *listStage {
 	s := rowStage(index{string(state), fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), "s.changed_at"}, []string{ReasonOutboxBlocked},
 		func(_ *listing, r *inspection) bool { return !r.ended() && r.row.state == string(state) },
@@ -90,7 +92,7 @@ func openStage(state flow.State) *listStage {
 	return s
 }
 
-// rowStage finds the instances of an index whose time column is before a limit.
+// rowStage returns a stage that finds the instances in an index whose time column is before a cutoff.
 func rowStage(by index, reasons []string, has func(*listing, *inspection) bool, before func(*listing) time.Time) *listStage {
 	sql := fmt.Sprintf(`
 SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
@@ -112,8 +114,8 @@ SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
 	}}
 }
 
-// scanCandidates scans each row into targets, which advance the cursor at, and collects the candidates that accept
-// returns. end is nil if there were fewer rows than requested.
+// scanCandidates scans each row into targets, some of which point into the cursor at and so advance it. It collects the
+// candidates that accept approves. end is nil if there were fewer rows than limit.
 func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
 	tag, err := pgx.ForEachRow(rows, targets, func() error {
 		l.examined++
@@ -129,7 +131,8 @@ func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, target
 	return found, at, nil
 }
 
-// timerStage finds instances through the timers visible between two times. second breaks ties in the index.
+// timerStage returns a stage that finds instances through the timers that become visible between two times. tiebreak is
+// the second column of the index.
 func timerStage(name, reason, where, second string, from, to func(*listing) time.Time, is func(*listing, TimerInfo) bool) *listStage {
 	sql := fmt.Sprintf(`
 SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
@@ -163,7 +166,7 @@ SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
 	}
 }
 
-// timerBefore is the order of the indexes.
+// timerBefore reports whether x precedes y in the index with the given second column.
 func timerBefore(x, y *TimerInfo, second string) bool {
 	if c := x.visible.Compare(y.visible); c != 0 {
 		return c < 0

@@ -18,22 +18,24 @@ import (
 // listStage is one source of candidates.
 type listStage struct {
 	name    string
-	reasons []string // the problems that it finds
+	reasons []string // the reasons of the problems that it finds
 	// active reports whether the stage can have candidates now. Nil means always.
 	active func(*listing) bool
-	// find returns about most candidates after a cursor, in order, and the next cursor or nil.
+	// find returns about limit candidates after a cursor, in order. end is the next cursor, or nil if the stage is
+	// exhausted.
 	find func(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error)
-	// first reports whether a candidate is the first place at which the stage finds its instance.
+	// isFirstHit reports whether c is the stage's first candidate for its instance. It is nil if the stage finds each
+	// instance only once.
 	first func(l *listing, r *inspection, c candidate) bool
-	// has reports whether the stage finds the instance at all.
+	// finds reports whether the stage finds the instance at all.
 	has func(l *listing, r *inspection) bool
 }
 
 // candidate is an instance that may be stuck.
 type candidate struct {
 	instanceID
-	command uuid.UUID // by which it was found
-	timer   string
+	command uuid.UUID // the command through which it was found, if any
+	timer   string    // likewise the timer
 	at      listCursor
 }
 
@@ -41,15 +43,15 @@ type candidate struct {
 type listing struct {
 	*inspection // the facts that all instances share
 	f           Filter
-	inspected   map[instanceID]*inspection
+	inspected   map[instanceID]*inspection // nil for an instance that was deleted or is already listed
 	stages      []*listStage
-	examined    int // rows examined
+	examined    int // the number of rows read so far
 }
 
 // maxExtraInspected bounds the instances that one page loads beyond its limit.
 const maxExtraInspected = 500
 
-// listStuck reads a page from the stages that suit the filter.
+// listStuck reads a page from the stages that apply to the filter.
 func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error) {
 	page := Page{Sagas: []Summary{}}
 	if _, err := l.tx.Exec(ctx, listPlanSQL); err != nil {
@@ -85,7 +87,7 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 						return page, nil
 					}
 					page.Sagas = append(page.Sagas, r.summary())
-					l.inspected[c.instanceID] = nil // not listed again
+					l.inspected[c.instanceID] = nil // so that it is not listed twice
 				}
 				last = c.at
 			}
@@ -102,7 +104,7 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 	return page, nil
 }
 
-// listedAt reports whether a candidate is listed at this place of this stage.
+// listedAt reports whether the instance matches the filter and c is the first candidate of any stage to find it.
 func (l *listing) listedAt(stage int, r *inspection, c candidate) bool {
 	f := l.f
 	if f.State != "" && r.row.state != f.State || !l.matchesProblem(r) {
@@ -117,7 +119,8 @@ func (l *listing) listedAt(stage int, r *inspection, c candidate) bool {
 	return s.first == nil || s.first(l, r, c)
 }
 
-// matchesProblem applies Filter.Stuck, Reason and Older.
+// matchesProblem reports whether the instance has a problem that satisfies Filter.Stuck, Filter.Reason and
+// Filter.Older.
 func (l *listing) matchesProblem(r *inspection) bool {
 	all := r.problems()
 	if l.f.Stuck && !slices.ContainsFunc(all, isBlocking) {
@@ -142,7 +145,7 @@ func stageNumber(name string) int {
 // listPlanSQL forces ordered index scans, which stop at their limit.
 const listPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
 
-// inspectAll reads new candidates with the statements of [Explain]. The entry of a deleted instance stays nil.
+// inspectAll reads the candidates that are not yet in l.inspected, with the statements of [Explain].
 func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	b := &pgx.Batch{}
 	var fresh []*inspection
@@ -174,7 +177,7 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	return nil
 }
 
-// summary is the instance in a list.
+// summary returns the instance as an entry of a list.
 func (r *inspection) summary() Summary {
 	i := r.row
 	s := Summary{

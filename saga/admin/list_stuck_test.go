@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// crowd is a store with an instance for each reason why one does not go on, among many that do.
+// mixedFixture is a store with one instance for each kind of problem, among many healthy ones.
 type crowd struct {
 	*rowWorld
 	keys []string
@@ -50,6 +50,7 @@ func (w *crowd) sends(key string, at time.Time) uuid.UUID {
 	return id
 }
 
+// finishCommand stores a command's result. Unless the saga has received it, the reply stays in the outbox.
 func (w *crowd) carriedOut(id uuid.UUID, learned bool) {
 	w.t.Helper()
 	w.ends(id, "done", "", "", after(10))
@@ -68,7 +69,7 @@ func (w *crowd) sets(key, name string, due, visible time.Time, attempts int, tex
 		store.TimerQueue("checkout"), store.TimerName(flow.Ref{Saga: "checkout", Key: key, Run: 1}, name), due, visible, attempts, text)
 }
 
-// idle are instances that wait for their deadlines: their commands were carried out.
+// addHealthy adds n instances whose commands were executed and whose deadlines are far away.
 func (w *crowd) idle(n int) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, started_at, changed_at)
@@ -113,15 +114,15 @@ func newCrowd(t *testing.T, idle int) *crowd {
 	w.one("ended-and-late", flow.Completed)
 	w.letter(store.EventsConsumer("checkout"), 1, "", "b", "parked", "paid", w.sends("ended-and-late", after(5)).String(), "broken", after(304))
 
-	bounded("aside")
-	id := w.sends("aside", after(5))
-	w.enqueue(id, "Pay", "till-aside", after(5))
-	letter := w.letter(relayName, 2, "commands", "till-aside", "parked", "Pay", "", "too large", after(5))
+	bounded("blocked")
+	id := w.sends("blocked", after(5))
+	w.enqueue(id, "Pay", "till-blocked", after(5))
+	letter := w.letter(relayName, 2, "commands", "till-blocked", "parked", "Pay", "", "too large", after(5))
 	w.exec(`UPDATE daybook.letters SET id = $1, position = 1, recorded_at = $3 WHERE letter = $2`, id, letter, after(5))
-	bounded("behind-aside")
-	id = w.sends("behind-aside", after(6))
-	w.exec(`UPDATE daybook.saga_commands SET target = 'till-aside' WHERE command = $1`, id)
-	w.enqueue(id, "Pay", "till-aside", after(6))
+	bounded("behind-blocked")
+	id = w.sends("behind-blocked", after(6))
+	w.exec(`UPDATE daybook.saga_commands SET target = 'till-blocked' WHERE command = $1`, id)
+	w.enqueue(id, "Pay", "till-blocked", after(6))
 
 	bounded("overdue")
 	w.sets("overdue", "pay/a", after(600), after(600), 0, "")
@@ -139,15 +140,15 @@ func newCrowd(t *testing.T, idle int) *crowd {
 	w.carriedOut(w.sends("no-answer-yet", after(6000)), true)
 	w.one("retrying", flow.Running, flow.Step{Name: "pay", State: flow.RetryLater, Intent: 1, Attempts: 1, SentAt: after(7000)})
 
-	bounded("not-carried-out")
-	w.enqueue(w.sends("not-carried-out", after(5)), "Pay", "till-not-carried-out", after(5))
-	bounded("not-told")
-	w.carriedOut(w.sends("not-told", after(5)), false)
+	bounded("not-executed")
+	w.enqueue(w.sends("not-executed", after(5)), "Pay", "till-not-executed", after(5))
+	bounded("reply-unread")
+	w.carriedOut(w.sends("reply-unread", after(5)), false)
 	w.exec(`ANALYZE daybook.sagas, daybook.timers, daybook.saga_commands, daybook.outbox, daybook.letters`)
 	return w
 }
 
-// listed goes through a list, and returns its instances in order.
+// listAll reads every page of a list, and returns the instances in order.
 func (w *crowd) listed(db *pgxpool.Pool, f Filter) (all []Summary) {
 	w.t.Helper()
 	f.Saga = "checkout"
@@ -158,11 +159,11 @@ func (w *crowd) listed(db *pgxpool.Pool, f Filter) (all []Summary) {
 			w.t.Fatal(err)
 		}
 		if f.Limit > 0 && len(page.Sagas) > f.Limit || pages > 200 {
-			w.t.Fatalf("%s: %d instances on page %d", f, len(page.Sagas), pages)
+			w.t.Fatalf("%s: got %d instances on page %d: over the limit, or too many pages", f, len(page.Sagas), pages)
 		}
 		for _, s := range page.Sagas {
 			if seen[s.Key] {
-				w.t.Errorf("%s by %d: %s is listed twice", f, f.Limit, s.Key)
+				w.t.Errorf("%s with limit %d: %s is listed twice", f, f.Limit, s.Key)
 			}
 			seen[s.Key] = true
 		}
@@ -173,12 +174,13 @@ func (w *crowd) listed(db *pgxpool.Pool, f Filter) (all []Summary) {
 	}
 }
 
-// agrees compares lists with what is said of each instance, and returns who is stuck for what.
+// compareWithExplain checks the list for each reason against Explain. It returns the main reason of each stuck
+// instance, by key.
 func (w *crowd) agrees() map[string]string {
 	w.t.Helper()
 	reasons := map[string][]string{}
 	stuck := map[string]string{}
-	want := map[string][]string{} // by reason; those that are stuck by ""
+	want := map[string][]string{} // keys by reason; "" holds all stuck instances
 	for _, key := range w.keys {
 		e, err := Explain(w.t.Context(), w.pool, "checkout", key, At(w.now))
 		if err != nil {
@@ -207,11 +209,11 @@ func (w *crowd) agrees() map[string]string {
 				}
 				got = append(got, s.Key)
 				if s.Stuck != (stuck[s.Key] != "") || !slices.Equal(sorted(s.Reasons), sorted(reasons[s.Key])) || !slices.Contains(s.Reasons, s.Reason) || s.StuckSince.IsZero() {
-					w.t.Errorf("%s is listed as %+v, and explained by %v", s.Key, s, reasons[s.Key])
+					w.t.Errorf("%s: List returned %+v, but Explain has the reasons %v", s.Key, s, reasons[s.Key])
 				}
 			}
 			if slices.Sort(got); !slices.Equal(got, want[reason]) {
-				w.t.Errorf("with %q by %d:\n%v, want\n%v", cmp.Or(reason, "stuck"), limit, got, want[reason])
+				w.t.Errorf("filter %q with limit %d: got\n%v, want\n%v", cmp.Or(reason, "stuck"), limit, got, want[reason])
 			}
 		}
 	}
@@ -227,11 +229,11 @@ func sorted(texts []string) []string {
 func (w *crowd) stuckAre(want map[string]string) {
 	w.t.Helper()
 	if got := w.agrees(); fmt.Sprint(got) != fmt.Sprint(want) {
-		w.t.Errorf("stuck are\n%v, want\n%v", got, want)
+		w.t.Errorf("got stuck instances\n%v, want\n%v", got, want)
 	}
 }
 
-// What Explain calls stuck is what a list of those that are stuck has, for every reason, and nothing else.
+// For every reason, List returns exactly the instances for which Explain reports that reason.
 func TestListsAgreeWithExplain(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -239,54 +241,54 @@ func TestListsAgreeWithExplain(t *testing.T) {
 	stuck := map[string]string{
 		"stored-dead_letter": ReasonDeadLetter, "stored-reply_overdue": ReasonReplyOverdue, "stored-compensation_failed": ReasonCompensationFailed,
 		"stored-handler_missing": ReasonHandlerMissing, "paused": ReasonPaused, "paused-and-stuck": ReasonPaused, "letter-by-cause": ReasonDeadLetter,
-		"letter-by-key": ReasonDeadLetter, "ended-and-late": ReasonDeadLetter, "aside": ReasonDeadLetter, "behind-aside": ReasonDeadLetter,
+		"letter-by-key": ReasonDeadLetter, "ended-and-late": ReasonDeadLetter, "blocked": ReasonDeadLetter, "behind-blocked": ReasonDeadLetter,
 		"overdue": ReasonTimerOverdue, "given-up": ReasonDeadLetter, "no-answer": ReasonReplyOverdue,
 	}
 	w.stuckAre(stuck)
-	// Older is about the problem.
+	// Older applies to the age of the problem.
 	for older, want := range map[time.Duration]string{
-		7095 * time.Second: "stored-dead_letter stored-reply_overdue stored-compensation_failed stored-handler_missing aside behind-aside no-answer",
-		6996 * time.Second: "stored-dead_letter stored-reply_overdue stored-compensation_failed stored-handler_missing paused-and-stuck paused aside behind-aside no-answer",
+		7095 * time.Second: "stored-dead_letter stored-reply_overdue stored-compensation_failed stored-handler_missing blocked behind-blocked no-answer",
+		6996 * time.Second: "stored-dead_letter stored-reply_overdue stored-compensation_failed stored-handler_missing paused-and-stuck paused blocked behind-blocked no-answer",
 	} {
 		var got []string
 		for _, s := range w.listed(w.pool, Filter{Stuck: true, Older: older, Limit: 2}) {
 			got = append(got, s.Key)
 		}
 		if fmt.Sprint(sorted(got)) != fmt.Sprint(sorted(strings.Fields(want))) {
-			t.Errorf("for %v: %v", older, got)
+			t.Errorf("older than %v: got %v, want %s", older, got, want)
 		}
 	}
 	if got := w.listed(w.pool, Filter{Stuck: true, State: "compensating"}); len(got) != 1 || got[0].Key != "paused-and-stuck" || got[0].Reason != ReasonCompensationFailed || got[0].Step != "pay" {
-		t.Errorf("compensating: %+v", got)
+		t.Errorf("stuck and compensating: got %+v, want only paused-and-stuck", got)
 	}
-	// A list of all tells the reasons too.
+	// A list by state reports stuck instances too.
 	for _, s := range w.listed(w.pool, Filter{State: "running"}) {
 		if s.Stuck != (stuck[s.Key] != "") {
-			t.Errorf("%+v", s)
+			t.Errorf("Stuck disagrees with Explain: %+v", s)
 		}
 	}
 
-	// The dispatcher dies, then whoever takes ends.
+	// The dispatcher stops, and then the consumer of the replies.
 	w.exec(`UPDATE daybook.segments SET expires_at = $1, committed_at = $1, floor = 0 WHERE consumer = 'commands'`, after(20))
-	stuck["not-carried-out"] = ReasonOutboxBlocked
+	stuck["not-executed"] = ReasonOutboxBlocked
 	w.stuckAre(stuck)
 	w.exec(`UPDATE daybook.segments SET expires_at = $1, committed_at = $1, floor = 0 WHERE consumer = $2`, after(20), store.RepliesConsumer("checkout"))
-	stuck["not-told"] = ReasonOutboxBlocked
+	stuck["reply-unread"] = ReasonOutboxBlocked
 	w.stuckAre(stuck)
-	// The relay dies too: what it has not sent is before it.
+	// The relay stops too, which blocks no further instance.
 	w.exec(`UPDATE daybook.segments SET expires_at = $1, committed_at = $1, floor = 0 WHERE consumer = 'outbox-relay'`, after(20))
 	w.stuckAre(stuck)
-	// And the manager, with something to read: nobody goes on.
+	// The manager stops with unread events, which blocks every unfinished instance.
 	w.exec(`UPDATE daybook.segments SET expires_at = $1, committed_at = $1, floor = 0 WHERE consumer = 'saga-checkout'`, after(20))
 	for _, key := range w.keys {
-		if stuck[key] == "" && key != "ended" || key == "no-answer" { // an answer may be what is not read
+		if stuck[key] == "" && key != "ended" || key == "no-answer" { // the missing answer may be among the unread events
 			stuck[key] = ReasonOutboxBlocked
 		}
 	}
 	w.stuckAre(stuck)
 }
 
-// Among very many instances that wait, a list of those that do not go on reads these and hardly more; see R-LB02.
+// Listing stuck instances reads few other rows, however many healthy instances there are.
 func TestListsOfStuckInstancesReadNoOthers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -297,7 +299,7 @@ func TestListsOfStuckInstancesReadNoOthers(t *testing.T) {
 	w := newCrowd(t, n)
 	w.exec(`VACUUM daybook.sagas, daybook.timers`)
 	pool, tr := w.traced()
-	const others = 40 // what has a row, a timer or a message of its own here and is not stuck, and the consumers
+	const others = 40 // allowance for the consumers, and for the fixture's rows, timers and messages that are not listed
 	for _, f := range []Filter{
 		{Stuck: true}, {Reason: ReasonDeadLetter}, {Reason: ReasonReplyOverdue}, {Reason: ReasonTimerOverdue}, {Reason: ReasonCompensationFailed},
 		{Reason: ReasonRetrying}, {Reason: ReasonHandlerMissing}, {Reason: ReasonPaused}, {Reason: ReasonOutboxBlocked}, {Stuck: true, Limit: 1},
@@ -312,21 +314,21 @@ func TestListsOfStuckInstancesReadNoOthers(t *testing.T) {
 			listed := w.listed(pool, f)
 			for sql, plan := range w.plans(tr) {
 				if read := rowsRead(t, plan); read > len(listed)+others {
-					t.Errorf("%s: of %d listed %d rows are read:\n%s\n%s", f, len(listed), read, sql, plan)
+					t.Errorf("%s: listing %d instances read %d rows:\n%s\n%s", f, len(listed), read, sql, plan)
 				}
 			}
 		}
 	}
-	// Where all are listed, a page reads a page.
+	// When every instance is stuck, a page still reads only about a page of rows.
 	w.exec(`UPDATE daybook.segments SET expires_at = $1, committed_at = $1, floor = 0 WHERE consumer = 'saga-checkout'`, after(20))
 	tr.clear()
 	page, err := List(t.Context(), pool, Filter{Saga: "checkout", Reason: ReasonOutboxBlocked, Limit: 50}, At(w.now))
 	if err != nil || len(page.Sagas) != 50 || page.Next == "" {
-		t.Fatalf("%d, %v", len(page.Sagas), err)
+		t.Fatalf("got %d instances, %v; want 50 and a next page", len(page.Sagas), err)
 	}
 	for sql, plan := range w.plans(tr) {
 		if read := rowsRead(t, plan); read > 50+others {
-			t.Errorf("%d rows are read:\n%s\n%s", read, sql, plan)
+			t.Errorf("a page of 50 read %d rows:\n%s\n%s", read, sql, plan)
 		}
 	}
 }

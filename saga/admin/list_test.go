@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// many are instances k01 to k12, one a second from noon on: every third is stuck, every fourth has ended.
+// newListFixture creates the instances k01 to k12, started a second apart. Every fourth has ended, and of the rest
+// every third is stuck.
 func many(t *testing.T) *rowWorld {
 	w := newRowWorld(t)
 	for i := 1; i <= 12; i++ {
@@ -69,7 +70,7 @@ func TestListGoesThroughEverythingOnce(t *testing.T) {
 					t.Fatal(err)
 				}
 				if limit > 0 && len(page.Sagas) > limit || pages > 20 {
-					t.Fatalf("%s: %d of %d, page %d", f, len(page.Sagas), limit, pages)
+					t.Fatalf("%s: got %d instances with limit %d on page %d", f, len(page.Sagas), limit, pages)
 				}
 				for _, s := range page.Sagas {
 					keys = append(keys, s.Key)
@@ -79,13 +80,13 @@ func TestListGoesThroughEverythingOnce(t *testing.T) {
 				}
 			}
 			if got := strings.Join(keys, " "); got != c.want {
-				t.Errorf("%s by %d: %s, want %s", f, limit, got, c.want)
+				t.Errorf("%s with limit %d: got %s, want %s", f, limit, got, c.want)
 			}
 		}
 	}
 	page, err := List(t.Context(), w.pool, Filter{Saga: "checkout", Stuck: true, Limit: 1})
 	if err != nil || page.Sagas[0].Reason != flow.DeadLetter || page.Sagas[0].Step != "s" || !page.Sagas[0].StuckSince.Equal(after(3)) || page.Next == "" {
-		t.Errorf("%+v, %v", page, err)
+		t.Errorf("got %+v, %v; want k03 as a dead letter and a next page", page, err)
 	}
 	for _, f := range []Filter{
 		{},
@@ -98,7 +99,7 @@ func TestListGoesThroughEverythingOnce(t *testing.T) {
 		{Saga: "a\x00"},
 	} {
 		if _, err := List(t.Context(), w.pool, f); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%+v: %v", f, err)
+			t.Errorf("%+v: got %v, want ErrInvalid", f, err)
 		}
 	}
 }
@@ -110,9 +111,9 @@ func TestCounts(t *testing.T) {
 	counts, err := Counts(t.Context(), w.pool, At(after(60)))
 	want := []Count{{Saga: "checkout", Running: 6, Compensating: 3, Stuck: 3, StuckSince: after(3), Paused: 2, Timers: 1, OverdueSince: after(29)}, {Saga: "other", Running: 1}}
 	if err != nil || fmt.Sprint(counts) != fmt.Sprint(want) {
-		t.Errorf("%+v, want %+v: %v", counts, want, err)
+		t.Errorf("got %+v, want %+v (error: %v)", counts, want, err)
 	}
 	if counts, err := Counts(t.Context(), newRowWorld(t).pool); err != nil || counts == nil || len(counts) != 0 {
-		t.Errorf("an empty store: %+v, %v", counts, err)
+		t.Errorf("empty store: got %+v, %v; want an empty slice", counts, err)
 	}
 }

@@ -24,36 +24,37 @@ const (
 	maxActor, maxReason, maxName, maxPayload = 200, 4000, 200, 1 << 20
 )
 
-// Operator applies actions to instances. Each action stores a [Plan] of at most 100,000 instances, which the saga's managers
-// execute with one transaction per instance. Nothing happens while no manager runs. The selection is fixed when the plan is
-// stored. An instance may still refuse the action in its turn; see [PlanItem].
+// Operator applies actions to instances. Each action stores a [Plan] of at most 100,000 instances, which the saga's
+// managers execute with one transaction per instance. Nothing happens while no manager runs. The selection is fixed
+// when the plan is stored. An instance may still refuse the action when it is applied; see [PlanItem].
 //
 // DB, Actor and Reason are required. An Operator is safe for concurrent use if DB is.
 type Operator struct {
 	DB DB
 	// Actor and Reason say who acts and why. They are stored with the plan and in each instance's history.
 	Actor, Reason string
-	// Schema is the PostgreSQL schema of the store. Default "daybook".
+	// Schema is the PostgreSQL schema of the store. The default is "daybook".
 	Schema string
-	// Rate limits the instances processed per second. Default: no limit.
+	// Rate limits the instances processed per second. Zero means no limit.
 	Rate float64
-	// Expect refuses the action if more instances are selected, for example since a [Operator.Preview]. Default: any number.
+	// Expect is the most instances that the selection may match, typically the count from [Operator.Preview]. If it
+	// matches more, the action is refused. Zero means any number.
 	Expect int
 }
 
-// Retry runs a step now. A waiting command is resent with the same ID; a failed or stuck one gets a new ID and skips its
-// backoff. An empty step means the stuck or awaited one. Retry also repeats a failed buffered input and revives timers that
-// have used up their attempts.
+// Retry runs a step now. A command that is awaiting its answer is sent again with the same ID. A failed or stuck
+// command gets a new ID and skips its backoff. If step is empty, Retry uses the stuck or awaited step. It also repeats
+// a failed buffered input, and reactivates timers that have used up their attempts.
 func (o Operator) Retry(ctx context.Context, s Selection, step string) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionRetry, step, store.PlanArguments{})
 }
 
-// HandAnswer is a step's result, supplied by an operator.
+// HandAnswer is a step's result that an operator supplies manually.
 type HandAnswer struct {
-	// Refused says that the step definitely did not happen. It is not retried.
+	// Refused reports that the step definitely did not happen. The step is not retried.
 	Refused bool
-	// Type (a wire name) and Payload (JSON) give one of the step's declared answer events, which is folded into the state. If
-	// both are empty, the state is unchanged.
+	// Type is the wire name of one of the step's declared answer events, and Payload is that event as JSON. The event
+	// is folded into the state. If both are empty, the state is unchanged.
 	Type    string
 	Payload json.RawMessage
 }
@@ -63,10 +64,10 @@ func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAn
 	payload := string(a.Payload)
 	if err := cmp.Or(
 		check.Required("step", step, maxName, "name the step that the answer is for"),
-		check.That(a.Type != "" || payload == "", "HandAnswer.Type", "", "is empty, and there is a payload", "name the type of the event"),
-		check.That(a.Type == "" || payload != "", "HandAnswer.Payload", "", "is empty, and there is a type", "give the event as JSON"),
-		check.That(payload == "" || json.Valid(a.Payload), "HandAnswer.Payload", payload, "is no JSON", "give the event as JSON"),
-		check.Text("HandAnswer.Payload", payload, maxPayload, "answer by an event that is appended as others are"),
+		check.That(a.Type != "" || payload == "", "HandAnswer.Type", "", "is empty, but Payload is set", "name the type of the event"),
+		check.That(a.Type == "" || payload != "", "HandAnswer.Payload", "", "is empty, but Type is set", "give the event as JSON"),
+		check.That(payload == "" || json.Valid(a.Payload), "HandAnswer.Payload", payload, "is not valid JSON", "give the event as JSON"),
+		check.Text("HandAnswer.Payload", payload, maxPayload, "append the answer to the store as an ordinary event instead"),
 		check.Text("HandAnswer.Type", a.Type, maxName, "name the type of the event"),
 	); err != nil {
 		return Plan{}, err
@@ -74,7 +75,7 @@ func (o Operator) Answer(ctx context.Context, s Selection, step string, a HandAn
 	return o.createPlan(ctx, s, flow.ActionAnswer, step, store.PlanArguments{Refused: a.Refused, Type: a.Type, Payload: a.Payload})
 }
 
-// Cancel compensates instances. An instance past its pivot refuses. A failing buffered input is skipped.
+// Cancel compensates instances. An instance that is past its pivot refuses. A failing buffered input is skipped.
 func (o Operator) Cancel(ctx context.Context, s Selection) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionCancel, "", store.PlanArguments{})
 }
@@ -82,7 +83,7 @@ func (o Operator) Cancel(ctx context.Context, s Selection) (Plan, error) {
 // MarkUndone records that a step was compensated manually.
 func (o Operator) MarkUndone(ctx context.Context, s Selection, step string) (Plan, error) {
 	if step == "" {
-		return Plan{}, check.Invalid("step", "", "is empty", "name the step that was undone by hand")
+		return Plan{}, check.Invalid("step", "", "is empty", "name the step that was undone manually")
 	}
 	return o.createPlan(ctx, s, flow.ActionMark, step, store.PlanArguments{})
 }
@@ -98,11 +99,12 @@ func (o Operator) Resume(ctx context.Context, s Selection, shift bool) (Plan, er
 	return o.createPlan(ctx, s, flow.ActionResume, "", store.PlanArguments{Shift: shift})
 }
 
-// Skip drops a failing input that was buffered during a pause or while the instance's version was missing. The input counts
-// as seen, has no effect and appears in the history. Later inputs are then processed.
+// Skip drops a failing input that was buffered during a pause or while the instance's version was missing. The input
+// counts as processed, has no effect and appears in the history. Later inputs are then processed.
 //
-// An instance refuses if no input fails, or if the input is a timer, since nothing else might wake it. Fix the definition or
-// cancel instead. [Operator.Cancel] skips a failing timer only if the cancellation also cancels that timer.
+// An instance refuses if no input is failing, or if the input is a timer, because nothing else might wake the instance.
+// Fix the definition or cancel instead. [Operator.Cancel] skips a failing timer only if the cancellation also cancels
+// that timer.
 func (o Operator) Skip(ctx context.Context, s Selection) (Plan, error) {
 	return o.createPlan(ctx, s, flow.ActionSkip, "", store.PlanArguments{})
 }
@@ -117,8 +119,8 @@ func (o Operator) Skip(ctx context.Context, s Selection) (Plan, error) {
 // Actor and Reason are stored with the saga. The error is an [*OperatorError] if the newest version is not higher.
 func (o Operator) Withdraw(ctx context.Context, saga string, newest int) error {
 	if err := cmp.Or(o.validate(),
-		check.That(flow.NameForm.MatchString(saga), "saga", saga, "is no name of a saga", "name one"),
-		check.That(newest >= 1, "newest", newest, "is no version", "name the one that programs have, from 1"),
+		check.That(flow.NameForm.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga"),
+		check.That(newest >= 1, "newest", newest, "is not a version", "pass the version that is deployed, 1 or higher"),
 	); err != nil {
 		return err
 	}
@@ -142,10 +144,10 @@ func (o Operator) validate() error {
 		return errors.New("saga: Operator.DB is nil: pass the pool of the store's database")
 	}
 	return cmp.Or(
-		check.That(strings.TrimSpace(o.Actor) != "", "Operator.Actor", o.Actor, "is empty", "say who decides"),
+		check.That(strings.TrimSpace(o.Actor) != "", "Operator.Actor", o.Actor, "is empty", "name the person or program that acts"),
 		check.Text("Operator.Actor", o.Actor, maxActor, "name a person or a program"),
-		check.That(strings.TrimSpace(o.Reason) != "", "Operator.Reason", o.Reason, "is empty", "say why: it is kept with the instances"),
-		check.Text("Operator.Reason", o.Reason, maxReason, "say why in a few lines, and where the rest is"),
+		check.That(strings.TrimSpace(o.Reason) != "", "Operator.Reason", o.Reason, "is empty", "give a reason for the instances' history"),
+		check.Text("Operator.Reason", o.Reason, maxReason, "shorten it, and link to the details"),
 		check.Plan("Operator", "instances", o.Rate, o.Expect))
 }
 
@@ -171,7 +173,7 @@ func (o Operator) createPlan(ctx context.Context, s Selection, action, step stri
 		case err != nil:
 			return refusedError(action, "%v", err)
 		case p.Instances > maxPlanItems:
-			return refusedError(action, "more than %d instances are selected: select less at once", maxPlanItems)
+			return refusedError(action, "more than %d instances are selected: split the selection", maxPlanItems)
 		case len(keys) == 0 && p.Planned > 0:
 			return refusedError(action, "%s: see `daybook saga plans`", p.LeftOut())
 		case len(keys) == 0:

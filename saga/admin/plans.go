@@ -25,8 +25,8 @@ type Plan struct {
 	// Selection is the text of the [Selection].
 	Selection string `json:"selection"`
 	State     string `json:"state"` // "running", "done", "cancelled"
-	// Items counts all instances. Done applied the action and Refused did not. The rest are pending, or untouched if the plan
-	// was cancelled.
+	// Items counts all instances of the plan. Done counts those that applied the action, and Refused those that did
+	// not. The rest are pending, or stay unchanged if the plan was cancelled.
 	Items     int       `json:"items"`
 	Done      int       `json:"done"`
 	Refused   int       `json:"refused"`
@@ -36,17 +36,17 @@ type Plan struct {
 	// EndedBy and EndedWhy say who cancelled the plan and why.
 	EndedBy  string `json:"ended_by,omitempty"`
 	EndedWhy string `json:"ended_why,omitempty"`
-	// Waits says why a running plan cannot progress: "no process runs the manager of checkout".
+	// Waits says why a running plan cannot progress, such as "no process runs the manager of checkout".
 	Waits string `json:"waits,omitempty"`
 	// Refusals are the first instances that refused, at most ten. Only [ReadPlan] fills them in.
 	Refusals []PlanItem `json:"refusals,omitempty"`
 }
 
-// PlanItem is an instance of a plan.
+// PlanItem identifies an instance that refused a plan's action.
 type PlanItem struct {
 	Key    string `json:"key"`
 	Run    int    `json:"run"`
-	Result string `json:"result"` // why it refused
+	Result string `json:"result"` // the reason for the refusal
 }
 
 // Left returns the number of unprocessed instances.
@@ -73,10 +73,10 @@ func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 	return p, err
 }
 
-// Plans returns the latest 100 plans of a saga, newest first. An empty saga means all sagas; running omits ended plans. It
-// accepts [InSchema].
+// Plans returns the latest 100 plans of a saga, newest first. If saga is empty, it covers all sagas. If onlyRunning is
+// true, it omits plans that have ended. It accepts [InSchema].
 func Plans(ctx context.Context, db DB, saga string, running bool, options ...ExplainOption) ([]Plan, error) {
-	if err := check.Text("saga", saga, 0, "name a saga, or none for all"); err != nil {
+	if err := check.Text("saga", saga, 0, "pass a saga name, or an empty string for all sagas"); err != nil {
 		return nil, err
 	}
 	o := applyOptions(options)
@@ -126,8 +126,8 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 	return p, err
 }
 
-// WaitPlan polls a plan once a second until it has ended, and passes each change to report unless that is nil. If ctx ends,
-// it returns the last state and the error of ctx. The plan keeps running.
+// WaitPlan polls a plan once a second until it has ended. If report is not nil, it is called with each change. If ctx
+// ends first, WaitPlan returns the plan's last state and the context's error, and the plan keeps running.
 func WaitPlan(ctx context.Context, db DB, id uuid.UUID, report func(Plan), options ...ExplainOption) (Plan, error) {
 	return waitPlan(ctx, db, id, time.Second, report, options)
 }

@@ -33,7 +33,8 @@ func (r *inspection) problems() []Problem {
 // isBlocking reports whether a problem makes the instance stuck.
 func isBlocking(p Problem) bool { return p.Reason != ReasonRetrying }
 
-// mainProblem returns the index of the first blocking problem, else of the first problem, else -1.
+// mainProblem returns the index of the first blocking problem. If none blocks, it returns 0, or -1 if there are no
+// problems.
 func mainProblem(all []Problem) int {
 	if n := slices.IndexFunc(all, isBlocking); n >= 0 {
 		return n
@@ -49,7 +50,8 @@ func (r *inspection) cliCommand(verb, step string) string {
 	return r.storeCommand("daybook saga "+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
 }
 
-// storeCommand is [safetext.Command] for the schema of the instance.
+// storeCommand formats a command line like [safetext.Command], and adds --schema if the store is not in the default
+// schema.
 func (r *inspection) storeCommand(format string, args ...any) string {
 	if r.schema == pgsql.DefaultSchema {
 		return safetext.Command(format, args...)
@@ -87,7 +89,7 @@ func countIs(n int, thing string) string {
 	return fmt.Sprintf("%d %ss are", n, thing)
 }
 
-// storedProblem reports the problem that the manager stored.
+// storedProblem reports the problem for which a manager marked the instance as stuck.
 func (r *inspection) storedProblem() []Problem {
 	i := r.row
 	if i.stuck == "" || i.stuck == flow.Paused {
@@ -110,7 +112,7 @@ func (r *inspection) storedProblem() []Problem {
 			r.cliCommand("retry", ""), r.cliCommand("skip", ""))
 	case i.stuck == flow.CompensationFailed || undoing:
 		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
-		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // only its reactions make new commands
+		if i.kind == "flow" && step != nil && step.State == flow.UndoFailed { // in a flow, only a reaction can send a new command
 			p.Remedy, p.Commands = "undo the step manually and mark it as undone", []string{r.cliCommand("mark", i.stuckStep)}
 			break
 		}
@@ -118,7 +120,7 @@ func (r *inspection) storedProblem() []Problem {
 		p.Commands = []string{r.cliCommand("retry", i.stuckStep), r.cliCommand("mark", i.stuckStep)}
 	case i.stuckStep == "":
 		r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
-	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // only its reactions make new commands
+	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // in a flow, only a reaction can send a new command
 		r.advise(&p, "record its result manually", r.cliCommand("answer", i.stuckStep))
 	default:
 		r.advise(&p, "remove the cause and retry the step; or record its result manually", r.cliCommand("retry", i.stuckStep), r.cliCommand("answer", i.stuckStep))
@@ -127,7 +129,7 @@ func (r *inspection) storedProblem() []Problem {
 	return []Problem{p}
 }
 
-// cause says why the manager stored the instance as stuck.
+// cause returns the input that made the instance stuck, if any.
 func (r *inspection) cause() flow.Cause {
 	return flow.CauseOf(flow.Stuck{Reason: r.row.stuck, Step: r.row.stuckStep, Text: r.row.stuckText}, r.row.progress)
 }
@@ -143,7 +145,8 @@ func (r *inspection) advise(p *Problem, remedy string, commands ...string) {
 	}
 }
 
-// restrictRemedy removes the actions that the instance would refuse now, and names their precondition.
+// restrictRemedy removes from a remedy the commands that the instance would refuse now, and says what must happen
+// first.
 func (r *inspection) restrictRemedy(p *Problem) {
 	acts := func(command string) bool { return strings.HasPrefix(command, "daybook saga ") }
 	if !slices.ContainsFunc(p.Commands, acts) {

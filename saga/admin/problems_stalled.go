@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// stalledCommands reports commands and results that have not moved for stallThreshold.
+// stalledCommands reports the commands and results that have made no progress for stallThreshold.
 func (r *inspection) stalledCommands() []Problem {
 	var all []Problem
 	for _, c := range r.commands {
@@ -68,7 +68,8 @@ func consumerRole(consumer string) string {
 	return "manager"
 }
 
-// stalledConsumer reports a consumer that has committed nothing for stallThreshold, for work waiting since the given time.
+// stalledConsumer reports whether a consumer has committed nothing for stallThreshold while work was waiting since the
+// given time. The problem's Text is a predicate, to which the caller adds the subject.
 func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem, bool) {
 	c := r.consumers[consumer]
 	since = latest(since, c.committedAt)
@@ -94,6 +95,7 @@ func (r *inspection) describeManager() string {
 	return r.consumers[store.EventsConsumer(r.row.saga)].describe()
 }
 
+// timerProblems reports the timers that are overdue, failing or out of attempts.
 func (r *inspection) overdueTimers() []Problem {
 	if len(r.paused()) > 0 {
 		return nil
@@ -130,7 +132,8 @@ func (r *inspection) overdueTimers() []Problem {
 	return all
 }
 
-// exhaustedTimer reports a timer that has used up its attempts and is not the stored cause.
+// exhaustedTimer reports a timer that has used up its attempts, if the instance is not already marked as stuck because
+// of it.
 func (r *inspection) exhaustedTimer(t TimerInfo) Problem {
 	p := Problem{
 		Reason: flow.DeadLetter, Step: timerStep(t.Name), Since: t.DueAt,
@@ -153,7 +156,7 @@ func formatTimes(n int) string {
 	return fmt.Sprintf("%d times", n)
 }
 
-// timerStep is the step that a timer belongs to.
+// timerStep returns the step that a timer belongs to, or "".
 func timerStep(name string) string {
 	if i := strings.LastIndexByte(name, '/'); i > 0 {
 		return name[:i]
@@ -161,7 +164,7 @@ func timerStep(name string) string {
 	return ""
 }
 
-// timerOf returns the next timer of a step, restricted to the given names if there are any.
+// timerOf returns a step's next timer, or nil. If suffixes are given, the timer's name must end in one of them.
 func (r *inspection) timerOf(step string, names ...string) *TimerInfo {
 	for i := range r.timers {
 		if name := r.timers[i].Name; timerStep(name) == step && (len(names) == 0 || slices.Contains(names, strings.TrimPrefix(name, step))) {

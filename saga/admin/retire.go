@@ -15,12 +15,12 @@ import (
 // Retire stops a saga or reactor permanently, even in processes that still register it. Commands that it has already sent
 // are still executed, and its history stays. Retire is refused while the saga has unfinished instances or dead letters.
 func (o Operator) Retire(ctx context.Context, saga string) error {
-	if err := cmp.Or(o.validate(), check.That(flow.NameForm.MatchString(saga), "saga", saga, "is not a saga name", "name one")); err != nil {
+	if err := cmp.Or(o.validate(), check.That(flow.NameForm.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga")); err != nil {
 		return err
 	}
 	st := store.Store{Schema: o.settings().schema, Saga: saga}
 	return o.write(ctx, "retire", func(tx pgx.Tx) error {
-		if err := st.Retire(ctx, tx, o.Actor, o.Reason); err != nil { // first, so that no instance starts after the check
+		if err := st.Retire(ctx, tx, o.Actor, o.Reason); err != nil { // pause first, so that no instance starts after the check
 			return err
 		}
 		all, err := store.ListInstalled(ctx, tx, st.Schema)

@@ -20,13 +20,14 @@ type Selection struct {
 	filter *Filter
 }
 
-// Of selects instances by key: the unfinished run of each, else the latest.
+// Of selects instances by key. For each key it selects the unfinished run, or the latest if all have ended.
 func Of(saga string, keys ...string) Selection { return Selection{saga: saga, keys: keys} }
 
-// Matching selects the unfinished instances that match f, which must name more than the saga. After and Limit are ignored.
+// Matching selects the unfinished instances that match f. The filter must set more than Saga. After and Limit are
+// ignored.
 //
-// Stuck covers only the instances that managers stored as stuck. [List] finds more, such as overdue timers, but those need a
-// running process rather than an action. Select them with [Of].
+// Here, Filter.Stuck covers only the instances that a manager has marked as stuck. [List] finds more, such as those
+// with overdue timers, but they need a running process rather than an action. Select them with [Of].
 func Matching(f Filter) Selection {
 	f.After, f.Limit = "", 0
 	return Selection{saga: f.Saga, filter: &f}
@@ -52,11 +53,11 @@ func (s Selection) validate() error {
 	case f == nil:
 		return checkNames(s.saga, s.keys...)
 	case *f == Filter{Saga: f.Saga}:
-		return check.Invalid("Selection", f.String(), "selects every instance", "say which: stuck ones, or those of a state")
+		return check.Invalid("Selection", f.String(), "selects every instance", "set Stuck, Reason, State or Older")
 	case flow.State(f.State).Over():
-		return check.Invalid("Selection", f.String(), "is of instances that have ended", "name a state that is not an end")
+		return check.Invalid("Selection", f.String(), "selects instances that have ended", `use the state "running" or "compensating"`)
 	case slices.Contains([]string{ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying}, f.Reason):
-		return check.Invalid("Filter.Reason", f.Reason, "is not stored with instances", "name their keys, or use one of "+strings.Join(storedReasons, ", "))
+		return check.Invalid("Filter.Reason", f.Reason, "is not stored with instances", "select them by key, or use one of "+strings.Join(storedReasons, ", "))
 	}
 	return s.filter.validate()
 }
@@ -68,11 +69,12 @@ type Preview struct {
 	Instances int `json:"instances"`
 	Over      int `json:"over"`
 	Planned   int `json:"planned"`
-	// Examples are the first of them, at most ten.
+	// Examples are the first ten matches.
 	Examples []Summary `json:"examples"`
 }
 
-// LeftOut describes the instances that a plan would omit, if any: "1 instance has ended, 2 are in plans that are running".
+// LeftOut describes the instances that a plan would omit, such as "1 instance has ended, 2 are in plans that are
+// running". It returns "" if there are none.
 func (p Preview) LeftOut() string {
 	text := ""
 	switch {
@@ -113,7 +115,8 @@ func (o Operator) Preview(ctx context.Context, s Selection) (Preview, error) {
 	})
 }
 
-// match counts the selected instances and returns those that meet keep. It fails for an unknown key or an empty selection.
+// match counts the selected instances, and returns the keys and runs of those that satisfy the SQL condition keep. It
+// fails for an unknown key or an empty selection.
 func (o settings) match(ctx context.Context, tx pgx.Tx, s Selection, keep string) (p Preview, keys []string, runs []int, err error) {
 	p.Saga = s.saga
 	if err := o.requireKeys(ctx, tx, s); err != nil {
@@ -145,7 +148,8 @@ const unknownKeySQL = `
 SELECT k.key FROM unnest($2::text[]) WITH ORDINALITY AS k(key, nth)
  WHERE NOT EXISTS (SELECT FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = k.key) ORDER BY k.nth LIMIT 1`
 
-// matchSQL offers keep three columns: nth, over (the instance has ended) and planned (a running plan has it).
+// matchSQL builds the query of [settings.match]. The condition keep can use three columns: nth (the instance's place in
+// the selection), over (it has ended) and planned (it is pending in a running plan).
 func (s Selection) matchSQL(keep string) (string, []any) {
 	q, from := &bulk.Query{}, ""
 	if s.filter == nil {

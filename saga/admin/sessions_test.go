@@ -44,7 +44,7 @@ func TestOperationsWorkInPoolerQueryModes(t *testing.T) {
 	}
 }
 
-// At repeatable read, the second operator's snapshot would predate the first one's commit.
+// Plans are stored at read committed. At repeatable read, the second operator would not see the first one's plan.
 func TestConcurrentPlansShareNoInstanceAtAnyDefaultIsolation(t *testing.T) {
 	t.Parallel()
 	w, ctx := newRowWorld(t), t.Context()
