@@ -33,7 +33,7 @@ type Count struct {
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
 	o := applyOptions(options)
 	return read(ctx, db, o, "counts", func(tx pgx.Tx) ([]Count, error) {
-		names, err := o.sagas(ctx, tx, 100)
+		names, err := o.sagaNames(ctx, tx, 100)
 		counts := make([]Count, len(names))
 		for n, name := range names {
 			c := &counts[n]

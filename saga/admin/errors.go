@@ -78,16 +78,16 @@ func refusedError(action string, format string, args ...any) error {
 const check bulk.Validator = "saga"
 
 // wrapError adds the operation, and a remedy if there is one, to a database error.
-func wrapError(what, schema string, err error) error {
+func wrapError(operation, schema string, err error) error {
 	switch {
 	case err == nil, errors.Is(err, ErrNoInstance), errors.Is(err, ErrNoPlan), errors.Is(err, ErrOperatorRefused):
 		return err
 	case pgsql.IsMissing(err):
-		return &noTablesError{fmt.Sprintf("saga: %s: schema %q has no saga tables: run `daybook migrate`, or call postgres.Migrate", what, schema), err}
+		return &noTablesError{fmt.Sprintf("saga: %s: schema %q has no saga tables: run `daybook migrate`, or call postgres.Migrate", operation, schema), err}
 	case pgsql.Is(err, pgsql.QueryCanceled):
-		return fmt.Errorf("saga: %s: statement timed out after %v: %w", what, statementTimeout, err)
+		return fmt.Errorf("saga: %s: statement timed out after %v: %w", operation, statementTimeout, err)
 	}
-	return fmt.Errorf("saga: %s: %w", what, err)
+	return fmt.Errorf("saga: %s: %w", operation, err)
 }
 
 // noTablesError wraps its cause without repeating its text.

@@ -20,7 +20,7 @@ func (r *inspection) sentence(e Explanation) string {
 		text += fmt.Sprintf(" run %d of %d", i.run, i.runs)
 	}
 	if r.ended() {
-		return text + r.ending(e)
+		return text + r.describeEnd(e)
 	}
 	switch {
 	case e.Stuck && e.Reason == ReasonPaused:
@@ -36,13 +36,13 @@ func (r *inspection) sentence(e Explanation) string {
 	}
 	switch {
 	case e.Reason == "" || e.Reason == ReasonPaused:
-		begins := " has been waiting for "
+		prefix := " has been waiting for "
 		if e.Reason == ReasonPaused {
-			begins = "; it has been waiting for "
+			prefix = "; it has been waiting for "
 		} else if i.state == string(flow.Compensating) {
-			begins = " is being compensated and has been waiting for "
+			prefix = " is being compensated and has been waiting for "
 		}
-		text += begins + sanitize(e.Awaits, 300) + " since " + formatSince(e.AwaitsSince, r.now)
+		text += prefix + sanitize(e.Awaits, 300) + " since " + formatSince(e.AwaitsSince, r.now)
 	case i.state == string(flow.Compensating):
 		text += "; it is being compensated"
 	}
@@ -52,7 +52,7 @@ func (r *inspection) sentence(e Explanation) string {
 
 // sentCommands describes the awaited commands that the text of the main problem does not already mention.
 func (r *inspection) sentCommands(e Explanation) string {
-	told := 0
+	count := 0
 	text := ""
 	all := r.awaitedCommands()
 	if e.Stuck && r.row.stuckStep != "" && !slices.ContainsFunc(all, func(c CommandInfo) bool { return c.Step == r.row.stuckStep }) {
@@ -67,7 +67,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 		if len(e.Problems) > 0 && e.Problems[0].Step == c.Step && (e.Reason == ReasonOutboxBlocked || e.Reason == ReasonReplyOverdue || c.Where == WhereSetAside) {
 			continue
 		}
-		if told++; told > sentenceCommands {
+		if count++; count > sentenceCommands {
 			continue
 		}
 		sent := "sent"
@@ -76,8 +76,8 @@ func (r *inspection) sentCommands(e Explanation) string {
 		}
 		text += fmt.Sprintf("; %s was %s at %s and %s", describeCommand(c), sent, formatTime(c.sent()), c.WhereText(r.now))
 	}
-	if told > sentenceCommands {
-		text += fmt.Sprintf("; and %s", formatCount(told-sentenceCommands, "other command"))
+	if count > sentenceCommands {
+		text += fmt.Sprintf("; and %s", formatCount(count-sentenceCommands, "other command"))
 	}
 	return text
 }
@@ -87,7 +87,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 	n := slices.IndexFunc(r.timers, func(t TimerInfo) bool { return !t.suspended() })
 	switch {
 	case n < 0 && len(r.timers) > 0 && e.Reason == ReasonPaused:
-		return "; " + countIs(len(r.timers), "timer") + " suspended"
+		return "; " + formatCountIs(len(r.timers), "timer") + " suspended"
 	case n < 0:
 		return ""
 	}
@@ -110,7 +110,7 @@ func (r *inspection) nextTimer(e Explanation) string {
 }
 
 // describeEnd returns the clause that says how and when an instance ended.
-func (r *inspection) ending(e Explanation) string {
+func (r *inspection) describeEnd(e Explanation) string {
 	took := formatDuration(r.row.endedAt.Sub(r.row.startedAt))
 	if r.row.state != string(flow.Compensated) {
 		return fmt.Sprintf(" was %s at %s, after %s.", r.row.state, formatTime(r.row.endedAt), took)

@@ -61,12 +61,12 @@ func (r *inspection) explain() Explanation {
 	if len(r.history) > 0 {
 		e.Earlier = max(r.history[0].Entry-1, 0)
 	}
-	for _, l := range r.letters {
+	for _, l := range r.deadLetters {
 		e.Letters = append(e.Letters, l.LetterInfo)
 	}
-	r.steps(&e)
+	r.addSteps(&e)
 	if !r.ended() {
-		e.Awaits, e.AwaitsSince = r.awaits(e.Now)
+		e.Awaits, e.AwaitsSince = r.describeWait(e.Now)
 	}
 	e.Problems = r.problems()
 	if n := mainProblem(e.Problems); n >= 0 {
@@ -98,11 +98,11 @@ func (r *inspection) beforePivot() bool {
 }
 
 // addSteps sorts the instance's steps into the lists of e by their state.
-func (r *inspection) steps(e *Explanation) {
+func (r *inspection) addSteps(e *Explanation) {
 	e.Order = slices.Clone(r.progress.Plan)
-	begun := map[string]bool{}
+	started := map[string]bool{}
 	for _, s := range r.progress.Steps {
-		begun[s.Name] = true
+		started[s.Name] = true
 		if r.progress.Plan == nil || isFinalCommand(s.Name) {
 			e.Order = append(e.Order, s.Name)
 		}
@@ -130,7 +130,7 @@ func (r *inspection) steps(e *Explanation) {
 	case r.progress.Plan != nil:
 		e.ToCome = []string{}
 		for _, name := range r.progress.Plan {
-			if !begun[name] {
+			if !started[name] {
 				e.ToCome = append(e.ToCome, name)
 			}
 		}
@@ -143,10 +143,10 @@ func isFinalCommand(name string) bool {
 }
 
 // describeWait describes the instance's current wait, and returns the time at which it began.
-func (r *inspection) awaits(now []StepInfo) (string, time.Time) {
+func (r *inspection) describeWait(active []StepInfo) (string, time.Time) {
 	var since time.Time
 	var names []string
-	for _, s := range now {
+	for _, s := range active {
 		names = append(names, s.Name)
 		since = latest(since, s.BeganAt, s.SentAt)
 	}

@@ -23,20 +23,20 @@ func done(step string, place int) flow.Step {
 	return flow.Step{Name: step, State: flow.Done, Intent: 1, Place: place, BeganAt: noon, SentAt: noon, EndedAt: noon}
 }
 
-func TestExplainAWaitingInstance(t *testing.T) {
+func TestExplainWaitingInstance(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.runs(after(5))
-	w.instance(flow.Running, done("reserve-stock", 1), waiting("take-payment", after(5)))
+	w := newFixture(t)
+	w.addIdleWorkers(after(5))
+	w.addInstance(flow.Running, done("reserve-stock", 1), waiting("take-payment", after(5)))
 	w.set(`awaits = 'an answer to take-payment (TakePayment to 42)', tenant = 'shop'`)
 	id := w.send("take-payment", flow.Do, "TakePayment", "42", after(5))
-	w.ends(id, "done", "", "", after(6))
-	w.learns(id, after(7))
-	w.timer("take-payment/deadline", "undoes take-payment, then compensates", after(905))
+	w.storeResult(id, "done", "", "", after(6))
+	w.receiveResult(id, after(7))
+	w.addTimer("take-payment/deadline", "undoes take-payment, then compensates", after(905))
 	w.exec(`INSERT INTO daybook.saga_history (saga, key, run, entry, at, kind, step, text) VALUES
 		('checkout', '812', 1, 1, $1, 'started', '', ''), ('checkout', '812', 1, 2, $1, 'sent', 'take-payment', 'TakePayment to 42')`, noon)
 	e := w.explain(after(185))
-	w.says(e, "", `checkout "812" has been waiting for an answer to take-payment (TakePayment to 42) since 2026-01-02T12:00:05Z (3m); `+
+	w.wantSentence(e, "", `checkout "812" has been waiting for an answer to take-payment (TakePayment to 42) since 2026-01-02T12:00:05Z (3m); `+
 		`TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and was executed at 2026-01-02T12:00:06Z; `+
 		`next, at 2026-01-02T12:15:05Z (in 12m), timer take-payment/deadline undoes take-payment, then compensates.`)
 	if e.String() != e.Sentence || len(e.Done) != 1 || len(e.Now) != 1 || strings.Join(e.ToCome, " ") != "hand-over" || len(e.Timeline) != 2 || e.Timeline[1].Step != "take-payment" {
@@ -71,31 +71,31 @@ func TestExplainAWaitingInstance(t *testing.T) {
 	}
 }
 
-func TestExplainWhereACommandIs(t *testing.T) {
+func TestExplainCommandDeliveryState(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.runs(after(5))
+	w := newFixture(t)
+	w.addIdleWorkers(after(5))
 	w.exec(`UPDATE daybook.segments SET floor = 0 WHERE consumer = 'commands'`)
-	w.instance(flow.Running, waiting("take-payment", after(5)))
+	w.addInstance(flow.Running, waiting("take-payment", after(5)))
 	first := w.enqueue(uuid.New(), "Other", "42", after(1))
 	id := w.send("take-payment", flow.Do, "TakePayment", "42", after(5))
 	position := w.enqueue(id, "TakePayment", "42", after(5))
-	const begins = `checkout "812" has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (5s); TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and `
+	const prefix = `checkout "812" has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (5s); TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and `
 	at := func(p int64) string { return eventstore.PositionAt(p).String() }
-	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+` behind 1 other command, waiting for the dispatcher.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+` behind 1 other command, waiting for the dispatcher.`)
 
 	// With a relay that publishes commands.
-	w.consumer(relayName, "relay", 2, first, after(3600), after(5))
+	w.addConsumer(relayName, "relay", 2, first, after(3600), after(5))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
-	w.says(w.explain(after(10)), "", begins+`is in the outbox at position `+at(position)+`, waiting for the relay.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+`, waiting for the relay.`)
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'outbox-relay'`, position)
-	w.says(w.explain(after(10)), "", begins+`is published (position `+at(position)+`), and is waiting for the dispatcher.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is published (position `+at(position)+`), and is waiting for the dispatcher.`)
 
 	// The command has been dispatched.
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'commands'`, position)
-	w.says(w.explain(after(10)), "", begins+`has left the outbox, and its result is unknown.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`has left the outbox, and its result is unknown.`)
 	w.exec(`INSERT INTO daybook.operations (id, type, state, started_at) VALUES ($1, 't', 'running', $2)`, id, after(6))
-	w.says(w.explain(after(10)), "", begins+`has been running since 2026-01-02T12:00:06Z (4s).`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`has been running since 2026-01-02T12:00:06Z (4s).`)
 	for state, want := range map[string]string{
 		"refused": `was refused at 2026-01-02T12:00:07Z (declined: card <b>expired</b>�).`,
 		"expired": `has expired at 2026-01-02T12:00:07Z (declined: card <b>expired</b>�).`,
@@ -103,36 +103,36 @@ func TestExplainWhereACommandIs(t *testing.T) {
 		"done":    `was executed at 2026-01-02T12:00:07Z.`,
 	} {
 		w.exec(`DELETE FROM daybook.operations`)
-		w.ends(id, state, "declined", "card <b>expired</b>\x1b", after(7))
-		w.says(w.explain(after(10)), "", begins+want)
+		w.storeResult(id, state, "declined", "card <b>expired</b>\x1b", after(7))
+		w.wantSentence(w.explain(after(10)), "", prefix+want)
 	}
 }
 
 func TestExplainRetrying(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.runs(after(5))
-	w.instance(flow.Running, flow.Step{Name: "take-payment", State: flow.RetryLater, Intent: 2, Attempts: 2, SentAt: after(5), Text: "busy"})
-	w.timer("take-payment/retry", "sends take-payment again", after(12))
+	w := newFixture(t)
+	w.addIdleWorkers(after(5))
+	w.addInstance(flow.Running, flow.Step{Name: "take-payment", State: flow.RetryLater, Intent: 2, Attempts: 2, SentAt: after(5), Text: "busy"})
+	w.addTimer("take-payment/retry", "sends take-payment again", after(12))
 	e := w.explain(after(10))
-	w.says(e, ReasonRetrying, `checkout "812": take-payment has failed twice (busy); attempt 3 is due at 2026-01-02T12:00:12Z; `+
+	w.wantSentence(e, ReasonRetrying, `checkout "812": take-payment has failed twice (busy); attempt 3 is due at 2026-01-02T12:00:12Z; `+
 		`next, at 2026-01-02T12:00:12Z (in 2s), timer take-payment/retry sends take-payment again.`)
-	w.remedies(e, "daybook saga retry checkout 812 --step take-payment --reason WHY")
+	w.wantCommands(e, "daybook saga retry checkout 812 --step take-payment --reason WHY")
 }
 
 func TestExplainPaused(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.runs(after(5))
-	w.instance(flow.Running, waiting("take-payment", after(5)))
+	w := newFixture(t)
+	w.addIdleWorkers(after(5))
+	w.addInstance(flow.Running, waiting("take-payment", after(5)))
 	w.set(`paused_at = $1, paused_by = 'ann', paused_why = 'stocktaking', held = 2`, after(60))
 	w.exec(`INSERT INTO daybook.saga_plans (plan, saga, action, actor, reason, selection, state, items, done, created_at, ended_at) VALUES
 		('0190f5fe-7c00-7a00-8000-000000000000', 'checkout', 'pause', 'ann', 'stocktaking', 's', 'done', 1, 1, $1, $1)`, after(59))
 	w.exec(`INSERT INTO daybook.saga_plan_items (plan, item, key, run, state, done_at) VALUES ('0190f5fe-7c00-7a00-8000-000000000000', 1, '812', 1, 'done', $1)`, after(60))
 	e := w.explain(after(180))
-	w.says(e, ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (2m): it was paused by ann: stocktaking; 2 inputs are buffered until it resumes; `+
+	w.wantSentence(e, ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (2m): it was paused by ann: stocktaking; 2 inputs are buffered until it resumes; `+
 		`it has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (2m55s).`)
-	w.remedies(e, "daybook saga resume checkout 812 --reason WHY")
+	w.wantCommands(e, "daybook saga resume checkout 812 --reason WHY")
 	if len(e.Actions) != 1 || e.Actions[0].Action != "pause" || e.Actions[0].Actor != "ann" || e.Actions[0].State != "done" || e.Held != 2 {
 		t.Errorf("got actions %+v, want one finished pause and 2 buffered inputs", e.Actions)
 	}
@@ -175,17 +175,17 @@ func TestExplainStuck(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			w := newRowWorld(t)
-			w.runs(after(5))
-			w.instance(c.state, c.step)
+			w := newFixture(t)
+			w.addIdleWorkers(after(5))
+			w.addInstance(c.state, c.step)
 			step := c.step.Name
 			if c.reason == flow.HandlerMissing {
 				step = ""
 			}
-			w.stuck(c.reason, step, c.text, after(10))
+			w.markStuck(c.reason, step, c.text, after(10))
 			e := w.explain(after(3610))
-			w.says(e, c.reason, c.sentence)
-			w.remedies(e, c.commands...)
+			w.wantSentence(e, c.reason, c.sentence)
+			w.wantCommands(e, c.commands...)
 		})
 	}
 }
@@ -193,38 +193,38 @@ func TestExplainStuck(t *testing.T) {
 // A pause does not change the time since which an instance has been waiting.
 func TestExplainStuckAndPaused(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.runs(after(5))
-	w.instance(flow.Running, flow.Step{Name: "hand-over", State: flow.Refused, Intent: 1, SentAt: noon})
-	w.stuck(flow.DeadLetter, "hand-over", "closed", after(10))
+	w := newFixture(t)
+	w.addIdleWorkers(after(5))
+	w.addInstance(flow.Running, flow.Step{Name: "hand-over", State: flow.Refused, Intent: 1, SentAt: noon})
+	w.markStuck(flow.DeadLetter, "hand-over", "closed", after(10))
 	w.set(`awaits = 'an operator to decide about hand-over', paused_at = $1, paused_by = 'ann', paused_why = 'x', changed_at = $1`, after(60))
-	w.says(w.explain(after(70)), ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (10s): it was paused by ann: x; `+
+	w.wantSentence(w.explain(after(70)), ReasonPaused, `checkout "812" has been paused since 2026-01-02T12:01:00Z (10s): it was paused by ann: x; `+
 		`it has been waiting for an operator to decide about hand-over since 2026-01-02T12:00:10Z (1m).`)
 }
 
-func TestExplainTheEnds(t *testing.T) {
+func TestExplainEndedInstance(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.instance(flow.Completed, done("reserve-stock", 1))
+	w := newFixture(t)
+	w.addInstance(flow.Completed, done("reserve-stock", 1))
 	w.set(`ended_at = $1`, after(90))
-	w.says(w.explain(after(3600)), "", `checkout "812" was completed at 2026-01-02T12:01:30Z, after 1m30s.`)
+	w.wantSentence(w.explain(after(3600)), "", `checkout "812" was completed at 2026-01-02T12:01:30Z, after 1m30s.`)
 	w.set(`state = 'compensated', progress = $1`, w.progress([]flow.Step{
 		{Name: "reserve-stock", State: flow.Undone}, {Name: "take-payment", State: flow.Refused, Text: "card declined"},
 	}))
-	w.says(w.explain(after(3600)), "", `checkout "812" was compensated at 2026-01-02T12:01:30Z, after 1m30s, because take-payment was refused (card declined); undone: reserve-stock.`)
+	w.wantSentence(w.explain(after(3600)), "", `checkout "812" was compensated at 2026-01-02T12:01:30Z, after 1m30s, because take-payment was refused (card declined); undone: reserve-stock.`)
 	// Once a second run has started, Explain describes that one.
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, started_at, changed_at)
 		SELECT saga, key, 2, version, kind, 'running', '{}', content_type, data, started_by, $1, $1 FROM daybook.sagas`, after(100))
-	w.says(w.explain(after(160)), "", `checkout "812" run 2 of 2 has been waiting for its next event since 2026-01-02T12:01:40Z (1m).`)
+	w.wantSentence(w.explain(after(160)), "", `checkout "812" run 2 of 2 has been waiting for its next event since 2026-01-02T12:01:40Z (1m).`)
 	if e := w.explain(after(160), OfRun(1)); e.Run != 1 || e.Runs != 2 || e.State != "compensated" {
 		t.Errorf("got %+v, want compensated run 1 of 2", e)
 	}
 }
 
-func TestExplainWhatIsNotThere(t *testing.T) {
+func TestExplainUnknownInstance(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	look := func(saga, key string, options ...ExplainOption) *NoInstanceError {
+	w := newFixture(t)
+	explainMissing := func(saga, key string, options ...ExplainOption) *NoInstanceError {
 		t.Helper()
 		_, err := Explain(t.Context(), w.pool, saga, key, options...)
 		var missing *NoInstanceError
@@ -233,23 +233,23 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 		}
 		return missing
 	}
-	if err := look("checkout", "812"); err.Error() != `saga: no instance "812" of "checkout": no saga has started in this store` {
+	if err := explainMissing("checkout", "812"); err.Error() != `saga: no instance "812" of "checkout": no saga has started in this store` {
 		t.Error(err)
 	}
-	w.instance(flow.Running)
-	if err := look("checkout", "81"); err.Error() != `saga: no instance "81" of "checkout": the nearest keys are "812"; `+"`daybook saga list checkout` lists all" {
+	w.addInstance(flow.Running)
+	if err := explainMissing("checkout", "81"); err.Error() != `saga: no instance "81" of "checkout": the nearest keys are "812"; `+"`daybook saga list checkout` lists all" {
 		t.Error(err)
 	}
-	if err := look("chekout", "812"); err.Error() != `saga: no instance "812" of "chekout": that saga has no instances; sagas with instances are "checkout"` {
+	if err := explainMissing("chekout", "812"); err.Error() != `saga: no instance "812" of "chekout": that saga has no instances; sagas with instances are "checkout"` {
 		t.Error(err)
 	}
-	if err := look("checkout", "812", OfRun(3)); !strings.HasPrefix(err.Error(), `saga: no run 3 of instance "812"`) {
+	if err := explainMissing("checkout", "812", OfRun(3)); !strings.HasPrefix(err.Error(), `saga: no run 3 of instance "812"`) {
 		t.Error(err)
 	}
-	w.runs(after(5))
-	letter := w.letter(store.EventsConsumer("checkout"), 1, "", "order-9", "parked", "order.placed", "", "no account", after(8))
+	w.addIdleWorkers(after(5))
+	letter := w.addDeadLetter(store.EventsConsumer("checkout"), 1, "", "order-9", "parked", "order.placed", "", "no account", after(8))
 	w.exec(`UPDATE daybook.letters SET stream_id = sequence`)
-	if err := look("checkout", "9"); err.Error() != `saga: no instance "9" of "checkout": its start event may be a dead letter; see `+"`daybook deadletter show "+letter.String()+"`" {
+	if err := explainMissing("checkout", "9"); err.Error() != `saga: no instance "9" of "checkout": its start event may be a dead letter; see `+"`daybook deadletter show "+letter.String()+"`" {
 		t.Error(err)
 	}
 	for _, bad := range [][2]string{{"", "812"}, {"checkout", ""}, {"checkout", "a\x00"}, {"checkout", "\xff"}} {
@@ -271,15 +271,15 @@ func TestExplainWhatIsNotThere(t *testing.T) {
 // Stored text cannot inject terminal escape sequences, and suggested commands are quoted for the shell.
 func TestExplainIsSafeForATerminal(t *testing.T) {
 	t.Parallel()
-	w := newRowWorld(t)
-	w.instance(flow.Running, waiting("pay\x1b[31m", noon))
-	w.stuck(flow.DeadLetter, "pay\x1b[31m", "evil\r\n\x1b[2Jtext\u202e", noon)
+	w := newFixture(t)
+	w.addInstance(flow.Running, waiting("pay\x1b[31m", noon))
+	w.markStuck(flow.DeadLetter, "pay\x1b[31m", "evil\r\n\x1b[2Jtext\u202e", noon)
 	w.set("key = E'a''b\\x1b'")
 	e, err := Explain(t.Context(), w.pool, "checkout", "a'b\x1b", At(after(60)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.says(e, ReasonDeadLetter, `checkout "a'b\x1b" is stuck at pay�[31m since 2026-01-02T12:00:00Z (1m), dead_letter: evil���[2Jtext�.`)
+	w.wantSentence(e, ReasonDeadLetter, `checkout "a'b\x1b" is stuck at pay�[31m since 2026-01-02T12:00:00Z (1m), dead_letter: evil���[2Jtext�.`)
 	if got := e.Problems[0].Commands[0]; got != `daybook saga retry checkout "$(printf 'a\047b\033')" --step "$(printf 'pay\033\13331m')" --reason WHY` {
 		t.Errorf("got command %s, want control characters escaped", got)
 	}

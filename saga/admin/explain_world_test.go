@@ -27,22 +27,22 @@ var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
 // fixture is a database into which a test writes the rows that managers, dispatchers and relays would write.
-type rowWorld struct {
+type fixture struct {
 	t    testing.TB
 	pool *pgxpool.Pool
 }
 
-func newRowWorld(t testing.TB) *rowWorld {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	return &rowWorld{t: t, pool: postgrestest.New(t)}
+	return &fixture{t: t, pool: postgrestest.New(t)}
 }
 
-func (w *rowWorld) exec(sql string, args ...any) {
+func (w *fixture) exec(sql string, args ...any) {
 	w.t.Helper()
 	livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-func (w *rowWorld) progress(steps []flow.Step, plan ...string) []byte {
+func (w *fixture) progress(steps []flow.Step, plan ...string) []byte {
 	w.t.Helper()
 	text, err := json.Marshal(flow.Progress{Steps: steps, Plan: plan})
 	if err != nil {
@@ -52,7 +52,7 @@ func (w *rowWorld) progress(steps []flow.Step, plan ...string) []byte {
 }
 
 // addInstance inserts run 1 of checkout 812, started at noon, with the given steps.
-func (w *rowWorld) instance(state flow.State, steps ...flow.Step) {
+func (w *fixture) addInstance(state flow.State, steps ...flow.Step) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, correlation_id, started_at, changed_at)
 		VALUES ('checkout', '812', 1, 1, 'process', $1, $2, 'application/json', '{}', gen_random_uuid(), 'c-812', $3, $3)`,
@@ -60,19 +60,19 @@ func (w *rowWorld) instance(state flow.State, steps ...flow.Step) {
 }
 
 // set updates the row of checkout 812.
-func (w *rowWorld) set(assignments string, args ...any) {
+func (w *fixture) set(assignments string, args ...any) {
 	w.t.Helper()
 	w.exec(`UPDATE daybook.sagas SET `+assignments+` WHERE saga = 'checkout' AND key = '812'`, args...)
 }
 
 // markStuck marks the instance as stuck, as a manager would.
-func (w *rowWorld) stuck(reason, step, text string, at time.Time) {
+func (w *fixture) markStuck(reason, step, text string, at time.Time) {
 	w.t.Helper()
 	w.set(`stuck = $1, stuck_step = $2, stuck_text = $3, stuck_since = $4`, reason, step, text, at)
 }
 
 // send records the first command of a step as sent, and returns its ID.
-func (w *rowWorld) send(step string, direction flow.Direction, kind, target string, at time.Time) uuid.UUID {
+func (w *fixture) send(step string, direction flow.Direction, kind, target string, at time.Time) uuid.UUID {
 	w.t.Helper()
 	ref := flow.Ref{Saga: "checkout", Key: "812", Run: 1}
 	id := flow.CommandID(ref, step, direction, 1)
@@ -82,7 +82,7 @@ func (w *rowWorld) send(step string, direction flow.Direction, kind, target stri
 }
 
 // enqueue puts a command into the outbox, and returns its position.
-func (w *rowWorld) enqueue(id uuid.UUID, kind, target string, at time.Time) (position int64) {
+func (w *fixture) enqueue(id uuid.UUID, kind, target string, at time.Time) (position int64) {
 	w.t.Helper()
 	tx, err := w.pool.Begin(w.t.Context())
 	if err != nil {
@@ -103,26 +103,26 @@ func (w *rowWorld) enqueue(id uuid.UUID, kind, target string, at time.Time) (pos
 }
 
 // storeResult stores a command's result, as a dispatcher would.
-func (w *rowWorld) ends(id uuid.UUID, state, code, reason string, at time.Time) {
+func (w *fixture) storeResult(id uuid.UUID, state, code, reason string, at time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.operations (id, type, state, code, reason, accepted_at, started_at, finished_at) VALUES ($1, 't', $2, $3, $4, $5, $5, $5)`,
 		id, state, code, reason, at)
 }
 
 // receiveResult copies a command's result to the saga's row, as a manager does when the reply arrives.
-func (w *rowWorld) learns(id uuid.UUID, at time.Time) {
+func (w *fixture) receiveResult(id uuid.UUID, at time.Time) {
 	w.t.Helper()
 	w.exec(`UPDATE daybook.saga_commands c SET state = o.state, code = o.code, reason = o.reason, replied_at = $2 FROM daybook.operations o WHERE o.id = c.command AND c.command = $1`, id, at)
 }
 
-func (w *rowWorld) timer(name, does string, due time.Time) {
+func (w *fixture) addTimer(name, does string, due time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at, does, set_at) VALUES ($1, $2, $3, $3, $4, $5)`,
 		store.TimerQueue("checkout"), store.TimerName(flow.Ref{Saga: "checkout", Key: "812", Run: 1}, name), due, does, noon)
 }
 
 // addConsumer registers a consumer with one segment, whose lease expires at until.
-func (w *rowWorld) consumer(name, kind string, version int, floor int64, until, committed time.Time) {
+func (w *fixture) addConsumer(name, kind string, version int, floor int64, until, committed time.Time) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, $2, $3)`, name, version, kind)
 	w.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition, owner, floor, expires_at, committed_at)
@@ -130,14 +130,14 @@ func (w *rowWorld) consumer(name, kind string, version int, floor int64, until, 
 }
 
 // addIdleWorkers registers a manager and a dispatcher that are running and have no backlog.
-func (w *rowWorld) runs(at time.Time) {
+func (w *fixture) addIdleWorkers(at time.Time) {
 	w.t.Helper()
-	w.consumer(store.EventsConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
-	w.consumer(store.RepliesConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
-	w.consumer(dispatcherName, "dispatcher", 1, 1<<40, at.Add(time.Hour), at)
+	w.addConsumer(store.EventsConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
+	w.addConsumer(store.RepliesConsumer("checkout"), "saga", 1, 1<<40, at.Add(time.Hour), at)
+	w.addConsumer(dispatcherName, "dispatcher", 1, 1<<40, at.Add(time.Hour), at)
 }
 
-func (w *rowWorld) explain(now time.Time, options ...ExplainOption) Explanation {
+func (w *fixture) explain(now time.Time, options ...ExplainOption) Explanation {
 	w.t.Helper()
 	e, err := Explain(w.t.Context(), w.pool, "checkout", "812", append(options, At(now))...)
 	if err != nil {
@@ -147,7 +147,7 @@ func (w *rowWorld) explain(now time.Time, options ...ExplainOption) Explanation 
 }
 
 // wantSentence checks the reason, the sentence and the Stuck flag.
-func (w *rowWorld) says(e Explanation, reason, sentence string) {
+func (w *fixture) wantSentence(e Explanation, reason, sentence string) {
 	w.t.Helper()
 	if e.Reason != reason || e.Sentence != sentence {
 		w.t.Errorf("got reason %q, want %q; got sentence\n  %s\nwant\n  %s", e.Reason, reason, e.Sentence, sentence)
@@ -158,7 +158,7 @@ func (w *rowWorld) says(e Explanation, reason, sentence string) {
 }
 
 // wantCommands checks the CLI commands that the main problem suggests.
-func (w *rowWorld) remedies(e Explanation, commands ...string) {
+func (w *fixture) wantCommands(e Explanation, commands ...string) {
 	w.t.Helper()
 	if len(e.Problems) == 0 || e.Problems[0].Remedy == "" {
 		w.t.Errorf("got problems %+v, want one with a remedy", e.Problems)
@@ -237,7 +237,7 @@ func rowsRead(t testing.TB, plan string) (read int) {
 }
 
 // tracedPool returns another pool on the same database, and the tracer that records its statements.
-func (w *rowWorld) traced() (*pgxpool.Pool, *tracer) {
+func (w *fixture) tracedPool() (*pgxpool.Pool, *tracer) {
 	w.t.Helper()
 	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
 	if err != nil {
@@ -250,7 +250,7 @@ func (w *rowWorld) traced() (*pgxpool.Pool, *tracer) {
 }
 
 // queryPlans runs EXPLAIN ANALYZE on each traced statement, and returns the plans by statement.
-func (w *rowWorld) plans(tr *tracer) map[string]string {
+func (w *fixture) queryPlans(tr *tracer) map[string]string {
 	w.t.Helper()
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

@@ -62,11 +62,11 @@ func formatUnits(n int, unit string, rest int, restUnit string) string {
 	return fmt.Sprintf("%d%s%d%s", n, unit, rest, restUnit)
 }
 
-func formatCount(n int, thing string) string {
+func formatCount(n int, noun string) string {
 	if n == 1 {
-		return "1 " + thing
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, thing)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // formatReason formats the code and text of a refusal.
@@ -92,8 +92,8 @@ func describeRefusal(text string) (verb, why string) {
 	if repeatedFailure.MatchString(text) {
 		return "given up", plainCause(text)
 	}
-	for begins, verb := range map[string]string{"failed": "given up", "expired": "expired", "refused": "refused"} {
-		rest, ok := strings.CutPrefix(text, begins)
+	for prefix, verb := range map[string]string{"failed": "given up", "expired": "expired", "refused": "refused"} {
+		rest, ok := strings.CutPrefix(text, prefix)
 		switch {
 		case !ok:
 		case rest == "":

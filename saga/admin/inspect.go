@@ -32,19 +32,19 @@ type inspection struct {
 	tx  pgx.Tx
 	now time.Time
 
-	row      instanceRow
-	progress flow.Progress
-	history  []Entry
-	commands []CommandInfo
-	timers   []TimerInfo
-	letters  []openLetter // the dead letters that are related to the instance
-	actions  []ActionInfo
+	row         instanceRow
+	progress    flow.Progress
+	history     []Entry
+	commands    []CommandInfo
+	timers      []TimerInfo
+	deadLetters []deadLetter // the dead letters that are related to the instance
+	actions     []ActionInfo
 
 	// Facts shared by all instances of the saga.
-	consumers map[string]consumerStatus
-	open      []openLetter
-	relayed   bool               // whether a relay publishes the commands
-	applied   map[string][]int64 // checkpoints by consumer and partition
+	consumers      map[string]consumerStatus
+	allDeadLetters []deadLetter
+	relayed        bool               // whether a relay publishes the commands
+	checkpoints    map[string][]int64 // checkpoints by consumer and partition
 }
 
 // instanceRow is a row of the table sagas.
@@ -77,7 +77,7 @@ func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspect
 	if err := r.readConsumers(ctx, partitions); err != nil {
 		return nil, err
 	}
-	return r, r.readOpenLetters(ctx)
+	return r, r.readDeadLetters(ctx)
 }
 
 // readInstance reads one instance in full.
@@ -97,7 +97,7 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 	if err := r.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	r.matchLetters()
+	r.matchDeadLetters()
 	return r.locateCommands(ctx)
 }
 
@@ -134,13 +134,13 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	missing := &NoInstanceError{Saga: r.row.saga, Key: key, Run: r.run}
 	r.row.key = key
-	r.matchLetters() // the start event may be a dead letter
-	for _, l := range r.letters {
+	r.matchDeadLetters() // the start event may be a dead letter
+	for _, l := range r.deadLetters {
 		missing.Letters = append(missing.Letters, l.ID)
 	}
 	rows, _ := r.tx.Query(ctx, r.sql(nearbyKeysSQL), r.row.saga, key)
 	if missing.Keys, err = pgx.CollectRows(rows, pgx.RowTo[string]); err == nil && len(missing.Keys) == 0 {
-		missing.Sagas, err = r.sagas(ctx, r.tx, 10)
+		missing.Sagas, err = r.sagaNames(ctx, r.tx, 10)
 	}
 	return cmp.Or[error](err, missing)
 }
@@ -152,8 +152,8 @@ SELECT DISTINCT k.key FROM (
   (SELECT s.key FROM {schema}.sagas s WHERE s.saga = $1 AND s.key >= $2 ORDER BY s.key, s.run LIMIT 2)) k ORDER BY 1`
 
 // sagaNames returns the names of the sagas that have instances. It uses a skip scan.
-func (o settings) sagas(ctx context.Context, tx pgx.Tx, most int) ([]string, error) {
-	rows, _ := tx.Query(ctx, o.sql(sagaNamesSQL), most)
+func (o settings) sagaNames(ctx context.Context, tx pgx.Tx, limit int) ([]string, error) {
+	rows, _ := tx.Query(ctx, o.sql(sagaNamesSQL), limit)
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 

@@ -58,11 +58,11 @@ type CommandInfo struct {
 
 // partitionHead is the first command of a partition that a consumer has not processed.
 type partitionHead struct {
-	consumer string
-	position string
-	kind     string
-	id       uuid.UUID
-	at       time.Time
+	consumer    string
+	position    string
+	commandType string
+	id          uuid.UUID
+	recordedAt  time.Time
 }
 
 // sent returns the time of the latest send.
@@ -128,14 +128,14 @@ const (
 
 // locateCommands searches the outbox for commands without a known state, newest first.
 func (r *inspection) locateCommands(ctx context.Context) error {
-	sought := 0
+	searched := 0
 	for i := len(r.commands) - 1; i >= 0; i-- {
 		c := &r.commands[i]
 		if c.Where != "" {
 			continue
 		}
 		c.Where = WhereUnknown
-		if sought++; sought > maxLocated {
+		if searched++; searched > maxLocated {
 			continue
 		}
 		if err := r.locateCommand(ctx, c); err != nil {
@@ -147,9 +147,9 @@ func (r *inspection) locateCommands(ctx context.Context) error {
 
 func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	key := cmp.Or(c.Target, c.ID.String())
-	partition := eventstore.PartitionOf(key, len(r.applied[relayName]))
+	partition := eventstore.PartitionOf(key, len(r.checkpoints[relayName]))
 	if r.relayed {
-		err := r.tx.QueryRow(ctx, r.sql(relayLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)
+		err := r.tx.QueryRow(ctx, r.sql(relayDeadLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)
 		if err == nil {
 			c.Where = WhereSetAside
 		}
@@ -164,7 +164,7 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	case position == 0 && examined == maxSearched: // the command is further back in the queue than the search reached
 		c.Where, c.Behind = WhereOutbox, examined
 	case position == 0:
-	case r.relayed && position <= r.applied[relayName][partition]:
+	case r.relayed && position <= r.checkpoints[relayName][partition]:
 		c.Where = WherePublished
 	case r.relayed:
 		c.Where = WhereOutbox
@@ -179,8 +179,8 @@ func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 // the head of its partition in c. Otherwise position is 0.
 func (r *inspection) searchOutbox(ctx context.Context, c *CommandInfo, consumer string, partition int) (position int64, examined int, err error) {
 	head := partitionHead{consumer: consumer}
-	err = r.tx.QueryRow(ctx, r.sql(searchOutboxSQL), partition, r.applied[consumer][partition], maxSearched, c.ID).
-		Scan(bulk.Into(&examined, &position, &c.Behind, &head.position, &head.kind, &head.id, &head.at)...)
+	err = r.tx.QueryRow(ctx, r.sql(searchOutboxSQL), partition, r.checkpoints[consumer][partition], maxSearched, c.ID).
+		Scan(bulk.Into(&examined, &position, &c.Behind, &head.position, &head.commandType, &head.id, &head.recordedAt)...)
 	if position != 0 {
 		c.Position, c.head = eventstore.PositionAt(position).String(), head
 	}
@@ -197,7 +197,7 @@ SELECT (SELECT count(*)::int FROM q), coalesce(f.position, 0), (SELECT count(*):
   FROM (SELECT (SELECT q.position FROM q WHERE q.topic = 'commands' AND q.id = $4 ORDER BY q.position LIMIT 1) AS position) f
   LEFT JOIN LATERAL (SELECT * FROM q WHERE q.topic = 'commands' AND q.position < f.position ORDER BY q.position LIMIT 1) h ON true`
 
-	relayLetterSQL = `
+	relayDeadLetterSQL = `
 SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.topic = 'commands' AND l.sequence = $3
    AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
 )

@@ -19,7 +19,7 @@ type consumerStatus struct {
 	since          time.Time
 	segments, live int       // all segments, and those with an unexpired lease
 	committedAt    time.Time // the latest commit of any segment
-	until          time.Time // the latest lease expiry
+	leaseExpiry    time.Time // the latest lease expiry
 	behind         bool      // a segment has unread events
 }
 
@@ -56,12 +56,12 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 	names := []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga), dispatcherName, relayName}
 	rows, _ := r.tx.Query(ctx, r.sql(consumersSQL), names, r.now)
 	all, err := bulk.Collect(rows, func(c *consumerStatus) []any {
-		return []any{&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.committedAt, &c.until, &c.behind}
+		return []any{&c.name, &c.version, &c.state, &c.reason, &c.since, &c.segments, &c.live, &c.committedAt, &c.leaseExpiry, &c.behind}
 	})
 	if err != nil {
 		return err
 	}
-	r.consumers, r.applied = map[string]consumerStatus{}, map[string][]int64{}
+	r.consumers, r.checkpoints = map[string]consumerStatus{}, map[string][]int64{}
 	for _, c := range all {
 		r.consumers[c.name] = c // rows are ordered by version, so the highest wins
 	}
@@ -70,8 +70,8 @@ func (r *inspection) readConsumers(ctx context.Context, partitions int) error {
 		if err != nil {
 			return err
 		}
-		r.applied[name] = make([]int64, partitions)
-		copy(r.applied[name], applied)
+		r.checkpoints[name] = make([]int64, partitions)
+		copy(r.checkpoints[name], applied)
 	}
 	return r.tx.QueryRow(ctx, r.sql(relayedSQL), relayName, r.consumers[relayName].version).Scan(&r.relayed)
 }
@@ -85,67 +85,67 @@ SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int,
   FROM {schema}.consumers c LEFT JOIN {schema}.segments g ON g.consumer = c.consumer AND g.version = c.version
  WHERE c.consumer = ANY($1) GROUP BY c.consumer, c.version ORDER BY c.consumer, c.version`
 
-// openLetter is an unresolved dead letter of one of the saga's consumers.
-type openLetter struct {
+// deadLetter is an unresolved dead letter of one of the saga's consumers.
+type deadLetter struct {
 	LetterInfo
-	causation, correlation string
-	sequence, tail         string // streamKey is the stream ID without its category
-	blocks                 bool   // it blocks the instance, rather than only sharing its correlation ID
+	causation, correlation  string
+	partitionKey, streamKey string // streamKey is the stream ID without its category
+	blocks                  bool   // it blocks the instance, rather than only sharing its correlation ID
 }
 
-// maxLettersRead limits the dead letters read per consumer. They are matched in memory, because no index relates them
+// maxDeadLettersRead limits the dead letters read per consumer. They are matched in memory, because no index relates them
 // to instances.
-const maxLettersRead = 2000
+const maxDeadLettersRead = 2000
 
-// readOpenLetters reads the open dead letters of the saga's consumers.
-func (r *inspection) readOpenLetters(ctx context.Context) error {
+// readDeadLetters reads the open dead letters of the saga's consumers.
+func (r *inspection) readDeadLetters(ctx context.Context) error {
 	for _, name := range []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga)} {
 		c, known := r.consumers[name]
 		if !known {
 			continue
 		}
-		rows, _ := r.tx.Query(ctx, r.sql(lettersSQL), name, c.version, maxLettersRead)
-		letters, err := bulk.Collect(rows, func(l *openLetter) []any {
-			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.sequence, &l.tail}
+		rows, _ := r.tx.Query(ctx, r.sql(deadLettersSQL), name, c.version, maxDeadLettersRead)
+		letters, err := bulk.Collect(rows, func(l *deadLetter) []any {
+			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.partitionKey, &l.streamKey}
 		})
 		if err != nil {
 			return err
 		}
-		r.open = append(r.open, letters...)
+		r.allDeadLetters = append(r.allDeadLetters, letters...)
 	}
 	return nil
 }
 
-// maxLettersShown bounds the dead letters reported per consumer.
-const maxLettersShown = 10
+// maxDeadLettersShown bounds the dead letters reported per consumer.
+const maxDeadLettersShown = 10
 
-// matchLetters selects the dead letters that are related to the instance. An instance that has ended is blocked only by
+// matchDeadLetters selects the dead letters that are related to the instance. An instance that has ended is blocked only by
 // a late answer to one of its own commands.
-func (r *inspection) matchLetters() {
+func (r *inspection) matchDeadLetters() {
 	caused := map[string]bool{}
 	for _, c := range r.commands {
 		caused[c.ID.String()] = true
 	}
-	var correlated []openLetter
-	for _, l := range r.open {
-		l.blocks = caused[l.causation] || !r.ended() && (l.sequence == r.row.key || l.tail == r.row.key)
+	var correlated []deadLetter
+	for _, l := range r.allDeadLetters {
+		l.blocks = caused[l.causation] || !r.ended() && (l.partitionKey == r.row.key || l.streamKey == r.row.key)
 		switch {
 		case l.blocks:
-			r.letters = append(r.letters, l)
+			r.deadLetters = append(r.deadLetters, l)
 		case r.row.correlation != "" && l.correlation == r.row.correlation:
 			correlated = append(correlated, l)
 		}
 	}
-	r.letters = append(r.letters, correlated...)
+	r.deadLetters = append(r.deadLetters, correlated...)
 	shown := map[string]int{}
-	r.letters = slices.DeleteFunc(r.letters, func(l openLetter) bool {
+	r.deadLetters = slices.DeleteFunc(r.deadLetters, func(l deadLetter) bool {
 		shown[l.Consumer]++
-		return shown[l.Consumer] > maxLettersShown
+		return shown[l.Consumer] > maxDeadLettersShown
 	})
 }
 
-// lettersSQL orders its inner query to match the index of open dead letters.
-const lettersSQL = `
+// deadLettersSQL orders its inner query to match the index of open dead letters.
+const deadLettersSQL = `
 SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail FROM (
   SELECT l.letter, l.consumer, l.version, l.state, l.type, left(coalesce(l.errors[1], ''), 2000) AS error, l.last_failed_at, l.causation_id,
          l.correlation_id, l.sequence, substr(l.stream_id, strpos(l.stream_id, '-') + 1) AS tail, l.position

@@ -65,7 +65,7 @@ func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page,
 		if err != nil {
 			return page, err
 		}
-		l := &listing{inspection: common, f: f, inspected: map[instanceID]*inspection{}}
+		l := &listing{inspection: common, filter: f, inspected: map[instanceID]*inspection{}}
 		if f.byProblem() {
 			return l.listStuck(ctx, after)
 		}
@@ -75,20 +75,20 @@ func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page,
 
 // listOrdered reads a page in the order of one index, and adds the problems of its instances.
 func (l *listing) listOrdered(ctx context.Context, after *listCursor) (page Page, err error) {
-	q := l.f.query(l.clock())
+	q := l.filter.query(l.clock())
 	if after != nil {
-		column := l.f.order().column
+		column := l.filter.order().column
 		q.Seek(column == "", "(s.key, s.run) > (%s, %s::int)", after.Key, after.Run)
 		q.Seek(column != "", column+" >= %[1]s::timestamptz AND ("+q.Order+") > (%[1]s::timestamptz, %[2]s, %[3]s::int)", after.At, after.Key, after.Run)
 	}
-	sql := q.PageSQL(summaryColumns, "{schema}.sagas s", l.f.Limit)
+	sql := q.PageSQL(summaryColumns, "{schema}.sagas s", l.filter.Limit)
 	rows, _ := l.tx.Query(ctx, l.sql(sql), q.Args...)
-	if page.Sagas, page.Next, err = bulk.ReadPage(rows, l.f.Limit, (*Summary).targets, l.f.cursorAt); err != nil {
+	if page.Sagas, page.Next, err = bulk.ReadPage(rows, l.filter.Limit, (*Summary).targets, l.filter.cursorAt); err != nil {
 		return page, err
 	}
 	var found []candidate
 	for _, s := range page.Sagas {
-		if s.EndedAt.IsZero() || len(l.open) > 0 { // only dead letters can affect an ended instance
+		if s.EndedAt.IsZero() || len(l.allDeadLetters) > 0 { // only dead letters can affect an ended instance
 			found = append(found, candidate{instanceID: instanceID{s.Key, s.Run}})
 		}
 	}

@@ -15,8 +15,8 @@ import (
 )
 
 // firstCommand returns the ID of the first matching command, or the zero ID.
-func (r *inspection) firstCommand(is func(CommandInfo) bool) uuid.UUID {
-	if n := slices.IndexFunc(r.commands, is); n >= 0 {
+func (r *inspection) firstCommand(matches func(CommandInfo) bool) uuid.UUID {
+	if n := slices.IndexFunc(r.commands, matches); n >= 0 {
 		return r.commands[n].ID
 	}
 	return uuid.Nil
@@ -24,22 +24,22 @@ func (r *inspection) firstCommand(is func(CommandInfo) bool) uuid.UUID {
 
 // backlogStage returns a stage that finds instances through the outbox messages that a consumer has not processed. An
 // empty topic means the saga's replies. commandExpr is the SQL expression for the ID of a message's command.
-func backlogStage(name, topic, command string, places func(*listing) []int64, active func(*listing) bool, is func(CommandInfo) bool) *listStage {
-	sql := fmt.Sprintf(listBacklogSQL, command)
+func backlogStage(name, topic, commandExpr string, checkpoints func(*listing) []int64, active func(*listing) bool, matches func(CommandInfo) bool) *listStage {
+	sql := fmt.Sprintf(listBacklogSQL, commandExpr)
 	return &listStage{
 		name: name, reasons: []string{ReasonOutboxBlocked}, active: active,
-		has:   func(_ *listing, r *inspection) bool { return r.firstCommand(is) != uuid.Nil },
-		first: func(_ *listing, r *inspection, c candidate) bool { return r.firstCommand(is) == c.command },
-		find: func(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
-			topic := cmp.Or(topic, store.RepliesConsumer(l.f.Saga))
-			for all := places(l); from.Partition < len(all); {
+		finds:      func(_ *listing, r *inspection) bool { return r.firstCommand(matches) != uuid.Nil },
+		isFirstHit: func(_ *listing, r *inspection, c candidate) bool { return r.firstCommand(matches) == c.command },
+		find: func(ctx context.Context, l *listing, from listCursor, limit int) (found []candidate, end *listCursor, err error) {
+			topic := cmp.Or(topic, store.RepliesConsumer(l.filter.Saga))
+			for all := checkpoints(l); from.Partition < len(all); {
 				from.Number = max(from.Number, all[from.Partition])
-				some, next, err := l.backlog(ctx, sql, from.Partition, topic, nil, from, most)
+				more, next, err := l.searchBacklog(ctx, sql, from.Partition, topic, nil, from, limit)
 				if err != nil {
 					return nil, nil, err
 				}
 				from = *cmp.Or(next, &listCursor{Order: name, Partition: from.Partition + 1})
-				if found = append(found, some...); len(found) >= most || l.examined >= bulk.MaxScanned {
+				if found = append(found, more...); len(found) >= limit || l.examined >= bulk.MaxScanned {
 					return found, &from, nil
 				}
 			}
@@ -50,11 +50,11 @@ func backlogStage(name, topic, command string, places func(*listing) []int64, ac
 
 // searchBacklog reads the next outbox rows of a partition, and returns the instances behind the messages of a topic. If
 // key is not nil, only messages with that key count.
-func (l *listing) backlog(ctx context.Context, sql string, partition int, topic string, key *string, at listCursor, most int) ([]candidate, *listCursor, error) {
-	most = max(most, 500)
-	rows, _ := l.tx.Query(ctx, l.sql(sql), partition, at.Number, most, topic, l.f.Saga, key)
+func (l *listing) searchBacklog(ctx context.Context, sql string, partition int, topic string, key *string, at listCursor, limit int) ([]candidate, *listCursor, error) {
+	limit = max(limit, 500)
+	rows, _ := l.tx.Query(ctx, l.sql(sql), partition, at.Number, limit, topic, l.filter.Saga, key)
 	var c candidate
-	return l.scanCandidates(rows, most, &at, []any{&at.Number, &c.command, &c.key, &c.run}, func() (candidate, bool) { return c, c.run > 0 })
+	return l.scanCandidates(rows, limit, &at, []any{&at.Number, &c.command, &c.key, &c.run}, func() (candidate, bool) { return c, c.run > 0 })
 }
 
 // listBacklogSQL also returns the rows of other topics, so that its limit bounds the scan.
@@ -67,25 +67,25 @@ SELECT q.position, c.command, coalesce(c.key, ''), coalesce(c.run, 0) FROM (
  ORDER BY q.position`
 
 // findBlockedCommands finds instances through the relay's dead letters and the commands queued behind them.
-func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
+func findBlockedCommands(ctx context.Context, l *listing, from listCursor, limit int) (found []candidate, end *listCursor, err error) {
 	relay := l.consumers[relayName].version
 	for {
 		// Continue with the cursor's key if it has more rows, and otherwise with the next blocked key.
-		var sequence string
+		var key string
 		var partition int
 		var position int64
-		err := l.tx.QueryRow(ctx, l.sql(nextBlockedKeySQL), relay, from.Name, from.Number > 0).Scan(&sequence, &partition, &position)
+		err := l.tx.QueryRow(ctx, l.sql(nextBlockedKeySQL), relay, from.Name, from.Number > 0).Scan(&key, &partition, &position)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows):
 			return found, nil, nil
 		case err != nil:
 			return nil, nil, err
 		}
-		if sequence != from.Name {
-			from = listCursor{Order: "aside", Name: sequence, Number: position - 1}
+		if key != from.Name {
+			from = listCursor{Order: "aside", Name: key, Number: position - 1}
 		}
 		if from.Number == position-1 { // the dead letter's own outbox row may have been removed
-			rows, _ := l.tx.Query(ctx, l.sql(blockedCommandsSQL), relay, sequence, l.f.Saga)
+			rows, _ := l.tx.Query(ctx, l.sql(blockedCommandsSQL), relay, key, l.filter.Saga)
 			found, err = pgx.AppendRows(found, rows, func(row pgx.CollectableRow) (candidate, error) {
 				c := candidate{at: from}
 				err := row.Scan(&c.command, &c.key, &c.run)
@@ -95,12 +95,12 @@ func findBlockedCommands(ctx context.Context, l *listing, from listCursor, most 
 				return nil, nil, err
 			}
 		}
-		some, next, err := l.backlog(ctx, fmt.Sprintf(listBacklogSQL, "q.id"), partition, "commands", &sequence, from, most)
+		more, next, err := l.searchBacklog(ctx, fmt.Sprintf(listBacklogSQL, "q.id"), partition, "commands", &key, from, limit)
 		if err != nil {
 			return nil, nil, err
 		}
-		found, from = append(found, some...), *cmp.Or(next, &listCursor{Order: "aside", Name: sequence})
-		if l.examined++; len(found) >= most || l.examined >= bulk.MaxScanned {
+		found, from = append(found, more...), *cmp.Or(next, &listCursor{Order: "aside", Name: key})
+		if l.examined++; len(found) >= limit || l.examined >= bulk.MaxScanned {
 			return found, &from, nil
 		}
 	}
@@ -121,24 +121,24 @@ SELECT x.command, x.key, x.run FROM (
  CROSS JOIN LATERAL (SELECT c.command, c.key, c.run FROM {schema}.saga_commands c WHERE c.command = l.id AND c.saga = $3 AND c.run > 0 OFFSET 0) x`
 )
 
-// findLetters finds instances through the dead letters of the saga's own consumers.
-func findLetters(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error) {
+// findByDeadLetters finds instances through the dead letters of the saga's own consumers.
+func findByDeadLetters(ctx context.Context, l *listing, from listCursor, limit int) (found []candidate, end *listCursor, err error) {
 	var causes, keys []string
-	for _, o := range l.open {
+	for _, o := range l.allDeadLetters {
 		if _, err := uuid.Parse(o.causation); err == nil {
 			causes = append(causes, o.causation)
 		}
-		keys = append(keys, o.sequence, o.tail)
+		keys = append(keys, o.partitionKey, o.streamKey)
 	}
 	slices.Sort(keys)
-	rows, _ := l.tx.Query(ctx, l.sql(listLettersSQL), l.f.Saga, causes, slices.Compact(keys), from.Key, from.Run, most)
-	return l.scanCandidates(rows, most, &from, []any{&from.Key, &from.Run}, func() (candidate, bool) {
+	rows, _ := l.tx.Query(ctx, l.sql(listByDeadLettersSQL), l.filter.Saga, causes, slices.Compact(keys), from.Key, from.Run, limit)
+	return l.scanCandidates(rows, limit, &from, []any{&from.Key, &from.Run}, func() (candidate, bool) {
 		return candidate{instanceID: instanceID{from.Key, from.Run}}, true
 	})
 }
 
-// listLettersSQL assumes that an unfinished run is among the latest 20 runs of its key.
-const listLettersSQL = `
+// listByDeadLettersSQL assumes that an unfinished run is among the latest 20 runs of its key.
+const listByDeadLettersSQL = `
 SELECT c.key, c.run FROM unnest($2::text[]) u(id)
  CROSS JOIN LATERAL (SELECT x.key, x.run FROM {schema}.saga_commands x WHERE x.command = u.id::uuid AND x.saga = $1 AND x.run > 0 OFFSET 0) c
  WHERE (c.key, c.run) > ($4, $5)

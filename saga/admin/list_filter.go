@@ -106,7 +106,7 @@ type listCursor struct {
 	Name      string    `json:"n,omitempty"` // a timer's name or a partition key
 	Number    int64     `json:"i,omitempty"` // a timer's ID or an outbox position
 	Partition int       `json:"p,omitempty"`
-	Over      bool      `json:"e,omitempty"` // the stage has no more candidates
+	StageDone bool      `json:"e,omitempty"` // the stage has no more candidates
 }
 
 // accepts reports whether c is a valid cursor for this filter.

@@ -21,23 +21,23 @@ import (
 var listStages = []*listStage{
 	rowStage(byStuck, []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing},
 		func(l *listing, r *inspection) bool {
-			return r.row.stuck != "" && (l.f.Reason == "" || l.f.Reason == r.row.stuck) && l.oldEnough(r.row.stuckSince)
-		}, func(l *listing) time.Time { return l.ago(l.f.Older) }),
+			return r.row.stuck != "" && (l.filter.Reason == "" || l.filter.Reason == r.row.stuck) && l.oldEnough(r.row.stuckSince)
+		}, func(l *listing) time.Time { return l.ago(l.filter.Older) }),
 	rowStage(byPause, []string{ReasonPaused},
 		func(l *listing, r *inspection) bool { return !r.row.pausedAt.IsZero() && l.oldEnough(r.row.pausedAt) },
-		func(l *listing) time.Time { return l.ago(l.f.Older) }),
+		func(l *listing) time.Time { return l.ago(l.filter.Older) }),
 	{
-		name: "letters", reasons: []string{ReasonDeadLetter, ReasonRetrying}, find: findLetters,
-		active: func(l *listing) bool { return len(l.open) > 0 },
-		has: func(_ *listing, r *inspection) bool {
-			return slices.ContainsFunc(r.letters, func(o openLetter) bool { return o.blocks })
+		name: "letters", reasons: []string{ReasonDeadLetter, ReasonRetrying}, find: findByDeadLetters,
+		active: func(l *listing) bool { return len(l.allDeadLetters) > 0 },
+		finds: func(_ *listing, r *inspection) bool {
+			return slices.ContainsFunc(r.deadLetters, func(o deadLetter) bool { return o.blocks })
 		},
 	},
 	{
 		name: "aside", reasons: []string{ReasonDeadLetter}, find: findBlockedCommands,
 		active: func(l *listing) bool { return l.relayed },
-		has:    func(_ *listing, r *inspection) bool { return r.firstCommand(CommandInfo.blockedAtRelay) != uuid.Nil },
-		first: func(_ *listing, r *inspection, c candidate) bool {
+		finds:  func(_ *listing, r *inspection) bool { return r.firstCommand(CommandInfo.blockedAtRelay) != uuid.Nil },
+		isFirstHit: func(_ *listing, r *inspection, c candidate) bool {
 			return r.firstCommand(CommandInfo.blockedAtRelay) == c.command
 		},
 	},
@@ -51,20 +51,20 @@ var listStages = []*listStage{
 		}),
 	rowStage(index{"waiting", "s.waits_since IS NOT NULL", "s.waits_since"}, []string{ReasonReplyOverdue},
 		func(l *listing, r *inspection) bool {
-			return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.f.Older)))
-		}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.f.Older)) }),
-	backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.applied[dispatcherName] },
+			return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.filter.Older)))
+		}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.filter.Older)) }),
+	backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.checkpoints[dispatcherName] },
 		func(l *listing) bool {
 			_, dispatcher := l.stalledConsumer(dispatcherName, time.Time{})
 			_, relay := l.stalledConsumer(relayName, time.Time{})
 			return dispatcher || l.relayed && relay
 		}, CommandInfo.inTransit),
-	backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.applied[store.RepliesConsumer(l.f.Saga)] },
+	backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.checkpoints[store.RepliesConsumer(l.filter.Saga)] },
 		func(l *listing) bool {
-			_, stopped := l.stalledConsumer(store.RepliesConsumer(l.f.Saga), time.Time{})
+			_, stopped := l.stalledConsumer(store.RepliesConsumer(l.filter.Saga), time.Time{})
 			return stopped
 		}, CommandInfo.resultPending),
-	openStage(flow.Running), openStage(flow.Compensating),
+	unfinishedStage(flow.Running), unfinishedStage(flow.Compensating),
 	timerStage("failed", ReasonRetrying, "t.queue = $1 AND t.attempts > 0", "t.name",
 		func(*listing) time.Time { return time.Time{} }, func(l *listing) time.Time { return l.now.Add(timers.Never / 2) },
 		func(l *listing, t TimerInfo) bool {
@@ -77,46 +77,46 @@ var listStages = []*listStage{
 
 // oldEnough reports whether a problem that began at since satisfies Filter.Older.
 func (l *listing) oldEnough(since time.Time) bool {
-	return since.Before(l.ago(l.f.Older)) || l.f.Older == 0
+	return since.Before(l.ago(l.filter.Older)) || l.filter.Older == 0
 }
 
 // unfinishedStage returns a stage that finds all unfinished instances in a state. It is active only while their manager
 // is stalled.
-func openStage(state flow.State) *listStage {
+func unfinishedStage(state flow.State) *listStage {
 	s := rowStage(index{string(state), fmt.Sprintf("s.ended_at IS NULL AND s.state = '%s'", state), "s.changed_at"}, []string{ReasonOutboxBlocked},
 		func(_ *listing, r *inspection) bool { return !r.ended() && r.row.state == string(state) },
 		func(l *listing) time.Time { return l.now.Add(timers.Never) })
 	s.active = func(l *listing) bool {
-		return (l.f.State == "" || l.f.State == string(state)) && len(l.stalledManager()) > 0
+		return (l.filter.State == "" || l.filter.State == string(state)) && len(l.stalledManager()) > 0
 	}
 	return s
 }
 
 // rowStage returns a stage that finds the instances in an index whose time column is before a cutoff.
-func rowStage(by index, reasons []string, has func(*listing, *inspection) bool, before func(*listing) time.Time) *listStage {
+func rowStage(by index, reasons []string, finds func(*listing, *inspection) bool, cutoff func(*listing) time.Time) *listStage {
 	sql := fmt.Sprintf(`
 SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
  WHERE s.saga = $1 AND %[2]s AND %[1]s < $2 AND %[1]s >= $3 AND (%[1]s, s.key, s.run) > ($3, $4, $5) ORDER BY %[1]s, s.key, s.run LIMIT $6`, by.column, by.where)
-	return &listStage{name: by.name, reasons: reasons, has: has, find: func(ctx context.Context, l *listing, from listCursor, most int) ([]candidate, *listCursor, error) {
-		byReason := by == byStuck && l.f.Reason != ""
-		if l.f.State != "" || byReason {
-			most = bulk.MaxLimit // some rows will be skipped
+	return &listStage{name: by.name, reasons: reasons, finds: finds, find: func(ctx context.Context, l *listing, from listCursor, limit int) ([]candidate, *listCursor, error) {
+		byReason := by == byStuck && l.filter.Reason != ""
+		if l.filter.State != "" || byReason {
+			limit = bulk.MaxLimit // some rows will be skipped
 		}
-		until := before(l)
-		if l.f.Older == 0 && by.name != "waiting" {
+		until := cutoff(l)
+		if l.filter.Older == 0 && by.name != "waiting" {
 			until = l.now.Add(timers.Never)
 		}
-		rows, _ := l.tx.Query(ctx, l.sql(sql), l.f.Saga, until, from.At, from.Key, from.Run, most)
+		rows, _ := l.tx.Query(ctx, l.sql(sql), l.filter.Saga, until, from.At, from.Key, from.Run, limit)
 		var state, stuck string
-		return l.scanCandidates(rows, most, &from, []any{&from.Key, &from.Run, &from.At, &state, &stuck}, func() (candidate, bool) {
-			return candidate{instanceID: instanceID{from.Key, from.Run}}, (l.f.State == "" || state == l.f.State) && (!byReason || stuck == l.f.Reason)
+		return l.scanCandidates(rows, limit, &from, []any{&from.Key, &from.Run, &from.At, &state, &stuck}, func() (candidate, bool) {
+			return candidate{instanceID: instanceID{from.Key, from.Run}}, (l.filter.State == "" || state == l.filter.State) && (!byReason || stuck == l.filter.Reason)
 		})
 	}}
 }
 
 // scanCandidates scans each row into targets, some of which point into the cursor at and so advance it. It collects the
 // candidates that accept approves. end is nil if there were fewer rows than limit.
-func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
+func (l *listing) scanCandidates(rows pgx.Rows, limit int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
 	tag, err := pgx.ForEachRow(rows, targets, func() error {
 		l.examined++
 		if c, ok := accept(); ok {
@@ -125,7 +125,7 @@ func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, target
 		}
 		return nil
 	})
-	if err != nil || tag.RowsAffected() < int64(most) {
+	if err != nil || tag.RowsAffected() < int64(limit) {
 		return found, nil, err
 	}
 	return found, at, nil
@@ -133,13 +133,13 @@ func (l *listing) scanCandidates(rows pgx.Rows, most int, at *listCursor, target
 
 // timerStage returns a stage that finds instances through the timers that become visible between two times. tiebreak is
 // the second column of the index.
-func timerStage(name, reason, where, second string, from, to func(*listing) time.Time, is func(*listing, TimerInfo) bool) *listStage {
+func timerStage(name, reason, where, tiebreak string, from, to func(*listing) time.Time, matches func(*listing, TimerInfo) bool) *listStage {
 	sql := fmt.Sprintf(`
 SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
- WHERE %[1]s AND t.visible_at >= $2 AND t.visible_at < $3 AND (%[2]s) > ($2, $4) ORDER BY %[2]s LIMIT $5`, where, "t.visible_at, "+second)
+ WHERE %[1]s AND t.visible_at >= $2 AND t.visible_at < $3 AND (%[2]s) > ($2, $4) ORDER BY %[2]s LIMIT $5`, where, "t.visible_at, "+tiebreak)
 	first := func(l *listing, r *inspection) (first *TimerInfo) {
 		for n := range r.timers {
-			if t := &r.timers[n]; is(l, *t) && (first == nil || timerBefore(t, first, second)) {
+			if t := &r.timers[n]; matches(l, *t) && (first == nil || timerBefore(t, first, tiebreak)) {
 				first = t
 			}
 		}
@@ -147,19 +147,19 @@ SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
 	}
 	return &listStage{
 		name: name, reasons: []string{reason},
-		has: func(l *listing, r *inspection) bool { return first(l, r) != nil },
-		first: func(l *listing, r *inspection, c candidate) bool {
+		finds: func(l *listing, r *inspection) bool { return first(l, r) != nil },
+		isFirstHit: func(l *listing, r *inspection, c candidate) bool {
 			t := first(l, r)
 			return t != nil && t.Name == c.timer
 		},
-		find: func(ctx context.Context, l *listing, at listCursor, most int) ([]candidate, *listCursor, error) {
-			var behind any = at.Number
-			if second == "t.name" {
-				behind = at.Name
+		find: func(ctx context.Context, l *listing, at listCursor, limit int) ([]candidate, *listCursor, error) {
+			var afterValue any = at.Number
+			if tiebreak == "t.name" {
+				afterValue = at.Name
 			}
-			rows, _ := l.tx.Query(ctx, l.sql(sql), store.TimerQueue(l.f.Saga), cmp.Or(at.At, from(l)), to(l), behind, most)
-			return l.scanCandidates(rows, most, &at, []any{&at.Name, &at.At, &at.Number}, func() (candidate, bool) {
-				ref, timer, ok := store.ParseTimer(l.f.Saga, at.Name)
+			rows, _ := l.tx.Query(ctx, l.sql(sql), store.TimerQueue(l.filter.Saga), cmp.Or(at.At, from(l)), to(l), afterValue, limit)
+			return l.scanCandidates(rows, limit, &at, []any{&at.Name, &at.At, &at.Number}, func() (candidate, bool) {
+				ref, timer, ok := store.ParseTimer(l.filter.Saga, at.Name)
 				return candidate{instanceID: instanceID{ref.Key, ref.Run}, timer: timer}, ok
 			})
 		},
@@ -167,11 +167,11 @@ SELECT t.name, t.visible_at, t.id FROM {schema}.timers t
 }
 
 // timerBefore reports whether x precedes y in the index with the given second column.
-func timerBefore(x, y *TimerInfo, second string) bool {
+func timerBefore(x, y *TimerInfo, tiebreak string) bool {
 	if c := x.visible.Compare(y.visible); c != 0 {
 		return c < 0
 	}
-	if second == "t.name" {
+	if tiebreak == "t.name" {
 		return x.Name < y.Name
 	}
 	return x.id < y.id

@@ -23,12 +23,12 @@ type listStage struct {
 	active func(*listing) bool
 	// find returns about limit candidates after a cursor, in order. end is the next cursor, or nil if the stage is
 	// exhausted.
-	find func(ctx context.Context, l *listing, from listCursor, most int) (found []candidate, end *listCursor, err error)
+	find func(ctx context.Context, l *listing, from listCursor, limit int) (found []candidate, end *listCursor, err error)
 	// isFirstHit reports whether c is the stage's first candidate for its instance. It is nil if the stage finds each
 	// instance only once.
-	first func(l *listing, r *inspection, c candidate) bool
+	isFirstHit func(l *listing, r *inspection, c candidate) bool
 	// finds reports whether the stage finds the instance at all.
-	has func(l *listing, r *inspection) bool
+	finds func(l *listing, r *inspection) bool
 }
 
 // candidate is an instance that may be stuck.
@@ -42,7 +42,7 @@ type candidate struct {
 // listing is the state of one call of [List].
 type listing struct {
 	*inspection // the facts that all instances share
-	f           Filter
+	filter      Filter
 	inspected   map[instanceID]*inspection // nil for an instance that was deleted or is already listed
 	stages      []*listStage
 	examined    int // the number of rows read so far
@@ -58,22 +58,22 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 		return page, err
 	}
 	for _, s := range listStages {
-		if s.serves(l.f) && (s.active == nil || s.active(l)) {
+		if s.serves(l.filter) && (s.active == nil || s.active(l)) {
 			l.stages = append(l.stages, s)
 		}
 	}
 	var last listCursor
 	for n, stage := range l.stages {
 		if after != nil {
-			switch before := cmp.Compare(stageNumber(stage.name), stageNumber(after.Order)); {
-			case before < 0, before == 0 && after.Over:
+			switch order := cmp.Compare(stageNumber(stage.name), stageNumber(after.Order)); {
+			case order < 0, order == 0 && after.StageDone:
 				continue
-			case before > 0: // the cursor's stage is no longer active
+			case order > 0: // the cursor's stage is no longer active
 				after = nil
 			}
 		}
 		for {
-			found, end, err := stage.find(ctx, l, *cmp.Or(after, &listCursor{Order: stage.name}), min(l.f.Limit-len(page.Sagas)+1, bulk.MaxLimit))
+			found, end, err := stage.find(ctx, l, *cmp.Or(after, &listCursor{Order: stage.name}), min(l.filter.Limit-len(page.Sagas)+1, bulk.MaxLimit))
 			if err == nil {
 				err = l.inspectAll(ctx, found)
 			}
@@ -82,7 +82,7 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 			}
 			for _, c := range found {
 				if r := l.inspected[c.instanceID]; r != nil && l.listedAt(n, r, c) {
-					if len(page.Sagas) == l.f.Limit {
+					if len(page.Sagas) == l.filter.Limit {
 						page.Next = last.String()
 						return page, nil
 					}
@@ -94,40 +94,40 @@ func (l *listing) listStuck(ctx context.Context, after *listCursor) (Page, error
 			if end == nil {
 				break
 			}
-			if last, after = *end, end; l.examined >= bulk.MaxScanned || len(l.inspected) >= l.f.Limit+maxExtraInspected {
+			if last, after = *end, end; l.examined >= bulk.MaxScanned || len(l.inspected) >= l.filter.Limit+maxExtraInspected {
 				page.Next = last.String()
 				return page, nil
 			}
 		}
-		after, last = nil, listCursor{Order: stage.name, Over: true}
+		after, last = nil, listCursor{Order: stage.name, StageDone: true}
 	}
 	return page, nil
 }
 
 // listedAt reports whether the instance matches the filter and c is the first candidate of any stage to find it.
 func (l *listing) listedAt(stage int, r *inspection, c candidate) bool {
-	f := l.f
+	f := l.filter
 	if f.State != "" && r.row.state != f.State || !l.matchesProblem(r) {
 		return false
 	}
 	for _, earlier := range l.stages[:stage] {
-		if earlier.has(l, r) {
+		if earlier.finds(l, r) {
 			return false
 		}
 	}
 	s := l.stages[stage]
-	return s.first == nil || s.first(l, r, c)
+	return s.isFirstHit == nil || s.isFirstHit(l, r, c)
 }
 
 // matchesProblem reports whether the instance has a problem that satisfies Filter.Stuck, Filter.Reason and
 // Filter.Older.
 func (l *listing) matchesProblem(r *inspection) bool {
 	all := r.problems()
-	if l.f.Stuck && !slices.ContainsFunc(all, isBlocking) {
+	if l.filter.Stuck && !slices.ContainsFunc(all, isBlocking) {
 		return false
 	}
 	return slices.ContainsFunc(all, func(p Problem) bool {
-		return (l.f.Reason == p.Reason || l.f.Reason == "" && isBlocking(p)) && (l.f.Older == 0 || p.Since.Before(r.now.Add(-l.f.Older)))
+		return (l.filter.Reason == p.Reason || l.filter.Reason == "" && isBlocking(p)) && (l.filter.Older == 0 || p.Since.Before(r.now.Add(-l.filter.Older)))
 	})
 }
 
@@ -148,7 +148,7 @@ const listPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('
 // inspectAll reads the candidates that are not yet in l.inspected, with the statements of [Explain].
 func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	b := &pgx.Batch{}
-	var fresh []*inspection
+	var loaded []*inspection
 	for _, c := range found {
 		if _, known := l.inspected[c.instanceID]; known {
 			continue
@@ -156,11 +156,11 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 		l.inspected[c.instanceID] = nil
 		r := *l.inspection
 		r.row.key, r.row.run = c.key, c.run
-		b.Queue(l.sql(instanceSQL), l.f.Saga, c.key, c.run).Query(func(rows pgx.Rows) error {
+		b.Queue(l.sql(instanceSQL), l.filter.Saga, c.key, c.run).Query(func(rows pgx.Rows) error {
 			if !rows.Next() {
 				return rows.Err()
 			}
-			l.inspected[c.instanceID], fresh = &r, append(fresh, &r)
+			l.inspected[c.instanceID], loaded = &r, append(loaded, &r)
 			return r.scanRow(rows)
 		})
 		r.queueFacts(b)
@@ -168,11 +168,11 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	if err := l.tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}
-	for _, r := range fresh {
+	for _, r := range loaded {
 		if err := r.locateCommands(ctx); err != nil {
 			return err
 		}
-		r.matchLetters()
+		r.matchDeadLetters()
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 
 // newListFixture creates the instances k01 to k12, started a second apart. Every fourth has ended, and of the rest
 // every third is stuck.
-func many(t *testing.T) *rowWorld {
-	w := newRowWorld(t)
+func newListFixture(t *testing.T) *fixture {
+	w := newFixture(t)
 	for i := 1; i <= 12; i++ {
 		state, stuck := "running", ""
 		var since, ended *time.Time
@@ -36,10 +36,10 @@ func many(t *testing.T) *rowWorld {
 	return w
 }
 
-func TestListGoesThroughEverythingOnce(t *testing.T) {
+func TestListFiltersAndPaginates(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	for _, c := range []struct {
 		filter Filter
 		want   string
@@ -106,14 +106,14 @@ func TestListGoesThroughEverythingOnce(t *testing.T) {
 
 func TestCounts(t *testing.T) {
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	w.exec(`INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('saga:checkout', 'a', $1, $1), ('saga:checkout', 'b', $2, $2), ('saga:checkout', 'c', $1, $2)`, after(29), after(31))
 	counts, err := Counts(t.Context(), w.pool, At(after(60)))
 	want := []Count{{Saga: "checkout", Running: 6, Compensating: 3, Stuck: 3, StuckSince: after(3), Paused: 2, Timers: 1, OverdueSince: after(29)}, {Saga: "other", Running: 1}}
 	if err != nil || fmt.Sprint(counts) != fmt.Sprint(want) {
 		t.Errorf("got %+v, want %+v (error: %v)", counts, want, err)
 	}
-	if counts, err := Counts(t.Context(), newRowWorld(t).pool); err != nil || counts == nil || len(counts) != 0 {
+	if counts, err := Counts(t.Context(), newFixture(t).pool); err != nil || counts == nil || len(counts) != 0 {
 		t.Errorf("empty store: got %+v, %v; want an empty slice", counts, err)
 	}
 }

@@ -15,13 +15,13 @@ import (
 )
 
 // Invalid input is rejected with a short error before anything is written.
-func TestOperatorsTypeAnything(t *testing.T) {
+func TestOperatorRejectsInvalidInput(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	ctx, o, one := t.Context(), w.operator(), Of("checkout", "k01")
 	huge := strings.Repeat("x", 5<<20)
-	by := func(actor, reason string) error {
+	pauseAs := func(actor, reason string) error {
 		_, err := Operator{DB: w.pool, Actor: actor, Reason: reason}.Pause(ctx, one)
 		return err
 	}
@@ -32,12 +32,12 @@ func TestOperatorsTypeAnything(t *testing.T) {
 		err   error
 		field string
 	}{
-		"no actor":                {by(" \t", "x"), "Operator.Actor"},
-		"a long actor":            {by(huge, "x"), "5242880 bytes, more than 200"},
-		"no reason":               {by("ann", " \n "), "Operator.Reason"},
-		"a long reason":           {by("ann", huge), "5242880 bytes, more than 4000"},
-		"NUL in the reason":       {by("ann", "a\x00"), "Operator.Reason"},
-		"invalid UTF-8":           {by("ann", "a\xff"), "Operator.Reason"},
+		"no actor":                {pauseAs(" \t", "x"), "Operator.Actor"},
+		"a long actor":            {pauseAs(huge, "x"), "5242880 bytes, more than 200"},
+		"no reason":               {pauseAs("ann", " \n "), "Operator.Reason"},
+		"a long reason":           {pauseAs("ann", huge), "5242880 bytes, more than 4000"},
+		"NUL in the reason":       {pauseAs("ann", "a\x00"), "Operator.Reason"},
+		"invalid UTF-8":           {pauseAs("ann", "a\xff"), "Operator.Reason"},
 		"a long key":              {retry(Of("checkout", huge), ""), "5242880 bytes, more than 400"},
 		"an empty key":            {retry(Of("checkout", "k01", ""), ""), "saga or key"},
 		"no saga":                 {retry(Of("", "k01"), ""), `saga "" is empty`},
@@ -83,29 +83,29 @@ func TestOperatorsTypeAnything(t *testing.T) {
 }
 
 // When several operators act on the same instances at once, one plan is stored and the other operators are refused.
-func TestOperatorsAtOnce(t *testing.T) {
+func TestConcurrentOperatorsStoreOnePlan(t *testing.T) {
 	t.Parallel()
-	w := many(t)
-	const people = 6
+	w := newListFixture(t)
+	const operators = 6
 	var all sync.WaitGroup
-	errs := make([]error, people)
-	for n := range people {
+	errs := make([]error, operators)
+	for n := range operators {
 		all.Go(func() {
 			_, errs[n] = w.operator().Pause(t.Context(), Of("checkout", "k01", "k02", "k01"))
 		})
 	}
 	all.Wait()
-	first := 0
+	successes := 0
 	for _, err := range errs {
 		switch {
 		case err == nil:
-			first++
+			successes++
 		case !errors.Is(err, ErrOperatorRefused) || !strings.Contains(err.Error(), "2 instances are in plans that are running"):
 			t.Errorf("got %v, want a refusal because of the running plan", err)
 		}
 	}
 	plans, err := Plans(t.Context(), w.pool, "checkout", true)
-	if err != nil || first != 1 || len(plans) != 1 || plans[0].Items != 2 {
-		t.Errorf("got %d successes, error %v and plans %+v; want one plan of 2 instances", first, err, plans)
+	if err != nil || successes != 1 || len(plans) != 1 || plans[0].Items != 2 {
+		t.Errorf("got %d successes, error %v and plans %+v; want one plan of 2 instances", successes, err, plans)
 	}
 }

@@ -16,20 +16,20 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-func (w *rowWorld) operator() Operator {
+func (w *fixture) operator() Operator {
 	return Operator{DB: w.pool, Actor: "ann@desk", Reason: "the carrier is back"}
 }
 
 // items formats the items of a plan, such as "1 k03/1 open".
-func (w *rowWorld) items(plan uuid.UUID) string {
+func (w *fixture) items(plan uuid.UUID) string {
 	w.t.Helper()
 	lines := livetest.QueryColumn[string](w.t, w.pool, `SELECT item || ' ' || key || '/' || run || ' ' || state FROM daybook.saga_plan_items WHERE plan = $1 ORDER BY item`, plan)
 	return strings.Join(lines, ", ")
 }
 
-func TestOperatorsWriteWhatIsCarriedOut(t *testing.T) {
+func TestOperatorActionsStorePlans(t *testing.T) {
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	o, ctx := w.operator(), t.Context()
 	for _, c := range []struct {
 		decide    func(Selection) (Plan, error)
@@ -67,7 +67,7 @@ func TestOperatorsWriteWhatIsCarriedOut(t *testing.T) {
 
 func TestPlansAreFrozen(t *testing.T) {
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	o, ctx := w.operator(), t.Context()
 	stuck := Matching(Filter{Saga: "checkout", Stuck: true})
 	p, err := o.Preview(ctx, stuck)
@@ -102,7 +102,7 @@ func TestPlansAreFrozen(t *testing.T) {
 	w.exec(`UPDATE daybook.saga_plan_items SET state = 'done', done_at = now() WHERE plan = $1 AND item = 1`, plan.ID)
 	w.exec(`UPDATE daybook.saga_plan_items SET state = 'refused', result = 'it is not stuck any more', done_at = now() WHERE plan = $1 AND item = 2`, plan.ID)
 	w.exec(`UPDATE daybook.saga_plans SET done = 1, refused = 1 WHERE plan = $1`, plan.ID)
-	w.consumer(store.EventsConsumer("checkout"), "saga", 1, 0, time.Now().Add(time.Hour), noon)
+	w.addConsumer(store.EventsConsumer("checkout"), "saga", 1, 0, time.Now().Add(time.Hour), noon)
 	plan, err = ReadPlan(ctx, w.pool, plan.ID)
 	if err != nil || plan.Left() != 1 || plan.Waits != "" || len(plan.Refusals) != 1 || plan.Refusals[0] != (PlanItem{"k06", 1, "it is not stuck any more"}) {
 		t.Errorf("got %+v, %v; want one item left and the refusal of k06", plan, err)
@@ -113,11 +113,11 @@ func TestPlansAreFrozen(t *testing.T) {
 	}
 
 	// One operator waits for the plan while another cancels it.
-	var said []Plan
+	var reports []Plan
 	waited := make(chan error, 1)
 	begun := make(chan struct{}, 1)
 	go func() {
-		p, err := waitPlan(ctx, w.pool, plan.ID, time.Millisecond, func(p Plan) { said = append(said, p); begun <- struct{}{} }, nil)
+		p, err := waitPlan(ctx, w.pool, plan.ID, time.Millisecond, func(p Plan) { reports = append(reports, p); begun <- struct{}{} }, nil)
 		if err == nil && p.State != "cancelled" {
 			err = errors.New(p.State)
 		}
@@ -128,8 +128,8 @@ func TestPlansAreFrozen(t *testing.T) {
 	if plan, err = bob.CancelPlan(ctx, plan.ID); err != nil || plan.State != "cancelled" || plan.EndedBy != "bob" || plan.EndedWhy != "too early" {
 		t.Errorf("got %+v, %v; want a plan cancelled by bob", plan, err)
 	}
-	if err := <-waited; err != nil || len(said) != 2 {
-		t.Errorf("got %v and %d reports, want no error and 2", err, len(said))
+	if err := <-waited; err != nil || len(reports) != 2 {
+		t.Errorf("got %v and %d reports, want no error and 2", err, len(reports))
 	}
 	if _, err := bob.CancelPlan(ctx, plan.ID); !errors.As(err, &refused) || !strings.Contains(err.Error(), "cancelled already") {
 		t.Errorf("got %v, want a refusal of the second cancellation", err)
@@ -153,9 +153,9 @@ func TestPlansAreFrozen(t *testing.T) {
 	}
 }
 
-func TestOperatorsAreRefused(t *testing.T) {
+func TestOperatorErrors(t *testing.T) {
 	t.Parallel()
-	w := many(t)
+	w := newListFixture(t)
 	o, ctx := w.operator(), t.Context()
 	retry := func(o Operator, s Selection) error { _, err := o.Retry(ctx, s, ""); return err }
 	one := Of("checkout", "k01")

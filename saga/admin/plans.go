@@ -58,10 +58,10 @@ func (p Plan) Running() bool { return p.State == "running" }
 // ReadPlan returns a plan, or [ErrNoPlan]. It accepts [InSchema].
 func ReadPlan(ctx context.Context, db DB, id uuid.UUID, options ...ExplainOption) (Plan, error) {
 	o := applyOptions(options)
-	return read(ctx, db, o, "plan", func(tx pgx.Tx) (Plan, error) { return o.plan(ctx, tx, id) })
+	return read(ctx, db, o, "plan", func(tx pgx.Tx) (Plan, error) { return o.readPlan(ctx, tx, id) })
 }
 
-func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
+func (o settings) readPlan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
 	p, err := scanPlan(tx.QueryRow(ctx, o.sql(planSelectSQL+` WHERE p.plan = $1`), id))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, fmt.Errorf("%w: %s", ErrNoPlan, id)
@@ -75,14 +75,14 @@ func (o settings) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 
 // Plans returns the latest 100 plans of a saga, newest first. If saga is empty, it covers all sagas. If onlyRunning is
 // true, it omits plans that have ended. It accepts [InSchema].
-func Plans(ctx context.Context, db DB, saga string, running bool, options ...ExplainOption) ([]Plan, error) {
+func Plans(ctx context.Context, db DB, saga string, onlyRunning bool, options ...ExplainOption) ([]Plan, error) {
 	if err := check.Text("saga", saga, 0, "pass a saga name, or an empty string for all sagas"); err != nil {
 		return nil, err
 	}
 	o := applyOptions(options)
 	return read(ctx, db, o, "plans", func(tx pgx.Tx) ([]Plan, error) {
 		rows, _ := tx.Query(ctx, o.sql(planSelectSQL+`
- WHERE ($1 = '' OR p.saga = $1) AND (NOT $2 OR p.state = 'running') ORDER BY p.created_at DESC, p.plan LIMIT 100`), saga, running)
+ WHERE ($1 = '' OR p.saga = $1) AND (NOT $2 OR p.state = 'running') ORDER BY p.created_at DESC, p.plan LIMIT 100`), saga, onlyRunning)
 		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
 	})
 }
@@ -118,7 +118,7 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 		if err != nil {
 			return err
 		}
-		if p, err = o.settings().plan(ctx, tx, id); err == nil && !cancelled {
+		if p, err = o.settings().readPlan(ctx, tx, id); err == nil && !cancelled {
 			return &OperatorError{Action: "cancel plan", Plan: id, Reason: "it is " + p.State + " already"}
 		}
 		return err

@@ -14,9 +14,9 @@ import (
 
 // problems returns the instance's problems, most specific first.
 func (r *inspection) problems() []Problem {
-	found := slices.Concat(r.paused(), r.storedProblem(), r.deadLetters())
+	found := slices.Concat(r.pauseProblem(), r.storedProblem(), r.deadLetterProblems())
 	if !r.ended() {
-		found = slices.Concat(found, r.stalledCommands(), r.overdueTimers(), r.stalledManager(), r.overdueReplies(), r.retries())
+		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.retries())
 	}
 	var all []Problem
 	for _, p := range found { // each step reports only its first problem
@@ -61,7 +61,7 @@ func (r *inspection) storeCommand(format string, args ...any) string {
 
 func (r *inspection) ended() bool { return !r.row.endedAt.IsZero() }
 
-func (r *inspection) paused() []Problem {
+func (r *inspection) pauseProblem() []Problem {
 	i := r.row
 	if i.pausedAt.IsZero() && i.stuck != flow.Paused {
 		return nil
@@ -77,16 +77,16 @@ func (r *inspection) paused() []Problem {
 		p.Text += ": " + why
 	}
 	if i.held > 0 {
-		p.Text += fmt.Sprintf("; %s buffered until it resumes", countIs(i.held, "input"))
+		p.Text += fmt.Sprintf("; %s buffered until it resumes", formatCountIs(i.held, "input"))
 	}
 	return []Problem{p}
 }
 
-func countIs(n int, thing string) string {
+func formatCountIs(n int, noun string) string {
 	if n == 1 {
-		return "1 " + thing + " is"
+		return "1 " + noun + " is"
 	}
-	return fmt.Sprintf("%d %ss are", n, thing)
+	return fmt.Sprintf("%d %ss are", n, noun)
 }
 
 // storedProblem reports the problem for which a manager marked the instance as stuck.
@@ -105,10 +105,10 @@ func (r *inspection) storedProblem() []Problem {
 	case r.inputFails() && r.cause().State: // every action needs the state
 		p.Remedy = "deploy the code that wrote its state, or declare the change in StateUpcasters; it then continues by itself"
 	case r.inputFails() && i.firstInput == store.InputTimer: // a timer cannot be skipped
-		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first, a timer: deploy a fix", countIs(i.held, "input")),
+		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first, a timer: deploy a fix", formatCountIs(i.held, "input")),
 			r.cliCommand("retry", ""))
 	case r.inputFails():
-		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first: deploy a fix; or skip that input", countIs(i.held, "input")),
+		r.advise(&p, fmt.Sprintf("%s buffered, and the saga's code fails on the first: deploy a fix; or skip that input", formatCountIs(i.held, "input")),
 			r.cliCommand("retry", ""), r.cliCommand("skip", ""))
 	case i.stuck == flow.CompensationFailed || undoing:
 		p.Text = cmp.Or(p.Text, "the undo of "+sanitize(i.stuckStep, 100)+" has failed")
@@ -148,37 +148,37 @@ func (r *inspection) advise(p *Problem, remedy string, commands ...string) {
 // restrictRemedy removes from a remedy the commands that the instance would refuse now, and says what must happen
 // first.
 func (r *inspection) restrictRemedy(p *Problem) {
-	acts := func(command string) bool { return strings.HasPrefix(command, "daybook saga ") }
-	if !slices.ContainsFunc(p.Commands, acts) {
+	isAction := func(command string) bool { return strings.HasPrefix(command, "daybook saga ") }
+	if !slices.ContainsFunc(p.Commands, isAction) {
 		return
 	}
 	i := r.row
-	first := ""
+	precondition := ""
 	var instead []string
 	n := slices.IndexFunc(r.actions, func(a ActionInfo) bool { return a.State == "open" })
 	switch {
 	case n >= 0:
 		a := r.actions[n]
-		first = fmt.Sprintf("%s asked to %s it, and no worker has done that yet: wait, or cancel that plan", sanitize(a.Actor, 100), a.Action)
+		precondition = fmt.Sprintf("%s asked to %s it, and no worker has done that yet: wait, or cancel that plan", sanitize(a.Actor, 100), a.Action)
 		instead = []string{r.storeCommand("daybook saga plans %s", a.Plan), r.storeCommand("daybook saga cancel-plan %s --reason WHY", a.Plan)}
 	case p.Reason == ReasonPaused:
 		return
 	case !i.pausedAt.IsZero():
-		first = "resume it first"
+		precondition = "resume it first"
 	case r.ended():
-		first = "it has ended and accepts no more actions"
+		precondition = "it has ended and accepts no more actions"
 	case i.stuck == flow.HandlerMissing && p.Reason != flow.HandlerMissing:
-		first = "deploy its version first"
+		precondition = "deploy its version first"
 	case r.inputFails() && (p.Reason != i.stuck || p.Step != ""):
-		first = "fix or skip its failing input first"
+		precondition = "fix or skip its failing input first"
 	default:
 		return
 	}
-	p.Remedy = first + "; then " + p.Remedy
+	p.Remedy = precondition + "; then " + p.Remedy
 	if r.ended() && n < 0 {
-		p.Remedy = first
+		p.Remedy = precondition
 	}
-	p.Commands = append(instead, slices.DeleteFunc(slices.Clone(p.Commands), acts)...)
+	p.Commands = append(instead, slices.DeleteFunc(slices.Clone(p.Commands), isAction)...)
 }
 
 func (r *inspection) step(name string) *flow.Step {
@@ -190,13 +190,13 @@ func (r *inspection) step(name string) *flow.Step {
 	return nil
 }
 
-// deadLetters reports the dead letters of the saga's consumers and of the relay that block the instance.
-func (r *inspection) deadLetters() []Problem {
+// deadLetterProblems reports the dead letters of the saga's consumers and of the relay that block the instance.
+func (r *inspection) deadLetterProblems() []Problem {
 	var all []Problem
 	show := func(id fmt.Stringer) []string {
 		return []string{r.storeCommand("daybook deadletter show %s", id), r.storeCommand("daybook deadletter redrive %s", id)}
 	}
-	for _, l := range r.letters {
+	for _, l := range r.deadLetters {
 		if !l.blocks {
 			continue
 		}
@@ -227,18 +227,18 @@ func (r *inspection) deadLetters() []Problem {
 func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
-		what, failed := "", 0
+		prefix, failed := "", 0
 		switch s.State {
 		case flow.RetryLater:
-			what, failed = "", s.Attempts
+			prefix, failed = "", s.Attempts
 		case flow.UndoLater:
-			what, failed = "the undo of ", s.UndoAttempts
+			prefix, failed = "the undo of ", s.UndoAttempts
 		default:
 			continue
 		}
 		p := Problem{
 			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},
-			Text: fmt.Sprintf("%s%s has failed %s", what, sanitize(s.Name, 100), formatTimes(failed)),
+			Text: fmt.Sprintf("%s%s has failed %s", prefix, sanitize(s.Name, 100), formatTimes(failed)),
 		}
 		if s.Text != "" {
 			p.Text += " (" + sanitize(s.Text, 300) + ")"

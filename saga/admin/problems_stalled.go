@@ -23,7 +23,7 @@ func (r *inspection) stalledCommands() []Problem {
 				p.Text = fmt.Sprintf("%s, sent at %s, %s; the %s %s", sanitize(c.Type, 100), formatTime(c.sent()), c.WhereText(r.now), consumerRole(consumer), p.Text)
 				if h := c.head; h.position != "" {
 					p.Text += fmt.Sprintf("; the oldest command waiting in its partition is %s %s, position %s, since %s",
-						sanitize(h.kind, 100), h.id, h.position, formatSince(h.at, r.now))
+						sanitize(h.commandType, 100), h.id, h.position, formatSince(h.recordedAt, r.now))
 				}
 				all = append(all, p)
 			}
@@ -41,7 +41,7 @@ func (r *inspection) stalledCommands() []Problem {
 // stalledManager reports a manager that has unread events and no worker. The events may or may not concern the instance.
 func (r *inspection) stalledManager() []Problem {
 	c := r.consumers[store.EventsConsumer(r.row.saga)]
-	since := latest(c.until, c.committedAt)
+	since := latest(c.leaseExpiry, c.committedAt)
 	if c.state != "running" {
 		since = latest(since, c.since)
 	}
@@ -96,8 +96,8 @@ func (r *inspection) describeManager() string {
 }
 
 // timerProblems reports the timers that are overdue, failing or out of attempts.
-func (r *inspection) overdueTimers() []Problem {
-	if len(r.paused()) > 0 {
+func (r *inspection) timerProblems() []Problem {
+	if len(r.pauseProblem()) > 0 {
 		return nil
 	}
 	var all []Problem
@@ -165,9 +165,9 @@ func timerStep(name string) string {
 }
 
 // timerOf returns a step's next timer, or nil. If suffixes are given, the timer's name must end in one of them.
-func (r *inspection) timerOf(step string, names ...string) *TimerInfo {
+func (r *inspection) timerOf(step string, suffixes ...string) *TimerInfo {
 	for i := range r.timers {
-		if name := r.timers[i].Name; timerStep(name) == step && (len(names) == 0 || slices.Contains(names, strings.TrimPrefix(name, step))) {
+		if name := r.timers[i].Name; timerStep(name) == step && (len(suffixes) == 0 || slices.Contains(suffixes, strings.TrimPrefix(name, step))) {
 			return &r.timers[i]
 		}
 	}

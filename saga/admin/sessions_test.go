@@ -16,8 +16,8 @@ import (
 func TestOperationsWorkInPoolerQueryModes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, ctx := newRowWorld(t), t.Context()
-	w.instance(flow.Running)
+	w, ctx := newFixture(t), t.Context()
+	w.addInstance(flow.Running)
 	w.enqueue(w.send("take-payment", flow.Do, "payment.take", "payment-812", noon), "payment.take", "payment-812", noon)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		cfg, o := w.pool.Config(), w.operator()
@@ -47,8 +47,8 @@ func TestOperationsWorkInPoolerQueryModes(t *testing.T) {
 // Plans are stored at read committed. At repeatable read, the second operator would not see the first one's plan.
 func TestConcurrentPlansShareNoInstanceAtAnyDefaultIsolation(t *testing.T) {
 	t.Parallel()
-	w, ctx := newRowWorld(t), t.Context()
-	w.instance(flow.Running)
+	w, ctx := newFixture(t), t.Context()
+	w.addInstance(flow.Running)
 	tx, err := w.pool.Begin(ctx)
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(ctx) }()
