@@ -17,16 +17,19 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// action is the transaction of one item of an operator's plan.
+// action is the transaction that executes one item of an operator's plan.
 type action struct {
 	*txn
 	item store.PlanItem
 	args store.PlanArguments
-	in   *instance
+	inst *instance
 }
 
-// executeNext executes the next item of a due plan, and reports whether there was one. The lock on the plan keeps items
-// in order and at the plan's rate. If an item's effects cannot be written, a second call with failed and cause refuses it.
+// executeNext executes the next item of a due plan, and reports whether a plan was due. The lock on the plan keeps its
+// items in order and at the plan's rate.
+//
+// Callers pass nil for failed and cause. If the database rejects an item's effects, executeNext calls itself with that
+// item and error, and records the item as refused.
 func (p *poller) executeNext(ctx context.Context, failed *store.PlanItem, cause error) (bool, error) {
 	a, first := &action{txn: p.newTxn()}, p.begin()
 	p.Store.LockPlan(first, &a.item)
@@ -39,7 +42,7 @@ func (p *poller) executeNext(ctx context.Context, failed *store.PlanItem, cause 
 		if err == nil && a.item.Number != nil {
 			a.counts[Acted]++
 			if failed != nil && failed.Plan == a.item.Plan && failed.ID == a.item.ID {
-				refusal = fmt.Errorf("what follows cannot be written: %w", cause)
+				refusal = fmt.Errorf("its effects cannot be written: %w", cause)
 			} else if refusal, err = a.execute(ctx, tx, b); err == nil {
 				p.cfg.Probe("acted")
 			}
@@ -56,50 +59,52 @@ func (p *poller) executeNext(ctx context.Context, failed *store.PlanItem, cause 
 	if err != nil {
 		return false, err
 	}
-	if a.in != nil && a.in.Buffered > 0 && a.counts[Refused] == 0 { // its inputs may succeed now
-		delete(p.failures, a.in.ID)
+	if a.inst != nil && a.inst.Buffered > 0 && a.counts[Refused] == 0 { // the action may have fixed a failing input
+		delete(p.failures, a.inst.ID)
 		p.wakeUp()
 	}
 	return a.item.Plan != "", nil
 }
 
-// execute locks the instance and applies the item. After a refusal nothing has changed; after an error the caller rolls back.
+// execute locks the instance and applies the item. A refusal leaves the instance unchanged. After an error, the caller
+// must roll back.
 func (a *action) execute(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal, err error) {
 	if err := tx.SendBatch(ctx, a.load(&pgx.Batch{}, nil, nil, a.item.ID)).Close(); err != nil {
 		return nil, fmt.Errorf("saga: lock an instance of plan %s: %w", a.item.Plan, err)
 	}
 	if len(a.item.Arguments) > 0 {
 		if err := json.Unmarshal(a.item.Arguments, &a.args); err != nil {
-			return fmt.Errorf("its arguments cannot be read: %w", err), nil
+			return fmt.Errorf("decode the plan's arguments: %w", err), nil
 		}
 	}
-	a.in = a.instances[a.item.ID]
-	switch in, name := a.in, a.item.Action.Name; {
-	case in == nil:
-		return errors.New("it is not there any more"), nil
+	a.inst = a.instances[a.item.ID]
+	switch inst, name := a.inst, a.item.Action.Name; {
+	case inst == nil:
+		return errors.New("it no longer exists"), nil
 	case name == flow.ActionPause:
 		return a.pause(b), nil
 	case name == flow.ActionResume:
 		return a.resume(b), nil
-	case in.machine == nil:
-		return fmt.Errorf("no definition of version %d is here: deploy a program that has it", in.Header.Version), nil
-	case in.PausedAt != nil:
+	case inst.machine == nil:
+		return fmt.Errorf("this process lacks version %d of the definition: deploy that version", inst.Header.Version), nil
+	case inst.PausedAt != nil:
 		return errors.New("it is paused: resume it first"), nil
-	case in.Buffered > 0 && !in.inputFails():
-		return errors.New("what was kept for it has not been taken yet: try again in a moment"), nil
-	case in.Buffered > 0 && name == flow.ActionRetry:
-		a.Store.Annotate(b, in.Row, a.entry("retry: what was kept for it is tried again"))
+	case inst.Buffered > 0 && !inst.inputFails():
+		return errors.New("its buffered inputs have not been processed yet: try again in a moment"), nil
+	case inst.Buffered > 0 && name == flow.ActionRetry:
+		a.Store.Annotate(b, inst.Row, a.entry("retry: the failing buffered input is processed again"))
 		return nil, nil
-	case in.Buffered > 0 && name == flow.ActionSkip:
+	case inst.Buffered > 0 && name == flow.ActionSkip:
 		return a.skipInput(ctx, tx, b)
-	case in.Buffered > 0 && name != flow.ActionCancel:
-		return errors.New("what was kept for it comes first, and fails: mend the program, pass by what fails with skip, or cancel"), nil
+	case inst.Buffered > 0 && name != flow.ActionCancel:
+		return errors.New("a failing buffered input comes first: deploy a fix, skip the input, or cancel"), nil
 	case name == flow.ActionSkip:
-		return errors.New("nothing that was kept for it fails: there is nothing to pass by"), nil
+		return errors.New("no buffered input is failing: there is nothing to skip"), nil
 	}
 	return a.passToMachine(ctx, tx, b)
 }
 
+// entry returns a history entry that names the plan's actor and reason.
 func (a *action) entry(text string) flow.Entry {
 	return flow.Entry{Kind: "action", Text: text, Actor: a.item.Action.Actor, Reason: a.item.Action.Reason}
 }
@@ -107,120 +112,121 @@ func (a *action) entry(text string) flow.Entry {
 // pause suspends the instance. Its timers keep their due times.
 func (a *action) pause(b *pgx.Batch) error {
 	switch {
-	case a.in.Ended:
+	case a.inst.Ended:
 		return errors.New("it has ended")
-	case a.in.PausedAt != nil:
+	case a.inst.PausedAt != nil:
 		return errors.New("it is paused already")
 	}
-	a.in.PausedAt = &a.Now
-	a.Store.Annotate(b, a.in.Row, a.entry("paused"))
-	timers.Pause(b, a.Store.Schema, store.TimerQueue(a.name), a.in.allTimers(), a.Store.Now())
+	a.inst.PausedAt = &a.Now
+	a.Store.Annotate(b, a.inst.Row, a.entry("paused"))
+	timers.Pause(b, a.Store.Schema, store.TimerQueue(a.name), a.inst.allTimers(), a.Store.Now())
 	return nil
 }
 
 func (a *action) resume(b *pgx.Batch) error {
-	if a.in.PausedAt == nil {
+	if a.inst.PausedAt == nil {
 		return errors.New("it is not paused")
 	}
 	var shiftSince *time.Time
-	text := "resumed; timers that were due meanwhile fire"
+	text := "resumed; timers that became due during the pause fire now"
 	if a.args.Shift {
-		shiftSince, text = a.in.PausedAt, "resumed; timers are shifted by as long as it was paused"
+		shiftSince, text = a.inst.PausedAt, "resumed; timers are postponed by the length of the pause"
 	}
-	a.in.PausedAt = nil
-	a.Store.Annotate(b, a.in.Row, a.entry(text))
-	timers.Resume(b, a.Store.Schema, store.TimerQueue(a.name), a.in.allTimers(), a.Store.Now(), shiftSince)
+	a.inst.PausedAt = nil
+	a.Store.Annotate(b, a.inst.Row, a.entry(text))
+	timers.Resume(b, a.Store.Schema, store.TimerQueue(a.name), a.inst.allTimers(), a.Store.Now(), shiftSince)
 	a.counts[TimersSet]++ // wakes the timer runner
 	return nil
 }
 
-// passToMachine applies retry, answer, cancel or mark. A retry also revives exhausted timers.
+// passToMachine lets the definition apply a retry, answer, cancel or mark. A retry also reactivates the timers that
+// have used up their attempts.
 func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal, err error) {
-	in, s := a.in, input{Input: flow.Input{Action: &a.item.Action}}
-	s.Action.Refuse = a.args.Refused
+	inst, in := a.inst, input{Input: flow.Input{Action: &a.item.Action}}
+	in.Action.Refuse = a.args.Refused
 	if a.args.Type != "" {
-		if err := a.safely(func() error { return a.attachAnswer(&s) }); err != nil {
+		if err := a.safely(func() error { return a.attachAnswer(&in) }); err != nil {
 			return err, nil
 		}
 	}
 	revived := 0
-	if s.Action.Name == flow.ActionRetry {
-		if revived, err = timers.Revive(ctx, tx, a.Store.Schema, store.TimerQueue(a.name), in.allTimers(), a.Store.Now()); err != nil {
-			return nil, fmt.Errorf("saga: revive timers of %s: %w", in.Header.Ref, err)
+	if in.Action.Name == flow.ActionRetry {
+		if revived, err = timers.Revive(ctx, tx, a.Store.Schema, store.TimerQueue(a.name), inst.allTimers(), a.Store.Now()); err != nil {
+			return nil, fmt.Errorf("saga: revive timers of %s: %w", inst.Header.Ref, err)
 		}
 		a.counts[TimersSet] += int64(revived)
 	}
-	refusal = a.keepAlive(ctx, tx, func() error { return a.apply(ctx, in, s) })
+	refusal = a.keepAlive(ctx, tx, func() error { return a.apply(ctx, inst, in) })
 	switch {
-	case ctx.Err() != nil: // a timeout is retried, not refused
+	case ctx.Err() != nil: // after a timeout, the item stays open for another attempt
 		return nil, ctx.Err()
 	case unavailable(refusal):
 		return nil, refusal
 	case refusal != nil && revived == 0:
 		return refusal, nil
-	case refusal != nil: // only timers needed the retry
-		in.state = nil // the machine may have changed it
-		if err := a.safely(func() error { return a.restore(in) }); err != nil {
+	case refusal != nil: // the definition had nothing to retry, but timers were reactivated
+		inst.state = nil // the refused reaction may have modified the state
+		if err := a.safely(func() error { return a.restore(inst) }); err != nil {
 			return nil, reactionError{err}
 		}
-		if in.state.Stuck.Reason == flow.DeadLetter {
-			in.state.Stuck = flow.Stuck{}
+		if inst.state.Stuck.Reason == flow.DeadLetter {
+			inst.state.Stuck = flow.Stuck{}
 		}
-		a.markChanged(in, 0)
-		in.history = append(in.history, a.entry("retry: its timers come again"))
-	case in.Buffered > 0: // cancelled while an input fails
+		a.markChanged(inst, 0)
+		inst.history = append(inst.history, a.entry("retry: its failed timers are reactivated"))
+	case inst.Buffered > 0: // a cancel also drops the failing input
 		return a.skipInput(ctx, tx, b)
 	}
 	return nil, a.write(ctx, tx, b)
 }
 
-// attachAnswer adds the event of a manual answer to s. Its ID is the same in every attempt.
-func (a *action) attachAnswer(s *input) (err error) {
-	s.Action.Event = &eventstore.RecordedEvent{
+// attachAnswer adds the event of a manual answer to the input. The event's ID is the same in every attempt.
+func (a *action) attachAnswer(in *input) (err error) {
+	in.Action.Event = &eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
 			ID: uuid.NewSHA1(uuid.MustParse(a.item.Plan), fmt.Appendf(nil, "item %d", *a.item.Number)), Type: a.args.Type,
-			SchemaVersion: flow.SchemaVersion(a.in.machine, a.args.Type), ContentType: eventstore.JSON.ContentType(), Data: a.args.Payload,
-			Metadata: eventstore.Metadata{Tenant: a.in.Header.Tenant, CorrelationID: a.in.Header.CorrelationID, Actor: s.Action.Actor},
+			SchemaVersion: flow.SchemaVersion(a.inst.machine, a.args.Type), ContentType: eventstore.JSON.ContentType(), Data: a.args.Payload,
+			Metadata: eventstore.Metadata{Tenant: a.inst.Header.Tenant, CorrelationID: a.inst.Header.CorrelationID, Actor: in.Action.Actor},
 		},
 		RecordedAt: a.Now.UTC(),
 	}
-	s.Payload, err = a.in.machine.Decode(*s.Action.Event)
+	in.Payload, err = a.inst.machine.Decode(*in.Action.Event)
 	return err
 }
 
-// skipInput drops the failing buffered input, for skip or after cancel. A timer that still applies stays, because
-// nothing else may wake the instance.
+// skipInput drops the failing buffered input, for a skip or after a cancel. It never drops a timer that still applies,
+// because nothing else might wake the instance.
 func (a *action) skipInput(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal, err error) {
-	in := a.in
-	first, err := a.Store.Inputs(ctx, tx, in.ID, 1)
+	inst := a.inst
+	first, err := a.Store.Inputs(ctx, tx, inst.ID, 1)
 	if err != nil || len(first) == 0 {
-		return nil, cmp.Or(err, fmt.Errorf("saga: the buffered inputs of %s are missing", in.Header.Ref))
+		return nil, cmp.Or(err, fmt.Errorf("saga: the buffered inputs of %s are missing", inst.Header.Ref))
 	}
-	s, _, _ := first[0].Decode() // an unreadable input can be skipped too
+	in, _, _ := first[0].Decode() // an unreadable input can be skipped too
 	switch skip := a.item.Action.Name == flow.ActionSkip; {
-	case skip && s.Timer != "":
-		return fmt.Errorf("what fails is timer %s, without which nothing may wake it: mend the program, or cancel", s.Timer), nil
+	case skip && in.Timer != "":
+		return fmt.Errorf("the failing input is timer %s, and nothing else might wake the instance: deploy a fix, or cancel", in.Timer), nil
 	case skip:
-		if err := a.clearFailure(in); err != nil {
+		if err := a.clearFailure(inst); err != nil {
 			return nil, err
 		}
-		in.history = append(in.history, a.entry("skip: it goes on with what was kept behind"))
-	case s.Timer != "" && !in.ended() && !in.replacedTimer(s.Timer):
-		return nil, a.writeWithout(ctx, tx, b, in, nil)
+		inst.history = append(inst.history, a.entry("skip: processing continues with the next buffered input"))
+	case in.Timer != "" && !inst.ended() && !inst.replacedTimer(in.Timer):
+		return nil, a.writeWithout(ctx, tx, b, inst, nil)
 	}
 	entry := a.entry("an input")
 	switch {
-	case s.Event != nil: // recorded as processed, so that a redelivery is ignored
-		entry.Text, entry.Event, entry.Position = s.Event.Type, s.Event.ID, s.Event.Position
-		in.Position = max(in.Position, s.Event.Position.Ordinal())
-	case s.Reply != nil:
-		entry.Step, entry.Text = s.Origin.Step, "the end of command "+s.Reply.Command.String()
-	case s.Timer != "":
-		entry.Text = "timer " + s.Timer
+	case in.Event != nil: // recorded as processed, so that a redelivery is ignored
+		entry.Text, entry.Event, entry.Position = in.Event.Type, in.Event.ID, in.Event.Position
+		inst.Position = max(inst.Position, in.Event.Position.Ordinal())
+	case in.Reply != nil:
+		entry.Step, entry.Text = in.Origin.Step, "the result of command "+in.Reply.Command.String()
+	case in.Timer != "":
+		entry.Text = "timer " + in.Timer
 	}
 	entry.Kind = "ignored"
-	entry.Text += ", which was kept for it and could not be taken, is passed by"
-	in.history = append(in.history, entry)
-	a.markChanged(in, 0)
-	return nil, a.writeWithout(ctx, tx, b, in, first)
+	entry.Text += " was skipped because processing it failed"
+	inst.history = append(inst.history, entry)
+	a.markChanged(inst, 0)
+	return nil, a.writeWithout(ctx, tx, b, inst, first)
 }

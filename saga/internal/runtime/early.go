@@ -15,65 +15,69 @@ import (
 // An event that is routed by key can overtake the start event of its instance: the start event may be blocked, or a broker
 // may deliver it later. Such an early event is stored, and the run receives it when it starts.
 
-// earlyEvents tracks reordering within one transaction. Its maps are by instance key, and hold positions.
+// earlyEvents tracks early events within one transaction. Its maps hold log positions by instance key.
 type earlyEvents struct {
-	last        map[string]int64   // of the latest stored early event
-	used        map[string][]int64 // of the early events to delete
-	activeUntil map[string]int64   // a start event before this position found an active run in log order
-	started     []*instance        // by the current event
+	last        map[string]int64   // the latest stored early event
+	used        map[string][]int64 // the early events that were delivered and must be deleted
+	activeUntil map[string]int64   // a start event before this position is a duplicate: in log order, a run was active
+	started     []*instance        // the runs that the current event started
 }
 
-// errEarlyFailed reports that a new run has failed at an early event.
+// errEarlyFailed reports that a new run failed while reacting to an early event.
 var errEarlyFailed = errors.New("saga: an early event has failed")
 
-// ExpectReordering implements [consumer.OrderSensitive]. Sorting rules out reordering within the batch.
+// ExpectReordering implements [consumer.OrderSensitive]. It sorts the batch, so that events can be early only across
+// batches.
 func (p *eventPlan) ExpectReordering() {
 	p.reordered = true
 	slices.SortStableFunc(p.events, func(a, b routedEvent) int { return a.event.Position.Compare(b.event.Position) })
 }
 
-// keysWithoutRun returns the keys for which c may be early, each with its ended run or nil.
-func (p *eventPlan) keysWithoutRun(c *routedEvent, seen map[store.Delivery]bool) map[string]*instance {
-	v := c.routeFor(p.newest) // only this version starts runs
-	if !p.reordered || v == nil {
+// keysWithoutRun returns the keys for which the event may be early. Each maps to its last run, which has ended, or to
+// nil.
+func (p *eventPlan) keysWithoutRun(routed *routedEvent, seen map[store.Delivery]bool) map[string]*instance {
+	rt := routed.routeFor(p.newest) // only this version starts runs
+	if !p.reordered || rt == nil {
 		return nil
 	}
 	keys := map[string]*instance{}
-	for _, key := range v.keys {
+	for _, key := range rt.keys {
 		last := p.latest[key]
-		if last == nil || last.ended() && !p.predatesRun(c, last, seen) && p.origins[c.cause].From != last.ID {
+		if last == nil || last.ended() && !p.predatesRun(routed, last, seen) && p.origins[routed.cause].From != last.ID {
 			keys[key] = last
 		}
 	}
 	return keys
 }
 
-// storeEarly stores c, after its delivery, for each of the keys where it has had no effect. sent is the length of p.sends
-// before the delivery.
-func (p *eventPlan) storeEarly(c *routedEvent, keys map[string]*instance, sent int) error {
+// storeEarly is called after an event's delivery. It stores the event as early for each of the keys where it had no
+// effect. sent is the length of p.sends before the delivery.
+func (p *eventPlan) storeEarly(routed *routedEvent, keys map[string]*instance, sent int) error {
 	for key, last := range keys {
-		if p.latest[key] != last || last != nil && p.acted(last, sent) {
+		if p.latest[key] != last || last != nil && p.hadEffect(last, sent) {
 			continue
 		}
-		encoded, err := store.EncodeInput(flow.Input{Event: c.event, ByKey: true}, c.event.ID.String())
+		encoded, err := store.EncodeInput(flow.Input{Event: routed.event, ByKey: true}, routed.event.ID.String())
 		if err != nil {
 			return fmt.Errorf("saga: store an early event for key %q of %q: %w", key, p.name, err)
 		}
-		p.changes.AddEarly(key, c.event.Position.Ordinal(), encoded)
+		p.changes.AddEarly(key, routed.event.Position.Ordinal(), encoded)
 	}
 	return nil
 }
 
-// acted reports whether a run that had ended has reopened, buffered an input, or added to p.sends beyond the length sent.
-func (p *eventPlan) acted(in *instance, sent int) bool {
-	return !in.ended() || len(in.buffer) > 0 || slices.ContainsFunc(p.sends[sent:], func(s store.Command) bool { return s.From == in.ID })
+// hadEffect reports whether an input reopened an ended run, was buffered by it, or made it send a command. sent is the
+// length of p.sends before the input.
+func (p *eventPlan) hadEffect(inst *instance, sent int) bool {
+	return !inst.ended() || len(inst.buffer) > 0 || slices.ContainsFunc(p.sends[sent:], func(s store.Command) bool { return s.From == inst.ID })
 }
 
-// deliverEarly gives the runs that the event at index has started the early events that follow it in the log.
+// deliverEarly delivers stored early events to the runs that the event at index started. A run receives only those that
+// follow its start event in the log.
 func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen map[store.Delivery]bool) error {
-	for _, in := range p.early.started {
-		for after := in.Began; after < p.early.last[in.Key]; {
-			page, err := p.Store.Early(ctx, tx, in.Key, after)
+	for _, inst := range p.early.started {
+		for after := inst.Began; after < p.early.last[inst.Key]; {
+			page, err := p.Store.Early(ctx, tx, inst.Key, after)
 			if err != nil {
 				return err
 			}
@@ -81,7 +85,7 @@ func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen
 				break
 			}
 			for _, stored := range page {
-				if err := p.applyEarly(ctx, in, stored, index, seen); unavailable(err) {
+				if err := p.applyEarly(ctx, inst, stored, index, seen); unavailable(err) {
 					return inputError(index, err)
 				} else if err != nil {
 					return errEarlyFailed
@@ -94,50 +98,52 @@ func (p *eventPlan) deliverEarly(ctx context.Context, tx pgx.Tx, index int, seen
 	return nil
 }
 
-// applyEarly lets a new run react to an early event. An event that the run ignores after its end stays for the next run.
+// applyEarly lets a new run react to an early event. If the run has ended and ignores the event, the event stays stored
+// for the next run.
 //
-// After a failure the event is buffered instead. The poller then retries it and makes the instance stuck, so an operator can
-// skip the event without discarding the start event.
-func (p *eventPlan) applyEarly(ctx context.Context, in *instance, stored store.Input, index int, seen map[store.Delivery]bool) error {
-	if slices.Contains(p.early.used[in.Key], stored.Number) {
+// Once an early event has failed, the batch is repeated and such events are buffered instead. The poller then retries
+// the event and marks the instance as stuck, so that an operator can skip it without discarding the start event.
+func (p *eventPlan) applyEarly(ctx context.Context, inst *instance, stored store.Input, index int, seen map[store.Delivery]bool) error {
+	if slices.Contains(p.early.used[inst.Key], stored.Number) {
 		return nil
 	}
-	active, sent := !in.ended(), len(p.sends)
+	active, sent := !inst.ended(), len(p.sends)
 	if p.bufferEarly {
-		in.buffer = append(in.buffer, stored)
+		inst.buffer = append(inst.buffer, stored)
 		p.counts[Held]++
 	} else {
 		decoded, causation, err := stored.Decode()
 		if err != nil {
 			return err
 		}
-		s := input{Input: decoded, index: index, causation: causation}
-		if err := p.safely(func() error { return p.applyOnce(ctx, in, s, seen) }); err != nil {
+		in := input{Input: decoded, index: index, causation: causation}
+		if err := p.safely(func() error { return p.applyOnce(ctx, inst, in, seen) }); err != nil {
 			return err
 		}
 	}
 	if active {
-		p.early.activeUntil[in.Key] = stored.Number
+		p.early.activeUntil[inst.Key] = stored.Number
 	}
-	if active || p.acted(in, sent) {
-		p.early.used[in.Key] = append(p.early.used[in.Key], stored.Number)
+	if active || p.hadEffect(inst, sent) {
+		p.early.used[inst.Key] = append(p.early.used[inst.Key], stored.Number)
 	}
 	return nil
 }
 
-// checkLateStart finds out whether a start event that later events have overtaken is a duplicate in log order. It must not
-// start another run merely because those events have ended the first.
-func (p *eventPlan) checkLateStart(ctx context.Context, tx pgx.Tx, c *routedEvent, seen map[store.Delivery]bool) error {
-	v, position := c.routeFor(p.newest), c.event.Position.Ordinal()
-	if v == nil || !v.starts {
+// checkLateStart handles a start event that later events have overtaken. If a run was active at its position in the
+// log, the event is a duplicate. It must not start another run merely because the later events have since ended that
+// one.
+func (p *eventPlan) checkLateStart(ctx context.Context, tx pgx.Tx, routed *routedEvent, seen map[store.Delivery]bool) error {
+	rt, position := routed.routeFor(p.newest), routed.event.Position.Ordinal()
+	if rt == nil || !rt.starts {
 		return nil
 	}
-	if last := p.latest[v.start]; last == nil || !last.ended() || position >= last.Position || seen[store.ID{Key: v.start}.Delivery(c.event.ID)] {
+	if last := p.latest[rt.startKey]; last == nil || !last.ended() || position >= last.Position || seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
 		return nil
 	}
-	active, err := p.Store.ActiveAt(ctx, tx, v.start, position)
+	active, err := p.Store.ActiveAt(ctx, tx, rt.startKey, position)
 	if active {
-		p.early.activeUntil[v.start] = max(p.early.activeUntil[v.start], position+1)
+		p.early.activeUntil[rt.startKey] = max(p.early.activeUntil[rt.startKey], position+1)
 	}
 	return err
 }

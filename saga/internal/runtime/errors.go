@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// reactionError is a failure of a definition, not of the database.
+// reactionError marks a failure of a definition, as opposed to one of the database.
 type reactionError struct{ error }
 
 func (e reactionError) Unwrap() error { return e.error }
@@ -20,7 +20,8 @@ func (e reactionError) Unwrap() error { return e.error }
 // inputError attributes a failure to the input at index.
 func inputError(index int, err error) error { return &consumer.EventError{Index: index, Err: err} }
 
-// causedByInput reports a failure of a definition or its commands, or values that the database rejects (classes 22 and 23).
+// causedByInput reports whether a definition or its commands caused err, or the database rejected their values
+// (SQLSTATE classes 22 and 23).
 func causedByInput(err error) bool {
 	if unavailable(err) {
 		return false
@@ -30,22 +31,25 @@ func causedByInput(err error) bool {
 	return reaction || input || errors.Is(err, eventstore.ErrInvalid) || pgsql.Is(err, "22", "23")
 }
 
-// unavailable reports an outage of the store or its keys, even if a definition has returned it.
+// unavailable reports whether err is an outage of the store or of the encryption keys, even if a definition returned
+// it.
 func unavailable(err error) bool {
 	return errors.Is(err, eventstore.ErrUnavailable) || errors.Is(err, personal.ErrUnavailable)
 }
 
-// databaseBusy reports a transient server error, a rollback by the server (40) or a timeout (57).
+// databaseBusy reports whether err is a transient server error, a rollback by the server (SQLSTATE class 40) or a
+// timeout (class 57).
 func databaseBusy(err error) bool {
 	return pgsql.IsTransient(err) || pgsql.Is(err, pgsql.IdleInTransaction, "40", "57")
 }
 
-// instanceError adds the instance to err, unless its message already names it.
-func instanceError(what string, ref flow.Ref, err error) error {
+// instanceError adds the operation and the instance to err, unless its message already names the instance. operation is
+// empty or ends with a space.
+func instanceError(operation string, ref flow.Ref, err error) error {
 	if text := err.Error(); strings.HasPrefix(text, "saga: ") && strings.Contains(text, ref.String()) {
 		return err
 	}
-	return fmt.Errorf("saga: %s%s: %w", what, ref, err)
+	return fmt.Errorf("saga: %s%s: %w", operation, ref, err)
 }
 
 // safely calls user code and turns a panic into an error.

@@ -7,7 +7,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// An error names its instance once.
 func TestErrorsNameTheirInstanceOnce(t *testing.T) {
 	t.Parallel()
 	ref := flow.Ref{Saga: "order", Key: "n1", Run: 1}
@@ -18,7 +17,7 @@ func TestErrorsNameTheirInstanceOnce(t *testing.T) {
 	} {
 		cause := errors.New(text)
 		if err := instanceError("begin ", ref, cause); err.Error() != want || !errors.Is(err, cause) {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("got %v, want %s", err, want)
 		}
 	}
 }

@@ -18,10 +18,10 @@ import (
 // eventApplier consumes the events of a saga or reactor.
 type eventApplier struct{ sg *Saga }
 
-// Relaxed implements [consumer.Applier]: commands leave the database.
+// Relaxed implements [consumer.Applier]. Commits must be durable, because commands have effects outside the database.
 func (eventApplier) Relaxed() bool { return false }
 
-// Plan implements [consumer.Applier]: it finds out which instances the events are about.
+// Plan implements [consumer.Applier]. It finds the instances that each event concerns.
 func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	if a.sg.reactor != nil {
 		return a.sg.planReactor(ctx, events)
@@ -43,23 +43,23 @@ func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEven
 // routedEvent is an event, or one part of a split event, with its route in each version that reads it.
 type routedEvent struct {
 	event  *eventstore.RecordedEvent // as stored
-	index  int                       // of event in the batch
-	part   int
-	cause  uuid.UUID // the command that caused it, if it may be an answer to one
+	index  int                       // the event's index in the batch
+	part   int                       // the part's index in a split event
+	cause  uuid.UUID                 // the command that caused the event, if the event may answer it
 	routes []route
 }
 
 // route lists the instances that an event concerns in one version.
 type route struct {
 	flow.EventPart
-	machine flow.Machine
-	starts  bool
-	start   string
-	keys    []string
-	answers bool
+	machine  flow.Machine
+	starts   bool     // the event is a start event
+	startKey string   // the key of the instance that it starts
+	keys     []string // the keys that it is routed to
+	answers  bool     // it may answer a command
 }
 
-// route asks each version that reads the event, and returns its parts in order.
+// route computes an event's route in each version that reads it, and returns the event's parts in order.
 func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, error) {
 	routed := []routedEvent{{event: e, index: index}}
 	read, answers := false, false
@@ -69,18 +69,18 @@ func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, er
 			return nil, err
 		}
 		for _, part := range parts {
-			v, err := sg.routeIn(m, part)
+			rt, err := sg.routeIn(m, part)
 			if err != nil {
 				return nil, err
 			}
 			for len(routed) <= part.Index {
 				routed = append(routed, routedEvent{event: e, index: index, part: len(routed)})
 			}
-			routed[part.Index].routes = append(routed[part.Index].routes, v)
-			read, answers = true, answers || v.answers
+			routed[part.Index].routes = append(routed[part.Index].routes, rt)
+			read, answers = true, answers || rt.answers
 		}
 	}
-	if answers || !read { // if unread here, a version that this process lacks may read it
+	if answers || !read { // an event that no local version reads may be an answer in a version that this process lacks
 		if id, err := uuid.Parse(e.Metadata.CausationID); err == nil {
 			for n := range routed {
 				routed[n].cause = id
@@ -91,54 +91,54 @@ func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, er
 }
 
 // routeIn finds the instances that a part concerns in one version. Only the newest starts instances.
-func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (v route, err error) {
-	v = route{EventPart: part, machine: m, answers: m.Answers(part.Event)}
+func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err error) {
+	rt = route{EventPart: part, machine: m, answers: m.Answers(part.Event)}
 	if m == sg.newest {
-		if v.start, v.starts, err = m.Starts(v.Event, v.Payload); err != nil {
-			return v, fmt.Errorf("saga: key of what %q begins: %w", sg.name, err)
+		if rt.startKey, rt.starts, err = m.Starts(rt.Event, rt.Payload); err != nil {
+			return rt, fmt.Errorf("saga: get the start key of %q: %w", sg.name, err)
 		}
-		if v.starts {
-			if err := flow.CheckKey(v.start); err != nil {
-				return v, fmt.Errorf("saga: begin an instance of %q: %w", sg.name, err)
+		if rt.starts {
+			if err := flow.CheckKey(rt.startKey); err != nil {
+				return rt, fmt.Errorf("saga: start an instance of %q: %w", sg.name, err)
 			}
 		}
 	}
-	if v.keys, err = m.Keys(v.Event, v.Payload); err != nil {
-		return v, fmt.Errorf("saga: keys of %q: %w", sg.name, err)
+	if rt.keys, err = m.Keys(rt.Event, rt.Payload); err != nil {
+		return rt, fmt.Errorf("saga: get the event keys of %q: %w", sg.name, err)
 	}
-	for _, key := range v.keys {
+	for _, key := range rt.keys {
 		if err := flow.CheckKey(key); err != nil {
-			return v, fmt.Errorf("saga: an instance of %q: %w", sg.name, err)
+			return rt, fmt.Errorf("saga: route to an instance of %q: %w", sg.name, err)
 		}
 	}
-	return v, nil
+	return rt, nil
 }
 
 // routeFor returns the route in m, or nil if m does not read the event.
-func (c *routedEvent) routeFor(m flow.Machine) *route {
-	for n := range c.routes {
-		if c.routes[n].machine == m {
-			return &c.routes[n]
+func (routed *routedEvent) routeFor(m flow.Machine) *route {
+	for n := range routed.routes {
+		if routed.routes[n].machine == m {
+			return &routed.routes[n]
 		}
 	}
 	return nil
 }
 
-// hasKey reports whether v routes the event to key. If v is nil, any version may.
-func (c *routedEvent) hasKey(v *route, key string) bool {
-	if v != nil {
-		return slices.Contains(v.keys, key)
+// hasKey reports whether the route leads to key. If the route is nil, it reports whether that of any version does.
+func (routed *routedEvent) hasKey(rt *route, key string) bool {
+	if rt != nil {
+		return slices.Contains(rt.keys, key)
 	}
-	return slices.ContainsFunc(c.routes, func(v route) bool { return slices.Contains(v.keys, key) })
+	return slices.ContainsFunc(routed.routes, func(rt route) bool { return slices.Contains(rt.keys, key) })
 }
 
-// eventPlan is one attempt at a batch of events.
+// eventPlan is one attempt to apply a batch of events.
 type eventPlan struct {
 	*txn
 	events []routedEvent
 
-	reordered   bool // events may arrive in another order than the log's
-	bufferEarly bool // an early event has failed, so new runs buffer theirs
+	reordered   bool // events may arrive out of log order
+	bufferEarly bool // an early event failed, so new runs buffer their early events
 	early       earlyEvents
 }
 
@@ -146,14 +146,14 @@ type eventPlan struct {
 func (p *eventPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
 	var keys, starts, causes []string
-	for _, c := range p.events {
-		if c.cause != uuid.Nil {
-			causes = append(causes, c.cause.String())
+	for _, routed := range p.events {
+		if routed.cause != uuid.Nil {
+			causes = append(causes, routed.cause.String())
 		}
-		for _, v := range c.routes {
-			keys = append(keys, v.keys...)
-			if v.starts {
-				starts = append(starts, v.start)
+		for _, rt := range routed.routes {
+			keys = append(keys, rt.keys...)
+			if rt.starts {
+				starts = append(starts, rt.startKey)
 			}
 		}
 	}
@@ -197,19 +197,19 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 		return err
 	}
 	for i := range p.events {
-		c := &p.events[i]
-		if err := p.checkLateStart(ctx, tx, c, seen); err != nil {
+		routed := &p.events[i]
+		if err := p.checkLateStart(ctx, tx, routed, seen); err != nil {
 			return err
 		}
-		keys, sent := p.keysWithoutRun(c, seen), len(p.sends)
-		if err := p.deliver(ctx, c, seen); err != nil {
-			return inputError(c.index, err)
+		keys, sent := p.keysWithoutRun(routed, seen), len(p.sends)
+		if err := p.deliver(ctx, routed, seen); err != nil {
+			return inputError(routed.index, err)
 		}
-		if err := p.storeEarly(c, keys, sent); err != nil {
-			return inputError(c.index, err)
+		if err := p.storeEarly(routed, keys, sent); err != nil {
+			return inputError(routed.index, err)
 		}
-		if i+1 == len(p.events) || p.events[i+1].index != c.index { // all parts of a start event come first
-			if err := p.deliverEarly(ctx, tx, c.index, seen); err != nil {
+		if i+1 == len(p.events) || p.events[i+1].index != routed.index { // deliver all parts of a start event first
+			if err := p.deliverEarly(ctx, tx, routed.index, seen); err != nil {
 				return err
 			}
 		}
@@ -217,53 +217,53 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
-// deliver gives an event once to each instance that it concerns.
-func (p *eventPlan) deliver(ctx context.Context, c *routedEvent, seen map[store.Delivery]bool) error {
+// deliver delivers an event once to each instance that it concerns.
+func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[store.Delivery]bool) error {
 	t := p.txn
-	s := input{Input: flow.Input{Event: c.event, Stored: c.event}, index: c.index, causation: c.event.ID.String()}
+	in := input{Input: flow.Input{Event: routed.event, Stored: routed.event}, index: routed.index, causation: routed.event.ID.String()}
 	delivered := map[*instance]bool{}
-	deliver := func(in *instance, v *route, s input) error {
-		if delivered[in] || seen[in.ID.Delivery(c.event.ID)] {
+	deliver := func(inst *instance, rt *route, in input) error {
+		if delivered[inst] || seen[inst.ID.Delivery(routed.event.ID)] {
 			return nil
 		}
-		delivered[in] = true
-		if v != nil {
-			s.Event, s.Payload = v.Event, v.Payload
+		delivered[inst] = true
+		if rt != nil {
+			in.Event, in.Payload = rt.Event, rt.Payload
 		}
-		if o := t.origins[c.cause]; v != nil && v.Split && o.From == in.ID && t.buffers(in) {
-			s.Origin = o.Origin // a later part may be an answer
+		if o := t.origins[routed.cause]; rt != nil && rt.Split && o.From == inst.ID && t.mustBuffer(inst) {
+			in.Origin = o.Origin // a later part may be an answer
 		}
-		return t.react(ctx, in, s)
+		return t.react(ctx, inst, in)
 	}
-	if o, ok := t.origins[c.cause]; ok {
-		if in := t.instances[o.From]; in != nil {
-			if v := c.routeFor(in.machine); v != nil && v.answers || in.machine == nil {
-				s := s
-				s.Origin, s.ByKey = o.Origin, c.hasKey(v, in.Key)
-				if err := deliver(in, v, s); err != nil {
+	if o, ok := t.origins[routed.cause]; ok {
+		if inst := t.instances[o.From]; inst != nil {
+			if rt := routed.routeFor(inst.machine); rt != nil && rt.answers || inst.machine == nil {
+				in := in
+				in.Origin, in.ByKey = o.Origin, routed.hasKey(rt, inst.Key)
+				if err := deliver(inst, rt, in); err != nil {
 					return err
 				}
 			}
 		}
 	}
-	for n := range c.routes {
-		v := &c.routes[n]
-		if v.starts {
-			if seen[store.ID{Key: v.start}.Delivery(c.event.ID)] {
-				continue // it began a run, or was noted by one
+	for n := range routed.routes {
+		rt := &routed.routes[n]
+		if rt.starts {
+			if seen[store.ID{Key: rt.startKey}.Delivery(routed.event.ID)] {
+				continue // a duplicate: it already started a run, or a run recorded it
 			}
-			if err := p.start(ctx, c, v, s, deliver, delivered); err != nil {
+			if err := p.start(ctx, routed, rt, in, deliver, delivered); err != nil {
 				return err
 			}
 		}
-		for _, key := range v.keys {
-			in := t.latest[key]
-			if in == nil || in.machine != nil && in.machine != v.machine || p.predatesRun(c, in, seen) {
+		for _, key := range rt.keys {
+			inst := t.latest[key]
+			if inst == nil || inst.machine != nil && inst.machine != rt.machine || p.predatesRun(routed, inst, seen) {
 				continue
 			}
-			s := s
-			s.ByKey = true
-			if err := deliver(in, v, s); err != nil {
+			in := in
+			in.ByKey = true
+			if err := deliver(inst, rt, in); err != nil {
 				return err
 			}
 		}
@@ -271,64 +271,65 @@ func (p *eventPlan) deliver(ctx context.Context, c *routedEvent, seen map[store.
 	return nil
 }
 
-// predatesRun reports whether an earlier run saw or caused the event, or it precedes the run's start. Such events
-// arrive after a checkpoint reset or a redelivery.
-func (p *eventPlan) predatesRun(c *routedEvent, in *instance, seen map[store.Delivery]bool) bool {
-	if o, ok := p.origins[c.cause]; ok && o.From.Key == in.Key && o.From.Run != in.Run {
+// predatesRun reports whether an event belongs to the time before a run: an earlier run saw or caused it, or it
+// precedes the run's start event. Such events arrive after a checkpoint reset or a redelivery.
+func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[store.Delivery]bool) bool {
+	if o, ok := p.origins[routed.cause]; ok && o.From.Key == inst.Key && o.From.Run != inst.Run {
 		return true
 	}
-	if c.part > 0 && in.New && in.Header.StartedBy == c.event.ID { // an earlier part started it
+	if routed.part > 0 && inst.New && inst.Header.StartedBy == routed.event.ID { // an earlier part of this event started the run
 		return false
 	}
-	return c.event.Position.Ordinal() <= in.Began || seen[store.ID{Key: in.Key}.Delivery(c.event.ID)]
+	return routed.event.Position.Ordinal() <= inst.Began || seen[store.ID{Key: inst.Key}.Delivery(routed.event.ID)]
 }
 
 // start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
-func (p *eventPlan) start(ctx context.Context, c *routedEvent, v *route, s input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
+func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
 	t := p.txn
-	last := t.latest[v.start]
+	last := t.latest[rt.startKey]
 	switch {
-	case last != nil && (!last.ended() || c.event.Position.Ordinal() < p.early.activeUntil[v.start]):
-		own := v
-		if last.machine != nil && last.machine != v.machine {
-			if own = c.routeFor(last.machine); own == nil {
-				return nil // its version does not read it
+	case last != nil && (!last.ended() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
+		own := rt
+		if last.machine != nil && last.machine != rt.machine {
+			if own = routed.routeFor(last.machine); own == nil {
+				return nil // the run's version does not read the event
 			}
 		}
-		return deliver(last, own, s)
-	case s.Event.Position.Ordinal() <= t.Cleaned:
+		return deliver(last, own, in)
+	case in.Event.Position.Ordinal() <= t.Cleaned:
 		t.counts[Ignored]++
 		return nil
 	}
-	s.Event, s.Payload = v.Event, v.Payload
-	if err := t.startRun(ctx, v.machine, v.start, s); err != nil {
+	in.Event, in.Payload = rt.Event, rt.Payload
+	if err := t.startRun(ctx, rt.machine, rt.startKey, in); err != nil {
 		return err
 	}
-	delivered[t.latest[v.start]] = true
-	p.early.started = append(p.early.started, t.latest[v.start])
+	delivered[t.latest[rt.startKey]] = true
+	p.early.started = append(p.early.started, t.latest[rt.startKey])
 	return nil
 }
 
-// duplicates finds the events that instances have already processed. Only those up to an instance's position can be.
+// duplicates finds the events that instances have already processed. Only an event at or before an instance's position
+// can be a duplicate.
 func (p *eventPlan) duplicates(ctx context.Context, tx pgx.Tx) (map[store.Delivery]bool, error) {
 	t := p.txn
 	var suspects []store.Delivery
-	suspect := func(in *instance, e *eventstore.RecordedEvent) {
-		if in != nil && e.Position.Ordinal() <= in.Position {
-			suspects = append(suspects, in.ID.Delivery(e.ID))
+	suspect := func(inst *instance, e *eventstore.RecordedEvent) {
+		if inst != nil && e.Position.Ordinal() <= inst.Position {
+			suspects = append(suspects, inst.ID.Delivery(e.ID))
 		}
 	}
-	for _, c := range p.events {
-		if o, ok := t.origins[c.cause]; ok {
-			suspect(t.instances[o.From], c.event)
+	for _, routed := range p.events {
+		if o, ok := t.origins[routed.cause]; ok {
+			suspect(t.instances[o.From], routed.event)
 		}
-		for _, v := range c.routes {
-			if last := t.latest[v.start]; v.starts && last != nil && c.event.Position.Ordinal() <= last.Position {
-				suspects = append(suspects, last.ID.Delivery(c.event.ID), store.ID{Key: v.start}.Delivery(c.event.ID))
+		for _, rt := range routed.routes {
+			if last := t.latest[rt.startKey]; rt.starts && last != nil && routed.event.Position.Ordinal() <= last.Position {
+				suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: rt.startKey}.Delivery(routed.event.ID))
 			}
-			for _, key := range v.keys {
-				if last := t.latest[key]; last != nil && c.event.Position.Ordinal() <= last.Position {
-					suspects = append(suspects, last.ID.Delivery(c.event.ID), store.ID{Key: key}.Delivery(c.event.ID))
+			for _, key := range rt.keys {
+				if last := t.latest[key]; last != nil && routed.event.Position.Ordinal() <= last.Position {
+					suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: key}.Delivery(routed.event.ID))
 				}
 			}
 		}

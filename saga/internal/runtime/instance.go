@@ -17,18 +17,18 @@ import (
 // instance is a locked instance and its pending changes.
 type instance struct {
 	store.Row
-	machine flow.Machine   // nil: this process lacks its version
-	state   *flow.Instance // restored on first use
+	machine flow.Machine   // nil if this process lacks the instance's version
+	state   *flow.Instance // decoded on first use
 
 	changed   bool
-	last      int // index of the input that changed it last
+	lastInput int // the batch index of the last input that changed it
 	history   []flow.Entry
-	timers    map[string]*pendingTimer // a nil timer is cancelled
+	timers    map[string]*pendingTimer // by name; a nil entry cancels the timer
 	cancelAll bool
 	buffer    []store.Input
 }
 
-// input is an event, reply, timer or action on its way to an instance.
+// input is an event, reply, timer or action to be delivered to an instance.
 type input struct {
 	flow.Input
 	index     int    // within the batch
@@ -47,19 +47,19 @@ type pendingTimer struct {
 }
 
 // restore decodes the state on first use.
-func (sg *Saga) restore(in *instance) error {
-	if in.state != nil {
+func (sg *Saga) restore(inst *instance) error {
+	if inst.state != nil {
 		return nil
 	}
-	state := in.Header
-	if err := in.checkOwner(in.Data); err != nil {
+	state := inst.Header
+	if err := inst.checkOwner(inst.Data); err != nil {
 		return err
 	}
-	if err := in.machine.Restore(&state, in.Data, in.ContentType, in.Progress); err != nil {
+	if err := inst.machine.Restore(&state, inst.Data, inst.ContentType, inst.Progress); err != nil {
 		return instanceError("restore ", state.Ref, err)
 	}
 	if delayed, ok := state.Data.(flow.DelayedCommand); ok {
-		if err := in.checkOwner(delayed.CommandData()); err != nil {
+		if err := inst.checkOwner(delayed.CommandData()); err != nil {
 			return err
 		}
 	}
@@ -69,170 +69,172 @@ func (sg *Saga) restore(in *instance) error {
 	if state.Doubt != nil && !sg.warnedOfField.Swap(true) {
 		sg.log.Warn("saga: an unknown field of a stored state is treated as removed", "detail", state.Doubt)
 	}
-	in.state = &state
+	inst.state = &state
 	return nil
 }
 
-// ended includes an end in this transaction.
-func (in *instance) ended() bool {
-	if in.state != nil {
-		return in.state.State.Over()
+// ended reports whether the instance has ended, possibly in this transaction.
+func (inst *instance) ended() bool {
+	if inst.state != nil {
+		return inst.state.State.Over()
 	}
-	return in.Ended
+	return inst.Ended
 }
 
 // replacedTimer reports whether this transaction has cancelled or set the timer.
-func (in *instance) replacedTimer(timer string) bool {
-	_, touched := in.timers[timer]
-	return touched || in.cancelAll
+func (inst *instance) replacedTimer(timer string) bool {
+	_, touched := inst.timers[timer]
+	return touched || inst.cancelAll
 }
 
 // inputFails reports whether the instance is stuck at its first buffered input.
-func (in *instance) inputFails() bool { return in.Header.Stuck.Cause.Code == flow.InputFailed }
+func (inst *instance) inputFails() bool { return inst.Header.Stuck.Cause.Code == flow.InputFailed }
 
 // startRun creates the next run of a key.
-func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, s input) error {
-	in := &instance{machine: m, Row: store.Row{New: true, Began: s.Event.Position.Ordinal()}}
+func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input) error {
+	inst := &instance{machine: m, Row: store.Row{New: true, Began: in.Event.Position.Ordinal()}}
 	run := t.Runs + 1
 	if last := t.latest[key]; last != nil {
-		run, in.Position = max(run, last.Run+1), last.Position // no run has seen a later event
+		run, inst.Position = max(run, last.Run+1), last.Position // no earlier run has seen an event after this position
 	}
-	in.ID = store.ID{Key: key, Run: run}
+	inst.ID = store.ID{Key: key, Run: run}
 	ref := flow.Ref{Saga: t.name, Key: key, Run: run}
-	s.Now = t.Now
-	ctx, span := t.startSpan(ctx, in, &s)
+	in.Now = t.Now
+	ctx, span := t.startSpan(ctx, inst, &in)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
-		in.state, fx, err = m.Begin(ctx, t.sender, ref, s.Input)
+		inst.state, fx, err = m.Begin(ctx, t.sender, ref, in.Input)
 		return err
 	})
 	defer span.End(&err)
 	if err != nil {
 		return instanceError("begin ", ref, err)
 	}
-	in.state.Ref, in.state.Version, in.state.StartedBy, in.state.Tenant = ref, m.Version(), s.StoredEvent().ID, s.Event.Metadata.Tenant
-	in.state.CorrelationID = cmp.Or(s.Event.Metadata.CorrelationID, s.StoredEvent().ID.String())
-	if in.state.StartedAt.IsZero() {
-		in.state.StartedAt = t.Now
+	inst.state.Ref, inst.state.Version, inst.state.StartedBy, inst.state.Tenant = ref, m.Version(), in.StoredEvent().ID, in.Event.Metadata.Tenant
+	inst.state.CorrelationID = cmp.Or(in.Event.Metadata.CorrelationID, in.StoredEvent().ID.String())
+	if inst.state.StartedAt.IsZero() {
+		inst.state.StartedAt = t.Now
 	}
-	in.Header = *in.state
-	t.instances[in.ID], t.latest[key] = in, in
+	inst.Header = *inst.state
+	t.instances[inst.ID], t.latest[key] = inst, inst
 	t.counts[Started]++
-	t.record(in, s, fx)
-	t.describeSpan(span, in, s, fx)
+	t.record(inst, in, fx)
+	t.describeSpan(span, inst, in, fx)
 	return nil
 }
 
 // react applies an input, or buffers it if the instance cannot process it now.
-func (t *txn) react(ctx context.Context, in *instance, s input) error {
-	if !t.buffers(in) {
-		return t.apply(ctx, in, s)
+func (t *txn) react(ctx context.Context, inst *instance, in input) error {
+	if !t.mustBuffer(inst) {
+		return t.apply(ctx, inst, in)
 	}
-	if s.Event = s.StoredEvent(); s.Event != nil && len(in.buffer) > 0 && in.last == s.index {
+	if in.Event = in.StoredEvent(); in.Event != nil && len(inst.buffer) > 0 && inst.lastInput == in.index {
 		return nil // the whole event was buffered for an earlier part
 	}
-	encoded, err := store.EncodeInput(s.Input, s.causation)
+	encoded, err := store.EncodeInput(in.Input, in.causation)
 	if err != nil {
-		return fmt.Errorf("saga: buffer an input of %s: %w", in.Header.Ref, err)
+		return fmt.Errorf("saga: buffer an input of %s: %w", inst.Header.Ref, err)
 	}
-	in.buffer = append(in.buffer, encoded)
-	t.markChanged(in, s.index)
+	inst.buffer = append(inst.buffer, encoded)
+	t.markChanged(inst, in.index)
 	t.counts[Held]++
 	return nil
 }
 
-func (t *txn) buffers(in *instance) bool {
-	return in.machine == nil || in.PausedAt != nil || in.Buffered > 0 || t.mismatched(in)
+// mustBuffer reports whether the instance cannot process inputs now.
+func (t *txn) mustBuffer(inst *instance) bool {
+	return inst.machine == nil || inst.PausedAt != nil || inst.Buffered > 0 || t.mismatched(inst)
 }
 
-// mismatched reports a definition that was changed under the instance's version, or cannot read its state. The inputs
-// are then buffered until the poller of a process with a matching definition retries them.
-// An instance that has reacted in this transaction is not mismatched.
-func (t *txn) mismatched(in *instance) bool {
-	if in.changed {
-		return len(in.buffer) > 0
+// mismatched reports whether the instance's definition was changed without a new version, or cannot read the instance's
+// state. Its inputs are then buffered until the poller of a process with a matching definition retries them. An
+// instance that has reacted in this transaction is not mismatched.
+func (t *txn) mismatched(inst *instance) bool {
+	if inst.changed {
+		return len(inst.buffer) > 0
 	}
-	if err := t.safely(func() error { return t.restore(in) }); err != nil {
+	if err := t.safely(func() error { return t.restore(inst) }); err != nil {
 		return errors.Is(err, flow.ErrState) && !errors.Is(err, personal.ErrUnavailable)
 	}
-	m, ok := in.machine.(interface{ Mismatch(*flow.Instance) error })
-	return ok && m.Mismatch(in.state) != nil
+	m, ok := inst.machine.(interface{ Mismatch(*flow.Instance) error })
+	return ok && m.Mismatch(inst.state) != nil
 }
 
 // apply runs the reaction to an input.
-func (t *txn) apply(ctx context.Context, in *instance, s input) error {
-	s.Now = t.Now
-	ctx, span := t.startSpan(ctx, in, &s)
+func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
+	in.Now = t.Now
+	ctx, span := t.startSpan(ctx, inst, &in)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
-		if err = t.restore(in); err != nil {
+		if err = t.restore(inst); err != nil {
 			return err
 		}
-		if in.state.Stuck.Reason == flow.HandlerMissing {
-			in.state.Stuck = flow.Stuck{}
+		if inst.state.Stuck.Reason == flow.HandlerMissing {
+			inst.state.Stuck = flow.Stuck{}
 		}
-		fx, err = in.machine.React(ctx, t.sender, in.state, s.Input)
+		fx, err = inst.machine.React(ctx, t.sender, inst.state, in.Input)
 		return err
 	})
 	defer span.End(&err)
 	if err != nil {
-		return instanceError("", in.Header.Ref, err)
+		return instanceError("", inst.Header.Ref, err)
 	}
-	t.record(in, s, fx)
-	t.describeSpan(span, in, s, fx)
+	t.record(inst, in, fx)
+	t.describeSpan(span, inst, in, fx)
 	return nil
 }
 
 // record adds the effects of a reaction to the transaction.
-func (t *txn) record(in *instance, s input, fx flow.Effects) {
-	t.warnOfCopies(s.Payload, in.state.Data, fx.Commands)
+func (t *txn) record(inst *instance, in input, fx flow.Effects) {
+	t.warnOfCopies(in.Payload, inst.state.Data, fx.Commands)
 	t.counts[Reactions]++
 	t.counts[Ignored] += int64(fx.Ignored)
-	if e := s.StoredEvent(); e != nil {
+	if e := in.StoredEvent(); e != nil {
 		for n := range fx.History {
-			if fx.History[n].Event == s.Event.ID {
+			if fx.History[n].Event == in.Event.ID {
 				fx.History[n].Event = e.ID
 			}
 		}
-		in.Position = max(in.Position, e.Position.Ordinal())
-		fx.History = withEvent(fx.History, e, in.Ended)
+		inst.Position = max(inst.Position, e.Position.Ordinal())
+		fx.History = withEvent(fx.History, e, inst.Ended)
 	}
-	if in.Ended && in.state.State.Over() && len(fx.History)+len(fx.Commands)+len(fx.Timers)+len(fx.Closed) == 0 {
+	if inst.Ended && inst.state.State.Over() && len(fx.History)+len(fx.Commands)+len(fx.Timers)+len(fx.Closed) == 0 {
 		return
 	}
-	t.markChanged(in, s.index)
-	in.history = append(in.history, fx.History...)
+	t.markChanged(inst, in.index)
+	inst.history = append(inst.history, fx.History...)
 	for _, c := range fx.Commands {
 		meta := eventstore.Metadata{
-			Tenant: in.Header.Tenant, CorrelationID: in.Header.CorrelationID, CausationID: s.causation, Actor: actorOf(t.name), Headers: s.trace,
+			Tenant: inst.Header.Tenant, CorrelationID: inst.Header.CorrelationID, CausationID: in.causation, Actor: actorOf(t.name), Headers: in.trace,
 		}
 		if meta.CausationID == "" {
-			if meta.CausationID = in.Header.StartedBy.String(); c.Undoes != uuid.Nil {
+			if meta.CausationID = inst.Header.StartedBy.String(); c.Undoes != uuid.Nil {
 				meta.CausationID = c.Undoes.String()
 			}
 		}
-		t.sends = append(t.sends, store.Command{Command: c, From: in.ID, Metadata: meta})
+		t.sends = append(t.sends, store.Command{Command: c, From: inst.ID, Metadata: meta})
 	}
 	for _, id := range fx.Closed {
 		t.changes.Close(id)
 	}
-	if in.timers == nil && len(fx.Timers)+len(fx.Cancel) > 0 {
-		in.timers = map[string]*pendingTimer{}
+	if inst.timers == nil && len(fx.Timers)+len(fx.Cancel) > 0 {
+		inst.timers = map[string]*pendingTimer{}
 	}
 	if fx.CancelAll {
-		in.cancelAll = true
-		clear(in.timers)
+		inst.cancelAll = true
+		clear(inst.timers)
 	}
 	for _, name := range fx.Cancel {
-		in.timers[name] = nil
+		inst.timers[name] = nil
 	}
 	for _, timer := range fx.Timers {
-		in.timers[timer.Name] = &pendingTimer{timer, s.trace}
+		inst.timers[timer.Name] = &pendingTimer{timer, in.trace}
 	}
 }
 
-// withEvent makes sure that the history names e, so that a duplicate is detected. Events ignored after the end leave no entry.
-func withEvent(entries []flow.Entry, e *eventstore.RecordedEvent, over bool) []flow.Entry {
+// withEvent returns history entries of which one names e, so that a duplicate of e can be detected. An event that is
+// ignored after the instance has ended leaves no entry.
+func withEvent(entries []flow.Entry, e *eventstore.RecordedEvent, ended bool) []flow.Entry {
 	for _, entry := range entries {
 		if entry.Event == e.ID {
 			return entries
@@ -242,19 +244,19 @@ func withEvent(entries []flow.Entry, e *eventstore.RecordedEvent, over bool) []f
 		entries[0].Event, entries[0].Position = e.ID, e.Position
 		return entries
 	}
-	if over {
+	if ended {
 		return nil
 	}
 	return []flow.Entry{{Kind: "ignored", Text: e.Type, Event: e.ID, Position: e.Position}}
 }
 
-func (t *txn) markChanged(in *instance, index int) {
-	if !in.changed {
-		in.changed = true
-		t.changed = append(t.changed, in)
+func (t *txn) markChanged(inst *instance, index int) {
+	if !inst.changed {
+		inst.changed = true
+		t.changed = append(t.changed, inst)
 	}
-	in.last = index
+	inst.lastInput = index
 }
 
-// actorOf is the actor of a saga's commands.
+// actorOf returns the actor that a saga's commands carry in their metadata.
 func actorOf(saga string) string { return "saga:" + saga }

@@ -38,19 +38,19 @@ func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, id store.ID, state
 	return err
 }
 
-// checkOwner refuses data that was encrypted for another instance.
-func (in *instance) checkOwner(data []byte) error {
+// checkOwner returns an error if data was encrypted for another instance.
+func (inst *instance) checkOwner(data []byte) error {
 	if !personal.IsEnvelope(data) {
 		return nil
 	}
-	if err := personal.CheckOwner(data, in.Owner(in.Header.Ref.Saga)); err != nil {
-		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, in.Header.Ref, err)
+	if err := personal.CheckOwner(data, inst.Owner(inst.Header.Ref.Saga)); err != nil {
+		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, inst.Header.Ref, err)
 	}
 	return nil
 }
 
-// warnOfCopies logs the first personal value that the saga stores in an untagged field. The match may be a coincidence,
-// so the saga continues. Erasures name the saga from then on.
+// warnOfCopies logs the first personal value that the saga copies to a field without the personal tag. The match may be
+// a coincidence, so the saga continues. From then on, erasures report that the saga may hold copies.
 func (sg *Saga) warnOfCopies(event, state any, commands []flow.Command) {
 	if !personal.AnyOpen() || sg.warnedOfCopy.Load() {
 		return
@@ -61,7 +61,8 @@ func (sg *Saga) warnOfCopies(event, state any, commands []flow.Command) {
 	}
 }
 
-// recordCopy stores the mark for erasures. After an outage, the next reaction with a copy tries again.
+// recordCopy stores the mark by which erasures know that the saga may hold copies. If the database is unavailable, the
+// next reaction that makes a copy tries again.
 func (sg *Saga) recordCopy() {
 	pool := sg.pool.Load()
 	if pool == nil {
@@ -70,7 +71,7 @@ func (sg *Saga) recordCopy() {
 	ctx, cancel := pool.Latency.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := shapecheck.MarkCopies(ctx, pool.Background, sg.Store.Schema, store.EventsConsumer(sg.name)); err != nil {
-		sg.log.Warn("saga: recording the copy for erasures failed", "error", err.Error())
+		sg.log.Warn("saga: recording the copied personal value failed; erasures may not report this saga", "error", err.Error())
 		sg.warnedOfCopy.Store(!service.Unavailable(err))
 	}
 }

@@ -35,9 +35,9 @@ type poller struct {
 
 	mu         sync.Mutex
 	status     store.Status
-	unreadable int       // instances with inputs whose state this process cannot read
-	err        error     // of the last poll
-	since      time.Time // when polls began or ceased to fail
+	unreadable int       // the number of instances with buffered inputs whose state this process cannot read
+	err        error     // the error of the last poll
+	since      time.Time // when polls last started failing or recovered
 }
 
 func (p *poller) wakeUp() {
@@ -54,14 +54,15 @@ func (p *poller) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		p.report(err)
+		p.recordResult(err)
 		if !more || err != nil {
 			backoff.SleepOrWake(ctx, p.cfg.Poll, p.wake)
 		}
 	}
 }
 
-func (p *poller) report(err error) {
+// recordResult stores the result of a poll for the health report, and logs when polling fails or recovers.
+func (p *poller) recordResult(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if (err == nil) != (p.err == nil) {
@@ -74,7 +75,7 @@ func (p *poller) report(err error) {
 	}
 	p.err, p.unreadable = err, 0
 	for _, f := range p.failures {
-		if f.state {
+		if f.stateUnreadable {
 			p.unreadable++
 		}
 	}
@@ -93,7 +94,7 @@ func (p *poller) poll(ctx context.Context) (more bool, err error) {
 	if len(status.Buffered) < limit { // the list is complete
 		maps.DeleteFunc(p.failures, func(id store.ID, _ inputFailure) bool { return !slices.Contains(status.Buffered, id) })
 	}
-	var rejected error // a healthy database rejected one instance; the others go on
+	var rejected error // the database rejected one instance's writes; the other instances continue
 	for _, id := range status.Buffered {
 		drained, err := p.drain(ctx, id)
 		if _, server := errors.AsType[*pgconn.PgError](err); err != nil && (!server || databaseBusy(err)) {
@@ -108,8 +109,9 @@ func (p *poller) poll(ctx context.Context) (more bool, err error) {
 	return more || due, errors.Join(rejected, err)
 }
 
-// transact is [txn.run] within Config.Timeout. A definition that ignores the timeout loses its connection, and is awaited
-// until ctx ends. After that f may still run, so the caller must not read what f writes.
+// transact calls [txn.run] with a timeout of Config.Timeout. If a definition ignores the timeout, its connection is
+// closed, and transact waits for it until ctx ends. After that, f may still be running, so the caller must not read the
+// data that f writes.
 func (p *poller) transact(ctx context.Context, t *txn, first *pgx.Batch, f txFunc) error {
 	result := make(chan error, 1)
 	err := p.guard.Call(ctx, p.name, p.cfg.Timeout, func(ctx context.Context) error {

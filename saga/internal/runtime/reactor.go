@@ -17,14 +17,15 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// reactorPlan is one attempt at a batch of a reactor's events.
+// reactorPlan is one attempt to apply a batch of a reactor's events.
 type reactorPlan struct {
 	*txn
-	all    []store.Command
-	unsent map[uuid.UUID]bool
-	marked bool // a command has personal values, and can be stored only after Apply has encrypted them
+	commands    []store.Command
+	unsent      map[uuid.UUID]bool // the commands that had no row before this attempt
+	hasPersonal bool               // a command has personal values, and can be stored only after Apply has encrypted them
 }
 
+// planReactor runs the reactor on each event, outside the transaction, and collects its commands.
 func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	p := &reactorPlan{txn: sg.newTxn()}
 	hooks := instrument.From(ctx)
@@ -44,7 +45,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 				}
 				sg.warnOfCopies(part.Payload, nil, made)
 				for _, c := range made {
-					if part.Split { // numbered as before the split, so that a redelivery does not repeat them
+					if part.Split { // number the commands across all parts, as before the split, so that a redelivery does not repeat them
 						c.ID, c.Intent = flow.ReactorCommandID(sg.name, e.ID, len(commands)), len(commands)+1
 					}
 					commands = append(commands, c)
@@ -61,29 +62,30 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 			Headers: hooks.Headers(ctx),
 		}
 		for _, c := range commands {
-			p.marked = p.marked || personal.IsMarked(c.Data)
-			p.all = append(p.all, store.Command{Command: c, From: store.ID{Key: e.ID.String()}, Metadata: meta, Position: e.Position.Ordinal()})
+			p.hasPersonal = p.hasPersonal || personal.IsMarked(c.Data)
+			p.commands = append(p.commands, store.Command{Command: c, From: store.ID{Key: e.ID.String()}, Metadata: meta, Position: e.Position.Ordinal()})
 		}
 	}
 	return p, nil
 }
 
-// Load implements [consumer.Plan]. A command whose row exists was sent before.
+// Load implements [consumer.Plan]. It inserts a row for each command. If the row already exists, the command was sent
+// before.
 func (p *reactorPlan) Load(b *pgx.Batch) {
 	p.txn, p.unsent = p.newTxn(), map[uuid.UUID]bool{}
-	if !p.marked {
+	if !p.hasPersonal {
 		p.insert(b)
 	}
 }
 
 func (p *reactorPlan) insert(b *pgx.Batch) {
-	p.Store.InsertOnce(b, p.all, func(id uuid.UUID) { p.unsent[id] = true })
+	p.Store.InsertOnce(b, p.commands, func(id uuid.UUID) { p.unsent[id] = true })
 }
 
 // Apply implements [consumer.Plan].
 func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
-	if p.marked {
-		if err := p.seal(ctx, tx, p.all); err != nil {
+	if p.hasPersonal {
+		if err := p.seal(ctx, tx, p.commands); err != nil {
 			return err
 		}
 		var b pgx.Batch
@@ -93,7 +95,7 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error 
 		}
 	}
 	t := p.txn
-	for _, s := range p.all {
+	for _, s := range p.commands {
 		if p.unsent[s.ID] {
 			delete(p.unsent, s.ID)
 			t.sends = append(t.sends, s)
@@ -106,8 +108,9 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error 
 	return t.enqueue(ctx, tx)
 }
 
-// reactorCommandFailed makes the reply to a failed command a dead letter. A redrive sends the command again under a new
-// ID, because the dispatcher has stored the failure under the old one.
+// reactorCommandFailed handles the reply to a reactor's failed command. At first it returns an error, which makes the
+// reply a dead letter. When that is redriven, it sends the command again under a new ID, because the dispatcher has
+// stored the failure under the old one.
 func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origin, r flow.Reply, e *eventstore.RecordedEvent) error {
 	c := flow.Command{ID: o.ID, Direction: flow.Do, Intent: o.Intent}
 	if err := t.Store.Reload(ctx, tx, &c); err != nil {
@@ -130,7 +133,8 @@ func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origi
 // failedCommandError is the final failure of a reactor's command.
 type failedCommandError struct{ error }
 
-// classifyReply parks a failed command at once, because retrying its reply changes nothing.
+// classifyReply treats a failed command as permanent, so that it is parked at once. Retrying its reply would change
+// nothing.
 func (sg *Saga) classifyReply(err error) eventstore.FailureKind {
 	if _, failed := errors.AsType[failedCommandError](err); failed {
 		return eventstore.Permanent

@@ -22,13 +22,14 @@ type replyApplier struct {
 // Relaxed implements [consumer.Applier].
 func (replyApplier) Relaxed() bool { return false }
 
+// After pauseAfterReplies consecutive replies that advanced no instance, the consumer waits replyPause between batches.
 const (
 	pauseAfterReplies = 32
 	replyPause        = 20 * time.Millisecond
 )
 
-// Pause implements [consumer.Pauser]. Where events answer the steps, replies only confirm them. Fewer transactions for
-// such replies leave the instances' locks to the events.
+// Pause implements [consumer.Pauser]. In a saga whose steps are answered by events, replies only confirm the commands.
+// Collecting such replies into fewer transactions reduces contention with the events for the instances' locks.
 func (a replyApplier) Pause() time.Duration {
 	if a.sg.quietReplies.Load() < pauseAfterReplies {
 		return 0
@@ -54,7 +55,7 @@ func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent)
 	return p, nil
 }
 
-// replyPlan is one attempt at a batch of replies.
+// replyPlan is one attempt to apply a batch of replies.
 type replyPlan struct {
 	*txn
 	events  []eventstore.RecordedEvent
@@ -78,7 +79,7 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	for i := range p.replies {
 		r := &p.replies[i]
 		o, sent := t.origins[r.Command]
-		if !sent || o.State == string(r.State) { // removed with its instance, or a duplicate
+		if !sent || o.State == string(r.State) { // the command was cleaned up with its instance, or the reply is a duplicate
 			t.counts[Ignored]++
 			continue
 		}
@@ -90,12 +91,12 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 				return inputError(i, err)
 			}
 		}
-		in := t.instances[o.From]
-		if in == nil { // of a reactor
+		inst := t.instances[o.From]
+		if inst == nil { // a reactor has no instances
 			continue
 		}
-		s := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String(), message: &p.events[i]}
-		if err := t.react(ctx, in, s); err != nil {
+		in := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String(), message: &p.events[i]}
+		if err := t.react(ctx, inst, in); err != nil {
 			return inputError(i, err)
 		}
 	}
@@ -109,7 +110,7 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 // Committed implements [consumer.Committed].
 func (p *replyPlan) Committed() {
 	p.txn.Committed()
-	if len(p.sends) > 0 || slices.ContainsFunc(p.changed, func(in *instance) bool { return len(in.history) > 0 }) {
+	if len(p.sends) > 0 || slices.ContainsFunc(p.changed, func(inst *instance) bool { return len(inst.history) > 0 }) {
 		p.quietReplies.Store(0)
 	} else {
 		p.quietReplies.Add(int64(len(p.replies)))

@@ -26,7 +26,7 @@ func TestRepliesPauseOnlyWhileTheyAdvanceNothing(t *testing.T) {
 		p.changed, p.sends = []*instance{{history: make([]flow.Entry, batch.entries)}}, make([]store.Command, batch.sends)
 		p.Committed()
 		if got := (replyApplier{sg: sg}).Pause(); got != batch.want {
-			t.Errorf("batch %d: pause of %v, want %v", i, got, batch.want)
+			t.Errorf("batch %d: got a pause of %v, want %v", i, got, batch.want)
 		}
 	}
 }

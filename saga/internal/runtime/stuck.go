@@ -12,25 +12,25 @@ import (
 // stuckLines limits the log lines per second about stuck instances.
 const stuckLines = 10
 
-// stuckChange is an instance that became stuck, or stuck for another reason.
+// stuckChange records that an instance became stuck, or that its stuck reason or step changed.
 type stuckChange struct {
 	store.ID
 	reason, step string
 }
 
-// noteStuck remembers a change of the stuck state for the log.
-func (t *txn) noteStuck(in *instance, to flow.Stuck) {
-	if was := in.Header.Stuck; to.Reason != "" && (in.New || was.Reason != to.Reason || was.Step != to.Step) {
-		t.stuck = append(t.stuck, stuckChange{in.ID, to.Reason, to.Step})
+// noteStuck records a change of the stuck state, to be logged after the commit.
+func (t *txn) noteStuck(inst *instance, to flow.Stuck) {
+	if was := inst.Header.Stuck; to.Reason != "" && (inst.New || was.Reason != to.Reason || was.Step != to.Step) {
+		t.stuck = append(t.stuck, stuckChange{inst.ID, to.Reason, to.Step})
 	}
 }
 
-// logStuck reports committed changes. It omits the stuck text, which may contain payloads.
+// logStuck logs committed changes of the stuck state. It omits the stuck text, which may contain payloads.
 func (sg *Saga) logStuck(stuck []stuckChange) {
 	sg.totals[Stuck].Add(int64(len(stuck)))
 	for _, s := range stuck {
-		fits, leftOut := sg.stuckLog.allow(time.Now())
-		if !fits {
+		allowed, leftOut := sg.stuckLog.allow(time.Now())
+		if !allowed {
 			continue
 		}
 		attrs := []any{"key", s.Key, "run", s.Run, "reason", s.reason}
@@ -48,37 +48,40 @@ func (sg *Saga) logStuck(stuck []stuckChange) {
 type logLimiter struct {
 	mu              sync.Mutex
 	began           time.Time
-	logged, leftOut int
+	logged, dropped int
 }
 
-func (l *logLimiter) allow(now time.Time) (fits bool, leftOut int) {
+// allow reports whether a line may be logged now. If so, it also returns the number of lines dropped since the last
+// one.
+func (l *logLimiter) allow(now time.Time) (allowed bool, leftOut int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now.Sub(l.began) >= time.Second {
 		l.began, l.logged = now, 0
 	}
 	if l.logged >= stuckLines {
-		l.leftOut++
+		l.dropped++
 		return false, 0
 	}
 	l.logged++
-	leftOut, l.leftOut = l.leftOut, 0
+	leftOut, l.dropped = l.dropped, 0
 	return true, leftOut
 }
 
 // setStuck replaces the stuck state of a row without running its definition. The caller stores it with Annotate.
-func (t *txn) setStuck(in *instance, to flow.Stuck) {
-	t.noteStuck(in, to)
-	in.Progress, in.Header.Stuck = flow.WithCause(in.Progress, in.Header.Stuck, to.Cause), to
+func (t *txn) setStuck(inst *instance, to flow.Stuck) {
+	t.noteStuck(inst, to)
+	inst.Progress, inst.Header.Stuck = flow.WithCause(inst.Progress, inst.Header.Stuck, to.Cause), to
 }
 
+// describeStuck returns the health reason for n stuck instances.
 func describeStuck(n int) string {
-	many := fmt.Sprint(n)
+	count := fmt.Sprint(n)
 	switch {
 	case n == 1:
-		return "1 instance is stuck and waits for people: List with Stuck has it"
+		return "1 instance is stuck and needs an operator: see `daybook saga list NAME --stuck`"
 	case n >= store.MaxStuck:
-		many += " or more"
+		count += " or more"
 	}
-	return many + " instances are stuck and wait for people: List with Stuck has them"
+	return count + " instances are stuck and need an operator: see `daybook saga list NAME --stuck`"
 }

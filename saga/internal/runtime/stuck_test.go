@@ -8,27 +8,27 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// Many at once are ten lines a second, and a count of the others.
-func TestLinesAboutStuckInstances(t *testing.T) {
+// A burst of stuck instances logs ten lines per second. The next line reports how many were dropped.
+func TestStuckLogIsRateLimited(t *testing.T) {
 	t.Parallel()
 	var l logLimiter
 	now := time.Now()
 	n := 0
 	for range 50 {
-		if fits, leftOut := l.allow(now); fits {
+		if allowed, dropped := l.allow(now); allowed {
 			n++
-			if leftOut != 0 {
-				t.Errorf("%d were left out", leftOut)
+			if dropped != 0 {
+				t.Errorf("got %d dropped lines, want 0", dropped)
 			}
 		}
 	}
 	if n != 10 {
-		t.Errorf("%d lines in a second", n)
+		t.Errorf("got %d lines in one second, want 10", n)
 	}
-	if fits, leftOut := l.allow(now.Add(time.Second)); !fits || leftOut != 40 {
-		t.Errorf("the next: %v, with %d left out", fits, leftOut)
+	if allowed, dropped := l.allow(now.Add(time.Second)); !allowed || dropped != 40 {
+		t.Errorf("a second later: got allowed = %v with %d dropped, want true with 40", allowed, dropped)
 	}
 	if n := describeStuck(store.MaxStuck); !strings.HasPrefix(n, "1000 or more instances are stuck") {
-		t.Error(n)
+		t.Errorf("got %q, want a capped count", n)
 	}
 }

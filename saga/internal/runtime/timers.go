@@ -23,7 +23,7 @@ func (sg *Saga) newTimers() (*timers.Runner, error) {
 		Schema: sg.Store.Schema, Queue: store.TimerQueue(sg.name), Lease: sg.cfg.Lease, Batch: min(sg.cfg.BatchSize, 1000),
 		Workers: TimerWorkers, Retry: sg.policy, Clock: sg.cfg.Clock, Logger: sg.log, Probe: sg.cfg.Probe,
 		Timeout: max(sg.cfg.Timeout, sg.cfg.Lease),
-		Poll:    min(sg.cfg.Poll, sg.cfg.Lease/4), // a timer claimed ahead must fire within its lease
+		Poll:    min(sg.cfg.Poll, sg.cfg.Lease/4), // a timer that is claimed early must fire within its lease
 	}, sg.fire)
 }
 
@@ -45,10 +45,11 @@ func (sg *Saga) fire(ctx context.Context, due []timers.Timer) error {
 	if err != nil && len(ready) == 0 {
 		return fmt.Errorf("saga: release timers of %q: %w", sg.name, err)
 	}
-	return nil // timers that were not released return when their leases expire
+	return nil // timers that were not released are claimed again when their leases expire
 }
 
-// parseTimer returns the instance of a timer and its name there. The ID is zero for a malformed name.
+// parseTimer splits a stored timer name into the instance and the timer's name within it. The ID is zero if the name is
+// malformed.
 func (sg *Saga) parseTimer(timer timers.Timer) (store.ID, string) {
 	if ref, name, ok := store.ParseTimer(sg.name, timer.Name); ok {
 		return store.ID{Key: ref.Key, Run: ref.Run}, name
@@ -68,7 +69,7 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 		if err != nil {
 			return err
 		}
-		t.counts[TimersIgnored] += int64(len(due) - len(held)) // cancelled, set again or taken over
+		t.counts[TimersIgnored] += int64(len(due) - len(held)) // cancelled, set again or claimed by another process
 		slices.SortStableFunc(held, byDueTime)
 		if err := sg.keepAlive(ctx, tx, func() error { return t.applyTimers(ctx, held) }); err != nil {
 			return err
@@ -86,12 +87,12 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 func (t *txn) applyTimers(ctx context.Context, due []timers.Timer) error {
 	for n, timer := range due {
 		id, name := t.parseTimer(timer)
-		in := t.instances[id]
-		if in == nil || in.ended() || in.replacedTimer(name) {
+		inst := t.instances[id]
+		if inst == nil || inst.ended() || inst.replacedTimer(name) {
 			t.counts[TimersIgnored]++
 			continue
 		}
-		if err := t.react(ctx, in, input{Input: flow.Input{Timer: name}, index: n, timerPayload: timer.Payload}); err != nil {
+		if err := t.react(ctx, inst, input{Input: flow.Input{Timer: name}, index: n, timerPayload: timer.Payload}); err != nil {
 			return reactionError{err}
 		}
 		t.counts[TimersFired]++
@@ -99,11 +100,12 @@ func (t *txn) applyTimers(ctx context.Context, due []timers.Timer) error {
 	return nil
 }
 
-// classifyTimerError tells the runner whether to count an attempt. A database that is unavailable or slow counts none.
-// Several timers that timed out together are retried one by one.
+// classifyTimerError tells the runner whether a failure counts as an attempt. It does not count if the database is
+// unavailable or slow. alone is true for a batch of one timer; a larger batch that timed out is retried one timer at a
+// time.
 func (sg *Saga) classifyTimerError(err error, alone bool) error {
 	switch {
-	case alone && errors.Is(err, eventstore.ErrNewerVersion): // left to newer code
+	case alone && errors.Is(err, eventstore.ErrNewerVersion): // leave the timer to a process with newer code
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	case causedByInput(err):
 		return timers.Failed(err)
@@ -115,9 +117,10 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 	return err
 }
 
-// exhaustTimer suspends a failing timer until an operator retries. Its instance becomes stuck unless it already is.
+// exhaustTimer suspends a timer that has used up its attempts, until an operator retries. It marks the instance as
+// stuck, unless it already is.
 func (sg *Saga) exhaustTimer(ctx context.Context, timer timers.Timer, cause error) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // the reaction used up the time
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // the reaction used up the context's time
 		var cancel context.CancelFunc
 		ctx, cancel = sg.pool.Load().Latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
@@ -132,16 +135,16 @@ func (sg *Saga) exhaustTimer(ctx context.Context, timer timers.Timer, cause erro
 		t.counts[TimersFailed]++
 		timers.Retry(b, sg.Store.Schema, sg.Store.Now(), []timers.Failure{{Timer: timer, After: timers.Never, Err: cause}})
 		stuck = flow.Cause{Code: flow.TimerFailed, Timer: name}.Failure(timer.Attempts+1, cause, t.Now)
-		if in := t.instances[id]; in != nil && in.machine != nil {
-			if in.Header.Stuck.Reason == "" {
-				t.setStuck(in, stuck)
+		if inst := t.instances[id]; inst != nil && inst.machine != nil {
+			if inst.Header.Stuck.Reason == "" {
+				t.setStuck(inst, stuck)
 			}
-			sg.Store.Annotate(b, in.Row, flow.Entry{Kind: "stuck", Text: stuck.Text})
+			sg.Store.Annotate(b, inst.Row, flow.Entry{Kind: "stuck", Text: stuck.Text})
 		}
 		return nil
 	})
 	if err == nil && t.counts[TimersFailed] > 0 {
-		sg.log.Error("a timer was given up: its instance is stuck until an operator retries", "key", id.Key, "run", id.Run, "error", stuck.Text)
+		sg.log.Error("a timer has used up its attempts and its instance is stuck: fix the cause and run `daybook saga retry`", "key", id.Key, "run", id.Run, "error", stuck.Text)
 	}
 	return err
 }

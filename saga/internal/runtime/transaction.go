@@ -28,7 +28,7 @@ type txn struct {
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
-	removed int // buffered inputs
+	removed int // the number of buffered inputs removed
 
 	timerSoon bool // a timer was set that polling would claim too late
 }
@@ -37,11 +37,12 @@ func (sg *Saga) newTxn() *txn {
 	return &txn{Saga: sg, instances: map[store.ID]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]store.Origin{}}
 }
 
-// load queues the locking of the latest run of each key, the senders of commands, and ids.
+// load queues the statements that lock and read instances: the latest run of each key, the sender of each command, and
+// the runs in ids.
 func (t *txn) load(b *pgx.Batch, keys, commands []string, ids ...store.ID) *pgx.Batch {
-	t.Store.Lock(b, keys, commands, ids, func(row store.Row) { // in run order
-		in := &instance{Row: row, machine: t.machines[row.Header.Version]}
-		t.instances[in.ID], t.latest[in.Key] = in, in
+	t.Store.Lock(b, keys, commands, ids, func(row store.Row) { // rows arrive in run order
+		inst := &instance{Row: row, machine: t.machines[row.Header.Version]}
+		t.instances[inst.ID], t.latest[inst.Key] = inst, inst
 	})
 	t.Store.ReadHorizon(b, &t.Horizon)
 	if len(commands) > 0 {
@@ -68,17 +69,17 @@ func (t *txn) beginLocked(ids ...store.ID) *pgx.Batch {
 // txFunc is the body of a transaction. The statements that it queues on b are sent with the commit.
 type txFunc func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 
-// run sends first, which starts the transaction, calls f and commits.
+// run executes a transaction: it sends the batch first, which must begin the transaction, then calls f and commits.
 func (t *txn) run(ctx context.Context, first *pgx.Batch, f txFunc) error {
 	conn, err := t.pool.Load().Acquire(ctx)
 	if err != nil {
-		return fmt.Errorf("saga: connect for %q: %w", t.name, err)
+		return fmt.Errorf("saga: acquire a connection for %q: %w", t.name, err)
 	}
 	defer release(ctx, conn)
 	begun := conn.SendBatch(ctx, first)
 	tx := begun.Tx()
 	if err := begun.Close(); err != nil {
-		return fmt.Errorf("saga: read for %q: %w", t.name, err)
+		return fmt.Errorf("saga: begin a transaction for %q: %w", t.name, err)
 	}
 	last := &pgx.Batch{}
 	if err := f(ctx, tx, last); err != nil {
@@ -86,7 +87,7 @@ func (t *txn) run(ctx context.Context, first *pgx.Batch, f txFunc) error {
 	}
 	last.Queue("commit")
 	if err := conn.SendBatch(ctx, last).Close(); err != nil {
-		return fmt.Errorf("saga: write for %q: %w", t.name, err)
+		return fmt.Errorf("saga: write the changes of %q: %w", t.name, err)
 	}
 	t.Committed()
 	return nil
@@ -102,7 +103,7 @@ func release(ctx context.Context, conn *service.Conn) {
 	}
 }
 
-// Committed implements [consumer.Committed]. It publishes the counts and wakes whoever has new work.
+// Committed implements [consumer.Committed]. It publishes the counts and wakes the workers that have new work.
 func (t *txn) Committed() {
 	for c, n := range t.counts {
 		t.totals[c].Add(n)
@@ -119,8 +120,9 @@ func (t *txn) Committed() {
 	}
 }
 
-// keepAlive runs definitions in f, which must not use tx. Until ctx ends it pings the connection, so that the server's idle
-// timeout ends only the transactions of a frozen process. Definitions that run past the deadline of ctx have failed.
+// keepAlive calls f, which runs definitions and must not use tx. Meanwhile it pings the connection until ctx ends, so
+// that the server's idle timeout ends only the transactions of a frozen process. If f returns after the deadline of
+// ctx, the definitions count as failed.
 func (sg *Saga) keepAlive(ctx context.Context, tx pgx.Tx, f func() error) error {
 	done := make(chan struct{})
 	var pinger sync.WaitGroup
@@ -133,7 +135,7 @@ func (sg *Saga) keepAlive(ctx context.Context, tx pgx.Tx, f func() error) error 
 				return
 			case <-time.After(sg.cfg.Lease / 4):
 			}
-			if tx.Conn().Ping(ctx) != nil { // the next statement reports it
+			if tx.Conn().Ping(ctx) != nil { // the next statement reports the error
 				return
 			}
 		}

@@ -13,42 +13,44 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// versionWatch tracks whether a newer version is installed. A process that lacks it leaves the events to others, because
-// it would skip those that only the newer version reads. It still processes timers, replies and operator actions.
+// versionWatch tracks whether a newer version of the saga is installed. A process that lacks that version leaves the
+// events to other processes, because it would skip the events that only the newer version reads. It still processes
+// timers, replies and operator actions.
 type versionWatch struct {
 	mu    sync.Mutex
-	why   string   // reason to stand by; empty: none
-	types []string // read by any version
+	why   string   // why this process stands by; empty if it does not
+	types []string // the event types that any version reads
 	ownerWatch
 }
 
-// ownerWatch detects that no process handles the events.
+// ownerWatch detects when no process handles the saga's events.
 type ownerWatch struct {
-	missingSince time.Time // zero: one does
-	committed    time.Time // the last commit at missingSince
-	epoch        int64     // of the last owner seen
-	ownedSince   time.Time // by that owner; zero: no owner
+	missingSince time.Time // since when none has; zero if a process handles them
+	lastCommit   time.Time // the time of the last commit, as of missingSince
+	epoch        int64     // the fencing token of the last owner seen
+	ownedSince   time.Time // when that owner was first seen; zero if there is no owner
 }
 
 // observe records the state of the lease. A lease outlives a crashed process, so only a commit or an owner that stays for
 // two leases counts as healthy.
-func (a *ownerWatch) observe(now time.Time, owned bool, epoch int64, committed time.Time, lease time.Duration) {
-	gone := !owned || !a.ownedSince.IsZero() && a.epoch != epoch
+func (w *ownerWatch) observe(now time.Time, owned bool, epoch int64, committed time.Time, lease time.Duration) {
+	gone := !owned || !w.ownedSince.IsZero() && w.epoch != epoch
 	switch {
 	case !owned:
-		a.ownedSince = time.Time{}
-	case gone || a.ownedSince.IsZero():
-		a.ownedSince, a.epoch = now, epoch
+		w.ownedSince = time.Time{}
+	case gone || w.ownedSince.IsZero():
+		w.ownedSince, w.epoch = now, epoch
 	}
 	switch {
-	case a.missingSince.IsZero() && gone:
-		a.missingSince, a.committed = now, committed
-	case !committed.Equal(a.committed), !a.ownedSince.IsZero() && now.Sub(a.ownedSince) > 2*lease:
-		a.missingSince = time.Time{}
+	case w.missingSince.IsZero() && gone:
+		w.missingSince, w.lastCommit = now, committed
+	case !committed.Equal(w.lastCommit), !w.ownedSince.IsZero() && now.Sub(w.ownedSince) > 2*lease:
+		w.missingSince = time.Time{}
 	}
 }
 
-// filter includes the types of versions that this process lacks, so that their events are buffered.
+// filter selects the events to read. It includes the types of versions that this process lacks, so that their events
+// are buffered.
 func (sg *Saga) filter() eventstore.Filter {
 	if sg.reactor != nil {
 		return eventstore.Filter{Types: sg.types}
@@ -65,8 +67,8 @@ func (sg *Saga) Announce(ctx context.Context, db pgsql.Conn) error {
 	})
 }
 
-// Outdated returns the reason to leave the events to other processes, if any. A process whose version was withdrawn
-// announces it again, and older processes wait one lease for that.
+// Outdated returns the reason why this process must leave the events to others, or "". If this process's version was
+// withdrawn, Outdated announces it again. Older processes wait one lease for that to happen.
 func (sg *Saga) Outdated(ctx context.Context, db pgsql.Conn) (string, error) {
 	own := sg.newest.Version()
 	stored, err := sg.Store.ReadNewest(ctx, db, sg.cfg.Lease)
@@ -75,7 +77,7 @@ func (sg *Saga) Outdated(ctx context.Context, db pgsql.Conn) (string, error) {
 			db = pool.Work // the lease connection must not wait for row locks
 		}
 		if err = sg.Announce(ctx, db); err == nil {
-			sg.log.Warn("a version of the saga was withdrawn, but this program has it and runs: it is the newest again",
+			sg.log.Warn("a version of the saga was withdrawn, but this process still runs it: it is the newest again",
 				"version", own, "withdrawn_to", stored.Version, "by", stored.Actor, "reason", stored.Reason)
 			stored, err = sg.Store.ReadNewest(ctx, db, sg.cfg.Lease)
 		}
@@ -87,39 +89,39 @@ func (sg *Saga) Outdated(ctx context.Context, db pgsql.Conn) (string, error) {
 	why := ""
 	switch {
 	case newest > own:
-		why = fmt.Sprintf("version %d is installed, and this program has none above %d: it leaves the events to programs that have it", newest, own)
+		why = fmt.Sprintf("version %d is installed, and this process has none above %d: it leaves the events to processes that have that version", newest, own)
 	case stored.JustWithdrawn:
-		why = fmt.Sprintf("a version above %d was withdrawn just now: programs that have it and still run have %v to say so", newest, sg.cfg.Lease)
+		why = fmt.Sprintf("a version above %d was withdrawn just now: processes that still run it have %v to announce it again", newest, sg.cfg.Lease)
 	}
-	e := &sg.versionWatch
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	w := &sg.versionWatch
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	switch {
-	case why == e.why:
+	case why == w.why:
 	case newest > own:
-		sg.log.Warn("a newer version of the saga is installed: its events are left to programs that have it", "newest", newest, "has", own)
+		sg.log.Warn("a newer version of the saga is installed: this process leaves the events to processes that have it", "newest", newest, "has", own)
 	case stored.JustWithdrawn:
-		sg.log.Info("a newer version of the saga was withdrawn: its events are taken soon, unless a program that has it runs", "newest", newest, "by", stored.Actor, "reason", stored.Reason)
+		sg.log.Info("a newer version of the saga was withdrawn: this process will resume its events soon, unless another process still runs that version", "newest", newest, "by", stored.Actor, "reason", stored.Reason)
 	default:
-		sg.log.Info("a newer version of the saga was withdrawn: its events are taken", "newest", newest, "has", own)
+		sg.log.Info("a newer version of the saga was withdrawn: this process resumes its events", "newest", newest, "has", own)
 	}
-	e.why, e.types = why, stored.Types
+	w.why, w.types = why, stored.Types
 	if newest <= own {
-		e.ownerWatch = ownerWatch{}
+		w.ownerWatch = ownerWatch{}
 	} else {
-		e.observe(time.Now(), stored.Owned, stored.Epoch, stored.Committed, sg.cfg.Lease)
+		w.observe(time.Now(), stored.Owned, stored.Epoch, stored.Committed, sg.cfg.Lease)
 	}
 	return why, nil
 }
 
-// standbyReason returns why this process stands by. missing is set once no process has handled the events for six
-// leases, which leaves time for a deployment.
+// standbyReason returns the reason why this process stands by. missing is the time since which no process has handled
+// the events. It is zero for the first six leases, to allow for a deployment.
 func (sg *Saga) standbyReason() (why string, missing time.Time) {
-	e := &sg.versionWatch
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if !e.missingSince.IsZero() && time.Since(e.missingSince) > 6*sg.cfg.Lease {
-		return e.why + ", and none takes them: run one, and see that it stays; when it does not come back, `daybook saga withdraw`", e.missingSince
+	w := &sg.versionWatch
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.missingSince.IsZero() && time.Since(w.missingSince) > 6*sg.cfg.Lease {
+		return w.why + ", but none is processing them: start one and keep it running, or run `daybook saga withdraw` after a rollback", w.missingSince
 	}
-	return e.why, time.Time{}
+	return w.why, time.Time{}
 }

@@ -5,32 +5,32 @@ import (
 	"time"
 )
 
-// Looks at who owns the events, a second apart, with a lease of two seconds.
-func TestAbsence(t *testing.T) {
+// Each case observes the owner of the events once a second. The lease is two seconds.
+func TestOwnerWatchDetectsMissingOwner(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		looks string // a digit is the epoch of an owner, a point that there is none, an exclamation mark a commit before the look
-		want  int    // since which look nobody takes events; -1: somebody does
+		observations string // one character per observation: the owner's epoch, or "." for no owner; "!" is a commit before the next one
+		want         int    // the observation since which no process has handled events, or -1
 	}{
-		"it has always run":              {"111111", -1},
-		"none runs":                      {"...", 0},
-		"it ends":                        {"11...", 2},
-		"an owner dies at once":          {"1.22.33.", 1},
-		"it dies, and the next is there": {"1122334455", 2},
-		"it commits":                     {"..2!2", -1},
-		"it commits, and dies":           {"..2!2..", 4},
-		"it commits and is gone before it was seen": {"..!.", -1},
-		"nothing comes, and it stays":               {"..222222", -1},
-		"it does not stay yet":                      {"..22222", 0},
+		"steady owner":                {"111111", -1},
+		"no owner":                    {"...", 0},
+		"owner stops":                 {"11...", 2},
+		"owners die at once":          {"1.22.33.", 1},
+		"owners keep changing":        {"1122334455", 2},
+		"new owner commits":           {"..2!2", -1},
+		"new owner commits and dies":  {"..2!2..", 4},
+		"unobserved owner commits":    {"..!.", -1},
+		"idle owner stays two leases": {"..222222", -1},
+		"idle owner is too new":       {"..22222", 0},
 	} {
 		var a ownerWatch
 		began, now, committed := time.Unix(1000, 0), time.Unix(1000, 0), time.Time{}
-		for _, look := range c.looks {
-			if look == '!' {
+		for _, observation := range c.observations {
+			if observation == '!' {
 				committed = now
 				continue
 			}
-			a.observe(now, look != '.', int64(look), committed, 2*time.Second)
+			a.observe(now, observation != '.', int64(observation), committed, 2*time.Second)
 			now = now.Add(time.Second)
 		}
 		got := -1
@@ -38,7 +38,7 @@ func TestAbsence(t *testing.T) {
 			got = int(a.missingSince.Sub(began) / time.Second)
 		}
 		if got != c.want {
-			t.Errorf("%s: want %d, got %d", name, c.want, got)
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
 }

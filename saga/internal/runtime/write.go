@@ -20,15 +20,16 @@ import (
 // maxEnqueue limits the commands of one call to the sender.
 const maxEnqueue = 5000
 
-// write sends the commands and queues all other effects on b. Call it last: sending holds back the head of the log.
+// write enqueues the commands and queues all other effects on b. Call it last, because enqueuing draws log positions,
+// which hold back the safe head until the commit.
 func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	slices.SortFunc(t.changed, func(x, y *instance) int { return cmp.Or(cmp.Compare(x.Key, y.Key), cmp.Compare(x.Run, y.Run)) })
-	for _, in := range t.changed {
-		if err := t.sealDelayed(ctx, tx, in.ID, in.state); err != nil {
+	for _, inst := range t.changed {
+		if err := t.sealDelayed(ctx, tx, inst.ID, inst.state); err != nil {
 			return err
 		}
-		if err := t.save(in); err != nil {
-			return inputError(in.last, fmt.Errorf("saga: encode %s: %w", in.Header.Ref, err))
+		if err := t.save(inst); err != nil {
+			return inputError(inst.lastInput, fmt.Errorf("saga: encode %s: %w", inst.Header.Ref, err))
 		}
 	}
 	if err := t.seal(ctx, tx, t.sends, t.changes.Envelopes(t.name)...); err != nil {
@@ -38,8 +39,8 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		c := &t.sends[n]
 		if c.Again { // only an operator's retry sends a command again
 			if err := t.Store.Reload(ctx, tx, &c.Command); errors.Is(err, pgx.ErrNoRows) {
-				in := t.instances[c.From]
-				return inputError(in.last, fmt.Errorf("saga: send again: command %s of %s is not stored", c.ID, in.Header.Ref))
+				inst := t.instances[c.From]
+				return inputError(inst.lastInput, fmt.Errorf("saga: send again: command %s of %s is not stored", c.ID, inst.Header.Ref))
 			} else if err != nil {
 				return err
 			}
@@ -51,36 +52,37 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	return t.enqueue(ctx, tx)
 }
 
-// save records the buffered inputs of an instance, or else its new state. Only a new instance can have both.
-func (t *txn) save(in *instance) error {
-	if len(in.buffer) > 0 {
-		if in.machine == nil && in.Header.Stuck.Reason == "" {
-			t.noteStuck(in, flow.Stuck{Reason: flow.HandlerMissing})
+// save records an instance's newly buffered inputs, or else its new state. Only a new instance can have both.
+func (t *txn) save(inst *instance) error {
+	if len(inst.buffer) > 0 {
+		if inst.machine == nil && inst.Header.Stuck.Reason == "" {
+			t.noteStuck(inst, flow.Stuck{Reason: flow.HandlerMissing})
 		}
-		t.changes.Buffer(in.ID, in.buffer, in.machine == nil)
-		if !in.New {
+		t.changes.Buffer(inst.ID, inst.buffer, inst.machine == nil)
+		if !inst.New {
 			return nil
 		}
 	}
-	t.noteStuck(in, in.state.Stuck)
-	if !in.Ended && in.ended() {
+	t.noteStuck(inst, inst.state.Stuck)
+	if !inst.Ended && inst.ended() {
 		t.counts[Ended]++
 	}
-	t.changes.AddHistory(&in.Row, in.history...)
-	return t.safely(func() error { return t.changes.Save(in.Row, in.machine, in.state) })
+	t.changes.AddHistory(&inst.Row, inst.history...)
+	return t.safely(func() error { return t.changes.Save(inst.Row, inst.machine, inst.state) })
 }
 
-// writeTimers cancels before it sets, so that a timer that was cancelled and set again exists.
+// writeTimers queues the changes to timers. Cancellations come first, so that a timer that was cancelled and then set
+// again exists afterwards.
 func (t *txn) writeTimers(b *pgx.Batch) {
 	var cancel []timers.Range
 	var set []timers.Setting
 	queue := store.TimerQueue(t.name)
-	for _, in := range t.changed {
-		if in.cancelAll && !in.New {
-			cancel = append(cancel, in.allTimers())
+	for _, inst := range t.changed {
+		if inst.cancelAll && !inst.New {
+			cancel = append(cancel, inst.allTimers())
 		}
-		for name, timer := range in.timers {
-			name = store.TimerName(in.Header.Ref, name)
+		for name, timer := range inst.timers {
+			name = store.TimerName(inst.Header.Ref, name)
 			if timer == nil {
 				cancel = append(cancel, timers.Named(name))
 				continue
@@ -101,8 +103,11 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 	t.counts[TimersSet] += int64(len(set))
 }
 
-func (in *instance) allTimers() timers.Range { return timers.Prefix(store.TimerPrefix(in.Header.Ref)) }
+func (inst *instance) allTimers() timers.Range {
+	return timers.Prefix(store.TimerPrefix(inst.Header.Ref))
+}
 
+// enqueue passes the transaction's commands to the sender.
 func (t *txn) enqueue(ctx context.Context, tx pgx.Tx) error {
 	for part := range slices.Chunk(t.sends, maxEnqueue) {
 		metas, commands := make([]eventstore.Metadata, len(part)), make([]flow.Command, len(part))

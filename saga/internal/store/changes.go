@@ -31,7 +31,7 @@ func (s Store) Write(b *pgx.Batch, c *Changes) {
 	s.queueRows(b, closeSQL, c.closed)
 }
 
-// AddHistory appends entries to the history of r and counts them in r. Call it before [Changes.Save].
+// AddHistory appends entries to the history of r and updates r.Entries. Call it before [Changes.Save].
 func (c *Changes) AddHistory(r *Row, entries ...flow.Entry) {
 	for _, e := range entries {
 		r.Entries++
@@ -63,9 +63,10 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 	return nil
 }
 
-// Envelopes returns the saved states with personal values. Seal them after the last [Changes.Save].
+// Envelopes returns the saved states that contain personal values, for encryption in place. Call it after the last
+// [Changes.Save].
 func (c *Changes) Envelopes(saga string) (payloads []personal.Payload) {
-	const key, run, state = 0, 1, 10 // columns of Save
+	const key, run, state = 0, 1, 10 // indexes in the row that Save builds
 	for _, rows := range [...]columns{c.inserted, c.updated} {
 		for i := 0; len(rows) > 0 && i < rows[state].Len(); i++ {
 			if data := rows[state].Index(i).Addr().Interface().(*[]byte); personal.IsEnvelope(*data) {
@@ -90,7 +91,8 @@ SELECT $1, u.key, u.run, u.version, u.kind, u.state, u.stuck, u.step, u.text, co
        AS u(key, run, version, state, stuck, step, text, since, awaits, content_type, data, progress, entries, position, ended, waits, retries,
             kind, started_by, tenant, correlation, began, started_at)`
 
-// An instance that continues after its end stays marked as reopened, because another run may be active beside it.
+// updateSQL marks an instance that continues after its end as reopened. The mark is permanent, because another run of
+// the key may be active at the same time.
 const updateSQL = `
 UPDATE {schema}.sagas s
    SET state = u.state, stuck = u.stuck, stuck_step = u.step, stuck_text = u.text,

@@ -6,8 +6,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Clean removes up to limit instances that ended before the retention period, or as many commands of a reactor. It also
-// removes up to limit early events that no start event can precede any more.
+// Clean removes up to limit instances that ended more than retention ago. For a reactor, it removes up to limit old
+// commands instead. It also removes up to limit early events whose start event can no longer arrive. The counts are
+// stored in removed and early.
 func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit int, removed, early *int) {
 	sql := cleanSQL
 	if reactor {
@@ -17,12 +18,13 @@ func (s Store) Clean(b *pgx.Batch, reactor bool, retention time.Duration, limit 
 	b.Queue(s.sql(sql), s.Saga, s.Now(), retention, limit, EventsConsumer(s.Saga)).QueryRow(scan(removed, early))
 }
 
-// safeSQL finds the position up to which no event is unprocessed or blocked. Later rows are needed to detect duplicates.
+// safeSQL finds the position up to which no event is unprocessed or blocked. Rows of later events must stay, to detect
+// duplicates.
 const safeSQL = `
   SELECT least((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = $5 AND g.version = 1),
                (SELECT min(p.first_position) - 1 FROM {schema}.parked p WHERE p.consumer = $5 AND p.version = 1)) AS upto`
 
-// The clock is read in a subquery, because a volatile function cannot end an index scan.
+// cleanSQL reads the clock in a subquery, because a volatile function cannot bound an index scan.
 const cleanSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (
@@ -48,7 +50,7 @@ early AS (
 gone AS (DELETE FROM {schema}.sagas WHERE ctid = ANY (ARRAY(SELECT at FROM old)) RETURNING 1)
 SELECT count(*)::int, (SELECT count(*)::int FROM early) FROM gone`
 
-// Commands without a result stay, because a dispatcher does not execute a command that has no row.
+// cleanReactorSQL retains commands without a result, because a dispatcher does not execute a command that has no row.
 const cleanReactorSQL = `
 WITH safe AS MATERIALIZED (` + safeSQL + `),
 old AS MATERIALIZED (

@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Command is an outgoing command. Those of a reactor have the event's ID as their key, run 0 and the event's position.
+// Command is an outgoing command. For a reactor's command, From has the event's ID as its key and run 0, and Position
+// is the event's position.
 type Command struct {
 	flow.Command
 	From     ID
@@ -20,7 +21,7 @@ type Command struct {
 	Position int64
 }
 
-// Send records a command, or the time at which it is sent again.
+// Send records a new command. For a command that is sent again, it records only the time.
 func (c *Changes) Send(s Command) {
 	if s.Again {
 		c.resent.add(s.ID.String())
@@ -33,12 +34,13 @@ func (c *Changes) Send(s Command) {
 // Close stops dispatchers from executing a command.
 func (c *Changes) Close(command uuid.UUID) { c.closed.add(command.String()) }
 
-// Reply records the result of a command, at most once per command and transaction.
+// Reply records the result of a command. Call it at most once per command and transaction.
 func (c *Changes) Reply(r flow.Reply) {
 	c.replied.add(r.Command.String(), string(r.State), safetext.Clean(r.Code), safetext.Clean(r.Reason), r.At)
 }
 
-// InsertOnce records a reactor's commands and reports each new one. It skips events whose commands were cleaned up.
+// InsertOnce records a reactor's commands, and calls inserted for each one that is new. It skips events whose commands
+// were already cleaned up.
 func (s Store) InsertOnce(b *pgx.Batch, commands []Command, inserted func(uuid.UUID)) {
 	if len(commands) == 0 {
 		return
@@ -48,7 +50,7 @@ func (s Store) InsertOnce(b *pgx.Batch, commands []Command, inserted func(uuid.U
 		c.Send(command)
 	}
 	b.Queue(IndexPlans)
-	b.Queue(s.sql(insertOnceSQL), c.sent.after(s.Saga, s.Now())...).Query(func(rows pgx.Rows) error {
+	b.Queue(s.sql(insertOnceSQL), c.sent.appendTo(s.Saga, s.Now())...).Query(func(rows pgx.Rows) error {
 		ids, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
 		for _, id := range ids {
 			inserted(id)
@@ -61,10 +63,10 @@ func (s Store) InsertOnce(b *pgx.Batch, commands []Command, inserted func(uuid.U
 type Origin struct {
 	flow.Origin
 	From  ID
-	State string // "sent", or that of its reply
+	State string // "sent", or the state of the command's reply
 }
 
-// Origins adds the saga's own commands among ids to found.
+// Origins looks up the commands with the given IDs, and adds those of this saga to found.
 func (s Store) Origins(b *pgx.Batch, ids []string, found map[uuid.UUID]Origin) {
 	b.Queue(s.sql(originsSQL), s.Saga, ids).Query(func(rows pgx.Rows) error {
 		var o Origin
@@ -76,7 +78,8 @@ func (s Store) Origins(b *pgx.Batch, ids []string, found map[uuid.UUID]Origin) {
 	})
 }
 
-// Reload fills in the stored contents of a command that is sent again. The error matches [pgx.ErrNoRows] if there are none.
+// Reload fills in the stored contents of a command that is to be sent again. The error matches [pgx.ErrNoRows] if the
+// command is not stored.
 func (s Store) Reload(ctx context.Context, tx pgx.Tx, c *flow.Command) error {
 	const sql = `SELECT undoes::text, type, target, content_type, data FROM {schema}.saga_commands WHERE command = $1::text::uuid`
 	err := tx.QueryRow(ctx, s.sql(sql), c.ID.String()).Scan(&c.Undoes, &c.Type, &c.Target, &c.ContentType, &c.Data)
@@ -109,7 +112,8 @@ UPDATE {schema}.saga_commands SET resent_at = coalesce($1::timestamptz, clock_ti
 
 const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command = ANY ($1::text[]::uuid[]) AND NOT closed`
 
-// The rows keep their ctid: their instances are locked, and only the owner of the replies updates those of a reactor.
+// repliedSQL updates by ctid, which is safe because no other transaction can move these rows: their instances are
+// locked, and only the owner of the replies consumer updates a reactor's commands.
 const repliedSQL = `
 UPDATE {schema}.saga_commands c SET state = u.state, code = u.code, reason = u.reason, replied_at = u.at
   FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[]) AS u(id, state, code, reason, at)

@@ -35,7 +35,8 @@ func (s Store) LastEarly(b *pgx.Batch, keys []string, last map[string]int64) {
 	})
 }
 
-// With "run = 0", the planner could choose the partial index for cleanup, which lacks the key.
+// lastEarlySQL says "run < 1" because with "run = 0" the planner could choose the partial index for cleanup, which
+// lacks the key.
 const lastEarlySQL = `
 SELECT k.key, max(e.input) FROM unnest($2::text[]) k(key)
  CROSS JOIN LATERAL (SELECT x.input FROM {schema}.saga_inputs x WHERE x.saga = $1 AND x.key = k.key AND x.run < 1 OFFSET 0) e

@@ -56,7 +56,7 @@ type eventForm struct {
 	RecordedAt    time.Time         `msgpack:"recorded_at"`
 }
 
-// EncodeInput returns the stored form of s. causation is the causation ID of the commands that it leads to.
+// EncodeInput returns the stored form of s. causation is the causation ID for the commands that the input will cause.
 func EncodeInput(s flow.Input, causation string) (Input, error) {
 	f := inputForm{Cause: causation, ByKey: s.ByKey, Timer: s.Timer}
 	if o := s.Origin; o.ID != uuid.Nil {
@@ -65,7 +65,7 @@ func EncodeInput(s flow.Input, causation string) (Input, error) {
 	kind := InputTimer
 	switch {
 	case s.Event != nil:
-		kind, f.Event = InputEvent, formOf(s.Event)
+		kind, f.Event = InputEvent, encodeEvent(s.Event)
 	case s.Reply != nil:
 		r := s.Reply
 		kind, f.Reply = InputReply, &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At}
@@ -74,7 +74,7 @@ func EncodeInput(s flow.Input, causation string) (Input, error) {
 	return Input{Kind: kind, Body: body}, err
 }
 
-func formOf(e *eventstore.RecordedEvent) *eventForm {
+func encodeEvent(e *eventstore.RecordedEvent) *eventForm {
 	m := e.Metadata
 	return &eventForm{
 		e.ID.String(), e.Type, e.SchemaVersion, e.ContentType, e.Data, int32(e.Flags), m.Tenant, m.CorrelationID, m.CausationID, m.Actor,
@@ -82,7 +82,7 @@ func formOf(e *eventstore.RecordedEvent) *eventForm {
 	}
 }
 
-func (f *eventForm) event() (*eventstore.RecordedEvent, error) {
+func (f *eventForm) decode() (*eventstore.RecordedEvent, error) {
 	id, err := uuid.Parse(f.ID)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (in Input) Decode() (s flow.Input, causation string, err error) {
 		s.Reply.Command, err = uuid.Parse(r.Command)
 	}
 	if f.Event != nil && err == nil {
-		s.Event, err = f.Event.event()
+		s.Event, err = f.Event.decode()
 	}
 	return s, f.Cause, err
 }

@@ -15,7 +15,8 @@ type Input struct {
 	Body   []byte
 }
 
-// Buffer stores inputs that an instance cannot process yet. If its definition is missing, it becomes stuck unless it already is.
+// Buffer stores inputs that an instance cannot process yet. If its definition is missing, the instance is marked as
+// stuck, unless it already is.
 func (c *Changes) Buffer(id ID, inputs []Input, definitionMissing bool) {
 	for _, in := range inputs {
 		c.inputs.add(id.Key, id.Run, in.Kind, in.Body)
@@ -23,12 +24,12 @@ func (c *Changes) Buffer(id ID, inputs []Input, definitionMissing bool) {
 	c.inputCounts.add(id.Key, id.Run, len(inputs), definitionMissing)
 }
 
-// Inputs returns the first buffered inputs of an instance, limited in number and size.
+// Inputs returns up to limit of an instance's oldest buffered inputs. Their total size is limited too.
 func (s Store) Inputs(ctx context.Context, tx pgx.Tx, id ID, limit int) ([]Input, error) {
 	return s.inputs(ctx, tx, pagesize.SQL("input, kind, body", inputsSQL+" ORDER BY input LIMIT $4", "input", "octet_length(body)", pagesize.Bytes), id, int64(limit))
 }
 
-// BufferedTimers returns the timers among the inputs after a number.
+// BufferedTimers returns the timers among the inputs whose number is greater than after.
 func (s Store) BufferedTimers(ctx context.Context, tx pgx.Tx, id ID, after int64) ([]Input, error) {
 	return s.inputs(ctx, tx, inputsSQL+" AND input > $4 AND kind = 'timer' ORDER BY input", id, after)
 }

@@ -20,7 +20,7 @@ type ID struct {
 	Run int
 }
 
-// Owner ties an encrypted state to its instance.
+// Owner returns the UUID that binds an encrypted state to its instance.
 func (id ID) Owner(saga string) uuid.UUID {
 	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%s\x00%d %s", saga, id.Run, id.Key))
 }
@@ -34,13 +34,14 @@ type Row struct {
 	PausedAt        *time.Time
 	Buffered        int   // number of buffered inputs
 	Entries         int64 // number of history entries
-	Began, Position int64 // of the start event, and of the latest event processed
+	Began, Position int64 // the log positions of the start event and of the latest event processed
 	Ended           bool
 	New             bool // not stored yet
 }
 
-// Lock locks and reads the latest run of each key, the senders of commands, and ids. The order is fixed, which avoids
-// deadlocks. Only the owner of the events creates runs, so its latest run is still the latest after waiting.
+// Lock locks and reads the latest run of each key, the sender of each command, and the runs in ids. It locks them in
+// order of key and run, which avoids deadlocks. Only the owner of the events consumer creates runs, so for that owner
+// the latest run is still the latest after waiting for a lock.
 func (s Store) Lock(b *pgx.Batch, keys, commands []string, ids []ID, found func(Row)) {
 	idKeys, runs := make([]string, len(ids)), make([]int, len(ids))
 	for i, id := range ids {
@@ -82,11 +83,11 @@ SELECT s.key, s.run, s.version, s.state, s.stuck, s.stuck_step, s.stuck_text, s.
   FROM (SELECT key, run FROM wanted ORDER BY key COLLATE "C", run) w
   CROSS JOIN LATERAL (SELECT x.* FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = w.key AND x.run = w.run FOR UPDATE OF x) s`
 
-// Horizon is the current time and the extent of cleanup.
+// Horizon holds the current time and how far cleanup has progressed.
 type Horizon struct {
 	Now     time.Time
-	Cleaned int64 // events up to this position start nothing
-	Runs    int   // highest run number removed; numbers are not reused
+	Cleaned int64 // events up to this position start no instance
+	Runs    int   // the highest run number that was removed; numbers are not reused
 }
 
 // ReadHorizon fills h. Call it after [Store.Lock], so that it includes a cleanup that the locks waited for.
@@ -96,7 +97,7 @@ SELECT coalesce($2::timestamptz, clock_timestamp()), coalesce(n.cleaned, 0), coa
   FROM (SELECT 1) o LEFT JOIN {schema}.saga_names n ON n.saga = $1`), s.Saga, s.Now()).QueryRow(scan(&h.Now, &h.Cleaned, &h.Runs))
 }
 
-// Delivery is an event given to an instance. Run 0 stands for any run.
+// Delivery identifies the delivery of an event to an instance. Run 0 means any run of the key.
 type Delivery struct {
 	ID
 	Event uuid.UUID
@@ -105,7 +106,7 @@ type Delivery struct {
 // Delivery returns the delivery of event to id.
 func (id ID) Delivery(event uuid.UUID) Delivery { return Delivery{id, event} }
 
-// Delivered returns the candidates that the history records.
+// Delivered returns the candidates that the history records as delivered.
 func (s Store) Delivered(ctx context.Context, tx pgx.Tx, candidates []Delivery) (map[Delivery]bool, error) {
 	seen := map[Delivery]bool{}
 	if len(candidates) == 0 {
@@ -116,7 +117,7 @@ func (s Store) Delivered(ctx context.Context, tx pgx.Tx, candidates []Delivery) 
 		c.add(d.Key, d.Run, d.Event.String())
 	}
 	var d Delivery
-	rows, _ := tx.Query(ctx, s.sql(seenSQL), c.after(s.Saga)...)
+	rows, _ := tx.Query(ctx, s.sql(deliveredSQL), c.appendTo(s.Saga)...)
 	_, err := pgx.ForEachRow(rows, []any{&d.Key, &d.Run, &d.Event}, func() error {
 		seen[d] = true
 		return nil
@@ -124,14 +125,15 @@ func (s Store) Delivered(ctx context.Context, tx pgx.Tx, candidates []Delivery) 
 	return seen, s.wrap("read the history", err)
 }
 
-const seenSQL = `
+const deliveredSQL = `
 SELECT u.key, u.run, u.event FROM unnest($2::text[], $3::int[], $4::text[]) u(key, run, event)
  CROSS JOIN LATERAL (SELECT FROM {schema}.saga_history h WHERE h.saga = $1 AND h.key = u.key AND h.run = u.run AND h.event = u.event::uuid LIMIT 1) x
 UNION ALL
 SELECT u.key, u.run, u.event FROM (SELECT * FROM unnest($2::text[], $3::int[], $4::text[]) a(key, run, event) WHERE a.run = 0) u
  CROSS JOIN LATERAL (SELECT FROM {schema}.saga_history h WHERE h.saga = $1 AND h.key = u.key AND h.event = u.event::uuid LIMIT 1) x`
 
-// Annotate adds a history entry to a locked instance, and stores its stuck state, progress and pause. It needs no definition.
+// Annotate adds a history entry to a locked instance, and stores its stuck state, progress and pause. Unlike
+// [Changes.Save], it works without the definition.
 func (s Store) Annotate(b *pgx.Batch, r Row, e flow.Entry) {
 	stuck := r.Header.Stuck
 	b.Queue(s.sql(annotateSQL), s.Saga, r.Key, r.Run, s.Now(), stuck.Reason, stuck.Step, stuck.Text, stuckSince(stuck), pgsql.NotNull(r.Progress),

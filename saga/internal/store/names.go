@@ -11,10 +11,10 @@ import (
 // ConsumerVersion is the version of every saga's consumers. Definitions are versioned separately.
 const ConsumerVersion = 1
 
-// EventsConsumer names the consumer of a saga's events.
+// EventsConsumer returns the name of the consumer of a saga's events.
 func EventsConsumer(saga string) string { return "saga-" + saga }
 
-// RepliesConsumer names the consumer of a saga's replies, and their topic.
+// RepliesConsumer returns the name of the consumer of a saga's replies, which is also the name of their topic.
 func RepliesConsumer(saga string) string { return "saga-" + saga + "-replies" }
 
 // Kinds of buffered inputs.
@@ -24,15 +24,15 @@ const (
 	InputTimer = "timer"
 )
 
-// TimerQueue is the queue of the timers of a saga.
+// TimerQueue returns the name of a saga's timer queue.
 func TimerQueue(saga string) string { return "saga:" + saga }
 
-// TimerPrefix is the unique prefix of one run's timer names. It is stored.
+// TimerPrefix returns the prefix that is unique to one run's timer names. Its format is stored, and must not change.
 func TimerPrefix(ref flow.Ref) string {
 	return strconv.Itoa(len(ref.Key)) + ":" + ref.Key + ":" + strconv.Itoa(ref.Run) + ":"
 }
 
-// TimerName is the name of a timer of an instance within its saga's queue.
+// TimerName returns the name of an instance's timer within its saga's queue.
 func TimerName(ref flow.Ref, name string) string { return TimerPrefix(ref) + name }
 
 // ParseTimer reverses [TimerName].
@@ -52,8 +52,8 @@ func ParseTimer(saga, text string) (ref flow.Ref, name string, ok bool) {
 
 // PlanArguments is the stored form of an action's arguments.
 type PlanArguments struct {
-	Refused bool            `json:"refused,omitempty"` // of an answer
-	Type    string          `json:"type,omitempty"`    // of its event: the wire name, at the catalog's present version
-	Payload json.RawMessage `json:"payload,omitempty"` // of its event
-	Shift   bool            `json:"shift,omitempty"`   // of a resume
+	Refused bool            `json:"refused,omitempty"` // for an answer: the step was refused
+	Type    string          `json:"type,omitempty"`    // for an answer: the event's wire name, at the catalog's current version
+	Payload json.RawMessage `json:"payload,omitempty"` // for an answer: the event
+	Shift   bool            `json:"shift,omitempty"`   // for a resume: postpone the timers
 }

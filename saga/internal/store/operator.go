@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// NewPlan is an operator's action on the instances named by Keys and Runs, in that order.
+// NewPlan describes a plan to store. Keys and Runs are parallel slices that name its instances, in order of execution.
 type NewPlan struct {
 	ID                       uuid.UUID
 	Saga, Action, Step       string
@@ -45,8 +45,8 @@ UPDATE {schema}.saga_plans SET state = 'cancelled', ended_at = clock_timestamp()
 	return tag.RowsAffected() > 0, err
 }
 
-// Withdraw lowers a saga's newest version and reports whether that was higher. It fences the consumer of the saga's
-// events, so that its owner checks the version again.
+// Withdraw lowers a saga's newest version, and reports whether the stored version was higher. It fences the consumer of
+// the saga's events, so that its owner checks the version again.
 func Withdraw(ctx context.Context, tx pgx.Tx, schema, saga string, newest int, actor, reason string) (bool, error) {
 	tag, err := tx.Exec(ctx, pgsql.Expand(`
 UPDATE {schema}.saga_names SET newest = $2, newest_since = clock_timestamp(), newest_by = $3, newest_why = $4

@@ -12,10 +12,10 @@ import (
 
 // PlanItem is an operator's action on one instance.
 type PlanItem struct {
-	Plan      string // empty: no plan is due
+	Plan      string // empty if no plan is due
 	Action    flow.Action
 	Arguments []byte // [PlanArguments] as JSON
-	Number    *int   // nil: the plan has no open item
+	Number    *int   // nil if the plan has no open item
 	ID
 }
 
@@ -23,17 +23,17 @@ type PlanItem struct {
 func (s Store) LockPlan(b *pgx.Batch, i *PlanItem) {
 	b.Queue(OrderedPlans)
 	b.Queue(s.sql(duePlanSQL), s.Saga, s.Now()).QueryRow(func(row pgx.Row) error {
-		return optional(row.Scan(&i.Plan, &i.Action.Name, &i.Action.Step, &i.Action.Actor, &i.Action.Reason, &i.Arguments))
+		return ignoreNoRows(row.Scan(&i.Plan, &i.Action.Name, &i.Action.Step, &i.Action.Actor, &i.Action.Reason, &i.Arguments))
 	})
 }
 
 // NextItem reads the first open item of the locked plan into i.
 func (s Store) NextItem(ctx context.Context, tx pgx.Tx, i *PlanItem) error {
 	const sql = `SELECT item, key, run FROM {schema}.saga_plan_items WHERE plan = $1::text::uuid AND state = 'open' ORDER BY item LIMIT 1`
-	return s.wrap("read plan "+i.Plan, optional(tx.QueryRow(ctx, s.sql(sql), i.Plan).Scan(&i.Number, &i.Key, &i.Run)))
+	return s.wrap("read plan "+i.Plan, ignoreNoRows(tx.QueryRow(ctx, s.sql(sql), i.Plan).Scan(&i.Number, &i.Key, &i.Run)))
 }
 
-func optional(err error) error {
+func ignoreNoRows(err error) error {
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}

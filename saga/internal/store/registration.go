@@ -25,14 +25,15 @@ func (s Store) Registered(ctx context.Context, db pgsql.DB) (ok bool, err error)
 	consumers, err := registry.LookupAll(ctx, db, s.Events(), s.Replies())
 	for _, c := range consumers {
 		if c.Kind != "" && c.Kind != consumerKind {
-			return false, fmt.Errorf("the store has consumers of its name that are %s: give the saga another name", c.Kind)
+			return false, fmt.Errorf("its consumer name is already used by a consumer of kind %s: give the saga another name", c.Kind)
 		}
 		ok = ok && c.Segments > 0
 	}
 	return ok, err
 }
 
-// Register creates the missing rows of the saga. If it is new, events up to start begin nothing, even after a checkpoint reset.
+// Register creates the saga's missing rows. If the saga is new, events up to start never start an instance, even after
+// a checkpoint reset.
 func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Position) error {
 	if ok, err := s.Registered(ctx, tx); ok || err != nil { // an insert would wait for running batches
 		return s.wrap("read the registration", err)
@@ -53,7 +54,8 @@ func (s Store) Register(ctx context.Context, tx pgx.Tx, start eventstore.Positio
 	return s.wrap("register the consumers", err)
 }
 
-// AwaitHead returns the highest committed position, once no open append can commit below it.
+// AwaitHead returns the highest committed position. It waits up to 30 s until no open append can commit below that
+// position.
 func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -71,20 +73,20 @@ func (s Store) AwaitHead(ctx context.Context, tx pgx.Tx) (eventstore.Position, e
 	return eventstore.PositionAt(head), s.wrap("find the start position", err)
 }
 
-// FindEvent returns one of types that the log contains, or "". It may scan the whole log.
+// FindEvent returns one of the given event types that occurs in the log, or "" if none does. It may scan the whole log.
 func (s Store) FindEvent(ctx context.Context, tx pgx.Tx, types []string) (found string, err error) {
 	err = tx.QueryRow(ctx, s.sql(`SELECT type FROM {schema}.events WHERE type = ANY ($1::text[]) LIMIT 1`), types).Scan(&found)
-	if found == "" && optional(err) == nil { // a missing table partition may hold one
+	if found == "" && ignoreNoRows(err) == nil { // a missing table partition might contain such an event
 		_, err = tx.Exec(ctx, s.sql(`SELECT {schema}.require_history()`))
 	}
-	return found, s.wrap("look for start events", optional(err))
+	return found, s.wrap("look for start events", ignoreNoRows(err))
 }
 
-// Announce records the last of versions and the event types of all. If either is new, it fences the owner of the events,
-// which would otherwise skip events that only this version reads.
+// Announce records the newest of the versions, and the event types that any of them reads. If either is new, it fences
+// the owner of the events consumer, which would otherwise skip events that only the new version reads.
 func (s Store) Announce(ctx context.Context, tx pgx.Tx, versions []flow.Parts) error {
 	newest := versions[len(versions)-1]
-	if newest.Reactor != nil { // it has no versions; undoing a discard needs its types
+	if newest.Reactor != nil { // a reactor has no versions, but undoing a discard needs its types
 		_, err := tx.Exec(ctx, s.sql(announceSQL), s.Saga, flow.TypesOf(versions), 0)
 		return s.wrap("record the event types", err)
 	}
@@ -102,18 +104,18 @@ UPDATE {schema}.saga_names
        newest_by = CASE WHEN newest < $3 THEN '' ELSE newest_by END, newest_why = CASE WHEN newest < $3 THEN '' ELSE newest_why END
  WHERE saga = $1 AND (newest < $3 OR NOT types @> $2::text[])`
 
-// Newest describes the newest version of a saga and the lease of its events.
+// Newest describes the newest version of a saga, and the lease of its events consumer.
 type Newest struct {
 	Version       int
-	Types         []string // read by any version
-	Actor, Reason string   // of the withdrawal of a higher version
+	Types         []string // the event types that any version reads
+	Actor, Reason string   // who withdrew a higher version, and why
 	JustWithdrawn bool
-	Owned         bool
-	Epoch         int64
-	Committed     time.Time
+	Owned         bool      // the lease has not expired
+	Epoch         int64     // the lease's fencing token
+	Committed     time.Time // the consumer's last commit
 }
 
-// ReadNewest reads the newest version. A withdrawal counts as recent for one lease.
+// ReadNewest reads the newest version. JustWithdrawn is true for one lease after a withdrawal.
 func (s Store) ReadNewest(ctx context.Context, db pgsql.DB, lease time.Duration) (Newest, error) {
 	rows, _ := db.Query(ctx, s.sql(newestSQL), s.Saga, EventsConsumer(s.Saga), ConsumerVersion, lease.Seconds())
 	n, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[Newest])

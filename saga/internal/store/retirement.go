@@ -9,10 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// retiredPrefix starts the reason of a retired saga's consumers. It is stored.
+// retiredPrefix starts the pause reason of a retired saga's consumers. It is stored and matched, so it must not change.
 const retiredPrefix = "retired by "
 
-// Retire pauses the saga's consumers, which every release respects. Later statements of tx see all their commits.
+// Retire pauses the saga's consumers, which older releases respect too. Later statements in tx see everything that the
+// consumers have committed.
 func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) error {
 	reason = retiredPrefix + actor + ": " + reason
 	if err := registry.Pause(ctx, tx, s.Events(), reason); err != nil {
@@ -24,12 +25,12 @@ func (s Store) Retire(ctx context.Context, tx pgx.Tx, actor, reason string) erro
 // Installed describes a saga or reactor in the store.
 type Installed struct {
 	Name       string
-	Types      []string // read by any version; empty for a reactor, because older releases do not store them
+	Types      []string // the event types that any version reads; empty for a reactor, because older releases do not store them
 	Retired    bool
 	Unfinished bool // it has instances that have not ended, or dead letters
 }
 
-// ListInstalled returns all sagas and reactors by name.
+// ListInstalled returns all sagas and reactors, ordered by name.
 func ListInstalled(ctx context.Context, db pgsql.DB, schema string) ([]Installed, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT n.saga, CASE WHEN n.newest > 0 THEN n.types END, c.state = 'paused' AND starts_with(c.reason, $2),

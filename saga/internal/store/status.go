@@ -15,21 +15,21 @@ const MaxStuck = 1000
 
 // Status is the result of a poll.
 type Status struct {
-	Buffered     []ID // instances with buffered inputs that are not paused
+	Buffered     []ID // instances that have buffered inputs and are not paused
 	PlanDue      bool
-	OverdueSince *time.Time // of the oldest unclaimed timer
+	OverdueSince *time.Time // when the oldest overdue, unclaimed timer became available
 	Stuck        int
 	StuckSince   *time.Time
 }
 
-// Poll reads the status. It lists up to limit instances of the given versions.
+// Poll reads the saga's status. Status.Buffered lists up to limit instances of the given versions.
 func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int, overdueAfter time.Duration) (st Status, err error) {
 	b := &pgx.Batch{} // one implicit transaction
 	b.Queue(OrderedPlans)
 	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck).
 		QueryRow(scan(&st.Buffered, &st.PlanDue, &st.OverdueSince, &st.Stuck, &st.StuckSince))
 	err = db.SendBatch(ctx, b).Close()
-	return st, s.wrap("poll the work", err)
+	return st, s.wrap("read the status", err)
 }
 
 const pollSQL = `
@@ -46,25 +46,25 @@ SELECT (SELECT json_agg(h) FROM (
 // LogState describes the open appends at one moment.
 type LogState struct {
 	At           time.Time
-	Drawn        int64    // last position handed out
-	Writing      bool     // an append that began by then is open
-	StillWriting bool     // so is one that began by the earlier position
+	Drawn        int64    // the last position that was allocated
+	Writing      bool     // an append that began at or before Drawn is still open
+	StillWriting bool     // the same, for the earlier position passed to ReadLog
 	Types        []string // event types that any version of the saga reads
 }
 
 // ReadLog reads the clock, the last position and the open appends, in that order.
 func (s Store) ReadLog(ctx context.Context, db pgsql.DB, earlier *int64) (l LogState, err error) {
-	err = db.QueryRow(ctx, s.sql(positionsSQL), s.Saga, earlier).Scan(&l.At, &l.Drawn, &l.Writing, &l.StillWriting, &l.Types)
+	err = db.QueryRow(ctx, s.sql(logStateSQL), s.Saga, earlier).Scan(&l.At, &l.Drawn, &l.Writing, &l.StillWriting, &l.Types)
 	return l, s.wrap("read the log position", err)
 }
 
-const positionsSQL = `
+const logStateSQL = `
 SELECT d.at, d.drawn, {schema}.writing_since(d.drawn), coalesce({schema}.writing_since($2), false),
        (SELECT n.types FROM {schema}.saga_names n WHERE n.saga = $1)
   FROM (SELECT n.at, {schema}.last_drawn() AS drawn
           FROM (SELECT clock_timestamp() AS at OFFSET 0) n OFFSET 0) d`
 
-// Pending names stored work that is due now, or returns "".
+// Pending describes stored work that is due now, or returns "".
 func (s Store) Pending(ctx context.Context, db pgsql.DB) (work string, err error) {
 	err = db.QueryRow(ctx, s.sql(`
 SELECT CASE WHEN EXISTS (SELECT FROM {schema}.saga_plans WHERE saga = $1 AND state = 'running') THEN 'a running plan'

@@ -1,4 +1,7 @@
 // Package store owns the saga tables and the stored forms of their contents.
+//
+// An instance is locked before it is changed, always in order of key and run. Older releases read and write the same
+// rows, so stored names and encodings must not change.
 package store
 
 import (
@@ -16,7 +19,7 @@ import (
 // Store accesses the rows of one saga. Methods that take a batch queue statements, and fill their results when it is sent.
 type Store struct {
 	Schema, Saga string
-	Clock        func() time.Time // nil: the database's clock
+	Clock        func() time.Time // nil for the database's clock
 }
 
 // Now returns the time to pass to statements, or nil for the database's clock.
@@ -63,18 +66,18 @@ func (c *columns) add(row ...any) {
 	}
 }
 
-// after returns args followed by the columns.
-func (c columns) after(args ...any) []any {
+// appendTo returns args followed by the columns.
+func (c columns) appendTo(args ...any) []any {
 	for _, column := range c {
 		args = append(args, column.Interface())
 	}
 	return args
 }
 
-// queueRows queues a statement whose last arguments are rows, unless there are none.
+// queueRows queues a statement whose last arguments are the columns of rows. It queues nothing if there are no rows.
 func (s Store) queueRows(b *pgx.Batch, sql string, rows columns, args ...any) {
 	if len(rows) > 0 {
-		b.Queue(s.sql(sql), rows.after(args...)...)
+		b.Queue(s.sql(sql), rows.appendTo(args...)...)
 	}
 }
 
@@ -91,11 +94,11 @@ const (
 	indexScans = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true),
   set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true)`
 
-	// IndexPlans looks rows up by index with cached plans. PostgreSQL would plan a statement with short arrays on every
-	// call, which takes longer than running it.
+	// IndexPlans makes a transaction look rows up by index, with cached plans. Otherwise PostgreSQL would plan a
+	// statement with short arrays on every call, which takes longer than running it.
 	IndexPlans = indexScans + `, set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-	// OrderedPlans is for statements that read the first few entries of one index.
+	// OrderedPlans sets up the planner for statements that read the first few entries of one index.
 	OrderedPlans = indexScans + `,
   set_config('plan_cache_mode', 'force_custom_plan', true), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
 )
