@@ -23,6 +23,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
@@ -261,7 +262,7 @@ func (r *crashRun) report() string {
 	if err := r.world.Pool.QueryRow(ctx, "SELECT key FROM daybook.sagas LIMIT 1").Scan(&key); err != nil {
 		return "no instance has started"
 	}
-	e, err := saga.Explain(ctx, r.world.Pool, r.def.Name(), key)
+	e, err := admin.Explain(ctx, r.world.Pool, r.def.Name(), key)
 	if err != nil {
 		return err.Error()
 	}
