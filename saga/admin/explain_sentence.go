@@ -52,13 +52,12 @@ func (r *inspection) sentence(e Explanation) string {
 
 // sentCommands describes the awaited commands that the text of the main problem does not already mention.
 func (r *inspection) sentCommands(e Explanation) string {
-	count := 0
-	text := ""
+	text, count := "", 0
 	all := r.awaitedCommands()
 	if e.Stuck && r.row.stuckStep != "" && !slices.ContainsFunc(all, func(c CommandInfo) bool { return c.Step == r.row.stuckStep }) {
-		for i := len(r.commands) - 1; i >= 0; i-- { // add the stuck step's latest command, which has finished
-			if r.commands[i].Step == r.row.stuckStep {
-				all = append([]CommandInfo{r.commands[i]}, all...)
+		for _, c := range slices.Backward(r.commands) { // add the stuck step's latest command, which has finished
+			if c.Step == r.row.stuckStep {
+				all = slices.Insert(all, 0, c)
 				break
 			}
 		}
@@ -77,7 +76,7 @@ func (r *inspection) sentCommands(e Explanation) string {
 		text += fmt.Sprintf("; %s was %s at %s and %s", describeCommand(c), sent, formatTime(c.sent()), c.WhereText(r.now))
 	}
 	if count > sentenceCommands {
-		text += fmt.Sprintf("; and %s", formatCount(count-sentenceCommands, "other command"))
+		text += "; and " + formatCount(count-sentenceCommands, "other command")
 	}
 	return text
 }

@@ -69,9 +69,21 @@ func formatCount(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// formatReason formats the code and text of a refusal.
-func formatReason(code, reason string) string {
-	return joinReason(sanitize(code, 60), sanitize(reason, 300))
+func formatCountIs(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun + " is"
+	}
+	return fmt.Sprintf("%d %ss are", n, noun)
+}
+
+func formatTimes(n int) string {
+	switch n {
+	case 0, 1:
+		return "once"
+	case 2:
+		return "twice"
+	}
+	return fmt.Sprintf("%d times", n)
 }
 
 func joinReason(code, reason string) string {

@@ -177,7 +177,7 @@ SELECT h.entry, h.at, h.kind, h.step, h.text, h.event, coalesce(nullif(h.positio
  WHERE h.saga = $1 AND h.key = $2 AND h.run = $3 ORDER BY h.entry DESC LIMIT $4`
 
 func (r *inspection) scanTimers(rows pgx.Rows) (err error) {
-	prefix := store.TimerPrefix(flow.Ref{Saga: r.row.saga, Key: r.row.key, Run: r.row.run})
+	prefix := store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run})
 	r.timers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t TimerInfo, err error) {
 		err = row.Scan(bulk.Into(&t.Name, &t.DueAt, &t.visible, &t.Does, &t.SetAt, &t.Attempts, &t.Owner, &t.Error, &t.id)...)
 		t.Name = strings.TrimPrefix(t.Name, prefix)

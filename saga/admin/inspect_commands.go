@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -213,7 +212,7 @@ func (c CommandInfo) WhereText(now time.Time) string {
 	}
 	why := ""
 	if c.Code != "" || c.Reason != "" {
-		why = " (" + formatReason(c.Code, c.Reason) + ")"
+		why = " (" + joinReason(sanitize(c.Code, 60), sanitize(c.Reason, 300)) + ")"
 	}
 	switch c.Where {
 	case WhereOutbox:
@@ -222,7 +221,7 @@ func (c CommandInfo) WhereText(now time.Time) string {
 			text += " at position " + c.Position
 		}
 		if c.Behind > 0 {
-			text += fmt.Sprintf(" behind %s", formatCount(c.Behind, "other command"))
+			text += " behind " + formatCount(c.Behind, "other command")
 		}
 		if c.head.consumer == relayName {
 			return text + ", waiting for the relay"

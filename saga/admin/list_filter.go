@@ -87,7 +87,7 @@ func (f Filter) order() index {
 	switch {
 	case f.Reason == flow.Paused:
 		return byPause
-	case f.Stuck || f.Reason != "":
+	case f.byProblem():
 		return byStuck
 	case f.State == "":
 		return byKey

@@ -127,7 +127,7 @@ func (l *listing) matchesProblem(r *inspection) bool {
 		return false
 	}
 	return slices.ContainsFunc(all, func(p Problem) bool {
-		return (l.filter.Reason == p.Reason || l.filter.Reason == "" && isBlocking(p)) && (l.filter.Older == 0 || p.Since.Before(r.now.Add(-l.filter.Older)))
+		return (l.filter.Reason == p.Reason || l.filter.Reason == "" && isBlocking(p)) && l.oldEnough(p.Since)
 	})
 }
 

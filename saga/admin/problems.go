@@ -82,13 +82,6 @@ func (r *inspection) pauseProblem() []Problem {
 	return []Problem{p}
 }
 
-func formatCountIs(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun + " is"
-	}
-	return fmt.Sprintf("%d %ss are", n, noun)
-}
-
 // storedProblem reports the problem for which a manager marked the instance as stuck.
 func (r *inspection) storedProblem() []Problem {
 	i := r.row
@@ -227,14 +220,12 @@ func (r *inspection) deadLetterProblems() []Problem {
 func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
-		prefix, failed := "", 0
-		switch s.State {
-		case flow.RetryLater:
-			prefix, failed = "", s.Attempts
-		case flow.UndoLater:
-			prefix, failed = "the undo of ", s.UndoAttempts
-		default:
+		if s.State != flow.RetryLater && s.State != flow.UndoLater {
 			continue
+		}
+		prefix, failed := "", s.Attempts
+		if s.State == flow.UndoLater {
+			prefix, failed = "the undo of ", s.UndoAttempts
 		}
 		p := Problem{
 			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},

@@ -90,16 +90,12 @@ func (r *inspection) stalledConsumer(consumer string, since time.Time) (Problem,
 	return p, true
 }
 
-// describeManager describes the consumer of the saga's events.
-func (r *inspection) describeManager() string {
-	return r.consumers[store.EventsConsumer(r.row.saga)].describe()
-}
-
 // timerProblems reports the timers that are overdue, failing or out of attempts.
 func (r *inspection) timerProblems() []Problem {
 	if len(r.pauseProblem()) > 0 {
 		return nil
 	}
+	manager := r.consumers[store.EventsConsumer(r.row.saga)]
 	var all []Problem
 	for _, t := range r.timers {
 		switch {
@@ -110,13 +106,13 @@ func (r *inspection) timerProblems() []Problem {
 		case r.now.Sub(latest(t.DueAt, t.FreeAt)) > stallThreshold:
 			p := Problem{
 				Reason: ReasonTimerOverdue, Step: timerStep(t.Name), Since: t.DueAt,
-				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), r.describeManager()),
+				Text:   fmt.Sprintf("timer %s was due at %s and has not fired; its manager %s", sanitize(t.Name, 100), formatSince(t.DueAt, r.now), manager.describe()),
 				Remedy: "start a process that runs the manager of " + sanitize(r.row.saga, 100), Commands: []string{r.storeCommand("daybook status")},
 			}
 			if t.Error != "" {
 				p.Text += "; the last attempt failed: " + sanitize(t.Error, 300)
 			}
-			if !r.consumers[store.EventsConsumer(r.row.saga)].lacksWorker() {
+			if !manager.lacksWorker() {
 				p.Remedy = "check the logs and health report of its manager"
 			}
 			all = append(all, p)
@@ -144,16 +140,6 @@ func (r *inspection) exhaustedTimer(t TimerInfo) Problem {
 		p.Text += ": " + sanitize(t.Error, 300)
 	}
 	return p
-}
-
-func formatTimes(n int) string {
-	switch n {
-	case 0, 1:
-		return "once"
-	case 2:
-		return "twice"
-	}
-	return fmt.Sprintf("%d times", n)
 }
 
 // timerStep returns the step that a timer belongs to, or "".

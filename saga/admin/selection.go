@@ -38,8 +38,7 @@ func (s Selection) String() string {
 	if s.filter != nil {
 		return s.filter.String()
 	}
-	keys := s.keys
-	more := ""
+	keys, more := s.keys, ""
 	if len(keys) > 10 {
 		keys, more = keys[:10], fmt.Sprintf(" and %d more", len(keys)-10)
 	}

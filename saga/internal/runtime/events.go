@@ -219,7 +219,6 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 
 // deliver delivers an event once to each instance that it concerns.
 func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[store.Delivery]bool) error {
-	t := p.txn
 	in := input{Input: flow.Input{Event: routed.event, Stored: routed.event}, index: routed.index, causation: routed.event.ID.String()}
 	delivered := map[*instance]bool{}
 	deliver := func(inst *instance, rt *route, in input) error {
@@ -230,13 +229,13 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 		if rt != nil {
 			in.Event, in.Payload = rt.Event, rt.Payload
 		}
-		if o := t.origins[routed.cause]; rt != nil && rt.Split && o.From == inst.ID && t.mustBuffer(inst) {
+		if o := p.origins[routed.cause]; rt != nil && rt.Split && o.From == inst.ID && p.mustBuffer(inst) {
 			in.Origin = o.Origin // a later part may be an answer
 		}
-		return t.react(ctx, inst, in)
+		return p.react(ctx, inst, in)
 	}
-	if o, ok := t.origins[routed.cause]; ok {
-		if inst := t.instances[o.From]; inst != nil {
+	if o, ok := p.origins[routed.cause]; ok {
+		if inst := p.instances[o.From]; inst != nil {
 			if rt := routed.routeFor(inst.machine); rt != nil && rt.answers || inst.machine == nil {
 				in := in
 				in.Origin, in.ByKey = o.Origin, routed.hasKey(rt, inst.Key)
@@ -257,7 +256,7 @@ func (p *eventPlan) deliver(ctx context.Context, routed *routedEvent, seen map[s
 			}
 		}
 		for _, key := range rt.keys {
-			inst := t.latest[key]
+			inst := p.latest[key]
 			if inst == nil || inst.machine != nil && inst.machine != rt.machine || p.predatesRun(routed, inst, seen) {
 				continue
 			}
@@ -285,8 +284,7 @@ func (p *eventPlan) predatesRun(routed *routedEvent, inst *instance, seen map[st
 
 // start starts a run. If a run is active, or was active at the event's position, the event goes to the last run instead.
 func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, in input, deliver func(*instance, *route, input) error, delivered map[*instance]bool) error {
-	t := p.txn
-	last := t.latest[rt.startKey]
+	last := p.latest[rt.startKey]
 	switch {
 	case last != nil && (!last.ended() || routed.event.Position.Ordinal() < p.early.activeUntil[rt.startKey]):
 		own := rt
@@ -296,23 +294,22 @@ func (p *eventPlan) start(ctx context.Context, routed *routedEvent, rt *route, i
 			}
 		}
 		return deliver(last, own, in)
-	case in.Event.Position.Ordinal() <= t.Cleaned:
-		t.counts[Ignored]++
+	case in.Event.Position.Ordinal() <= p.Cleaned:
+		p.counts[Ignored]++
 		return nil
 	}
 	in.Event, in.Payload = rt.Event, rt.Payload
-	if err := t.startRun(ctx, rt.machine, rt.startKey, in); err != nil {
+	if err := p.startRun(ctx, rt.machine, rt.startKey, in); err != nil {
 		return err
 	}
-	delivered[t.latest[rt.startKey]] = true
-	p.early.started = append(p.early.started, t.latest[rt.startKey])
+	delivered[p.latest[rt.startKey]] = true
+	p.early.started = append(p.early.started, p.latest[rt.startKey])
 	return nil
 }
 
 // duplicates finds the events that instances have already processed. Only an event at or before an instance's position
 // can be a duplicate.
 func (p *eventPlan) duplicates(ctx context.Context, tx pgx.Tx) (map[store.Delivery]bool, error) {
-	t := p.txn
 	var suspects []store.Delivery
 	suspect := func(inst *instance, e *eventstore.RecordedEvent) {
 		if inst != nil && e.Position.Ordinal() <= inst.Position {
@@ -320,19 +317,19 @@ func (p *eventPlan) duplicates(ctx context.Context, tx pgx.Tx) (map[store.Delive
 		}
 	}
 	for _, routed := range p.events {
-		if o, ok := t.origins[routed.cause]; ok {
-			suspect(t.instances[o.From], routed.event)
+		if o, ok := p.origins[routed.cause]; ok {
+			suspect(p.instances[o.From], routed.event)
 		}
 		for _, rt := range routed.routes {
-			if last := t.latest[rt.startKey]; rt.starts && last != nil && routed.event.Position.Ordinal() <= last.Position {
+			if last := p.latest[rt.startKey]; rt.starts && last != nil && routed.event.Position.Ordinal() <= last.Position {
 				suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: rt.startKey}.Delivery(routed.event.ID))
 			}
 			for _, key := range rt.keys {
-				if last := t.latest[key]; last != nil && routed.event.Position.Ordinal() <= last.Position {
+				if last := p.latest[key]; last != nil && routed.event.Position.Ordinal() <= last.Position {
 					suspects = append(suspects, last.ID.Delivery(routed.event.ID), store.ID{Key: key}.Delivery(routed.event.ID))
 				}
 			}
 		}
 	}
-	return t.Store.Delivered(ctx, tx, suspects)
+	return p.Store.Delivered(ctx, tx, suspects)
 }

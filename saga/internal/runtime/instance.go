@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -235,10 +236,8 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 // withEvent returns history entries of which one names e, so that a duplicate of e can be detected. An event that is
 // ignored after the instance has ended leaves no entry.
 func withEvent(entries []flow.Entry, e *eventstore.RecordedEvent, ended bool) []flow.Entry {
-	for _, entry := range entries {
-		if entry.Event == e.ID {
-			return entries
-		}
+	if slices.ContainsFunc(entries, func(entry flow.Entry) bool { return entry.Event == e.ID }) {
+		return entries
 	}
 	if len(entries) > 0 {
 		entries[0].Event, entries[0].Position = e.ID, e.Position

@@ -55,7 +55,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 		})
 		span.End(&err)
 		if err != nil {
-			return nil, &consumer.EventError{Index: i, Err: fmt.Errorf("saga: %s: %w", sg.name, err)}
+			return nil, inputError(i, fmt.Errorf("saga: %s: %w", sg.name, err))
 		}
 		meta := eventstore.Metadata{
 			Tenant: e.Metadata.Tenant, CorrelationID: cmp.Or(e.Metadata.CorrelationID, e.ID.String()), CausationID: e.ID.String(), Actor: actorOf(sg.name),
@@ -94,18 +94,17 @@ func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error 
 			return err
 		}
 	}
-	t := p.txn
 	for _, s := range p.commands {
 		if p.unsent[s.ID] {
 			delete(p.unsent, s.ID)
-			t.sends = append(t.sends, s)
+			p.sends = append(p.sends, s)
 		} else {
-			t.counts[Ignored]++
+			p.counts[Ignored]++
 		}
 	}
-	t.counts[Reactions] += int64(len(t.sends))
+	p.counts[Reactions] += int64(len(p.sends))
 	p.cfg.Probe("reacted")
-	return t.enqueue(ctx, tx)
+	return p.enqueue(ctx, tx)
 }
 
 // reactorCommandFailed handles the reply to a reactor's failed command. At first it returns an error, which makes the

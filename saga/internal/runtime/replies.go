@@ -74,37 +74,36 @@ func (p *replyPlan) Load(b *pgx.Batch) {
 
 // Apply implements [consumer.Plan].
 func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
-	t := p.txn
 	last := map[uuid.UUID]flow.Reply{}
 	for i := range p.replies {
 		r := &p.replies[i]
-		o, sent := t.origins[r.Command]
+		o, sent := p.origins[r.Command]
 		if !sent || o.State == string(r.State) { // the command was cleaned up with its instance, or the reply is a duplicate
-			t.counts[Ignored]++
+			p.counts[Ignored]++
 			continue
 		}
 		o.State = string(r.State)
-		t.origins[r.Command] = o
+		p.origins[r.Command] = o
 		last[r.Command] = *r
-		if t.reactor != nil && r.State == flow.ReplyFailed {
-			if err := t.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
+		if p.reactor != nil && r.State == flow.ReplyFailed {
+			if err := p.reactorCommandFailed(ctx, tx, o, *r, &p.events[i]); err != nil {
 				return inputError(i, err)
 			}
 		}
-		inst := t.instances[o.From]
+		inst := p.instances[o.From]
 		if inst == nil { // a reactor has no instances
 			continue
 		}
 		in := input{Input: flow.Input{Reply: r, Origin: o.Origin}, index: i, causation: r.Command.String(), message: &p.events[i]}
-		if err := t.react(ctx, inst, in); err != nil {
+		if err := p.react(ctx, inst, in); err != nil {
 			return inputError(i, err)
 		}
 	}
 	p.cfg.Probe("reacted")
 	for _, r := range last {
-		t.changes.Reply(r)
+		p.changes.Reply(r)
 	}
-	return t.write(ctx, tx, b)
+	return p.write(ctx, tx, b)
 }
 
 // Committed implements [consumer.Committed].

@@ -85,8 +85,7 @@ func (sg *Saga) Outdated(ctx context.Context, db pgsql.Conn) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	newest := stored.Version
-	why := ""
+	newest, why := stored.Version, ""
 	switch {
 	case newest > own:
 		why = fmt.Sprintf("version %d is installed, and this process has none above %d: it leaves the events to processes that have that version", newest, own)
