@@ -164,7 +164,7 @@ func TestScenarioFailureMessages(t *testing.T) {
 		}, []string{"cancel was accepted"}},
 		"wrong refusal": {nil, func(s scenario) { first(s).WhenOperatorIsRefused(sagatest.Mark, "first", "xyz") }, []string{`want "xyz"`}},
 		"no undo":       {nil, func(s scenario) { first(s).After(1).ThenCompensates("first") }, []string{`want an undo of "first", but none`}},
-		"wrong undo":    {nil, func(s scenario) { s.Given(asked{}).WhenDeadline("first").ThenCompensates("second") }, []string{`want an undo of "second", got one of "first"`}},
+		"wrong undo":    {nil, func(s scenario) { s.Given(asked{}).WhenDeadline("first").ThenCompensates("second") }, []string{`want an undo of "second", got an undo of "first"`}},
 		"extra undo": {nil, func(s scenario) {
 			s.Given(asked{}, given{}).WhenOperator(sagatest.Cancel, "").ThenCompensates("second")
 		}, []string{`unexpected undo of "first"`}},
