@@ -35,7 +35,7 @@ type listStage struct {
 type candidate struct {
 	instanceID
 	command uuid.UUID // the command through which it was found, if any
-	timer   string    // likewise the timer
+	timer   string    // the timer through which it was found, if any
 	at      listCursor
 }
 
