@@ -15,17 +15,18 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// busyRetries is how often an append of the store's own is run again after a deadlock or a lock time-out. The store
-// locks streams in one order, so only transactions of others can cause one.
+// busyRetries limits the retries after a deadlock or lock timeout. The store always locks streams in the same order, so
+// only other transactions can cause a deadlock.
 const busyRetries = 5
 
-// roomRetries is how often an append is run again after it has added ranges itself. More than once only when others fill
-// them first, which takes ranges that are far too small and a process that hardly runs.
-const roomRetries = 50
+// noRangeRetries limits the retries after adding table partitions. A second retry is needed only if other writers fill
+// the new partitions first, which requires very small partitions.
+const noRangeRetries = 50
 
-// Append stores the events of all writes in one transaction, in one round trip (three when there are hooks);
-// see [eventstore.Appender]. Deadlocks with other transactions are run again a few times before they reach the caller
-// as [eventstore.ErrBusy]. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
+// Append stores the events of all writes in one transaction; see [eventstore.Appender]. It takes one round trip, or
+// three with hooks. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
+//
+// After a deadlock or lock timeout, Append retries a few times and then returns [eventstore.ErrBusy].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
@@ -39,39 +40,39 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ event
 		if err = s.commit(ctx, p); err == nil {
 			result = p.result(s.epoch)
 		} else {
-			result, err = s.explain(ctx, s.pool, p, err)
+			result, err = s.resolveDuplicate(ctx, s.pool, p, err)
 		}
 	}
 	s.observe(start, writes, false, err)
 	return result, err
 }
 
-// committed wakes readers and starts due maintenance after the store has committed p.
-func (s *Store) committed(p *plan) {
+// afterCommit wakes readers and starts any maintenance that is due.
+func (s *Store) afterCommit(p *plan) {
 	if p.events > 0 {
-		s.appended(p.last)
+		s.announceAppend(p.last)
 	}
 	if p.once != nil {
-		s.turnSoon()
+		s.rotateSoon()
 	}
 }
 
-// again runs what is one transaction until it succeeds, or fails for a reason that stays. room is how many positions it
-// draws.
-func (s *Store) again(ctx context.Context, room int, once func() error) error {
-	for attempt, rooms := 1, 1; ; attempt++ {
-		err := once()
-		if s.renewed(err) && attempt <= busyRetries {
+// retryTx calls runTx, which runs one transaction, and retries it after a stale plan, a missing table partition or a
+// lock failure. positions is the number of log positions that the transaction needs.
+func (s *Store) retryTx(ctx context.Context, positions int, runTx func() error) error {
+	for attempt, noRange := 1, 1; ; attempt++ {
+		err := runTx()
+		if s.resetOnStalePlan(err) && attempt <= busyRetries {
 			continue
 		}
-		if (errors.Is(err, ErrNoRange) || positionTaken(err)) && rooms <= roomRetries {
-			rooms, attempt = rooms+1, attempt-1
-			if roomErr := s.makeRoom(ctx, room); roomErr != nil {
-				return errors.Join(err, roomErr)
+		if (errors.Is(err, ErrNoRange) || positionTaken(err)) && noRange <= noRangeRetries {
+			noRange, attempt = noRange+1, attempt-1
+			if addErr := s.addRangesFor(ctx, positions); addErr != nil {
+				return errors.Join(err, addErr)
 			}
 			continue
 		}
-		if !errors.Is(err, eventstore.ErrBusy) || errors.Is(err, errUnexplained) || attempt > busyRetries {
+		if !errors.Is(err, eventstore.ErrBusy) || errors.Is(err, errCreationRace) || attempt > busyRetries {
 			return err
 		}
 		if !backoff.Sleep(ctx, backoff.Jitter(time.Duration(attempt)*10*time.Millisecond)) {
@@ -80,8 +81,8 @@ func (s *Store) again(ctx context.Context, room int, once func() error) error {
 	}
 }
 
-// appendOwn runs the plan in a transaction of its own. Without hooks that is the implicit transaction of one pipeline.
-func (s *Store) appendOwn(ctx context.Context, p *plan) error {
+// appendInOwnTx runs p in a new transaction. Without hooks, it uses the implicit transaction of one pipeline.
+func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 	p.reset()
 	conn, err := s.pool.Acquire(ctx)
 	if err != nil {
@@ -97,19 +98,19 @@ func (s *Store) appendOwn(ctx context.Context, p *plan) error {
 		if err := conn.SendBatch(ctx, b).Close(); err != nil {
 			return appendError(err)
 		}
-		return p.verdict()
+		return p.rejection()
 	}
-	var refused error
+	var txErr error
 	begun := false
-	err = pgx.BeginTxFunc(ctx, conn, s.restless(), func(tx pgx.Tx) error {
+	err = pgx.BeginTxFunc(ctx, conn, s.idleTimeoutTxOptions(), func(tx pgx.Tx) error {
 		begun = true
-		refused = s.runIn(ctx, tx, p)
-		return refused
+		txErr = s.appendInTx(ctx, tx, p)
+		return txErr
 	})
 	switch {
-	case refused != nil: // a conflict, the error of a hook, or a statement that failed: rolled back in any case
-		return refused
-	case !begun || errors.Is(err, pgx.ErrTxCommitRollback): // nothing is in doubt
+	case txErr != nil: // A conflict, a hook's error or a failed statement. The transaction was rolled back.
+		return txErr
+	case !begun || errors.Is(err, pgx.ErrTxCommitRollback): // certainly not committed
 		return wrapAppend(err)
 	case err != nil:
 		return appendError(err)
@@ -122,22 +123,22 @@ func (s *Store) newAppendBatch() *pgx.Batch {
 	b := &pgx.Batch{}
 	if s.cfg.TransactionPooler {
 		b.Queue(readCommittedSQL)
-		b.Queue(s.sql.guard)
+		b.Queue(s.sql.applySettings)
 	}
 	return b
 }
 
-// runIn runs the plan and the hooks inside tx; it never commits. The settings of the store hold for its own statements
-// only, not for the hooks.
-func (s *Store) runIn(ctx context.Context, tx pgx.Tx, p *plan) error {
+// appendInTx runs p and the hooks in tx, without committing. The store's planner settings apply to its own statements,
+// but not to the hooks.
+func (s *Store) appendInTx(ctx context.Context, tx pgx.Tx, p *plan) error {
 	b := &pgx.Batch{}
-	b.Queue(s.sql.guard)
+	b.Queue(s.sql.applySettings)
 	p.queue(b)
-	b.Queue(s.sql.unguard)
+	b.Queue(s.sql.restoreSettings)
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return wrapAppend(err)
 	}
-	if err := p.verdict(); err != nil || len(s.cfg.Hooks) == 0 || p.events == 0 {
+	if err := p.rejection(); err != nil || len(s.cfg.Hooks) == 0 || p.events == 0 {
 		return err
 	}
 	events, err := s.readAppended(ctx, tx, p)
@@ -152,30 +153,30 @@ func (s *Store) runIn(ctx context.Context, tx pgx.Tx, p *plan) error {
 			case tx.Conn().IsClosed():
 				return pgsql.MarkOutage(err)
 			}
-			return err // other network errors and statement timeouts are the hook's own
+			return err // Other network errors and statement timeouts are not outages of the store.
 		}
 	}
 	return nil
 }
 
-// readAppended reads back what the plan wrote, in order of position.
+// readAppended returns the events that p wrote, in position order.
 func (s *Store) readAppended(ctx context.Context, tx pgx.Tx, p *plan) ([]eventstore.RecordedEvent, error) {
-	streams := make([]string, 0, len(p.outcomes))
-	from := make([]int64, 0, len(p.outcomes))
-	for _, o := range p.outcomes {
+	streams := make([]string, 0, len(p.states))
+	from := make([]int64, 0, len(p.states))
+	for _, o := range p.states {
 		if o.events > 0 {
 			streams, from = append(streams, o.stream.String()), append(from, int64(o.version)-int64(o.events)+1)
 		}
 	}
 	rows, err := tx.Query(ctx, s.sql.appended, streams, from, p.first)
 	if err != nil {
-		return nil, fmt.Errorf("postgres: read back the append: %w", markOutage(err))
+		return nil, fmt.Errorf("postgres: read appended events: %w", markOutage(err))
 	}
 	page, err := collectPage(rows, p.events)
 	return page.events, markOutage(err)
 }
 
-// observe reports an append. A repeated one wrote no events.
+// observe reports an append to the observer. A duplicate counts as zero events.
 func (s *Store) observe(start time.Time, writes []eventstore.Write, repeated bool, err error) {
 	o := eventstore.AppendObservation{Streams: len(writes), Events: countEvents(writes), Duration: time.Since(start), Err: err}
 	if repeated {

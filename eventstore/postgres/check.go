@@ -11,13 +11,13 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 )
 
-// Defect is something in the stored data that no program of ours can have written.
+// Defect is an inconsistency in the stored data that Daybook cannot have caused.
 type Defect struct {
 	Stream string // empty for a defect of a sequence or a table partition
 	Detail string
 }
 
-// String is one line for people.
+// String describes the defect in one line.
 func (d Defect) String() string {
 	if d.Stream == "" {
 		return d.Detail
@@ -25,11 +25,17 @@ func (d Defect) String() string {
 	return fmt.Sprintf("stream %q: %s", d.Stream, d.Detail)
 }
 
-// Check reads the whole log and compares it with the heads of the streams: versions without gaps, rising with positions,
-// the head at the last version, every event in its partition; and rows of the outbox with the events that they name. It
-// finds what was inserted by hand past the heads, and returns at most limit defects. It takes as long as reading the log;
-// nothing is locked. It also reports every sequence that is behind its rows and that the role may read.
-// While a table partition is missing, that is the only defect reported.
+// Check verifies the stored data and returns at most limit defects. It reads the whole log, and blocks no appends. It
+// checks that:
+//
+//   - the versions of each stream start at 1, have no gaps and increase with position;
+//   - each row in the streams table has the version of the stream's last event;
+//   - each event is in the partition of its key;
+//   - each outbox row matches the events that it refers to;
+//   - no sequence that the role may read is behind its table.
+//
+// A manual INSERT into the events table must also update the streams table. Check finds those that did not. While a
+// table partition is missing, Check reports only that defect.
 func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
 	err := eventrows.RequireAll(ctx, s.pool, s.cfg.Schema)
 	if missing, ok := errors.AsType[*eventstore.HistoryError](err); ok {

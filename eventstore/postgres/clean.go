@@ -11,28 +11,29 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// cleanBatch is how many rows one step of the cleaning deletes. Whoever commits waits until what was written before is on
-// disk, so that a step must not write much.
+// cleanBatch is the number of rows that Clean deletes per transaction. It is small because concurrent commits must wait
+// until all earlier WAL is flushed.
 const cleanBatch = 2_000
 
-// unfollowed is how long a topic that nobody follows keeps its messages: consumers that are deployed together with the
-// relay find what was sent before they began.
-const unfollowed = time.Hour
+// unsubscribedRetention is how long a topic without subscribers retains its messages. It lets a consumer that is
+// deployed together with the relay read the messages sent before it started.
+const unsubscribedRetention = time.Hour
 
-// Clean takes out of the outbox what the relay has sent and every following subscriber has passed. Subscribers that are
-// behind by more than retention are declared lost first, and named in the report. A topic that nobody follows keeps its
-// messages for an hour, or for retention if that is shorter. For at most as long, cleaning waits for the first run of a
-// saga that was installed with saga.FromNow, because its topic is not known until then.
+// Clean deletes the outbox rows that the relay has sent and every subscriber has processed. It first declares
+// subscribers lost if they are behind by more than retention, and lists them in the report. Lost subscribers do not
+// hold back cleaning.
 //
-// Its steps are transactions of their own, committed by Clean, so an interrupted one is gone on with by the next. Several
-// processes may call it at once; appends and readers are not blocked. Between steps that delete rows it rests for as long as
-// the step took. The report is valid, as far as it came, beside an
-// error.
+// A topic without subscribers retains its messages for an hour, or for retention if that is shorter. Clean waits up to
+// the same time for the first run of a saga installed with saga.FromNow, whose topic is unknown until then.
+//
+// Clean commits in small steps, so the next call resumes an interrupted one. After each step that deletes rows, it
+// pauses for as long as the step took. Several processes may call it concurrently, and it blocks neither appends nor
+// readers. After an error, the report covers the completed steps.
 func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eventstore.CleanReport, err error) {
 	s := o.log.store
 	if retention <= 0 {
 		return report, &eventstore.InvalidError{
-			Field: "retention", Value: retention.String(), Reason: "is not above zero", Remedy: "say for how long a consumer may be down",
+			Field: "retention", Value: retention.String(), Reason: "is not above zero", Remedy: "pass the longest time that a consumer may be down",
 		}
 	}
 	now := s.now()
@@ -48,7 +49,7 @@ func (o *Outbox) Clean(ctx context.Context, retention time.Duration) (report eve
 		return report, fmt.Errorf("postgres: clean the outbox: %w", err)
 	}
 	var cleaned int64
-	if err := s.pool.QueryRow(ctx, s.sql.raiseCleaned, min(retention, unfollowed), now).Scan(&cleaned); err != nil {
+	if err := s.pool.QueryRow(ctx, s.sql.raiseCleaned, min(retention, unsubscribedRetention), now).Scan(&cleaned); err != nil {
 		return report, fmt.Errorf("postgres: clean the outbox: %w", err)
 	}
 	report.Cleaned = eventstore.PositionAt(cleaned)

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// checkPool refuses a pool whose connections would store texts as something else than what is given: the driver sends
-// UTF-8, which a connection or a database in another encoding takes for other characters without an error.
+// checkPool rejects a nil pool and any encoding other than UTF-8. The driver always sends UTF-8, which the server would
+// silently misread.
 func checkPool(ctx context.Context, pool *pgxpool.Pool) error {
 	if pool == nil {
 		return errors.New("postgres: pool is nil: pass the pool of the store's database")
@@ -21,9 +21,9 @@ func checkPool(ctx context.Context, pool *pgxpool.Pool) error {
 	defer conn.Release()
 	for parameter, remedy := range map[string]string{
 		"server_encoding": "create the database with ENCODING 'UTF8'",
-		"client_encoding": "leave it out of the connection's settings and those of the role",
+		"client_encoding": "remove it from the connection string and the role's settings",
 	} {
-		// A pooler may not pass it on.
+		// A pooler may not forward the parameter.
 		if got := conn.Conn().PgConn().ParameterStatus(parameter); got != "" && got != "UTF8" {
 			return fmt.Errorf("postgres: %s is %s, not UTF8: %s", parameter, got, remedy)
 		}

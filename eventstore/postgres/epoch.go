@@ -15,30 +15,31 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// EpochAction says how to settle a database that is not the one that its epoch was made for.
+// EpochAction tells [SetEpoch] whether a moved or restored database still has the same history.
 type EpochAction int
 
 const (
-	// EpochKeep: the move was faithful (an upgrade, a dump and restore of everything while nothing was written), so
-	// checkpoints and tokens stay valid.
+	// EpochKeep declares that the data is complete and unchanged, as after an upgrade, or a full dump and restore with
+	// no writes in between. Checkpoints and tokens stay valid.
 	EpochKeep EpochAction = iota + 1
-	// EpochNew: data may be missing or added (a backup, a copy that went its own way). The history gets a new epoch:
-	// tokens of the old one are refused, and consumers that were ahead must be rebuilt.
+	// EpochNew declares that data may be missing or different, as after restoring a backup or writing to a copy. The
+	// store gets a new epoch. Tokens of the old epoch are rejected, and consumers that were ahead must be rebuilt.
 	EpochNew
 )
 
-// EpochInfo is what the store knows of its history and where it lives.
+// EpochInfo identifies a store's history and the database that holds it.
 type EpochInfo struct {
 	Epoch      uuid.UUID
 	CreatedAt  time.Time
 	Partitions int
-	// MadeFor and Found name the cluster and database that the epoch was made for, and those of the connection.
+	// MadeFor is the cluster and database recorded with the epoch. Found is the cluster and database of the current
+	// connection.
 	MadeFor, Found string
 	standby        bool
 	readOnly       bool
 }
 
-// Settled reports whether the database is the one that the epoch was made for.
+// Settled reports whether the store is still in the database recorded with its epoch.
 func (i EpochInfo) Settled() bool { return i.MadeFor == i.Found }
 
 func (i EpochInfo) check() error {
@@ -46,26 +47,26 @@ func (i EpochInfo) check() error {
 		return nil
 	}
 	return &eventstore.HistoryError{
-		Reason: fmt.Sprintf("the store was made for %s and now lies in %s: it was restored or copied", i.MadeFor, i.Found),
-		Remedy: "run `daybook epoch keep` if everything came along and nothing was written meanwhile, else `daybook epoch new`",
+		Reason: fmt.Sprintf("the store belongs to %s but was found in %s: it was restored or copied", i.MadeFor, i.Found),
+		Remedy: "run `daybook epoch keep` if the data is complete and nothing was written during the move, otherwise `daybook epoch new`",
 	}
 }
 
-// ReadEpoch reads the epoch of the store in schema ("" for "daybook"), also when [New] refuses to open it. The error is a
-// [*SchemaError] when there is no store.
+// ReadEpoch returns the epoch of the store in schema, even if [New] refuses to open that store. An empty schema means
+// "daybook". It returns a [*SchemaError] if there is no store.
 func ReadEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) (EpochInfo, error) {
 	schema, err := schemaName(schema)
 	if err != nil {
 		return EpochInfo{}, err
 	}
-	if err := mustExist(ctx, pool, schema); err != nil {
+	if err := requireStore(ctx, pool, schema); err != nil {
 		return EpochInfo{}, err
 	}
 	return readEpoch(ctx, pool, schema)
 }
 
-// mustExist says what is missing better than PostgreSQL does.
-func mustExist(ctx context.Context, q pgsql.DB, schema string) error {
+// requireStore returns a SchemaError if the schema has no store, which is clearer than PostgreSQL's error.
+func requireStore(ctx context.Context, q pgsql.DB, schema string) error {
 	have, err := schemaVersion(ctx, q, schema)
 	if err == nil && have == 0 {
 		err = &SchemaError{Schema: schema, Want: latestVersion()}
@@ -88,9 +89,11 @@ func readEpoch(ctx context.Context, q pgsql.DB, schema string) (EpochInfo, error
 	return i, nil
 }
 
-// SetEpoch settles where the store in schema ("" for "daybook") lives, after a move or a restore, and returns what holds
-// now. Stop all programs first. It also advances every sequence of the store past its stored rows, which logical
-// replication does not do. The error is a [*SchemaError] when there is no store.
+// SetEpoch accepts the current database as the store's location after a move or restore, and returns the resulting
+// epoch. Stop all programs first. An empty schema means "daybook". It returns a [*SchemaError] if there is no store.
+//
+// SetEpoch also advances every sequence of the store past its stored rows, which logical replication does not do. It
+// does not change the secret that hashes requests, so a copy of a database shares that secret with the original.
 func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action EpochAction) (EpochInfo, error) {
 	schema, err := schemaName(schema)
 	if err != nil {
@@ -99,7 +102,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if action != EpochKeep && action != EpochNew {
 		return EpochInfo{}, fmt.Errorf("postgres: epoch action: %d is neither EpochKeep nor EpochNew", action)
 	}
-	if err := mustExist(ctx, pool, schema); err != nil {
+	if err := requireStore(ctx, pool, schema); err != nil {
 		return EpochInfo{}, err
 	}
 	version, err := schemaVersion(ctx, pool, schema)
@@ -107,7 +110,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 		return EpochInfo{}, err
 	}
 	steps := []string{advanceSequenceSQL}
-	if version >= timelinesVersion { // a restored store may be settled before it is migrated
+	if version >= timelinesVersion { // SetEpoch may run on a restored store before Migrate.
 		steps = []string{adoptTimelineSQL, advanceSequencesSQL}
 	}
 	if version >= rebuildsVersion {
@@ -131,7 +134,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 const timelinesVersion = 9
 
 const (
-	// The timeline of another cluster is no sign of a failover.
+	// After a move to another cluster, a different timeline does not indicate a failover.
 	adoptTimelineSQL = `
 UPDATE {schema}.store s SET timeline = {schema}.wal_timeline() FROM pg_control_system() c WHERE s.system_identifier <> c.system_identifier`
 
@@ -149,7 +152,7 @@ UPDATE {schema}.store s
    SET epoch = CASE WHEN $1 THEN gen_random_uuid() ELSE s.epoch END, system_identifier = c.system_identifier, database_oid = d.oid
   FROM pg_control_system() c, pg_database d WHERE d.datname = current_database()`
 
-	// A sequence that was never used answers NULL; setval with false would make it "used" without a reason.
+	// pg_sequence_last_value returns NULL for an unused sequence. An empty store leaves the sequence unused.
 	advanceSequenceSQL = `
 SELECT setval('{schema}.log_position', x.top)
   FROM (SELECT greatest((SELECT max(position) FROM {schema}.events), (SELECT max(last_position) FROM {schema}.outbox)) AS top) x

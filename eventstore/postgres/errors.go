@@ -14,27 +14,31 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// ErrStandby: the server is a standby. It has no locks of writers, so the head of the log cannot be known there and a
-// reader would lose events. Connect to the primary.
+// ErrStandby means that the server is a standby. A standby cannot see the writers' locks, so readers could not compute
+// the safe head and would lose events. Connect to the primary.
 var ErrStandby = sentinel.ErrStandby
 
-// ErrPooler: the connection goes through a pooler. Set [Config.TransactionPooler] or [Config.SessionPooler], or connect directly.
+// ErrPooler means that the connection goes through a pooler that [Config] does not declare. Set
+// [Config.TransactionPooler] or [Config.SessionPooler], or connect directly.
 var ErrPooler = errors.New("postgres: the connection goes through a pooler: set Config.TransactionPooler, or connect directly")
 
-// ErrNoRange: the log has come to a position that no range of the tables holds, and Append could not add one. Nothing
-// was written. Call the function ensure_ranges of the store's schema, and keep [Store.Run] running, which does so in
-// time. In a transaction of the caller's ([Store.WithTx]) it only means: run the transaction again. The first
-// such transaction after a failover can get it too, until the position sequence has been advanced.
+// ErrNoRange means that no table partition covers the next position, and Append could not add one. Nothing was written.
+// Call the SQL function ensure_ranges in the store's schema, and keep [Store.Run] running, which adds partitions in
+// advance.
+//
+// In a caller's transaction ([Store.WithTx]), it is enough to retry the transaction. Such transactions can also get
+// ErrNoRange after a failover, until the position sequence has been advanced.
 var ErrNoRange = sentinel.ErrNoRange
 
-// SchemaError: the schema is older than this release needs (or newer than it knows). Run `daybook migrate`. Have is 0 when
-// there is no store at all, which may also mean the wrong database.
+// SchemaError reports that the schema is too old or too new for this release. For an old schema, run `daybook migrate`.
+// For a new one, deploy a newer release. Have is 0 if there is no store, which may mean that the database is the wrong
+// one.
 type SchemaError struct {
 	Schema     string
 	Have, Want int
 }
 
-// Error names both versions and the command that helps.
+// Error names both versions and the remedy.
 func (e *SchemaError) Error() string {
 	if e.Have == 0 {
 		return fmt.Sprintf("postgres: no Daybook store in schema %q of this database: run `daybook migrate` or call postgres.Migrate, or check the URL", e.Schema)
@@ -55,7 +59,7 @@ func mapError(err error) error {
 	case pgErr.Code == "DB005": // refuse_known_key
 		return fmt.Errorf("%w: %w", errKnownKey, err)
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):
-		return fmt.Errorf("%w: %w", ErrNoRange, err) // check_violation: no partition takes the row
+		return fmt.Errorf("%w: %w", ErrNoRange, err) // check_violation: no table partition accepts the row
 	}
 	return markOutage(err)
 }
@@ -69,16 +73,15 @@ func markOutage(err error) error {
 	return pgsql.MarkOwn(err)
 }
 
-// stalePlan reports whether a statement that was prepared earlier no longer fits, because a migration has changed the
-// type of a column meanwhile.
+// stalePlan reports whether a prepared statement failed because a migration has changed a column's type.
 func stalePlan(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "0A000" && pgErr.Routine == "RevalidateCachedQuery"
 }
 
-// renewed reports whether err comes from a stale plan; then the connections have been replaced, and what failed, and
-// wrote nothing, can be run again.
-func (s *Store) renewed(err error) bool {
+// resetOnStalePlan replaces the pool's connections if err comes from a stale plan, and reports whether it did. The
+// failed statement wrote nothing, so the caller can retry it.
+func (s *Store) resetOnStalePlan(err error) bool {
 	if !stalePlan(err) {
 		return false
 	}
@@ -88,7 +91,7 @@ func (s *Store) renewed(err error) bool {
 
 // unconfirmed reports whether the connection was lost at a point at which a commit may have happened.
 func unconfirmed(err error) bool {
-	if pgconn.SafeToRetry(err) || pgsql.Is(err, pgsql.IdleInTransaction) { // the latter ends the transaction before any COMMIT
+	if pgconn.SafeToRetry(err) || pgsql.Is(err, pgsql.IdleInTransaction) { // An idle timeout precedes any COMMIT.
 		return false
 	}
 	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
@@ -104,7 +107,7 @@ func rolledBack(err error) bool {
 	return ok && cmp.Or(pgErr.SeverityUnlocalized, pgErr.Severity) == "ERROR" && !strings.HasPrefix(pgErr.Code, "08")
 }
 
-// appendError wraps the failure of an append that ran in a transaction of its own.
+// appendError wraps the error of a round trip that included the commit.
 func appendError(err error) error {
 	if unconfirmed(err) {
 		return fmt.Errorf("%w: %w", eventstore.ErrUnconfirmed, markOutage(err))

@@ -50,7 +50,7 @@ func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between f
 	var got headReading
 	p := newPipeline()
 	s.queueHead(p, known, &got)
-	if err := p.unnamed(ctx, tx.Conn()); err != nil {
+	if err := p.sendUnnamed(ctx, tx.Conn()); err != nil {
 		return 0, nil, err
 	}
 	if between != nil {
@@ -59,7 +59,7 @@ func (s *Store) HeadSteps(ctx context.Context, tx pgx.Tx, after int64, between f
 	var page eventPage
 	p = newPipeline()
 	s.queuePage(p, after, after+window, eventstore.Filter{}, logPage, 0, &page)
-	if err := p.unnamed(ctx, tx.Conn()); err != nil {
+	if err := p.sendUnnamed(ctx, tx.Conn()); err != nil {
 		return 0, nil, err
 	}
 	if got.safe != nil {
@@ -77,7 +77,7 @@ func (s *Store) FirstReading(ctx context.Context, tx pgx.Tx) error {
 	var got headReading
 	p := newPipeline()
 	s.queueHead(p, max(drawn-startDistance, 0), &got)
-	return p.unnamed(ctx, tx.Conn())
+	return p.sendUnnamed(ctx, tx.Conn())
 }
 
 // Poll returns the poll interval of the last wait.
@@ -106,13 +106,13 @@ func (s *Store) WatchHead(ctx context.Context, every, limit time.Duration) error
 
 // OutboxPage reads the safe head and an outbox page in tx.
 func (s *Store) OutboxPage(ctx context.Context, tx pgx.Tx, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
-	r := outboxReading{query: q, after: q.After.Ordinal(), end: q.After.Ordinal() + window}
+	r := outboxRead{query: q, after: q.After.Ordinal(), end: q.After.Ordinal() + window}
 	var got headReading
 	p := newPipeline()
 	p.add(s.sql.outboxSettings, nil, "0")
 	s.queueHead(p, s.head.highest.Load(), &got)
 	r.queue(p, s)
-	if err := p.unnamed(ctx, tx.Conn()); err != nil {
+	if err := p.sendUnnamed(ctx, tx.Conn()); err != nil {
 		return eventstore.OutboxPage{}, err
 	}
 	r.page.Through = eventstore.PositionAt(r.through)
@@ -135,7 +135,7 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 }
 
 // TurnOutcomes runs the task of Run that removes expired idempotency keys.
-func (s *Store) TurnOutcomes(ctx context.Context) error { return s.turnOutcomes(ctx) }
+func (s *Store) TurnOutcomes(ctx context.Context) error { return s.rotateOutcomes(ctx) }
 
 // HashRequest returns the hash that is stored for the claim's request.
 func (s *Store) HashRequest(claim eventstore.Claim) []byte {
@@ -187,7 +187,7 @@ func (s *Store) HasGroupCommit() bool { return s.group != nil }
 var KeyLock = (*Store).keyLock
 
 // WakeUps returns how often readers have been woken.
-func (s *Store) WakeUps() uint64 { return s.wake.now() }
+func (s *Store) WakeUps() uint64 { return s.wake.generation() }
 
 // QueryEachWay returns the value of sql through QueryRow, Query, a batch and a pipeline.
 func (s *Store) QueryEachWay(ctx context.Context, sql string) (got [4]string, err error) {

@@ -1,6 +1,5 @@
--- What a program needs at run time. It may append and read events, never change them, and has no DDL rights: new
--- ranges are added by ensure_ranges, and messages that all have passed removed by drop_cleaned, which run with the rights
--- of their owner.
+-- The privileges that a program needs at run time. It can append and read events, but cannot change them or run DDL.
+-- ensure_ranges adds table partitions and drop_cleaned deletes processed messages. Both run with the rights of their owner.
 GRANT USAGE ON SCHEMA {schema} TO {role};
 GRANT USAGE, SELECT ON SEQUENCE {schema}.log_position TO {role};
 GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
@@ -23,7 +22,7 @@ GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(tex
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
   {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text),
   {schema}.erase_all_copies(text[]) TO {role};
--- A rebuild calls a function in the schema of the read models. Grant the same on any other schema that a view names.
+-- A rebuild calls a function in the schema of the read models. Also grant USAGE on any other schema that a view uses.
 DO $$ BEGIN
   IF has_schema_privilege(to_regnamespace('readmodels')::oid, 'USAGE WITH GRANT OPTION') THEN
     GRANT USAGE ON SCHEMA readmodels TO {role};

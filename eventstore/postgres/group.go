@@ -19,7 +19,8 @@ import (
 const (
 	// groupThreshold is the number of concurrent appends up to which separate transactions are as fast as a shared one.
 	groupThreshold = 4
-	// groupAcquireTimeout is how long a group waits for a connection before its members try for themselves.
+	// groupAcquireTimeout is how long a group waits for a connection before its members fall back to separate
+	// transactions.
 	groupAcquireTimeout = 5 * time.Second
 	// maxMemberWeight keeps large appends from delaying small ones.
 	maxMemberWeight = groupcommit.Capacity / 8
@@ -38,13 +39,13 @@ func (s *Store) newGroupQueue(pool *pgxpool.Pool) *groupQueue {
 	return &groupQueue{Threshold: groupThreshold, Workers: min(2, 1+int(s.cfg.MaxConns)/4), Commit: s.commitGroup}
 }
 
-// commit stores p, in a group if possible. A group only accepts appends: conflicts, duplicates, lock waits and retries
-// are left to the direct path. After ErrUnconfirmed a group may still write the results in p.
+// commit stores p, in a group if possible. A group only handles appends that succeed. Conflicts, duplicates, lock waits
+// and retries take the direct path. After ErrUnconfirmed, a group may still write its results to p.
 func (s *Store) commit(ctx context.Context, p *plan) error {
 	direct := func() error {
-		err := s.again(ctx, p.positions(), func() error { return s.appendOwn(ctx, p) })
+		err := s.retryTx(ctx, p.positions(), func() error { return s.appendInOwnTx(ctx, p) })
 		if err == nil {
-			s.committed(p)
+			s.afterCommit(p)
 		}
 		return err
 	}
@@ -110,9 +111,9 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 		}
 		results = results[len(p.writes):]
 	}
-	s.appended(last)
+	s.announceAppend(last)
 	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
-		s.turnSoon()
+		s.rotateSoon()
 	}
 	return committed, nil
 }
@@ -125,7 +126,7 @@ func groupOf(plans []*plan) *appendsql.Group {
 	g.Reserve(events)
 	for _, p := range plans {
 		for i, w := range p.writes {
-			g.AddWrite(w, p.at, p.outcomes[i].partition, p.outcomes[i].partitionKey)
+			g.AddWrite(w, p.at, p.states[i].partition, p.states[i].partitionKey)
 		}
 		if o := p.once; o != nil {
 			g.AddOutcome(o.claim, o.lock, o.request, o.outcome)
@@ -135,10 +136,10 @@ func groupOf(plans []*plan) *appendsql.Group {
 	return g
 }
 
-// accept takes the results of p's writes from the start of results.
+// accept copies the results of p's writes from the start of results.
 func (p *plan) accept(results []appendsql.WriteResult) {
-	for i := range p.outcomes {
-		o, r := &p.outcomes[i], results[i]
+	for i := range p.states {
+		o, r := &p.states[i], results[i]
 		o.version, o.partition, o.last = r.Version, r.Partition, r.Last
 		p.last, p.recorded = max(p.last, r.Last), r.RecordedAt
 	}

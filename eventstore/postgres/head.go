@@ -13,27 +13,31 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
-// head is what this process knows of the end of the log. Nothing else computes it.
+// head tracks the safe head, the position at or below which no more events can appear.
 //
-// A writer registers, before it draws a position, that it will write somewhere above X, the last position drawn; the
-// registration is a shared advisory lock that ends with its transaction. A reader takes H, the highest committed
-// position, then the lowest X registered, and may read up to the lower of the two, in a later statement. Whoever owns a
-// position at or below H registered before drawing it, hence before H was read: either its lock is still there, and the
-// head lies below its positions, or it has ended, and PostgreSQL makes a commit visible before it releases the locks.
+// Before a writer draws a position, it registers that it will write above X, the last position drawn. The registration
+// is a shared advisory lock that lasts until the transaction ends. A reader first reads H, the highest committed
+// position, and then the lowest registered X. In a later statement, it may read up to the lower of the two.
+//
+// This is safe because the writer of any position at or below H registered before H was read. If its lock still exists,
+// the safe head is below its positions. Otherwise its transaction has ended, and PostgreSQL makes a commit visible
+// before it releases the locks.
 type head struct {
-	// highest is the greatest H seen: a committed row has this position, so it can only vanish with lost commits.
+	// highest is the greatest H seen. A committed row has this position, so it disappears only if commits are lost.
 	highest atomic.Int64
-	// safe is the greatest safe head seen. A later reading may be lower (a writer registers a moment after X was
-	// current); that is harmless, since everything at or below the maximum is decided.
+	// safe is the greatest safe head seen. A later reading may be lower, because a writer can register a slightly
+	// outdated X. That is harmless: all positions up to the maximum are final.
 	safe atomic.Int64
 	// timelineStart is store.timeline_start at the last reading, or the maximum while a failover is not yet recorded.
 	timelineStart atomic.Int64
-	// wakeUps is the count of Store.wake when the latest reading began. Only later wake-ups call for another reading.
+	// wakeUps is the generation of Store.wake when the latest reading began. Only later wake-ups require another
+	// reading.
 	wakeUps atomic.Int64
 	// risen is broadcast when safe rises, so that one reader's poll serves all.
 	risen signal
 }
 
+// raise sets v to the given value if that is greater.
 func raise(v *atomic.Int64, to int64) {
 	for {
 		old := v.Load()
@@ -43,11 +47,11 @@ func raise(v *atomic.Int64, to int64) {
 	}
 }
 
-// queueHead adds the reading of the head to a pipeline. It must not share a statement with the reading of events, which
-// need a newer snapshot; the head reaches them as a setting of the transaction. H is read above the highest one known, so
-// that a reading planned with that value (see pipeline) locks the newest ranges only.
+// queueHead adds the query for the safe head to p. Events must be read by a later statement, because they need a newer
+// snapshot. That statement gets the safe head from a transaction-local setting. The query searches only from the known
+// position on, so that a custom plan locks only the newest table partitions.
 func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
-	got.wakeUps = int64(s.wake.now())
+	got.wakeUps = int64(s.wake.generation())
 	p.add(s.sql.safeHead, func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()
@@ -57,6 +61,7 @@ func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
 	}, known)
 }
 
+// headReading is the result of the query that queueHead adds.
 type headReading struct {
 	highest, safe *int64
 	timelineStart int64
@@ -65,11 +70,11 @@ type headReading struct {
 	knownLost     bool // the highest position known was lost in a failover
 }
 
-// take records a reading. ok is false when nothing was found at or above the highest position known, which has to be
-// looked into: see lost.
-func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
+// recordHead updates the head from a reading. ok is false if the log has no row at or above the known position, which
+// means that commits were lost.
+func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 	defer raise(&s.head.wakeUps, got.wakeUps)
-	// Before the head: whoever sees a position of a new timeline must also see its start.
+	// Store the timeline's start first, so that a reader that sees a position of a new timeline also sees its start.
 	if s.head.timelineStart.Swap(got.timelineStart) != got.timelineStart {
 		defer s.tail.Reset()
 	}
@@ -92,8 +97,8 @@ func (s *Store) take(got headReading, known int64) (safe int64, ok bool) {
 	return s.head.safe.Load(), true
 }
 
-// lost is the answer when the highest position known is gone.
-func (s *Store) lost(known int64) error {
+// lostCommitsError returns the error for a log that no longer reaches the known position.
+func (s *Store) lostCommitsError(known int64) error {
 	return &eventstore.HistoryError{
 		Reason: fmt.Sprintf("the log ended at position %d or later and now ends before it: commits were lost, "+
 			"by a fail-over to a lagging standby or a restore", known),
@@ -101,8 +106,11 @@ func (s *Store) lost(known int64) error {
 	}
 }
 
-// SafeHead returns the position at or below which nothing can appear any more, as far as a reader at this moment can
-// know. It never falls during the life of a Store, unless a failover loses commits.
+// SafeHead returns the position at or below which no more events can appear. It never decreases during the life of a
+// Store, unless a failover loses commits.
+//
+// The guarantee depends on the sequence log_position. Never restart that sequence, and keep its cache at 1. An App
+// reports a larger cache.
 func (s *Store) SafeHead(ctx context.Context) (eventstore.Position, error) {
 	known := s.head.highest.Load()
 	var got headReading
@@ -111,18 +119,18 @@ func (s *Store) SafeHead(ctx context.Context) (eventstore.Position, error) {
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Position{}, fmt.Errorf("postgres: read safe head: %w", err)
 	}
-	safe, ok := s.take(got, known)
+	safe, ok := s.recordHead(got, known)
 	if !ok {
-		return eventstore.Position{}, s.lost(known)
+		return eventstore.Position{}, s.lostCommitsError(known)
 	}
 	return eventstore.PositionAt(safe), nil
 }
 
-// startDistance is how far below the last position drawn a process looks first for the end of the log.
+// startDistance is how far below the last drawn position the first search for the end of the log begins.
 const startDistance = 1_000
 
-// startHead finds the highest committed position for the first time. The last position drawn is a hint where to look:
-// only when nothing lies near it (after many rollbacks) the whole log is searched.
+// startHead finds the highest committed position when the store opens. It searches near the last drawn position first,
+// and widens the search only if nothing is there, as after many rollbacks.
 func (s *Store) startHead(ctx context.Context) error {
 	if err := s.repairSequence(ctx); err != nil {
 		return err
@@ -139,43 +147,43 @@ func (s *Store) startHead(ctx context.Context) error {
 			return fmt.Errorf("postgres: read safe head: %w", err)
 		}
 		if got.highest != nil {
-			s.take(got, 0)
+			s.recordHead(got, 0)
 			break
 		}
 	}
 	return nil
 }
 
-// Blocker is the transaction that holds the head of the log back.
+// Blocker describes a transaction that holds back the safe head.
 type Blocker struct {
-	// PID is the backend's process id; 0 for a prepared transaction.
+	// PID is the backend's process ID, or 0 for a prepared transaction.
 	PID int
-	// Prepared is the name of a prepared transaction, empty for any other.
+	// Prepared is the identifier of a prepared transaction. It is empty for other transactions.
 	Prepared string
-	// Application and State are what pg_stat_activity says of it.
+	// Application and State come from pg_stat_activity.
 	Application, State string
-	// Age is how long its transaction has been open, or prepared.
+	// Age is how long the transaction has been open or prepared.
 	Age time.Duration
-	// Above is the position above which it may write.
+	// Above is the position above which the transaction may write.
 	Above eventstore.Position
 }
 
-// String is one line for people: who holds the head, since when, and what to do about it.
+// String describes the blocker and the remedy in one line.
 func (b Blocker) String() string {
 	if b.PID == 0 {
 		return fmt.Sprintf("prepared transaction %q (for %s) holds the head at position %s: COMMIT PREPARED or ROLLBACK PREPARED it",
 			b.Prepared, b.Age.Round(time.Millisecond), b.Above)
 	}
-	return fmt.Sprintf("process %d (%q, %s, open for %s) holds the head at position %s: let it end, or pg_terminate_backend it",
+	return fmt.Sprintf("process %d (%q, %s, open for %s) holds the head at position %s: wait for it, or end it with pg_terminate_backend",
 		b.PID, b.Application, b.State, b.Age.Round(time.Millisecond), b.Above)
 }
 
-// Blocker names the oldest writer that is registered, if there is one. Every append is such a writer for a moment; one
-// that stays is an append inside a transaction that does not end.
+// Blocker returns the oldest transaction that is writing to the log, and reports whether there is one. Every append is
+// a blocker for a moment. A lasting blocker is a transaction that has appended and has not ended.
 func (s *Store) Blocker(ctx context.Context) (Blocker, bool, error) {
 	rows, err := s.pool.Query(ctx, s.sql.blocker, s.head.highest.Load())
 	if err != nil {
-		return Blocker{}, false, fmt.Errorf("postgres: look for the holder of the head: %w", err)
+		return Blocker{}, false, fmt.Errorf("postgres: find the blocker of the safe head: %w", err)
 	}
 	defer rows.Close()
 	if !rows.Next() {
@@ -185,23 +193,23 @@ func (s *Store) Blocker(ctx context.Context) (Blocker, bool, error) {
 	var age float64
 	var above int64
 	if err := rows.Scan(&b.PID, &b.Application, &b.State, &age, &above, &b.Prepared); err != nil {
-		return Blocker{}, false, fmt.Errorf("postgres: look for the holder of the head: %w", err)
+		return Blocker{}, false, fmt.Errorf("postgres: find the blocker of the safe head: %w", err)
 	}
 	b.Above = eventstore.PositionAt(above)
-	b.Age = max(time.Duration(age*float64(time.Second)), s.held.since(b.PID, above))
+	b.Age = max(time.Duration(age*float64(time.Second)), s.blockerTimer.since(b.PID, above))
 	return b, true, nil
 }
 
-// holder remembers since when this process has seen the same holder of the head: without pg_read_all_stats the server
-// does not say how old the transaction of another role is.
-type holder struct {
+// blockerTimer measures how long this process has seen the same blocker. Without pg_read_all_stats, the server does not
+// report the age of another role's transaction.
+type blockerTimer struct {
 	mu    sync.Mutex
 	pid   int
 	above int64
 	first time.Time
 }
 
-func (h *holder) since(pid int, above int64) time.Duration {
+func (h *blockerTimer) since(pid int, above int64) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.pid != pid || h.above != above {

@@ -6,10 +6,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// HeadToken returns a token that stands for everything that was committed before the call, by whomever. Who waits for
-// it sees the state of now, or a later one; it is for reports and for programs that have no token of a command.
+// HeadToken returns a consistency token that covers every commit before the call, from any process. A read that waits
+// for it sees the current state or a later one. Use it for reports, and wherever no command's token is available.
 func (s *Store) HeadToken(ctx context.Context) (eventstore.Token, error) {
-	highest, err := s.highest(ctx)
+	highest, err := s.highestCommitted(ctx)
 	if err != nil || highest == 0 {
 		return eventstore.Token{}, err
 	}

@@ -29,12 +29,13 @@ type ImportResult struct {
 // ContentType and RecordedAt. JSON payloads must be well-formed. Position, Partition and the metadata of ctx are ignored.
 // Streams may interleave. The versions of each must start at 1 or continue the stored stream, without gaps.
 //
-// It commits every 5,000 events or 4 MiB, and can run beside appends and readers. To resume after any error, run it again
-// with the same IDs, from the start or from any event up to the first that is missing.
+// Import commits every 5,000 events or 4 MiB, and can run concurrently with appends and readers. To resume after any
+// error, call it again with the same IDs, from the start or from any event up to the first that is missing.
 //
-// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards; Import warns of them. The
-// application's next start checks all imported payloads against its event types. Personal fields are encrypted only in
-// payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose keys must be open in this process.
+// Hooks, projections and installed sagas process the events like new ones, so install sagas afterwards. Import logs a
+// warning if any are installed. The application's next start checks all imported payloads against its event types.
+// Personal fields are encrypted only in payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose
+// keys must be open in this process.
 func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error], cfg ImportConfig) (result ImportResult, _ error) {
 	switch {
 	case events == nil:
@@ -58,7 +59,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 			batch, err = w.Prepare(ctx, s.pool, chunk)
 		}
 		if err == nil {
-			err = s.again(ctx, batch.Positions(), func() (err error) {
+			err = s.retryTx(ctx, batch.Positions(), func() (err error) {
 				written, err = s.importChunk(ctx, w, batch)
 				return err
 			})
@@ -91,7 +92,7 @@ SELECT array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'), array_agg(DIST
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.
 func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch importer.Batch) ([]eventstore.RecordedEvent, error) {
-	tx, err := s.pool.BeginTx(ctx, s.restless())
+	tx, err := s.pool.BeginTx(ctx, s.idleTimeoutTxOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -112,6 +113,6 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 	if err := tx.Commit(ctx); err != nil {
 		return nil, appendError(err)
 	}
-	s.appended(written[len(written)-1].Position.Ordinal())
+	s.announceAppend(written[len(written)-1].Position.Ordinal())
 	return written, nil
 }

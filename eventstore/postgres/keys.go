@@ -13,102 +13,103 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// endPatience bounds how long the end of a transaction is waited for whose caller has gone.
-const endPatience = 5 * time.Second
+// rollbackTimeout bounds a rollback, which must run even if the caller's context has ended.
+const rollbackTimeout = 5 * time.Second
 
-// keyLock is the advisory lock of a key. Two keys that share one only wait for each other.
+// keyLock returns the advisory lock of an idempotency key. A hash collision only makes two keys wait for each other.
 func (s *Store) keyLock(kind string, claim eventstore.Claim) int64 {
 	h := sha256.New()
-	for _, part := range []string{"daybook", kind, s.cfg.Schema, claim.Scope, claim.Key} { // none has a zero byte
+	for _, part := range []string{"daybook", kind, s.cfg.Schema, claim.Scope, claim.Key} { // No part contains a zero byte.
 		h.Write([]byte(part))
 		h.Write([]byte{0})
 	}
 	return int64(binary.BigEndian.Uint64(h.Sum(nil)))
 }
 
-// heldKeys are the keys that this process holds. The zero value is ready.
+// heldKeys tracks the idempotency keys that this process holds. The zero value is ready to use.
 type heldKeys struct {
 	mu    sync.Mutex
 	keys  map[int64]struct{}
-	conns int32 // how many of them have a connection
+	conns int32 // the number of held keys that use a connection
 }
 
-// HoldKey holds the key with a transaction on a connection of the store's pool that does nothing else; see
-// [eventstore.OnceAppender]. At most half of the connections hold keys, so that there are always some for appends: a key
-// beyond that, as any key with [Config.MaxConns] 1, is held against callers of this Store only. [Store.Close] waits for the
-// release.
+// HoldKey marks an idempotency key as in progress until the returned function is called; see [eventstore.OnceAppender].
+// [Store.Close] waits for that call.
+//
+// Each held key uses an idle transaction on one of the store's connections. At most half of the connections hold keys,
+// so that appends can continue. Further keys, and all keys if [Config.MaxConns] is 1, exclude only callers of this
+// Store.
 func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), error) {
 	if err := claim.Validate(); err != nil {
 		return nil, err
 	}
 	lock := s.keyLock("running", claim)
-	known, connected := s.keys.hold(lock, s.cfg.MaxConns/2)
-	if known {
+	alreadyHeld, useConn := s.keys.hold(lock, s.cfg.MaxConns/2)
+	if alreadyHeld {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
-	if !connected {
+	if !useConn {
 		return sync.OnceFunc(func() { s.keys.release(lock, false) }), nil
 	}
-	tx, err := s.holdElsewhere(ctx, lock, claim)
+	tx, err := s.lockKeyInDatabase(ctx, lock, claim)
 	if err != nil {
 		s.keys.release(lock, true)
 		return nil, err
 	}
 	return sync.OnceFunc(func() {
-		end(ctx, tx)
+		rollback(ctx, tx)
 		s.keys.release(lock, true)
 	}), nil
 }
 
-// holdElsewhere holds a key against other processes until the transaction ends.
-func (s *Store) holdElsewhere(ctx context.Context, lock int64, claim eventstore.Claim) (pgx.Tx, error) {
+// lockKeyInDatabase excludes other processes from a key until the returned transaction ends.
+func (s *Store) lockKeyInDatabase(ctx context.Context, lock int64, claim eventstore.Claim) (pgx.Tx, error) {
 	tx, err := s.pool.Pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
 		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
 	}
 	var free bool
 	if err := tx.QueryRow(ctx, s.sql.holdKey, lock).Scan(&free); err != nil {
-		end(ctx, tx)
+		rollback(ctx, tx)
 		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
 	}
 	if !free {
-		end(ctx, tx)
+		rollback(ctx, tx)
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
 	return tx, nil
 }
 
-// end rolls tx back, which gives its connection back, also when ctx has ended. A connection on which even that fails is
-// closed by the pool.
-func end(ctx context.Context, tx pgx.Tx) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endPatience)
+// rollback rolls tx back and releases its connection, even if ctx has ended.
+func rollback(ctx context.Context, tx pgx.Tx) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	_ = tx.Rollback(ctx) // the pool sees whether the connection can be used
+	_ = tx.Rollback(ctx) // If this fails, the pool closes the connection.
 }
 
-// hold takes a key in this process. connected says that it may take one of at most most connections.
-func (h *heldKeys) hold(lock int64, most int32) (known, connected bool) {
+// hold marks a key as held in this process. useConn reports whether the key may use one of the maxConns connections.
+func (h *heldKeys) hold(lock int64, maxConns int32) (alreadyHeld, useConn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if _, known := h.keys[lock]; known {
+	if _, alreadyHeld := h.keys[lock]; alreadyHeld {
 		return true, false
 	}
 	if h.keys == nil {
 		h.keys = make(map[int64]struct{})
 	}
 	h.keys[lock] = struct{}{}
-	if h.conns >= most {
+	if h.conns >= maxConns {
 		return false, false
 	}
 	h.conns++
 	return false, true
 }
 
-func (h *heldKeys) release(lock int64, connected bool) {
+func (h *heldKeys) release(lock int64, useConn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.keys, lock)
-	if connected {
+	if useConn {
 		h.conns--
 	}
 }

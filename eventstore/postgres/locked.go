@@ -16,15 +16,15 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// WithStreamsLocked runs f in a transaction that holds the heads of the streams, existing or not, taken in the order in
-// which every append takes them, before a position is drawn; see [eventstore.StreamLocker]. A deadlock with the
-// transaction of another program, met before f runs, is tried again a few times; afterwards it is an
-// [eventstore.ErrBusy].
+// WithStreamsLocked locks the streams, whether they exist or not, and runs f in the same transaction; see
+// [eventstore.StreamLocker]. It locks in the same order as Append, and before it draws any position. A deadlock before
+// f runs is retried a few times. Any other deadlock returns [eventstore.ErrBusy].
 //
-// What f reads from the store with the ctx that it is given is read on the connection of the transaction, one statement
-// after the other: f needs no second one, which those who wait for its streams might have. At most half of
-// [Config.MaxConns] calls go on at a time in one Store (one, if that is less); others wait for their turn. f should be
-// short: when it lets 30 seconds pass between two statements, the server ends the transaction, and the next one fails.
+// Reads of the store that use f's context run one at a time on the transaction's connection. So f never needs a second
+// connection, which matters because every caller that waits for these streams occupies one.
+//
+// A Store runs at most half of [Config.MaxConns] calls at a time, but at least one. Further calls wait. Keep f short:
+// after 30 seconds without a statement, the server ends the transaction and the next statement fails.
 func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, streams []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) error {
 	if claim != nil {
 		if err := claim.Validate(); err != nil {
@@ -37,7 +37,7 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 	}
 	if ctx.Value(lockedKey{s}) != nil {
 		return &eventstore.InvalidError{
-			Field: "ctx", Value: "", Reason: "is that of another WithStreamsLocked", Remedy: "lock all streams with one call",
+			Field: "ctx", Value: "", Reason: "belongs to another WithStreamsLocked call", Remedy: "lock all streams with one call",
 		}
 	}
 	select {
@@ -51,21 +51,21 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 		lock := s.keyLock("key", *claim)
 		held.key = &lock
 	}
-	if err := s.again(ctx, 0, func() (err error) {
+	if err := s.retryTx(ctx, 0, func() (err error) {
 		held.tx, err = s.lockStreams(ctx, claim, names, partitions)
 		return err
 	}); err != nil {
 		return fmt.Errorf("postgres: lock streams: %w", err)
 	}
-	defer end(ctx, held.tx) // harmless after the commit
+	defer rollback(ctx, held.tx) // harmless after the commit
 	l := &lockedStreams{tx: s.WithTx(held.tx), conn: held, claim: claim}
 	if err := f(context.WithValue(ctx, lockedKey{s}, held), l); err != nil {
-		return l.runAgain(ctx, err)
+		return l.markRetryable(ctx, err)
 	}
 	return l.commit(ctx)
 }
 
-// lockOrder sorts the streams and drops repetitions.
+// lockOrder returns the sorted, distinct stream names and their partitions.
 func (s *Store) lockOrder(streams []eventstore.StreamID) (names []string, partitions []int32, err error) {
 	for i, stream := range streams {
 		if err := stream.Validate(); err != nil {
@@ -89,7 +89,7 @@ func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names 
 	}
 	b := &pgx.Batch{}
 	if s.cfg.TransactionPooler {
-		b.Queue(s.sql.outside)
+		b.Queue(s.sql.saveSettings)
 	}
 	if claim != nil {
 		b.Queue(s.sql.lockKey, s.keyLock("key", *claim))
@@ -99,30 +99,31 @@ func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names 
 	}
 	b.Queue(idleSQL, strconv.FormatInt(s.idleLimit.Milliseconds(), 10))
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
-		end(ctx, tx)
+		rollback(ctx, tx)
 		return nil, mapError(err)
 	}
 	return tx, nil
 }
 
-// idleLimit is how long f may do something else between two statements. A process that is frozen, or gone without a word,
-// would hold its streams for all otherwise.
+// idleLimit is how long a hook or a WithStreamsLocked callback may pause between two statements. Without it, a frozen
+// or disconnected process would hold its locks forever.
 const idleLimit = 30 * time.Second
 
-// restless are the options of an append that runs hooks: readers wait for its positions, and would wait for ever.
-func (s *Store) restless() pgx.TxOptions {
+// idleTimeoutTxOptions returns the options for a transaction that runs hooks. Readers wait for its positions, so a
+// stalled hook must time out.
+func (s *Store) idleTimeoutTxOptions() pgx.TxOptions {
 	return pgx.TxOptions{BeginQuery: fmt.Sprintf(
 		"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = %d", s.idleLimit.Milliseconds())}
 }
 
 const idleSQL = `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`
 
-// lockedStreams appends in the transaction that has the locks.
+// lockedStreams appends in the transaction that holds the locks.
 type lockedStreams struct {
-	tx    *TxStore
-	conn  *heldConn
-	claim *eventstore.Claim
-	done  *plan // what was appended
+	tx       *TxStore
+	conn     *heldConn
+	claim    *eventstore.Claim
+	appended *plan // nil until an append succeeds
 }
 
 // Append writes into the transaction; see [eventstore.LockedStreams].
@@ -130,9 +131,9 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
 	}
-	ctx, unlock := l.alone(ctx)
+	ctx, unlock := l.lockConn(ctx)
 	defer unlock()
-	if err := l.only(); err != nil {
+	if err := l.checkFirstAppend(); err != nil {
 		return eventstore.AppendResult{}, err
 	}
 	ctx, span := instrument.Of(l.tx.store.cfg.Observer).StartAppend(ctx, writes)
@@ -140,20 +141,20 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	start := time.Now()
 	p, result, err := l.tx.append(ctx, writes)
 	if err == nil {
-		l.done = p
+		l.appended = p
 	}
 	l.tx.store.observe(start, writes, false, err)
 	return result, err
 }
 
-// AppendOnce writes into the transaction; see [eventstore.OnceAppender]. An outcome that is stored already is found
-// before anything is written, so that the transaction stays usable.
+// AppendOnce writes into the transaction; see [eventstore.OnceAppender]. It looks for a stored outcome before it
+// writes, so that a duplicate does not abort the transaction.
 func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true
 		return outcome, nil
 	}
-	ctx, unlock := l.alone(ctx)
+	ctx, unlock := l.lockConn(ctx)
 	defer unlock()
 	ctx, span := instrument.Of(l.tx.store.cfg.Observer).StartAppend(ctx, writes)
 	defer span.End(&err)
@@ -164,7 +165,7 @@ func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, 
 }
 
 func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
-	if err := errors.Join(l.only(), l.tx.broken()); err != nil {
+	if err := errors.Join(l.checkFirstAppend(), l.tx.abortCause()); err != nil {
 		return eventstore.Outcome{}, err
 	}
 	s := l.tx.store
@@ -174,34 +175,34 @@ func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, 
 	}
 	if l.claim == nil || l.claim.Scope != claim.Scope || l.claim.Key != claim.Key {
 		if _, err := l.tx.tx.Exec(ctx, s.sql.lockKey, p.once.lock); err != nil {
-			return eventstore.Outcome{}, l.tx.fail(wrapAppend(err))
+			return eventstore.Outcome{}, l.tx.recordFailure(wrapAppend(err))
 		}
 	}
 	first, found, err := s.firstOutcome(ctx, l.tx.tx, claim)
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {
-		err = l.tx.fail(wrapAppend(err))
+		err = l.tx.recordFailure(wrapAppend(err))
 	}
 	if err != nil || found {
 		return first, err
 	}
 	p.once.locked = true
-	if err := s.runIn(ctx, l.tx.tx, p); err != nil {
-		return eventstore.Outcome{}, p.explained(ctx, l.tx.tx, l.tx.fail(err))
+	if err := s.appendInTx(ctx, l.tx.tx, p); err != nil {
+		return eventstore.Outcome{}, p.resolveCreationRace(ctx, l.tx.tx, l.tx.recordFailure(err))
 	}
-	l.done = p
-	return p.ended(s.epoch), nil
+	l.appended = p
+	return p.storedOutcome(s.epoch), nil
 }
 
-// alone waits for what f reads at the same time. What the append itself and its hooks read with the context that it
-// returns goes on with the connection.
-func (l *lockedStreams) alone(ctx context.Context) (context.Context, func()) {
+// lockConn waits for the callback's concurrent reads and reserves the connection. The append and its hooks use the
+// returned context to read on that connection.
+func (l *lockedStreams) lockConn(ctx context.Context) (context.Context, func()) {
 	l.conn.mu.Lock()
 	return context.WithValue(ctx, lockedKey{l.tx.store}, &heldConn{tx: l.conn.tx}), l.conn.mu.Unlock
 }
 
-// only refuses a second append: the first has drawn positions, and holds the head of the log back until the commit.
-func (l *lockedStreams) only() error {
-	if l.done == nil {
+// checkFirstAppend rejects a second append, because the first one holds back the safe head until the commit.
+func (l *lockedStreams) checkFirstAppend() error {
+	if l.appended == nil {
 		return nil
 	}
 	return &eventstore.InvalidError{
@@ -209,17 +210,17 @@ func (l *lockedStreams) only() error {
 	}
 }
 
-// runAgain lets a caller run everything again when f met what the store mends: a log without room for the append, or
-// statements that were prepared before a migration, which break the transaction.
-func (l *lockedStreams) runAgain(ctx context.Context, err error) error {
+// markRetryable wraps err in ErrBusy if a retry of the whole call can succeed. That is the case for a missing table
+// partition or a stale plan, which it repairs first, and for an aborted transaction.
+func (l *lockedStreams) markRetryable(ctx context.Context, err error) error {
 	s := l.tx.store
 	switch {
 	case errors.Is(err, ErrNoRange):
-		end(ctx, l.tx.tx)
-		if roomErr := s.makeRoom(ctx, 1); roomErr != nil {
-			return errors.Join(err, roomErr)
+		rollback(ctx, l.tx.tx)
+		if addErr := s.addRangesFor(ctx, 1); addErr != nil {
+			return errors.Join(err, addErr)
 		}
-	case !s.renewed(err) && !pgsql.Is(err, pgsql.InFailedTransaction):
+	case !s.resetOnStalePlan(err) && !pgsql.Is(err, pgsql.InFailedTransaction):
 		return err
 	}
 	if errors.Is(err, eventstore.ErrBusy) {
@@ -228,12 +229,12 @@ func (l *lockedStreams) runAgain(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 }
 
-// commit ends the transaction after f. When nothing was appended there is nothing to keep.
+// commit commits the transaction if the callback appended. Otherwise the caller rolls it back.
 func (l *lockedStreams) commit(ctx context.Context) error {
-	if err := l.tx.broken(); err != nil {
+	if err := l.tx.abortCause(); err != nil {
 		return err
 	}
-	if l.done == nil {
+	if l.appended == nil {
 		return nil
 	}
 	if err := l.tx.tx.Commit(ctx); errors.Is(err, pgx.ErrTxCommitRollback) {
@@ -241,6 +242,6 @@ func (l *lockedStreams) commit(ctx context.Context) error {
 	} else if err != nil {
 		return appendError(err)
 	}
-	l.tx.store.committed(l.done)
+	l.tx.store.afterCommit(l.appended)
 	return nil
 }

@@ -17,8 +17,8 @@ import (
 const (
 	// logPage is the number of events that ReadAll fetches at a time.
 	logPage = 5000
-	// window bounds the positions that one page looks at, so that a filter which matches little cannot make one
-	// statement scan the whole log, and so that only the ranges it touches are locked.
+	// window limits the positions that one page scans. It keeps a selective filter from scanning the whole log in one
+	// statement, and limits the table partitions that are locked.
 	window = 200_000
 	// sparsePage is the initial capacity of a page that may have few events.
 	sparsePage = 256
@@ -27,25 +27,27 @@ const (
 	pollMax = time.Second
 )
 
-// Log is the log as consumers read it. Make one for each consumer: it remembers how long the consumer has been idle.
-// Projections and sagas that follow logs of one [Store] share the reading of its head and of its newest events.
+// Log reads the log in pages and waits for new events. Create one per consumer, because it tracks that consumer's poll
+// interval. Projections and sagas that use Logs of the same [Store] share the queries for the safe head and the newest
+// events.
 type Log struct {
 	store *Store
 
-	mu    sync.Mutex
-	after eventstore.Position // where the consumer waited last
-	poll  time.Duration
-	due   time.Time // when it is time to look, however often the waiting is broken off before
-	told  bool      // that it was time
+	mu      sync.Mutex
+	after   eventstore.Position // the position of the last Wait
+	poll    time.Duration
+	due     time.Time // the time of the next poll; cancelling a Wait does not postpone it
+	expired bool      // a Wait has returned because due passed
 }
 
 // Log returns a reader of the log.
 func (s *Store) Log() *Log { return &Log{store: s} }
 
-// ReadPage returns the next events after a position that f selects, at most limit (f.Limit is ignored), in one round
-// trip. Set f.PageBytes to limit its size too.
-// A page may be empty although more follows: go on from its Through until that does not move. A position beyond
-// the end of the log is an [*eventstore.HistoryError].
+// ReadPage returns the next events after a position that match f, in one round trip. It returns at most limit events
+// and ignores f.Limit. Set f.PageBytes to limit the page's size too.
+//
+// A page may be empty although more events follow. Continue from its Through until Through stops advancing. A position
+// beyond the end of the log returns an [*eventstore.HistoryError].
 func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	if err := f.Validate(); err != nil {
 		return eventstore.Page{}, err
@@ -53,18 +55,18 @@ func (l *Log) ReadPage(ctx context.Context, after eventstore.Position, f eventst
 	return l.store.tail.ReadPage(ctx, after.Ordinal(), f, limit)
 }
 
-// Wait returns nil when there may be something after a position that it has not returned for before, or when it is time
-// to look (after 50 ms, backing off to 1 s while nothing comes); and the error of ctx when that ends first.
+// Wait blocks until there may be new events after a position, or until it is time to poll. The poll interval starts at
+// 50 ms and backs off to 1 s while the log is idle. If ctx ends first, Wait returns its error.
 func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	s := l.store
 	s.tail.Throttle(ctx, after.Ordinal())
-	// Both are read before the safe head, which take sets first.
-	risen, wakeUps := s.head.risen.after(s.head.risen.now()), s.head.wakeUps.Load()
+	// Read both before the safe head, because recordHead writes them after it.
+	risen, wakeUps := s.head.risen.after(s.head.risen.generation()), s.head.wakeUps.Load()
 	switch safe := s.head.safe.Load(); {
 	case safe > after.Ordinal():
 		return ctx.Err()
-	case safe < after.Ordinal(): // the position comes from no reading of this Store
-		wakeUps = int64(s.wake.now())
+	case safe < after.Ordinal(): // The position did not come from this Store.
+		wakeUps = int64(s.wake.generation())
 	}
 	timer := time.NewTimer(l.untilDue(after))
 	defer timer.Stop()
@@ -75,28 +77,28 @@ func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	case <-risen:
 	case <-timer.C:
 		l.mu.Lock()
-		l.told = true
+		l.expired = true
 		l.mu.Unlock()
 	}
 	return nil
 }
 
-// untilDue is how long to wait before it is time to look. A caller that waits in pieces comes to that time like any other.
+// untilDue returns the time until the next poll. The interval doubles after each poll at the same position.
 func (l *Log) untilDue(after eventstore.Position) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch now := time.Now(); {
 	case l.after != after || l.poll == 0:
-		l.after, l.poll, l.due, l.told = after, pollMin, now.Add(pollMin), false
-	case l.told: // and has looked since
+		l.after, l.poll, l.due, l.expired = after, pollMin, now.Add(pollMin), false
+	case l.expired: // The caller has polled since then.
 		l.poll = min(2*l.poll, pollMax)
-		l.due, l.told = now.Add(l.poll), false
+		l.due, l.expired = now.Add(l.poll), false
 	}
 	return time.Until(l.due)
 }
 
 // ReadAll reads the log up to the safe head at the time of the call; see [eventstore.AllReader]. It fetches pages of
-// 5,000 events or 4 MiB and keeps no transaction open while the caller works.
+// 5,000 events or 4 MiB, and keeps no transaction open between them.
 func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := f.Validate(); err != nil {
@@ -139,14 +141,14 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 			Field: "limit", Value: fmt.Sprint(limit), Reason: "is below 1", Remedy: "ask for at least one event",
 		}
 	}
-	// What is known to be decided needs no new reading of the head: a replay reads it once.
+	// Below the known safe head, there is no need to query the head again.
 	if safe := s.head.safe.Load(); after < safe {
 		return s.pageUpTo(ctx, after, min(after+window, safe), f, limit)
 	}
 	known := s.head.highest.Load()
 	p := newPipeline()
 	if s.cfg.TransactionPooler {
-		p.add(s.sql.guard, nil)
+		p.add(s.sql.applySettings, nil)
 	}
 	var got headReading
 	s.queueHead(p, known, &got)
@@ -155,11 +157,11 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
-	if _, ok := s.take(got, known); !ok {
-		return eventstore.Page{}, s.lost(known)
+	if _, ok := s.recordHead(got, known); !ok {
+		return eventstore.Page{}, s.lostCommitsError(known)
 	}
-	if end := s.head.highest.Load(); after > s.reachable() {
-		return eventstore.Page{}, beyondEnd(after, end)
+	if end := s.head.highest.Load(); after > s.maxCheckpoint() {
+		return eventstore.Page{}, beyondEndError(after, end)
 	}
 	through := after
 	if got.safe != nil {
@@ -168,8 +170,8 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	return page.upTo(through, limit, byteLimit(f.PageBytes)), nil
 }
 
-// beyondEnd is the answer to a position that the log has not reached.
-func beyondEnd(after, end int64) error {
+// beyondEndError returns the error for a position that the log has not reached.
+func beyondEndError(after, end int64) error {
 	return &eventstore.HistoryError{
 		Reason: fmt.Sprintf("position %d lies beyond the end of the log at %d: commits that it was made from were lost", after, end),
 		Remedy: "find out what is missing, run `daybook epoch new`, and rebuild what was ahead",
@@ -185,7 +187,7 @@ func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Fi
 		p.replan, sizeHint = true, min(sizeHint, sparsePage)
 	}
 	if s.cfg.TransactionPooler {
-		p.add(s.sql.guard, nil)
+		p.add(s.sql.applySettings, nil)
 	}
 	p.add(`SELECT set_config('daybook.safe', $1, true)`, nil, fmt.Sprint(upTo))
 	s.queuePage(p, after, upTo, f, limit, sizeHint, &page)
@@ -218,9 +220,9 @@ func notNilText(list []string) []string {
 	return list
 }
 
-// pageSQL has both bounds as parameters: planned with their values, where there are many ranges, it looks at those between
-// them only. The safe head is a setting made by the statement before; it is empty on a connection that has made it in an
-// earlier transaction only.
+// pageSQL takes both bounds as parameters, so that a custom plan excludes the other table partitions. The preceding
+// statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the
+// connection has set it.
 var pageSQL = limitBytes("position", "$4::bigint", `
 SELECT `+eventColumns+`
   FROM {schema}.events e
@@ -228,7 +230,7 @@ SELECT `+eventColumns+`
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
  ORDER BY e.position LIMIT $3`)
 
-// pageFilteredSQL compares the category as an expression on purpose: by an index on streams the planner would collect
+// pageFilteredSQL compares the category as an expression on purpose. With the index on streams, the planner would fetch
 // and sort a whole category for each page.
 var pageFilteredSQL = limitBytes("position", "$6::bigint", `
 SELECT `+eventColumns+`

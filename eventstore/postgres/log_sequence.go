@@ -13,23 +13,24 @@ import (
 )
 
 const (
-	// sequenceStreams is the greatest number of streams with one partition key that are read stream by stream.
-	sequenceStreams = 64
-	// sequenceLook is how many events of one stream a page looks at, at least.
-	sequenceLook = 500
+	// maxKeyStreams is the most streams with one partition key that are read one by one.
+	maxKeyStreams = 64
+	// minStreamScan is the lowest limit on the events that a page scans per stream.
+	minStreamScan = 500
 )
 
-// ReadSequence returns the next events in (after, upTo] with one partition key, which is the stream itself for an event
-// without a key of its own: at most limit that f selects (f.Limit is ignored), by position. A zero upTo stands for the
-// safe head, which bounds the page in any case. The work of a page is bounded, so it may be empty although more follows:
-// go on from its Through until that has come to upTo.
+// ReadSequence returns the next events of one partition key in (after, upTo] that match f, in position order. The
+// default key of an event is its stream ID. It returns at most limit events and ignores f.Limit. A zero upTo means the
+// safe head, which is always an upper bound.
 //
-// With a key that at most 64 streams have, its cost depends on the events of those streams only: at most limit of each are
-// looked at, or 500 if that is more. With a key of more streams a page looks at 200,000 positions of the log. A position
-// beyond the end of the log is an [*eventstore.HistoryError].
-func (l *Log) ReadSequence(ctx context.Context, partition int, sequence string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+// A page may be empty although more events follow. Continue from its Through until Through reaches upTo. A position
+// beyond the end of the log returns an [*eventstore.HistoryError].
+//
+// If at most 64 streams have the key, a page scans only those streams, up to max(limit, 500) events of each. Otherwise
+// it scans up to 200,000 positions of the log.
+func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after, upTo eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	s := l.store
-	if err := checkSequence(sequence, partition, s.partitions, limit); err != nil {
+	if err := checkSequence(key, partition, s.partitions, limit); err != nil {
 		return eventstore.Page{}, err
 	}
 	if err := f.Validate(); err != nil {
@@ -42,7 +43,7 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, sequence string, 
 			return eventstore.Page{}, err
 		}
 		if end := s.head.highest.Load(); from > end {
-			return eventstore.Page{}, beyondEnd(from, end)
+			return eventstore.Page{}, beyondEndError(from, end)
 		}
 		if safe = head.Ordinal(); to == 0 || to > safe {
 			to = safe
@@ -51,12 +52,12 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, sequence string, 
 	if from >= to {
 		return eventstore.Page{Through: after}, nil
 	}
-	r, maxBytes := sequenceReading{}, byteLimit(f.PageBytes)
+	r, maxBytes := keyPage{}, byteLimit(f.PageBytes)
 	types, categories := notNilText(f.Types), notNilText(f.Categories)
-	err := s.readSequence(ctx, sequence, s.sql.sequence, r.collect, from, to, limit, sequence, partition, types, categories, max(limit, sequenceLook), maxBytes)
-	if err == nil && r.streams > sequenceStreams {
+	err := s.readSequence(ctx, key, s.sql.sequence, r.collect, from, to, limit, key, partition, types, categories, max(limit, minStreamScan), maxBytes)
+	if err == nil && r.streams > maxKeyStreams {
 		r.through = min(from+window, to)
-		err = s.readSequence(ctx, sequence, s.sql.sequenceScan, r.collectScan, from, r.through, limit, sequence, partition, types, categories, maxBytes)
+		err = s.readSequence(ctx, key, s.sql.sequenceScan, r.collectScan, from, r.through, limit, key, partition, types, categories, maxBytes)
 	}
 	if err != nil {
 		return eventstore.Page{}, err
@@ -64,9 +65,9 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, sequence string, 
 	return r.upTo(r.through, limit, maxBytes), nil
 }
 
-func checkSequence(sequence string, partition, partitions, limit int) error {
+func checkSequence(key string, partition, partitions, limit int) error {
 	switch {
-	case sequence == "":
+	case key == "":
 		return &eventstore.InvalidError{Field: "sequence", Reason: "is empty", Remedy: "give the partition key of an event"}
 	case partition < 0 || partition >= partitions:
 		return &eventstore.InvalidError{
@@ -78,28 +79,29 @@ func checkSequence(sequence string, partition, partitions, limit int) error {
 	return nil
 }
 
-func (s *Store) readSequence(ctx context.Context, sequence, sql string, read func(pgx.Rows) error, after, upTo int64, args ...any) error {
+func (s *Store) readSequence(ctx context.Context, key, sql string, read func(pgx.Rows) error, after, upTo int64, args ...any) error {
 	p := newPipeline()
 	if s.cfg.TransactionPooler {
-		p.add(s.sql.guard, nil)
+		p.add(s.sql.applySettings, nil)
 	}
 	p.add(s.sql.sequenceSettings, nil)
 	p.addRead(s.sql.requireHistory, after, upTo, sql, read, append([]any{after, upTo}, args...)...)
 	if err := s.run(ctx, p); err != nil {
-		return fmt.Errorf("postgres: read sequence %q: %w", sequence, err)
+		return fmt.Errorf("postgres: read partition key %q: %w", key, err)
 	}
 	return nil
 }
 
-// sequenceReading is one page on its way.
-type sequenceReading struct {
+// keyPage collects one page of ReadSequence.
+type keyPage struct {
 	through int64
-	streams int // with the key, counted up to one more than are read one by one
+	streams int // the number of streams with the key, capped at maxKeyStreams+1
 	eventPage
 }
 
-// collect reads the answer: at least one row, which may hold no event. It may be called again when the pipeline runs again.
-func (r *sequenceReading) collect(rows pgx.Rows) error {
+// collect reads the result, which has one row without an event if the page is empty. A retry of the pipeline calls it
+// again.
+func (r *keyPage) collect(rows pgx.Rows) error {
 	r.events = nil
 	var d eventrows.Decoder
 	for rows.Next() {
@@ -121,22 +123,22 @@ func (r *sequenceReading) collect(rows pgx.Rows) error {
 	return rows.Err()
 }
 
-func (r *sequenceReading) collectScan(rows pgx.Rows) (err error) {
+func (r *keyPage) collectScan(rows pgx.Rows) (err error) {
 	r.eventPage, err = collectPage(rows, 0)
 	return err
 }
 
 const (
-	// Settings of the transaction; see outboxSettingsSQL. A plan made without the values takes any two positions to be close
-	// and would read all that lies between them: with no sort to be had, it takes the events of a stream by their index.
+	// A generic plan assumes that the two position bounds are close, and would scan everything between them. With
+	// sorting disabled, it uses the index on stream and version instead. See also outboxSettingsSQL.
 	sequenceSettingsSQL = `
 SELECT set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
 )
 
 var (
-	// sequenceSQL takes the streams with key $4 one by one. Positions rise with versions, so that the first version beyond
-	// $1 is found by bisection: a long history before it costs nothing. Of each stream up to $8 events are looked at; where
-	// there are that many, the page is complete up to the last of them only.
+	// sequenceSQL reads the streams with key $4 one by one. Positions increase with versions, so a binary search finds
+	// the first version after position $1 without reading the earlier history. It scans up to $8 events per stream. If
+	// a stream reaches that limit, the page ends at the last of those events.
 	sequenceSQL = `
 WITH keys AS MATERIALIZED (
   SELECT x.stream_id, x.version FROM (
@@ -177,7 +179,7 @@ SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
      WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint LIMIT 1) e) ON true
  ORDER BY e.position`
 
-	// sequenceScanSQL reads the log itself.
+	// sequenceScanSQL scans the log for a key that has too many streams.
 	sequenceScanSQL = limitBytes("position", "$8::bigint", `
 SELECT `+eventColumns+`
   FROM {schema}.events e

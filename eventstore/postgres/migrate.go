@@ -26,19 +26,18 @@ var migrationFiles embed.FS
 //go:embed grants.sql
 var grantsSQL string
 
-// MigrateConfig says where and how a store is installed. The zero value is right for most.
+// MigrateConfig configures [Migrate] and [MigrationScript]. The zero value suits most applications.
 type MigrateConfig struct {
-	// Schema is the PostgreSQL schema that holds everything; any name of at most 63 bytes without quotes. Default
-	// "daybook".
+	// Schema is the PostgreSQL schema of the store. The name may have up to 63 bytes and no quotes. Default "daybook".
 	Schema string
-	// Partitions is the number of partitions of a new store, 1 to 4096. It never changes afterwards; on an installed
-	// store it is ignored. Default 64.
+	// Partitions is the number of hash partitions, from 1 to 4096. It is fixed at installation and ignored afterwards.
+	// Default 64.
 	Partitions int
-	// RangeSize is the number of positions in one range of the events and outbox tables of a new store; on an
-	// installed store it is ignored. Default 10,000,000.
+	// RangeSize is the number of positions in each table partition of the events and outbox tables. It is ignored after
+	// installation. Default 10,000,000.
 	RangeSize int64
-	// From is the version that an installed store has: [MigrationScript] then gives what is missing only. [Migrate] looks
-	// for itself. Default 0, a new store.
+	// From is the installed schema version, so that [MigrationScript] returns only the later migrations. [Migrate]
+	// reads the version from the database instead. Default 0, for a new store.
 	From int
 }
 
@@ -63,14 +62,14 @@ type migration struct {
 	version int
 	name    string
 	sql     string
-	serves  int // the oldest release, by the schema version that it was made for, that works with it
+	serves  int // the oldest schema version whose programs still work after this migration
 }
 
-// servesForm is a line of a migration that older programs survive: they may go on and be started again while a new release
-// is rolled out. Without it a migration serves its own release and newer ones only.
-var servesForm = regexp.MustCompile(`(?m)^-- Serves programs from version (\d+) on\.$`)
+// servesPattern matches the line that declares a migration compatible with older programs, which can then keep running
+// and restart during a rolling deployment. Without that line, a migration requires its own release or a newer one.
+var servesPattern = regexp.MustCompile(`(?m)^-- Serves programs from version (\d+) on\.$`)
 
-// migrations parses the embedded files. It panics on a malformed one, which is a fault of the build.
+// migrations parses the embedded files. It panics on a malformed file, which is a build error.
 func migrations() []migration {
 	names, _ := fs.Glob(migrationFiles, "migrations/*.sql") // the pattern is valid
 	list := make([]migration, 0, len(names))
@@ -86,9 +85,9 @@ func migrations() []migration {
 			panic(fmt.Errorf("postgres: migration %q is not number %d", name, i+1))
 		}
 		m := migration{version, base, string(text), version}
-		if line := servesForm.FindSubmatch(text); line != nil {
+		if line := servesPattern.FindSubmatch(text); line != nil {
 			if m.serves, err = strconv.Atoi(string(line[1])); err != nil || m.serves < 1 || m.serves > version {
-				panic(fmt.Errorf("postgres: migration %q: %q is no version up to its own", name, line[0]))
+				panic(fmt.Errorf("postgres: migration %q: %q must name a version between 1 and its own", name, line[0]))
 			}
 		}
 		list = append(list, m)
@@ -108,10 +107,12 @@ func MigrationsHash() string {
 	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
-// Migrate brings the schema up to this release. It is forward only, does nothing when nothing is to do (and then takes
-// no lock), and may be called by any number of processes at once: each step runs in a transaction of its own under an
-// advisory lock. It needs the right to create the schema, or to create tables in it when it exists already. Programs
-// that run with fewer rights leave it to `daybook migrate`.
+// Migrate installs the schema or upgrades it to this release. It never downgrades, and takes no lock if the schema is
+// up to date. Any number of processes may call it concurrently: each migration runs in its own transaction under an
+// advisory lock.
+//
+// Migrate needs the right to create the schema, or to create tables in it if it exists. If the application's role lacks
+// that right, run `daybook migrate` with another role.
 func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -129,7 +130,7 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 		return checkVersion(ctx, pool, cfg.Schema, have, len(list))
 	}
 	for _, m := range list[min(have, len(list)):] {
-		// Whether a step is done is looked up after the wait for the lock, so the snapshot must not be from before it.
+		// apply checks for the migration after waiting for the lock, so it needs a snapshot from after the wait.
 		readCommitted := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 		if err := pgx.BeginTxFunc(ctx, pool, readCommitted, func(tx pgx.Tx) error { return m.apply(ctx, tx, cfg) }); err != nil {
 			return fmt.Errorf("postgres: migration %s: %w", m.name, err)
@@ -160,8 +161,8 @@ func (m migration) expand(cfg MigrateConfig) string {
 	return expand(strings.ReplaceAll(sql, "{range_size}", strconv.FormatInt(cfg.RangeSize, 10)), cfg.Schema)
 }
 
-// MigrationScript returns all migrations beyond [MigrateConfig.From] as one SQL script, for those who review and run DDL
-// themselves. It may be run inside one transaction. Afterwards [Migrate] finds nothing to do.
+// MigrationScript returns all migrations after [MigrateConfig.From] as one SQL script, for teams that review and run
+// DDL themselves. The script can run in one transaction. Afterwards, [Migrate] has nothing to do.
 func MigrationScript(cfg MigrateConfig) (string, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -178,7 +179,8 @@ func MigrationScript(cfg MigrateConfig) (string, error) {
 	return b.String(), nil
 }
 
-// GrantsScript returns the SQL that gives role what a program needs at run time, and no DDL rights.
+// GrantsScript returns the SQL that grants role the privileges that a program needs at run time. They include no DDL
+// rights.
 func GrantsScript(schema, role string) (string, error) {
 	schema, err := schemaName(schema)
 	if err != nil {
@@ -194,8 +196,8 @@ func GrantsScript(schema, role string) (string, error) {
 	return strings.ReplaceAll(expand(strings.ReplaceAll(grantsSQL, "$$", tag), schema), "{role}", pgsql.Quote(role)), nil
 }
 
-// SchemaVersion returns the version of the store in schema ("" for "daybook"), which is the number of the last migration
-// that was applied: 0 when there is no store. It writes nothing.
+// SchemaVersion returns the number of the last migration applied to schema, or 0 if there is no store. An empty schema
+// means "daybook". It writes nothing.
 func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int, error) {
 	schema, err := schemaName(schema)
 	if err != nil {
@@ -204,8 +206,7 @@ func SchemaVersion(ctx context.Context, pool *pgxpool.Pool, schema string) (int,
 	return schemaVersion(ctx, pool, schema)
 }
 
-// schemaVersion returns the number of the last migration applied, 0 when there is none. The statements are separate:
-// the second can only be planned when the table exists.
+// schemaVersion uses two statements, because the second can be planned only if the table exists.
 func schemaVersion(ctx context.Context, q pgsql.DB, schema string) (int, error) {
 	var exists bool
 	if err := q.QueryRow(ctx, migrationsExistSQL, pgx.QueryExecModeExec, schema).Scan(&exists); err != nil {
@@ -221,8 +222,8 @@ func schemaVersion(ctx context.Context, q pgsql.DB, schema string) (int, error) 
 	return version, nil
 }
 
-// checkVersion reports whether a program that was made for version want works with the schema's version. A newer schema
-// says itself which programs it serves.
+// checkVersion returns a SchemaError unless a program built for version want works with schema version have. A newer
+// schema records the oldest version that it supports.
 func checkVersion(ctx context.Context, q pgsql.DB, schema string, have, want int) error {
 	if have > want {
 		var serves int
@@ -247,7 +248,7 @@ func schemaName(name string) (string, error) {
 	return cmp.Or(name, pgsql.DefaultSchema), nil
 }
 
-// expand writes the schema into a statement. It is the only building of SQL in this package.
+// expand replaces {schema} with the quoted schema name, and {tag} with a hash of the name.
 func expand(sql, schema string) string {
 	h := fnv.New32a()
 	h.Write([]byte(schema))
@@ -273,7 +274,7 @@ CREATE TABLE IF NOT EXISTS {schema}.migrations (
   serves     int NOT NULL DEFAULT 1
 )`
 
-	// A store that the first release has made lacks the column until its next step.
+	// A store created by the first release lacks this column until its next migration.
 	migrateServesSQL = `ALTER TABLE {schema}.migrations ADD COLUMN IF NOT EXISTS serves int NOT NULL DEFAULT 1`
 
 	migrateDoneSQL   = `SELECT EXISTS (SELECT FROM {schema}.migrations WHERE version = $1)`

@@ -17,29 +17,30 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// errKnownKey: an outcome is stored under the key; nothing was written.
+// errKnownKey means that an outcome is already stored under the idempotency key. Nothing was written.
 var errKnownKey = errors.New("postgres: key known")
 
-// lookUps is how often an append meets an outcome that is gone when it looks for it. More than once only when keys are
-// kept for no longer than an append takes.
-const lookUps = 3
+// maxOutcomeLookups limits the attempts of an append whose key is known but expires before the outcome is read. That is
+// likely only if keys are retained for about as long as an append takes.
+const maxOutcomeLookups = 3
 
-// once is the part of an append that makes it a command with a key.
-type once struct {
+// keyedCommand holds the idempotency key and outcome of an AppendOnce.
+type keyedCommand struct {
 	claim   eventstore.Claim
 	outcome eventstore.Outcome
 	request []byte
-	lock    int64      // of the key; not taken when locked
-	locked  bool       // the transaction has the lock, and has seen no outcome
-	stored  *time.Time // when the outcome was stored, nil when it was not
+	lock    int64      // the key's advisory lock
+	locked  bool       // the transaction already holds the lock and has found no outcome
+	stored  *time.Time // when the outcome was stored, or nil
 }
 
-// AppendOnce stores events and outcome in one transaction and one round trip (three when there are hooks); see
-// [eventstore.OnceAppender]. Callers with one key follow each other, over all processes. The outcome is kept for
-// [Config.KeepKeys] at least.
+// AppendOnce stores the events and the outcome in one transaction; see [eventstore.OnceAppender]. It takes one round
+// trip, or three with hooks. Calls with the same key are serialized across processes. The outcome is retained for at
+// least [Config.KeepKeys], and the request is stored only as a keyed hash. A key lookup reads a few pages, however many
+// keys are stored.
 //
-// After [eventstore.ErrUnconfirmed] send the call again with the same Claim.Call: it comes back with its own outcome,
-// whether it was stored then or now.
+// After [eventstore.ErrUnconfirmed], retry with the same Claim.Call. The retry returns the call's own outcome,
+// whichever attempt stored it.
 func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true
@@ -58,24 +59,24 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
-	for range lookUps {
+	for range maxOutcomeLookups {
 		err = s.commit(ctx, p)
 		known := errors.Is(err, errKnownKey)
 		if !known && !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrStreamClosed) {
 			break
 		}
-		first, found, lookErr := s.FirstOutcome(ctx, claim)
-		if lookErr != nil || found {
-			return first, lookErr
+		first, found, lookupErr := s.FirstOutcome(ctx, claim)
+		if lookupErr != nil || found {
+			return first, lookupErr
 		}
-		if !known { // else the events that it met may be those of the first call
+		if !known { // A real conflict. A known key without an outcome has just expired, so try again.
 			break
 		}
 	}
 	if err != nil {
-		return eventstore.Outcome{}, p.explained(ctx, s.pool, err)
+		return eventstore.Outcome{}, p.resolveCreationRace(ctx, s.pool, err)
 	}
-	return p.ended(s.epoch), nil
+	return p.storedOutcome(s.epoch), nil
 }
 
 func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (*plan, error) {
@@ -86,29 +87,29 @@ func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim
 	if err != nil {
 		return nil, err
 	}
-	p.once = &once{claim: claim, outcome: outcome, lock: s.keyLock("key", claim)}
+	p.once = &keyedCommand{claim: claim, outcome: outcome, lock: s.keyLock("key", claim)}
 	if h := s.pool.held(ctx); h != nil && h.key != nil && *h.key == p.once.lock {
 		return nil, &eventstore.InvalidError{
-			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through what WithStreamsLocked gives",
+			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through the callback's LockedStreams",
 		}
 	}
 	p.once.request, err = s.keyring.Fingerprint(ctx, q, s.cfg.Schema, s.requestOf(claim))
 	return p, err
 }
 
-// queueKey waits for the key. It comes before the locks of streams, whose order among each other is the same everywhere.
-func (o *once) queueKey(b *pgx.Batch, sql *statements) {
-	if o.locks() {
+// queueKey queues the key's lock. To avoid deadlocks, every transaction locks the key before its streams.
+func (o *keyedCommand) queueKey(b *pgx.Batch, sql *statements) {
+	if o.needsLock() {
 		b.Queue(sql.lockKey, o.lock)
 	}
 }
 
-// locks reports whether there is a key whose lock the transaction does not have.
-func (o *once) locks() bool { return o != nil && !o.locked }
+// needsLock reports whether there is a key that the transaction has not locked yet.
+func (o *keyedCommand) needsLock() bool { return o != nil && !o.locked }
 
-// queueOutcome stores the outcome if there is none under the key, else it ends the transaction, and if the append before
-// it was accepted. The statement sees both for itself: the answer of the append is not known before the end of the
-// pipeline.
+// queueOutcome queues the statement that stores the outcome if the preceding append was accepted. If the key already
+// has an outcome, the statement aborts the transaction. It checks both conditions itself, because the client sees no
+// results until the pipeline ends.
 func (p *plan) queueOutcome(b *pgx.Batch) {
 	n := len(p.writes)
 	streams, versions, events := make([]string, n), make([]int64, n), make([]int32, n)
@@ -135,30 +136,30 @@ func (p *plan) queueOutcome(b *pgx.Batch) {
 	})
 }
 
-// ended is the outcome of an append that was accepted.
-func (p *plan) ended(epoch uuid.UUID) eventstore.Outcome {
+// storedOutcome returns the outcome of an accepted append.
+func (p *plan) storedOutcome(epoch uuid.UUID) eventstore.Outcome {
 	o, result := p.once.outcome, p.result(epoch)
 	if len(o.Result) == 0 {
 		o.Result = nil
 	}
 	o.Token, o.RecordedAt, o.At, o.Repeated = result.Token, result.RecordedAt, p.once.stored.UTC(), false
-	if len(p.outcomes) > 0 {
+	if len(p.states) > 0 {
 		o.Streams = nil
 	}
-	for _, part := range p.outcomes {
+	for _, part := range p.states {
 		o.Streams = append(o.Streams, eventstore.OutcomeStream{Stream: part.stream, Version: part.version, Events: part.events})
 	}
 	return o
 }
 
-// FirstOutcome reads the outcome under the claim in one round trip, two when there is one that wrote events, one more for
-// each further stream; see [eventstore.OnceAppender].
+// FirstOutcome returns the outcome stored under the claim's key; see [eventstore.OnceAppender]. It takes one round
+// trip, plus one for each stream that the command wrote to.
 func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (eventstore.Outcome, bool, error) {
 	if err := claim.Validate(); err != nil {
 		return eventstore.Outcome{}, false, err
 	}
 	o, found, err := s.firstOutcome(ctx, s.pool, claim)
-	if s.renewed(err) {
+	if s.resetOnStalePlan(err) {
 		o, found, err = s.firstOutcome(ctx, s.pool, claim)
 	}
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {
@@ -203,7 +204,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	return o, true, s.findEvents(ctx, q, &o)
 }
 
-// findEvents fills what an outcome says of its events from the log.
+// findEvents sets the outcome's Token and RecordedAt from its events in the log.
 func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcome) error {
 	var marks []eventstore.Mark
 	mapped := false
@@ -212,7 +213,7 @@ func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcom
 			continue
 		}
 		from := part.Version
-		if s.maps() {
+		if s.hasMappedRoutes() {
 			from = part.Version - eventstore.Version(part.Events) + 1
 		}
 		var last eventstore.RecordedEvent
@@ -223,13 +224,13 @@ func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcom
 			mapped, last = mapped || s.mapsEvent(e), e
 		}
 		if last.Version != part.Version {
-			return fmt.Errorf("postgres: stream %q has no version %d, which an outcome speaks of", part.Stream, part.Version)
+			return fmt.Errorf("postgres: stream %q has no version %d, which a stored outcome refers to", part.Stream, part.Version)
 		}
 		o.RecordedAt = last.RecordedAt
 		marks = append(marks, eventstore.Mark{Partition: last.Partition, Position: last.Position, Streams: []uint32{eventstore.StreamHash(part.Stream)}})
 	}
 	if mapped {
-		highest, err := s.highest(ctx)
+		highest, err := s.highestCommitted(ctx)
 		if err != nil {
 			return err
 		}
@@ -243,8 +244,9 @@ func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcom
 	return nil
 }
 
-// maps reports whether a route makes messages of events, whose positions only the append itself knows.
-func (s *Store) maps() bool {
+// hasMappedRoutes reports whether any route maps events to messages. Only the original append knows the positions of
+// such messages.
+func (s *Store) hasMappedRoutes() bool {
 	return slices.ContainsFunc(s.cfg.Routes, func(r eventstore.Route) bool { return r.Map != nil })
 }
 

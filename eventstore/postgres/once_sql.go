@@ -5,8 +5,8 @@ const (
 
 	lockKeySQL = `SELECT pg_advisory_xact_lock($1::bigint)`
 
-	// lockKeyOneSQL takes the locks of a key and of a stream that exists. It may find that there is no such stream before it
-	// locks the key: then the append is refused, and nothing is stored.
+	// lockKeyOneSQL locks a key and an existing stream. If the stream does not exist, the key may stay unlocked. That
+	// is safe, because the append is then rejected and stores nothing.
 	lockKeyOneSQL = `
 SELECT s.version, s.closed FROM (SELECT pg_advisory_xact_lock($2::bigint) OFFSET 0) AS k, {schema}.streams s WHERE s.stream_id = $1 FOR NO KEY UPDATE OF s`
 
@@ -16,23 +16,24 @@ SELECT s.version, s.closed FROM (SELECT pg_advisory_xact_lock($2::bigint) OFFSET
 SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.streams, o.versions, o.events, o.stored_at
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`
 
-	// storeOutcomeSQL is the common part of the statements that store an outcome. They run after the key's lock, and so see
-	// what it was waited for: an outcome that is stored under the key ends the transaction, with the append in it. A look-up
-	// in a statement of its own, or inside the function, would cost more. A part that is not known is refused by the table.
+	// storeOutcomeSQL is the common part of the statements that store an outcome. They run after the key is locked, so
+	// they see the outcome of any transaction that held the lock before. Such an outcome aborts the transaction,
+	// including its append. A lookup in a separate statement or inside the function would cost more. The table rejects
+	// an unknown value of part.
 	storeOutcomeSQL = `
 INSERT INTO {schema}.outcomes (part, scope, key, call, request, kind, code, reason, content_type, result, streams, versions, events, stored_at)
 SELECT (SELECT t.turn % 2 FROM {schema}.outcome_turn t WHERE t.singleton), $1::text, $2::text, $3::uuid, $4::bytea, $5::smallint, $6::text, $7::text,
        $8::text, $9::bytea, $10::text[], $11::bigint[], $12::int[], coalesce($13::timestamptz, clock_timestamp())
  WHERE (SELECT {schema}.refuse_known_key() FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1) IS NULL`
 
-	// Without streams.
+	// storeOutcomeAloneSQL stores the outcome of a command without writes.
 	storeOutcomeAloneSQL = storeOutcomeSQL + `
 RETURNING stored_at`
 
-	// With streams it is stored unless the append before it in the transaction was refused. $10 to $12 are the streams, all of
-	// them locked and so with a row, with their versions after the append and the number of their events: each must be at that
-	// version, and those with events must have been brought there by this transaction. The statement for several streams is
-	// planned on every call unless a generic plan is forced.
+	// These statements store the outcome only if the preceding append was accepted. $10 to $12 are the streams, their
+	// versions after the append, and their event counts. Each stream is locked, so it has a row. The row must have that
+	// version and, if events were appended, must have been written by this transaction. The variant for several streams
+	// is planned on every call unless a generic plan is forced.
 	storeOutcomeOneSQL = storeOutcomeSQL + `
    AND EXISTS (
   SELECT FROM {schema}.streams s
@@ -46,8 +47,9 @@ RETURNING stored_at`
    WHERE coalesce(s.version <> u.version OR u.n > 0 AND s.xmin <> pg_current_xact_id()::xid, true))
 RETURNING stored_at`
 
-	// A turn removes the keys stored before the last turn. An unfinished command from that time may have taken effect just
-	// before its dispatcher died, and only its key prevents a second effect. The result is then NULL.
+	// A rotation removes the keys stored before the previous rotation. An unfinished asynchronous command from that
+	// time may have taken effect just before its dispatcher died, and only its key prevents a second effect. In that
+	// case the statement skips the rotation and returns NULL.
 	turnOutcomesSQL = `
 SELECT CASE WHEN c.now >= t.since + $1::interval * 1.25 AND t.since > (
               SELECT o.recorded_at FROM {schema}.outbox o

@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// Outbox is what the store has to publish, as relays and consumers read it. Make one for each consumer: it remembers how
-// long the consumer has been idle. All methods are safe for concurrent use.
+// Outbox reads the messages to be published, for relays and consumers. Create one per consumer, because it tracks that
+// consumer's poll interval. It is safe for concurrent use.
 type Outbox struct {
 	log  *Log
 	open *openRows
@@ -23,15 +23,17 @@ type Outbox struct {
 // Outbox returns a reader of the outbox.
 func (s *Store) Outbox() *Outbox { return &Outbox{log: s.Log(), open: new(openRows)} }
 
-// ReadPage returns the next messages that q selects, in one round trip, in order of their own position: messages of
-// concurrent appends interleave. It looks at no more than Limit + 1 rows of the outbox beyond those open at After, and at
-// a window of positions, so a page may be empty although more follows: go on from its Through until that does not move.
-// A position beyond the end of the log is an [*eventstore.HistoryError].
+// ReadPage returns the next messages that match q, in one round trip. They are in position order, so messages of
+// concurrent appends interleave.
+//
+// A page scans a limited window of positions, and at most q.Limit+1 outbox rows that begin after q.After. It may
+// therefore be empty although more messages follow. Continue from its Through until Through stops advancing. A position
+// beyond the end of the log returns an [*eventstore.HistoryError].
 func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
 	if err := q.Validate(); err != nil {
 		return eventstore.OutboxPage{}, err
 	}
-	s, r := o.log.store, outboxReading{query: q, after: q.After.Ordinal(), upTo: q.UpTo.Ordinal()}
+	s, r := o.log.store, outboxRead{query: q, after: q.After.Ordinal(), upTo: q.UpTo.Ordinal()}
 	r.end = r.after + window
 	if r.upTo > 0 {
 		r.end = max(min(r.end, r.upTo), r.after)
@@ -39,36 +41,36 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	if r.after == s.head.safe.Load() && s.tail.EndsAt(ctx, r.after) {
 		return eventstore.OutboxPage{Through: q.After}, nil
 	}
-	// What is known to be decided needs no new reading of the head.
+	// Below the known safe head, there is no need to query the head again.
 	safe := s.head.safe.Load()
-	decided := r.after < safe && (r.upTo == 0 || r.end <= safe)
-	if decided {
+	belowHead := r.after < safe && (r.upTo == 0 || r.end <= safe)
+	if belowHead {
 		r.end = min(r.end, safe)
 	}
 	selection := outboxSelection{q.Topic, q.PartitionKey, q.Partition, q.LastPartition, s.head.timelineStart.Load()}
 	r.openFrom = o.open.from(selection, r.after)
-	page, err := r.run(ctx, s, !decided)
+	page, err := r.run(ctx, s, !belowHead)
 	if err == nil && r.scanned.through >= r.after {
 		o.open.remember(selection, r.scanned)
 	}
 	return page, err
 }
 
-// outboxReading is one page on its way.
-type outboxReading struct {
+// outboxRead holds the state of one ReadPage call.
+type outboxRead struct {
 	query            eventstore.OutboxQuery
 	after, upTo, end int64
-	openFrom         int64 // no row that begins below it is open at after
+	openFrom         int64 // every row that spans the position after begins here or later
 	scanned          openBound
 	page             eventstore.OutboxPage
 	through, cleaned int64
 	bytes            int // of the payloads and headers in page
 }
 
-func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (eventstore.OutboxPage, error) {
+func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventstore.OutboxPage, error) {
 	p := newPipeline()
 	if s.cfg.TransactionPooler {
-		p.add(s.sql.guard, nil)
+		p.add(s.sql.applySettings, nil)
 	}
 	known := s.head.highest.Load()
 	var got headReading
@@ -84,11 +86,11 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 		return eventstore.OutboxPage{}, fmt.Errorf("postgres: read the outbox: %w", markOutage(err))
 	}
 	if withHead {
-		if _, ok := s.take(got, known); !ok {
-			return eventstore.OutboxPage{}, s.lost(known)
+		if _, ok := s.recordHead(got, known); !ok {
+			return eventstore.OutboxPage{}, s.lostCommitsError(known)
 		}
-		if end := s.head.highest.Load(); r.after > s.reachable() {
-			return eventstore.OutboxPage{}, beyondEnd(r.after, end)
+		if end := s.head.highest.Load(); r.after > s.maxCheckpoint() {
+			return eventstore.OutboxPage{}, beyondEndError(r.after, end)
 		}
 	}
 	n := len(r.page.Messages)
@@ -102,8 +104,9 @@ func (r *outboxReading) run(ctx context.Context, s *Store, withHead bool) (event
 	return r.page, nil
 }
 
-// queue adds the reading of the messages and, as a later statement, of how far they were cleaned.
-func (r *outboxReading) queue(p *pipeline, s *Store) {
+// queue adds the query for the messages and then the query for the cleaned position. That order ensures that a message
+// missing from the page is at or below Cleaned.
+func (r *outboxRead) queue(p *pipeline, s *Store) {
 	args := []any{r.after, r.end, r.query.Limit, byteLimit(r.query.PageBytes), max(r.openFrom, r.after>>12<<12)}
 	sql := s.sql.outbox
 	switch topic, one := r.query.Topic, r.query.Partition != eventstore.AllPartitions; {
@@ -130,9 +133,9 @@ func (r *outboxReading) queue(p *pipeline, s *Store) {
 	}
 }
 
-// collect reads the answer: at least one row, which may hold no message. It may be called again when the pipeline runs
+// collect reads the result, which has one row without a message if the page is empty. A retry of the pipeline calls it
 // again.
-func (r *outboxReading) collect(rows pgx.Rows) error {
+func (r *outboxRead) collect(rows pgx.Rows) error {
 	r.page.Messages = nil
 	var d eventrows.Decoder
 	var topic pgtype.DriverBytes
@@ -158,33 +161,33 @@ func (r *outboxReading) collect(rows pgx.Rows) error {
 	return rows.Err()
 }
 
-// Wait returns nil when there may be something after a position; see [Log.Wait]. A transaction of others that wrote to
-// the outbox by itself is noticed within a second at the latest.
+// Wait blocks until there may be new messages after a position; see [Log.Wait]. Polling finds a message that was
+// inserted without a wake-up within one second.
 func (o *Outbox) Wait(ctx context.Context, after eventstore.Position) error {
 	return o.log.Wait(ctx, after)
 }
 
-// SafeHead is [Store.SafeHead]: nothing can appear at or below it any more, neither events nor messages.
+// SafeHead returns [Store.SafeHead], which applies to messages as well as events.
 func (o *Outbox) SafeHead(ctx context.Context) (eventstore.Position, error) {
 	return o.log.store.SafeHead(ctx)
 }
 
-// Highest is the greatest position that this process knows to be committed; it asks nobody. [Outbox.SafeHead] brings it up
-// to date.
+// Highest returns the highest position that this process knows to be committed. It does not query the database.
+// [Outbox.SafeHead] refreshes it.
 func (o *Outbox) Highest() eventstore.Position {
 	return eventstore.PositionAt(o.log.store.head.highest.Load())
 }
 
-// Epoch identifies the history of the store, as it was when the store was opened; see [Outbox.Epochs].
+// Epoch returns the epoch that the store had when it was opened; see also [Outbox.Epochs].
 func (o *Outbox) Epoch() uuid.UUID { return o.log.store.epoch }
 
-// Partitions is [Store.Partitions].
+// Partitions returns [Store.Partitions].
 func (o *Outbox) Partitions() int { return o.log.store.partitions }
 
-// Schema is the PostgreSQL schema of the store.
+// Schema returns the PostgreSQL schema of the store.
 func (o *Outbox) Schema() string { return o.log.store.cfg.Schema }
 
-// Epochs asks the database for the epoch of the store as it is now, and for those that it had before, oldest first.
+// Epochs queries the store's current epoch and its earlier epochs, oldest first.
 func (o *Outbox) Epochs(ctx context.Context) (current uuid.UUID, earlier []uuid.UUID, err error) {
 	rows, _ := o.log.store.pool.Query(ctx, o.log.store.sql.epochs) // CollectRows returns the error
 	list, err := pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
@@ -198,12 +201,13 @@ const (
 	outboxColumns = `o.first_position, o.last_position, o.from_version, o.to_version, o.id, o.partition, o.schema_version, o.flags, o.topic, o.key,
          o.stream_id, o.type, o.content_type, o.tenant, o.correlation_id, o.causation_id, o.actor, o.headers, o.data, o.recorded_at`
 
-	// Rows that are open at $1 begin at $5 or later (see openRows); of the rows that begin beyond it, in order, those up
-	// to row $3 + 1 and its equals are looked at. Where there are that many, nothing at or below the first position of the
-	// last belongs to a row that was not looked at. Both bounds are parameters, so that a plan made with them leaves other
-	// ranges alone; the safe head is a setting made by the statement before.
+	// The page query combines two sets of rows: those that span position $1, which begin at $5 or later (see openRows),
+	// and the first $3+1 rows that begin after $1, with ties. If there are that many, the page ends at the first
+	// position of the last row, so that no unread row can contribute to it. A row may cover many events, so cut also
+	// ends the page where whole rows hold $3 messages. Later rows are not joined to events.
 	//
-	// A row may cover many events, so cut also ends where whole rows hold $3 messages. Later rows are not joined to events.
+	// Both bounds are parameters, so that a custom plan excludes the other table partitions. The preceding statement
+	// stores the safe head in a setting.
 	outboxA = `
 WITH bound AS MATERIALIZED (
   SELECT least($2::bigint, coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint) AS upto),
@@ -253,26 +257,27 @@ SELECT cut.upto, least(cut.upto + 1, (SELECT min(w.first_position) FROM w WHERE 
 	outboxPartitionTopicSQL = outboxA + ` AND o.partition = $6::bigint AND o.topic = $7::text` +
 		outboxB + ` AND o.partition = $6::bigint AND o.topic = $7::text` + outboxC
 
-	// A range of partitions is picked out of what is read in order of position: by the index on partitions the planner would
-	// collect and sort a whole backlog for each page. That is why the partition is an expression.
+	// A range of partitions is filtered from a scan in position order. The "+ 0" disables the index on partition, with
+	// which the planner would fetch and sort the whole backlog for each page.
 	outboxRangeSQL = outboxA + inRange + outboxB + inRange + outboxC
 	inRange        = ` AND o.partition + 0 BETWEEN $6::bigint AND $7::bigint AND ($8::text = '' OR o.topic = $8::text)`
 
 	outboxKeySQL = outboxA + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` +
 		outboxB + ` AND o.partition = $6::bigint AND o.topic = $7::text AND o.key = $8::text` + outboxC
 
-	// By the key of its one row: a scan that enable_seqscan = off makes expensive would be compiled each time (jit).
+	// The condition allows an index scan. With enable_seqscan off, a sequential scan looks so costly that it would
+	// trigger JIT compilation on every call.
 	outboxCleanedSQL = `SELECT s.outbox_cleaned FROM {schema}.store s WHERE s.singleton`
 
 	outboxCleanedTopicSQL = `SELECT coalesce((SELECT t.cleaned FROM {schema}.outbox_topics t WHERE t.topic = $1), 0)`
 
-	// Settings of the transaction. In a range without statistics the planner would collect and sort everything between the
-	// bounds for a page of few rows, instead of reading it in order.
+	// Bitmap scans are disabled for the transaction. In a table partition without statistics, the planner would
+	// otherwise fetch and sort everything between the bounds to return a few rows.
 	outboxSettingsSQL = `
 SELECT set_config('daybook.safe', $1, true), set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
-	// Planning a page takes several times as long as reading a short one. A cached plan may stem from an empty table, where
-	// all indexes cost the same; without sorts it uses the one that is in order of position.
+	// Planning a page takes several times as long as reading a short one, so force a generic plan. That plan may be
+	// made on an empty table, where all indexes cost the same. Disabling sorts makes it use the index on position.
 	outboxPlansSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_sort', 'off', true)`
 
 	epochsSQL = `

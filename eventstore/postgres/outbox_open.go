@@ -5,9 +5,9 @@ import "sync"
 // maxSelections bounds the memory of openRows.
 const maxSelections = 1024
 
-// openRows remembers where the outbox rows begin that reach past the last page. A row covers the events of one append,
-// so without this bound every read would search its whole block of 4,096 positions for them. A bound stays true, because
-// no row appears at or below the safe head.
+// openRows caches, for each query, the first position of the outbox rows that extend past its last page. A row covers
+// the events of one append, so without this bound every read would search a whole block of 4,096 positions for such
+// rows. A bound stays valid, because no row can appear at or below the safe head.
 type openRows struct {
 	mu     sync.Mutex
 	bounds map[outboxSelection]openBound

@@ -29,7 +29,7 @@ func (p eventPage) upTo(through int64, limit, maxBytes int) eventstore.Page {
 	return eventstore.Page{Events: p.events, Through: eventstore.PositionAt(through)}
 }
 
-// byteLimit returns the limit that a PageBytes field stands for.
+// byteLimit converts a PageBytes field to a limit. Zero means no limit.
 func byteLimit(pageBytes int) int {
 	if pageBytes == 0 {
 		return math.MaxInt

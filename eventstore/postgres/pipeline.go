@@ -13,14 +13,14 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 )
 
-// pipeline sends statements in one round trip, in one implicit transaction.
+// pipeline sends statements in one round trip and one implicit transaction.
 //
-// Its statements are either unnamed or prepared. Unnamed ones are planned with the values of their parameters, so that
-// ranges of the log that the values rule out are not even locked; prepared ones keep their plan, which saves half the
-// time of a small read but locks every range. A log of few ranges is read by prepared statements.
+// The statements are either prepared or unnamed. A prepared statement reuses its plan, which halves the time of a small
+// read, but it locks every table partition. An unnamed statement is planned with its parameter values, so it locks only
+// the partitions that it needs. Prepared statements are used while the log has few partitions.
 type pipeline struct {
 	statements []statement
-	replan     bool // send the statements unnamed in any case
+	replan     bool // always send unnamed statements
 }
 
 type statement struct {
@@ -42,7 +42,7 @@ func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 	p.statements = append(p.statements, statement{sql, args, read})
 }
 
-// run sends everything on a connection of the store's own and reads every result; the first error is returned.
+// run sends p on one of the store's connections, reads every result and returns the first error.
 func (s *Store) run(ctx context.Context, p *pipeline) error {
 	if s.cfg.TransactionPooler {
 		isolated := newPipeline()
@@ -51,7 +51,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 		p = isolated
 	}
 	err := s.runOnce(ctx, p)
-	if s.renewed(err) {
+	if s.resetOnStalePlan(err) {
 		err = s.runOnce(ctx, p)
 	}
 	return markOutage(eventrows.ExplainMissing(err))
@@ -59,7 +59,7 @@ func (s *Store) run(ctx context.Context, p *pipeline) error {
 
 func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
 	if p.replan || s.ranges.many() || s.cfg.TransactionPooler {
-		return s.pool.with(ctx, func(conn *pgx.Conn) error { return p.unnamed(ctx, conn) })
+		return s.pool.withConn(ctx, func(conn *pgx.Conn) error { return p.sendUnnamed(ctx, conn) })
 	}
 	b := &pgx.Batch{}
 	for _, st := range p.statements {
@@ -68,7 +68,7 @@ func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
 	return s.pool.SendBatch(ctx, b).Close()
 }
 
-func (p *pipeline) unnamed(ctx context.Context, conn *pgx.Conn) (err error) {
+func (p *pipeline) sendUnnamed(ctx context.Context, conn *pgx.Conn) (err error) {
 	batch := &pgconn.Batch{}
 	for _, st := range p.statements {
 		values, oids, err := encodeArgs(conn.TypeMap(), st.args)

@@ -15,37 +15,37 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// The driver counts microseconds in 64 bits and would wrap around beyond, without an error.
+// Outside these years, the driver's 64-bit count of microseconds would silently wrap around.
 const minYear, maxYear = -4712, 294_000
 
-// plan is one append on its way: what to send, and what came back.
+// plan holds one append: the rows to send and the results from the database.
 type plan struct {
 	sql      *statements
 	writes   []eventstore.Write
-	ownIDs   bool
+	ownIDs   bool // the caller supplied the event IDs
 	events   int
-	at       *time.Time // nil: the database's clock
+	at       *time.Time // nil selects the database's clock
 	rows     appendsql.Rows
-	outcomes []outcome // one per write
-	first    int64     // lowest and highest position written
+	states   []writeState // one per write
+	first    int64        // lowest and highest position written
 	last     int64
 	recorded time.Time
-	once     *once // the command with a key whose append it is, or nil
+	once     *keyedCommand // nil without an idempotency key
 }
 
-// outcome is what happened to one stream of the append.
-type outcome struct {
+// writeState is the state of one stream in an append.
+type writeState struct {
 	stream       eventstore.StreamID
 	partition    int32
 	partitionKey string
 	events       int
 	actual       eventstore.Version // before the append
-	version      eventstore.Version // after it
+	version      eventstore.Version // after the append
 	last         int64              // position of its last event
 	closed       bool
 	accepted     bool
 	storedID     bool               // the stream already has one of the write's event IDs
-	storedAfter  eventstore.Version // the version that the write followed, if it is stored whole
+	storedAfter  eventstore.Version // if storedID is set, the version after which the stored write would begin
 }
 
 func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write) (*plan, error) {
@@ -53,10 +53,10 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	if err != nil {
 		return nil, err
 	}
-	p := &plan{sql: &s.sql, writes: prepared, ownIDs: ownIDs, events: countEvents(prepared), outcomes: make([]outcome, len(prepared))}
+	p := &plan{sql: &s.sql, writes: prepared, ownIDs: ownIDs, events: countEvents(prepared), states: make([]writeState, len(prepared))}
 	if p.at = s.now(); p.at != nil && (p.at.Year() < minYear || p.at.Year() > maxYear) {
 		return nil, &eventstore.InvalidError{
-			Field: "Config.Clock", Value: p.at.String(), Reason: "lies outside what timestamptz can hold", Remedy: "mend the clock",
+			Field: "Config.Clock", Value: p.at.String(), Reason: "lies outside what timestamptz can hold", Remedy: "return a valid time",
 		}
 	}
 	if err := s.sealEvents(ctx, q, prepared); err != nil {
@@ -65,14 +65,14 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
 		stream, key := w.Stream.String(), w.PartitionKey
-		if err := s.pool.waitsForItself(ctx, stream); err != nil {
+		if err := s.pool.checkNotLocked(ctx, stream); err != nil {
 			return nil, err
 		}
 		partition := eventstore.PartitionOf(cmp.Or(key, stream), s.partitions)
 		if key == stream {
 			key = ""
 		}
-		p.outcomes[i] = outcome{stream: w.Stream, events: len(w.Events), partition: int32(partition), partitionKey: key}
+		p.states[i] = writeState{stream: w.Stream, events: len(w.Events), partition: int32(partition), partitionKey: key}
 		if err := p.rows.Add(w, s.cfg.Routes); err != nil {
 			return nil, err
 		}
@@ -91,14 +91,14 @@ func (p *plan) reset() {
 	if p.once != nil {
 		p.once.stored = nil
 	}
-	for i := range p.outcomes {
-		o := &p.outcomes[i]
+	for i := range p.states {
+		o := &p.states[i]
 		o.accepted, o.closed, o.actual, o.version, o.storedID = false, false, 0, 0, false
 	}
 }
 
-// queue adds the statements of the append to a pipeline. Heads are locked by a statement of its own before the one that
-// draws positions: a writer that waits while it is registered holds the head of the whole log back.
+// queue adds the statements of the append to b. The streams are locked by a separate statement, before any position is
+// drawn. Otherwise a writer would hold back the safe head while it waits for a lock.
 func (p *plan) queue(b *pgx.Batch) {
 	if p.once != nil {
 		defer p.queueOutcome(b)
@@ -121,8 +121,8 @@ func (p *plan) single() (expected eventstore.Version, ok bool) {
 	return p.writes[0].Expected.Exact()
 }
 
-// prefersGenericPlan reports whether planning the statements of queueMany would cost more than it saves. PostgreSQL
-// would plan them on every call. Large appends need that, for their hash joins.
+// prefersGenericPlan reports whether planning the statements of queueMany would cost more than it saves. By default,
+// PostgreSQL plans them on every call. Only large appends benefit from that, through hash joins.
 func (p *plan) prefersGenericPlan() bool {
 	_, single := p.single()
 	return !single && len(p.writes) > 0 && len(p.writes) <= 16 && p.positions() <= 256
@@ -131,7 +131,7 @@ func (p *plan) prefersGenericPlan() bool {
 const genericAppendSQL = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true)`
 
 func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
-	o := &p.outcomes[0]
+	o := &p.states[0]
 	stream := o.stream.String()
 	scan := func(row pgx.Row) error {
 		var first, last, actual *int64
@@ -155,7 +155,7 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	switch {
 	case expected == 0: // only another creation of the same stream can make this one wait
 		p.once.queueKey(b, p.sql)
-	case p.once.locks():
+	case p.once.needsLock():
 		b.Queue(p.sql.lockKeyOne, stream, p.once.lock).Query(o.scanHead)
 	default:
 		b.Queue(p.sql.lockOne, stream).Query(o.scanHead)
@@ -178,8 +178,8 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	b.Queue(sql, args...).QueryRow(scan)
 }
 
-// scanHead reads the head that was locked, which explains a refusal. A locking read returns the latest row version.
-func (o *outcome) scanHead(rows pgx.Rows) error {
+// scanHead reads the locked stream's row, which explains a rejection. A locking read returns the latest row version.
+func (o *writeState) scanHead(rows pgx.Rows) error {
 	if rows.Next() {
 		return rows.Scan((*int64)(&o.actual), &o.closed)
 	}
@@ -189,7 +189,7 @@ func (o *outcome) scanHead(rows pgx.Rows) error {
 func (p *plan) queueMany(b *pgx.Batch) {
 	n := len(p.writes)
 	streams, keys, partitions := make([]string, n), make([]string, n), make([]int32, n)
-	for i, o := range p.outcomes {
+	for i, o := range p.states {
 		streams[i], keys[i], partitions[i] = o.stream.String(), o.partitionKey, o.partition
 	}
 	b.Queue(p.sql.lockAll, streams, partitions)
@@ -203,7 +203,7 @@ func (p *plan) queueMany(b *pgx.Batch) {
 func (p *plan) scanMany(rows pgx.Rows) error {
 	for rows.Next() {
 		var ord int
-		var o outcome
+		var o writeState
 		var actual int64
 		var first, last *int64
 		var at *time.Time
@@ -211,7 +211,7 @@ func (p *plan) scanMany(rows pgx.Rows) error {
 		if err := rows.Scan(&ord, &actual, &o.closed, &o.accepted, &partition, &at, &first, &last); err != nil {
 			return err
 		}
-		out := &p.outcomes[ord-1]
+		out := &p.states[ord-1]
 		out.actual, out.version = eventstore.Version(actual), eventstore.Version(actual)
 		out.closed, out.accepted, out.partition = o.closed, o.accepted, partition
 		if o.accepted && last != nil {
@@ -226,11 +226,11 @@ func (p *plan) scanMany(rows pgx.Rows) error {
 	return rows.Err()
 }
 
-// verdict says why the database refused the append, or nil.
-func (p *plan) verdict() error {
+// rejection returns the reason why the database rejected the append, or nil if it was accepted.
+func (p *plan) rejection() error {
 	accepted := true
 	for i, w := range p.writes {
-		o := p.outcomes[i]
+		o := p.states[i]
 		accepted = accepted && o.accepted
 		if o.accepted {
 			continue
@@ -242,25 +242,25 @@ func (p *plan) verdict() error {
 			return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: o.actual}
 		}
 	}
-	for _, o := range p.outcomes {
+	for _, o := range p.states {
 		if o.storedID {
 			return &storedIDError{o.stream}
 		}
 	}
 	if !accepted {
-		return errUnexplained
+		return errCreationRace
 	}
 	return nil
 }
 
-// errUnexplained: the statement refused the append, but its snapshot is from before the wait for another creation of the
-// same stream and shows nothing that speaks against it.
-var errUnexplained = fmt.Errorf("%w: the stream was created at the same moment", eventstore.ErrBusy)
+// errCreationRace means that the append waited for a concurrent creation of the same stream and was rejected. The
+// statement's snapshot predates that creation, so it could not report the stream's version.
+var errCreationRace = fmt.Errorf("%w: the stream was created at the same moment", eventstore.ErrBusy)
 
 func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
-	r := eventstore.AppendResult{Versions: make(map[eventstore.StreamID]eventstore.Version, len(p.outcomes)), RecordedAt: p.recorded}
-	marks := make([]eventstore.Mark, 0, len(p.outcomes))
-	for _, o := range p.outcomes {
+	r := eventstore.AppendResult{Versions: make(map[eventstore.StreamID]eventstore.Version, len(p.states)), RecordedAt: p.recorded}
+	marks := make([]eventstore.Mark, 0, len(p.states))
+	for _, o := range p.states {
 		r.Versions[o.stream] = o.version
 		if o.events > 0 {
 			marks = append(marks, eventstore.Mark{
@@ -275,10 +275,11 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 	return r
 }
 
-// lockOneSQL locks the head of a stream that exists.
+// lockOneSQL locks the row of an existing stream.
 const lockOneSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
 
-// lockAllSQL locks the heads of streams $1, existing or not, in one order, and writes nothing to those that exist.
+// lockAllSQL locks the streams $1 in a fixed order. It inserts a row at version 0 for each new stream, and leaves
+// existing rows unchanged.
 const lockAllSQL = `
 INSERT INTO {schema}.streams (stream_id, version, partition)
 SELECT u.s, 0, u.p FROM unnest($1::text[], $2::int[]) AS u(s, p) ORDER BY u.s COLLATE "C"

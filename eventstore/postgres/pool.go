@@ -13,22 +13,22 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// ownPool is the store's pool. Who has streams locked works on the connection that holds the locks, by the context: all
-// others may be taken by appends that wait for these very streams.
+// ownPool is the store's connection pool. Inside WithStreamsLocked, it sends statements to the connection that holds
+// the locks, which it finds in the context. All other connections may be occupied by appends that wait for those locks.
 type ownPool struct {
 	*pgxpool.Pool
 	owner *Store
 }
 
-// lockedKey finds the heldConn of a store in a context.
+// lockedKey is the context key of a store's heldConn.
 type lockedKey struct{ owner *Store }
 
-// heldConn is the transaction of who has streams locked. Its statements follow each other.
+// heldConn is the transaction of a WithStreamsLocked call. mu serializes its statements.
 type heldConn struct {
 	mu      sync.Mutex
 	tx      pgx.Tx
-	streams []string // that an append on another connection would wait for until the end of time; sorted
-	key     *int64   // the same of a key
+	streams []string // the locked streams, sorted
+	key     *int64   // the locked idempotency key, or nil
 }
 
 func (p *ownPool) held(ctx context.Context) *heldConn {
@@ -36,8 +36,9 @@ func (p *ownPool) held(ctx context.Context) *heldConn {
 	return h
 }
 
-// waitsForItself refuses an append on a connection of its own by who has its stream locked.
-func (p *ownPool) waitsForItself(ctx context.Context, stream string) error {
+// checkNotLocked rejects an append to a stream that the caller has locked in another transaction. That append would
+// wait forever.
+func (p *ownPool) checkNotLocked(ctx context.Context, stream string) error {
 	h := p.held(ctx)
 	if h == nil {
 		return nil
@@ -46,7 +47,7 @@ func (p *ownPool) waitsForItself(ctx context.Context, stream string) error {
 		return nil
 	}
 	return &eventstore.InvalidError{
-		Field: "Stream", Value: stream, Reason: "is locked by the caller itself", Remedy: "append through what WithStreamsLocked gives",
+		Field: "Stream", Value: stream, Reason: "is locked by the caller itself", Remedy: "append through the callback's LockedStreams",
 	}
 }
 
@@ -85,7 +86,7 @@ func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.Com
 	return tag, cmp.Or(err, results.Close())
 }
 
-// SendBatch sends statements, which are one transaction only when they are sent outside of one.
+// SendBatch sends b in the transaction of WithStreamsLocked, if ctx has one. Otherwise b is its own transaction.
 func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	h := p.held(ctx)
 	if h == nil {
@@ -98,8 +99,8 @@ func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults 
 	return heldBatch{h.tx.SendBatch(ctx, b), sync.OnceFunc(h.mu.Unlock)}
 }
 
-// with runs f on a connection.
-func (p *ownPool) with(ctx context.Context, f func(conn *pgx.Conn) error) error {
+// withConn runs f on the connection of WithStreamsLocked, if ctx has one, or else on any connection.
+func (p *ownPool) withConn(ctx context.Context, f func(conn *pgx.Conn) error) error {
 	if h := p.held(ctx); h != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -113,7 +114,7 @@ type heldBatch struct {
 	unlock func()
 }
 
-// Close gives the connection back.
+// Close closes the results and unlocks the connection.
 func (b heldBatch) Close() error {
 	defer b.unlock()
 	return b.BatchResults.Close()

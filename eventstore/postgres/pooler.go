@@ -19,8 +19,8 @@ import (
 //	pool, err := pgxpool.NewWithConfig(ctx, cfg)
 //	store, err := postgres.New(ctx, pool, postgres.Config{TransactionPooler: pooler})
 //
-// A pooler in session mode is reported too: a client cannot tell the modes apart. For one, skip this call and set
-// [Config.SessionPooler].
+// It also reports a pooler in session mode, because a client cannot tell the modes apart. Behind such a pooler, skip
+// this call and set [Config.SessionPooler].
 func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err error) {
 	if cfg == nil {
 		return false, errors.New("postgres: pool configuration is nil: pass the result of pgxpool.ParseConfig")

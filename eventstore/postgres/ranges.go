@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// rangesAhead is how many empty ranges are kept in front of the log.
+	// rangesAhead is the number of empty table partitions to keep ahead of the log.
 	rangesAhead = 2
-	// manyRanges is the number of ranges from which on a statement that is not planned with its values locks too much.
+	// manyRanges is the number of table partitions above which a generic plan takes too many locks.
 	manyRanges = 16
 )
 
-// ranges is what this process knows of the ranges of positions.
+// ranges caches the layout of the table partitions.
 type ranges struct {
 	count   atomic.Int64
-	size    atomic.Int64 // positions in one range
-	lowAt   atomic.Int64 // from this position on more ranges are needed
+	size    atomic.Int64 // positions per table partition
+	lowAt   atomic.Int64 // the position from which more partitions are needed
 	working atomic.Bool
 	layout  atomic.Pointer[streamread.Layout]
 }
@@ -28,9 +28,9 @@ func (r *ranges) many() bool { return r.count.Load() > manyRanges }
 
 func (r *ranges) low(position int64) bool { return position >= r.lowAt.Load() }
 
-// EnsureRanges adds ranges of positions until enough of them lie ahead. [Store.Run] and Append do so by themselves; it
-// may be called by any number of processes at once, also by a role without DDL rights. It also advances the position
-// sequence after a failover, and when the sequence is behind the log.
+// EnsureRanges adds table partitions until two empty ones are ahead of the log. [Store.Run] and [Store.Append] do this
+// automatically. Any number of processes may call it concurrently, and it needs no DDL rights. It also advances the
+// position sequence after a failover, or if the sequence is behind the log.
 func (s *Store) EnsureRanges(ctx context.Context) error { return s.ensureRanges(ctx, rangesAhead) }
 
 func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
@@ -40,13 +40,13 @@ func (s *Store) ensureRanges(ctx context.Context, ahead int64) error {
 	}
 	var added int
 	if err := s.pool.QueryRow(ctx, s.sql.ensureRanges, ahead).Scan(&added); err != nil {
-		return fmt.Errorf("postgres: add ranges: %w", markOutage(err))
+		return fmt.Errorf("postgres: add table partitions: %w", markOutage(err))
 	}
 	if fault != "" {
 		s.cfg.Logger.Warn("daybook: advanced the position sequence", "reason", fault)
 	}
 	if added > 0 {
-		s.cfg.Logger.Info("daybook: ranges added ahead of the log", "ranges", added)
+		s.cfg.Logger.Info("daybook: added table partitions ahead of the log", "ranges", added)
 	}
 	return s.readRanges(ctx)
 }
@@ -55,7 +55,7 @@ func (s *Store) readRanges(ctx context.Context) error {
 	var starts []int64
 	var top, size int64
 	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size); err != nil {
-		return fmt.Errorf("postgres: read ranges: %w", markOutage(err))
+		return fmt.Errorf("postgres: list table partitions: %w", markOutage(err))
 	}
 	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts))
 	s.ranges.count.Store(int64(len(starts)))
@@ -64,14 +64,15 @@ func (s *Store) readRanges(ctx context.Context) error {
 	return nil
 }
 
-// makeRoom adds ranges for an append of n events that found none. A burst can be faster than the adding ahead of need.
-func (s *Store) makeRoom(ctx context.Context, n int) error {
+// addRangesFor adds enough table partitions for an append of n positions. A burst of appends can outrun the partitions
+// that were added in advance.
+func (s *Store) addRangesFor(ctx context.Context, n int) error {
 	return s.ensureRanges(ctx, rangesAhead+int64(n)/max(s.ranges.size.Load(), 1))
 }
 
-// ensureRangesSoon runs EnsureRanges beside the caller, one at a time in this process.
+// ensureRangesSoon starts EnsureRanges in the background, unless it is already running there.
 func (s *Store) ensureRangesSoon() {
-	s.inBackground(&s.ranges.working, s.EnsureRanges, "daybook: ranges are running out; appends will fail when the last is full")
+	s.inBackground(&s.ranges.working, s.EnsureRanges, "daybook: adding table partitions failed; appends will fail when the last one is full")
 }
 
 const (

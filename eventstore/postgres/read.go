@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// ReadStream reads one stream in pages of up to 1,000 events or 4 MiB, each a statement of its own, so that no transaction stays open
-// while the caller works; see [eventstore.StreamReader]. Pages agree because a stream only grows.
+// ReadStream reads one stream; see [eventstore.StreamReader]. It fetches pages of up to 1,000 events or 4 MiB, and
+// keeps no transaction open between them. The pages are consistent because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	fetched, err := prefetch.Take(ctx, s, prefetch.Read{Stream: stream, Range: r}, (*Store).readMany)
 	if err != nil {
@@ -27,9 +27,9 @@ func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r ev
 	return s.readStream(ctx, s.pool, stream, r)
 }
 
-// ReadStream reads one stream as the transaction sees it, its own appends included.
+// ReadStream reads one stream in the transaction, including its uncommitted appends.
 func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	if err := t.broken(); err != nil {
+	if err := t.abortCause(); err != nil {
 		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
 	}
 	return t.store.readStream(ctx, t.tx, stream, r)
@@ -41,15 +41,15 @@ func (s *Store) readStream(ctx context.Context, q pgsql.DB, stream eventstore.St
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
-		s.readOn(ctx, q, stream, s.ranges.layout.Load().Open(stream, r), yield)
+		s.yieldEvents(ctx, q, stream, s.ranges.layout.Load().Open(stream, r), yield)
 	}
 }
 
 // pageBuffers are reused between reads, which yield copies of the events.
 var pageBuffers = sync.Pool{New: func() any { return new([]eventstore.RecordedEvent) }}
 
-// readOn yields the cursor's page and the events after it. It holds no connection while it yields.
-func (s *Store) readOn(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
+// yieldEvents yields the cursor's page and the events after it. It holds no connection while it yields.
+func (s *Store) yieldEvents(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
 	buffer := pageBuffers.Get().(*[]eventstore.RecordedEvent)
 	c.Page = append(*buffer, c.Page...)
 	defer func() {
@@ -67,7 +67,7 @@ func (s *Store) readOn(ctx context.Context, q pgsql.DB, stream eventstore.Stream
 			return
 		}
 		err := c.Next(ctx, q)
-		if q == s.pool && s.renewed(err) {
+		if q == s.pool && s.resetOnStalePlan(err) {
 			err = c.Next(ctx, q)
 		}
 		if err != nil {

@@ -25,12 +25,14 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 		}
 		c := s.ranges.layout.Load().Open(read.Stream, read.Range)
 		c.Queue(b)
-		result.Events = func(yield func(eventstore.RecordedEvent, error) bool) { s.readOn(ctx, s.pool, read.Stream, c, yield) }
+		result.Events = func(yield func(eventstore.RecordedEvent, error) bool) {
+			s.yieldEvents(ctx, s.pool, read.Stream, c, yield)
+		}
 	}
 	if b.Len() == settings {
 		return results, nil
 	}
-	if err := s.pool.SendBatch(ctx, b).Close(); s.renewed(err) {
+	if err := s.pool.SendBatch(ctx, b).Close(); s.resetOnStalePlan(err) {
 		return nil, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(err))

@@ -12,17 +12,18 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// explain checks whether a refused append is a retry. If all its events are stored under the caller's IDs, it returns the
-// first result. If the check fails, the error is no conflict: the caller would take that as proof that nothing is stored.
-func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (eventstore.AppendResult, error) {
-	cause = p.explained(ctx, q, cause)
+// resolveDuplicate checks whether a rejected append is a retry. If all its events are stored under the caller's IDs, it
+// returns the original result. If the check itself fails, the error is not a conflict, because a conflict tells the
+// caller that nothing was stored.
+func (s *Store) resolveDuplicate(ctx context.Context, q pgsql.DB, p *plan, cause error) (eventstore.AppendResult, error) {
+	cause = p.resolveCreationRace(ctx, q, cause)
 	_, storedID := cause.(*storedIDError)
 	if !storedID && !errors.Is(cause, eventstore.ErrConflict) && !errors.Is(cause, eventstore.ErrStreamClosed) || !p.ownIDs {
 		return eventstore.AppendResult{}, cause
 	}
 	for i, w := range p.writes {
 		expected, exact := w.Expected.Exact()
-		o := &p.outcomes[i]
+		o := &p.states[i]
 		switch {
 		case o.storedID && o.storedAfter >= 0:
 			expected = o.storedAfter
@@ -31,7 +32,7 @@ func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (
 		case !exact:
 			return eventstore.AppendResult{}, cause
 		}
-		o.version = expected // of a stream that was only checked: as it was then
+		o.version = expected // A stream that was only checked keeps this version.
 		if o.events == 0 {
 			continue
 		}
@@ -39,12 +40,12 @@ func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (
 		for stored, err := range s.readStream(ctx, q, w.Stream, eventstore.Range{From: expected + 1, Limit: o.events}) {
 			switch {
 			case err != nil:
-				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: look behind a conflict: %w", err)
+				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: check for a duplicate: %w", err)
 			case stored.ID != w.Events[k].ID:
 				return eventstore.AppendResult{}, cause
 			}
 			if same, err := sameContent(stored.EventData, w.Events[k]); err != nil {
-				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: look behind a conflict: %w", err)
+				return eventstore.AppendResult{}, fmt.Errorf("postgres: append: check for a duplicate: %w", err)
 			} else if !same {
 				return eventstore.AppendResult{}, fmt.Errorf("%w: stream %q version %d", eventstore.ErrReusedID, w.Stream, stored.Version)
 			}
@@ -57,52 +58,52 @@ func (s *Store) explain(ctx context.Context, q pgsql.DB, p *plan, cause error) (
 		}
 	}
 	if err := p.coverMessages(ctx, s); err != nil {
-		return eventstore.AppendResult{}, fmt.Errorf("postgres: append: look behind a conflict: %w", err)
+		return eventstore.AppendResult{}, fmt.Errorf("postgres: append: check for a duplicate: %w", err)
 	}
 	result := p.result(s.epoch)
 	result.Repeated = true
 	return result, nil
 }
 
-// explained returns the conflict behind errUnexplained; any other error is its own.
-func (p *plan) explained(ctx context.Context, q pgsql.DB, cause error) error {
-	if !errors.Is(cause, errUnexplained) {
+// resolveCreationRace replaces errCreationRace with the conflict that caused it. It returns other errors unchanged.
+func (p *plan) resolveCreationRace(ctx context.Context, q pgsql.DB, cause error) error {
+	if !errors.Is(cause, errCreationRace) {
 		return cause
 	}
-	if err := p.lookAgain(ctx, q); err != nil {
+	if err := p.rereadHeads(ctx, q); err != nil {
 		return err
 	}
-	return p.verdict()
+	return p.rejection()
 }
 
-// coverMessages lets the token of a repeated append ask for the messages that its routes made, whose positions are not
-// known any more: for everything that is stored by now.
+// coverMessages extends the token of a duplicate append to cover its mapped messages. Their positions are unknown, so
+// it uses the highest committed position.
 func (p *plan) coverMessages(ctx context.Context, s *Store) error {
 	if p.rows.Mapped() == 0 {
 		return nil
 	}
-	highest, err := s.highest(ctx)
+	highest, err := s.highestCommitted(ctx)
 	if err != nil {
 		return err
 	}
-	for i := range p.outcomes {
-		if o := &p.outcomes[i]; o.events > 0 {
+	for i := range p.states {
+		if o := &p.states[i]; o.events > 0 {
 			o.last = max(o.last, highest)
 		}
 	}
 	return nil
 }
 
-// highest is the highest position that was committed before the call, or a higher one.
-func (s *Store) highest(ctx context.Context) (int64, error) {
-	_, err := s.SafeHead(ctx) // raises what is known
+// highestCommitted returns a position at or above every commit before the call.
+func (s *Store) highestCommitted(ctx context.Context) (int64, error) {
+	_, err := s.SafeHead(ctx) // refreshes s.head.highest
 	return s.head.highest.Load(), err
 }
 
-// lookAgain reads the heads in a statement of its own, which sees what the refused one waited for.
-func (p *plan) lookAgain(ctx context.Context, q pgsql.DB) error {
-	for i := range p.outcomes {
-		o := &p.outcomes[i]
+// rereadHeads reads the streams' versions with a new snapshot, which includes the commit that the append waited for.
+func (p *plan) rereadHeads(ctx context.Context, q pgsql.DB) error {
+	for i := range p.states {
+		o := &p.states[i]
 		err := q.QueryRow(ctx, p.sql.streamHead, o.stream.String()).Scan(&o.actual, &o.closed)
 		if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 			return fmt.Errorf("postgres: append: read head of stream %q: %w", o.stream, markOutage(err))
@@ -113,7 +114,7 @@ func (p *plan) lookAgain(ctx context.Context, q pgsql.DB) error {
 
 const streamHeadSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1`
 
-// sameContent compares what the caller decides. Metadata of the context (a trace, for example) may differ in a repeat.
+// sameContent compares two events without their metadata, which may differ in a retry, for example by its trace.
 func sameContent(a, b eventstore.EventData) (bool, error) {
 	if a.Type != b.Type || a.SchemaVersion != b.SchemaVersion || a.ContentType != b.ContentType || a.Flags != b.Flags {
 		return false, nil

@@ -21,16 +21,17 @@ func (e *storedIDError) Error() string {
 // Unwrap returns [eventstore.ErrReusedID].
 func (*storedIDError) Unwrap() error { return eventstore.ErrReusedID }
 
-// queueIDSearch looks for caller-supplied event IDs within [eventstore.RepeatWindow], and reports whether it queued
-// anything. It belongs between the stream locks and the append. A match makes the append write nothing, through a setting
-// of the transaction: that takes no further round trip, and leaves a caller's transaction usable.
+// queueIDSearch queues a search for the caller's event IDs among the last [eventstore.RepeatWindow] events of each
+// stream, and reports whether it queued anything. Call it between the stream locks and the append. A match sets a
+// transaction-local setting that makes the append write nothing. That needs no extra round trip, and leaves a caller's
+// transaction usable.
 func (p *plan) queueIDSearch(b *pgx.Batch) (queued bool) {
 	if !p.ownIDs {
 		return false
 	}
 	rest := p.rows.EventIDs()
 	for i, w := range p.writes {
-		o, ids := &p.outcomes[i], rest[:len(w.Events)]
+		o, ids := &p.states[i], rest[:len(w.Events)]
 		rest = rest[len(ids):]
 		if !mayRepeatIDs(w) {
 			continue

@@ -11,21 +11,23 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// rangesEvery is how often Run looks whether ranges are needed.
-const rangesEvery = time.Minute
+// rangeCheckInterval is how often Run checks whether table partitions are needed.
+const rangeCheckInterval = time.Minute
 
-const keysNotRemoved = "daybook: old keys of commands cannot be removed"
+const keysNotRemoved = "daybook: removing expired idempotency keys failed"
 
-// Run tells other processes of appends, hears of theirs, adds ranges ahead of need, removes old keys of commands, and logs
-// who holds the head of the log for long, until ctx ends; then it returns nil. It needs one connection besides the pool's to listen (none with [Config.TransactionPooler]). Interruptions of
-// the database are logged and waited out.
+// Run performs the store's background work until ctx ends, and then returns nil. It exchanges notifications of appends
+// with other processes, adds table partitions in advance, removes expired idempotency keys, and logs transactions that
+// hold back the safe head. It logs database outages and retries until they end.
+//
+// Run listens on one connection outside the pool, unless [Config.TransactionPooler] is set.
 func (s *Store) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.cfg.TransactionPooler {
 		g.Go(func() error { return s.listen(ctx) })
 	}
 	g.Go(func() error { return s.notifyOthers(ctx) })
-	g.Go(func() error { return s.watchHead(ctx, heldTooLong, heldTooLong) })
+	g.Go(func() error { return s.watchHead(ctx, maxHeadHold, maxHeadHold) })
 	maintain := func(every time.Duration, task func(context.Context) error, failed, recovered string) {
 		do := func(ctx context.Context) error {
 			defer s.stagger()()
@@ -36,8 +38,8 @@ func (s *Store) Run(ctx context.Context) error {
 			return nil
 		})
 	}
-	maintain(rangesEvery, s.EnsureRanges, "daybook: ranges could not be added", "daybook: ranges can be added again")
-	maintain(s.turnEvery(), s.turnOutcomes, keysNotRemoved, "daybook: old keys of commands can be removed again")
+	maintain(rangeCheckInterval, s.EnsureRanges, "daybook: adding table partitions failed", "daybook: adding table partitions works again")
+	maintain(s.rotationInterval(), s.rotateOutcomes, keysNotRemoved, "daybook: removing expired idempotency keys works again")
 	return g.Wait()
 }
 
@@ -67,25 +69,25 @@ func (s *Store) inBackground(running *atomic.Bool, task func(context.Context) er
 	}()
 }
 
-// watchHead logs when one transaction has held the head for longer than patience, and when it does no more: projections
-// stand still meanwhile, and nobody may have to guess why.
-func (s *Store) watchHead(ctx context.Context, every, patience time.Duration) error {
+// watchHead logs when a transaction has held back the safe head for longer than maxHold, and when it stops. The log
+// explains why projections made no progress in that time.
+func (s *Store) watchHead(ctx context.Context, every, maxHold time.Duration) error {
 	var logged *Blocker
 	for backoff.Sleep(ctx, every) {
 		done := s.stagger()
 		b, held, err := s.Blocker(ctx)
 		done()
 		if err != nil {
-			continue // the database is away, which others say
+			continue // Other tasks log the outage.
 		}
-		held = held && b.Age > patience
+		held = held && b.Age > maxHold
 		if logged != nil && (!held || b.PID != logged.PID || b.Prepared != logged.Prepared || b.Above != logged.Above) {
-			s.cfg.Logger.Info("daybook: the head of the log is no longer held by", "process", logged.PID, "prepared", logged.Prepared)
+			s.cfg.Logger.Info("daybook: the safe head is no longer held back", "process", logged.PID, "prepared", logged.Prepared)
 			logged = nil
 		}
 		if held && logged == nil {
 			logged = &b
-			s.cfg.Logger.Warn("daybook: the head of the log is held; readers stand still", "reason", b.String(),
+			s.cfg.Logger.Warn("daybook: a transaction holds back the safe head; readers are blocked until it ends", "reason", b.String(),
 				"process", b.PID, "application", b.Application, "age", b.Age)
 		}
 	}

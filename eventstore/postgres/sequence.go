@@ -19,11 +19,12 @@ func (o *Outbox) TimelineStart() eventstore.Position {
 	return eventstore.PositionAt(o.log.store.head.timelineStart.Load())
 }
 
-// reachable is the highest position that a reader's checkpoint can have. Positions skipped in a failover count: nothing
-// will be stored there.
-func (s *Store) reachable() int64 { return max(s.head.highest.Load(), s.head.timelineStart.Load()) }
+// maxCheckpoint returns the highest valid checkpoint of a reader. It includes the positions skipped in a failover,
+// where nothing will be stored.
+func (s *Store) maxCheckpoint() int64 { return max(s.head.highest.Load(), s.head.timelineStart.Load()) }
 
-// sequenceFault says why the position sequence must be advanced before the next append, or "" if it need not be.
+// sequenceFault returns the reason why the position sequence must be advanced before the next append, or "" if there is
+// none.
 func (s *Store) sequenceFault(ctx context.Context) (string, error) {
 	var target *int64
 	var drawn, recorded, timeline int64

@@ -40,7 +40,8 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 	return own
 }
 
-// inspectConn leaves no state on the server. A pooler announces a process ID of its own instead of the backend's.
+// inspectConn reports whether conn leads to a standby or through a pooler. A pooler announces its own process ID
+// instead of the backend's. The check leaves no state on the server.
 func inspectConn(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, err error) {
 	var backend uint32
 	if err := conn.QueryRow(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// Snapshots keeps snapshots beside the events. It is safe for concurrent use.
+// Snapshots stores aggregate snapshots in the store's schema. It is safe for concurrent use.
 type Snapshots struct{ store *Store }
 
 var _ snapshot.Store = (*Snapshots)(nil)
@@ -23,8 +23,8 @@ var _ snapshot.Store = (*Snapshots)(nil)
 // Snapshots returns the snapshot store of the same schema.
 func (s *Store) Snapshots() *Snapshots { return &Snapshots{store: s} }
 
-// Load reads a snapshot and the first page of events from its version on in one round trip (the events take further
-// ones on a log of more than 7 ranges); see [snapshot.Store].
+// Load returns a snapshot and the events from its version on; see [snapshot.Store]. It reads the snapshot and the first
+// page of events in one round trip. With more than 7 table partitions, the events need further round trips.
 func (s *Snapshots) Load(
 	ctx context.Context, stream eventstore.StreamID, fingerprint string, before eventstore.Version,
 ) (snapshot.Snapshot, iter.Seq2[eventstore.RecordedEvent, error], error) {
@@ -47,7 +47,7 @@ func (s *Snapshots) Load(
 		return s.store.pool.SendBatch(ctx, b).Close()
 	}
 	err := fetch()
-	if err != nil && s.store.renewed(err) {
+	if err != nil && s.store.resetOnStalePlan(err) {
 		err = fetch()
 	}
 	if err != nil {
@@ -60,13 +60,13 @@ func (s *Snapshots) Load(
 func (s *Snapshots) batch() *pgx.Batch {
 	b := &pgx.Batch{}
 	if s.store.cfg.TransactionPooler {
-		b.Queue(s.store.sql.guard)
+		b.Queue(s.store.sql.applySettings)
 	}
 	return b
 }
 
-// queueLoad queues the read of the snapshot that snap names. Once b has run, snap is that snapshot or zero, and the
-// result yields the events from its version on.
+// queueLoad queues the read of the snapshot for snap's stream and fingerprint. After b has run, snap holds that
+// snapshot or is zero, and the returned iterator yields the events from its version on.
 func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version) iter.Seq2[eventstore.RecordedEvent, error] {
 	store, stream := s.store, snap.Stream
 	c := store.ranges.layout.Load().Open(stream, eventstore.Range{})
@@ -80,11 +80,11 @@ func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.
 	})
 	c.QueueFromSnapshot(b, snap.Fingerprint, before)
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		store.readOn(ctx, store.pool, stream, c, yield)
+		store.yieldEvents(ctx, store.pool, stream, c, yield)
 	}
 }
 
-// scanSnapshot leaves the version at 0 when there is none.
+// scanSnapshot reads row into snap. It leaves the version at 0 if there is no row.
 func scanSnapshot(row pgx.Row, snap *snapshot.Snapshot) error {
 	var position int64
 	err := row.Scan(&snap.Version, &position, &snap.ContentType, &snap.Data, &snap.TakenAt)
@@ -95,7 +95,8 @@ func scanSnapshot(row pgx.Row, snap *snapshot.Snapshot) error {
 	return err
 }
 
-// Save stores a snapshot unless a later one is there, and removes the oldest beyond keep, in one round trip.
+// Save stores a snapshot unless one of the same or a later version exists, and deletes all but the newest keep
+// snapshots. It takes one round trip.
 func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {
 	stream, b := snap.Stream.String(), s.batch()
 	b.Queue(s.store.sql.snapshotSave, stream, snap.Fingerprint, int64(snap.Version),
@@ -107,7 +108,7 @@ func (s *Snapshots) Save(ctx context.Context, snap snapshot.Snapshot, keep int) 
 	return nil
 }
 
-// Delete removes the snapshots of a stream, and those that programs of earlier versions keep of it.
+// Delete removes the snapshots of a stream, including those saved by earlier releases.
 func (s *Snapshots) Delete(ctx context.Context, stream eventstore.StreamID) error {
 	b := s.batch()
 	b.Queue(s.store.sql.snapshotDelete, stream.String())
@@ -118,29 +119,29 @@ func (s *Snapshots) Delete(ctx context.Context, stream eventstore.StreamID) erro
 	return nil
 }
 
-// snapshotStep is how many snapshots are removed at a time, so that no lock is held for long.
-const snapshotStep = 500
+// snapshotDeleteBatch is the number of snapshots deleted per transaction, so that no lock is held for long.
+const snapshotDeleteBatch = 500
 
-// DeleteCategory removes the snapshots of all streams of a category, in steps of 500, each a transaction of its own; those
-// of programs of earlier versions too, which do not count.
+// DeleteCategory removes the snapshots of all streams in a category, 500 per transaction. It also removes snapshots
+// saved by earlier releases, but does not count them.
 func (s *Snapshots) DeleteCategory(ctx context.Context, category string) (removed int64, err error) {
 	if err := eventstore.NewStreamID(category, "id").Validate(); err != nil {
 		return 0, err
 	}
-	// A category has no dash, and the character behind the dash is the dot.
+	// A category contains no dash, and "." follows "-" in byte order, so these bounds cover exactly its streams.
 	for _, sql := range []string{s.store.sql.snapshotDeleteMany, s.store.sql.snapshotDeleteManyOld} {
 		for from, more := category+"-", true; more; {
 			var n int64
 			var last string
 			b := s.batch()
-			b.Queue(sql, from, category+".", snapshotStep).QueryRow(func(row pgx.Row) error { return row.Scan(&n, &last) })
+			b.Queue(sql, from, category+".", snapshotDeleteBatch).QueryRow(func(row pgx.Row) error { return row.Scan(&n, &last) })
 			if err := s.store.pool.SendBatch(ctx, b).Close(); err != nil {
 				return removed, fmt.Errorf("postgres: delete snapshots of category %q: %w", category, markOutage(err))
 			}
 			if sql == s.store.sql.snapshotDeleteMany {
 				removed += n
 			}
-			from, more = last, n == snapshotStep // behind a whole step there may be more of the same stream
+			from, more = last, n == snapshotDeleteBatch // After a full batch, the last stream may have more snapshots.
 		}
 	}
 	return removed, nil

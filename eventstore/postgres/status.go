@@ -11,27 +11,26 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
-// Status is what an operator wants to know first.
+// Status summarizes the store and its consumers for an operator.
 type Status struct {
 	Schema        string
 	SchemaVersion int
 	Epoch         EpochInfo
-	// SafeHead is how far readers can read, Highest the highest position committed.
+	// SafeHead is the position up to which readers can read. Highest is the highest committed position.
 	SafeHead, Highest eventstore.Position
-	// Blocker is who holds the head back, if anybody does.
+	// Blocker is the transaction that holds back the safe head, or nil.
 	Blocker   *Blocker
 	Consumers []ConsumerStatus
-	// Slots are the replication slots of the server that keep more than a gigabyte of its write-ahead log, whoever made them:
-	// Daybook uses none.
+	// Slots lists the server's replication slots that retain more than a gigabyte of WAL. Daybook itself uses no slots.
 	Slots []SlotStatus
 }
 
-// SlotStatus is a replication slot that lags; see pg_replication_slots in PostgreSQL's manual.
+// SlotStatus describes a lagging replication slot; see pg_replication_slots in the PostgreSQL manual.
 type SlotStatus struct {
 	Name string
-	// Active: somebody reads it now.
+	// Active reports whether a client is reading from the slot.
 	Active bool
-	// Kept is how many bytes of write-ahead log the server cannot remove because of it.
+	// Kept is the number of WAL bytes that the slot retains.
 	Kept int64
 }
 
@@ -39,36 +38,36 @@ type SlotStatus struct {
 type ConsumerStatus struct {
 	Consumer, Kind string
 	Version        int
-	// Segment is the number of a range of partitions, from 0. A relay has four, anything else has one.
+	// Segment is the segment's number, from 0. A relay has four segments, and other consumers have one.
 	Segment int
-	// State is running, paused or stopped; Reason says why. Running means enabled, with or without a worker.
-	// A running segment has a Reason only while it waits for newer code.
+	// State is "running", "paused" or "stopped", and Reason explains it. Running means enabled, with or without a
+	// worker. A running segment has a Reason only while it waits for newer code.
 	State, Reason string
 	Since         time.Time
-	// Owner is who works on it now; empty when nobody does.
+	// Owner is the worker that holds the lease, or empty.
 	Owner string
 	// NoWorkerSince is when the last worker's lease ended or, if that is unknown, the last commit or change of State. It is
 	// zero while a worker holds the lease, and for an inline projection, which needs no worker.
 	NoWorkerSince time.Time
-	// Applied is the position at or below which everything has taken effect; for an inline projection that is always all.
+	// Applied is the checkpoint: every event at or below it has been processed. An inline projection is never behind.
 	Applied eventstore.Position
-	// Positions is the distance to the safe head, an upper bound of the number of events behind.
+	// Positions is the distance to the safe head, which is an upper bound on the number of unprocessed events.
 	Positions int64
-	// Oldest is when the first event not applied yet was recorded, for a relay the first message not sent, for who follows a
-	// topic without all of the log the first message of it not applied; zero when there is none. Where a topic's message is
-	// not among the next 1,000 rows of the outbox, it is when the last of these was recorded.
+	// Oldest is when the first unprocessed event was recorded, or zero if there is none. For a relay, it refers to the
+	// first unsent message. For a consumer of a topic, it refers to the topic's first unprocessed message. If that
+	// message is not among the next 1,000 outbox rows, Oldest is the time of the last of those rows.
 	Oldest time.Time
-	// Parked is how many sequences of the segment's partitions are set aside because of a failure: those that are tried
-	// again, those that wait for somebody, and those that go on with what was queued.
+	// Parked is the number of blocked partition keys in the segment. It includes keys that are being retried, that wait
+	// for an operator, and that are catching up on their queued messages.
 	Parked int64
 }
 
-// Foreign reports whether Applied is a position of another store, as an inbox has it. Then nothing is known here of how far
-// it is behind: Positions and Oldest are zero, and the inbox's own Lag tells.
+// Foreign reports whether Applied is a position in another store, as it is for an inbox. The lag is then unknown here,
+// so Positions and Oldest are zero. Use the inbox's Lag method instead.
 func (c ConsumerStatus) Foreign() bool { return c.Kind == "inbox" }
 
-// Status reads the state of the store and of everything that consumes it. Its statements are bounded by the number of
-// consumers and of what they have set aside, not of events.
+// Status returns the state of the store and all its consumers. Its cost depends on the number of consumers and blocked
+// keys, not on the number of events.
 func (s *Store) Status(ctx context.Context) (Status, error) {
 	st := Status{Schema: s.cfg.Schema, SchemaVersion: latestVersion()}
 	var err error
@@ -87,7 +86,7 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 		st.Blocker = &blocker
 	}
 	p := newPipeline()
-	p.add(s.sql.sequenceSettings, nil) // else the planner may collect and sort all rows of the outbox to take the first
+	p.add(s.sql.sequenceSettings, nil) // Otherwise the planner may sort the whole outbox to find its first row.
 	p.add(s.sql.consumers, func(rows pgx.Rows) (err error) {
 		st.Consumers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (ConsumerStatus, error) {
 			return consumerStatus(row, st.SafeHead.Ordinal())

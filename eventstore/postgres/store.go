@@ -25,44 +25,45 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Hook runs inside the transaction of every append, after its events are written and before it commits. It gets the
-// events as they are stored, all of one append. An error rolls the append back and is returned to the caller as it is.
-// The store commits; the hook must not. See projection.Inline for the usual one.
+// Hook runs inside the transaction of every append, after the events are written and before the commit. It receives all
+// events of that append as stored. An error rolls the append back and is returned to the caller unchanged. A hook must
+// not commit the transaction. The usual hook is projection.Inline.
 type Hook func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error
 
 // Config sets up a [Store]. The zero value works.
 type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// MaxConns bounds the connections of the store's own pool. Default: the MaxConns of the pool passed to [New]. At most
-	// half of them hold keys at a time ([Store.HoldKey]), at most half are used by [Store.WithStreamsLocked].
+	// MaxConns limits the store's own connection pool. At most half of the connections are used by [Store.HoldKey], and
+	// at most half by [Store.WithStreamsLocked]. The default is the MaxConns of the pool passed to [New].
 	MaxConns int32
 	// Hooks run inside every append, in this order. With hooks an append takes two more round trips. Default none.
 	Hooks []Hook
-	// Routes say what is published of the events that this Store appends, and as what; see [eventstore.Route]. The rows
-	// of the outbox are written by the append's own statement. Give the same routes to every Store that appends. Default
-	// none.
+	// Routes select the appended events that are published, and their topics; see [eventstore.Route]. The append's own
+	// statement writes the outbox rows. Give the same routes to every Store that appends. Default none.
 	Routes []eventstore.Route
-	// TransactionPooler says that connections go through a pooler in transaction mode (PgBouncer and the like). The
-	// store then keeps no state on connections and does not listen for notifications: readers in other processes see
-	// new events by polling. Prepared statements follow the query mode of the pool passed to [New], which must be one
-	// that the pooler supports; see [AdaptToPooler]. Default false.
+	// TransactionPooler declares that connections go through a pooler in transaction mode, such as PgBouncer. The store
+	// then keeps no session state and does not listen for notifications, so it finds the events of other processes by
+	// polling. The pool passed to [New] must use a query mode that the pooler supports; see [AdaptToPooler]. Default
+	// false.
 	TransactionPooler bool
-	// SessionPooler says that each connection keeps one server session, although it goes through a proxy: PgBouncer in
-	// session mode, or a direct endpoint of Neon. The store then works as on a direct connection, with notifications and
-	// prepared statements. A client cannot tell this from transaction mode, which App assumes otherwise. Never set it
-	// behind a pooler in transaction mode. Default false.
+	// SessionPooler declares that connections go through a proxy that keeps one server session per connection, such as
+	// PgBouncer in session mode or a direct Neon endpoint. The store then uses notifications and prepared statements as
+	// on a direct connection. A client cannot detect the pooler's mode, so App assumes transaction mode unless this is
+	// set. Never set it behind a pooler in transaction mode. Default false.
 	SessionPooler bool
-	// Observer is told of appends. Default none.
+	// Observer is notified of every append. Default none.
 	Observer eventstore.Observer
-	// Logger gets a line for each change of state, never for an event, and never a payload. Default slog.Default().
+	// Logger receives changes of state. The store never logs single events or payloads. Default slog.Default().
 	Logger *slog.Logger
-	// Clock gives the time stored in events and outcomes, and the time at which keys of commands are old. Default nil: the
-	// clock of the database.
+	// Clock supplies the time for events, outcomes and the expiry of idempotency keys. If the clock goes back, keys are
+	// retained longer. If it jumps ahead, the older half of the keys may expire early. The default is the database's
+	// clock.
 	Clock func() time.Time
-	// KeepKeys is how long the outcome of a command with a key is kept at least, and so for how long a repeat is
-	// recognised; see [Store.AppendOnce]. They go after two and a half times as long. Give the same to every process that opens the
-	// store: the shortest counts. At least a second. Default 24 hours.
+	// KeepKeys is the minimum retention of idempotency keys, and so the time in which a duplicate is recognised; see
+	// [Store.AppendOnce]. Keys are removed in bulk, within about 2.5 times this duration. A long transaction that reads
+	// the outcomes table delays their removal. Use the same value in every process, because the shortest one applies.
+	// The minimum is one second. Default 24 hours.
 	KeepKeys time.Duration
 	// DisableGroupCommit gives every append its own transaction. By default, when more than four small appends run at
 	// once, they share transactions, and each caller still gets its own result. A pgx tracer does not see the callers'
@@ -90,34 +91,36 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 	return c, f.Err()
 }
 
-// Store is the log on PostgreSQL. It is safe for concurrent use.
+// Store is an event store on PostgreSQL. It is safe for concurrent use.
 //
-// It keeps a small pool of its own, made from the configuration of the pool passed to [New], because its connections
-// carry settings that must not reach the program's own queries. [Store.Close] closes it. Everything works without
-// [Store.Run]; with it, other processes wake up at once instead of by polling, and ranges are added ahead of need.
+// A Store opens its own connection pool from the configuration of the pool passed to [New], because its session
+// settings must not affect the application's queries. [Store.Close] closes that pool.
+//
+// Everything works without [Store.Run]. With it, other processes learn of appends immediately instead of by polling,
+// and table partitions are added in advance.
 type Store struct {
-	pool        *ownPool
-	cfg         Config
-	group       *groupQueue // nil without group commit
-	sql         statements
-	epoch       uuid.UUID
-	secret      []byte // under which requests are hashed
-	keys        heldKeys
-	keyring     keyring.Finder
-	turns       turns
-	idleLimit   time.Duration
-	locking     chan struct{} // one element for each call of WithStreamsLocked that goes on
-	maintaining chan struct{} // held by the maintenance task that is running
-	partitions  int
-	head        head
-	tail        logtail.Tail
-	density     eventindex.Density
-	held        holder
-	wake        signal
-	ranges      ranges
-	listening   atomic.Bool
-	notify      chan struct{}
-	id          string // tells this Store's notifications from others'
+	pool         *ownPool
+	cfg          Config
+	group        *groupQueue // nil without group commit
+	sql          statements
+	epoch        uuid.UUID
+	secret       []byte // the key for hashing requests
+	keys         heldKeys
+	keyring      keyring.Finder
+	rotation     rotation
+	idleLimit    time.Duration
+	locking      chan struct{} // semaphore for WithStreamsLocked
+	maintaining  chan struct{} // held by the maintenance task that is running
+	partitions   int
+	head         head
+	tail         logtail.Tail
+	density      eventindex.Density
+	blockerTimer blockerTimer
+	wake         signal
+	ranges       ranges
+	listening    atomic.Bool
+	notify       chan struct{}
+	id           string // identifies this Store's own notifications
 }
 
 var (
@@ -126,10 +129,12 @@ var (
 	_ eventstore.StreamLocker = (*Store)(nil)
 )
 
-// New opens the store that [Migrate] installed in the database of pool. It reads, and never migrates: an older schema
-// is a [*SchemaError], as is a newer one that does not serve this release, a standby [ErrStandby], a pooler that was not
-// announced [ErrPooler], a database that was copied or restored elsewhere an [*eventstore.HistoryError] until its epoch is
-// settled (see [SetEpoch]). It advances the position sequence after a failover, and if it is behind the log.
+// New opens the store that [Migrate] installed in the database of pool. It never migrates. It advances the position
+// sequence after a failover, or if the sequence is behind the log.
+//
+// New returns a [*SchemaError] for an incompatible schema, [ErrStandby] for a standby, and [ErrPooler] for an
+// undeclared pooler. For a copied or restored database, it returns an [*eventstore.HistoryError] until [SetEpoch] is
+// called.
 func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	if pool == nil {
 		return nil, errors.New("postgres: pool is nil: pass the pool of the store's database")
@@ -145,7 +150,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
-	s.turns.begin(s.turnEvery())
+	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.Head = s.readPage, s.head.safe.Load
 	if err := s.open(ctx); err != nil {
@@ -189,10 +194,10 @@ func (s *Store) open(ctx context.Context) error {
 // Close closes the store's own connections and waits for those in use. The pool passed to [New] stays open.
 func (s *Store) Close() { s.pool.Close() }
 
-// Epoch identifies the history of this store; tokens carry it.
+// Epoch returns the identity of the store's history. Every token contains it.
 func (s *Store) Epoch() uuid.UUID { return s.epoch }
 
-// Partitions is the number of partitions chosen when the store was installed.
+// Partitions returns the number of hash partitions, which was fixed at installation.
 func (s *Store) Partitions() int { return s.partitions }
 
 // now returns the time of [Config.Clock], or nil for the clock of the database.
@@ -203,11 +208,11 @@ func (s *Store) now() *time.Time {
 	return new(s.cfg.Clock().UTC().Truncate(time.Microsecond))
 }
 
-// statements are the store's statements with the schema written in.
+// statements holds the store's SQL, expanded for its schema.
 type statements struct {
 	appends                                                                           appendsql.Statements
 	streams                                                                           streamread.Statements
-	lockOne, lockAll, guard, unguard, outside                                         string
+	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
 	appended, searchIDs, streamHead                                                   string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
@@ -228,7 +233,7 @@ func newStatements(schema string) statements {
 	x := func(sql string) string { return expand(sql, schema) }
 	return statements{
 		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
-		guard: x(guardSQL), unguard: x(unguardSQL), outside: x(outsideSQL), searchIDs: x(searchIDsSQL),
+		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
 		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
 		safeHead: x(safeHeadSQL), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(lastDrawnSQL),
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
@@ -245,13 +250,14 @@ func newStatements(schema string) statements {
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL), storeOutcomeAlone: x(storeOutcomeAloneSQL),
 		storeOutcomeOne: x(storeOutcomeOneSQL), storeOutcomeMany: x(storeOutcomeManySQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
-		imports: importer.NewStatements(schema, guardSQL, unguardSQL, lockAllSQL),
+		imports: importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}
 }
 
 const (
-	// guard makes the settings of connectSQL for one transaction that runs code of others too, and unguard undoes them.
-	guardSQL = `
+	// applySettingsSQL applies the settings of connectSQL to one transaction. restoreSettingsSQL restores the planner
+	// settings before the application's code runs in that transaction.
+	applySettingsSQL = `
 SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), true),
        set_config('enable_seqscan', 'off', true),
        set_config('daybook.jit', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), true),
@@ -259,11 +265,12 @@ SELECT set_config('daybook.seqscan', coalesce(nullif(current_setting('daybook.se
        set_config('synchronous_commit',
                   CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, true)`
 
-	// outside remembers for a transaction with several guards what there was before the first.
-	outsideSQL = `
+	// saveSettingsSQL records the original planner settings, for a transaction that runs applySettingsSQL more than
+	// once.
+	saveSettingsSQL = `
 SELECT set_config('daybook.seqscan_outside', current_setting('enable_seqscan'), true), set_config('daybook.jit_outside', current_setting('jit'), true)`
 
-	unguardSQL = `
+	restoreSettingsSQL = `
 SELECT set_config('enable_seqscan', coalesce(nullif(current_setting('daybook.seqscan', true), ''), 'on'), true),
        set_config('jit', coalesce(nullif(current_setting('daybook.jit', true), ''), 'on'), true)`
 )

@@ -8,45 +8,47 @@ import (
 	"time"
 )
 
-// turns is what this process knows of the parts that outcomes are kept in.
-type turns struct {
-	looked  atomic.Int64 // when it was last seen to, in nanoseconds since started
-	working atomic.Bool
+// rotation schedules the removal of expired idempotency keys. The outcomes table has two table partitions. A rotation
+// truncates the older one and directs new outcomes to it.
+type rotation struct {
+	lastCheck atomic.Int64 // nanoseconds since processStart
+	working   atomic.Bool
 }
 
-// started is where durations of this process are counted from; unlike the time of day they never go back.
-var started = time.Now()
+// processStart is the origin for durations on the monotonic clock.
+var processStart = time.Now()
 
-// begin lets the first look come at some moment within the usual time: of programs that live for seconds only, one in many
-// looks.
-func (t *turns) begin(every time.Duration) {
-	t.looked.Store(int64(time.Since(started) - rand.N(every)))
+// begin schedules the first check at a random time within the interval. Of many short-lived processes, only a few then
+// run a check.
+func (t *rotation) begin(every time.Duration) {
+	t.lastCheck.Store(int64(time.Since(processStart) - rand.N(every)))
 }
 
-// turnEvery is how often it is looked whether the outcomes' parts move on: often enough that keys go soon after they may.
-func (s *Store) turnEvery() time.Duration {
+// rotationInterval returns how often to check for a due rotation. It is a fraction of KeepKeys, so that keys are
+// removed soon after they expire.
+func (s *Store) rotationInterval() time.Duration {
 	return min(max(s.cfg.KeepKeys/16, 100*time.Millisecond), time.Minute)
 }
 
-// turnOutcomes lets the outcomes' parts move on when it is time: the older one is emptied, and written from then on. Any number of processes may call it at once.
-func (s *Store) turnOutcomes(ctx context.Context) error {
-	s.turns.looked.Store(int64(time.Since(started)))
+// rotateOutcomes rotates the outcomes table if that is due. Any number of processes may call it concurrently.
+func (s *Store) rotateOutcomes(ctx context.Context) error {
+	s.rotation.lastCheck.Store(int64(time.Since(processStart)))
 	var turned *bool
 	if err := s.pool.QueryRow(ctx, s.sql.turnOutcomes, s.cfg.KeepKeys, s.now()).Scan(&turned); err != nil {
-		return fmt.Errorf("postgres: remove old keys: %w", err)
+		return fmt.Errorf("postgres: remove expired idempotency keys: %w", err)
 	}
 	if turned == nil {
-		s.cfg.Logger.Warn("daybook: old keys of commands are retained while older asynchronous commands are unfinished: run a dispatcher")
+		s.cfg.Logger.Warn("daybook: expired idempotency keys are retained while older asynchronous commands are unfinished: run a dispatcher")
 	} else if *turned {
-		s.cfg.Logger.Info("daybook: keys of commands that are older than Config.KeepKeys were removed", "keep", s.cfg.KeepKeys)
+		s.cfg.Logger.Info("daybook: removed idempotency keys older than Config.KeepKeys", "keep", s.cfg.KeepKeys)
 	}
 	return nil
 }
 
-// turnSoon runs turnOutcomes beside the caller when nobody in this process has for a while, one at a time. Programs
-// without Run need it.
-func (s *Store) turnSoon() {
-	if time.Since(started)-time.Duration(s.turns.looked.Load()) >= s.turnEvery() {
-		s.inBackground(&s.turns.working, s.turnOutcomes, keysNotRemoved)
+// rotateSoon starts rotateOutcomes in the background if this process has not checked recently. It makes keys expire in
+// programs that do not call Run.
+func (s *Store) rotateSoon() {
+	if time.Since(processStart)-time.Duration(s.rotation.lastCheck.Load()) >= s.rotationInterval() {
+		s.inBackground(&s.rotation.working, s.rotateOutcomes, keysNotRemoved)
 	}
 }

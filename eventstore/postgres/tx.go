@@ -12,24 +12,23 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// TxStore appends inside a transaction of the caller's, who commits or rolls back. Make it with [Store.WithTx].
+// TxStore appends and reads inside a transaction that the caller commits or rolls back. Create it with [Store.WithTx].
+// Like the transaction, it is not safe for concurrent use.
 //
-// Append as the last thing before the commit: from its first position on the transaction holds the head of the log
-// back, and every reader waits for it. A conflict leaves the transaction usable. The caller also chooses the order in
-// which he locks things, so a deadlock is possible: [eventstore.ErrBusy] means that the whole transaction has to run
-// again.
+// Append as the last step before the commit. From its first append until it ends, the transaction holds back the safe
+// head, and every reader of the log waits for it. [Store.Blocker] and [Store.Health] identify such a transaction.
 //
-// A TxStore is for one goroutine, as its transaction is.
+// A conflict leaves the transaction usable. Deadlocks are possible, because the caller controls the lock order. After
+// [eventstore.ErrBusy], retry the whole transaction.
 type TxStore struct {
 	store  *Store
 	tx     pgx.Tx
-	failed error // what broke the transaction
+	failed error // the error that may have aborted the transaction
 }
 
-// WithTx returns the store as seen inside tx, which must be a transaction on the store's database with isolation READ
-// COMMITTED. Settings of tx are left as they were, except that its commit waits for the disk even where
-// synchronous_commit is off. Readers in this process are woken when the caller calls [Store.Wake] after the commit, or
-// else by polling.
+// WithTx returns a view of the store inside tx, which must be a READ COMMITTED transaction on the store's database. An
+// append leaves the settings of tx unchanged, except that it turns synchronous_commit on if it is off. Call
+// [Store.Wake] after the commit, or readers find the events only by polling.
 func (s *Store) WithTx(tx pgx.Tx) *TxStore { return &TxStore{store: s, tx: tx} }
 
 var (
@@ -37,7 +36,8 @@ var (
 	_ eventstore.StreamReader = (*TxStore)(nil)
 )
 
-// BoundToTransaction marks the store as one that lives in a transaction, for those who would use it from elsewhere.
+// BoundToTransaction is a marker method. It lets other packages detect a store that is valid only within one
+// transaction.
 func (*TxStore) BoundToTransaction() {}
 
 // Append writes into the transaction; see [eventstore.Appender] and [TxStore]. The hooks of the store run too.
@@ -54,22 +54,22 @@ func (t *TxStore) Append(ctx context.Context, writes ...eventstore.Write) (_ eve
 }
 
 func (t *TxStore) append(ctx context.Context, writes []eventstore.Write) (*plan, eventstore.AppendResult, error) {
-	if err := t.broken(); err != nil {
+	if err := t.abortCause(); err != nil {
 		return nil, eventstore.AppendResult{}, err
 	}
 	p, err := t.store.plan(ctx, t.tx, writes)
 	if err != nil || len(p.writes) == 0 {
 		return p, eventstore.AppendResult{}, err
 	}
-	if err := t.store.runIn(ctx, t.tx, p); err != nil {
-		result, err := t.store.explain(ctx, t.tx, p, t.fail(err))
+	if err := t.store.appendInTx(ctx, t.tx, p); err != nil {
+		result, err := t.store.resolveDuplicate(ctx, t.tx, p, t.recordFailure(err))
 		return p, result, err
 	}
 	return p, p.result(t.store.epoch), nil
 }
 
-// fail remembers what may have broken the transaction.
-func (t *TxStore) fail(err error) error {
+// recordFailure remembers an error that may have aborted the transaction, and returns it.
+func (t *TxStore) recordFailure(err error) error {
 	t.failed = err
 	if errors.Is(err, ErrNoRange) {
 		t.store.ensureRangesSoon()
@@ -77,9 +77,9 @@ func (t *TxStore) fail(err error) error {
 	return err
 }
 
-// broken returns the error that broke the transaction, while it is broken: what PostgreSQL says of every later statement
-// would hide it. A savepoint that is rolled back mends the transaction.
-func (t *TxStore) broken() error {
+// abortCause returns the error that aborted the transaction, or nil if the transaction is usable, for example after a
+// rollback to a savepoint. PostgreSQL's own error for later statements would hide the cause.
+func (t *TxStore) abortCause() error {
 	const inFailedTransaction = 'E' // ReadyForQuery, PostgreSQL's frontend/backend protocol
 	if t.failed != nil && t.tx.Conn().PgConn().TxStatus() == inFailedTransaction {
 		return t.failed

@@ -18,7 +18,7 @@ func TestWaitMissesNoWakeUp(t *testing.T) {
 			got := headReading{highest: &head, safe: &head}
 			s.queueHead(newPipeline(), 0, &got)
 			meanwhile()
-			s.take(got, 0)
+			s.recordHead(got, 0)
 		}
 		wait := func(name string, after int64, want time.Duration) {
 			began := time.Now()

@@ -14,31 +14,31 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// notifyEvery is the shortest time between two notifications of one process. A notification takes a lock over the whole
-// database at commit, so it is never part of an append: at once when idle, then at most this often.
-const notifyEvery = 5 * time.Millisecond
+// notifyInterval is the shortest time between two notifications from one process. The first notification after a pause
+// is sent immediately. NOTIFY takes a global lock at commit, so it is never part of an append's transaction.
+const notifyInterval = 5 * time.Millisecond
 
-// signal wakes everybody who waits, once for each broadcast. The zero value is ready.
+// signal wakes all waiters on each broadcast. The zero value is ready to use.
 type signal struct {
 	mu    sync.Mutex
 	count uint64 // of broadcasts
 	ch    chan struct{}
 }
 
-// now returns the number of broadcasts so far: what a reader notes before it reads, so that none can fall between its
-// reading and its waiting.
-func (s *signal) now() uint64 {
+// generation returns the number of broadcasts so far. A reader notes it before reading, so that it misses no broadcast
+// between reading and waiting.
+func (s *signal) generation() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.count
 }
 
-// after returns a channel that is closed by the next broadcast beyond count: at once if there was one already.
+// after returns a channel that is closed once there have been more than count broadcasts.
 func (s *signal) after(count uint64) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.count > count {
-		return closed
+		return closedChan
 	}
 	if s.ch == nil {
 		s.ch = make(chan struct{})
@@ -56,15 +56,15 @@ func (s *signal) broadcast() {
 	}
 }
 
-var closed = func() chan struct{} {
+var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// Wake tells readers, in this process at once and in others by a notification, that something was committed. Append
-// does so by itself; after an append with [Store.WithTx], or a message of outbox.Enqueue, the caller does, once he has
-// committed.
+// Wake tells readers that something was committed. It wakes readers in this process immediately, and those in other
+// processes by a notification. [Store.Append] calls it automatically. Call it after committing a transaction that used
+// [Store.WithTx] or outbox.Enqueue.
 func (s *Store) Wake() {
 	s.wake.broadcast()
 	select {
@@ -73,8 +73,9 @@ func (s *Store) Wake() {
 	}
 }
 
-// appended is called after each commit with the last position written.
-func (s *Store) appended(last int64) {
+// announceAppend wakes readers after a commit, and adds table partitions if the last position written is near their
+// end.
+func (s *Store) announceAppend(last int64) {
 	s.Wake()
 	if s.ranges.low(last) {
 		s.ensureRangesSoon()
@@ -96,19 +97,19 @@ func (s *Store) notifyOthers(ctx context.Context) error {
 			return nil
 		case err != nil && !failing:
 			failing = true
-			s.cfg.Logger.Warn("daybook: notifications cannot be sent; readers in other processes see events by polling", "error", err)
+			s.cfg.Logger.Warn("daybook: sending notifications failed; readers in other processes fall back to polling", "error", err)
 		case err == nil && failing:
 			failing = false
-			s.cfg.Logger.Info("daybook: notifications are sent again")
+			s.cfg.Logger.Info("daybook: sending notifications works again")
 		}
-		if !backoff.Sleep(ctx, notifyEvery) {
+		if !backoff.Sleep(ctx, notifyInterval) {
 			return nil
 		}
 	}
 }
 
-// listen wakes readers of this process for what others append. After every (re)connection readers look once, since
-// notifications in between are lost; while there is no connection they poll.
+// listen wakes this process's readers when another process appends. Notifications sent while it is disconnected are
+// lost, so it also wakes them after each reconnection. Readers poll in the meantime.
 func (s *Store) listen(ctx context.Context) error {
 	delay := pollMin
 	interrupted := false
@@ -140,33 +141,33 @@ func (s *Store) listen(ctx context.Context) error {
 }
 
 // listenOnce listens on one connection. It returns nil when the connection is healthy but should be replaced.
-func (s *Store) listenOnce(ctx context.Context, begun func()) error {
+func (s *Store) listenOnce(ctx context.Context, onListening func()) error {
 	channel := expand(channelName, s.cfg.Schema)
 	cfg := s.pool.Config()
 	pgsql.Configure(cfg, func(c *pgx.ConnConfig) {
-		theirs := c.OnNotification
+		appHandler := c.OnNotification
 		c.OnNotification = func(conn *pgconn.PgConn, note *pgconn.Notification) {
 			switch {
-			case note.Channel == channel && note.Payload != s.id: // an append of this Store has woken its readers
+			case note.Channel == channel && note.Payload != s.id: // This Store has already woken readers for its own appends.
 				s.wake.broadcast()
-			case note.Channel != channel && theirs != nil:
-				theirs(conn, note)
+			case note.Channel != channel && appHandler != nil:
+				appHandler(conn, note)
 			}
 		}
 	})
-	return pgsql.WithConn(ctx, cfg, func(conn *pgx.Conn) error { return s.receive(ctx, conn, begun) })
+	return pgsql.WithConn(ctx, cfg, func(conn *pgx.Conn) error { return s.receive(ctx, conn, onListening) })
 }
 
 // receive reads from conn, whose OnNotification handles the notifications.
-func (s *Store) receive(ctx context.Context, conn *pgx.Conn, begun func()) error {
+func (s *Store) receive(ctx context.Context, conn *pgx.Conn, onListening func()) error {
 	if _, err := conn.Exec(ctx, expand(listenSQL, s.cfg.Schema)); err != nil {
 		return err
 	}
-	begun()
+	onListening()
 	s.listening.Store(true)
 	s.wake.broadcast()
 	for {
-		// A connection that died silently gives no error; asking it now and then does.
+		// A connection can die without an error, so ping it periodically.
 		wait, cancel := context.WithTimeout(ctx, time.Minute)
 		err := conn.PgConn().WaitForNotification(wait)
 		cancel()
@@ -191,6 +192,6 @@ func (s *Store) receive(ctx context.Context, conn *pgx.Conn, begun func()) error
 const (
 	channelName = "daybook_{tag}"
 	listenSQL   = `LISTEN "` + channelName + `"`
-	// A notification is a hint: its commit need not wait for the disk, which the next append is waiting for.
+	// A notification is only a hint, so its commit does not wait for a WAL flush, which would delay the next append.
 	notifySQL = `SELECT set_config('synchronous_commit', 'off', true), pg_notify('` + channelName + `', $1)`
 )

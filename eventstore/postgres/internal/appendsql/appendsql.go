@@ -17,17 +17,18 @@ type Statements struct {
 	group                         groupStatements
 }
 
-// variants differ in what they publish: nothing, all events on one topic, runs of events, or mapped messages too.
+// variants holds one statement for each way to publish: nothing, all events on one topic, runs of events, or mapped
+// messages too.
 type variants struct{ plain, whole, runs, mapped string }
 
 // New returns the statements for schema.
 func New(schema string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return Statements{
-		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingThinSQL), x(appendExistingOwnSQL)},
-		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewThinSQL), x(appendNewOwnSQL)},
+		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingRunsSQL), x(appendExistingMappedSQL)},
+		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewRunsSQL), x(appendNewMappedSQL)},
 		small:    variants{plain: x(appendSmallSQL), whole: x(appendSmallWholeSQL)},
-		many:     variants{plain: x(appendManySQL), runs: x(appendManyThinSQL), mapped: x(appendManyOwnSQL)},
+		many:     variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
 		group:    newGroupStatements(schema),
 	}
 }
@@ -60,8 +61,8 @@ func (r *Rows) EventIDs() []pgtype.UUID { return r.events.ids }
 // Mapped returns the number of mapped messages. Each takes a position in the log.
 func (r *Rows) Mapped() int { return len(r.topics) }
 
-// One returns the append to one stream at an exact version. r must hold an event. A nil time selects the database's
-// clock. The partition and its key apply to a new stream.
+// One returns the statement and arguments for an append to one stream at an exact version. r must hold an event. A nil
+// time selects the database's clock. The partition and its key apply to a new stream.
 func (s *Statements) One(r *Rows, at *time.Time, expected eventstore.Version, partition int32, key string) (string, []any) {
 	v, head := &s.existing, []any{int64(expected)}
 	if expected == 0 {
@@ -80,7 +81,8 @@ func (s *Statements) One(r *Rows, at *time.Time, expected eventstore.Version, pa
 	return sql, append(args, head...)
 }
 
-// Many returns the append for all other cases. streams, partitions and keys have one element per write.
+// Many returns the statement and arguments for any append that One does not cover. streams, partitions and keys have
+// one element per write.
 func (s *Statements) Many(r *Rows, at *time.Time, writes []eventstore.Write, streams []string, partitions []int32, keys []string) (string, []any) {
 	kinds, counts, expected := make([]int32, len(writes)), make([]int32, len(writes)), make([]int64, len(writes))
 	for i, w := range writes {

@@ -9,14 +9,14 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// columns are the events of an append, one array per column.
+// columns holds the events of an append, one array per column.
 type columns struct {
 	ids                                                            []pgtype.UUID
 	types, contentTypes, tenants, correlations, causations, actors []string
 	schemaVersions, flags                                          []int32
 	headers, data                                                  [][]byte
 	streams                                                        []string // of each event, for appends to several streams
-	offsets                                                        []int32  // place in that stream's part, from 1
+	offsets                                                        []int32  // the event's number within its write, from 1
 }
 
 func (c *columns) grow(n int) {
@@ -50,7 +50,7 @@ func (c *columns) add(stream string, k int, e eventstore.EventData) error {
 	return nil
 }
 
-// uniform is a column whose values are all the same, as one value; else it is the column.
+// uniform returns only the first value of a column if all values are equal, and the whole column otherwise.
 func uniform[T comparable](column []T) []T {
 	for _, v := range column[1:] {
 		if v != column[0] {

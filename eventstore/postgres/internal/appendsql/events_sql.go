@@ -1,15 +1,15 @@
 package appendsql
 
-// The statements of an append. Common to all: heads are locked before positions are drawn; positions are drawn over the
-// rows of the head's update, so that they rise with versions; a claim that does not hold gives no row and no error, so
-// that the transaction of a caller stays usable.
+// All append statements follow three rules. Streams are locked before positions are drawn. Positions are drawn from the
+// rows that the stream's update returns, so they increase with versions. A wrong expected version writes no row and
+// raises no error, so a caller's transaction stays usable.
 
 // noStoredIDs is false when an earlier statement of the transaction found an event ID of the append.
 const noStoredIDs = `current_setting('daybook.stored_ids', true) IS DISTINCT FROM '1'`
 
-// insertOneSQL is the common part of the one-stream statements: $1 stream, $2 number of events, $3 time or NULL, then one
-// array for each column of the events. Columns that are usually the same in a whole append have one element then, and are
-// looked up instead of unnested: each unnested array costs a materialized set.
+// insertOneSQL is the common part of the one-stream statements. $1 is the stream, $2 the number of events, and $3 the
+// time or NULL. One array per event column follows. A column whose values are all equal has a single element. Such
+// columns are read by subscript, because each unnested array costs a materialized set.
 const insertOneSQL = `
 ins AS (
   INSERT INTO {schema}.events (position, version, recorded_at, id, partition, schema_version, flags, stream_id, partition_key,
@@ -22,15 +22,15 @@ ins AS (
     FROM h, unnest($4::uuid[], $5::text[], $14::bytea[]) WITH ORDINALITY AS u(id, type, data, ord)
   RETURNING position, version, partition, recorded_at)`
 
-// answerOneSQL ends the one-stream statements.
-const answerOneSQL = `
+// resultOneSQL ends the one-stream statements.
+const resultOneSQL = `
 SELECT min(position), max(position), min(partition), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
        CASE WHEN count(*) = 0 THEN (SELECT s.closed FROM {schema}.streams s WHERE s.stream_id = $1) END
   FROM ins`
 
-// The one-stream statements begin with the head; what the caller claims comes after the other parameters, whose number
-// depends on what is published.
+// The one-stream statements begin by updating the stream's row. The expected version, or a new stream's partition and
+// key, are the last parameters. Their numbers depend on the variant.
 const (
 	headExistingA = `
 WITH h AS (
@@ -53,18 +53,19 @@ WITH h AS (
 
 const (
 	// appendExistingSQL appends to a stream at version $15, which is not 0.
-	appendExistingSQL = headExistingA + `$15` + headExistingB + insertOneSQL + answerOneSQL
+	appendExistingSQL = headExistingA + `$15` + headExistingB + insertOneSQL + resultOneSQL
 
-	// appendNewSQL makes a stream in partition $15 with partition key $16. A row of version 0 was made only to be locked.
-	appendNewSQL = headNewA + `$15` + headNewB + `$16` + headNewC + insertOneSQL + answerOneSQL
+	// appendNewSQL creates a stream in partition $15 with partition key $16. An existing row at version 0 is only a
+	// placeholder for locking.
+	appendNewSQL = headNewA + `$15` + headNewB + `$16` + headNewC + insertOneSQL + resultOneSQL
 )
 
-// insertManySQL checks all claims and appends, or does nothing. It runs after the stream locks, as a statement of its own: in
-// one statement with the locks it would see the heads as they were before the wait.
+// insertManySQL appends if all expected versions match, and otherwise does nothing. It is a separate statement after
+// the stream locks, because a combined statement would see the versions from before the lock wait.
 //
-// $1..$6 one element for each stream: id, kind of claim (0 exact, 1 exists, 2 any), version claimed, number of events
-// (0: only checked), partition, partition key; $7 time or NULL; $8..$20 one element for each event: stream, place in the
-// stream's part from 1, then the columns. Positions follow the order of the events.
+// $1 to $6 have one element per stream: ID, kind of expected version (0 exact, 1 exists, 2 any), expected version,
+// number of events (0 for a check), partition and partition key. $7 is the time or NULL. $8 to $20 have one element per
+// event: stream, number within the write from 1, and then the columns. Positions follow the order of the events.
 const insertManySQL = `
 WITH w AS MATERIALIZED (
   SELECT u.ord, u.stream_id, u.n, u.partition, u.partition_key, s.version AS actual, s.closed,
@@ -104,10 +105,10 @@ ins AS (
 
 const appendManySQL = insertManySQL + `
 r AS MATERIALIZED (
-  SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition FROM ins GROUP BY stream_id)` + answerManySQL
+  SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition FROM ins GROUP BY stream_id)` + resultManySQL
 
-// answerManySQL ends the statements for several streams.
-const answerManySQL = `
+// resultManySQL ends the statements for several streams.
+const resultManySQL = `
 SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), v.at, r.first, r.last
   FROM w CROSS JOIN verdict v LEFT JOIN r USING (stream_id)
  ORDER BY w.ord`

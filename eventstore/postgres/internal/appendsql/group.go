@@ -150,7 +150,7 @@ func (g *Group) scan(row pgx.Row) error {
 	return nil
 }
 
-// assignPositions hands ascending positions to the rows of accepted writes.
+// assignPositions assigns ascending positions to the rows of accepted writes.
 func (g *Group) assignPositions(writes []int32, positions []int64) {
 	for _, w := range writes {
 		if r := &g.Results[w-1]; r.Accepted && len(positions) > 0 {

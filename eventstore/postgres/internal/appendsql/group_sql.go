@@ -21,8 +21,9 @@ SELECT u.s, 0, u.p FROM unnest($1::text[], $2::int[]) AS u(s, p)
  WHERE (SELECT true FROM {schema}.streams x WHERE x.stream_id = u.s) IS NULL ORDER BY u.s COLLATE "C"
 ON CONFLICT (stream_id) DO NOTHING`
 
-// groupLockSQL takes the free locks among streams $1 and idempotency keys $2. It leaves the next statement the address of
-// each locked row, which cannot change until the transaction ends, and a boolean for each key.
+// groupLockSQL locks those of the streams $1 and idempotency keys $2 that are free. It passes two settings to the next
+// statement: the ctid of each locked row, which cannot change until the transaction ends, and whether each key was
+// locked.
 const groupLockSQL = `
 SELECT set_config('daybook.group_keys', ARRAY(SELECT pg_try_advisory_xact_lock(k) FROM unnest($2::bigint[]) AS k)::text, true) IS NULL,
        set_config('daybook.group_heads', ARRAY(
@@ -57,9 +58,9 @@ refused AS (
    UNION ALL
   SELECT k.member FROM k WHERE k.locked IS NOT TRUE OR (SELECT true FROM {schema}.outcomes o WHERE o.scope = k.scope AND o.key = k.key LIMIT 1)),`
 
-// groupInsertSQL writes the accepted members. $9 to $21 have one element per event, or a single one if all are equal.
-// b is one row with an array element per write; earlier counts the accepted events before it. b reads all of w, and so
-// the floor of new streams, before any position is drawn.
+// groupInsertSQL writes the accepted members. $9 to $21 have one element per event, or a single one if all are equal. b
+// is one row with an array element per write, and earlier counts the accepted events before that write. b reads all of
+// w, including the floor_position of new streams, before any position is drawn.
 const groupInsertSQL = `
 b AS MATERIALIZED (
   SELECT array_agg(y.ok) AS ok, array_agg(y.base) AS base, array_agg(y.base + y.n) AS version, array_agg(y.partition) AS partition,
@@ -98,7 +99,7 @@ oc AS (
          b.at[k.member]
     FROM b, k WHERE b.ok[k.member])`
 
-// groupRunsSQL cuts runs at block borders as thinOneSQL does.
+// groupRunsSQL splits runs at block boundaries, as runsOneSQL does.
 const groupRunsSQL = `,
 ob AS (
   INSERT INTO {schema}.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id, recorded_at)
@@ -111,7 +112,7 @@ ob AS (
    WHERE b.ok[r.w] AND x.lo <= x.hi)`
 
 // groupMappedSQL joins drawn so that the messages follow the events.
-const groupMappedSQL = insertOwnSQL + `
+const groupMappedSQL = insertMappedSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, b.at[u.w] AS at, b.partition[u.w] AS partition,
                  coalesce(nullif(b.partition_key[u.w], ''), ($1::text[])[u.w]) AS key, u.*
             FROM b, drawn, unnest(?::int[], ?::text[], ?::uuid[], ?::text[], ?::text[], ?::int[], ?::int[], ?::text[], ?::text[], ?::text[],

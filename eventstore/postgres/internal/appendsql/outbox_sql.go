@@ -1,13 +1,14 @@
 package appendsql
 
-// The statements of an append that is published. A row of the outbox is thin: it names a run of events by their first and
-// last position and version. Rows are written by the statement of the append, from the positions that it drew, and only
-// when it was accepted. The positions of one stream, in an array, rise with the offsets of its events, so that a run is
-// cut at the borders of blocks of 4,096 positions by counting positions below the border (width_bucket). Sets are unnested
-// arrays, which are taken for short: with generate_series, taken for a thousand rows, each append would be planned anew.
+// These statements also write outbox rows, in the same statement as the events and only if the append is accepted. An
+// outbox row refers to a run of events by their first and last position and version.
+//
+// A run must not cross a block of 4,096 positions. A stream's positions are collected in an ascending array, and
+// width_bucket finds the offset of each block boundary in it. Sets are built with unnest, whose row estimate is small.
+// generate_series is estimated at 1,000 rows, which would make PostgreSQL replan every append.
 
-// wholeOneSQL writes the thin rows of a one-stream append of which one topic, $15, gets all events: the usual case, and the
-// cheapest.
+// wholeOneSQL writes the outbox rows of a one-stream append whose events all go to the topic $15. This is the most
+// common and cheapest case.
 const wholeOneSQL = `,
 ob AS (
   INSERT INTO {schema}.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id, recorded_at)
@@ -20,9 +21,9 @@ ob AS (
 const drawnSQL = `,
 drawn AS MATERIALIZED (SELECT array_agg(i.position ORDER BY i.position) AS p, array_agg(DISTINCT i.position >> 12) AS blocks FROM ins i)`
 
-// thinOneSQL writes the thin rows of a one-stream append: $15 topic, $16 and $17 offsets of the first and last event of
-// each run, counted from 1.
-const thinOneSQL = drawnSQL + `,
+// runsOneSQL writes the outbox rows of a one-stream append. $15 to $17 have one element per run: its topic, and the
+// offsets of its first and last event, from 1.
+const runsOneSQL = drawnSQL + `,
 ob AS (
   INSERT INTO {schema}.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id, recorded_at)
   SELECT d.p[x.lo], d.p[x.hi], h.base + x.lo, h.base + x.hi, h.partition, x.topic, coalesce(nullif(h.partition_key, ''), $1), $1, h.at
@@ -31,17 +32,17 @@ ob AS (
         FROM unnest($15::text[], $16::int[], $17::int[]) AS r(topic, lo, hi), unnest(d.blocks) AS b) x
    WHERE x.lo <= x.hi)`
 
-// insertOwnSQL inserts the mapped messages of the subquery z.
-const insertOwnSQL = `,
+// insertMappedSQL inserts the mapped messages of the subquery z.
+const insertMappedSQL = `,
 own AS (
   INSERT INTO {schema}.outbox (first_position, last_position, recorded_at, id, partition, schema_version, flags, topic, key,
          type, content_type, tenant, correlation_id, causation_id, actor, headers, data)
   SELECT z.position, z.position, z.at, z.id, z.partition, z.schema_version, z.flags, z.topic, z.key,
          z.type, z.content_type, z.tenant, z.correlation_id, z.causation_id, z.actor, z.headers, z.data`
 
-// ownOneSQL writes messages with bytes of their own: $18 topic, then one array for each column, as in insertOneSQL. Each
-// draws a position.
-const ownOneSQL = insertOwnSQL + `
+// mappedOneSQL writes mapped messages, each at its own position. $18 holds the topics, followed by one array per column
+// as in insertOneSQL.
+const mappedOneSQL = insertMappedSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, h.at, u.id, h.partition,
                  ($22::int[])[least(u.ord, cardinality($22::int[]))] AS schema_version, ($23::int[])[least(u.ord, cardinality($23::int[]))] AS flags,
                  u.topic, coalesce(nullif(h.partition_key, ''), $1) AS key, u.type,
@@ -53,26 +54,27 @@ const ownOneSQL = insertOwnSQL + `
             FROM h, unnest($18::text[], $19::uuid[], $20::text[], $29::bytea[]) WITH ORDINALITY AS u(topic, id, type, data, ord)) z
   RETURNING first_position AS position)`
 
-// answerOwnOneSQL is answerOneSQL where messages draw positions too: the last of them is what a token asks for.
-const answerOwnOneSQL = `
+// resultMappedOneSQL is like resultOneSQL, but the last position includes the mapped messages, so that the token covers
+// them.
+const resultMappedOneSQL = `
 SELECT min(position), greatest(max(position), (SELECT max(o.position) FROM own o)), min(partition), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
        CASE WHEN count(*) = 0 THEN (SELECT s.closed FROM {schema}.streams s WHERE s.stream_id = $1) END
   FROM ins`
 
 const (
-	appendExistingWholeSQL = headExistingA + `$16` + headExistingB + insertOneSQL + wholeOneSQL + answerOneSQL
-	appendNewWholeSQL      = headNewA + `$16` + headNewB + `$17` + headNewC + insertOneSQL + wholeOneSQL + answerOneSQL
+	appendExistingWholeSQL = headExistingA + `$16` + headExistingB + insertOneSQL + wholeOneSQL + resultOneSQL
+	appendNewWholeSQL      = headNewA + `$16` + headNewB + `$17` + headNewC + insertOneSQL + wholeOneSQL + resultOneSQL
 
-	appendExistingThinSQL = headExistingA + `$18` + headExistingB + insertOneSQL + thinOneSQL + answerOneSQL
-	appendExistingOwnSQL  = headExistingA + `$30` + headExistingB + insertOneSQL + thinOneSQL + ownOneSQL + answerOwnOneSQL
-	appendNewThinSQL      = headNewA + `$18` + headNewB + `$19` + headNewC + insertOneSQL + thinOneSQL + answerOneSQL
-	appendNewOwnSQL       = headNewA + `$30` + headNewB + `$31` + headNewC + insertOneSQL + thinOneSQL + ownOneSQL + answerOwnOneSQL
+	appendExistingRunsSQL   = headExistingA + `$18` + headExistingB + insertOneSQL + runsOneSQL + resultOneSQL
+	appendExistingMappedSQL = headExistingA + `$30` + headExistingB + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
+	appendNewRunsSQL        = headNewA + `$18` + headNewB + `$19` + headNewC + insertOneSQL + runsOneSQL + resultOneSQL
+	appendNewMappedSQL      = headNewA + `$30` + headNewB + `$31` + headNewC + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
 )
 
-// thinManySQL writes the thin rows of an append to several streams: $21 stream, $22 topic, $23 and $24 the offsets of each
-// run in the stream's part.
-const thinManySQL = `
+// runsManySQL writes the outbox rows of an append to several streams. $21 to $24 have one element per run: its stream,
+// its topic, and the offsets of its first and last event within the write.
+const runsManySQL = `
 r AS MATERIALIZED (
   SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition, array_agg(position ORDER BY position) AS p,
          array_agg(DISTINCT position >> 12) AS blocks
@@ -87,8 +89,9 @@ ob AS (
         JOIN b USING (stream_id) JOIN r USING (stream_id), unnest(r.blocks) AS k) x
    WHERE x.lo <= x.hi)`
 
-// ownManySQL writes messages with bytes of their own: $25 stream, then as in ownOneSQL. Positions follow their order.
-const ownManySQL = insertOwnSQL + `
+// mappedManySQL writes mapped messages, with positions in the order given. $25 holds the streams, and the other
+// parameters are as in mappedOneSQL.
+const mappedManySQL = insertMappedSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, y.*
             FROM (SELECT v.at, b.partition, coalesce(nullif(b.partition_key, ''), b.stream_id) AS key, u.topic, u.id, u.type, u.content_type,
                          u.schema_version, u.flags, u.tenant, u.correlation_id, u.causation_id, u.actor, u.headers, u.data
@@ -101,15 +104,15 @@ const ownManySQL = insertOwnSQL + `
                    ORDER BY u.ord) y) z
   RETURNING first_position AS position, partition)`
 
-// answerOwnManySQL is answerManySQL where messages draw positions too. The greatest of the partition counts, which is that
-// of the stream or of one that is delivered in one order with it.
-const answerOwnManySQL = `
+// resultMappedManySQL is like resultManySQL, but includes the mapped messages. A stream's last position is the highest
+// of any message in its partition, because a partition is delivered in order.
+const resultMappedManySQL = `
 SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), v.at, r.first,
        greatest(r.last, (SELECT max(o.position) FROM own o WHERE r.last IS NOT NULL AND o.partition = r.partition))
   FROM w CROSS JOIN verdict v LEFT JOIN r USING (stream_id)
  ORDER BY w.ord`
 
 const (
-	appendManyThinSQL = insertManySQL + thinManySQL + answerManySQL
-	appendManyOwnSQL  = insertManySQL + thinManySQL + ownManySQL + answerOwnManySQL
+	appendManyRunsSQL   = insertManySQL + runsManySQL + resultManySQL
+	appendManyMappedSQL = insertManySQL + runsManySQL + mappedManySQL + resultMappedManySQL
 )

@@ -10,17 +10,17 @@ import (
 // runs are sequences of adjacent events that a topic receives unchanged. Each becomes one outbox row.
 type runs struct {
 	streams, topics []string
-	first, last     []int32 // offsets in the stream's part of the append, from 1
+	first, last     []int32 // offsets within the write, from 1
 }
 
-// maxMapped bounds the bytes of the messages that the routes of one append make: PostgreSQL takes no message of a
-// gigabyte, and the events may have half of it.
+// maxMapped limits the bytes of one append's mapped messages. A PostgreSQL protocol message must be under 1 GB, and the
+// events may take half of that.
 const maxMapped = 256 << 20
 
 // route adds the outbox rows for the events of one stream.
 func (r *Rows) route(routes []eventstore.Route, id eventstore.StreamID, stream string, events []eventstore.EventData) error {
 	for _, route := range routes {
-		open := false // the event before belongs to the last run
+		open := false // the previous event belongs to the last run
 		for k, e := range events {
 			if !route.Accepts(id, e) {
 				open = false

@@ -7,11 +7,11 @@ const (
 	denseRatio = 100    // positions per selected event, at most
 )
 
-// Density remembers where recent dense pages of filtered reads ended. It is only a hint, so entries may overwrite each
-// other. The zero value works, and it is safe for concurrent use.
+// Density remembers where recent pages of filtered reads ended if they were dense, meaning that many events matched. It
+// is only a hint, so entries may overwrite each other. The zero value works, and it is safe for concurrent use.
 //
-// Only a page that is planned with its values can use the indexes. But with outdated statistics, as after an import,
-// such a plan may sort the whole span for each page of a dense filter.
+// Only a custom plan can use the optional indexes. But with outdated statistics, as after an import, such a plan may
+// sort the whole span for each page of a dense filter.
 type Density struct{ ends [61]atomic.Int64 }
 
 func (d *Density) slot(position int64) *atomic.Int64 {

@@ -56,7 +56,7 @@ type batch struct {
 }
 
 // Do commits an item in a batch, or else calls direct. A call that shares a lock with an active call runs directly, so
-// no lock occurs twice in a batch. The weight is between 1 and Capacity. The result of item may be used after Do has
+// no lock occurs twice in a batch. The weight is between 1 and Capacity. A batch may still use the item after Do has
 // returned an error.
 func (q *Queue[T]) Do(ctx context.Context, locks []uint64, weight int, item func() T, direct func() error) error {
 	join := q.enter(locks)

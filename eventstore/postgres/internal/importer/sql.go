@@ -3,13 +3,13 @@ package importer
 import "github.com/daybook-go/daybook/internal/pg/pgsql"
 
 // Statements holds the SQL of an import for one schema.
-type Statements struct{ guard, unguard, lock, heads, storedIDs, register, draw, advance string }
+type Statements struct{ applySettings, restoreSettings, lock, heads, storedIDs, register, draw, advance string }
 
 // NewStatements takes the statements that an import shares with an append: those that apply and undo the store's
 // settings, and the one that locks streams.
-func NewStatements(schema, guard, unguard, lock string) Statements {
+func NewStatements(schema, applySettings, restoreSettings, lock string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
-	return Statements{x(guard), x(unguard), x(lock), x(headsSQL), x(storedIDsSQL), x(registerSQL), x(drawSQL), x(advanceSQL)}
+	return Statements{x(applySettings), x(restoreSettings), x(lock), x(headsSQL), x(storedIDsSQL), x(registerSQL), x(drawSQL), x(advanceSQL)}
 }
 
 const (

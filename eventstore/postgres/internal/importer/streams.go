@@ -67,7 +67,7 @@ func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 		names[i], partitions[i] = s.name, int32(s.partition)
 	}
 	b := &pgx.Batch{}
-	b.Queue(w.SQL.guard)
+	b.Queue(w.SQL.applySettings)
 	b.Queue(w.SQL.lock, names, partitions)
 	b.Queue(w.SQL.heads, names).Query(func(rows pgx.Rows) error {
 		var ord int
@@ -81,7 +81,7 @@ func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	return tx.SendBatch(ctx, b).Close()
 }
 
-// verify checks that each part continues its stream, and that the versions already stored have the same IDs.
+// verify checks that the chunk continues each stream, and that the versions already stored have the same IDs.
 func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var resumed []*stream
 	var names []string
@@ -132,6 +132,6 @@ func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	}
 	b := &pgx.Batch{}
 	b.Queue(w.SQL.advance, names, versions, partitions, keys, floors)
-	b.Queue(w.SQL.unguard)
+	b.Queue(w.SQL.restoreSettings)
 	return tx.SendBatch(ctx, b).Close()
 }

@@ -30,14 +30,15 @@ type Writer struct {
 // Batch is a chunk that is encrypted and routed.
 type Batch struct {
 	events   []eventstore.RecordedEvent
-	selected []run // these and mapped point into events
+	selected []run // selected and mapped point into events
 	mapped   []*message
 }
 
 // Positions returns the most positions that the batch can take.
 func (b Batch) Positions() int { return len(b.events) + len(b.mapped) }
 
-// Prepare takes over chunk. It runs before the transaction, because keys and routes can be slow.
+// Prepare encrypts and routes chunk, and takes ownership of it. Call it before the transaction, because keys and routes
+// can be slow.
 func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.RecordedEvent) (Batch, error) {
 	var payloads []personal.Payload
 	for i := range chunk {
@@ -83,7 +84,7 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return nil, err
 	}
-	events := place(batch.events, byID, positions)
+	events := assignPositions(batch.events, byID, positions)
 	if err := w.copyEvents(ctx, tx, events, byID); err != nil {
 		return nil, err
 	}
@@ -96,8 +97,8 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	return events, w.advance(ctx, tx, list)
 }
 
-// place gives positions and partitions to the events that are not stored yet, and returns copies of them.
-func place(chunk []eventstore.RecordedEvent, byID streams, positions []int64) []eventstore.RecordedEvent {
+// assignPositions gives positions and partitions to the events that are not stored yet, and returns copies of them.
+func assignPositions(chunk []eventstore.RecordedEvent, byID streams, positions []int64) []eventstore.RecordedEvent {
 	events := make([]eventstore.RecordedEvent, 0, len(chunk))
 	for i := range chunk {
 		if e, s := &chunk[i], byID[chunk[i].Stream]; e.Version > s.version {

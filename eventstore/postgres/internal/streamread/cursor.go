@@ -31,12 +31,12 @@ type Cursor struct {
 	hint     int64 // the expected position of the first event, or 0
 
 	queries     Queries          // zero until the table partitions are chosen
-	later       []func() Queries // follow when queries has no more events
+	later       []func() Queries // used in turn when queries returns no more events
 	triedRecent bool
 	verify      bool // the first event may precede the bounds of queries
 	large       bool // an event exceeded the limits of Queries.Capped
 	found       bool // a query has returned an event
-	missing     bool // version from should exist and does not
+	missing     bool // the version in from should exist but does not
 }
 
 // Open starts a read of a valid stream and range.

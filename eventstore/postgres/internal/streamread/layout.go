@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// fewPartitions is the most table partitions that one query reads faster than two queries with bounds. With their
-	// indexes and the parent, they fit PostgreSQL's 16 fast-path locks.
+	// fewPartitions is the number of table partitions up to which one unbounded query is faster than two bounded ones.
+	// With their indexes and the parent, that many fit PostgreSQL's 16 fast-path locks.
 	fewPartitions = 7
-	// blockPartitions is how many are searched at a time for the rest of a stream.
+	// blockPartitions is the number of table partitions that each query for the rest of a stream covers.
 	blockPartitions = 16
-	// recentPartitions covers the current one, the one before and the two empty ones ahead.
+	// recentPartitions covers the current table partition, the previous one and the two empty ones ahead.
 	recentPartitions = 4
 )
 
