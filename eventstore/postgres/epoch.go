@@ -59,19 +59,19 @@ func ReadEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) (EpochInf
 	if err != nil {
 		return EpochInfo{}, err
 	}
-	if err := requireStore(ctx, pool, schema); err != nil {
+	if _, err := requireStore(ctx, pool, schema); err != nil {
 		return EpochInfo{}, err
 	}
 	return readEpoch(ctx, pool, schema)
 }
 
-// requireStore returns a SchemaError if the schema has no store, which is clearer than PostgreSQL's error.
-func requireStore(ctx context.Context, q pgsql.DB, schema string) error {
+// requireStore returns the schema version, or a SchemaError if there is no store.
+func requireStore(ctx context.Context, q pgsql.DB, schema string) (int, error) {
 	have, err := schemaVersion(ctx, q, schema)
 	if err == nil && have == 0 {
 		err = &SchemaError{Schema: schema, Want: latestVersion()}
 	}
-	return err
+	return have, err
 }
 
 func readEpoch(ctx context.Context, q pgsql.DB, schema string) (EpochInfo, error) {
@@ -102,10 +102,7 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	if action != EpochKeep && action != EpochNew {
 		return EpochInfo{}, fmt.Errorf("postgres: epoch action: %d is neither EpochKeep nor EpochNew", action)
 	}
-	if err := requireStore(ctx, pool, schema); err != nil {
-		return EpochInfo{}, err
-	}
-	version, err := schemaVersion(ctx, pool, schema)
+	version, err := requireStore(ctx, pool, schema)
 	if err != nil {
 		return EpochInfo{}, err
 	}
@@ -130,8 +127,8 @@ func SetEpoch(ctx context.Context, pool *pgxpool.Pool, schema string, action Epo
 	return readEpoch(ctx, pool, schema)
 }
 
-// timelinesVersion is the first schema version that records timelines.
-const timelinesVersion = 9
+// The first schema versions that have timelines and online rebuilds.
+const timelinesVersion, rebuildsVersion = 9, 10
 
 const (
 	// After a move to another cluster, a different timeline does not indicate a failover.
@@ -157,10 +154,7 @@ UPDATE {schema}.store s
 SELECT setval('{schema}.log_position', x.top)
   FROM (SELECT greatest((SELECT max(position) FROM {schema}.events), (SELECT max(last_position) FROM {schema}.outbox)) AS top) x
  WHERE x.top > coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)`
-)
 
-const (
-	rebuildsVersion = 10
 	// Logical replication copies the rows of tracked inline views, but not the trigger that feeds them.
 	restoreInlineTriggerSQL = `
 SELECT {schema}.track_inline() WHERE EXISTS (SELECT FROM {schema}.projection_versions WHERE tracked)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // Statements returns every statement of a store, keyed by field name. It uses reflection so that tests cover new
@@ -155,7 +156,7 @@ func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int)
 func (s *Store) SetIdleLimit(d time.Duration) { s.idleLimit = d }
 
 // SlotsSQL lists the replication slots that retain more than $1 bytes of WAL.
-const SlotsSQL = slotsSQL
+const SlotsSQL = statussql.Slots
 
 // GroupAlways makes even a lone append join a group, and runs one group at a time.
 func (s *Store) GroupAlways() { s.group.Threshold, s.group.Workers = 0, 1 }

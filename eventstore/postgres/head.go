@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -10,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // head tracks the safe head, the position at or below which no more events can appear.
@@ -181,18 +181,13 @@ func (b Blocker) String() string {
 // Blocker returns the oldest transaction that is writing to the log, and reports whether there is one. Every append is
 // a blocker for a moment. A lasting blocker is a transaction that has appended and has not ended.
 func (s *Store) Blocker(ctx context.Context) (Blocker, bool, error) {
-	rows, err := s.pool.Query(ctx, s.sql.blocker, s.head.highest.Load())
-	if err != nil {
-		return Blocker{}, false, fmt.Errorf("postgres: find the blocker of the safe head: %w", err)
-	}
-	defer rows.Close()
-	if !rows.Next() {
-		return Blocker{}, false, rows.Err()
-	}
 	var b Blocker
 	var age float64
 	var above int64
-	if err := rows.Scan(&b.PID, &b.Application, &b.State, &age, &above, &b.Prepared); err != nil {
+	err := s.pool.QueryRow(ctx, s.sql.blocker, s.head.highest.Load()).Scan(&b.PID, &b.Application, &b.State, &age, &above, &b.Prepared)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return Blocker{}, false, nil
+	} else if err != nil {
 		return Blocker{}, false, fmt.Errorf("postgres: find the blocker of the safe head: %w", err)
 	}
 	b.Above = eventstore.PositionAt(above)
@@ -217,9 +212,3 @@ func (h *blockerTimer) since(pid int, above int64) time.Duration {
 	}
 	return time.Since(h.first)
 }
-
-const (
-	safeHeadSQL  = statussql.SafeHead
-	lastDrawnSQL = statussql.LastDrawn
-	blockerSQL   = statussql.Blocker
-)

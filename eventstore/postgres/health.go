@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // maxUnsentAge is how long a message may wait without a relay before Health reports it.
@@ -124,7 +125,7 @@ const relayHealthSQL = `
 SELECT c.state, c.reason, c.since, count(*), count(*) FILTER (WHERE x.absent), min(x.segment) FILTER (WHERE x.absent AND x.age > 0),
        coalesce(max(x.age), 0)::double precision, coalesce(max(x.age) FILTER (WHERE x.absent), 0)::double precision
   FROM {schema}.consumers c, LATERAL (
-    SELECT g.segment, g.expires_at < clock_timestamp() AS absent, greatest(extract(epoch FROM clock_timestamp() -` + oldestUnsent + `), 0) AS age
+    SELECT g.segment, g.expires_at < clock_timestamp() AS absent, greatest(extract(epoch FROM clock_timestamp() -` + statussql.OldestUnsent + `), 0) AS age
       FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) x
  WHERE c.consumer = 'outbox-relay' AND c.kind = 'relay'
  GROUP BY c.state, c.reason, c.since`

@@ -11,7 +11,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 const (
@@ -146,10 +148,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 		return s.pageUpTo(ctx, after, min(after+window, safe), f, limit)
 	}
 	known := s.head.highest.Load()
-	p := newPipeline()
-	if s.cfg.TransactionPooler {
-		p.add(s.sql.applySettings, nil)
-	}
+	p := s.newReadPipeline()
 	var got headReading
 	s.queueHead(p, known, &got)
 	var page eventPage
@@ -180,14 +179,11 @@ func beyondEndError(after, end int64) error {
 
 func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	var page eventPage
-	p := newPipeline()
+	p := s.newReadPipeline()
 	sizeHint := int(min(int64(limit), upTo-after)) // catching up: full pages are likely
 	filtered := len(f.Types)+len(f.Categories) > 0
 	if filtered && s.density.MayBeSparse(after, upTo) {
 		p.replan, sizeHint = true, min(sizeHint, sparsePage)
-	}
-	if s.cfg.TransactionPooler {
-		p.add(s.sql.applySettings, nil)
 	}
 	p.add(`SELECT set_config('daybook.safe', $1, true)`, nil, fmt.Sprint(upTo))
 	s.queuePage(p, after, upTo, f, limit, sizeHint, &page)
@@ -210,21 +206,14 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 		p.addRead(s.sql.requireHistory, after, upTo, s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
 		return
 	}
-	p.addRead(s.sql.requireHistory, after, upTo, s.sql.pageFiltered, collect, after, upTo, limit, notNilText(f.Types), notNilText(f.Categories), byteLimit(f.PageBytes))
-}
-
-func notNilText(list []string) []string {
-	if list == nil {
-		return []string{}
-	}
-	return list
+	p.addRead(s.sql.requireHistory, after, upTo, s.sql.pageFiltered, collect, after, upTo, limit, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories), byteLimit(f.PageBytes))
 }
 
 // pageSQL takes both bounds as parameters, so that a custom plan excludes the other table partitions. The preceding
 // statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the
 // connection has set it.
 var pageSQL = limitBytes("position", "$4::bigint", `
-SELECT `+eventColumns+`
+SELECT `+eventrows.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
@@ -233,7 +222,7 @@ SELECT `+eventColumns+`
 // pageFilteredSQL compares the category as an expression on purpose. With the index on streams, the planner would fetch
 // and sort a whole category for each page.
 var pageFilteredSQL = limitBytes("position", "$6::bigint", `
-SELECT `+eventColumns+`
+SELECT `+eventrows.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint

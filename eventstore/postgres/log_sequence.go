@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 const (
@@ -53,7 +54,7 @@ func (l *Log) ReadSequence(ctx context.Context, partition int, key string, after
 		return eventstore.Page{Through: after}, nil
 	}
 	r, maxBytes := keyPage{}, byteLimit(f.PageBytes)
-	types, categories := notNilText(f.Types), notNilText(f.Categories)
+	types, categories := pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories)
 	err := s.readSequence(ctx, key, s.sql.sequence, r.collect, from, to, limit, key, partition, types, categories, max(limit, minStreamScan), maxBytes)
 	if err == nil && r.streams > maxKeyStreams {
 		r.through = min(from+window, to)
@@ -80,10 +81,7 @@ func checkSequence(key string, partition, partitions, limit int) error {
 }
 
 func (s *Store) readSequence(ctx context.Context, key, sql string, read func(pgx.Rows) error, after, upTo int64, args ...any) error {
-	p := newPipeline()
-	if s.cfg.TransactionPooler {
-		p.add(s.sql.applySettings, nil)
-	}
+	p := s.newReadPipeline()
 	p.add(s.sql.sequenceSettings, nil)
 	p.addRead(s.sql.requireHistory, after, upTo, sql, read, append([]any{after, upTo}, args...)...)
 	if err := s.run(ctx, p); err != nil {
@@ -128,12 +126,10 @@ func (r *keyPage) collectScan(rows pgx.Rows) (err error) {
 	return err
 }
 
-const (
-	// A generic plan assumes that the two position bounds are close, and would scan everything between them. With
-	// sorting disabled, it uses the index on stream and version instead. See also outboxSettingsSQL.
-	sequenceSettingsSQL = `
+// A generic plan assumes that the two position bounds are close, and would scan everything between them. With
+// sorting disabled, it uses the index on stream and version instead. See also outboxSettingsSQL.
+const sequenceSettingsSQL = `
 SELECT set_config('enable_bitmapscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
-)
 
 var (
 	// sequenceSQL reads the streams with key $4 one by one. Positions increase with versions, so a binary search finds
@@ -173,7 +169,7 @@ m AS MATERIALIZED (` + pagesize.SQL("e.position", `
      AND f.selected
      AND (cardinality($7::text[]) = 0 OR split_part(f.stream_id, '-', 1) = ANY ($7::text[]))
    ORDER BY f.position LIMIT $3`, "position", "e.size", "$9::bigint") + `)
-SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
+SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventrows.Columns + `
   FROM cut LEFT JOIN (m CROSS JOIN LATERAL (
     SELECT v.* FROM {schema}.events v
      WHERE v.position = m.position AND v.position > $1::bigint AND v.position <= $2::bigint LIMIT 1) e) ON true
@@ -181,7 +177,7 @@ SELECT cut.upto, (SELECT count(*) FROM keys), ` + eventColumns + `
 
 	// sequenceScanSQL scans the log for a key that has too many streams.
 	sequenceScanSQL = limitBytes("position", "$8::bigint", `
-SELECT `+eventColumns+`
+SELECT `+eventrows.Columns+`
   FROM {schema}.events e
  WHERE e.position > $1::bigint AND e.position <= $2::bigint AND e.partition = $5::bigint
    AND (e.partition_key = $4::text OR e.partition_key = '' AND e.stream_id = $4::text)

@@ -129,7 +129,7 @@ func Migrate(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig) error {
 	if have > len(list) {
 		return checkVersion(ctx, pool, cfg.Schema, have, len(list))
 	}
-	for _, m := range list[min(have, len(list)):] {
+	for _, m := range list[have:] {
 		// apply checks for the migration after waiting for the lock, so it needs a snapshot from after the wait.
 		readCommitted := pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 		if err := pgx.BeginTxFunc(ctx, pool, readCommitted, func(tx pgx.Tx) error { return m.apply(ctx, tx, cfg) }); err != nil {

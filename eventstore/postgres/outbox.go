@@ -68,10 +68,7 @@ type outboxRead struct {
 }
 
 func (r *outboxRead) run(ctx context.Context, s *Store, withHead bool) (eventstore.OutboxPage, error) {
-	p := newPipeline()
-	if s.cfg.TransactionPooler {
-		p.add(s.sql.applySettings, nil)
-	}
+	p := s.newReadPipeline()
 	known := s.head.highest.Load()
 	var got headReading
 	p.add(s.sql.outboxSettings, nil, fmt.Sprint(r.end))
@@ -231,7 +228,7 @@ w AS MATERIALIZED (
    ORDER BY o.first_position)),
 m AS MATERIALIZED (
   SELECT z.* FROM (
-    SELECT w.topic, ` + eventColumns + `
+    SELECT w.topic, ` + eventrows.Columns + `
       FROM cut, w CROSS JOIN LATERAL (
         SELECT v.* FROM {schema}.events v
          WHERE v.stream_id = w.stream_id AND v.version BETWEEN w.from_version AND w.to_version
@@ -245,7 +242,7 @@ m AS MATERIALIZED (
    ORDER BY z.position FETCH FIRST ($3::bigint) ROWS WITH TIES)
 SELECT cut.upto, least(cut.upto + 1, (SELECT min(w.first_position) FROM w WHERE w.last_position >
          (SELECT CASE WHEN count(*) >= $3::bigint THEN max(m.position) ELSE (SELECT c.upto FROM cut c) END FROM m))),
-       e.topic, ` + eventColumns + `
+       e.topic, ` + eventrows.Columns + `
   FROM cut LEFT JOIN (
     SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.position GROUPS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
       FROM m e) e ON coalesce(e.bytes_before, 0) < $4::bigint

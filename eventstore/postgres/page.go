@@ -42,7 +42,7 @@ func collectPage(rows pgx.Rows, sizeHint int) (eventPage, error) {
 	return eventPage{events, bytes}, err
 }
 
-// limitBytes adds a byte limit to a query for eventColumns; see [pagesize.SQL].
+// limitBytes adds a byte limit to a query for eventrows.Columns; see [pagesize.SQL].
 func limitBytes[L int | string](order string, limit L, query string) string {
-	return pagesize.SQL(eventColumns, query, order, pagesize.EventSize, limit)
+	return pagesize.SQL(eventrows.Columns, query, order, pagesize.EventSize, limit)
 }

@@ -31,6 +31,15 @@ type statement struct {
 
 func newPipeline() *pipeline { return &pipeline{} }
 
+// newReadPipeline returns a pipeline that has the store's planner settings, even behind a pooler.
+func (s *Store) newReadPipeline() *pipeline {
+	p := newPipeline()
+	if s.cfg.TransactionPooler {
+		p.add(s.sql.applySettings, nil)
+	}
+	return p
+}
+
 // add queues a statement with parameters of type int64, int, string or []string. read may be nil.
 func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 	if read == nil {

@@ -56,7 +56,7 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	p := &plan{sql: &s.sql, writes: prepared, ownIDs: ownIDs, events: countEvents(prepared), states: make([]writeState, len(prepared))}
 	if p.at = s.now(); p.at != nil && (p.at.Year() < minYear || p.at.Year() > maxYear) {
 		return nil, &eventstore.InvalidError{
-			Field: "Config.Clock", Value: p.at.String(), Reason: "lies outside what timestamptz can hold", Remedy: "return a valid time",
+			Field: "Config.Clock", Value: p.at.String(), Reason: "is outside the range of timestamptz", Remedy: "return a valid time",
 		}
 	}
 	if err := s.sealEvents(ctx, q, prepared); err != nil {

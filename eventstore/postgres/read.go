@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
-	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -76,5 +75,3 @@ func (s *Store) yieldEvents(ctx context.Context, q pgsql.DB, stream eventstore.S
 		}
 	}
 }
-
-const eventColumns = eventrows.Columns

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
 // TimelineStart returns the position at which the log resumed after the latest failover or point-in-time recovery, or zero
@@ -60,4 +61,4 @@ func positionTaken(err error) bool {
 }
 
 const sequenceFaultSQL = `
-SELECT {schema}.sequence_target(), (` + lastDrawnSQL + `), s.timeline, {schema}.wal_timeline() FROM {schema}.store s WHERE s.singleton`
+SELECT {schema}.sequence_target(), (` + statussql.LastDrawn + `), s.timeline, {schema}.wal_timeline() FROM {schema}.store s WHERE s.singleton`

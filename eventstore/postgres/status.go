@@ -96,10 +96,7 @@ func (s *Store) Status(ctx context.Context) (Status, error) {
 	if err := s.run(ctx, p); err != nil {
 		return st, fmt.Errorf("postgres: read consumers: %w", err)
 	}
-	rows, err := s.pool.Query(ctx, slotsSQL, statussql.SlotLimit)
-	if err != nil {
-		return st, fmt.Errorf("postgres: read replication slots: %w", err)
-	}
+	rows, _ := s.pool.Query(ctx, statussql.Slots, statussql.SlotLimit) // CollectRows returns the error
 	if st.Slots, err = pgx.CollectRows(rows, pgx.RowToStructByPos[SlotStatus]); err != nil {
 		return st, fmt.Errorf("postgres: read replication slots: %w", err)
 	}
@@ -124,9 +121,3 @@ func consumerStatus(row pgx.CollectableRow, head int64) (ConsumerStatus, error) 
 	}
 	return c, err
 }
-
-const (
-	slotsSQL     = statussql.Slots
-	oldestUnsent = statussql.OldestUnsent
-	consumersSQL = statussql.Consumers
-)

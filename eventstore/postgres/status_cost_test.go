@@ -108,12 +108,12 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		for name, call := range map[string]func() error{
-			"status":          func() error { _, err := store.Status(t.Context()); return err },
-			"health":          func() error { store.Health(t.Context()); return nil },
-			"blocker":         func() error { _, _, err := store.Blocker(t.Context()); return err },
-			"safe head":       func() error { _, err := store.SafeHead(t.Context()); return err },
-			"letters: status": func() error { _, err := letters.Status(t.Context()); return err },
-			"letters: list": func() error {
+			"status":             func() error { _, err := store.Status(t.Context()); return err },
+			"health":             func() error { store.Health(t.Context()); return nil },
+			"blocker":            func() error { _, _, err := store.Blocker(t.Context()); return err },
+			"safe head":          func() error { _, err := store.SafeHead(t.Context()); return err },
+			"dead letter status": func() error { _, err := letters.Status(t.Context()); return err },
+			"dead letter list": func() error {
 				_, err := letters.List(t.Context(), deadletter.Filter{Consumer: "view", Version: 1})
 				return err
 			},

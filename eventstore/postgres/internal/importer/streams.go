@@ -60,7 +60,7 @@ func (s *stream) versionError(got, want eventstore.Version) error {
 		"pass each stream's events in order, numbered from 1 without gaps")
 }
 
-// lock locks the streams and reads their heads. The read is a later statement, so it sees what the lock waited for.
+// lock locks the streams and reads their heads. The read is a later statement, so it sees commits made during the wait.
 func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	names, partitions := make([]string, len(list)), make([]int32, len(list))
 	for i, s := range list {

@@ -58,7 +58,7 @@ func newQueries(schema, bounds string, last bool) Queries {
 	return Queries{Capped: pgsql.Expand(capped, schema), Summed: pgsql.Expand(summed, schema)}
 }
 
-// withHead reads the head in the snapshot of the page, which tells the end of a stream from missing events.
+// withHead reads the head in the snapshot of the page, to distinguish the end of a stream from missing events.
 func withHead(page string) string {
 	return "(" + page + `)
 UNION ALL
