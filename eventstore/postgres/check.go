@@ -34,7 +34,7 @@ func (d Defect) String() string {
 //   - each outbox row matches the events that it refers to;
 //   - no sequence that the role may read is behind its table.
 //
-// A manual INSERT into the events table must also update the streams table. Check finds those that did not. While a
+// A manual INSERT into the events table must also update the streams table. Check reports a missing update. While a
 // table partition is missing, Check reports only that defect.
 func (s *Store) Check(ctx context.Context, limit int) ([]Defect, error) {
 	err := eventrows.RequireAll(ctx, s.pool, s.cfg.Schema)

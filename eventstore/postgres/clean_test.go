@@ -80,7 +80,7 @@ func TestCleanStopsAtLowestCheckpoint(t *testing.T) {
 			t.Errorf("%s: got %+v and %d rows, %d of them at or below %d, want %d rows, all above", what, report, all, low, cleaned, want)
 		}
 		if page, err := store.Outbox().ReadPage(t.Context(), wholeOutbox); err != nil || page.Cleaned.Ordinal() != cleaned {
-			t.Errorf("%s: the reader sees %s, %v", what, page.Cleaned, err)
+			t.Errorf("%s: the reader got cleaned position %s, %v, want the same as Clean", what, page.Cleaned, err)
 		}
 		return report
 	}

@@ -124,7 +124,7 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 			t.Fatalf("%s: SetEpoch: %+v, %v", name, info, err)
 		}
 		if (info.Epoch == store.Epoch()) != (action == postgres.EpochKeep) {
-			t.Errorf("%s: the epoch is %s, before it was %s", name, info.Epoch, store.Epoch())
+			t.Errorf("%s: got epoch %s after %s, want a change only with EpochNew", name, info.Epoch, store.Epoch())
 		}
 		restored := openStore(t, pool, postgres.Config{})
 		result := mustAppend(t, restored, eventstore.To(newStream("s"), eventstore.NoStream, newEvent("new")))
@@ -137,7 +137,7 @@ func testDumpAndRestore(t *testing.T, from, to *pgserver.Server) {
 		}
 		_, err = old.Token.Merge(result.Token)
 		if kept := action == postgres.EpochKeep; (err == nil) != kept || !kept && !errors.Is(err, eventstore.ErrHistory) {
-			t.Errorf("%s: merging an old token with a new one: %v", name, err)
+			t.Errorf("%s: merging old and new tokens: got %v, want ErrHistory only with EpochNew", name, err)
 		}
 	}
 	if _, err := postgres.SetEpoch(t.Context(), source, "", 0); err == nil {

@@ -45,11 +45,11 @@ func TestReadersDoNotSkipLateCommit(t *testing.T) {
 	for name, s := range map[string]*postgres.Store{"same": store, "other": other} {
 		list := logEvents(t, s, eventstore.Position{})
 		if got := dataOf(list); !slices.Equal(got, []string{"first"}) {
-			t.Fatalf("%s: read %q while a is open", name, got)
+			t.Fatalf("%s: got %q while a is uncommitted, want only first", name, got)
 		}
 		page, err := s.Log().ReadPage(t.Context(), list[0].Position, eventstore.Filter{}, 10)
 		if err != nil || len(page.Events) != 0 || page.Through.After(list[0].Position) {
-			t.Fatalf("%s: page %+v, %v while a is open", name, page, err)
+			t.Fatalf("%s: got page %+v, %v while a is uncommitted, want no progress", name, page, err)
 		}
 	}
 	mustCommit(t, a)
@@ -59,7 +59,7 @@ func TestReadersDoNotSkipLateCommit(t *testing.T) {
 		}
 	}
 	if end := safeHead(t, store); end.Before(b.Token.Marks()[0].Position) {
-		t.Errorf("safe head %s is below b", end)
+		t.Errorf("got safe head %s, want it at or above b", end)
 	}
 }
 

@@ -105,7 +105,7 @@ func TestImportStoresEveryField(t *testing.T) {
 		last := events[len(events)-1]
 		mustAppend(t, store, eventstore.To(last.Stream, eventstore.Exactly(last.Version), newEvent("next")))
 		if got := streamEvents(t, store, last.Stream); len(got) != int(last.Version)+1 || got[last.Version].PartitionKey != last.PartitionKey {
-			t.Errorf("the stream after an append: %+v", got)
+			t.Errorf("stream after an append: got %+v, want one more event with the same partition key", got)
 		}
 	}
 }
@@ -170,12 +170,12 @@ func TestImportResumesAfterAFailure(t *testing.T) {
 		}
 		got, err := store.Import(t.Context(), importSource(events, errBad), postgres.ImportConfig{})
 		if !errors.Is(err, errBad) || got != (postgres.ImportResult{Imported: int64(c.stored)}) {
-			t.Fatalf("a failing source: %+v, %v", got, err)
+			t.Fatalf("failing source: got %+v, %v, want its error and the first chunk imported", got, err)
 		}
 		hookErr = errBad
 		got, err = store.Import(t.Context(), importSource(events, nil), postgres.ImportConfig{})
 		if !errors.Is(err, errBad) || got != (postgres.ImportResult{Skipped: int64(c.stored)}) {
-			t.Fatalf("a failing hook: %+v, %v", got, err)
+			t.Fatalf("failing hook: got %+v, %v, want its error and the first chunk skipped", got, err)
 		}
 		hookErr = nil
 		mustImport(t, store, events[c.stored-2:], postgres.ImportConfig{}, 2)
@@ -206,7 +206,7 @@ func TestImportWithConcurrentWriters(t *testing.T) {
 	store.SetIdleLimit(time.Hour)
 	mustImport(t, store, events[:30], postgres.ImportConfig{}, 0)
 	if err := second.Wait(); err != nil || secondResult != (postgres.ImportResult{Imported: 20, Skipped: 30}) {
-		t.Fatalf("the second import: %+v, %v", secondResult, err)
+		t.Fatalf("second import: got %+v, %v, want 20 imported and 30 skipped", secondResult, err)
 	}
 	log := logEvents(t, other, eventstore.Position{})
 	wantImported(t, other, slices.Insert(events, 30, log[30]))
@@ -301,7 +301,7 @@ func TestImportWarnsOfSagasAndSubscriptions(t *testing.T) {
 		_, err := store.Import(t.Context(), func(func(eventstore.RecordedEvent, error) bool) {}, postgres.ImportConfig{Publish: publish})
 		livetest.Check(t, err)
 		if got := log.String(); !strings.Contains(got, "saga-checkout") || strings.Contains(got, "subscribed") == publish || strings.Contains(got, "local") {
-			t.Errorf("with Publish %t:\n%s", publish, got)
+			t.Errorf("wrong warnings with Publish %t:\n%s", publish, got)
 		}
 	}
 }

@@ -51,7 +51,7 @@ SELECT n, gen_random_uuid(), 0, CASE n % 2000 WHEN 0 THEN 'rare-1' ELSE 'common-
 				positions = append(positions, e.Position)
 			}
 			if results = append(results, positions); len(positions) != c.events {
-				t.Errorf("%+v: %d events", c, len(positions))
+				t.Errorf("%+v: wrong number of events: %d", c, len(positions))
 			}
 		}
 		return results
@@ -67,7 +67,7 @@ SELECT n, gen_random_uuid(), 0, CASE n % 2000 WHEN 0 THEN 'rare-1' ELSE 'common-
 		plan := strings.Join(livetest.QueryColumn[string](t, tx, `EXPLAIN `+postgres.Statements("daybook")["pageFiltered"],
 			0, 12001, 500, pgsql.NotNull(c.types), pgsql.NotNull(c.categories), math.MaxInt), "\n")
 		if !strings.Contains(plan, "events_1_"+c.index) {
-			t.Errorf("%+v:\n%s", c, plan)
+			t.Errorf("%+v: the plan does not use the index:\n%s", c, plan)
 		}
 	}
 }

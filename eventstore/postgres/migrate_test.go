@@ -196,13 +196,13 @@ func TestSchemaError(t *testing.T) {
 	want(empty, 0, "check the URL")
 	var none *postgres.SchemaError
 	if _, err := postgres.ReadEpoch(t.Context(), empty, ""); !errors.As(err, &none) || none.Have != 0 {
-		t.Errorf("ReadEpoch without a store: %v", err)
+		t.Errorf("ReadEpoch without a store: got %v, want a SchemaError", err)
 	}
 	if _, err := postgres.SetEpoch(t.Context(), empty, "", postgres.EpochNew); !errors.As(err, &none) || none.Have != 0 {
-		t.Errorf("SetEpoch without a store: %v", err)
+		t.Errorf("SetEpoch without a store: got %v, want a SchemaError", err)
 	}
 	if n, err := postgres.SchemaVersion(t.Context(), empty, ""); n != 0 || err != nil {
-		t.Errorf("version %d, %v without a store", n, err)
+		t.Errorf("SchemaVersion without a store = %d, %v, want 0", n, err)
 	}
 	if n := queryValue[int](t, empty, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
 		t.Error("New created a schema")
@@ -230,7 +230,7 @@ func TestSchemaError(t *testing.T) {
 	want(pool, next+1, "newer")
 	var schema *postgres.SchemaError
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); !errors.As(err, &schema) {
-		t.Errorf("Migrate of a newer schema: %v", err)
+		t.Errorf("Migrate of an incompatible newer schema: got %v, want a SchemaError", err)
 	}
 	mustExec(t, pool, `DELETE FROM daybook.migrations`)
 	want(pool, 0, "daybook migrate")
@@ -241,10 +241,10 @@ func TestBadConfigurationIsRefused(t *testing.T) {
 	pool := postgrestest.Empty(t)
 	for _, schema := range []string{"a'b", `a"b`, `a\b`, "a\x00b", "{schema}", "a$b", "pg_mine", "50%", "a\nb", "a\xff", "information_schema", strings.Repeat("x", 64)} {
 		if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err == nil || !strings.Contains(err.Error(), "schema name") {
-			t.Errorf("Migrate into %q: %v", schema, err)
+			t.Errorf("Migrate into %q: got %v, want an invalid schema name", schema, err)
 		}
 		if _, err := postgres.New(t.Context(), pool, postgres.Config{Schema: schema}); err == nil || !strings.Contains(err.Error(), "schema name") {
-			t.Errorf("New on %q: %v", schema, err)
+			t.Errorf("New on %q: got %v, want an invalid schema name", schema, err)
 		}
 	}
 	for _, cfg := range []postgres.MigrateConfig{{Partitions: -1}, {Partitions: 5000}, {RangeSize: 99}, {RangeSize: -1}} {
@@ -301,7 +301,7 @@ func TestRunningStoreSurvivesAMigration(t *testing.T) {
 		},
 		func(s *postgres.Store) error {
 			if h := s.Health(t.Context()); !h.Ready {
-				t.Errorf("health: %+v", h)
+				t.Errorf("got health %+v, want ready", h)
 			}
 			return nil
 		},

@@ -90,7 +90,7 @@ func TestUpgradeFromTheFirstVersion(t *testing.T) {
 	}
 	for _, from := range []int{-1, postgres.Latest() + 1} {
 		if _, err := postgres.MigrationScript(postgres.MigrateConfig{From: from}); err == nil || !strings.Contains(err.Error(), "From") {
-			t.Errorf("From %d: %v", from, err)
+			t.Errorf("From %d: got %v, want an error that names From", from, err)
 		}
 	}
 }
@@ -224,14 +224,14 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 				_, err := warm.Exec(t.Context(), x(commitBatchV3SQL), name, 7, 13, 14)
 				var pgErr *pgconn.PgError
 				if !errors.As(err, &pgErr) || pgErr.Code != "DB006" || !strings.Contains(pgErr.Message, "restart") {
-					t.Errorf("%s of the old release: %v", name, err)
+					t.Errorf("%s of the old release: got %v, want SQLSTATE DB006", name, err)
 				}
 			}
 			for _, version := range []int{1, 2, 3} {
 				var schemaErr *postgres.SchemaError
 				if err := postgres.Serves(t.Context(), pool, cfg.Schema, version); !errors.As(err, &schemaErr) || schemaErr.Have != postgres.Latest() ||
 					!strings.Contains(err.Error(), "newer than the") || !strings.Contains(err.Error(), "deploy a newer release") {
-					t.Errorf("a program of version %d: %v", version, err)
+					t.Errorf("program of version %d: got %v, want a SchemaError", version, err)
 				}
 			}
 			if diff := cmp.Diff(describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {

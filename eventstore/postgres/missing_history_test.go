@@ -93,7 +93,7 @@ func TestDetachedPartitionFailsEveryReader(t *testing.T) {
 		_, err = l.store.Outbox().ReadPage(ctx, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 100})
 		wantMissing(t, "Outbox.ReadPage", err, name)
 		if defects, err := l.store.Check(ctx, 10); err != nil || len(defects) != 1 || !strings.Contains(defects[0].Detail, name) {
-			t.Errorf("Check: %v, %v", defects, err)
+			t.Errorf("Check = %v, %v, want one defect that names the table partition", defects, err)
 		}
 		if start == 201 {
 			_, err := postgres.New(ctx, l.pool, postgres.Config{Logger: slog.New(slog.DiscardHandler)})
@@ -122,7 +122,7 @@ func TestMissingEventsFailStreamsOfManyPartitions(t *testing.T) {
 		l.wantStreamsFail(t, start, "is missing from the events table")
 		defects, err := l.store.Check(t.Context(), 10)
 		if err != nil || len(defects) < 2 || defects[0].Stream != l.long.String() {
-			t.Errorf("Check without partition %d: %v, %v", start, defects, err)
+			t.Errorf("Check without partition %d = %v, %v, want defects of both streams", start, defects, err)
 		}
 		mustExec(t, l.pool, fmt.Sprintf("INSERT INTO daybook.events_%d TABLE saved; DROP TABLE saved", start))
 	}
@@ -150,7 +150,7 @@ func TestDetachedOutboxPartitionIsNeitherSkippedNorCleaned(t *testing.T) {
 	_, err := l.store.Outbox().ReadPage(t.Context(), eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 100})
 	wantMissing(t, "Outbox.ReadPage", err, "outbox_101")
 	if _, err := l.pool.Exec(t.Context(), "UPDATE daybook.store SET outbox_cleaned = 200"); !pgsql.Is(err, "DB010") {
-		t.Errorf("cleaning past the partition: %v", err)
+		t.Errorf("cleaning past the partition: got %v, want SQLSTATE DB010", err)
 	}
 }
 

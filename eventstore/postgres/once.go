@@ -69,7 +69,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 		if lookupErr != nil || found {
 			return first, lookupErr
 		}
-		if !known { // A real conflict. A known key without an outcome has just expired, so try again.
+		if !known { // Retry only if the key was known and has expired since.
 			break
 		}
 	}

@@ -61,7 +61,7 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 type outboxRead struct {
 	query            eventstore.OutboxQuery
 	after, upTo, end int64
-	openFrom         int64 // every row that spans the position after begins here or later
+	openFrom         int64 // lower bound for the start of rows that extend past q.After
 	scanned          openBound
 	page             eventstore.OutboxPage
 	through, cleaned int64

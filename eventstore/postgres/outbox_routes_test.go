@@ -158,7 +158,7 @@ func TestBadRoutesAreRefused(t *testing.T) {
 		_, err := postgres.New(t.Context(), pool, postgres.Config{Routes: list})
 		var invalid *eventstore.InvalidError
 		if !errors.As(err, &invalid) || !strings.Contains(err.Error(), "Config.Routes") || invalid.Field != "Route.Topic" || invalid.Remedy == "" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want an InvalidError for Route.Topic", name, err)
 		}
 	}
 }

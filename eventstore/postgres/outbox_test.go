@@ -50,7 +50,7 @@ func checkPage(t testing.TB, q eventstore.OutboxQuery, page eventstore.OutboxPag
 			t.Errorf("after %s: message %d at %s comes after %s", q.After, i, m.Position, last)
 		}
 		if i > 0 && m.Position == last && m.Topic <= page.Messages[i-1].Topic {
-			t.Errorf("topic %q after %q at %s", m.Topic, page.Messages[i-1].Topic, m.Position)
+			t.Errorf("topic %q follows %q at position %s, want ascending topics", m.Topic, page.Messages[i-1].Topic, m.Position)
 		}
 		if i >= q.Limit && m.Position != last {
 			t.Errorf("got message number %d in a page limited to %d", i+1, q.Limit)

@@ -92,7 +92,7 @@ func TestPageBytes(t *testing.T) {
 			}
 		}
 		if _, err := read(position{}, eventstore.Filter{PageBytes: -1}); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%s, negative PageBytes: %v", name, err)
+			t.Errorf("%s, negative PageBytes: got %v, want ErrInvalid", name, err)
 		}
 	}
 }

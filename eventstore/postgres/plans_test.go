@@ -76,7 +76,7 @@ func TestNoStatementScansATable(t *testing.T) {
 	store, pool := freshStore(t, postgres.Config{})
 	statements := postgres.Statements("daybook")
 	if len(statements) < 20 {
-		t.Fatalf("only %d statements", len(statements))
+		t.Fatalf("got %d statements, want at least 20", len(statements))
 	}
 	for _, analyzed := range []bool{false, true} {
 		if analyzed {
@@ -189,7 +189,7 @@ func TestNoStatementSelectsAllColumns(t *testing.T) {
 	for name, sql := range postgres.Statements("daybook") {
 		outer, _, _ := strings.Cut(strings.TrimSpace(sql), "FROM")
 		if star.MatchString(outer) {
-			t.Errorf("%s: %s", name, fmt.Sprintf("%.80s", sql))
+			t.Errorf("%s selects all columns: %s", name, fmt.Sprintf("%.80s", sql))
 		}
 	}
 }

@@ -67,7 +67,7 @@ func TestAppendAdvancesALaggingSequence(t *testing.T) {
 				t.Fatalf("%s after %s: %v", name, rewind, err)
 			}
 			if got := dataOf(logEvents(t, store, end)); !slices.Equal(got, []string{name}) {
-				t.Fatalf("%s after %s: a reader at %s gets %q", name, rewind, end, got)
+				t.Fatalf("%s after %s: a reader at %s got %q, want the new event", name, rewind, end, got)
 			}
 			end = safeHead(t, store)
 		}
@@ -96,7 +96,7 @@ func TestCallersTransactionIsRefusedWhileTheSequenceLags(t *testing.T) {
 	t.Parallel()
 	store, pool := laggingStore(t)
 	if _, err := pool.Exec(t.Context(), insertMessageSQL, "t", "k", []byte("x")); err == nil || !strings.Contains(err.Error(), "position sequence") {
-		t.Errorf("insert into the outbox: %v", err)
+		t.Errorf("insert into the outbox: got %v, want an error about the position sequence", err)
 	}
 	_, err := store.WithTx(beginTx(t, pool)).Append(t.Context(), eventstore.To(newStream("s"), eventstore.NoStream, newEvent("x")))
 	if !errors.Is(err, postgres.ErrNoRange) {
@@ -109,7 +109,7 @@ func TestLaggingSequenceIsFoundWithoutAnAppend(t *testing.T) {
 	t.Parallel()
 	store, pool := laggingStore(t)
 	if defects, err := store.Check(t.Context(), 10); err != nil || len(defects) != 1 || !strings.Contains(defects[0].String(), "log_position") {
-		t.Errorf("Check: %v, %v", defects, err)
+		t.Errorf("Check = %v, %v, want one defect that names log_position", defects, err)
 	}
 	for name, look := range map[string]func(){
 		"New":    func() { openStore(t, pool, postgres.Config{}) },
@@ -182,6 +182,6 @@ func TestMissingSequenceGrantIsNamed(t *testing.T) {
 	}
 	mustExec(t, pool, grant)
 	if status, err := store.Status(ctx); err != nil || status.SafeHead.Ordinal() != 6 {
-		t.Errorf("after the grant: safe head %s, %v", status.SafeHead, err)
+		t.Errorf("after the grant: got safe head %s, %v, want 6", status.SafeHead, err)
 	}
 }

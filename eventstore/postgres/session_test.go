@@ -110,7 +110,7 @@ func TestAppendsRecoverFromReadOnlyConnections(t *testing.T) {
 		t.Errorf("read %d events on a read-only connection, want 1", got)
 	}
 	if h := store.Health(t.Context()); h.Ready || h.State != "read-only" {
-		t.Errorf("health on a read-only connection: %+v", h)
+		t.Errorf("read-only connection: got health %+v, want state \"read-only\"", h)
 	}
 	write := eventstore.To(newStream("s"), eventstore.NoStream, newEvent("2"))
 	_, err := store.Append(t.Context(), write)
@@ -120,7 +120,7 @@ func TestAppendsRecoverFromReadOnlyConnections(t *testing.T) {
 	alterDatabase(t, pool, "RESET default_transaction_read_only")
 	mustAppend(t, store, write)
 	if h := store.Health(t.Context()); !h.Ready {
-		t.Errorf("health after recovery: %+v", h)
+		t.Errorf("after recovery: got health %+v, want ready", h)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
 		const want = "read committed"
 		got, err := store.QueryEachWay(t.Context(), `SELECT current_setting('transaction_isolation')`)
 		if err != nil || got != [4]string{want, want, want, want} {
-			t.Errorf("%v: %q, %v", mode, got, err)
+			t.Errorf("%v: got %q, %v, want read committed each way", mode, got, err)
 		}
 		_, err = store.QueryEachWay(t.Context(), `SELECT missing`)
 		if held := store.Pool().Stat().AcquiredConns(); err == nil || held != 0 {

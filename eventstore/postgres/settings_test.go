@@ -37,10 +37,10 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 	latinClient := postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["client_encoding"] = "LATIN1" })
 	pool := postgrestest.Empty(t, latinClient)
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err == nil || !strings.Contains(err.Error(), "client_encoding is LATIN1") {
-		t.Errorf("Migrate: %v", err)
+		t.Errorf("Migrate: got %v, want an error that names client_encoding", err)
 	}
 	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); err == nil || !strings.Contains(err.Error(), "client_encoding is LATIN1") {
-		t.Errorf("New: %v", err)
+		t.Errorf("New: got %v, want an error that names client_encoding", err)
 	}
 	for _, encoding := range []string{"LATIN1", "SQL_ASCII"} {
 		admin := postgrestest.Empty(t)
@@ -53,7 +53,7 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := postgres.Migrate(t.Context(), other, postgres.MigrateConfig{}); err == nil || !strings.Contains(err.Error(), "UTF8") {
-			t.Errorf("%s: %v", encoding, err)
+			t.Errorf("%s: got %v, want an error that asks for UTF8", encoding, err)
 		}
 		other.Close()
 		mustExec(t, admin, "DROP DATABASE "+name+" WITH (FORCE)")
@@ -75,10 +75,10 @@ func TestAppendRejectsOutOfRangeClock(t *testing.T) {
 func TestNilPool(t *testing.T) {
 	t.Parallel()
 	if _, err := postgres.New(t.Context(), nil, postgres.Config{}); err == nil || !strings.Contains(err.Error(), "pool is nil") {
-		t.Errorf("New: %v", err)
+		t.Errorf("New: got %v, want a nil pool error", err)
 	}
 	if err := postgres.Migrate(t.Context(), nil, postgres.MigrateConfig{}); err == nil || !strings.Contains(err.Error(), "pool is nil") {
-		t.Errorf("Migrate: %v", err)
+		t.Errorf("Migrate: got %v, want a nil pool error", err)
 	}
 }
 

@@ -335,7 +335,7 @@ func (x *torture) verify(t *testing.T, truth []eventstore.RecordedEvent) {
 	t.Log(strings.Join(summary, ", "))
 	for _, name := range tortureActions {
 		if x.counter(name) == 0 {
-			t.Errorf("never happened: %s", name)
+			t.Errorf("action %s never happened", name)
 		}
 	}
 }
