@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// AddHealth adds the saga's parts to h.
+// AddHealth adds the health of the saga's consumers, timers and poller to h. running is true while [Saga.Run] runs.
 func (sg *Saga) AddHealth(ctx context.Context, h *eventstore.Health, running bool) {
 	sg.addEvents(h)
 	addConsumer(h, fmt.Sprintf("saga %s replies", sg.name), sg.Replies.Status())
@@ -24,7 +24,7 @@ func (sg *Saga) AddHealth(ctx context.Context, h *eventstore.Health, running boo
 		part, late := sg.timers.Health(ctx), ""
 		part.Component = fmt.Sprintf("saga %s timers", sg.name)
 		if running && overdue != nil {
-			late = "timers are overdue since " + overdue.UTC().Format(time.RFC3339) + ": nobody fires them, or too few processes do"
+			late = "timers have been overdue since " + overdue.UTC().Format(time.RFC3339) + ": too few processes run this saga, or none does"
 		}
 		sg.addTimers(h, part, late)
 	}
@@ -49,20 +49,21 @@ func (sg *Saga) addEvents(h *eventstore.Health) {
 	addConsumer(h, component, s)
 }
 
-// addTimers reports timers that the gate holds back. These are claimed repeatedly, so late does not cover them.
+// addTimers adds the health of the timers. late describes overdue timers that no process has claimed. It does not cover
+// the timers that the gate holds back, because those are claimed repeatedly, so addTimers reports them separately.
 func (sg *Saga) addTimers(h *eventstore.Health, part eventstore.Health, late string) {
 	since, cause := sg.waitsSince()
-	if !part.Ready { // then they wait for something else first
+	if !part.Ready { // the runner's own problem takes precedence
 		since = time.Time{}
 	}
-	waits := "timers that are due since " + since.UTC().Format(time.RFC3339) + " wait: " + cause
+	waits := "timers have been due since " + since.UTC().Format(time.RFC3339) + " and must wait: " + cause
 	switch {
 	case since.IsZero() && late == "":
 	case since.IsZero():
 		part.Ready, part.State, part.Reason = false, "overdue", late
 	case time.Since(since) > overdueAfter:
 		part.Ready, part.State, part.Reason, part.Since = false, "overdue", joinReasons(waits, part.Reason), since
-	case late != "": // others
+	case late != "": // other timers are overdue
 		part.Ready, part.State, part.Reason = false, "overdue", joinReasons(late, waits)
 	default:
 		part.Reason = joinReasons(part.Reason, waits)
@@ -82,7 +83,7 @@ func joinReasons(texts ...string) string {
 	return strings.Join(slices.DeleteFunc(texts, func(s string) bool { return s == "" }), "; ")
 }
 
-// addPart adds a part. The first that is not ready sets the overall state.
+// addPart adds a component's health to h. The first component that is not ready sets the overall state.
 func addPart(h *eventstore.Health, part eventstore.Health) {
 	h.Parts = append(h.Parts, part)
 	switch {
@@ -115,7 +116,8 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 	return h, p.status.OverdueSince
 }
 
-// Pending names work that is due now, if any. Events come first, because processing them can create the other kinds.
+// Pending describes work that is due now, or returns "". It checks events and replies first, because processing them can
+// create the other kinds of work.
 func (sg *Saga) Pending(ctx context.Context, db *pgxpool.Pool) (string, error) {
 	if b, err := sg.readBacklog(ctx, db, nil); err != nil || !b.known || b.unprocessed {
 		return "unprocessed events or replies", err

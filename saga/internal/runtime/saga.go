@@ -1,4 +1,8 @@
-// Package runtime feeds events, replies, timers and operator actions to the machines of a saga, and commits their effects.
+// Package runtime feeds events, replies, timers and operator actions to the state machines of a saga, and commits their
+// effects.
+//
+// Each transaction locks its instances, lets them react in memory, and then writes state, history, commands and timers
+// together. An input that an instance cannot process yet is buffered, and a poller delivers it later, in order.
 package runtime
 
 import (
@@ -30,7 +34,7 @@ type Config struct {
 	StrictFields    bool
 }
 
-// Sender is saga.Sender.
+// Sender has the methods of saga.Sender, which this package cannot import.
 type Sender interface {
 	flow.Preparer
 	Schema() string
@@ -38,30 +42,30 @@ type Sender interface {
 	Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error)
 }
 
-// CrashPoint names a place for fault injection. The type is internal, so only package sagatest can implement prober.
+// CrashPoint names a point at which a fault can be injected. The type is internal, so only package sagatest can implement prober.
 type CrashPoint string
 
-// prober is a Sender that is told each crash point.
+// prober is implemented by a Sender that wants to be called at each crash point.
 type prober interface{ Reach(CrashPoint) }
 
 // Saga runs all versions of one saga, or one reactor.
 type Saga struct {
 	Store           store.Store
-	Events, Replies *consumer.Worker // the caller runs these beside [Saga.Run]
+	Events, Replies *consumer.Worker // the caller runs these concurrently with [Saga.Run]
 
 	name     string
 	versions []flow.Parts
 	machines map[int]flow.Machine // by version
 	newest   flow.Machine         // starts new instances
-	reactor  flow.Reactor         // instead of machines
-	types    []string             // read by any of them
+	reactor  flow.Reactor         // set instead of machines for a reactor
+	types    []string             // the event types that any version reads
 
 	cfg    Config
 	sender Sender
 	log    *slog.Logger
 	policy retry.Policy
 
-	pool          atomic.Pointer[service.Pool] // of the latest Run
+	pool          atomic.Pointer[service.Pool] // set by the latest call of Run
 	timers        *timers.Runner               // nil for a reactor
 	poller        *poller
 	gate          timerGate
@@ -116,7 +120,7 @@ func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 	defer tasks.Wait()
 	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}
 	tasks.Go(func() { cleanup.Run(ctx) })
-	if sg.reactor != nil { // it has no instances
+	if sg.reactor != nil { // a reactor has no instances or timers
 		return nil
 	}
 	tasks.Go(func() { sg.poller.run(ctx) })
@@ -134,7 +138,7 @@ func (sg *Saga) clean(ctx context.Context) error {
 		b := sg.begin()
 		sg.Store.Clean(b, sg.reactor != nil, sg.cfg.KeepEnded, cleanLimit, &removed, &early)
 		b.Queue("commit")
-		// Sent on the pool itself, a batch that begins a transaction would keep its connection.
+		// Acquire the connection explicitly: the pool's SendBatch would not release it after a batch that begins a transaction.
 		err := sg.pool.Load().Background.AcquireFunc(ctx, func(c *pgxpool.Conn) error { return c.SendBatch(ctx, b).Close() })
 		if err != nil {
 			return err
@@ -144,7 +148,7 @@ func (sg *Saga) clean(ctx context.Context) error {
 	return nil
 }
 
-// Wake polls and looks for due timers at once. It does not block.
+// Wake makes the saga poll and look for due timers at once. It does not block.
 func (sg *Saga) Wake() {
 	if sg.reactor == nil {
 		sg.poller.wakeUp()
@@ -171,7 +175,7 @@ const (
 	Acted
 	Refused
 	Cleaned
-	counters
+	counters // the number of counters
 )
 
 // Total returns a counter's value in this process.

@@ -21,19 +21,21 @@ import (
 )
 
 const (
-	// gateTimeout is how long blocked timers occupy a worker before they are released.
+	// gateTimeout is how long waiting timers occupy a worker before they are released.
 	gateTimeout = 500 * time.Millisecond
-	// GateTimeoutWaiting replaces gateTimeout once timers are known to wait, because releasing and claiming costs writes.
+	// GateTimeoutWaiting replaces gateTimeout once timers are known to be waiting, because releasing and claiming them
+	// again costs writes.
 	GateTimeoutWaiting = 2 * time.Second
 	// GateMinBackoff and gateMaxBackoff limit the pause between checks.
 	GateMinBackoff, gateMaxBackoff = 20 * time.Millisecond, 100 * time.Millisecond
-	// gateCacheTime is how long a check admits further timers.
+	// gateCacheTime is how long the result of a check is reused for further timers.
 	gateCacheTime = time.Second
 	// A check reads at most gatePages pages. A consumer that lags further blocks all timers.
 	gatePages, gatePageSize = 20, 100
-	// markFor is how long an unused mark stays valid.
-	markFor = time.Minute
-	// markSpan limits the positions drawn since a mark to half of the range that writing_since can compare.
+	// markLifetime is how long an unused mark stays valid.
+	markLifetime = time.Minute
+	// markSpan is the most positions that may be drawn after a valid mark. It is half of the range within which the SQL
+	// function writing_since can compare positions.
 	markSpan = 1 << 23
 )
 
@@ -41,38 +43,39 @@ const (
 type timerGate struct {
 	sources [2]consumer.Source // of events and of replies
 
-	mu     sync.Mutex
-	before time.Time // everything recorded before is processed
-	looked time.Time // local time of that check
-	mark   *logMark  // of a check that found open appends
-	waits  timerWait
+	mu              sync.Mutex
+	processedBefore time.Time // all events and replies recorded before this time are processed
+	checkedAt       time.Time // the local time of the check that set processedBefore
+	mark            *logMark  // left by the last check, if it found open appends
+	waits           timerWait
 }
 
-// timerWait describes the timers that the gate holds back. All times but first are local.
+// timerWait describes the timers that the gate holds back. All times except firstDue are by the local clock.
 type timerWait struct {
-	since     time.Time // when the earliest became eligible; zero: none waits
-	first     time.Time // its due time
+	since     time.Time // when the earliest timer became eligible to fire; zero if none is waiting
+	firstDue  time.Time // the due time of the earliest timer
 	cause     string
-	firstSeen time.Time // when the earliest was last seen waiting
-	anySeen   time.Time
+	firstSeen time.Time // when the earliest timer was last seen waiting
+	anySeen   time.Time // when any timer was last seen waiting
 }
 
-// over reports whether no timer was seen waiting recently, for example because it was cancelled.
-func (w timerWait) over(now time.Time, silence time.Duration) bool {
-	return w.since.IsZero() || now.Sub(w.anySeen) > silence
+// over reports whether no timer has been seen waiting for the duration expiry, for example because it was cancelled.
+func (w timerWait) over(now time.Time, expiry time.Duration) bool {
+	return w.since.IsZero() || now.Sub(w.anySeen) > expiry
 }
 
-// logMark is a moment of the log.
+// logMark pairs a time with the log position of that time. Once all appends that were open at the mark have ended, every
+// event recorded before it is visible.
 type logMark struct {
 	at    time.Time
 	drawn int64     // the last position that was drawn at that time
 	used  time.Time // local time of the last check that used it
 }
 
-// expired reports whether m is too old to tell earlier appends from later ones.
+// expired reports whether m is too old to distinguish earlier appends from later ones.
 func (m *logMark) expired(now logMark) bool {
 	drawn := now.drawn - m.drawn
-	return drawn < 0 || drawn > markSpan || now.used.Sub(m.used) > markFor
+	return drawn < 0 || drawn > markSpan || now.used.Sub(m.used) > markLifetime
 }
 
 // awaitReady splits timers, sorted by due time, into those that may fire and the rest. It returns when some are ready, or
@@ -101,31 +104,34 @@ func (sg *Saga) awaitReady(ctx context.Context, db *pgxpool.Pool, due []timers.T
 
 // reportWait records that n of the timers may fire, and logs when waiting begins or ends.
 func (sg *Saga) reportWait(due []timers.Timer, n int, cause error) {
-	why := "the saga has not taken all events and replies that were recorded before: see its other parts, here or where it is at work"
+	why := "the saga has not processed all earlier events and replies: check the health of its consumers in the process that runs them"
 	if cause != nil {
 		why = cause.Error()
 	}
 	switch begins, ends := sg.gate.note(due, n, why, time.Now(), sg.waitExpiry()); {
 	case ends:
-		sg.log.Info("timers fire again")
+		sg.log.Info("due timers are firing again")
 	case begins && cause != nil:
-		sg.log.Warn("timers that are due wait: it cannot be found out whether everything before them is taken", "error", cause.Error())
+		sg.log.Warn("due timers are waiting: cannot determine whether all earlier events and replies are processed", "error", cause.Error())
 	case begins:
-		sg.log.Warn("timers that are due wait until the saga has taken the events and replies that were recorded before")
+		sg.log.Warn("due timers are waiting until the saga has processed all earlier events and replies")
 	}
 }
 
-// waitExpiry is well above the time after which a released timer is checked again.
+// waitExpiry returns how long a wait lasts after a timer was last seen waiting. It is well above the time after which a
+// released timer is checked again.
 func (sg *Saga) waitExpiry() time.Duration { return 2 * (GateTimeoutWaiting + sg.cfg.Poll) }
 
-func (s *timerGate) note(due []timers.Timer, n int, why string, now time.Time, silence time.Duration) (begins, ends bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := &s.waits
-	over := w.over(now, silence)
+// note updates the wait after a check that admitted the first n of the due timers. It reports whether the wait has just
+// begun or ended.
+func (g *timerGate) note(due []timers.Timer, n int, why string, now time.Time, expiry time.Duration) (begins, ends bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	w := &g.waits
+	over := w.over(now, expiry)
 	if n > 0 {
-		// One that is tried again may fire before those that wait.
-		if !w.since.IsZero() && !due[n-1].Due.Before(w.first) {
+		// A retried timer may be due before the waiting ones. Its firing does not end their wait.
+		if !w.since.IsZero() && !due[n-1].Due.Before(w.firstDue) {
 			*w = timerWait{}
 			return false, true
 		}
@@ -136,11 +142,11 @@ func (s *timerGate) note(due []timers.Timer, n int, why string, now time.Time, s
 	if first.Attempts == 0 && first.Due.Before(eligible) { // an expired lease moves Visible, but the wait began earlier
 		eligible = first.Due
 	}
-	since := now.Add(-max(first.ClaimedAt.Sub(eligible), 0)) // that the clocks differ does not matter
+	since := now.Add(-max(first.ClaimedAt.Sub(eligible), 0)) // uses only a difference of database times, so clock skew is harmless
 	switch {
-	case over, first.Due.Before(w.first), now.Sub(w.firstSeen) > silence:
-		w.since, w.first, w.firstSeen = since, first.Due, now
-	case first.Due.Equal(w.first):
+	case over, first.Due.Before(w.firstDue), now.Sub(w.firstSeen) > expiry:
+		w.since, w.firstDue, w.firstSeen = since, first.Due, now
+	case first.Due.Equal(w.firstDue):
 		w.firstSeen = now
 		if since.Before(w.since) {
 			w.since = since
@@ -150,72 +156,73 @@ func (s *timerGate) note(due []timers.Timer, n int, why string, now time.Time, s
 	return over, false
 }
 
-// waitsSince returns since when and why timers wait. The time is zero if none does.
+// waitsSince returns the start and the cause of the current wait. The time is zero if no timer is waiting.
 func (sg *Saga) waitsSince() (time.Time, string) {
-	s := &sg.gate
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.waits.over(time.Now(), sg.waitExpiry()) {
+	g := &sg.gate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.waits.over(time.Now(), sg.waitExpiry()) {
 		return time.Time{}, ""
 	}
-	return s.waits.since, s.waits.cause
+	return g.waits.since, g.waits.cause
 }
 
 // countReady returns how many of the timers may fire.
 func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) (int, error) {
-	s := &sg.gate
-	s.mu.Lock()
-	before, fresh, earlier := s.before, time.Since(s.looked) < gateCacheTime, s.mark
-	s.mu.Unlock()
+	g := &sg.gate
+	g.mu.Lock()
+	before, fresh, earlier := g.processedBefore, time.Since(g.checkedAt) < gateCacheTime, g.mark
+	g.mu.Unlock()
 	if fresh && due[len(due)-1].Due.Before(before) {
 		return len(due), nil
 	}
-	looked := time.Now()
-	o, err := sg.readBacklog(ctx, db, earlier)
+	checkedAt := time.Now()
+	b, err := sg.readBacklog(ctx, db, earlier)
 	if err != nil {
 		return 0, err
 	}
-	s.mu.Lock()
-	s.mark = o.next
-	if o.known {
-		s.before, s.looked = o.before, looked
+	g.mu.Lock()
+	g.mark = b.next
+	if b.known {
+		g.processedBefore, g.checkedAt = b.processedBefore, checkedAt
 	}
-	s.mu.Unlock()
+	g.mu.Unlock()
 	switch {
-	case !o.known:
+	case !b.known:
 		return 0, errOpenAppend
-	case sg.cfg.Clock != nil && o.unprocessed: // due times are by another clock than those of events
+	case sg.cfg.Clock != nil && b.unprocessed: // due times from a custom clock cannot be compared with the times of events
 		return 0, nil
 	case sg.cfg.Clock != nil:
 		return len(due), nil
 	}
 	for n, timer := range due {
-		if !timer.Due.Before(o.before) {
+		if !timer.Due.Before(b.processedBefore) {
 			return n, nil
 		}
 	}
 	return len(due), nil
 }
 
-var errOpenAppend = errors.New("a transaction that has appended has not ended: `daybook status` says whose it is")
+var errOpenAppend = errors.New("a transaction that appended events has not ended: `daybook status` names it")
 
-// backlog is the result of a check.
+// backlog is the result of one check for unprocessed events and replies.
 type backlog struct {
-	known       bool      // no open append hides events
-	before      time.Time // everything recorded before is processed
-	unprocessed bool
-	next        *logMark // for the next check
+	known           bool      // no open append hides events
+	processedBefore time.Time // all events and replies recorded before this time are processed
+	unprocessed     bool
+	next            *logMark // the mark for the next check
 }
 
-// readBacklog looks for unprocessed events and replies. The result is unknown until the appends of a mark have ended.
-func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logMark) (o backlog, err error) {
+// readBacklog looks for unprocessed events and replies. While appends are open, the result is unknown until those that
+// were open at an earlier mark have ended.
+func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logMark) (b backlog, err error) {
 	var drawn *int64
 	if earlier != nil {
 		drawn = &earlier.drawn
 	}
 	log, err := sg.Store.ReadLog(ctx, db, drawn)
 	if err != nil {
-		return o, err
+		return b, err
 	}
 	now := logMark{log.At, log.Drawn, time.Now()}
 	if earlier != nil && earlier.expired(now) {
@@ -223,49 +230,49 @@ func (sg *Saga) readBacklog(ctx context.Context, db *pgxpool.Pool, earlier *logM
 	}
 	switch {
 	case !log.Writing:
-		o.known, o.before = true, now.at
+		b.known, b.processedBefore = true, now.at
 	case earlier == nil:
-		o.next = &now
+		b.next = &now
 	case log.StillWriting:
-		o.next = &logMark{earlier.at, earlier.drawn, now.used}
+		b.next = &logMark{earlier.at, earlier.drawn, now.used}
 	default:
-		o.known, o.before, o.next = true, earlier.at, &now
+		b.known, b.processedBefore, b.next = true, earlier.at, &now
 	}
 	// The stored types include those of versions that this process lacks.
 	filters := []eventstore.Filter{{Types: distinct(append(log.Types, sg.types...))}, {}}
 	for n, ref := range []registry.Ref{sg.Store.Events(), sg.Store.Replies()} {
-		if !o.known {
+		if !b.known {
 			break
 		}
-		applied, err := registry.Progress(ctx, db, ref)
-		if err != nil || len(applied) == 0 {
-			return o, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
+		checkpoints, err := registry.Progress(ctx, db, ref)
+		if err != nil || len(checkpoints) == 0 {
+			return b, fmt.Errorf("saga: read the checkpoint of %s: %w", ref.Name, cmp.Or(err, errors.New("it is not registered: call saga.Install or App.Migrate")))
 		}
-		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], applied)
+		at, err := firstUnprocessed(ctx, sg.gate.sources[n], filters[n], checkpoints)
 		if lease.EndsTerm(err) {
-			// The outbox is cleaned beyond the checkpoint, which may have moved since it was read, or is yet to be set to
-			// the head. Only the consumer's owner can tell that from a loss, and then it stops.
+			// The outbox was cleaned beyond the checkpoint. That is harmless if the checkpoint has moved since it was read,
+			// or has yet to be set to the head. Only the consumer's owner can detect a real loss, and then it stops.
 			if c, lookupErr := registry.Lookup(ctx, db, ref); !c.Stopped {
 				at, err = &time.Time{}, lookupErr
 			}
 		}
 		if err != nil {
-			return o, fmt.Errorf("saga: read the backlog of %s: %w", ref.Name, err)
+			return b, fmt.Errorf("saga: read the backlog of %s: %w", ref.Name, err)
 		}
 		if at != nil {
-			o.unprocessed = true
-			if at.Before(o.before) {
-				o.before = *at
+			b.unprocessed = true
+			if at.Before(b.processedBefore) {
+				b.processedBefore = *at
 			}
 		}
 	}
-	return o, nil
+	return b, nil
 }
 
-// firstUnprocessed returns when the first event beyond the partitions' checkpoints was recorded: nil if there is none, and
-// the zero time if the consumer lags too far to tell.
-func firstUnprocessed(ctx context.Context, source consumer.Source, filter eventstore.Filter, applied []int64) (*time.Time, error) {
-	after := eventstore.PositionAt(slices.Min(applied))
+// firstUnprocessed returns the time at which the first event beyond the partitions' checkpoints was recorded. It returns
+// nil if there is none, and the zero time if the consumer lags too far to find it.
+func firstUnprocessed(ctx context.Context, source consumer.Source, filter eventstore.Filter, checkpoints []int64) (*time.Time, error) {
+	after := eventstore.PositionAt(slices.Min(checkpoints))
 	filter.PageBytes = pagesize.Bytes
 	for range gatePages {
 		page, err := source.ReadPage(ctx, after, filter, gatePageSize)
@@ -275,7 +282,7 @@ func firstUnprocessed(ctx context.Context, source consumer.Source, filter events
 		var first *time.Time
 		for n := range page.Events {
 			e := &page.Events[n]
-			done := e.Partition < len(applied) && e.Position.Ordinal() <= applied[e.Partition]
+			done := e.Partition < len(checkpoints) && e.Position.Ordinal() <= checkpoints[e.Partition]
 			if !done && (first == nil || e.RecordedAt.Before(*first)) {
 				first = &e.RecordedAt
 			}

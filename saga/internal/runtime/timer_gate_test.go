@@ -93,11 +93,11 @@ func TestOldMarkDoesNotDelayTimers(t *testing.T) {
 	at := time.Now()
 	m := logMark{drawn: 1 << 40, used: at}
 	for now, old := range map[logMark]bool{
-		{drawn: 1 << 40, used: at.Add(time.Second)}: false,
-		{drawn: 1<<40 + markSpan, used: at}:         false,
-		{drawn: 1<<40 + markSpan + 1, used: at}:     true,
-		{drawn: 1<<40 - 1, used: at}:                true, // a mark from another database
-		{drawn: 1 << 40, used: at.Add(markFor + 1)}: true,
+		{drawn: 1 << 40, used: at.Add(time.Second)}:      false,
+		{drawn: 1<<40 + markSpan, used: at}:              false,
+		{drawn: 1<<40 + markSpan + 1, used: at}:          true,
+		{drawn: 1<<40 - 1, used: at}:                     true, // a mark from another database
+		{drawn: 1 << 40, used: at.Add(markLifetime + 1)}: true,
 	} {
 		if m.expired(now) != old {
 			t.Errorf("after %v and %d positions: want expired = %t", now.used.Sub(at), now.drawn-m.drawn, old)
