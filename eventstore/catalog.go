@@ -10,19 +10,20 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// Catalog knows a set of event types: it turns events into what is stored and back. A package of domain code has one,
-// in a package variable; programs that read several join them with [Join].
+// Catalog maps Go event types to their stored names, and encodes and decodes their values. Declare one catalog per
+// domain package, in a package variable. Use [Join] to read the events of several packages.
 //
 // A Catalog is immutable and safe for concurrent use.
 type Catalog struct {
 	index
 	stored map[string]*registration // every readable name: current, former, split and retired
-	byName map[string]*registration // current types
+	byName map[string]*registration // current types only
 	byType map[reflect.Type]*registration
 
-	replaces map[string]string // upcast.ReplacesHeader by current name
+	replaces map[string]string // the value of upcast.ReplacesHeader, by current name
 }
 
+// index lets Catalog embed an upcast.Index without exporting the field.
 type index = upcast.Index
 
 func emptyCatalog() *Catalog {
@@ -32,78 +33,83 @@ func emptyCatalog() *Catalog {
 	}
 }
 
-// NewCatalog makes a catalog of types.
+// NewCatalog returns a catalog of the given event types.
 //
-// It panics if a type cannot be stored without loss (see [Msgpack] for the rules), if a name is taken or malformed, if
-// a Go type has two names, if the steps of a type do not lead to its Go type, or if there are no types. The text lists
-// every fault with its field and remedy. Since catalogs are package variables, a mistake stops every program and test
-// before main.
+// It panics if
+//   - no types are given;
+//   - a type cannot be stored without loss (see [Msgpack] for the rules);
+//   - a name is malformed or used twice, or a Go type has two names;
+//   - the upcasters of a type do not end in its Go type.
+//
+// The panic lists every problem with its field and remedy. Catalogs are usually package variables, so a mistake stops a
+// program or test at startup.
 func NewCatalog(types ...AnyEventType) *Catalog {
-	made := emptyCatalog()
-	var faults []error
+	catalog := emptyCatalog()
+	var errs []error
 	for i, t := range types {
 		if t == nil {
-			faults = append(faults, fmt.Errorf("argument %d is nil: pass the result of TypeOf", i+1))
+			errs = append(errs, fmt.Errorf("argument %d is nil: pass the result of TypeOf", i+1))
 			continue
 		}
 		r := t.register()
-		if err := errors.Join(r.compile(), made.add(r)); err != nil {
-			faults = append(faults, err)
+		if err := errors.Join(r.compile(), catalog.add(r)); err != nil {
+			errs = append(errs, err)
 		}
 	}
-	if len(faults) == 0 {
-		faults = made.linkParts()
+	if len(errs) == 0 {
+		errs = catalog.linkParts()
 	}
-	made.mustBeWhole("NewCatalog", faults, "pass at least one TypeOf")
-	made.replaces = upcast.Of(made).Replaces()
-	return made
+	catalog.mustBeValid("NewCatalog", errs, "pass at least one TypeOf")
+	catalog.replaces = upcast.Of(catalog).Replaces()
+	return catalog
 }
 
-// Join makes a catalog of everything in catalogs. One type may be in several of them. It panics if two of them give
-// one name to different Go types, different names to one Go type, or different codecs or upcasters to one type.
+// Join returns a catalog of all the types in catalogs. The same type may appear in several of them. Join panics if the
+// catalogs disagree about a type's name, Go type, codec or upcasters.
 func Join(catalogs ...*Catalog) *Catalog {
 	joined := emptyCatalog()
-	var faults []error
+	var errs []error
 	for i, c := range catalogs {
 		if c == nil {
-			faults = append(faults, fmt.Errorf("argument %d is nil: pass the result of NewCatalog", i+1))
+			errs = append(errs, fmt.Errorf("argument %d is nil: pass the result of NewCatalog", i+1))
 			continue
 		}
 		for _, r := range c.registrations() {
-			if same, ok := joined.stored[r.Name]; ok && same.Name == r.Name && same.goType == r.goType && contentType(same.codec) == contentType(r.codec) {
-				if !same.SameHistory(&r.Type) {
-					faults = append(faults, fmt.Errorf("event type %q has different upcasters, former names or parts in two catalogs: declare it once, in a variable that both use", r.Name))
+			if existing, ok := joined.stored[r.Name]; ok && existing.Name == r.Name && existing.goType == r.goType && contentType(existing.codec) == contentType(r.codec) {
+				if !existing.SameHistory(&r.Type) {
+					errs = append(errs, fmt.Errorf("event type %q has different upcasters, former names or parts in two catalogs: declare it once, in a variable that both use", r.Name))
 				}
 				continue
 			}
 			if err := joined.add(r); err != nil {
-				faults = append(faults, err)
+				errs = append(errs, err)
 			}
 		}
 	}
-	joined.mustBeWhole("Join", faults, "pass at least one catalog")
+	joined.mustBeValid("Join", errs, "pass at least one catalog")
 	joined.replaces = upcast.Of(joined).Replaces()
 	return joined
 }
 
-func (c *Catalog) mustBeWhole(operation string, faults []error, remedy string) {
-	if len(faults) == 0 && len(c.stored) == 0 {
-		faults = append(faults, fmt.Errorf("there are no event types: %s", remedy))
+// mustBeValid panics if there are errors or the catalog is empty.
+func (c *Catalog) mustBeValid(operation string, errs []error, remedy string) {
+	if len(errs) == 0 && len(c.stored) == 0 {
+		errs = append(errs, fmt.Errorf("there are no event types: %s", remedy))
 	}
-	if len(faults) > 0 {
-		panic(fmt.Sprintf("eventstore: %s: %v", operation, errors.Join(faults...)))
+	if len(errs) > 0 {
+		panic(fmt.Sprintf("eventstore: %s: %v", operation, errors.Join(errs...)))
 	}
 }
 
 func (c *Catalog) add(r *registration) error {
 	for _, name := range r.storedNames() {
 		if other, ok := c.stored[name]; ok {
-			return nameTaken(name, other, r)
+			return duplicateNameError(name, other, r)
 		}
 	}
 	if r.goType != nil && r.parts == nil {
 		if other, ok := c.byType[r.goType]; ok {
-			return fmt.Errorf("%s has two names, %q and %q: keep the one that is stored already, or declare it with RenamedFrom", r.goType, other.Name, r.Name)
+			return fmt.Errorf("%s has two names, %q and %q: keep the name that is already stored, or declare it with RenamedFrom", r.goType, other.Name, r.Name)
 		}
 		c.byName[r.Name], c.byType[r.goType] = r, r
 	}
@@ -113,9 +119,9 @@ func (c *Catalog) add(r *registration) error {
 	return nil
 }
 
-func nameTaken(name string, a, b *registration) error {
-	remedy := "give each event a name and codec of its own"
-	use := func(r *registration) (text string) {
+func duplicateNameError(name string, a, b *registration) error {
+	remedy := "give each event type its own name and a single codec"
+	describe := func(r *registration) (text string) {
 		switch {
 		case r.goType == nil:
 			text = "Retired"
@@ -126,14 +132,14 @@ func nameTaken(name string, a, b *registration) error {
 		default:
 			return fmt.Sprintf("%s (%s)", r.goType, contentType(r.codec))
 		}
-		remedy = "a stored name has one meaning, so remove one declaration or choose a new name"
+		remedy = "remove one of the declarations, or choose a new name"
 		return text
 	}
-	first, second := use(a), use(b)
+	first, second := describe(a), describe(b)
 	return fmt.Errorf("event type %q is registered twice, for %s and %s: %s", name, first, second, remedy)
 }
 
-// registrations returns the current, split and retired types by name.
+// registrations returns the current, split and retired types, sorted by name.
 func (c *Catalog) registrations() (all []*registration) {
 	for _, name := range slices.Sorted(maps.Keys(c.stored)) {
 		if r := c.stored[name]; r.Name == name {
@@ -144,18 +150,18 @@ func (c *Catalog) registrations() (all []*registration) {
 }
 
 // linkParts connects each split type to the catalog's declarations of its parts.
-func (c *Catalog) linkParts() (faults []error) {
+func (c *Catalog) linkParts() (errs []error) {
 	for _, r := range c.registrations() {
 		for _, t := range r.parts {
 			declared := t.register()
 			if part, ok := c.stored[declared.Name]; !ok {
-				faults = append(faults, fmt.Errorf("split of %q: part %q is not in the catalog: pass it to NewCatalog too", r.Name, declared.Name))
+				errs = append(errs, fmt.Errorf("split of %q: part %q is not in the catalog: pass it to NewCatalog too", r.Name, declared.Name))
 			} else if err := r.AddPart(&part.Type, declared.goType, declared.steps); err != nil {
-				faults = append(faults, fmt.Errorf("split of %q: %w", r.Name, err))
+				errs = append(errs, fmt.Errorf("split of %q: %w", r.Name, err))
 			}
 		}
 	}
-	return faults
+	return errs
 }
 
 func contentType(codec Codec) string {
@@ -165,25 +171,26 @@ func contentType(codec Codec) string {
 	return codec.ContentType()
 }
 
-// Types returns the wire names of the current types, sorted. The slice belongs to the caller. A [Filter] needs
-// [Catalog.StoredTypes], which adds the names of older events.
+// Types returns the sorted names of the current event types. The caller may modify the slice. To build a [Filter], use
+// [Catalog.StoredTypes], which includes former names.
 func (c *Catalog) Types() []string { return slices.Sorted(maps.Keys(c.byName)) }
 
-// StoredTypes returns names and every other wire name whose events can be read as one of them, because of [RenamedFrom]
-// or [Split]. Without names it returns all that the catalog reads, including retired ones. The result is sorted.
+// StoredTypes returns the given names plus every stored name whose events are read as one of them through [RenamedFrom]
+// or [Split]. Without arguments it returns every name that the catalog can read, including retired ones. The result is
+// sorted.
 func (c *Catalog) StoredTypes(names ...string) []string {
 	stored := append(upcast.Of(c).Stored(names...), names...)
 	slices.Sort(stored)
 	return slices.Compact(stored)
 }
 
-// Contains reports whether name is the wire name of a current type.
+// Contains reports whether name is the stored name of a current event type.
 func (c *Catalog) Contains(name string) bool {
 	_, ok := c.byName[name]
 	return ok
 }
 
-// TypeName returns the wire name of the Go type t.
+// TypeName returns the stored name of the Go type t, and whether t is a current event type.
 func (c *Catalog) TypeName(t reflect.Type) (string, bool) {
 	r, ok := c.byType[t]
 	if !ok {
@@ -192,7 +199,7 @@ func (c *Catalog) TypeName(t reflect.Type) (string, bool) {
 	return r.Name, true
 }
 
-// GoType returns the Go type of a wire name.
+// GoType returns the Go type registered under name, and whether name is a current event type.
 func (c *Catalog) GoType(name string) (reflect.Type, bool) {
 	r, ok := c.byName[name]
 	if !ok {
@@ -201,22 +208,22 @@ func (c *Catalog) GoType(name string) (reflect.Type, bool) {
 	return r.goType, true
 }
 
-// CheckImplements returns nil if every Go type of the catalog implements iface, else an error that names each type
-// that does not, with the remedy. Values implement it, not pointers: events are values.
+// CheckImplements returns an error that names every current event type that does not implement the interface iface.
+// Methods with a pointer receiver do not count, because events are passed by value.
 func (c *Catalog) CheckImplements(iface reflect.Type) error {
 	if iface == nil || iface.Kind() != reflect.Interface {
 		return &InvalidError{Field: "event interface", Value: fmt.Sprint(iface), Reason: "is not an interface type", Remedy: "pass reflect.TypeFor of the interface"}
 	}
-	var faults []error
+	var errs []error
 	for _, name := range c.Types() {
 		t := c.byName[name].goType
 		switch {
 		case t.Implements(iface):
 		case reflect.PointerTo(t).Implements(iface):
-			faults = append(faults, fmt.Errorf("event type %q (%s) implements %s with a pointer receiver: declare the method on the value, func (%s)", name, t, iface, t.Name()))
+			errs = append(errs, fmt.Errorf("event type %q (%s) implements %s with a pointer receiver: declare the method on the value, func (%s)", name, t, iface, t.Name()))
 		default:
-			faults = append(faults, fmt.Errorf("event type %q (%s) does not implement %s: add its methods, or leave the type out of this catalog", name, t, iface))
+			errs = append(errs, fmt.Errorf("event type %q (%s) does not implement %s: add its methods, or leave the type out of this catalog", name, t, iface))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

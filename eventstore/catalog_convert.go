@@ -12,18 +12,20 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Encode returns event, a value of a registered Go type, as what a store appends. ID, metadata and flags are left
-// zero, and the schema version is the current one. The event is not changed and not kept.
+// Encode converts event, a value of a registered Go type, to the form that a store appends. The result has the type's
+// current schema version. Its ID, metadata and flags are zero. Encode neither modifies nor retains event.
 //
-// A type with [RenamedFrom] and a part of a [Split] get the metadata header "daybook-replaces". It makes older
-// code wait at the event instead of skipping it.
-// Personal fields (see package privacy) are only marked in the result; the store encrypts them.
+// A type declared with [RenamedFrom], or as a part of a [Split], also gets the metadata header "daybook-replaces". The
+// header makes older code wait at the event instead of skipping it.
 //
-// An unknown Go type and a value that cannot be stored without loss give an [*InvalidError].
+// Personal fields (see package privacy) are only marked in the result. The store encrypts them when it appends the
+// event.
+//
+// Encode returns an [*InvalidError] if the Go type is not registered or the value cannot be stored without loss.
 func (c *Catalog) Encode(event any) (EventData, error) {
 	r, ok := c.byType[reflect.TypeOf(event)]
 	if !ok {
-		return EventData{}, c.unknownGoType(event)
+		return EventData{}, c.unknownGoTypeError(event)
 	}
 	data, err := personal.Marshal(r.codec, event)
 	if err != nil {
@@ -39,25 +41,26 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 	return e, nil
 }
 
-func (c *Catalog) unknownGoType(event any) error {
-	fault := &InvalidError{
+// unknownGoTypeError explains why event cannot be encoded, and recognizes the common mistakes.
+func (c *Catalog) unknownGoTypeError(event any) error {
+	invalid := &InvalidError{
 		Field: "event", Value: fmt.Sprintf("%T", event), Reason: "has a Go type that is in no catalog",
 		Remedy: "add it to the catalog with TypeOf",
 	}
 	t := reflect.TypeOf(event)
 	if t == nil {
-		fault.Reason, fault.Remedy = "is nil", "pass an event"
+		invalid.Reason, invalid.Remedy = "is nil", "pass an event"
 	} else if _, known := c.byType[indirect(t)]; known {
-		fault.Reason, fault.Remedy = "is a pointer to an event", "pass the event itself"
+		invalid.Reason, invalid.Remedy = "is a pointer to an event", "pass the event itself"
 	}
 	for _, r := range c.registrations() {
 		for version := 1; r.Chain != nil && version <= r.Chain.Version(); version++ {
 			if r.Chain.TypeAt(version) == t {
-				fault.Reason, fault.Remedy = fmt.Sprintf("only reads older events of %q", r.Name), fmt.Sprintf("pass the current Go types of %q", r.Yields())
+				invalid.Reason, invalid.Remedy = fmt.Sprintf("only reads older events of %q", r.Name), fmt.Sprintf("pass the current Go types of %q", r.Yields())
 			}
 		}
 	}
-	return fault
+	return invalid
 }
 
 func indirect(t reflect.Type) reflect.Type {
@@ -67,43 +70,47 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// Decode returns the payload of e as a value of the Go type registered for e.Type, upcast to the current version. The
-// first time that a type loses a stored field without [DropField], a warning goes to [slog.Default].
+// Decode returns the payload of e as a value of the Go type registered for e.Type, upcast to the current schema
+// version. If the Go type lacks a stored field that was not declared with [DropField], Decode logs a warning to
+// [slog.Default], once per type.
 //
-// A name that the catalog does not know gives an [*UnknownTypeError]; bytes that are damaged or do not fit the type, a
-// content type without a codec, a failed upcaster and a schema version newer than the code ([ErrNewerVersion]) give a
-// [*DecodeError]. So does a split or retired type, which needs [Catalog.DecodeAll].
+// Decode returns an [*UnknownTypeError] if the catalog does not know e.Type. It returns a [*DecodeError] if
+//   - the payload is corrupt or does not fit the Go type;
+//   - no codec reads the content type;
+//   - an upcaster fails;
+//   - newer code wrote the event ([ErrNewerVersion]);
+//   - the type is split or retired, which requires [Catalog.DecodeAll].
 func (c *Catalog) Decode(e RecordedEvent) (any, error) {
-	r, codec, err := c.find(&e)
+	r, codec, err := c.lookup(&e)
 	if err != nil {
 		return nil, err
 	}
 	if !r.Current() {
-		return nil, decodeError(&e, errNotSingle)
+		return nil, decodeError(&e, errSplitOrRetired)
 	}
 	return r.decode(codec, &e)
 }
 
-var errNotSingle = errors.New("the type is split or retired, so it has no single payload: use Catalog.DecodeAll")
+var errSplitOrRetired = errors.New("the type is split or retired, so it has no single payload: use Catalog.DecodeAll")
 
-// Part is one of the events that a stored event is read as.
+// Part is one of the events that [Catalog.DecodeAll] returns for a stored event.
 type Part struct {
-	// Type is the current wire name.
+	// Type is the current name of the event type.
 	Type string
-	// ID is the stored event's ID. The second and later results of a split function get a UUID derived from it and
-	// their index, which is the same on every read.
+	// ID is the stored event's ID. For the second and later parts of a [Split], it is derived from that ID and the
+	// part's index, so it is the same on every read.
 	ID      uuid.UUID
 	Payload any
 }
 
-// DecodeAll is [Catalog.Decode] for every kind of type. It returns no part for a [Retired] type, the parts in order for
-// a [Split] type, and otherwise one. On an error it returns none.
+// DecodeAll is like [Catalog.Decode], but also handles split and retired types. It returns the parts of a [Split] type
+// in order, no parts for a [Retired] type, and one part otherwise. It returns no parts with an error.
 func (c *Catalog) DecodeAll(e RecordedEvent) ([]Part, error) {
-	return c.appendParts(make([]Part, 0, 1), &e) // inlined, so that the slice can stay on the caller's stack
+	return c.appendParts(make([]Part, 0, 1), &e) // DecodeAll is inlined, so the slice can stay on the caller's stack
 }
 
 func (c *Catalog) appendParts(parts []Part, e *RecordedEvent) ([]Part, error) {
-	r, codec, err := c.find(e)
+	r, codec, err := c.lookup(e)
 	if err != nil || r.Chain == nil {
 		return nil, err
 	}
@@ -118,7 +125,7 @@ func (c *Catalog) appendParts(parts []Part, e *RecordedEvent) ([]Part, error) {
 	if err := r.Expand(payload, func(name, key string, payload any) {
 		id := e.ID
 		if key != "" {
-			id = uuid.NewSHA1(e.ID, []byte("\x00part"+key)) // no topic has this name; see Route.Message
+			id = uuid.NewSHA1(e.ID, []byte("\x00part"+key)) // the zero byte avoids a clash with the IDs of Route.Message
 		}
 		split = append(split, Part{Type: name, ID: id, Payload: payload})
 	}); err != nil {
@@ -127,19 +134,19 @@ func (c *Catalog) appendParts(parts []Part, e *RecordedEvent) ([]Part, error) {
 	return split, nil
 }
 
-// DecodeAs returns e with its payload as an E: the registered Go type itself, or an interface that it implements.
-// Errors are those of [Catalog.Decode]; a payload that is no E gives a [*DecodeError].
+// DecodeAs decodes e and returns it with a payload of type E, which is the registered Go type or an interface that it
+// implements. It returns the errors of [Catalog.Decode], and a [*DecodeError] if the payload is not an E.
 func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 	event := Event[E]{
 		ID: e.ID, Stream: e.Stream, Version: e.Version, Position: e.Position,
 		RecordedAt: e.RecordedAt, Metadata: e.Metadata,
 	}
-	r, codec, err := c.find(&e)
+	r, codec, err := c.lookup(&e)
 	if err != nil {
 		return Event[E]{}, err
 	}
 	if !r.Current() {
-		return Event[E]{}, decodeError(&e, errNotSingle)
+		return Event[E]{}, decodeError(&e, errSplitOrRetired)
 	}
 	if exact, ok := r.reader.(*upcast.ReaderOf[E]); ok && max(e.SchemaVersion, 1) == r.Chain.Version() {
 		dropped, err := exact.Into(&event.Payload, codec, e.Data, nil, !r.warned.Load())
@@ -147,7 +154,7 @@ func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 			return Event[E]{}, decodeError(&e, err)
 		}
 		if len(dropped) > 0 {
-			r.warn(&e, dropped)
+			r.warnDropped(&e, dropped)
 		}
 		return event, nil
 	}
@@ -157,13 +164,13 @@ func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 	}
 	fits := false
 	if event.Payload, fits = payload.(E); !fits {
-		return Event[E]{}, decodeError(&e, fmt.Errorf("the Go type %s is no %s: register the type that the reader wants", r.goType, reflect.TypeFor[E]()))
+		return Event[E]{}, decodeError(&e, fmt.Errorf("the Go type %s is not assignable to %s: decode it as the registered type or an interface that it implements", r.goType, reflect.TypeFor[E]()))
 	}
 	return event, nil
 }
 
-// find returns the type and codec of e. A retired type has no codec.
-func (c *Catalog) find(e *RecordedEvent) (*registration, Codec, error) {
+// lookup returns the registration and the codec for e. The codec is nil for a retired type.
+func (c *Catalog) lookup(e *RecordedEvent) (*registration, Codec, error) {
 	r, ok := c.stored[e.Type]
 	if !ok {
 		if _, marked := e.Metadata.Headers[upcast.ReplacesHeader]; marked {
@@ -197,13 +204,13 @@ func (r *registration) decode(codec Codec, e *RecordedEvent) (any, error) {
 		return nil, decodeError(e, err)
 	}
 	if len(dropped) > 0 {
-		r.warn(e, dropped)
+		r.warnDropped(e, dropped)
 	}
 	return payload, nil
 }
 
-// warn logs the first loss of stored fields of the type.
-func (r *registration) warn(e *RecordedEvent, dropped []upcast.Dropped) {
+// warnDropped logs that decoding dropped stored fields. It logs once per type.
+func (r *registration) warnDropped(e *RecordedEvent, dropped []upcast.Dropped) {
 	if r.warned.Swap(true) {
 		return
 	}

@@ -42,20 +42,21 @@ func panicText(t *testing.T, f func()) (text string) {
 		}
 	}()
 	f()
-	t.Fatal("did not panic")
+	t.Fatal("got no panic, want one")
 	return ""
 }
 
+// wantText checks that text contains every one of parts.
 func wantText(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			t.Errorf("text lacks %q:\n%s", part, text)
+			t.Errorf("want %q in the text:\n%s", part, text)
 		}
 	}
 }
 
-// recorded is data as it comes back from a store.
+// recorded returns data as a store would return it, at a fixed stream, version and position.
 func recorded(data eventstore.EventData) eventstore.RecordedEvent {
 	return eventstore.RecordedEvent{
 		EventData: data, Stream: eventstore.NewStreamID("account", "42"), Version: 7, Position: eventstore.PositionAt(91),
@@ -70,10 +71,10 @@ func TestCatalogRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if data.SchemaVersion != 1 || data.ID != (eventstore.EventData{}).ID {
-			t.Errorf("%T: schema version %d, id %s", event, data.SchemaVersion, data.ID)
+			t.Errorf("%T: got schema version %d and ID %s, want 1 and the zero ID", event, data.SchemaVersion, data.ID)
 		}
 		if name, _ := c.TypeName(reflect.TypeOf(event)); name != data.Type {
-			t.Errorf("stored as %q, TypeName says %q", data.Type, name)
+			t.Errorf("Encode used the name %q, but TypeName returns %q", data.Type, name)
 		}
 		got, err := c.Decode(recorded(data))
 		if err != nil {
@@ -85,7 +86,7 @@ func TestCatalogRoundTrip(t *testing.T) {
 	}
 	data, _ := c.Encode(accountClosed{})
 	if data.ContentType != "application/json" || string(data.Data) != "{}" {
-		t.Errorf("EncodedAs(JSON) stored %s as %s", data.Data, data.ContentType)
+		t.Errorf("EncodedAs(JSON): got %s as %s, want {} as application/json", data.Data, data.ContentType)
 	}
 }
 
@@ -95,17 +96,17 @@ func TestCatalogLookups(t *testing.T) {
 		t.Errorf("Types() = %v, want %v", got, want)
 	}
 	if !c.Contains("account.opened") || c.Contains("account.reopened") {
-		t.Error("Contains is wrong")
+		t.Error("want Contains to be true for account.opened and false for account.reopened")
 	}
 	if goType, ok := c.GoType("account.deposited"); !ok || goType != reflect.TypeFor[accountDeposited]() {
-		t.Errorf("GoType = %v, %v", goType, ok)
+		t.Errorf("GoType = %v, %v, want accountDeposited, true", goType, ok)
 	}
 	if name, ok := c.TypeName(reflect.TypeFor[foreignEvent]()); ok {
-		t.Errorf("TypeName of an unknown type = %q", name)
+		t.Errorf("TypeName of an unknown type = %q, want none", name)
 	}
 }
 
-func TestEncodeRefusesWhatIsNoEvent(t *testing.T) {
+func TestEncodeRejectsUnregisteredValues(t *testing.T) {
 	c := accountCatalog()
 	for _, test := range []struct {
 		event any
@@ -117,14 +118,14 @@ func TestEncodeRefusesWhatIsNoEvent(t *testing.T) {
 	} {
 		_, err := c.Encode(test.event)
 		if !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%T: %v is not ErrInvalid", test.event, err)
+			t.Errorf("%T: got %v, want ErrInvalid", test.event, err)
 			continue
 		}
 		wantText(t, err.Error(), test.parts...)
 	}
 }
 
-// R-SU10: the error names type, stream, version and position.
+// A decoding error names the event's type, stream, version and position.
 func TestDecodeErrors(t *testing.T) {
 	c := accountCatalog()
 	good, err := c.Encode(accountDeposited{Cents: 5})
@@ -140,7 +141,7 @@ func TestDecodeErrors(t *testing.T) {
 	_, err = c.Decode(change(func(d *eventstore.EventData) { d.Type = "legacy.x" }))
 	var unknown *eventstore.UnknownTypeError
 	if !errors.As(err, &unknown) || !errors.Is(err, eventstore.ErrUnknownType) {
-		t.Fatalf("unknown name: %v", err)
+		t.Fatalf("unknown name: got %v, want an UnknownTypeError", err)
 	}
 	if want := (eventstore.UnknownTypeError{Type: "legacy.x", Stream: eventstore.NewStreamID("account", "42"), Version: 7, Position: eventstore.PositionAt(91)}); *unknown != want {
 		t.Errorf("got %+v, want %+v", *unknown, want)
@@ -153,7 +154,7 @@ func TestDecodeErrors(t *testing.T) {
 	}{
 		{"damaged", change(func(d *eventstore.EventData) { d.Data = []byte{0x81, 0xa5, 'C'} }), "ends in the middle"},
 		{"empty", change(func(d *eventstore.EventData) { d.Data = nil }), "ends in the middle"},
-		{"trailing", change(func(d *eventstore.EventData) { d.Data = append(append([]byte(nil), d.Data...), 0) }), "behind the value"},
+		{"trailing", change(func(d *eventstore.EventData) { d.Data = append(append([]byte(nil), d.Data...), 0) }), "trailing data"},
 		{"nil", change(func(d *eventstore.EventData) { d.Data = []byte{0xc0} }), "only nil"},
 		{"newer", change(func(d *eventstore.EventData) { d.SchemaVersion = 2 }), "schema version 2, newer than 1"},
 		{"content type", change(func(d *eventstore.EventData) { d.ContentType = "application/x-protobuf" }), `content type "application/x-protobuf"`},
@@ -165,22 +166,22 @@ func TestDecodeErrors(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			_, err := c.Decode(test.event)
-			var fault *eventstore.DecodeError
-			if !errors.As(err, &fault) {
-				t.Fatalf("not a DecodeError: %v", err)
+			var decodeErr *eventstore.DecodeError
+			if !errors.As(err, &decodeErr) {
+				t.Fatalf("got %v, want a DecodeError", err)
 			}
-			if fault.Type != "account.deposited" || fault.Version != 7 || fault.Position != eventstore.PositionAt(91) || fault.Stream.ID != "42" {
-				t.Errorf("facts are missing: %+v", fault)
+			if decodeErr.Type != "account.deposited" || decodeErr.Version != 7 || decodeErr.Position != eventstore.PositionAt(91) || decodeErr.Stream.ID != "42" {
+				t.Errorf("got %+v, want the event's type, stream, version and position", decodeErr)
 			}
 			wantText(t, err.Error(), "account.deposited", "account-42", test.part)
 			if _, again := eventstore.DecodeAs[accountDeposited](c, test.event); again == nil || again.Error() != err.Error() {
-				t.Errorf("DecodeAs says %v, Decode %v", again, err)
+				t.Errorf("DecodeAs returned %v, want the error of Decode: %v", again, err)
 			}
 		})
 	}
 }
 
-// A type that moved from one codec to another still reads what the other one stored.
+// After a type switches codecs, it still reads the events that the old codec wrote.
 func TestStoredContentTypeChoosesTheCodec(t *testing.T) {
 	asJSON := eventstore.NewCatalog(eventstore.TypeOf[accountDeposited]("account.deposited", eventstore.EncodedAs(eventstore.JSON)))
 	for _, writer := range []*eventstore.Catalog{accountCatalog(), asJSON} {
@@ -190,7 +191,7 @@ func TestStoredContentTypeChoosesTheCodec(t *testing.T) {
 		}
 		for _, reader := range []*eventstore.Catalog{accountCatalog(), asJSON} {
 			if got, err := reader.Decode(recorded(data)); err != nil || got != (accountDeposited{Cents: 12}) {
-				t.Errorf("%s: got %v, %v", data.ContentType, got, err)
+				t.Errorf("%s: got %v, %v, want 12 cents", data.ContentType, got, err)
 			}
 		}
 	}
@@ -209,18 +210,18 @@ func TestDecodeAs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if exact.Payload.Owner != "ada" || exact.Stream != e.Stream || exact.Version != 7 || exact.Position != e.Position || exact.Metadata.Actor != "teller" {
-		t.Errorf("got %+v", exact)
+		t.Errorf("got %+v, want the payload and the fields of the recorded event", exact)
 	}
 	byInterface, err := eventstore.DecodeAs[accountEvent](c, e)
 	if err != nil || byInterface.Payload != accountEvent(accountOpened{Owner: "ada"}) {
-		t.Errorf("got %+v, %v", byInterface, err)
+		t.Errorf("as an interface: got %+v, %v, want the same payload", byInterface, err)
 	}
 	_, err = eventstore.DecodeAs[accountDeposited](c, e)
-	var fault *eventstore.DecodeError
-	if !errors.As(err, &fault) {
-		t.Fatalf("another type: %v", err)
+	var decodeErr *eventstore.DecodeError
+	if !errors.As(err, &decodeErr) {
+		t.Fatalf("as another type: got %v, want a DecodeError", err)
 	}
-	wantText(t, err.Error(), "eventstore_test.accountOpened is no eventstore_test.accountDeposited")
+	wantText(t, err.Error(), "eventstore_test.accountOpened is not assignable to eventstore_test.accountDeposited")
 }
 
 func TestCheckImplements(t *testing.T) {
@@ -231,14 +232,14 @@ func TestCheckImplements(t *testing.T) {
 		eventstore.TypeOf[foreignEvent]("other.named"), eventstore.TypeOf[pointerOnly]("other.pointed")))
 	err := mixed.CheckImplements(reflect.TypeFor[accountEvent]())
 	if err == nil {
-		t.Fatal("foreign types were accepted")
+		t.Fatal("got nil, want an error for the types that lack the interface")
 	}
 	wantText(t, err.Error(), `"other.named" (eventstore_test.foreignEvent) does not implement`, `"other.pointed" (eventstore_test.pointerOnly)`, "pointer receiver")
 	if strings.Contains(err.Error(), "account.opened") {
-		t.Errorf("names a type that implements it: %v", err)
+		t.Errorf("the error names a type that implements the interface: %v", err)
 	}
 	if err := accountCatalog().CheckImplements(reflect.TypeFor[accountOpened]()); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("a struct as interface: %v", err)
+		t.Errorf("struct instead of an interface: got %v, want ErrInvalid", err)
 	}
 }
 
@@ -265,27 +266,27 @@ func TestNewCatalogPanics(t *testing.T) {
 		{"pointer", func() { eventstore.NewCatalog(eventstore.TypeOf[*accountOpened]("a.x")) }, []string{"*eventstore_test.accountOpened", "not a pointer"}},
 		{"interface", func() { eventstore.NewCatalog(eventstore.TypeOf[accountEvent]("a.x")) }, []string{"named struct"}},
 		{"unnamed", func() { eventstore.NewCatalog(eventstore.TypeOf[struct{ A int }]("a.x")) }, []string{"named struct"}},
-		{"text", func() { eventstore.NewCatalog(eventstore.TypeOf[string]("a.x")) }, []string{"named struct"}},
+		{"string type", func() { eventstore.NewCatalog(eventstore.TypeOf[string]("a.x")) }, []string{"named struct"}},
 		{"no codec", func() { eventstore.NewCatalog(eventstore.TypeOf[accountOpened]("a.x", eventstore.EncodedAs(nil))) }, []string{"codec is nil"}},
-		{"all faults at once", func() {
+		{"several problems", func() {
 			eventstore.NewCatalog(eventstore.TypeOf[accountOpened](""), eventstore.TypeOf[*accountClosed]("a.y"))
 		}, []string{"name is empty", "not a pointer"}},
-		{"join of nothing", func() { eventstore.Join() }, []string{"Join", "at least one catalog"}},
-		{"join of nil", func() { eventstore.Join(nil) }, []string{"argument 1 is nil"}},
-		{"join of one name", func() {
+		{"join without catalogs", func() { eventstore.Join() }, []string{"Join", "at least one catalog"}},
+		{"join with nil", func() { eventstore.Join(nil) }, []string{"argument 1 is nil"}},
+		{"join with two types for a name", func() {
 			eventstore.Join(accountCatalog(), eventstore.NewCatalog(eventstore.TypeOf[foreignEvent]("account.opened")))
 		}, []string{`"account.opened"`, "registered twice"}},
-		{"join of one type", func() {
+		{"join with two names for a type", func() {
 			eventstore.Join(accountCatalog(), eventstore.NewCatalog(eventstore.TypeOf[accountOpened]("account.started")))
 		}, []string{"has two names"}},
-		{"join of two codecs", func() {
+		{"join with two codecs for a type", func() {
 			eventstore.Join(accountCatalog(), eventstore.NewCatalog(eventstore.TypeOf[accountOpened]("account.opened", eventstore.EncodedAs(eventstore.JSON))))
 		}, []string{"application/msgpack", "application/json"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			text := panicText(t, test.make)
 			if !strings.HasPrefix(text, "eventstore: ") || strings.Count(text, "eventstore: ") != 1 {
-				t.Errorf("the package is not named once: %s", text)
+				t.Errorf("got %s, want the package prefix exactly once", text)
 			}
 			wantText(t, text, test.parts...)
 		})
@@ -295,29 +296,29 @@ func TestNewCatalogPanics(t *testing.T) {
 func TestJoinAcceptsTheSameTypeTwice(t *testing.T) {
 	joined := eventstore.Join(accountCatalog(), accountCatalog(), eventstore.NewCatalog(eventstore.TypeOf[foreignEvent]("other.named")))
 	if got := len(joined.Types()); got != 4 {
-		t.Errorf("%d types: %v", got, joined.Types())
+		t.Errorf("got %d types, want 4: %v", got, joined.Types())
 	}
 }
 
-// upper is a codec of the user's own, which vouches for its types itself.
-type upper struct{}
+// customCodec is a user-defined codec, for which the catalog cannot check types.
+type customCodec struct{}
 
-func (upper) ContentType() string                { return "text/x-upper" }
-func (upper) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
-func (upper) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+func (customCodec) ContentType() string                { return "text/x-upper" }
+func (customCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
+func (customCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
 
-func TestOwnCodec(t *testing.T) {
-	c := eventstore.NewCatalog(eventstore.TypeOf[accountOpened]("account.opened", eventstore.EncodedAs(upper{})))
+func TestCustomCodec(t *testing.T) {
+	c := eventstore.NewCatalog(eventstore.TypeOf[accountOpened]("account.opened", eventstore.EncodedAs(customCodec{})))
 	data, err := c.Encode(accountOpened{Owner: "ada"})
 	if err != nil || data.ContentType != "text/x-upper" {
-		t.Fatalf("%+v, %v", data, err)
+		t.Fatalf("Encode = %+v, %v, want the custom content type", data, err)
 	}
 	if got, err := c.Decode(recorded(data)); err != nil || got != (accountOpened{Owner: "ada"}) {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("got %v, %v, want the encoded event", got, err)
 	}
 }
 
-// What one event refers to is never reached through another, though decoding reuses memory.
+// Decoded events must not share memory with each other or with the input, although the codec reuses buffers.
 func TestDecodedEventsShareNothing(t *testing.T) {
 	c := eventstore.NewCatalog(eventstore.TypeOf[everything]("all.kept"))
 	var group sync.WaitGroup

@@ -6,50 +6,52 @@ import (
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
 )
 
-// Codec turns Go values into payload bytes and back. [Msgpack] and [JSON] come with the package; another one is given
-// to a type with [EncodedAs].
+// Codec encodes and decodes event payloads. The built-in codecs are [Msgpack], [JSON] and [MsgpackJSONTags]. Use
+// [EncodedAs] to choose the codec of an event type.
 //
-// The bytes are stored for ever, so a codec must read whatever it has ever written under its content type, write equal
-// values as equal bytes (a repeated append is recognised by its content), and be safe for concurrent use.
+// Payloads are stored permanently, so a codec must be able to read everything that it has ever written under its
+// content type. It must encode equal values as equal bytes, because a retried append is recognized by its content. It
+// must be safe for concurrent use.
 type Codec interface {
-	// ContentType is stored with every event and chooses the codec that reads it back.
+	// ContentType returns the media type that is stored with each event and selects the codec for decoding.
 	ContentType() string
-	// Marshal returns the bytes of v, which the caller owns. v is a value or a pointer to one, and is not changed.
+	// Marshal encodes v, which is a value or a pointer to one. It must not modify v. The caller owns the result.
 	Marshal(v any) ([]byte, error)
-	// Unmarshal replaces what v points to by the value in data. It keeps neither data nor v.
+	// Unmarshal decodes data into the variable that v points to, replacing its value. It must not retain data or v.
 	Unmarshal(data []byte, v any) error
 }
 
-// The codecs that every catalog can read. Both keep the same rules, and refuse a type when it is registered rather
-// than lose a part of its values later:
+// Every catalog can read the built-in codecs. A type that they cannot store without loss is rejected when it is
+// registered. Both follow these rules:
 //
-//	what                          rule
-//	field names                   the Go field's name, or the name in the codec's own tag (`msgpack:"x"`, `json:"x"`)
-//	unknown / missing fields      ignored / zero; declare a renamed or removed field with RenameField or DropField
-//	integers                      every value of the Go type; a stored one that does not fit is an error, never wrapped
-//	floats                        every value; stored integers are accepted if they are exact. JSON refuses NaN and infinities
-//	text                          any bytes; JSON refuses invalid UTF-8 when writing, and lone surrogates when reading
-//	time.Time                     the instant, to the nanosecond; always UTC afterwards, the zone is not kept
-//	nil and empty                 kept apart for slices, maps, []byte; nil pointers stay nil; a stored nil is a zero scalar
-//	omitempty                     the user's own choice: empty comes back as nil
-//	maps                          keys: text, integers, or types that marshal themselves; written in order of their keys
-//	embedded structs              their fields are stored as if they were the outer struct's; pointers need a name (below)
-//	types with own marshalling    both directions are required; in msgpack EncodeMsgpack, MarshalMsgpack, MarshalBinary or
-//	                              MarshalText (in this order), in JSON MarshalJSON or MarshalText
-//	trailing or truncated bytes   an error, like values nested deeper than 1000
-//	refused                       interfaces (the concrete type is not on the wire), channels, functions, complex numbers,
-//	                              pointers to pointers, slices or maps (nil would be ambiguous), unexported fields (unless
-//	                              tagged "-"), two fields of one name, times as map keys, big.Float (its text loses digits)
+//	subject             rule
+//	field names         the Go name, or the name in the codec's tag (`msgpack:"x"`, `json:"x"`)
+//	unknown fields      ignored; declare a renamed or removed field with RenameField or DropField
+//	missing fields      decoded as zero
+//	integers            any value; a stored value that overflows the Go type is an error
+//	floats              any value, except NaN and infinities in JSON; a stored integer is accepted if it converts exactly
+//	strings             any bytes; JSON rejects invalid UTF-8 when encoding, and lone surrogates when decoding
+//	time.Time           stored to the nanosecond, without its zone, and decoded in UTC
+//	nil and empty       distinct for slices, maps and []byte; nil pointers stay nil; a scalar decodes nil as zero
+//	omitempty           an empty slice or map is decoded as nil
+//	maps                written in key order; keys are strings, integers or types with marshal methods
+//	embedded structs    their fields are inlined; an embedded pointer needs `msgpack:",noinline"` or `json:"name"`
+//	marshal methods     need the matching unmarshal method. Msgpack uses the first of EncodeMsgpack, MarshalMsgpack,
+//	                    MarshalBinary and MarshalText; JSON uses MarshalJSON or MarshalText
+//	malformed data      trailing bytes, truncated bytes and nesting deeper than 1000 levels are errors
+//	unsupported types   interfaces (the concrete type is not stored), channels, functions, complex numbers,
+//	                    pointers to pointers, slices or maps (nil would be ambiguous), unexported fields (unless
+//	                    tagged "-"), duplicate field names, times as map keys, big.Float (its text loses digits)
 //
-// An embedded pointer is stored under a name: `msgpack:",noinline"` or `json:"name"`.
+// JSON inherits three exceptions from encoding/json, which matter only after a Go type has changed:
 //
-// Three things differ in JSON because encoding/json does so, all of them only after a type was changed: surplus elements
-// of a stored array longer than the Go array are dropped, a stored integer beyond 2^53 is rounded in a float field, and
-// a field name is matched without regard to case when no exact one exists.
+//   - If a stored array is longer than the Go array, the extra elements are dropped.
+//   - A stored integer above 2^53 is rounded when it is decoded into a float.
+//   - Field names are matched case-insensitively if there is no exact match.
 var (
-	// Msgpack is the default codec, content type application/msgpack.
+	// Msgpack is the default codec. Its content type is application/msgpack.
 	Msgpack Codec = codec.NewMsgpack(invalidArgument)
-	// JSON is for payloads that people or other systems read in the database, content type application/json.
+	// JSON suits payloads that people or other systems read in the database. Its content type is application/json.
 	JSON Codec = codec.NewJSON(invalidArgument)
 )
 
@@ -67,7 +69,7 @@ var (
 // reads it; a release of Daybook without this codec returns a [*DecodeError], so upgrade all readers first.
 var MsgpackJSONTags Codec = codec.NewMsgpackJSONTags(invalidArgument)
 
-// builtinCodec returns the codec of this package that reads contentType.
+// builtinCodec returns the built-in codec that reads contentType.
 func builtinCodec(contentType string) (Codec, bool) {
 	for _, c := range [...]Codec{Msgpack, JSON, MsgpackJSONTags} {
 		if c.ContentType() == contentType {

@@ -97,7 +97,7 @@ func BenchmarkDecode(b *testing.B) {
 			}
 		})
 	}
-	// The library alone, on the same bytes and without any of the checks.
+	// Baseline: the msgpack library decodes the same bytes, without the codec's checks.
 	data, err := eventstore.Msgpack.Marshal(benchValue())
 	if err != nil {
 		b.Fatal(err)

@@ -10,26 +10,26 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// lossyText writes whatever text it holds.
-type lossyText struct{ Text string }
+// rawText marshals its text unchanged, even if it is invalid UTF-8.
+type rawText struct{ Text string }
 
-func (l lossyText) MarshalText() ([]byte, error)  { return []byte(l.Text), nil }
-func (l *lossyText) UnmarshalText(b []byte) error { l.Text = string(b); return nil }
+func (l rawText) MarshalText() ([]byte, error)  { return []byte(l.Text), nil }
+func (l *rawText) UnmarshalText(b []byte) error { l.Text = string(b); return nil }
 
-// R-SU08: what JSON would alter is refused before it is stored, naming the field; what it keeps comes back identical.
-func TestJSONTexts(t *testing.T) {
+// Valid strings round-trip exactly. A string that JSON would alter is rejected with an error that names the field.
+func TestJSONEncodesOnlyValidStrings(t *testing.T) {
 	type line struct{ Note string }
 	type event struct {
 		Text  string
 		Lines []line
 		By    map[string]string
 		Maybe *note
-		Own   lossyText
+		Own   rawText
 	}
 	good := event{Text: "a"}
 	for _, text := range []string{"a\x00b", `\u0000`, "\ufffd", `\ufffd`, `\\ufffd`, `\ud800`, "<&>\u2028", "\U0001F600"} {
 		n := note(text)
-		want := event{text, []line{{text}}, map[string]string{text: text}, &n, lossyText{text}}
+		want := event{text, []line{{text}}, map[string]string{text: text}, &n, rawText{text}}
 		if got := roundTrip(t, eventstore.JSON, want); !reflect.DeepEqual(got, want) {
 			t.Errorf("%q became %q", text, got.Text)
 		}
@@ -48,7 +48,7 @@ func TestJSONTexts(t *testing.T) {
 			change(&e)
 			data, err := eventstore.JSON.Marshal(e)
 			if err == nil {
-				t.Errorf("%s: %q was stored as %s", field, bad, data)
+				t.Errorf("%s: %q was encoded as %s, want an error", field, bad, data)
 				continue
 			}
 			wantText(t, err.Error(), field, "UTF-8", "Msgpack")
@@ -56,9 +56,9 @@ func TestJSONTexts(t *testing.T) {
 	}
 }
 
-func TestJSONStoredTexts(t *testing.T) {
+func TestJSONDecodesOnlyValidStrings(t *testing.T) {
 	type event struct{ N string }
-	for _, test := range []struct{ stored, want, fault string }{
+	for _, test := range []struct{ stored, want, wantErr string }{
 		{`{"N":"\ud83d\ude00"}`, "\U0001F600", ""},
 		{`{"N":"\uD83D\uDE00\ud83d\ude00"}`, "\U0001F600\U0001F600", ""},
 		{`{"N":"\\ud800"}`, `\ud800`, ""},
@@ -76,12 +76,12 @@ func TestJSONStoredTexts(t *testing.T) {
 		var e event
 		err := eventstore.JSON.Unmarshal([]byte(test.stored), &e)
 		switch {
-		case test.fault == "" && (err != nil || e.N != test.want):
-			t.Errorf("%s: got %q, %v", test.stored, e.N, err)
-		case test.fault != "" && err == nil:
-			t.Errorf("%s was read as %q", test.stored, e.N)
-		case test.fault != "":
-			wantText(t, err.Error(), test.fault)
+		case test.wantErr == "" && (err != nil || e.N != test.want):
+			t.Errorf("%s: got %q, %v, want %q", test.stored, e.N, err, test.want)
+		case test.wantErr != "" && err == nil:
+			t.Errorf("%s was decoded as %q, want an error", test.stored, e.N)
+		case test.wantErr != "":
+			wantText(t, err.Error(), test.wantErr)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func TestJSONNumbers(t *testing.T) {
 		F     float64
 		Inner []inner
 	}
-	for _, test := range []struct{ stored, fault string }{
+	for _, test := range []struct{ stored, wantErr string }{
 		{`{"ID":9223372036854775808}`, "field ID: a stored number does not fit int64"},
 		{`{"ID":1.5}`, "field ID"},
 		{`{"ID":"5"}`, "field ID: a stored string does not fit int64"},
@@ -106,22 +106,22 @@ func TestJSONNumbers(t *testing.T) {
 		var e event
 		err := eventstore.JSON.Unmarshal([]byte(test.stored), &e)
 		if err == nil {
-			t.Errorf("%s was read as %+v", test.stored, e)
+			t.Errorf("%s was decoded as %+v, want an error", test.stored, e)
 			continue
 		}
-		wantText(t, err.Error(), test.fault)
+		wantText(t, err.Error(), test.wantErr)
 		if strings.Contains(err.Error(), "300") || strings.Contains(err.Error(), "9223372036854775808") {
-			t.Errorf("the payload is in the text: %v", err)
+			t.Errorf("the error quotes the payload: %v", err)
 		}
 	}
 	var e event
 	if err := eventstore.JSON.Unmarshal([]byte(`{"F":10,"ID":null}`), &e); err != nil || e.F != 10 {
-		t.Errorf("got %+v, %v", e, err)
+		t.Errorf("got %+v, %v, want F = 10", e, err)
 	}
 	for _, f := range []float64{math.NaN(), math.Inf(1)} {
 		_, err := eventstore.JSON.Marshal(event{F: f})
 		if err == nil {
-			t.Fatalf("%v was stored", f)
+			t.Fatalf("%v was encoded, want an error", f)
 		}
 		wantText(t, err.Error(), "field F", "finite")
 	}
@@ -130,29 +130,29 @@ func TestJSONNumbers(t *testing.T) {
 	}
 }
 
-// Zones whose offset has seconds, as local mean times do, would be written with their minutes only.
-func TestJSONRefusesTimesThatItWouldMove(t *testing.T) {
+// JSON drops the seconds of a zone offset, which would shift the time. Historical local mean times have such offsets.
+func TestJSONRejectsInexactTimes(t *testing.T) {
 	type event struct{ Seen []time.Time }
 	old := time.Date(1890, 1, 1, 0, 0, 0, 0, time.FixedZone("LMT", 8*3600+5*60+43))
 	_, err := eventstore.JSON.Marshal(event{[]time.Time{{}, old}})
 	if err == nil {
-		t.Fatal("was stored")
+		t.Fatal("got nil, want an error for a zone offset with seconds")
 	}
 	wantText(t, err.Error(), "field Seen[1]", "UTC()")
 	for _, codec := range codecs {
 		if got := roundTrip(t, codec, event{[]time.Time{old.UTC()}}); !got.Seen[0].Equal(old) {
-			t.Errorf("%s moved it to %s", codec.ContentType(), got.Seen[0])
+			t.Errorf("%s shifted the time to %s", codec.ContentType(), got.Seen[0])
 		}
 	}
 	if got := roundTrip(t, eventstore.Msgpack, event{[]time.Time{old}}); !got.Seen[0].Equal(old) {
-		t.Errorf("msgpack moved it to %s", got.Seen[0])
+		t.Errorf("msgpack shifted the time to %s", got.Seen[0])
 	}
 	if _, err := eventstore.JSON.Marshal(event{[]time.Time{time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}}); err == nil {
-		t.Error("the year 10000 was stored")
+		t.Error("the year 10000 was encoded, want an error")
 	}
 }
 
-// The stored form lasts for ever: a change here is a change of the format.
+// These bytes are the stored format. If this test fails, the format has changed.
 func TestJSONGoldenBytes(t *testing.T) {
 	type golden struct {
 		Owner string `json:"owner"`
@@ -184,14 +184,14 @@ func TestJSONGoldenBytes(t *testing.T) {
 	compare(t, back, v)
 }
 
-func TestJSONHostileBytes(t *testing.T) {
+func TestJSONRejectsMaliciousInput(t *testing.T) {
 	type node struct{ N []node }
 	for _, data := range []string{
 		strings.Repeat(`{"N":[`, 1_000_000), strings.Repeat(`[`, 1_000_000), `{"N":`, ``, ` `, `{}x`, `{"N":"`, `{"N":"\u12`, `\`, `{"N":"\`,
 	} {
 		var n node
 		if err := eventstore.JSON.Unmarshal([]byte(data), &n); err == nil {
-			t.Errorf("%.20q was read", data)
+			t.Errorf("%.20q was decoded, want an error", data)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func TestJSONTagsCanBeSwitchedOnAndOff(t *testing.T) {
 		}
 		// Earlier releases choose the codec by media type, and refuse one that they do not know.
 		if writer == on && data.ContentType != "application/vnd.daybook.json-tags+msgpack" {
-			t.Errorf("content type %q", data.ContentType)
+			t.Errorf("got content type %q, want the json-tags media type", data.ContentType)
 		}
 		for _, reader := range []*eventstore.Catalog{off, on} {
 			if got, err := reader.Decode(eventstore.RecordedEvent{EventData: data}); err != nil || !reflect.DeepEqual(got, want) {
@@ -108,9 +108,9 @@ func TestIgnoredJSONTags(t *testing.T) {
 	signup := reflect.TypeFor[taggedSignup]()
 	hidden, renamed := eventstore.Msgpack.(*codec.Msgpack).IgnoredJSONTags(signup)
 	if !slices.Equal(hidden, []string{"Cookie", "Password", "Cards.PIN"}) || !slices.Equal(renamed, []string{"Email", "Cards.Last4"}) {
-		t.Errorf("hidden %q, renamed %q", hidden, renamed)
+		t.Errorf("got hidden %q and renamed %q, want Cookie, Password, Cards.PIN and Email, Cards.Last4", hidden, renamed)
 	}
 	if hidden, renamed := eventstore.MsgpackJSONTags.(*codec.Msgpack).IgnoredJSONTags(signup); hidden != nil || renamed != nil {
-		t.Errorf("with json tags: hidden %q, renamed %q", hidden, renamed)
+		t.Errorf("with json tags: got hidden %q and renamed %q, want none", hidden, renamed)
 	}
 }

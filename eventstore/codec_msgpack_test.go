@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// one is {"N": value} for a field N.
-func one(value ...byte) []byte { return append([]byte{0x81, 0xa1, 'N'}, value...) }
+// fieldN returns the MessagePack map {"N": value}.
+func fieldN(value ...byte) []byte { return append([]byte{0x81, 0xa1, 'N'}, value...) }
 
 func unhex(t *testing.T, text string) []byte {
 	t.Helper()
@@ -27,7 +27,7 @@ func unhex(t *testing.T, text string) []byte {
 	return data
 }
 
-// R-SU06: any width of number is read if its value fits, and refused with the field's name if it does not.
+// A number of any width decodes if its value fits the field. Otherwise the error names the field.
 func TestMsgpackNumberWidths(t *testing.T) {
 	type i64 struct{ N int64 }
 	type i8 struct{ N int8 }
@@ -43,7 +43,7 @@ func TestMsgpackNumberWidths(t *testing.T) {
 	for _, test := range []struct {
 		name, hex string
 		want      any
-		fault     string
+		wantErr   string
 	}{
 		{"fixint for float", "0a", f64{10}, ""},
 		{"negative fixint for float", "ff", f64{-1}, ""},
@@ -92,23 +92,23 @@ func TestMsgpackNumberWidths(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			target := reflect.New(reflect.TypeOf(test.want))
-			err := eventstore.Msgpack.Unmarshal(one(unhex(t, test.hex)...), target.Interface())
+			err := eventstore.Msgpack.Unmarshal(fieldN(unhex(t, test.hex)...), target.Interface())
 			switch {
-			case test.fault == "" && err != nil:
+			case test.wantErr == "" && err != nil:
 				t.Error(err)
-			case test.fault == "" && !reflect.DeepEqual(target.Elem().Interface(), test.want):
+			case test.wantErr == "" && !reflect.DeepEqual(target.Elem().Interface(), test.want):
 				t.Errorf("got %+v, want %+v", target.Elem().Interface(), test.want)
-			case test.fault != "" && err == nil:
-				t.Errorf("was read as %+v", target.Elem().Interface())
-			case test.fault != "":
-				wantText(t, err.Error(), test.fault)
+			case test.wantErr != "" && err == nil:
+				t.Errorf("decoded as %+v, want an error", target.Elem().Interface())
+			case test.wantErr != "":
+				wantText(t, err.Error(), test.wantErr)
 			}
 		})
 	}
 }
 
-// R-SU08: a payload is bytes, so every text comes back as it was.
-func TestMsgpackTextsAreIdentical(t *testing.T) {
+// MessagePack strings may hold any bytes, so even invalid UTF-8 round-trips.
+func TestMsgpackStringsRoundTrip(t *testing.T) {
 	type event struct {
 		Text  string
 		Texts []string
@@ -117,12 +117,12 @@ func TestMsgpackTextsAreIdentical(t *testing.T) {
 	for _, text := range []string{"a\x00b", "\xff\xfe", "\xed\xa0\x80", `\u0000`, "\u0000", "\ufffd", `\ud800`, strings.Repeat("x", 70000)} {
 		want := event{text, []string{text}, map[string]string{text: text}}
 		if got := roundTrip(t, eventstore.Msgpack, want); !reflect.DeepEqual(got, want) {
-			t.Errorf("%.20q changed", text)
+			t.Errorf("%.20q changed in the round trip", text)
 		}
 	}
 }
 
-func TestMsgpackFloatsAreIdentical(t *testing.T) {
+func TestMsgpackFloatsRoundTrip(t *testing.T) {
 	type event struct {
 		F float64
 		G float32
@@ -135,7 +135,7 @@ func TestMsgpackFloatsAreIdentical(t *testing.T) {
 	}
 }
 
-// The stored form lasts for ever: a change here is a change of the format.
+// These bytes are the stored format. If this test fails, the format has changed.
 func TestMsgpackGoldenBytes(t *testing.T) {
 	type golden struct {
 		Owner string `msgpack:"owner"`
@@ -186,9 +186,9 @@ func TestMsgpackGoldenBytes(t *testing.T) {
 	}
 }
 
-// Other MessagePack libraries read what is stored, and the other way round.
+// The msgpack library can read the codec's output, and the codec can read the library's.
 func TestMsgpackAgreesWithTheLibrary(t *testing.T) {
-	want := full()
+	want := fullValue()
 	data, err := eventstore.Msgpack.Marshal(want)
 	if err != nil {
 		t.Fatal(err)
@@ -206,11 +206,11 @@ func TestMsgpackAgreesWithTheLibrary(t *testing.T) {
 		if err := enc.Encode(&want); err != nil {
 			t.Fatal(err)
 		}
-		var byUs everything
-		if err := eventstore.Msgpack.Unmarshal(out.Bytes(), &byUs); err != nil {
+		var byCodec everything
+		if err := eventstore.Msgpack.Unmarshal(out.Bytes(), &byCodec); err != nil {
 			t.Fatal(err)
 		}
-		compare(t, byUs, want)
+		compare(t, byCodec, want)
 	}
 }
 
@@ -227,12 +227,12 @@ func TestMsgpackLargeCollections(t *testing.T) {
 	}
 	want.Rows[999].Block[63] = 7
 	if got := roundTrip(t, eventstore.Msgpack, want); !reflect.DeepEqual(got, want) {
-		t.Error("a large value changed")
+		t.Error("a large value changed in the round trip")
 	}
 }
 
-// Hostile bytes get an error, without much memory or stack.
-func TestMsgpackHostileBytes(t *testing.T) {
+// Malicious input causes an error, without using much memory or stack.
+func TestMsgpackRejectsMaliciousInput(t *testing.T) {
 	type node struct{ N *node }
 	type row struct{ Block [512]int64 }
 	deepField := bytes.Repeat([]byte{0x81, 0xa1, 'N'}, 1_000_000)
@@ -241,22 +241,22 @@ func TestMsgpackHostileBytes(t *testing.T) {
 		target any
 		data   []byte
 	}{
-		{"slice of 2^32-1", &struct{ N []row }{}, one(0xdd, 0xff, 0xff, 0xff, 0xff)},
-		{"texts of 2^32-1", &struct{ N []string }{}, one(0xdd, 0xff, 0xff, 0xff, 0xff)},
-		{"map of 2^32-1", &struct{ N map[int64]row }{}, one(0xdf, 0xff, 0xff, 0xff, 0xff)},
-		{"struct of 2^32-1", &struct{ N row }{}, one(0xdf, 0xff, 0xff, 0xff, 0xff)},
-		{"text of 2^32-1", &struct{ N string }{}, one(0xdb, 0xff, 0xff, 0xff, 0xff)},
-		{"bytes of 2^32-1", &struct{ N []byte }{}, one(0xc6, 0xff, 0xff, 0xff, 0xff)},
-		{"extension of 2^32-1", &struct{ N time.Time }{}, one(0xc9, 0xff, 0xff, 0xff, 0xff)},
-		{"slice with its bytes claimed by garbage", &struct{ N []row }{}, append(one(0xdd, 0, 0x0f, 0, 0), bytes.Repeat([]byte{0xc1}, 1<<20)...)},
-		{"unknown field of arrays", &struct{ A int }{}, one(bytes.Repeat([]byte{0x91}, 1_000_000)...)},
+		{"slice of 2^32-1", &struct{ N []row }{}, fieldN(0xdd, 0xff, 0xff, 0xff, 0xff)},
+		{"texts of 2^32-1", &struct{ N []string }{}, fieldN(0xdd, 0xff, 0xff, 0xff, 0xff)},
+		{"map of 2^32-1", &struct{ N map[int64]row }{}, fieldN(0xdf, 0xff, 0xff, 0xff, 0xff)},
+		{"struct of 2^32-1", &struct{ N row }{}, fieldN(0xdf, 0xff, 0xff, 0xff, 0xff)},
+		{"text of 2^32-1", &struct{ N string }{}, fieldN(0xdb, 0xff, 0xff, 0xff, 0xff)},
+		{"bytes of 2^32-1", &struct{ N []byte }{}, fieldN(0xc6, 0xff, 0xff, 0xff, 0xff)},
+		{"extension of 2^32-1", &struct{ N time.Time }{}, fieldN(0xc9, 0xff, 0xff, 0xff, 0xff)},
+		{"long slice of invalid codes", &struct{ N []row }{}, append(fieldN(0xdd, 0, 0x0f, 0, 0), bytes.Repeat([]byte{0xc1}, 1<<20)...)},
+		{"nested arrays in an unknown field", &struct{ A int }{}, fieldN(bytes.Repeat([]byte{0x91}, 1_000_000)...)},
 		{"recursive type", &node{}, deepField},
-		{"own type of arrays", &struct{ N cents }{}, one(bytes.Repeat([]byte{0x91}, 1_000_000)...)},
-		{"unused code", &struct{ N int64 }{}, one(0xc1)},
-		{"unused code in an unknown field", &struct{ A int64 }{}, one(0xc1)},
-		{"name that is no text", &struct{ N int64 }{}, []byte{0x81, 0x01, 0x01}},
-		{"long array", &struct{ N [2]int64 }{}, one(0x93, 1, 2, 3)},
-		{"long byte array", &struct{ N [2]byte }{}, one(0xc4, 3, 1, 2, 3)},
+		{"nested arrays for an unmarshal method", &struct{ N cents }{}, fieldN(bytes.Repeat([]byte{0x91}, 1_000_000)...)},
+		{"unused code", &struct{ N int64 }{}, fieldN(0xc1)},
+		{"unused code in an unknown field", &struct{ A int64 }{}, fieldN(0xc1)},
+		{"field name that is not a string", &struct{ N int64 }{}, []byte{0x81, 0x01, 0x01}},
+		{"long array", &struct{ N [2]int64 }{}, fieldN(0x93, 1, 2, 3)},
+		{"long byte array", &struct{ N [2]byte }{}, fieldN(0xc4, 3, 1, 2, 3)},
 		{"array for a struct", &struct{ N int64 }{}, []byte{0x91, 1}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -265,25 +265,25 @@ func TestMsgpackHostileBytes(t *testing.T) {
 			err := eventstore.Msgpack.Unmarshal(test.data, test.target)
 			runtime.ReadMemStats(&after)
 			if err == nil {
-				t.Fatal("was read")
+				t.Fatal("got nil, want an error")
 			}
 			if len(err.Error()) > 1000 {
-				t.Errorf("the text has %d bytes", len(err.Error()))
+				t.Errorf("the error message has %d bytes, want at most 1000", len(err.Error()))
 			}
 			if spent := after.TotalAlloc - before.TotalAlloc; spent > 4<<20 {
-				t.Errorf("%d bytes of input cost %d bytes of memory", len(test.data), spent)
+				t.Errorf("%d bytes of input allocated %d bytes, want at most 4 MiB", len(test.data), spent)
 			}
 		})
 	}
-	// Every beginning of a good value is refused.
-	data, err := eventstore.Msgpack.Marshal(full())
+	// Every truncation of a valid value is rejected.
+	data, err := eventstore.Msgpack.Marshal(fullValue())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range data {
 		var e everything
 		if err := eventstore.Msgpack.Unmarshal(data[:i], &e); err == nil {
-			t.Fatalf("the first %d of %d bytes were read", i, len(data))
+			t.Fatalf("the first %d of %d bytes were decoded, want an error", i, len(data))
 		}
 	}
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// drawEverything draws a value of each shape; text bytes may be any only where the codec stores any.
+// drawEverything draws a random value for each supported kind of field. text generates the strings, because only
+// Msgpack accepts invalid UTF-8.
 func drawEverything(t *rapid.T, text *rapid.Generator[string]) everything {
 	draw := func(label string) string { return text.Draw(t, label) }
 	int64s := rapid.Int64()
@@ -55,7 +56,7 @@ func drawEverything(t *rapid.T, text *rapid.Generator[string]) everything {
 	return e
 }
 
-// anyBytes draws text that need not be UTF-8.
+// anyBytes generates strings that may be invalid UTF-8.
 var anyBytes = rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string { return string(b) })
 
 func TestRoundTripProperty(t *testing.T) {
@@ -78,7 +79,7 @@ func TestRoundTripProperty(t *testing.T) {
 					t.Fatalf("\n got %+v\nwant %+v", got, want)
 				}
 				if again, err := test.codec.Marshal(got); err != nil || !bytes.Equal(again, data) {
-					t.Fatalf("stored again it is other bytes: %v", err)
+					t.Fatalf("encoding the decoded value gives different bytes (error: %v)", err)
 				}
 			})
 		})
@@ -92,30 +93,30 @@ func TestMsgpackAgreesWithTheLibraryProperty(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var byLibrary, byUs everything
+		var byLibrary, byCodec everything
 		if err := msgpack.Unmarshal(data, &byLibrary); err != nil {
 			t.Fatal(err)
 		}
-		theirs, err := msgpack.Marshal(&want)
+		libraryData, err := msgpack.Marshal(&want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := eventstore.Msgpack.Unmarshal(theirs, &byUs); err != nil {
+		if err := eventstore.Msgpack.Unmarshal(libraryData, &byCodec); err != nil {
 			t.Fatal(err)
 		}
-		if !reflect.DeepEqual(byUs, want) {
-			t.Fatalf("\n got %+v\nwant %+v", byUs, want)
+		if !reflect.DeepEqual(byCodec, want) {
+			t.Fatalf("\n got %+v\nwant %+v", byCodec, want)
 		}
 		if again, err := eventstore.Msgpack.Marshal(byLibrary); err != nil || !bytes.Equal(again, data) {
-			t.Fatalf("the library reads other values: %v", err)
+			t.Fatalf("the library decoded a different value (error: %v)", err)
 		}
 	})
 }
 
-// FuzzDecode: whatever the bytes, decoding ends without a panic, and what it accepts can be stored and read again.
+// Decoding never panics, and any value that it accepts survives another round trip.
 func FuzzDecode(f *testing.F) {
 	for i, codec := range codecs {
-		for _, e := range []everything{{}, full()} {
+		for _, e := range []everything{{}, fullValue()} {
 			data, err := codec.Marshal(e)
 			if err != nil {
 				f.Fatal(err)
@@ -137,13 +138,13 @@ func FuzzDecode(f *testing.F) {
 		}
 		stored, err := codec.Marshal(first)
 		if err != nil {
-			return // a time of the year 10000 as JSON, for example
+			return // for example, JSON cannot encode the year 10000
 		}
 		if err := codec.Unmarshal(stored, &second); err != nil {
-			t.Fatalf("stored again it cannot be read: %v", err)
+			t.Fatalf("decode the re-encoded value: %v", err)
 		}
 		if again, err := codec.Marshal(second); err != nil || !bytes.Equal(again, stored) {
-			t.Fatalf("it changes with each round: %v\n%q\n%q", err, stored, again)
+			t.Fatalf("the encoding is not stable: %v\n%q\n%q", err, stored, again)
 		}
 	})
 }

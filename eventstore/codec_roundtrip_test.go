@@ -24,7 +24,7 @@ func eachCodec(t *testing.T, run func(*testing.T, eventstore.Codec)) {
 	}
 }
 
-// roundTrip stores v and reads it back.
+// roundTrip encodes v and decodes the result.
 func roundTrip[T any](t *testing.T, codec eventstore.Codec, v T) T {
 	t.Helper()
 	data, err := codec.Marshal(v)
@@ -46,7 +46,7 @@ type address struct {
 	Since  time.Time
 }
 
-// Everything has a field of each supported shape.
+// everything has a field of each supported kind.
 type everything struct {
 	Bool     bool
 	Int      int
@@ -90,12 +90,12 @@ type everything struct {
 	BigP     *big.Int
 	Ratio    *big.Rat
 	IP       netip.Addr
-	audit1
+	embeddedAudit
 }
 
-type audit1 struct{ Reviewed int64 }
+type embeddedAudit struct{ Reviewed int64 }
 
-func full() everything {
+func fullValue() everything {
 	now := time.Date(2021, 6, 3, 12, 30, 45, 123456789, time.UTC)
 	number, huge := int64(-5), new(big.Int)
 	huge.SetString("1234567890123456789012345678901234567890", 10)
@@ -110,11 +110,11 @@ func full() everything {
 		ByID: map[uuid.UUID]bool{{1}: true}, Time: now, Duration: time.Hour + 1, Address: home, Homes: []address{home, {}},
 		ByPlace: map[string]address{"a": home}, Pointer: &home, Points: map[string]*address{"p": &home, "q": nil}, Number: &number, When: &now,
 		Times: []time.Time{now, {}}, ID: uuid.UUID{1, 2, 3}, Amount: decimal.MustParse("0.30"), Big: *huge, BigP: huge,
-		Ratio: big.NewRat(1, 3), IP: netip.MustParseAddr("::1"), audit1: audit1{3},
+		Ratio: big.NewRat(1, 3), IP: netip.MustParseAddr("::1"), embeddedAudit: embeddedAudit{3},
 	}
 }
 
-// compare tells more than reflect.DeepEqual and, like it, keeps nil and empty apart.
+// compare reports the difference between got and want. Like reflect.DeepEqual, it distinguishes nil from empty.
 func compare(t *testing.T, got, want any) {
 	t.Helper()
 	if diff := cmp.Diff(want, got, cmp.Exporter(func(reflect.Type) bool { return true })); diff != "" {
@@ -122,9 +122,9 @@ func compare(t *testing.T, got, want any) {
 	}
 }
 
-func TestEverySupportedShapeComesBack(t *testing.T) {
+func TestAllSupportedTypesRoundTrip(t *testing.T) {
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
-		compare(t, roundTrip(t, codec, full()), full())
+		compare(t, roundTrip(t, codec, fullValue()), fullValue())
 		compare(t, roundTrip(t, codec, everything{}), everything{})
 	})
 }
@@ -132,7 +132,7 @@ func TestEverySupportedShapeComesBack(t *testing.T) {
 func TestEqualValuesAreEqualBytes(t *testing.T) {
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
 		type counts struct{ Counts map[string]int64 }
-		make := func(reverse bool) counts {
+		build := func(reverse bool) counts {
 			m := map[string]int64{}
 			for i := range int64(100) {
 				if reverse {
@@ -142,23 +142,23 @@ func TestEqualValuesAreEqualBytes(t *testing.T) {
 			}
 			return counts{m}
 		}
-		first, err := codec.Marshal(make(false))
+		first, err := codec.Marshal(build(false))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 20 {
-			again, err := codec.Marshal(make(true))
+			again, err := codec.Marshal(build(true))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if string(again) != string(first) {
-				t.Fatal("one value has two stored forms")
+				t.Fatal("equal maps were encoded as different bytes")
 			}
 		}
 	})
 }
 
-// R-SU01: the instant survives, the location is UTC on every machine.
+// Decoded times keep their instant and are in UTC, whatever the local zone is.
 func TestTimesAreUTC(t *testing.T) {
 	shanghai := time.FixedZone("CST", 8*60*60)
 	saved := time.Local
@@ -182,7 +182,7 @@ func TestTimesAreUTC(t *testing.T) {
 		ByInner map[string]inner
 		Stamp   stamp
 		Stamps  []stamp
-		inner2
+		embeddedSeen
 	}
 	in := func(loc *time.Location) event {
 		at := time.Date(2021, 6, 3, 0, 0, 0, 1000, time.UTC).In(loc)
@@ -191,29 +191,29 @@ func TestTimesAreUTC(t *testing.T) {
 		return event{
 			At: at, Maybe: &at, Many: []time.Time{at, old}, Array: [2]time.Time{at, {}}, ByName: map[string]time.Time{"a": old},
 			PByName: map[string]*time.Time{"a": &at, "n": nil}, Inner: i, Inners: []inner{i, {}}, ByInner: map[string]inner{"a": i},
-			Stamp: stamp{at}, Stamps: []stamp{{old}}, inner2: inner2{at},
+			Stamp: stamp{at}, Stamps: []stamp{{old}}, embeddedSeen: embeddedSeen{at},
 		}
 	}
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
 		for _, loc := range []*time.Location{time.UTC, time.Local, time.FixedZone("", -3*60*60-30*60)} {
 			got := roundTrip(t, codec, in(loc))
-			// cmp compares times by Equal; DeepEqual demands the same location as well.
+			// cmp compares times with Equal, but DeepEqual also compares their locations.
 			if !reflect.DeepEqual(got, in(time.UTC)) {
 				t.Errorf("from %s:\n got %+v\nwant %+v", loc, got, in(time.UTC))
 			}
 			if key := got.At.Format("2006-01-02"); key != "2021-06-03" {
-				t.Errorf("date key is %s", key)
+				t.Errorf("got date %s, want 2021-06-03", key)
 			}
 			if got.At.Location() != time.UTC || got.Stamps[0].Location() != time.UTC {
-				t.Errorf("locations are %s and %s", got.At.Location(), got.Stamps[0].Location())
+				t.Errorf("got locations %s and %s, want UTC", got.At.Location(), got.Stamps[0].Location())
 			}
 		}
 	})
 }
 
-type inner2 struct{ Seen time.Time }
+type embeddedSeen struct{ Seen time.Time }
 
-// R-SU04: nil and empty are kept apart, and nil pointers stay nil; the same for both codecs.
+// Both codecs distinguish nil from empty, and keep nil pointers nil.
 func TestNilAndEmpty(t *testing.T) {
 	type event struct {
 		Number    *int64
@@ -265,12 +265,12 @@ func TestOmitEmpty(t *testing.T) {
 			t.Errorf("empty fields were stored: %q", data)
 		}
 		if got := roundTrip(t, codec, event{Maybe: &zero}); got.Maybe == nil || *got.Maybe != 0 {
-			t.Error("a pointer to zero is not empty")
+			t.Error("omitempty dropped a pointer to zero")
 		}
 	})
 }
 
-// R-SU03: decimals and big numbers come back exactly, whichever methods they marshal with.
+// Decimals and big numbers round-trip exactly, whichever marshal methods they use.
 func TestExactNumbers(t *testing.T) {
 	type event struct {
 		Sum    decimal.Decimal
@@ -291,15 +291,15 @@ func TestExactNumbers(t *testing.T) {
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
 		got := roundTrip(t, codec, want)
 		if got.Sum.String() != "0.3" || got.Maybe.String() != "12.500" || got.Big.String() != digits || got.Rat.String() != digits+"/7" {
-			t.Errorf("got %s, %s, %s, %s", got.Sum, got.Maybe, &got.Big, &got.Rat)
+			t.Errorf("got %s, %s, %s, %s, want the original digits", got.Sum, got.Maybe, &got.Big, &got.Rat)
 		}
 		if got.ByName["a"].String() != "-9999999999.999999999" {
-			t.Errorf("got %s", got.ByName["a"])
+			t.Errorf("got %s, want -9999999999.999999999", got.ByName["a"])
 		}
 	})
 }
 
-// R-SU07, and the extremes.
+// Integers above 2^53 and the limits of int64 round-trip exactly.
 func TestIntegersKeepTheirDigits(t *testing.T) {
 	type event struct {
 		ID  int64
@@ -341,7 +341,7 @@ func TestUnknownFieldsAreIgnoredAndMissingOnesZero(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(got, older{A: "a", B: 7}) {
-			t.Errorf("got %+v", got)
+			t.Errorf("got %+v, want only A and B set", got)
 		}
 	})
 }
@@ -366,12 +366,12 @@ func TestRecursiveTypes(t *testing.T) {
 			deep = &node{Next: deep}
 		}
 		if _, err := codec.Marshal(deep); err == nil {
-			t.Error("a value that could not be read back was written")
+			t.Error("a value beyond the depth limit was encoded, want an error")
 		}
 		cycle := &node{}
 		cycle.Next = cycle
 		if _, err := codec.Marshal(cycle); err == nil {
-			t.Error("a cycle was written")
+			t.Error("a cycle was encoded, want an error")
 		}
 	})
 }

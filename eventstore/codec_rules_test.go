@@ -1,6 +1,6 @@
 package eventstore_test
 
-//lint:file-ignore U1000 the rules look at fields by reflection; nothing else uses them
+//lint:file-ignore U1000 the codecs inspect these fields only by reflection
 
 import (
 	"math/big"
@@ -50,7 +50,7 @@ func (k *textKey) UnmarshalText(b []byte) error {
 type hidden struct{ Number int64 }
 type unexportedNumber int64
 
-// refused types, by the rule that they break. Field is the path that the text must name.
+// Each of these types breaks one encoding rule.
 type (
 	refusedAny        struct{ Payload any }
 	refusedInterface  struct{ Inner struct{ Command doer } }
@@ -118,8 +118,8 @@ func TestRefusedTypes(t *testing.T) {
 		refused[refusedUnsafe]("field P", "unsafe.Pointer"),
 		refused[refusedOpaque]("field Amount.cents", "unexported", "export it"),
 		refused[refusedUnexported]("field cents", "unexported", `:"-"`),
-		refused[refusedOnlyWrite]("field W", "MarshalText but without UnmarshalText"),
-		refused[refusedOnlyRead]("field R[]", "UnmarshalText but without MarshalText"),
+		refused[refusedOnlyWrite]("field W", "has MarshalText but no UnmarshalText"),
+		refused[refusedOnlyRead]("field R[]", "has UnmarshalText but no MarshalText"),
 		refused[refusedPromoted]("field At", "embedded type", "field name"),
 		refused[refusedPtrPtr]("field P", "use *int64"),
 		refused[refusedPtrSlice]("field P", "use []int64"),
@@ -161,7 +161,6 @@ func refused[E any](parts ...string) struct {
 	}, parts}
 }
 
-// Rules that only one codec has.
 func TestTypesRefusedByOneCodec(t *testing.T) {
 	type asArray struct {
 		_msgpack struct{} `msgpack:",as_array"`
@@ -179,7 +178,7 @@ func TestTypesRefusedByOneCodec(t *testing.T) {
 	type named struct {
 		Embedded `msgpack:"base"`
 	}
-	// Made by reflection, because linters refuse such a tag too.
+	// The type is built by reflection, because linters reject this tag too.
 	badName := reflect.Zero(reflect.StructOf([]reflect.StructField{{Name: "A", Type: reflect.TypeFor[string](), Tag: `json:"a\\b"`}})).Interface()
 	type texts struct{ M map[textKey]int64 }
 	type alias struct {
@@ -190,7 +189,7 @@ func TestTypesRefusedByOneCodec(t *testing.T) {
 		t.Helper()
 		_, err := codec.Marshal(v)
 		if err == nil {
-			t.Errorf("%T was stored as %s", v, codec.ContentType())
+			t.Errorf("%T was encoded as %s, want an error", v, codec.ContentType())
 			return
 		}
 		wantText(t, err.Error(), parts...)
@@ -203,10 +202,11 @@ func TestTypesRefusedByOneCodec(t *testing.T) {
 	check(eventstore.Msgpack, alias{}, "field B", `stored as "b"`)
 	check(eventstore.JSON, badName, "field A", "ignores")
 	check(eventstore.JSON, texts{}, "field M", "differently")
-	check(eventstore.JSON, EmbeddedTime{}, "field Time", "passes over")
+	check(eventstore.JSON, EmbeddedTime{}, "field Time", "would ignore")
 }
 
-// cents keeps its number unexported and marshals itself, with methods on the value and on the pointer.
+// cents has an unexported field. Its marshal methods have a value receiver, and its unmarshal methods a pointer
+// receiver.
 type cents struct{ n int64 }
 
 func (c cents) EncodeMsgpack(enc *msgpack.Encoder) error { return enc.EncodeInt(c.n) }
@@ -270,7 +270,7 @@ func TestTypesThatMarshalThemselves(t *testing.T) {
 	compare(t, roundTrip(t, eventstore.Msgpack, want), want)
 }
 
-// broken writes no MessagePack value, or more than one.
+// broken writes Data verbatim, so it can produce invalid MessagePack. Its DecodeMsgpack reads nothing.
 type broken struct{ Data string }
 
 func (b broken) EncodeMsgpack(enc *msgpack.Encoder) error {
@@ -279,14 +279,14 @@ func (b broken) EncodeMsgpack(enc *msgpack.Encoder) error {
 }
 func (b *broken) DecodeMsgpack(*msgpack.Decoder) error { return nil }
 
-func TestWhatMarshalsItselfWronglyIsNotStored(t *testing.T) {
+func TestInvalidMarshalerOutputIsRejected(t *testing.T) {
 	type event struct{ Inner struct{ Broken broken } }
 	for _, data := range []string{"", "\x01\x02", "\x92\x01", "\xc1"} {
 		var e event
 		e.Inner.Broken.Data = data
 		_, err := eventstore.Msgpack.Marshal(e)
 		if err == nil {
-			t.Errorf("%q was stored", data)
+			t.Errorf("%q was encoded, want an error", data)
 			continue
 		}
 		wantText(t, err.Error(), "field Inner.Broken", "exactly one MessagePack value")
@@ -295,9 +295,9 @@ func TestWhatMarshalsItselfWronglyIsNotStored(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	// It reads nothing of the value that stands there.
-	if err := eventstore.Msgpack.Unmarshal([]byte{1}, new(broken)); err == nil || !strings.Contains(err.Error(), "cannot read itself") {
-		t.Errorf("got %v", err)
+	// An unmarshal method that leaves its value unread is an error too.
+	if err := eventstore.Msgpack.Unmarshal([]byte{1}, new(broken)); err == nil || !strings.Contains(err.Error(), "the unmarshal method of") {
+		t.Errorf("got %v, want a failure of the unmarshal method", err)
 	}
 }
 
@@ -311,29 +311,29 @@ func TestSkippedAndBlankFields(t *testing.T) {
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
 		got := roundTrip(t, codec, event{Owner: "ada", Cache: make(chan int), cents: 7})
 		if got.Owner != "ada" || got.Cache != nil || got.cents != 0 {
-			t.Errorf("got %+v", got)
+			t.Errorf("got %+v, want only Owner set", got)
 		}
 	})
 }
 
-func TestTargets(t *testing.T) {
+func TestCodecArguments(t *testing.T) {
 	eachCodec(t, func(t *testing.T, codec eventstore.Codec) {
 		for _, target := range []any{nil, accountOpened{}, (*accountOpened)(nil)} {
 			if err := codec.Unmarshal([]byte{0x80}, target); err == nil {
-				t.Errorf("decoded into %#v", target)
+				t.Errorf("decoded into %#v, want an error", target)
 			}
 		}
 		for _, source := range []any{nil, (*accountOpened)(nil)} {
 			if data, err := codec.Marshal(source); err == nil {
-				t.Errorf("%#v was stored as %q", source, data)
+				t.Errorf("%#v was encoded as %q, want an error", source, data)
 			}
 		}
 		byValue, _ := codec.Marshal(accountOpened{Owner: "a"})
 		byPointer, err := codec.Marshal(&accountOpened{Owner: "a"})
 		if err != nil || string(byValue) != string(byPointer) {
-			t.Errorf("%q and %q, %v", byValue, byPointer, err)
+			t.Errorf("got %q by value and %q, %v by pointer, want equal bytes", byValue, byPointer, err)
 		}
-		// Other types than structs may be stored too: states of snapshots.
+		// The top-level value need not be a struct, because snapshots can have any state type.
 		compare(t, roundTrip(t, codec, map[string]int64{"a": 1}), map[string]int64{"a": 1})
 		compare(t, roundTrip(t, codec, []string(nil)), []string(nil))
 		compare(t, roundTrip(t, codec, [16]byte{1}), [16]byte{1})

@@ -1,39 +1,67 @@
-// Package eventstore has the words of the log: events, streams, versions, positions, tokens, and the [Store] that
-// keeps them. It knows no database. Engines are in packages of their own: memory for tests and examples, postgres for
-// the real thing; eventstoretest is the suite that holds both to the same behaviour.
+// Package eventstore defines the types that the rest of Daybook is built on: events, streams, catalogs, consistency
+// tokens and the [Store] interface. It imports no database driver, so domain code can depend on it.
 //
-//	deposited := eventstore.TypeOf[Deposited]("account.deposited")
-//	catalog := eventstore.NewCatalog(deposited)
+// # Declare events
 //
-//	data, err := catalog.Encode(Deposited{Cents: 100})
+// An event is a plain struct. A [Catalog] gives each event type the name under which it is stored, and encodes its
+// values, by default with [Msgpack].
+//
+//	type Deposited struct{ Cents int64 }
+//
+//	var Events = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
+//
+// Stored events never change. When a struct changes, declare how to read its old events with [RenameField],
+// [DropField] or [Upcast]. [RenamedFrom], [Split] and [Retired] rename, split and remove whole event types.
+//
+// # Use with App
+//
+// Pass the catalog to your aggregates, projections and sagas. A [github.com/daybook-go/daybook.App] then appends and
+// reads the events for you. [WithMetadata] records the origin of a command in its events, and the [Token] in the reply
+// lets a query wait for them.
+//
+//	var AccountType = aggregate.Define("account", Account.Evolve, Events)
+//
+//	accounts := daybook.Aggregate(app, AccountType)
+//	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+//
+//	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Actor: "teller-7"})
+//	reply, err := app.Send(ctx, "42", Deposit{Cents: 100})
+//	row, err := Balances.Get(ctx, pool, "42", projection.AtLeast(reply.Token))
+//
+// App.Store returns the App's store, for direct access as shown below.
+//
+// # Use without App
+//
+// Open a store with [github.com/daybook-go/daybook/eventstore/postgres], or with
+// [github.com/daybook-go/daybook/eventstore/memory] in tests. A stream holds the events of one entity. Each append
+// states the version at which it expects the stream, and fails with [ErrConflict] if another writer came first.
+//
+//	stream := eventstore.NewStreamID("account", "42")
+//	data, err := Events.Encode(Deposited{Cents: 100})
 //	result, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, data))
-//	for event, err := range store.ReadStream(ctx, stream, eventstore.Range{}) { … }
+//
+//	for recorded, err := range store.ReadStream(ctx, stream, eventstore.Range{}) {
+//		if err != nil {
+//			return err
+//		}
+//		payload, err := Events.Decode(recorded)
+//		// ...
+//	}
+//
+// [AllReader] reads the log, which holds the events of all streams in [Position] order. [OnceAppender] adds
+// idempotency keys, and [StreamLocker] adds pessimistic locking. A [Route] selects events to publish through the outbox.
 //
 // # Guarantees
 //
-//   - An append is stored whole or not at all, over all its streams.
-//   - Versions of a stream start at 1 and have no gaps. Positions of a stream rise with its versions.
-//   - A reader of the log never sees an event appear at or below a position that it has passed.
-//   - What is stored never changes.
-//
-// # Caveats
-//
-//   - Positions of two concurrent appends interleave, so the events of one append need not be neighbours in the log.
-//   - RecordedAt is for people. Two appends may carry times in the opposite order of their positions.
-//   - Metadata is readable by everybody who can read the log.
+//   - An append is atomic across all its streams.
+//   - A stream's versions start at 1 and have no gaps. Its positions increase with its versions.
+//   - Once a reader of the log has passed a position, no event appears at or below it.
+//   - An append whose event IDs the caller chose is safe to retry; see [Appender].
 //
 // # Errors
 //
-//	error                       meaning                                      the caller should
-//	*ConflictError              a stream moved on                            load and decide again
-//	*ClosedError                the stream takes no more events              treat it as a rule of the domain
-//	*InvalidError               input that cannot be stored                  correct the field it names
-//	*UnknownTypeError           a wire name in no catalog                    deploy the code that knows it; never skip
-//	*DecodeError                a payload today's code cannot read           stop or set aside; mend the code
-//	*HistoryError               another history, or lost commits             stop and follow the remedy
-//	ErrBusy                     lock time-out, deadlock, serialization       run the transaction again
-//	ErrUnconfirmed              connection lost during commit                send the same ids again, or look first
-//	ErrReusedID                 same event ids, other content                mend the caller
-//	*ReusedKeyError             same key, another request                    give each request a key of its own
-//	*InProgressError            the command with the key is running          ask again in a moment
+// Each error variable, starting with [ErrConflict], documents how to react to it. [IsRetryable] reports whether a retry
+// may succeed.
+//
+// In the repository, docs/format.md specifies the stored format, and docs/guides/changing-events.md explains upcasting.
 package eventstore

@@ -12,71 +12,73 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
+// Match these errors with [errors.Is]. Use [errors.As] to get the details from the error types that they mention.
 var (
-	// ErrConflict: a stream was not at the version that the append expected. Load again and decide again. Details are
-	// in [*ConflictError].
+	// ErrConflict means that a stream was not at the expected version. Reload the stream and decide again. See
+	// [*ConflictError].
 	ErrConflict = errors.New("eventstore: conflict")
-	// ErrStreamNotFound: the stream has no events.
+	// ErrStreamNotFound means that the stream has no events.
 	ErrStreamNotFound = errors.New("eventstore: stream not found")
-	// ErrStreamClosed: the stream takes no more events. Details are in [*ClosedError].
+	// ErrStreamClosed means that the stream accepts no more events. Treat it like a refusal by a domain rule. See
+	// [*ClosedError].
 	ErrStreamClosed = errors.New("eventstore: stream closed")
-	// ErrUnknownType: an event's wire name is in no catalog. Deploy the code that knows it before going on; skipping
-	// the event would lose it. Details are in [*UnknownTypeError].
+	// ErrUnknownType means that the catalog does not know an event's type. Deploy code that knows it. Do not skip the
+	// event, or it is lost. See [*UnknownTypeError].
 	ErrUnknownType = errors.New("eventstore: unknown event type")
-	// ErrNewerVersion: a payload was written by newer code. Retry after the deployment, or in another process; skipping
-	// it would lose it. Details are in [*NewerVersionError].
+	// ErrNewerVersion means that newer code wrote the payload. Retry after the deployment, or in another process. Do
+	// not skip the event, or it is lost. See [*NewerVersionError].
 	ErrNewerVersion = upcast.ErrNewerVersion
-	// ErrInvalid: the caller passed something that cannot be stored or read. Details are in [*InvalidError].
+	// ErrInvalid means that an argument is invalid. Correct the field that the error names. See [*InvalidError].
 	ErrInvalid = errors.New("eventstore: invalid input")
-	// ErrBusy: the database gave up waiting for a lock, or broke a deadlock or a serialization failure. Nothing was
-	// written; run the whole transaction again.
+	// ErrBusy means that the database reported a lock timeout, a deadlock or a serialization failure. Nothing was
+	// written. Retry the whole transaction.
 	ErrBusy = errors.New("eventstore: busy")
 	// ErrUnavailable means that the store's database is unreachable or cannot work: it is starting, stopping or read-only,
 	// it has run out of disk space, memory or connections, or it ended a statement of the store with statement_timeout
 	// or lock_timeout. Retry later. An append wrote nothing unless the error also matches [ErrUnconfirmed].
 	// Workers wait for the database without counting an attempt.
 	ErrUnavailable = outage.ErrUnavailable
-	// ErrHistory: the log is not the one that a position or token came from, or it has lost commits. Stop and read
-	// the instructions in [*HistoryError]; going on would skip or repeat events.
+	// ErrHistory means that a position or token comes from a different log, or that the log has lost commits.
+	// Continuing would skip or repeat events, so stop and follow the remedy in [*HistoryError].
 	ErrHistory = errors.New("eventstore: history changed")
-	// ErrUnconfirmed: the connection broke while an append was being committed, so it may or may not be stored. An
-	// append whose events carry their own ids may be sent again as it is; see [Appender].
+	// ErrUnconfirmed means that the connection broke during the commit, so the append may or may not be stored. If the
+	// caller set the event IDs, it can safely retry the same append; see [Appender]. Otherwise read the stream first.
 	ErrUnconfirmed = errors.New("eventstore: append not confirmed")
-	// ErrReusedID: an append carries the event ids of an earlier one, but is no retry of it: its content, its events or its
-	// idempotency key differ.
+	// ErrReusedID means that an append has the event IDs of an earlier append, but different events, content or
+	// idempotency key. This is a bug in the caller.
 	ErrReusedID = errors.New("eventstore: event ids used before with other content")
 )
 
-// IsRetryable reports whether the same call may succeed when it is made again from the start: a conflict (after
-// loading and deciding again) or a busy database. It is false for an unconfirmed append, which may be stored already.
+// IsRetryable reports whether err is [ErrConflict] or [ErrBusy], so that reloading, deciding and appending again may
+// succeed. It returns false for [ErrUnconfirmed], because that append may already be stored.
 func IsRetryable(err error) bool { return errors.Is(err, ErrConflict) || errors.Is(err, ErrBusy) }
 
-// ConflictError says which claim about which stream was wrong. It matches [ErrConflict].
+// ConflictError reports a stream that was not at the expected version. It matches [ErrConflict].
 type ConflictError struct {
 	Stream   StreamID
 	Expected ExpectedVersion
-	// Actual is the version that the stream had; 0 when it has no events.
+	// Actual is the stream's version at the time of the append, or 0 if it had no events.
 	Actual Version
 }
 
-// Error names the stream, what was expected and what was found.
+// Error returns the stream with its expected and actual version.
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("eventstore: conflict on stream %q: expected %s, found version %d", e.Stream, e.Expected, e.Actual)
 }
 
-// Is matches [ErrConflict].
+// Is reports whether target is [ErrConflict].
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// ClosedError says which stream takes no more events. It matches [ErrStreamClosed].
+// ClosedError reports an append to a stream that accepts no more events. It matches [ErrStreamClosed].
 type ClosedError struct{ Stream StreamID }
 
-// Error names the stream.
+// Error returns a message that names the stream.
 func (e *ClosedError) Error() string { return fmt.Sprintf("eventstore: stream %q is closed", e.Stream) }
 
-// Is matches [ErrStreamClosed].
+// Is reports whether target is [ErrStreamClosed].
 func (e *ClosedError) Is(target error) bool { return target == ErrStreamClosed }
 
-// UnknownTypeError names an event whose wire name no catalog knows. It matches [ErrUnknownType].
+// UnknownTypeError reports a stored event whose type is not in the catalog. It matches [ErrUnknownType].
 type UnknownTypeError struct {
 	Type     string
 	Stream   StreamID
@@ -84,16 +86,17 @@ type UnknownTypeError struct {
 	Position Position
 }
 
-// Error names the event and the remedy.
+// Error returns a message that names the event and the remedy.
 func (e *UnknownTypeError) Error() string {
 	return fmt.Sprintf("eventstore: event type %q of stream %q version %d (position %s) is in no catalog: deploy the code that knows it",
 		e.Type, e.Stream, e.Version, e.Position)
 }
 
-// Is matches [ErrUnknownType].
+// Is reports whether target is [ErrUnknownType].
 func (e *UnknownTypeError) Is(target error) bool { return target == ErrUnknownType }
 
-// DecodeError names an event whose payload today's code cannot read. The payload itself is never part of the text.
+// DecodeError reports a stored event whose payload this code cannot decode. Fix the Go type or add an upcaster, then
+// retry. The message never includes the payload.
 type DecodeError struct {
 	Type     string
 	Stream   StreamID
@@ -102,7 +105,7 @@ type DecodeError struct {
 	Err      error
 }
 
-// Error names the event and the cause.
+// Error returns a message that names the event and the cause.
 func (e *DecodeError) Error() string {
 	return fmt.Sprintf("eventstore: decode %q of stream %q version %d (position %s): %v", e.Type, e.Stream, e.Version, e.Position, e.Err)
 }
@@ -114,47 +117,47 @@ func (e *DecodeError) Unwrap() error { return e.Err }
 // are the payload's schema version and the newest one that this process reads. It matches [ErrNewerVersion].
 type NewerVersionError = upcast.NewerVersionError
 
-// InvalidError names a field that cannot be accepted, why, and what to do. It matches [ErrInvalid]. Nothing was
-// written.
+// InvalidError reports an invalid argument, with the reason and a remedy. Nothing was written. It matches [ErrInvalid].
 type InvalidError struct {
 	Field string
-	// Value is the offending value, shortened and quoted in the text.
+	// Value is the invalid value. The message quotes its first 80 bytes.
 	Value  string
 	Reason string
 	Remedy string
 }
 
-// Error names the field, its value, the reason and the remedy; a long value is shortened.
+// Error returns the field, value, reason and remedy.
 func (e *InvalidError) Error() string {
-	return fmt.Sprintf("eventstore: %s %s %s: %s", e.Field, shorten(e.Value), e.Reason, e.Remedy)
+	return fmt.Sprintf("eventstore: %s %s %s: %s", e.Field, quoteTruncated(e.Value), e.Reason, e.Remedy)
 }
 
-// Is matches [ErrInvalid].
+// Is reports whether target is [ErrInvalid].
 func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
-// HistoryError says that the log is not the one expected. It matches [ErrHistory].
+// HistoryError reports that the log is not the expected one, or has lost commits. It matches [ErrHistory].
 type HistoryError struct {
-	// Reason says what was noticed.
+	// Reason describes the mismatch.
 	Reason string
-	// Remedy says what an operator should do.
+	// Remedy tells an operator how to recover.
 	Remedy string
 }
 
-// Error gives the reason and the remedy.
+// Error returns the reason and the remedy.
 func (e *HistoryError) Error() string {
 	return "eventstore: history changed: " + e.Reason + ": " + e.Remedy
 }
 
-// Is matches [ErrHistory].
+// Is reports whether target is [ErrHistory].
 func (e *HistoryError) Is(target error) bool { return target == ErrHistory }
 
+// Size limits in bytes.
 const (
 	maxTypeName     = safetext.MaxTypeName
 	maxMetadataText = 1 << 10
 	maxHeaderText   = 8 << 10
 )
 
-// checkText refuses what PostgreSQL's text type cannot hold, before any transaction is open.
+// checkText rejects strings that PostgreSQL's text type cannot store, so that they fail before a transaction starts.
 func checkText(field, text string) error {
 	switch {
 	case !utf8.ValidString(text):
@@ -165,7 +168,8 @@ func checkText(field, text string) error {
 	return nil
 }
 
-func checkLimitedText(field, text string, limit int) error {
+// checkEventText is checkSizedText for the text fields that accompany a payload.
+func checkEventText(field, text string, limit int) error {
 	return checkSizedText(field, text, limit, "put large values into the payload")
 }
 
@@ -176,7 +180,7 @@ func checkSizedText(field, text string, limit int, remedy string) error {
 	return checkText(field, text)
 }
 
-func shorten(text string) string {
+func quoteTruncated(text string) string {
 	const limit = 80
 	if len(text) > limit {
 		return strconv.Quote(text[:limit]) + "…"

@@ -6,48 +6,50 @@ import (
 	"github.com/google/uuid"
 )
 
-// Flags are bits about how an event is stored. No bit is defined yet; the field is part of the stored format so that
-// later releases (encryption, tombstones) need no change of the table. Unknown bits must be left as they are.
+// Flags is a bit set that describes how an event is stored. No flags are defined. The field is reserved in the stored
+// format, so that later releases can add flags without changing the table. Preserve unknown bits.
 type Flags int32
 
-// EventData is an event before it is stored. A [Catalog] makes it from a Go value; only Type and Data are needed.
+// EventData is an event that has not been stored yet. [Catalog.Encode] creates it from a Go value. If you build it by
+// hand, only Type and Data are needed.
 type EventData struct {
-	// ID identifies the event for ever. The zero value lets the store assign a UUID of version 7 (RFC 9562). A caller
-	// that sets it makes the append repeatable: see [Appender].
+	// ID identifies the event. If it is zero, the store assigns a version 7 UUID (RFC 9562). Setting it makes the
+	// append safe to retry; see [Appender].
 	ID uuid.UUID
-	// Type is the wire name, "account.deposited". It is stored, so it outlives every Go type.
+	// Type is the stored name of the event type, such as "account.deposited".
 	Type string
-	// SchemaVersion is the version of the payload's shape, from 1; 0 is stored as 1.
+	// SchemaVersion is the version of the payload's schema, starting at 1. Zero is stored as 1.
 	SchemaVersion int
-	// ContentType is the media type of Data; empty is stored as application/octet-stream.
+	// ContentType is the media type of Data. It defaults to application/octet-stream.
 	ContentType string
-	// Data is the payload. The store neither reads nor changes it.
+	// Data is the encoded payload. The store treats it as opaque, except that it encrypts personal fields.
 	Data []byte
-	// Metadata is joined with the metadata of the append's context; what is set here wins.
+	// Metadata is merged with the metadata of the append's context. Fields set here take precedence.
 	Metadata Metadata
 	Flags    Flags
-	// Replaces is the header "daybook-replaces" as [Catalog.Encode] set it. An append restores the header from it, so
-	// Metadata can be overwritten. It is empty in a stored event.
+	// Replaces is a copy of the "daybook-replaces" header that [Catalog.Encode] set. An append restores the header from
+	// it, so callers can overwrite Metadata. It is empty in a stored event.
 	Replaces string `json:",omitempty" msgpack:",omitempty"`
 }
 
-// RecordedEvent is an event as it stands in the log. It never changes.
+// RecordedEvent is a stored event with its payload still encoded. Stored events never change.
 type RecordedEvent struct {
 	EventData
 	Stream StreamID
-	// Version is the place in the stream, from 1 without gaps.
+	// Version is the event's number in its stream. Versions start at 1 and have no gaps.
 	Version Version
-	// Position is the place in the log. Within one stream positions rise with versions.
+	// Position orders the event in the log. Within a stream, positions increase with versions.
 	Position Position
-	// Partition is [PartitionOf] of PartitionKey. Events of one partition key are delivered in order.
+	// Partition is the result of [PartitionOf] for PartitionKey. Events with the same partition key are delivered in
+	// order.
 	Partition    int
 	PartitionKey string
-	// RecordedAt is when the append was made, by the clock of the store, in UTC with microseconds. All events of one
-	// append have the same. Order by Position, never by time.
+	// RecordedAt is the time of the append by the store's clock, in UTC with microsecond precision. All events of an
+	// append share it. Do not order events by it: the times of two appends may disagree with their positions.
 	RecordedAt time.Time
 }
 
-// Event is a decoded event, as folds and handlers get it.
+// Event is a decoded event, as folds and handlers receive it. See [RecordedEvent] for the meaning of its fields.
 type Event[E any] struct {
 	Payload    E
 	ID         uuid.UUID

@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A writer claims the version that it has seen. When somebody else was faster nothing is written, and the error says what
-// was found.
+// An append states the version that the writer last saw. If another writer has appended since, nothing is written and
+// the error reports the actual version.
 func ExampleTo() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})
@@ -48,7 +48,7 @@ func ExampleTo() {
 	// 2 {milk 1} <nil>
 }
 
-// A cart is checked out only if the price list that was read is still the same.
+// The cart is checked out only if the price list has not changed since it was read.
 func ExampleCheck() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// A middleware puts into the context who acts. Every append made with it stores that.
+// Middleware typically puts the caller's identity into the context. Every append with that context stores it.
 func ExampleWithMetadata() {
 	ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{
 		Tenant: "acme", Actor: "ada", CorrelationID: "request-17",

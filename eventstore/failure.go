@@ -1,20 +1,22 @@
 package eventstore
 
-// FailureKind says what a failure means for the message that met it, and for those behind it.
+// FailureKind determines how a consumer reacts when it fails to process a message.
 type FailureKind int
 
 const (
-	// Transient: another attempt may succeed. The message's sequence is set aside and tried again after a pause, the other
-	// keys go on. After the last attempt it is parked. Errors that a [Classifier] does not know are transient.
+	// Transient means that a retry may succeed. The message's partition key is blocked and retried after a delay, while
+	// other keys continue. After the last attempt the key is parked. A [Classifier] should return Transient for errors
+	// that it does not recognize.
 	Transient FailureKind = iota
-	// Permanent: no attempt will succeed until somebody mends the message or the code. The sequence is parked at once.
+	// Permanent means that retries cannot succeed until the message or the code is fixed. The partition key is parked
+	// immediately.
 	Permanent
-	// Environment: something that every message needs is away. Everything of the consumer waits, nobody's attempts are used
-	// up, and one message at a time finds out whether it is back.
+	// Environment means that a dependency of all messages is unavailable. The whole consumer waits without counting
+	// attempts, and probes the dependency with one message at a time.
 	Environment
 )
 
-// String names the kind, as it is stored.
+// String returns the stored name of the kind.
 func (k FailureKind) String() string {
 	switch k {
 	case Transient:
@@ -27,6 +29,7 @@ func (k FailureKind) String() string {
 	return "unknown"
 }
 
-// Classifier judges what a handler or a broker returned. It is called with the error as it came, never with nil, from
-// many goroutines at once. What the connection to Daybook's own database says is judged before, and never reaches it.
+// Classifier returns the kind of an error from a handler or a broker. It receives the error unchanged, and never nil.
+// It must be safe for concurrent use. Connection errors of Daybook's own database are handled earlier and never reach
+// it.
 type Classifier func(error) FailureKind

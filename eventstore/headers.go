@@ -7,8 +7,8 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// EncodeHeaders is for engines: it gives the stored form of metadata headers, a msgpack map of text to text with sorted
-// keys, and nil for no headers.
+// EncodeHeaders returns the stored form of metadata headers: a MessagePack map of strings with sorted keys, or nil if
+// there are no headers. It is for store implementations.
 func EncodeHeaders(headers map[string]string) ([]byte, error) {
 	if len(headers) == 0 {
 		return nil, nil
@@ -22,7 +22,7 @@ func EncodeHeaders(headers map[string]string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// DecodeHeaders is for engines: it reads what [EncodeHeaders] gave.
+// DecodeHeaders decodes the result of [EncodeHeaders]. It is for store implementations.
 func DecodeHeaders(data []byte) (map[string]string, error) {
 	if len(data) == 0 {
 		return nil, nil

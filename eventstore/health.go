@@ -2,17 +2,17 @@ package eventstore
 
 import "time"
 
-// Health says how something that runs is doing, for readiness checks and people.
+// Health is the status of a running component, for readiness checks and operators.
 type Health struct {
-	// Component names it: "store", "projection balances v1".
+	// Component is the component's name, such as "store" or "projection balances v1".
 	Component string
-	// Ready is false when work that should happen does not.
+	// Ready is false if the component is not doing its work.
 	Ready bool
-	// State is one word, Reason a sentence that says why and what to do; Reason is empty when all is well.
+	// State is a single word. Reason explains a problem and its remedy, and is empty if the component is healthy.
 	State  string
 	Reason string
-	// Since is when the state began, as far as it is known.
+	// Since is the time at which the state began, if known.
 	Since time.Time
-	// Parts are the healths of what it consists of.
+	// Parts holds the health of each subcomponent.
 	Parts []Health
 }

@@ -8,31 +8,32 @@ import (
 
 // Well-known header names. Headers are lower-case by convention.
 const (
-	// HeaderTraceparent carries the trace an event was written in, as W3C Trace Context defines it.
+	// HeaderTraceparent is the W3C Trace Context header that identifies the trace in which an event was written.
 	HeaderTraceparent = "traceparent"
-	// HeaderTracestate carries the vendor part of the same trace.
+	// HeaderTracestate is the W3C Trace Context header with vendor-specific trace data.
 	HeaderTracestate = "tracestate"
 )
 
-// Metadata says who caused an event and as part of what. Every field may be empty.
+// Metadata records the origin of an event. All fields are optional. Values are strings, because codecs and brokers
+// would change the type of a number.
 //
-// Values are text on purpose: numbers would change their type on the way through codecs and brokers. Nothing secret
-// belongs here; metadata is not encrypted and shows in logs and consoles.
+// Do not put secrets in metadata. It is not encrypted, every reader of the log can see it, and it appears in logs and
+// consoles.
 type Metadata struct {
-	// Tenant is the customer or organisation that the event belongs to.
+	// Tenant is the customer or organization that the event belongs to.
 	Tenant string
-	// CorrelationID names the whole conversation, CausationID the direct parent: the command or event that led here.
+	// CorrelationID identifies the whole business transaction. CausationID identifies the command or event that
+	// directly caused this event.
 	CorrelationID string
 	CausationID   string
-	// Actor is the person or program that gave the command.
+	// Actor is the person or program that sent the command.
 	Actor string
-	// Headers hold what else should travel with the event, W3C traceparent included. An event read back has nil here
-	// when none were given.
+	// Headers holds additional values, such as [HeaderTraceparent]. It is nil in a stored event without headers.
 	Headers map[string]string
 }
 
-// Merge returns m with every field that is empty in m taken from defaults. Headers are joined; m wins. The result has
-// headers of its own: changing them later changes neither m nor defaults.
+// Merge returns m with its empty fields filled from defaults. The result has the headers of both in a new map, and
+// those of m take precedence.
 func (m Metadata) Merge(defaults Metadata) Metadata {
 	merged := Metadata{
 		Tenant:        cmp.Or(m.Tenant, defaults.Tenant),
@@ -52,15 +53,15 @@ func (m Metadata) validate(field string) error {
 	for _, f := range [...]struct{ name, text string }{
 		{"Tenant", m.Tenant}, {"CorrelationID", m.CorrelationID}, {"CausationID", m.CausationID}, {"Actor", m.Actor},
 	} {
-		if err := checkLimitedText(field+".Metadata."+f.name, f.text, maxMetadataText); err != nil {
+		if err := checkEventText(field+".Metadata."+f.name, f.text, maxMetadataText); err != nil {
 			return err
 		}
 	}
 	for name, value := range m.Headers {
-		if err := checkLimitedText(field+".Metadata.Headers name", name, maxMetadataText); err != nil {
+		if err := checkEventText(field+".Metadata.Headers name", name, maxMetadataText); err != nil {
 			return err
 		}
-		if err := checkLimitedText(field+".Metadata.Headers["+name+"]", value, maxHeaderText); err != nil {
+		if err := checkEventText(field+".Metadata.Headers["+name+"]", value, maxHeaderText); err != nil {
 			return err
 		}
 	}
@@ -69,13 +70,13 @@ func (m Metadata) validate(field string) error {
 
 type metadataKey struct{}
 
-// WithMetadata returns a context whose metadata every append made with it adds to its events: fields set in m replace
-// those of ctx, headers are joined. Fields that an event sets itself win over the context.
+// WithMetadata returns a copy of ctx that carries m. Every append with that context adds m to its events. Fields and
+// headers of m override those already in ctx, and an event's own metadata overrides both.
 func WithMetadata(ctx context.Context, m Metadata) context.Context {
 	return context.WithValue(ctx, metadataKey{}, m.Merge(MetadataFrom(ctx)))
 }
 
-// MetadataFrom returns the metadata that [WithMetadata] put into ctx, or the zero Metadata.
+// MetadataFrom returns the metadata that [WithMetadata] stored in ctx, or the zero Metadata.
 func MetadataFrom(ctx context.Context) Metadata {
 	m, _ := ctx.Value(metadataKey{}).(Metadata)
 	return m

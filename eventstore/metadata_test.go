@@ -23,17 +23,17 @@ func TestMetadataMerge(t *testing.T) {
 		name              string
 		m, defaults, want eventstore.Metadata
 	}{
-		{"nothing", eventstore.Metadata{}, eventstore.Metadata{}, eventstore.Metadata{}},
+		{"both empty", eventstore.Metadata{}, eventstore.Metadata{}, eventstore.Metadata{}},
 		{"own values win", full, other, joined},
-		{"defaults fill", eventstore.Metadata{}, full, full},
+		{"defaults fill empty fields", eventstore.Metadata{}, full, full},
 		{"no defaults", full, eventstore.Metadata{}, full},
 		{"field by field", eventstore.Metadata{Actor: "x"}, eventstore.Metadata{Tenant: "y"}, eventstore.Metadata{Actor: "x", Tenant: "y"}},
 		{
-			"an empty header value is a value",
+			"an empty header overrides the default",
 			eventstore.Metadata{Headers: map[string]string{"b": ""}}, eventstore.Metadata{Headers: map[string]string{"b": "B"}},
 			eventstore.Metadata{Headers: map[string]string{"b": ""}},
 		},
-		{"no headers are nil", eventstore.Metadata{Headers: map[string]string{}}, eventstore.Metadata{}, eventstore.Metadata{}},
+		{"empty headers become nil", eventstore.Metadata{Headers: map[string]string{}}, eventstore.Metadata{}, eventstore.Metadata{}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestMetadataMerge(t *testing.T) {
 				got.Headers["changed"] = "yes"
 			}
 			if !maps.Equal(tt.m.Headers, m) || !maps.Equal(tt.defaults.Headers, defaults) {
-				t.Error("the parts share a map with the result")
+				t.Error("the result shares its headers with an input")
 			}
 		})
 	}
@@ -56,7 +56,7 @@ func TestMetadataMerge(t *testing.T) {
 func TestMetadataInContext(t *testing.T) {
 	t.Parallel()
 	if got := eventstore.MetadataFrom(context.Background()); !reflect.DeepEqual(got, eventstore.Metadata{}) {
-		t.Errorf("an empty context has %#v", got)
+		t.Errorf("empty context: got %#v, want no metadata", got)
 	}
 	headers := map[string]string{eventstore.HeaderTraceparent: "00-1", "k": "outer"}
 	outer := eventstore.WithMetadata(context.Background(), eventstore.Metadata{Tenant: "t", Actor: "outer", Headers: headers})

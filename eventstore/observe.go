@@ -2,30 +2,30 @@ package eventstore
 
 import "time"
 
-// Observer is told what the parts of Daybook do, for metrics and traces. Methods are called on the path of the work,
-// from many goroutines at once: they must be quick and must not block. Embed [NopObserver] to implement a part of it,
-// so that methods added later do not break the program.
+// Observer receives notifications from Daybook's components, for metrics and traces. Its methods are called
+// synchronously from many goroutines, so they must be fast and must not block. Embed [NopObserver] to implement only
+// some methods, and to keep compiling when methods are added.
 type Observer interface {
-	// ObserveAppend is called after each append, failed ones included.
+	// ObserveAppend is called after each append, including failed ones.
 	ObserveAppend(AppendObservation)
-	// ObserveBatch is called after each batch that a consumer committed or gave up.
+	// ObserveBatch is called after a consumer commits or abandons a batch.
 	ObserveBatch(BatchObservation)
-	// ObserveFailure is called for each failed attempt at a message, once it is written down, and for each that found
-	// something away.
+	// ObserveFailure is called after a failed attempt to process a message is recorded. It is also called for
+	// [Environment] failures, which are not recorded.
 	ObserveFailure(FailureObservation)
-	// ObserveParked is called when a consumer takes over, and after each change of what it has set aside.
+	// ObserveParked is called when a worker takes over a consumer, and whenever its blocked keys change.
 	ObserveParked(ParkedObservation)
-	// ObserveWait is called after each wait for a token.
+	// ObserveWait is called after each wait for a consistency token.
 	ObserveWait(WaitObservation)
-	// ObservePublish is called after each attempt of a relay to publish a page.
+	// ObservePublish is called after each attempt by a relay to publish a page of messages.
 	ObservePublish(PublishObservation)
 	// ObserveLoad is called after each load of an aggregate.
 	ObserveLoad(LoadObservation)
 	// ObserveCommand is called after each command.
 	ObserveCommand(CommandObservation)
-	// ObserveSnapshot is called for each snapshot that was due.
+	// ObserveSnapshot is called for each snapshot that was due, whether or not it was stored.
 	ObserveSnapshot(SnapshotObservation)
-	// ObserveAdmission is called for each request that was let in or sent away.
+	// ObserveAdmission is called for each request that admission control admits or rejects.
 	ObserveAdmission(AdmissionObservation)
 }
 
@@ -41,65 +41,68 @@ type BatchObservation struct {
 	Consumer string
 	Version  int
 	Events   int
-	// Through is the position up to which everything is applied now.
+	// Through is the position up to which all events are applied.
 	Through Position
-	// Marks are the single partitions that the batch has brought further than that, when the events came from a
-	// published stream.
+	// Marks lists the partitions that the batch advanced beyond Through. It is set only for events from a subscription.
 	Marks    []Mark
 	Duration time.Duration
 	Err      error // nil when the batch was committed
 }
 
-// FailureObservation describes one failed attempt at a message.
+// FailureObservation describes one failed attempt to process a message.
 type FailureObservation struct {
 	Consumer string
 	Version  int
-	// Topic is that of a relay's message, Type the message's type.
+	// Topic is set for a relay's message. Type is the message's type.
 	Topic, Type string
 	Kind        FailureKind
-	// Attempt is how often the message was tried, this time included; 0 when something was away, which does not count.
+	// Attempt is the number of attempts, including this one. It is 0 for an [Environment] failure, which does not
+	// count.
 	Attempt int
-	// Parked: there is no other attempt before somebody asks for one.
+	// Parked reports that the message is not retried until an operator redrives it.
 	Parked bool
 	Err    error
 }
 
-// ParkedObservation says how many sequences a consumer has set aside, in the partitions that the worker owns.
+// ParkedObservation counts a consumer's blocked partition keys in the partitions that the worker owns.
 type ParkedObservation struct {
 	Consumer string
 	Version  int
-	// Retrying are tried again by themselves, Parked wait for people, and of Draining what is queued behind goes on.
+	// Retrying keys are retried automatically. Parked keys wait for an operator. Draining keys are processing the
+	// messages that queued up while they were blocked.
 	Retrying, Parked, Draining int
-	// Oldest is since when the oldest of them has been set aside; zero when there is none.
+	// Oldest is the earliest time at which one of these keys was blocked, or zero if there are none.
 	Oldest time.Time
 }
 
-// WaitObservation describes one wait for a token.
+// WaitObservation describes one wait for a consistency token.
 type WaitObservation struct {
 	Consumers []string
 	Duration  time.Duration
 	Err       error // nil when the token was reached
 }
 
-// PublishObservation describes one attempt of a relay to publish a page of messages.
+// PublishObservation describes one attempt by a relay to publish a page of messages.
 type PublishObservation struct {
-	// Messages and Heads were taken by the broker. Heads are messages that only say how far a partition is complete.
+	// Messages and Heads count the messages that the broker accepted. A head message has no payload, and only states
+	// how far a partition has been published.
 	Messages, Heads int
-	// Through is the position up to which everything is published when Err is nil.
+	// Through is the position up to which all messages are published, if Err is nil.
 	Through  Position
 	Duration time.Duration
-	Err      error // nil when the broker took all; else the rest is tried again
+	Err      error // nil if the broker accepted all messages; otherwise the rest are retried
 }
 
 // LoadObservation describes one load of an aggregate.
 type LoadObservation struct {
 	Category string
-	// Events is how many events were folded.
+	// Events is the number of events that were applied to the state.
 	Events int
-	// Cached: the state came from the memory of the process; Snapshot: from a snapshot. Neither: from the events alone.
+	// Cached reports that the load started from the in-process cache, and Snapshot that it started from a snapshot. If
+	// both are false, the whole stream was replayed.
 	Cached, Snapshot bool
-	// Overshoot is how many events more than the policy of the snapshots promises were folded, because snapshots were
-	// late or lost; see package snapshot.
+	// Overshoot is the number of events applied beyond the bound of the snapshot policy, because snapshots were late or
+	// lost. See package snapshot.
 	Overshoot int
 	Duration  time.Duration
 	Err       error
@@ -107,39 +110,40 @@ type LoadObservation struct {
 
 // CommandObservation describes one command.
 type CommandObservation struct {
-	// Name is the type of the command, or what was done: "handle account".
+	// Name is the command's type, or a description of the call such as "handle account".
 	Name string
-	// Attempts is how often it was decided, Merged how often it was appended behind events that left its decision right.
+	// Attempts is the number of times that the decision ran. Merged is the number of times that its events were
+	// appended after concurrent events that did not affect the decision.
 	Attempts, Merged int
-	// Repeated: its key was known, and the first outcome was returned.
+	// Repeated reports that the idempotency key was already used, and the stored outcome was returned.
 	Repeated bool
 	Events   int
 	Duration time.Duration
-	Err      error // nil when it was carried out
+	Err      error // nil if the command succeeded
 }
 
 // SnapshotObservation describes a snapshot that was due.
 type SnapshotObservation struct {
 	Category string
 	Bytes    int
-	// Dropped: the queue was full, and the next command will try again.
+	// Dropped reports that the snapshot was skipped because the queue was full. The next command tries again.
 	Dropped  bool
 	Duration time.Duration
-	Err      error // nil when it was stored
+	Err      error // nil if the snapshot was stored
 }
 
-// AdmissionObservation describes one request at the door.
+// AdmissionObservation describes one decision of admission control.
 type AdmissionObservation struct {
-	// Class is the priority, Tenant whose request it was.
+	// Class is the request's priority class, and Tenant is its tenant.
 	Class, Tenant string
-	// Waited is how long it stood in the queue.
+	// Waited is the time that the request spent in the queue.
 	Waited time.Duration
-	// Queue and Limit are how many were waiting, and how many may run at once, when it was decided.
+	// Queue is the number of waiting requests, and Limit the concurrency limit, at the time of the decision.
 	Queue, Limit int
-	Err          error // nil when it was let in
+	Err          error // nil if the request was admitted
 }
 
-// NopObserver observes nothing.
+// NopObserver is an [Observer] whose methods do nothing.
 type NopObserver struct{}
 
 // ObserveAppend does nothing.

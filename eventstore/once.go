@@ -12,14 +12,15 @@ import (
 )
 
 var (
-	// ErrReusedKey: the key of a command was used before for another request. Give each request a key of its own. Details
-	// are in [*ReusedKeyError].
+	// ErrReusedKey means that an idempotency key was already used for a different request. Use one key per request. See
+	// [*ReusedKeyError].
 	ErrReusedKey = errors.New("eventstore: key used before for another request")
-	// ErrInProgress: a command with the same key is being executed. Ask again in a moment: the answer will be the first
-	// outcome. Details are in [*InProgressError].
+	// ErrInProgress means that a command with the same idempotency key is still running. Retry shortly to get its
+	// outcome. See [*InProgressError].
 	ErrInProgress = errors.New("eventstore: command in progress")
 )
 
+// Size limits in bytes.
 const (
 	maxScope       = 200
 	maxKey         = 255
@@ -27,24 +28,24 @@ const (
 	maxResult      = 1 << 20
 )
 
-// Claim names a command for ever, or for as long as the store keeps keys, so that it takes effect once however often it
-// is sent.
+// Claim is an idempotency key together with the request that it identifies. A command with a claim takes effect once,
+// however often it is sent, for as long as the store retains the key.
 type Claim struct {
-	// Scope says whose key it is: keys of two scopes never meet. A tenant, a user, a saga; at most 200 bytes, may be
-	// empty.
+	// Scope is the key's namespace, such as a tenant, a user or a saga. Equal keys in different scopes are unrelated.
+	// It has at most 200 bytes and may be empty.
 	Scope string
-	// Key is the caller's name for the command: 1 to 255 bytes.
+	// Key is the idempotency key that the caller chose. It has 1 to 255 bytes.
 	Key string
-	// Request is what is asked for, in any form that is equal for equal requests. The store compares it by a keyed hash
-	// (HMAC-SHA-256, RFC 2104) and never keeps it.
+	// Request is any encoding of the request that is equal for equal requests. The store saves only a keyed hash of it
+	// (HMAC-SHA-256, RFC 2104).
 	Request []byte
-	// Call tells this call from others with the same key, so that an append that was sent again after a lost answer
-	// recognises its own outcome. Zero: each call counts as another one.
+	// Call identifies one call among those with the same key. It lets an append that is retried after a lost response
+	// recognize its own outcome. If it is zero, every call counts as a different one.
 	Call uuid.UUID
 }
 
-// Validate reports a scope or key that cannot be stored. The error is an [*InvalidError], whose field is "key" or
-// "scope", as callers know them.
+// Validate returns an [*InvalidError] if the key or scope cannot be stored. The error's Field is "key" or "scope", the
+// names that a command's sender knows.
 func (c Claim) Validate() error {
 	if c.Key == "" {
 		return &InvalidError{Field: "key", Reason: "is empty", Remedy: "give each command a key of its own, for example a UUID"}
@@ -55,19 +56,19 @@ func (c Claim) Validate() error {
 	)
 }
 
-// OutcomeKind says how a command ended.
+// OutcomeKind classifies the result of a command.
 type OutcomeKind int
 
 const (
-	// OutcomeDone: the command was carried out. It may have found nothing to do.
+	// OutcomeDone means that the command succeeded, possibly without appending events.
 	OutcomeDone OutcomeKind = iota
-	// OutcomeRefused: a rule refused it, for good; nothing was written.
+	// OutcomeRefused means that a domain rule refused the command. The refusal is final, and no events were appended.
 	OutcomeRefused
-	// OutcomeExpired: its deadline had passed when it was about to run; it never ran.
+	// OutcomeExpired means that the command never ran, because its deadline had passed.
 	OutcomeExpired
 )
 
-// String names the kind.
+// String returns "done", "refused" or "expired".
 func (k OutcomeKind) String() string {
 	switch k {
 	case OutcomeDone:
@@ -80,39 +81,40 @@ func (k OutcomeKind) String() string {
 	return "OutcomeKind(" + strconv.Itoa(int(k)) + ")"
 }
 
-// Outcome is how a command with a key ended.
+// Outcome is the stored result of a command with an idempotency key.
 type Outcome struct {
 	Kind OutcomeKind
-	// Code names the rule that refused the command, for programs; Text is the refusal's own text, for people. At most
-	// 8 KiB each.
+	// Code identifies the rule that refused the command, and Text is the refusal's message. Each has at most 8 KiB.
 	Code, Text string
-	// Result is what the command returned, as the caller encoded it, at most 1 MiB.
+	// Result is the command's return value, encoded by the caller. It has at most 1 MiB.
 	Result      []byte
 	ContentType string
 
-	// Streams are the streams that the command wrote or checked, which the store fills in. Of an outcome that comes without
-	// writes they are those that the caller names, as it has read them; they are not checked.
+	// Streams lists the streams that the command wrote or checked. The store fills it in from the writes. For an
+	// outcome without writes, the caller lists the streams that it read, and the store does not verify their versions.
 	Streams []OutcomeStream
 
-	// What follows is filled by the store.
+	// The store sets the remaining fields.
 
-	// Token is what a reader waits for to see the command's events; zero when it wrote none.
+	// Token lets a reader wait for the command's events. It is zero if there are none.
 	Token Token
-	// RecordedAt is the time stored in the command's events, zero when it wrote none; At is when the outcome was stored.
+	// RecordedAt is the time stored in the command's events, or zero if there are none. At is the time at which the
+	// outcome was stored.
 	RecordedAt, At time.Time
-	// Repeated: the outcome is that of an earlier call; this one wrote nothing.
+	// Repeated reports that an earlier call stored the outcome, and this call wrote nothing.
 	Repeated bool
 }
 
-// OutcomeStream is one stream's part of a command.
+// OutcomeStream describes a stream that a command wrote or checked.
 type OutcomeStream struct {
 	Stream StreamID
-	// Version is the version after the command, Events how many the command wrote.
+	// Version is the stream's version after the command. Events is the number of events that the command appended to
+	// it.
 	Version Version
 	Events  int
 }
 
-// Versions are the versions of the streams after the command.
+// Versions returns the version of each stream after the command.
 func (o Outcome) Versions() map[StreamID]Version {
 	versions := make(map[StreamID]Version, len(o.Streams))
 	for _, s := range o.Streams {
@@ -121,26 +123,26 @@ func (o Outcome) Versions() map[StreamID]Version {
 	return versions
 }
 
-// Validate reports what cannot be stored. The error is an [*InvalidError].
+// Validate returns an [*InvalidError] if the outcome cannot be stored.
 func (o Outcome) Validate() error {
 	if o.Kind < OutcomeDone || o.Kind > OutcomeExpired {
 		return &InvalidError{Field: "Outcome.Kind", Value: o.Kind.String(), Reason: "is not known", Remedy: "use OutcomeDone, OutcomeRefused or OutcomeExpired"}
 	}
 	if len(o.Result) > maxResult {
 		return &InvalidError{
-			Field: "Outcome.Result", Value: strconv.Itoa(len(o.Result)), Reason: "is more than 1 MiB", Remedy: "keep what identifies the result",
+			Field: "Outcome.Result", Value: strconv.Itoa(len(o.Result)), Reason: "is more than 1 MiB", Remedy: "store the result elsewhere and return its ID",
 		}
 	}
 	for _, f := range [...]struct{ name, text string }{{"Outcome.Code", o.Code}, {"Outcome.Text", o.Text}, {"Outcome.ContentType", o.ContentType}} {
-		if err := checkLimitedText(f.name, f.text, maxOutcomeText); err != nil {
+		if err := checkEventText(f.name, f.text, maxOutcomeText); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// ValidateOnce reports what [OnceAppender].AppendOnce refuses before it asks the store. The error is an [*InvalidError].
-// Engines call it.
+// ValidateOnce checks the arguments of [OnceAppender].AppendOnce, and returns an [*InvalidError] if they are invalid.
+// It is for store implementations.
 func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
 	if err := claim.Validate(); err != nil {
 		return err
@@ -150,7 +152,7 @@ func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
 	}
 	for i, s := range outcome.Streams {
 		if len(writes) > 0 {
-			break // the store fills them in
+			break // the store replaces outcome.Streams
 		}
 		if err := s.Stream.Validate(); err != nil {
 			return err
@@ -158,7 +160,7 @@ func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
 		if s.Version < 0 || s.Events != 0 {
 			return &InvalidError{
 				Field: "Outcome.Streams[" + strconv.Itoa(i) + "]", Value: fmt.Sprintf("version %d, %d events", s.Version, s.Events),
-				Reason: "is not what a command without writes can have read", Remedy: "give the version that was read, and no events",
+				Reason: "is invalid for an outcome without writes", Remedy: "give the version that was read, and no events",
 			}
 		}
 	}
@@ -166,13 +168,13 @@ func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
 		field := "writes[" + strconv.Itoa(i) + "]"
 		if _, exact := w.Expected.Exact(); !exact {
 			return &InvalidError{
-				Field: field + ".Expected", Value: w.Expected.String(), Reason: "is no exact version",
+				Field: field + ".Expected", Value: w.Expected.String(), Reason: "is not an exact version",
 				Remedy: "expect the version that the decision was made on, or NoStream",
 			}
 		}
 		if outcome.Kind != OutcomeDone && len(w.Events) > 0 {
 			return &InvalidError{
-				Field: field + ".Events", Value: strconv.Itoa(len(w.Events)), Reason: "are of a command that was not carried out",
+				Field: field + ".Events", Value: strconv.Itoa(len(w.Events)), Reason: "must be empty for a refused or expired command",
 				Remedy: "append no events with an outcome that is " + outcome.Kind.String(),
 			}
 		}
@@ -180,67 +182,71 @@ func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
 	return nil
 }
 
-// OnceAppender appends for commands that must take effect once.
+// OnceAppender appends events under an idempotency key, so that a command takes effect once.
 type OnceAppender interface {
-	// AppendOnce stores the events of writes, as [Appender] does, and the outcome under the claim, all in one
-	// transaction. If an outcome is stored under the claim already, that one is returned with Repeated set, and nothing is
-	// written. A claim whose key was used for another request is a [*ReusedKeyError].
+	// AppendOnce appends writes as [Appender] does, and stores outcome under the claim in the same transaction. If the
+	// claim already has an outcome, AppendOnce writes nothing and returns that outcome with Repeated set. If the key
+	// was used for a different request, it returns a [*ReusedKeyError].
 	//
-	// Every write must claim an exact version ([NoStream] or [Exactly]); a conflict is a [*ConflictError] as usual, and
-	// stores no outcome. Writes may be missing: then the outcome alone is stored, such as a refusal. An outcome that is
-	// not [OutcomeDone] comes without events.
+	// Every write must expect an exact version ([NoStream] or [Exactly]). A conflict returns a [*ConflictError] and
+	// stores no outcome. Without writes, only the outcome is stored, as for a refusal. Only an [OutcomeDone] may have
+	// events.
 	//
-	// An outcome that carries the claim's own Call comes back without Repeated, so that a call whose answer was lost may
-	// be sent again as it is.
+	// Repeated is not set if the stored outcome has the same Call as the claim, so a call whose response was lost can
+	// be retried unchanged.
 	AppendOnce(ctx context.Context, claim Claim, outcome Outcome, writes ...Write) (Outcome, error)
-	// FirstOutcome returns the outcome stored under the claim, with Repeated set unless it is the claim's own Call, and
-	// whether there is one.
+	// FirstOutcome returns the outcome stored under the claim, and whether there is one. Repeated is set unless the
+	// outcome has the same Call as the claim.
 	FirstOutcome(ctx context.Context, claim Claim) (Outcome, bool, error)
-	// HoldKey tells other processes, until release is called, that the command is being executed. It returns an
-	// [*InProgressError] at once when another holds the key. It is a courtesy to callers: that a command takes effect
-	// once does not depend on it. release may be called more than once.
+	// HoldKey marks the command as running, for all processes, until release is called. If another call holds the key,
+	// HoldKey returns an [*InProgressError] without waiting. The mark is advisory: AppendOnce deduplicates commands
+	// without it. Calling release more than once is safe.
 	HoldKey(ctx context.Context, claim Claim) (release func(), err error)
 }
 
-// StreamLocker lets one caller at a time decide on streams, over all processes.
+// StreamLocker provides pessimistic locking of streams across processes.
 type StreamLocker interface {
-	// WithStreamsLocked runs f while no one else can append to the streams, existing or not. What f appends through s is
-	// committed when f returns nil, and rolled back when it returns an error, which comes back as it is. f may append once,
-	// as the last thing that it does. It reads through the store, with the ctx that it is given, and sees everything that
-	// was committed before; an append with that ctx to the streams that does not go through s would wait for itself and is
-	// an [*InvalidError], as is WithStreamsLocked inside f. With a claim that is not nil, the claim's key is locked first,
-	// in the order in which AppendOnce locks.
+	// WithStreamsLocked runs fn while holding locks that block all other appends to the streams. The streams need not
+	// exist. If claim is not nil, its key is locked first, which is the lock order of AppendOnce. Waiting for the locks
+	// stops when ctx ends.
 	//
-	// Waiting ends with ctx. The commit may be unconfirmed ([ErrUnconfirmed]) as that of any append. [ErrBusy] means that
-	// everything, f included, has to run again.
-	WithStreamsLocked(ctx context.Context, claim *Claim, streams []StreamID, f func(ctx context.Context, s LockedStreams) error) error
+	// fn reads from the store with the context that it receives, and sees all earlier commits. It may append once,
+	// through locked, as its last action. That append is committed if fn returns nil. Otherwise it is rolled back, and
+	// the error of fn is returned unchanged.
+	//
+	// Inside fn, calling WithStreamsLocked again or appending to a locked stream through the store could deadlock. Both
+	// return an [*InvalidError].
+	//
+	// Like any append, the commit can fail with [ErrUnconfirmed]. After [ErrBusy], retry the whole call.
+	WithStreamsLocked(ctx context.Context, claim *Claim, streams []StreamID, fn func(ctx context.Context, locked LockedStreams) error) error
 }
 
-// LockedStreams appends while streams are locked; see [StreamLocker].
+// LockedStreams appends to the streams that a [StreamLocker] has locked.
 type LockedStreams interface {
 	Appender
-	// AppendOnce is that of [OnceAppender].
+	// AppendOnce behaves as described for [OnceAppender].
 	AppendOnce(ctx context.Context, claim Claim, outcome Outcome, writes ...Write) (Outcome, error)
 }
 
-// ReusedKeyError names a key that was used before for another request. It matches [ErrReusedKey]. Nothing was written.
+// ReusedKeyError reports an idempotency key that was already used for a different request. Nothing was written. It
+// matches [ErrReusedKey].
 type ReusedKeyError struct{ Scope, Key string }
 
-// Error names the key and the remedy.
+// Error returns a message that names the key and the remedy.
 func (e *ReusedKeyError) Error() string {
-	return fmt.Sprintf("eventstore: key %s of scope %s was used for another request: give each request a key of its own", shorten(e.Key), shorten(e.Scope))
+	return fmt.Sprintf("eventstore: key %s of scope %s was used for another request: give each request a key of its own", quoteTruncated(e.Key), quoteTruncated(e.Scope))
 }
 
-// Is matches [ErrReusedKey].
+// Is reports whether target is [ErrReusedKey].
 func (e *ReusedKeyError) Is(target error) bool { return target == ErrReusedKey }
 
-// InProgressError names a key whose command is being executed. It matches [ErrInProgress].
+// InProgressError reports an idempotency key whose command is still running. It matches [ErrInProgress].
 type InProgressError struct{ Scope, Key string }
 
-// Error names the key and the remedy.
+// Error returns a message that names the key and the remedy.
 func (e *InProgressError) Error() string {
-	return fmt.Sprintf("eventstore: the command with key %s of scope %s is being executed: ask again in a moment", shorten(e.Key), shorten(e.Scope))
+	return fmt.Sprintf("eventstore: the command with key %s of scope %s is being executed: ask again in a moment", quoteTruncated(e.Key), quoteTruncated(e.Scope))
 }
 
-// Is matches [ErrInProgress].
+// Is reports whether target is [ErrInProgress].
 func (e *InProgressError) Is(target error) bool { return target == ErrInProgress }

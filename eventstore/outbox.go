@@ -5,46 +5,50 @@ import (
 	"strconv"
 )
 
-// AllPartitions asks for the messages of every partition; see [OutboxQuery].
+// AllPartitions is the value of [OutboxQuery].Partition that selects every partition.
 const AllPartitions = -1
 
-// OutboxMessage is what a store has to publish on a topic: an event as it stands in the log, or a message of its own,
-// such as a command or what [Route.Map] made of an event.
+// OutboxMessage is a message in the outbox. It is either an event of the log or a standalone message, such as a command
+// or the result of [Route.Map].
 type OutboxMessage struct {
-	// RecordedEvent is the event. For a message of its own Stream is zero and Version 0, and PartitionKey is its key.
+	// RecordedEvent is the event. In a standalone message, Stream and Version are zero, and PartitionKey is the
+	// message's key.
 	RecordedEvent
-	// Topic is where it is published. One event may be a message on several topics, at one position.
+	// Topic is the destination of the message. An event that is published on several topics has the same position on
+	// all of them.
 	Topic string
 }
 
 // IsEvent reports whether the message is an event of the log.
 func (m OutboxMessage) IsEvent() bool { return m.Version > 0 }
 
-// OutboxQuery selects messages of the outbox. The zero Partition is partition 0: ask for [AllPartitions] by name.
+// OutboxQuery selects messages from the outbox.
 type OutboxQuery struct {
-	// Topic selects one topic; empty selects every topic.
+	// Topic selects one topic. If it is empty, all topics are selected.
 	Topic string
-	// Partition selects one partition, or [AllPartitions].
+	// Partition selects one partition. The zero value selects partition 0; use [AllPartitions] to select all.
 	Partition int
-	// LastPartition, when it is beyond Partition, makes that the first of a range of partitions, and is its last. It may lie
-	// beyond the last partition that the store has.
+	// LastPartition, if greater than Partition, selects all partitions from Partition through LastPartition. It may
+	// exceed the store's last partition.
 	LastPartition int
-	// PartitionKey selects the messages of one key; empty selects every key. With it Topic and Partition are needed, the
-	// partition of the key.
+	// PartitionKey, if not empty, selects the messages of one key. It requires Topic, and Partition must be the key's
+	// partition.
 	PartitionKey string
-	// After is the position beyond which messages are wanted.
+	// After is the exclusive lower bound of the positions.
 	After Position
-	// UpTo bounds what is wanted; zero stands for the safe head, which bounds it in any case.
+	// UpTo is the inclusive upper bound of the positions. Zero means no bound. A query never reads beyond the safe
+	// head; see [AllReader].
 	UpTo Position
-	// Limit is the greatest number of messages, from 1. Messages at the position of the last one, on other topics, come
-	// in addition, so that a page never ends between them.
+	// Limit is the maximum number of messages, and must be at least 1. A page exceeds it to include the messages of
+	// other topics at its last position, so that no position is split across pages.
 	Limit int
-	// PageBytes limits the payloads and headers of the page: it ends at the position whose messages reach this size. A page
-	// with fewer than Limit messages is then not the end; continue from its Through. 0 means no limit.
+	// PageBytes limits the total size of the payloads and headers in a page. The page ends at the position that reaches
+	// this size, so a page with fewer than Limit messages may not be the last. Continue from its Through. Zero means no
+	// limit.
 	PageBytes int
 }
 
-// Validate reports what keeps the query from being answered. The error is an [*InvalidError].
+// Validate returns an [*InvalidError] if the query is invalid.
 func (q OutboxQuery) Validate() error {
 	if q.Topic != "" {
 		if err := checkTopic("OutboxQuery.Topic", q.Topic); err != nil {
@@ -58,19 +62,19 @@ func (q OutboxQuery) Validate() error {
 		}
 	case q.LastPartition != 0 && (q.Partition == AllPartitions || q.LastPartition < q.Partition || q.LastPartition > math.MaxInt32):
 		return &InvalidError{
-			Field: "OutboxQuery.LastPartition", Value: strconv.Itoa(q.LastPartition), Reason: "ends no range that begins at Partition",
-			Remedy: "give a Partition from 0 and a LastPartition from there on, or leave LastPartition at 0",
+			Field: "OutboxQuery.LastPartition", Value: strconv.Itoa(q.LastPartition), Reason: "does not form a valid range with Partition",
+			Remedy: "use 0 <= Partition <= LastPartition, or leave LastPartition at 0",
 		}
 	case q.PartitionKey != "" && q.LastPartition > max(q.Partition, 0):
 		return &InvalidError{
-			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "is in one partition, not in a range", Remedy: "leave LastPartition at 0",
+			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "cannot be combined with a range of partitions", Remedy: "leave LastPartition at 0",
 		}
 	case q.PartitionKey != "" && (q.Topic == "" || q.Partition == AllPartitions):
 		return &InvalidError{
 			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "needs a topic and a partition", Remedy: "give Topic and the Partition of the key",
 		}
 	case q.PageBytes < 0:
-		return negativeBound("OutboxQuery.PageBytes", int64(q.PageBytes))
+		return negativeBoundError("OutboxQuery.PageBytes", int64(q.PageBytes))
 	case q.Limit < 1:
 		return &InvalidError{
 			Field: "OutboxQuery.Limit", Value: strconv.Itoa(q.Limit), Reason: "is below 1", Remedy: "ask for at least one message",
@@ -79,15 +83,15 @@ func (q OutboxQuery) Validate() error {
 	return nil
 }
 
-// OutboxPage is a piece of the outbox.
+// OutboxPage is the result of an [OutboxQuery].
 type OutboxPage struct {
-	// Messages are those that the query selects, by position, then topic.
+	// Messages holds the selected messages, ordered by position and then by topic.
 	Messages []OutboxMessage
-	// Through is the position up to which the page is complete: what the query selects at or below it, and above its
-	// After, is in Messages, unless it was cleaned. It is never before After.
+	// Through is the position up to which the page is complete. Messages holds every selected message above the query's
+	// After and at or below Through, unless cleanup deleted it. Through is never less than After.
 	Through Position
-	// Cleaned is how far messages may be gone, because they were sent and passed by every subscriber that was following.
-	// A reader that asked for messages at or below it may have missed some. It was read after the messages: whoever
-	// misses one also sees why.
+	// Cleaned is the position up to which cleanup may have deleted messages, because they were published and every
+	// active subscriber had processed them. A query that starts below Cleaned may have missed messages. The store reads
+	// Cleaned after the messages, so it covers every message that is missing from the page.
 	Cleaned Position
 }

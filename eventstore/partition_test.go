@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The hashes are those that the authors of FNV publish for these strings.
+// The expected hashes are the published FNV test vectors.
 func TestPartitionOfVectors(t *testing.T) {
 	t.Parallel()
 	vectors := []struct {
@@ -36,7 +36,7 @@ func TestPartitionOfVectors(t *testing.T) {
 	}
 }
 
-// The second source is the definition itself, in numbers without a word size.
+// This test computes FNV-1a independently from its definition, with arbitrary-precision integers.
 func TestPartitionOfDefinition(t *testing.T) {
 	t.Parallel()
 	basis, _ := new(big.Int).SetString("14695981039346656037", 10)
@@ -60,7 +60,7 @@ func TestPartitionOfDefinition(t *testing.T) {
 
 func TestStreamHashVectors(t *testing.T) {
 	t.Parallel()
-	// FNV-1a with 32 bits of "a-b": 0x811c9dc5, then for each byte xor and times 0x01000193.
+	// 32-bit FNV-1a: start with the offset basis, then XOR each byte and multiply by the prime.
 	want := uint32(0x811c9dc5)
 	for _, b := range []byte("a-b") {
 		want = (want ^ uint32(b)) * 0x01000193

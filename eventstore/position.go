@@ -5,39 +5,40 @@ import (
 	"strconv"
 )
 
-// Position is the place of an event in the whole log. Positions order events; they have gaps, and their distance means
-// nothing. A position belongs to one store: comparing positions of two stores is meaningless.
+// Position is the place of an event in the log of all streams. Positions order events, but they have gaps, so the
+// distance between two has no meaning. The positions of concurrent appends interleave, so the events of one append need
+// not be adjacent. Positions from different stores cannot be compared.
 //
-// The zero Position lies before every event. Position is comparable with ==, and opaque: keep its text form, not a
-// number.
+// The zero Position is before every event. Positions can be compared with ==. Treat them as opaque, and save their text
+// form.
 type Position struct{ ordinal int64 }
 
-// PositionAt makes a position from an engine's own number. It is for engines and for code that keeps positions in a
-// database column; domain code gets positions from the store.
+// PositionAt returns the position with the given ordinal. It is for store implementations, and for code that saves
+// positions in a numeric column. Domain code gets its positions from the store.
 func PositionAt(ordinal int64) Position { return Position{ordinal} }
 
-// Ordinal returns the engine's own number of the position; see [PositionAt].
+// Ordinal returns the store's internal number for p; see [PositionAt].
 func (p Position) Ordinal() int64 { return p.ordinal }
 
-// IsZero reports whether p lies before every event.
+// IsZero reports whether p is the zero Position, which is before every event.
 func (p Position) IsZero() bool { return p.ordinal == 0 }
 
-// Compare returns -1, 0 or +1 as p lies before, at or after q.
+// Compare returns -1 if p is before q, 0 if they are equal, and +1 if p is after q.
 func (p Position) Compare(q Position) int { return cmp.Compare(p.ordinal, q.ordinal) }
 
-// Before reports whether p lies before q.
+// Before reports whether p is before q.
 func (p Position) Before(q Position) bool { return p.ordinal < q.ordinal }
 
-// After reports whether p lies after q.
+// After reports whether p is after q.
 func (p Position) After(q Position) bool { return p.ordinal > q.ordinal }
 
-// String returns the text form, which [ParsePosition] reads.
+// String returns the text form of p, which [ParsePosition] accepts.
 func (p Position) String() string { return strconv.FormatInt(p.ordinal, 10) }
 
-// MarshalText returns the text form.
+// MarshalText returns the text form of p.
 func (p Position) MarshalText() ([]byte, error) { return strconv.AppendInt(nil, p.ordinal, 10), nil }
 
-// UnmarshalText reads the text form; see [ParsePosition].
+// UnmarshalText parses the text form; see [ParsePosition].
 func (p *Position) UnmarshalText(text []byte) error {
 	parsed, err := ParsePosition(string(text))
 	if err != nil {
@@ -47,7 +48,7 @@ func (p *Position) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParsePosition reads what [Position.String] wrote. The error is an [*InvalidError].
+// ParsePosition parses the result of [Position.String]. It returns an [*InvalidError] for any other text.
 func ParsePosition(text string) (Position, error) {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || n < 0 || strconv.FormatInt(n, 10) != text {

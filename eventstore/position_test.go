@@ -40,12 +40,12 @@ func TestPositionText(t *testing.T) {
 		p := eventstore.PositionAt(n)
 		got, err := eventstore.ParsePosition(p.String())
 		if err != nil || got != p || got.Ordinal() != n {
-			t.Errorf("ParsePosition(%q) = %v, %v", p.String(), got, err)
+			t.Errorf("ParsePosition(%q) = %v, %v, want the original position", p.String(), got, err)
 		}
 		text, err := json.Marshal(p)
 		var back eventstore.Position
 		if err != nil || json.Unmarshal(text, &back) != nil || back != p {
-			t.Errorf("%s through JSON: %s, %v, back %s", p, text, err, back)
+			t.Errorf("%s was marshaled as %s, %v, and unmarshaled as %s", p, text, err, back)
 		}
 	}
 	for _, text := range []string{"", " 1", "1 ", "+1", "-1", "-0", "01", "1.0", "0x1", "1_000", "9223372036854775808", "१", "1\x00"} {
@@ -54,7 +54,7 @@ func TestPositionText(t *testing.T) {
 	}
 	kept := eventstore.PositionAt(5)
 	if err := kept.UnmarshalText([]byte("five")); err == nil || kept != eventstore.PositionAt(5) {
-		t.Errorf("a bad text must leave the position alone: %v, %s", err, kept)
+		t.Errorf("invalid text: got %v and position %s, want an error and an unchanged position", err, kept)
 	}
 }
 
@@ -66,7 +66,7 @@ func FuzzParsePosition(f *testing.F) {
 		p, err := eventstore.ParsePosition(text)
 		if err != nil {
 			if !errors.Is(err, eventstore.ErrInvalid) {
-				t.Fatalf("error of another kind: %v", err)
+				t.Fatalf("got %v, want ErrInvalid", err)
 			}
 			return
 		}

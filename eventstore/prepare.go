@@ -14,26 +14,27 @@ import (
 )
 
 const (
-	// maxEvents bounds one append. Larger imports belong into several appends, since an append holds its positions,
-	// and with them the head of the log, until it commits.
+	// maxEvents is the maximum number of events in one append. An append holds back the safe head until it commits, so
+	// larger imports must use several appends.
 	maxEvents = 10_000
-	// maxData bounds the payload of one event in bytes, maxTotal those of one append: PostgreSQL takes no message of a
-	// gigabyte.
+	// maxData limits the payload of one event, and maxTotal the payloads of one append, in bytes. PostgreSQL rejects
+	// protocol messages of 1 GiB.
 	maxData  = 64 << 20
 	maxTotal = 512 << 20
 )
 
-// Prepare is for engines: it checks an append and completes its events with ids, defaults and the context's metadata,
-// so that every engine accepts and refuses the same input. The writes passed in are not changed; the prepared events
-// share their Data, and nothing else, with them. ownIDs reports
-// whether every event came with an id of the caller's, which makes the append repeatable. The error is an
-// [*InvalidError] that names the write and the event.
+// Prepare validates an append, and completes its events with IDs, defaults and the context's metadata. It is for store
+// implementations, so that all of them accept the same input.
+//
+// Prepare does not modify writes, and the prepared events share only their Data with it. ownIDs reports whether the
+// caller set the ID of every event, which makes the append safe to retry. Invalid input returns an [*InvalidError] that
+// names the stream and the event.
 func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool, err error) {
 	return prepare(ctx, writes, personal.Accepts(ctx))
 }
 
-// PreparePersonal is [Prepare] for the stores of this module, which can protect personal fields. Other stores call
-// Prepare, which refuses events with such fields.
+// PreparePersonal is like [Prepare], but accepts events with personal fields. Only the stores of this module, which can
+// protect those fields, can call it.
 func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
 	return prepare(ctx, writes, true)
 }
@@ -66,7 +67,7 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 			if err == nil && personal.IsMarked(e.Data) {
 				err = checkPersonal(w, e, allowPersonal)
 			}
-			if _, twice := ids[e.ID]; twice && err == nil {
+			if _, duplicate := ids[e.ID]; duplicate && err == nil {
 				err = &InvalidError{
 					Field: "ID", Value: e.ID.String(), Reason: "is given to two events of one append", Remedy: "give each event an id of its own",
 				}
@@ -96,19 +97,19 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 	return prepared, total > 0 && len(ids) == total, nil
 }
 
-// checkPersonal refuses an event whose personal values could never be erased.
+// checkPersonal rejects an event whose personal values could never be erased.
 func checkPersonal(w Write, e EventData, allowed bool) error {
-	fault := &InvalidError{Field: "event", Value: e.Type}
+	invalid := &InvalidError{Field: "event", Value: e.Type}
 	isPersonal := func(text string) bool { return personal.HasValue(e.Data, text) }
 	switch {
 	case !allowed:
-		fault.Reason, fault.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
+		invalid.Reason, invalid.Remedy = "has personal fields, which this store cannot encrypt", "use the PostgreSQL store"
 	case slices.ContainsFunc(append(personal.Subjects(e.Data), w.Stream.ID, w.PartitionKey), isPersonal):
-		fault.Reason, fault.Remedy = "has a personal value that is also its subject, stream ID or key, which cannot be erased", "use an opaque ID"
+		invalid.Reason, invalid.Remedy = "has a personal value that is also its subject, stream ID or key, which cannot be erased", "use an opaque ID"
 	default:
 		return nil
 	}
-	return fault
+	return invalid
 }
 
 func checkWrite(w Write) error {
@@ -121,17 +122,18 @@ func checkWrite(w Write) error {
 			Remedy: "expect the version that was loaded, or NoStream",
 		}
 	}
-	return checkLimitedText("PartitionKey", w.PartitionKey, maxStreamID)
+	return checkEventText("PartitionKey", w.PartitionKey, maxStreamID)
 }
 
+// completeEvent validates e, and fills in its ID, defaults and the shared metadata.
 func completeEvent(e EventData, shared Metadata) (EventData, error) {
 	if e.Type == "" {
 		return e, &InvalidError{Field: "Type", Value: "", Reason: "is empty", Remedy: "give the wire name of the event"}
 	}
-	if err := checkLimitedText("Type", e.Type, maxTypeName); err != nil {
+	if err := checkEventText("Type", e.Type, maxTypeName); err != nil {
 		return e, err
 	}
-	if err := checkLimitedText("ContentType", e.ContentType, maxTypeName); err != nil {
+	if err := checkEventText("ContentType", e.ContentType, maxTypeName); err != nil {
 		return e, err
 	}
 	if e.Replaces != "" && e.Metadata.Headers[upcast.ReplacesHeader] != e.Replaces {
@@ -149,7 +151,7 @@ func completeEvent(e EventData, shared Metadata) (EventData, error) {
 	}
 	if e.SchemaVersion < 0 || e.SchemaVersion > 1<<30 {
 		return e, &InvalidError{
-			Field: "SchemaVersion", Value: strconv.Itoa(e.SchemaVersion), Reason: "is out of range", Remedy: "count shapes from 1",
+			Field: "SchemaVersion", Value: strconv.Itoa(e.SchemaVersion), Reason: "is out of range", Remedy: "number the schema versions from 1",
 		}
 	}
 	e.SchemaVersion = cmp.Or(e.SchemaVersion, 1)
@@ -157,7 +159,7 @@ func completeEvent(e EventData, shared Metadata) (EventData, error) {
 	if e.ID == (uuid.UUID{}) {
 		id, err := uuid.NewV7()
 		if err != nil {
-			return e, fmt.Errorf("eventstore: make event id: %w", err)
+			return e, fmt.Errorf("eventstore: generate event ID: %w", err)
 		}
 		e.ID = id
 	}

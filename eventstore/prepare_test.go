@@ -13,52 +13,52 @@ import (
 )
 
 var (
-	first  = eventstore.NewStreamID("account", "1")
-	second = eventstore.NewStreamID("account", "2")
+	firstStream  = eventstore.NewStreamID("account", "1")
+	secondStream = eventstore.NewStreamID("account", "2")
 )
 
 func deposited() eventstore.EventData {
 	return eventstore.EventData{Type: "account.deposited", Data: []byte("x")}
 }
 
-func with(change func(*eventstore.EventData)) eventstore.EventData {
+func depositedWith(change func(*eventstore.EventData)) eventstore.EventData {
 	e := deposited()
 	change(&e)
 	return e
 }
 
-func TestPrepareCompletes(t *testing.T) {
+func TestPrepareFillsDefaults(t *testing.T) {
 	t.Parallel()
 	ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{
 		Tenant: "context", Actor: "context", Headers: map[string]string{"h": "context"},
 	})
 	given := []eventstore.Write{
-		eventstore.To(first, eventstore.NoStream, with(func(e *eventstore.EventData) {
+		eventstore.To(firstStream, eventstore.NoStream, depositedWith(func(e *eventstore.EventData) {
 			e.Metadata = eventstore.Metadata{Actor: "event"}
 		}), deposited()),
-		eventstore.Check(second, eventstore.Exactly(3)),
+		eventstore.Check(secondStream, eventstore.Exactly(3)),
 	}
 	before := []eventstore.EventData{given[0].Events[0], given[0].Events[1]}
 	prepared, ownIDs, err := eventstore.Prepare(ctx, given)
 	if err != nil || ownIDs || len(prepared) != 2 {
-		t.Fatalf("Prepare = %v, own ids %v, %v", prepared, ownIDs, err)
+		t.Fatalf("Prepare = %v, ownIDs %v, %v; want 2 writes and false", prepared, ownIDs, err)
 	}
 	if !reflect.DeepEqual(given[0].Events, before) {
 		t.Errorf("the writes were changed: %#v", given[0].Events)
 	}
 	if prepared[1].Expected != eventstore.Exactly(3) || len(prepared[1].Events) != 0 {
-		t.Errorf("the check became %#v", prepared[1])
+		t.Errorf("the write without events was changed to %#v", prepared[1])
 	}
 	e := prepared[0].Events[0]
 	if e.SchemaVersion != 1 || e.ContentType != "application/octet-stream" || e.ID.Version() != 7 || e.ID.Variant() != uuid.RFC4122 {
-		t.Errorf("defaults: %#v", e)
+		t.Errorf("got %#v, want the default schema version and content type, and a version 7 UUID", e)
 	}
 	want := eventstore.Metadata{Tenant: "context", Actor: "event", Headers: map[string]string{"h": "context"}}
 	if !reflect.DeepEqual(e.Metadata, want) {
 		t.Errorf("metadata %#v, want %#v", e.Metadata, want)
 	}
 	if e.ID == prepared[0].Events[1].ID {
-		t.Error("two events have one id")
+		t.Error("two events have the same ID")
 	}
 	prepared[0].Events[1].Metadata.Headers["h"] = "changed"
 	if e.Metadata.Headers["h"] != "context" || eventstore.MetadataFrom(ctx).Headers["h"] != "context" {
@@ -66,45 +66,45 @@ func TestPrepareCompletes(t *testing.T) {
 	}
 }
 
-func TestPrepareKeepsWhatIsSet(t *testing.T) {
+func TestPrepareKeepsExplicitValues(t *testing.T) {
 	t.Parallel()
 	e := eventstore.EventData{
 		ID: uuid.New(), Type: "t", SchemaVersion: 7, ContentType: "application/json", Data: []byte("{}"),
 		Metadata: eventstore.Metadata{Headers: map[string]string{"a": "b"}}, Flags: 1 << 30,
 	}
-	prepared, ownIDs, err := eventstore.Prepare(context.Background(), []eventstore.Write{eventstore.To(first, eventstore.AnyVersion, e)})
+	prepared, ownIDs, err := eventstore.Prepare(context.Background(), []eventstore.Write{eventstore.To(firstStream, eventstore.AnyVersion, e)})
 	if err != nil || !ownIDs || !reflect.DeepEqual(prepared[0].Events[0], e) {
-		t.Errorf("Prepare = %#v, own ids %v, %v; want %#v", prepared, ownIDs, err, e)
+		t.Errorf("Prepare = %#v, ownIDs %v, %v; want %#v", prepared, ownIDs, err, e)
 	}
 }
 
 func TestPrepareOwnIDs(t *testing.T) {
 	t.Parallel()
-	own := func() eventstore.EventData { return with(func(e *eventstore.EventData) { e.ID = uuid.New() }) }
+	own := func() eventstore.EventData { return depositedWith(func(e *eventstore.EventData) { e.ID = uuid.New() }) }
 	tests := map[string]struct {
 		writes []eventstore.Write
 		want   bool
 	}{
-		"nothing":     {nil, false},
-		"only checks": {[]eventstore.Write{eventstore.Check(first, eventstore.NoStream)}, false},
-		"all": {[]eventstore.Write{
-			eventstore.To(first, eventstore.NoStream, own(), own()), eventstore.To(second, eventstore.NoStream, own()),
+		"no writes":   {nil, false},
+		"only checks": {[]eventstore.Write{eventstore.Check(firstStream, eventstore.NoStream)}, false},
+		"all IDs set": {[]eventstore.Write{
+			eventstore.To(firstStream, eventstore.NoStream, own(), own()), eventstore.To(secondStream, eventstore.NoStream, own()),
 		}, true},
-		"all and a check": {[]eventstore.Write{
-			eventstore.To(first, eventstore.NoStream, own()), eventstore.Check(second, eventstore.NoStream),
+		"all IDs set, with a check": {[]eventstore.Write{
+			eventstore.To(firstStream, eventstore.NoStream, own()), eventstore.Check(secondStream, eventstore.NoStream),
 		}, true},
-		"one without": {[]eventstore.Write{
-			eventstore.To(first, eventstore.NoStream, own(), own()), eventstore.To(second, eventstore.NoStream, deposited()),
+		"one ID missing": {[]eventstore.Write{
+			eventstore.To(firstStream, eventstore.NoStream, own(), own()), eventstore.To(secondStream, eventstore.NoStream, deposited()),
 		}, false},
 	}
 	for name, tt := range tests {
 		if _, got, err := eventstore.Prepare(context.Background(), tt.writes); err != nil || got != tt.want {
-			t.Errorf("%s: own ids %v, %v; want %v", name, got, err, tt.want)
+			t.Errorf("%s: ownIDs = %v, %v; want %v", name, got, err, tt.want)
 		}
 	}
 }
 
-func TestPrepareRefuses(t *testing.T) {
+func TestPrepareRejectsInvalidWrites(t *testing.T) {
 	t.Parallel()
 	type data = eventstore.EventData
 	id := uuid.New()
@@ -114,7 +114,7 @@ func TestPrepareRefuses(t *testing.T) {
 		manyEvents[i] = deposited()
 	}
 	bad := func(change func(*data)) []eventstore.Write {
-		return []eventstore.Write{eventstore.To(first, eventstore.NoStream, deposited(), with(change))}
+		return []eventstore.Write{eventstore.To(firstStream, eventstore.NoStream, deposited(), depositedWith(change))}
 	}
 	tests := []struct {
 		name   string
@@ -138,19 +138,19 @@ func TestPrepareRefuses(t *testing.T) {
 		{"header name", bad(func(e *data) { e.Metadata.Headers = map[string]string{"a\x00": "b"} }), "event.Metadata.Headers name"},
 		{"header value", bad(func(e *data) { e.Metadata.Headers = map[string]string{"a": "\xff"} }), "event.Metadata.Headers[a]"},
 		{"long header", bad(func(e *data) { e.Metadata.Headers = map[string]string{"a": strings.Repeat("x", 8193)} }), "event.Metadata.Headers[a]"},
-		{"one id twice in a stream", []eventstore.Write{eventstore.To(first, eventstore.NoStream, data{ID: id, Type: "a"}, data{ID: id, Type: "b"})}, "ID"},
-		{"one id in two streams", []eventstore.Write{
-			eventstore.To(first, eventstore.NoStream, data{ID: id, Type: "a"}), eventstore.To(second, eventstore.NoStream, data{ID: id, Type: "a"}),
+		{"duplicate ID in a stream", []eventstore.Write{eventstore.To(firstStream, eventstore.NoStream, data{ID: id, Type: "a"}, data{ID: id, Type: "b"})}, "ID"},
+		{"duplicate ID across streams", []eventstore.Write{
+			eventstore.To(firstStream, eventstore.NoStream, data{ID: id, Type: "a"}), eventstore.To(secondStream, eventstore.NoStream, data{ID: id, Type: "a"}),
 		}, "ID"},
 		{"no stream id", []eventstore.Write{{}}, "stream category"},
 		{"bad stream id", []eventstore.Write{eventstore.Check(eventstore.NewStreamID("a-b", "1"), eventstore.NoStream)}, "stream category"},
-		{"negative version", []eventstore.Write{eventstore.Check(first, eventstore.Exactly(-1))}, "Expected"},
-		{"long partition key", []eventstore.Write{{Stream: first, PartitionKey: strings.Repeat("k", 513)}}, "PartitionKey"},
-		{"zero byte in partition key", []eventstore.Write{{Stream: first, PartitionKey: "\x00"}}, "PartitionKey"},
+		{"negative version", []eventstore.Write{eventstore.Check(firstStream, eventstore.Exactly(-1))}, "Expected"},
+		{"long partition key", []eventstore.Write{{Stream: firstStream, PartitionKey: strings.Repeat("k", 513)}}, "PartitionKey"},
+		{"zero byte in partition key", []eventstore.Write{{Stream: firstStream, PartitionKey: "\x00"}}, "PartitionKey"},
 		{"stream twice", []eventstore.Write{
-			eventstore.To(first, eventstore.NoStream, deposited()), eventstore.Check(second, eventstore.NoStream), eventstore.Check(first, eventstore.NoStream),
+			eventstore.To(firstStream, eventstore.NoStream, deposited()), eventstore.Check(secondStream, eventstore.NoStream), eventstore.Check(firstStream, eventstore.NoStream),
 		}, "writes[2].Stream"},
-		{"too many events", []eventstore.Write{eventstore.To(first, eventstore.NoStream, manyEvents...)}, "writes"},
+		{"too many events", []eventstore.Write{eventstore.To(firstStream, eventstore.NoStream, manyEvents...)}, "writes"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestPrepareRefuses(t *testing.T) {
 			prepared, _, err := eventstore.Prepare(context.Background(), tt.writes)
 			wantInvalid(t, err, tt.field)
 			if prepared != nil {
-				t.Error("a refused append came back prepared")
+				t.Error("got prepared writes with an error, want nil")
 			}
 			if strings.Contains(err.Error(), `event 1 for stream "account-1"`) {
 				t.Errorf("the error blames the wrong event: %v", err)
@@ -178,9 +178,9 @@ func TestPrepareLimits(t *testing.T) {
 		Metadata: eventstore.Metadata{Tenant: strings.Repeat("t", 1024), Headers: map[string]string{`\u0000`: strings.Repeat("h", 8192)}},
 	}
 	for name, w := range map[string]eventstore.Write{
-		"most events": eventstore.To(first, eventstore.NoStream, events...),
-		"widest":      eventstore.To(first, eventstore.NoStream, wide),
-		"widest key":  {Stream: first, PartitionKey: strings.Repeat("k", 512)},
+		"most events":   eventstore.To(firstStream, eventstore.NoStream, events...),
+		"largest event": eventstore.To(firstStream, eventstore.NoStream, wide),
+		"longest key":   {Stream: firstStream, PartitionKey: strings.Repeat("k", 512)},
 	} {
 		if _, _, err := eventstore.Prepare(context.Background(), []eventstore.Write{w}); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -188,17 +188,17 @@ func TestPrepareLimits(t *testing.T) {
 	}
 }
 
-func TestPrepareRefusesContext(t *testing.T) {
+func TestPrepareRejectsInvalidContextMetadata(t *testing.T) {
 	t.Parallel()
 	ctx := eventstore.WithMetadata(context.Background(), eventstore.Metadata{Actor: "a\x00b"})
-	_, _, err := eventstore.Prepare(ctx, []eventstore.Write{eventstore.To(first, eventstore.NoStream, deposited())})
+	_, _, err := eventstore.Prepare(ctx, []eventstore.Write{eventstore.To(firstStream, eventstore.NoStream, deposited())})
 	wantInvalid(t, err, "context.Metadata.Actor")
 	if !errors.Is(err, eventstore.ErrInvalid) {
-		t.Error("not ErrInvalid")
+		t.Error("the error does not match ErrInvalid")
 	}
 }
 
-func TestBoundsOfReads(t *testing.T) {
+func TestRangeAndFilterValidate(t *testing.T) {
 	t.Parallel()
 	for field, r := range map[string]eventstore.Range{"Range.From": {From: -1}, "Range.To": {To: -1}, "Range.Limit": {Limit: -1}} {
 		wantInvalid(t, r.Validate(), field)
@@ -210,13 +210,13 @@ func TestBoundsOfReads(t *testing.T) {
 		eventstore.Range{}.Validate(), eventstore.Range{From: 3, To: 1, Limit: 1}.Validate(),
 		eventstore.Filter{}.Validate(), eventstore.Filter{Categories: []string{"a-b", ""}, Types: []string{""}, Limit: 1}.Validate(),
 	); err != nil {
-		t.Errorf("good bounds: %v", err)
+		t.Errorf("valid ranges and filters: got %v, want nil", err)
 	}
 }
 
-func TestPrepareBoundsTheWholeAppend(t *testing.T) {
+func TestPrepareLimitsTotalSize(t *testing.T) {
 	t.Parallel()
-	data := make([]byte, 64<<20) // shared: nothing is copied
+	data := make([]byte, 64<<20) // all events share this slice
 	var events []eventstore.EventData
 	for range 8 {
 		events = append(events, eventstore.EventData{Type: "file.stored", Data: data})

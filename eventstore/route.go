@@ -12,34 +12,38 @@ import (
 	"github.com/daybook-go/daybook/internal/control"
 )
 
-// maxTopic bounds a topic's name in bytes; brokers take less than PostgreSQL does.
+// maxTopic is the maximum length of a topic name in bytes. The limit comes from the brokers, not from PostgreSQL.
 const maxTopic = 200
 
-// Route says which events are published on a topic, and as what.
+// Route selects the events to publish on a topic, and optionally transforms them.
 //
-// It is configuration of the store, because the append that stores an event also writes what is to be published of it:
-// whatever is stored is published, and nothing else. A route added or changed later affects new appends only.
+// Routes are part of a store's configuration, because an append writes its events and their outbox messages in one
+// transaction. An event is therefore published only if it was stored. Adding or changing a route affects only later
+// appends.
 //
-// Where and Map must be pure: an append that is tried again calls them again. Both must be safe for concurrent use.
+// Where and Map must be pure, because a retried append calls them again. They must be safe for concurrent use.
 type Route struct {
-	// Topic is 1 to 200 bytes of UTF-8 without control characters. A store takes one route for a topic.
+	// Topic is the destination. It has 1 to 200 bytes of UTF-8 without control characters. A store accepts one route
+	// per topic.
 	Topic string
-	// Categories and Types select events of these categories and wire names; empty selects all. Types follows renames and
-	// splits as in [Filter].
+	// Categories and Types select events by stream category and stored name. An empty list selects all events. Types
+	// follows renames and splits, as in [Filter].
 	Categories []string
 	Types      []string
-	// Patterns selects wire names as an AMQP topic exchange does. Dots separate words, "*" matches one word and "#" zero or
-	// more: "order.*.eu" and "order.#" both match "order.placed.eu". Patterns follows renames and splits like Types, whose
-	// names are always literal. If either field is set, an event must match an entry of one of them.
+	// Patterns selects stored names as an AMQP topic exchange does. Dots separate words, "*" matches one word, and "#"
+	// matches zero or more. Both "order.*.eu" and "order.#" match "order.placed.eu". Patterns follows renames and
+	// splits. If Types or Patterns is set, an event must match an entry in one of them. Entries of Types are always
+	// literal.
 	Patterns []string
-	// Where selects by content; nil selects all. It gets the event as it will be stored, with id and metadata.
+	// Where, if not nil, selects events by content. It receives the event as it will be stored, with its ID and
+	// metadata.
 	Where func(StreamID, EventData) bool
-	// Map makes the message that is published in place of the event, and is stored with bytes and a position of its
-	// own; nil publishes the event itself. An error fails the append. See [Route.Message].
+	// Map, if not nil, returns the message to publish instead of the event. The message is stored separately and has
+	// its own position. An error fails the append. See [Route.Message].
 	Map func(StreamID, EventData) (EventData, error)
 }
 
-// Validate reports what keeps the route from being used. The error is an [*InvalidError].
+// Validate returns an [*InvalidError] if the route is invalid.
 func (r Route) Validate() error {
 	if err := checkTopic("Route.Topic", r.Topic); err != nil {
 		return err
@@ -47,11 +51,11 @@ func (r Route) Validate() error {
 	for i, category := range r.Categories {
 		if category == "" || strings.Contains(category, "-") {
 			return &InvalidError{
-				Field: "Route.Categories[" + strconv.Itoa(i) + "]", Value: category, Reason: "is no category that a stream can have",
-				Remedy: "name what stands before the first dash of the stream ids",
+				Field: "Route.Categories[" + strconv.Itoa(i) + "]", Value: category, Reason: "is empty or contains a dash",
+				Remedy: "use the part of the stream ID before the first dash",
 			}
 		}
-		if err := checkLimitedText("Route.Categories["+strconv.Itoa(i)+"]", category, maxStreamID); err != nil {
+		if err := checkEventText("Route.Categories["+strconv.Itoa(i)+"]", category, maxStreamID); err != nil {
 			return err
 		}
 	}
@@ -61,7 +65,7 @@ func (r Route) Validate() error {
 				Field: "Route.Types[" + strconv.Itoa(i) + "]", Value: "", Reason: "is empty", Remedy: "give the wire name of the event",
 			}
 		}
-		if err := checkLimitedText("Route.Types["+strconv.Itoa(i)+"]", name, maxTypeName); err != nil {
+		if err := checkEventText("Route.Types["+strconv.Itoa(i)+"]", name, maxTypeName); err != nil {
 			return err
 		}
 	}
@@ -84,10 +88,12 @@ func (r Route) Accepts(stream StreamID, e EventData) bool {
 		(r.Where == nil || r.Where(stream, e))
 }
 
-// Message is for engines: it returns what [Route.Map] makes of an event, completed and checked as an event of an append
-// is. Without an id the message gets one that follows from the event's id and the topic (a UUID of version 5, RFC 9562),
-// so that a repeated append makes the same message; metadata that it leaves empty is the event's. Without Map it is the
-// event.
+// Message returns the message to publish for e: the result of [Route.Map], or e itself if Map is nil. It is for store
+// implementations.
+//
+// A mapped message is validated and gets defaults like an appended event. Its empty metadata fields are taken from e.
+// If it has no ID, it gets a version 5 UUID (RFC 9562) derived from the event's ID and the topic, so a retried append
+// produces the same message.
 func (r Route) Message(stream StreamID, e EventData) (EventData, error) {
 	if r.Map == nil {
 		return e, nil
@@ -105,8 +111,8 @@ func (r Route) Message(stream StreamID, e EventData) (EventData, error) {
 	return m, nil
 }
 
-// ValidateRoutes reports the first route that cannot be used, and topics that two routes name: each topic has one chain
-// of messages, which two routes would tear. The error is an [*InvalidError].
+// ValidateRoutes returns an [*InvalidError] for the first route that is invalid or repeats a topic. The messages of a
+// topic are linked in one chain, which a second route would break.
 func ValidateRoutes(routes []Route) error {
 	seen := make(map[string]bool, len(routes))
 	for i, r := range routes {
@@ -115,7 +121,7 @@ func ValidateRoutes(routes []Route) error {
 		}
 		if seen[r.Topic] {
 			return &InvalidError{
-				Field: "Route.Topic", Value: r.Topic, Reason: "is named by two routes", Remedy: "put both into one route, or give each a topic of its own",
+				Field: "Route.Topic", Value: r.Topic, Reason: "is used by two routes", Remedy: "merge the routes, or give each its own topic",
 			}
 		}
 		seen[r.Topic] = true

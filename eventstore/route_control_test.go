@@ -18,6 +18,6 @@ func TestRoutesSkipControlEventsUnlessNamed(t *testing.T) {
 		}
 	}
 	if !(eventstore.Route{Types: []string{event.Type}}).Accepts(stream, event) {
-		t.Error("a route skips the control event that it names")
+		t.Error("a route skips a control event that is listed in its Types")
 	}
 }

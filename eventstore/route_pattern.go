@@ -19,11 +19,11 @@ func (r *Route) selectsType(name string, headers map[string]string) bool {
 	return len(r.Types)+len(r.Patterns) == 0 || selects(name) || upcast.FindReplaced(name, headers, selects) != ""
 }
 
-// matchPattern takes O(len(pattern) × len(name)) time. After a mismatch it extends only the latest "#", which can absorb
-// any words that an earlier one could.
+// matchPattern reports whether name matches pattern, in O(len(pattern) × len(name)) time. After a mismatch it
+// backtracks only to the latest "#", which can absorb any words that an earlier one could.
 func matchPattern(pattern, name string) bool {
-	p, n := 0, 0            // offsets of the next words; beyond the length after the last word
-	retryP, retryN := -1, 0 // the same offsets after the latest "#"
+	p, n := 0, 0            // offsets of the next word in pattern and name; greater than the length at the end
+	retryP, retryN := -1, 0 // the offsets to resume from after the latest "#"
 	for n <= len(name) {
 		want, nextP := wordAt(pattern, p)
 		got, nextN := wordAt(name, n)

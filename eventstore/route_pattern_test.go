@@ -31,7 +31,7 @@ func acceptsType(r eventstore.Route, name string) bool {
 func TestRoutePatternsWithOtherFields(t *testing.T) {
 	t.Parallel()
 	literal := eventstore.Route{Topic: "t", Types: []string{"order.*", "#", "c#.built"}}
-	wantRefused(t, "wildcards in Types", literal.Validate(), "")
+	wantInvalidField(t, "wildcards in Types", literal.Validate(), "")
 	both := eventstore.Route{Types: []string{"refund.paid"}, Patterns: []string{"order.#"}}
 	never := func(eventstore.StreamID, eventstore.EventData) bool { return false }
 	for _, c := range []struct {
@@ -56,7 +56,7 @@ func TestRoutePatternsMalformed(t *testing.T) {
 		"", ".", "order.", ".order", "order..eu", "order*", "order.**", "order.#eu", "order/#", " order.#", "order.>", "order.+",
 		"order.pai?", "order.{paid,placed}", "order.paid,order.placed", `order\.*`, "a\x00", "\xff", strings.Repeat("a", 256),
 	} {
-		wantRefused(t, pattern, eventstore.Route{Topic: "t", Patterns: []string{"#", pattern}}.Validate(), "Route.Patterns[1]")
+		wantInvalidField(t, pattern, eventstore.Route{Topic: "t", Patterns: []string{"#", pattern}}.Validate(), "Route.Patterns[1]")
 	}
 }
 
@@ -74,7 +74,7 @@ func TestRoutePatternsAgreeWithRegexp(t *testing.T) {
 	for range 500 {
 		pattern := draw("a", "ab", "*", "#")
 		route, model := eventstore.Route{Topic: "t", Patterns: []string{pattern}}, regexp.MustCompile("^"+toRegexp.Replace("."+pattern)+"$")
-		wantRefused(t, pattern, route.Validate(), "")
+		wantInvalidField(t, pattern, route.Validate(), "")
 		for range 40 {
 			name := draw("a", "a", "a", "ab", "ab", "ab", "", "*", "#")
 			if got, want := acceptsType(route, name), model.MatchString("."+name); got != want {

@@ -17,7 +17,7 @@ func TestRouteValidate(t *testing.T) {
 		route eventstore.Route
 		field string // empty: valid
 	}{
-		"least":              {eventstore.Route{Topic: "t"}, ""},
+		"minimal":            {eventstore.Route{Topic: "t"}, ""},
 		"longest":            {eventstore.Route{Topic: strings.Repeat("x", 200)}, ""},
 		"full":               {eventstore.Route{Topic: "büro events", Categories: []string{"order"}, Types: []string{"order.placed"}}, ""},
 		"no topic":           {eventstore.Route{}, "Route.Topic"},
@@ -32,14 +32,14 @@ func TestRouteValidate(t *testing.T) {
 		"long type":          {eventstore.Route{Topic: "t", Types: []string{"a", strings.Repeat("x", 129)}}, "Route.Types[1]"},
 	} {
 		err := c.route.Validate()
-		wantRefused(t, name, err, c.field)
+		wantInvalidField(t, name, err, c.field)
 	}
-	wantRefused(t, "two topics", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}}), "")
-	wantRefused(t, "one topic twice", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}, {Topic: "a"}}), "Route.Topic")
-	wantRefused(t, "a bad route", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {}}), "Route.Topic")
+	wantInvalidField(t, "two topics", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}}), "")
+	wantInvalidField(t, "one topic twice", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {Topic: "b"}, {Topic: "a"}}), "Route.Topic")
+	wantInvalidField(t, "a bad route", eventstore.ValidateRoutes([]eventstore.Route{{Topic: "a"}, {}}), "Route.Topic")
 }
 
-func wantRefused(t *testing.T, name string, err error, field string) {
+func wantInvalidField(t *testing.T, name string, err error, field string) {
 	t.Helper()
 	if field == "" {
 		if err != nil {
@@ -49,7 +49,7 @@ func wantRefused(t *testing.T, name string, err error, field string) {
 	}
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) || invalid.Field != field || invalid.Remedy == "" {
-		t.Errorf("%s: got %v, want an InvalidError of %s", name, err, field)
+		t.Errorf("%s: got %v, want an InvalidError for %s", name, err, field)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestRouteAccepts(t *testing.T) {
 		"content, but not the type": {eventstore.Route{Types: []string{"a"}, Where: func(eventstore.StreamID, eventstore.EventData) bool { return true }}, false},
 	} {
 		if got := c.route.Accepts(order, placed); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: Accepts = %v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestRouteMessage(t *testing.T) {
 	}
 	route := eventstore.Route{Topic: "public"}
 	if got, err := route.Message(order, event); err != nil || !cmp.Equal(got, event) {
-		t.Errorf("without Map: %+v, %v", got, err)
+		t.Errorf("without Map: got %+v, %v, want the event", got, err)
 	}
 	route.Map = func(s eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
 		return eventstore.EventData{
@@ -106,12 +106,12 @@ func TestRouteMessage(t *testing.T) {
 	}
 	again, err := route.Message(order, event)
 	if err != nil || again.ID != got.ID || got.ID.Version() != 5 {
-		t.Errorf("ids %s and %s, %v", got.ID, again.ID, err)
+		t.Errorf("got IDs %s and %s, %v, want the same version 5 UUID", got.ID, again.ID, err)
 	}
 	other := route
 	other.Topic = "internal"
 	if m, err := other.Message(order, event); err != nil || m.ID == got.ID {
-		t.Errorf("two topics have one id, %v", err)
+		t.Errorf("want different message IDs on different topics (error: %v)", err)
 	}
 	own := uuid.New()
 	route.Map = func(_ eventstore.StreamID, e eventstore.EventData) (eventstore.EventData, error) {
@@ -119,18 +119,18 @@ func TestRouteMessage(t *testing.T) {
 		return e, nil
 	}
 	if m, err := route.Message(order, event); err != nil || m.ID != own || m.SchemaVersion != 3 {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("got %+v, %v, want the ID and schema version that Map set", m, err)
 	}
 	cause := errors.New("cannot")
 	route.Map = func(eventstore.StreamID, eventstore.EventData) (eventstore.EventData, error) { return event, cause }
 	if _, err := route.Message(order, event); !errors.Is(err, cause) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the error of Map", err)
 	}
 	route.Map = func(eventstore.StreamID, eventstore.EventData) (eventstore.EventData, error) {
 		return eventstore.EventData{}, nil
 	}
 	_, err = route.Message(order, event)
-	wantRefused(t, "a message without type", err, "Type")
+	wantInvalidField(t, "a message without type", err, "Type")
 }
 
 func TestOutboxQueryValidate(t *testing.T) {
@@ -139,19 +139,19 @@ func TestOutboxQueryValidate(t *testing.T) {
 		query eventstore.OutboxQuery
 		field string
 	}{
-		"everything":     {eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1}, ""},
-		"one partition":  {eventstore.OutboxQuery{Topic: "t", Partition: 5, Limit: 1}, ""},
-		"one key":        {eventstore.OutboxQuery{Topic: "t", Partition: 5, PartitionKey: "k", Limit: 1}, ""},
-		"key, no topic":  {eventstore.OutboxQuery{Partition: 5, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"key anywhere":   {eventstore.OutboxQuery{Topic: "t", Partition: eventstore.AllPartitions, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
-		"no limit":       {eventstore.OutboxQuery{}, "OutboxQuery.Limit"},
-		"bad partition":  {eventstore.OutboxQuery{Partition: -2, Limit: 1}, "OutboxQuery.Partition"},
-		"bad topic":      {eventstore.OutboxQuery{Topic: "\x01", Limit: 1}, "OutboxQuery.Topic"},
-		"negative limit": {eventstore.OutboxQuery{Limit: -1}, "OutboxQuery.Limit"},
+		"everything":        {eventstore.OutboxQuery{Partition: eventstore.AllPartitions, Limit: 1}, ""},
+		"one partition":     {eventstore.OutboxQuery{Topic: "t", Partition: 5, Limit: 1}, ""},
+		"one key":           {eventstore.OutboxQuery{Topic: "t", Partition: 5, PartitionKey: "k", Limit: 1}, ""},
+		"key, no topic":     {eventstore.OutboxQuery{Partition: 5, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
+		"key, no partition": {eventstore.OutboxQuery{Topic: "t", Partition: eventstore.AllPartitions, PartitionKey: "k", Limit: 1}, "OutboxQuery.PartitionKey"},
+		"no limit":          {eventstore.OutboxQuery{}, "OutboxQuery.Limit"},
+		"bad partition":     {eventstore.OutboxQuery{Partition: -2, Limit: 1}, "OutboxQuery.Partition"},
+		"bad topic":         {eventstore.OutboxQuery{Topic: "\x01", Limit: 1}, "OutboxQuery.Topic"},
+		"negative limit":    {eventstore.OutboxQuery{Limit: -1}, "OutboxQuery.Limit"},
 	} {
-		wantRefused(t, name, c.query.Validate(), c.field)
+		wantInvalidField(t, name, c.query.Validate(), c.field)
 	}
 	if (eventstore.OutboxMessage{}).IsEvent() || !(eventstore.OutboxMessage{RecordedEvent: eventstore.RecordedEvent{Version: 1}}).IsEvent() {
-		t.Error("IsEvent is wrong")
+		t.Error("want IsEvent to be true only for a message with a version")
 	}
 }

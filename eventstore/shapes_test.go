@@ -45,18 +45,19 @@ func shapesOf[T any](opts ...eventstore.TypeOption) shape.Set {
 	return shape.Set{Kind: shape.Event, Types: upcast.Of(eventstore.NewCatalog(eventstore.TypeOf[shaped[T]]("e", opts...)))}
 }
 
-// throughJSON returns entries as a later process reads them.
+// throughJSON returns entries after a JSON round trip, as another process would read them. It fails the test if they
+// contain payload data.
 func throughJSON(t *testing.T, entries []shape.Entry) (read []shape.Entry) {
 	t.Helper()
 	data, err := json.Marshal(entries)
 	if err != nil || json.Unmarshal(data, &read) != nil || strings.Contains(string(data), "secret") {
-		t.Fatalf("recorded %s: %v", data, err)
+		t.Fatalf("got %s, %v, want valid JSON without payload data", data, err)
 	}
 	return read
 }
 
-// changeShape reads a stored Old as New, and expects the same verdict from its declared shape, its derived shape and its
-// payload. An empty want means that there is no problem.
+// changeShape checks the change of a field's type from Old to New. The declared shape, the shape derived from a payload
+// and the payload itself must each report a problem that contains want, or no problem if want is empty.
 func changeShape[New, Old any](t *testing.T, value Old, want string, steps ...eventstore.TypeOption) {
 	t.Helper()
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags} {
@@ -147,7 +148,7 @@ func TestSurveyIsBounded(t *testing.T) {
 	}
 }
 
-// The code must be able to read every shape that it derives.
+// Every shape that a survey derives from a payload must be compatible with the code that derived it.
 func FuzzSurvey(f *testing.F) {
 	set := shapesOf[shapeSample]()
 	codecs := []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags}

@@ -5,25 +5,25 @@ import (
 	"strings"
 )
 
-// maxStreamID bounds the text form of a stream id in bytes. It keeps the index on (stream_id, version) far below the
-// size at which PostgreSQL refuses an index row.
+// maxStreamID is the maximum length of a stream ID's text form in bytes. It keeps the index on (stream_id, version) far
+// below PostgreSQL's size limit for index rows.
 const maxStreamID = 512
 
-// StreamID names a stream: the events of one entity, and the boundary within which they are consistent.
+// StreamID identifies a stream, which holds the events of one entity and is its consistency boundary.
 //
-// Category is the kind of entity ("account"), ID the entity itself ("42"). The text form is "account-42"; it is what
-// engines store and order by, byte by byte. StreamID is comparable and may be used as a map key.
+// Category is the entity type, such as "account", and ID identifies the entity, such as "42". Stores save the text form
+// "account-42" and sort it bytewise. A StreamID can be used as a map key.
 type StreamID struct {
 	Category string
 	ID       string
 }
 
-// NewStreamID returns the id of one stream. It does not check its parts: [StreamID.Validate] does, and every engine
-// calls it before anything is written or read.
+// NewStreamID returns the StreamID with the given category and ID. It does not validate them. Stores call
+// [StreamID.Validate] before they read or write.
 func NewStreamID(category, id string) StreamID { return StreamID{Category: category, ID: id} }
 
-// ParseStreamID reads the text form "category-id". The category ends at the first dash, so ids may contain dashes.
-// The error is an [*InvalidError].
+// ParseStreamID parses the text form "category-id". The category ends at the first dash, so the ID may contain dashes.
+// It returns an [*InvalidError] if the text is not a valid stream ID.
 func ParseStreamID(text string) (StreamID, error) {
 	category, id, found := strings.Cut(text, "-")
 	if !found {
@@ -39,10 +39,10 @@ func ParseStreamID(text string) (StreamID, error) {
 // String returns the text form "category-id".
 func (s StreamID) String() string { return s.Category + "-" + s.ID }
 
-// MarshalText returns the text form, so that a StreamID may be a key in JSON.
+// MarshalText returns the text form, so that a StreamID can be a key in a JSON object.
 func (s StreamID) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads the text form; see [ParseStreamID].
+// UnmarshalText parses the text form; see [ParseStreamID].
 func (s *StreamID) UnmarshalText(text []byte) error {
 	parsed, err := ParseStreamID(string(text))
 	if err != nil {
@@ -52,11 +52,11 @@ func (s *StreamID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// IsZero reports whether s names no stream.
+// IsZero reports whether s is the zero StreamID.
 func (s StreamID) IsZero() bool { return s == StreamID{} }
 
-// Validate reports what keeps s from being stored: an empty part, a dash in the category (the text form could not be
-// read back), a text form over 512 bytes, invalid UTF-8 or a zero byte (PostgreSQL's text type refuses both). The error is an [*InvalidError].
+// Validate returns an [*InvalidError] if s cannot be stored. Both parts must be set, and the category must not contain
+// a dash. The text form must be valid UTF-8 without zero bytes, as PostgreSQL requires, and at most 512 bytes long.
 func (s StreamID) Validate() error {
 	switch {
 	case s.Category == "":
@@ -77,12 +77,12 @@ func (s StreamID) Validate() error {
 	return checkText("stream id", s.String())
 }
 
-// Version is the place of an event in its stream. The first event has version 1, and versions have no gaps, so the
-// version of a stream is also its length. 0 stands for a stream without events.
+// Version is the number of an event in its stream. Versions start at 1 and have no gaps, so a stream's version is also
+// its length. A stream without events has version 0.
 type Version int64
 
-// ExpectedVersion is a writer's claim about a stream at the moment of the append. The zero value is the strictest,
-// [NoStream]: an append that forgets to say what it expects cannot overwrite anybody's decision.
+// ExpectedVersion is the precondition of an append, used for optimistic concurrency control. The zero value is
+// [NoStream], so an append that omits it cannot overlook existing events.
 type ExpectedVersion struct {
 	kind    expectedKind
 	version Version
@@ -91,27 +91,27 @@ type ExpectedVersion struct {
 type expectedKind uint8
 
 const (
-	expectExactly expectedKind = iota // version 0: no stream
+	expectExactly expectedKind = iota // with version 0, this is NoStream
 	expectExists
 	expectAny
 )
 
 var (
-	// NoStream claims that the stream has no events yet.
+	// NoStream expects that the stream has no events.
 	NoStream = ExpectedVersion{}
-	// StreamExists claims that the stream has at least one event.
+	// StreamExists expects that the stream has at least one event.
 	StreamExists = ExpectedVersion{kind: expectExists}
-	// AnyVersion claims nothing: the append takes its place behind whatever is there.
+	// AnyVersion disables the check. The events are appended after any existing ones.
 	AnyVersion = ExpectedVersion{kind: expectAny}
 )
 
-// Exactly claims that the last event of the stream has version v. Exactly(0) is [NoStream].
+// Exactly expects that the stream's last event has version v. Exactly(0) equals [NoStream].
 func Exactly(v Version) ExpectedVersion { return ExpectedVersion{version: v} }
 
-// Exact returns the version claimed and true, or false for [StreamExists] and [AnyVersion].
+// Exact returns the expected version and true. It returns false for [StreamExists] and [AnyVersion].
 func (e ExpectedVersion) Exact() (Version, bool) { return e.version, e.kind == expectExactly }
 
-// Holds reports whether the claim is true of a stream at version actual (0: no events).
+// Holds reports whether a stream at version actual meets the expectation.
 func (e ExpectedVersion) Holds(actual Version) bool {
 	switch e.kind {
 	case expectExists:
@@ -123,7 +123,7 @@ func (e ExpectedVersion) Holds(actual Version) bool {
 	}
 }
 
-// String names the claim: "no stream", "stream exists", "any version" or "version 3".
+// String returns "no stream", "stream exists", "any version" or a text such as "version 3".
 func (e ExpectedVersion) String() string {
 	switch {
 	case e.kind == expectExists:

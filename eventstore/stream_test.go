@@ -15,7 +15,7 @@ func TestStreamIDText(t *testing.T) {
 	tests := []struct {
 		name, text string
 		want       eventstore.StreamID
-		field      string // of the error; empty when the text is good
+		field      string // the field that the error must name; empty if the text is valid
 	}{
 		{"plain", "account-42", eventstore.NewStreamID("account", "42"), ""},
 		{"dashes in the id", "account-4-2--", eventstore.NewStreamID("account", "4-2--"), ""},
@@ -58,10 +58,10 @@ func TestStreamIDValidate(t *testing.T) {
 	wantInvalid(t, eventstore.NewStreamID("two-words", "1").Validate(), "stream category")
 	wantInvalid(t, eventstore.StreamID{}.Validate(), "stream category")
 	if err := eventstore.NewStreamID("a", "-").Validate(); err != nil {
-		t.Errorf("an id may be a dash: %v", err)
+		t.Errorf("ID that is a dash: got %v, want nil", err)
 	}
 	if !(eventstore.StreamID{}).IsZero() || eventstore.NewStreamID("a", "").IsZero() {
-		t.Error("IsZero is true of the zero value only")
+		t.Error("want IsZero to be true only for the zero value")
 	}
 	err := eventstore.NewStreamID("a", strings.Repeat("y", 5000)).Validate()
 	if text := err.Error(); len(text) > 400 {
@@ -93,7 +93,7 @@ func FuzzParseStreamID(f *testing.F) {
 		id, err := eventstore.ParseStreamID(text)
 		if err != nil {
 			if !errors.Is(err, eventstore.ErrInvalid) {
-				t.Fatalf("error of another kind: %v", err)
+				t.Fatalf("got %v, want ErrInvalid", err)
 			}
 			return
 		}
@@ -137,12 +137,12 @@ func TestExpectedVersion(t *testing.T) {
 	}
 }
 
-// wantInvalid checks that err names a field, says why and what to do.
+// wantInvalid checks that err is an InvalidError for field, with a reason and a remedy, and is not retryable.
 func wantInvalid(t *testing.T, err error, field string) {
 	t.Helper()
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) || !errors.Is(err, eventstore.ErrInvalid) {
-		t.Fatalf("error is %v, want an InvalidError of %q", err, field)
+		t.Fatalf("got %v, want an InvalidError for %q", err, field)
 	}
 	if invalid.Field != field {
 		t.Errorf("the error names field %q, want %q (%v)", invalid.Field, field, err)

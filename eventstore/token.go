@@ -9,35 +9,38 @@ import (
 	"github.com/google/uuid"
 )
 
-// maxTokenStreams is the number of stream hashes that a mark keeps. More streams in one partition are kept as "any".
+// maxTokenStreams is the maximum number of stream hashes in a mark. A mark with more streams matches any stream.
 const maxTokenStreams = 16
 
-// Token is what a command returns and a read waits for: it says how far a read model must have come to show what was
-// written. It holds the epoch of the store and, for each partition written, the position reached and which streams.
+// Token is a consistency token, which lets a client read its own writes. An append or command returns a token, and a
+// query can wait until its read model has processed the events that the token covers. A token holds the store's epoch
+// and a [Mark] for each partition that was written.
 //
-// A token is a small immutable value and safe for concurrent use. Its text form is opaque and safe in headers and
-// URLs. The zero Token asks for nothing. Tokens of several commands [Token.Merge] into one.
+// A Token is small, immutable and safe for concurrent use. Its text form is opaque, and safe to use in HTTP headers and
+// URLs. The zero Token needs no waiting. Use [Token.Merge] to combine the tokens of several commands.
 type Token struct {
 	epoch uuid.UUID
-	marks []Mark // by partition
+	marks []Mark // sorted by partition
 }
 
-// Mark is one partition's part of a token. It is for engines and waiters.
+// Mark is the part of a token that concerns one partition. It is for store implementations and code that waits for
+// tokens.
 type Mark struct {
 	Partition int
 	Position  Position
-	// Streams holds the [StreamHash] of each stream written, at most 16, sorted; nil stands for any stream.
+	// Streams holds the sorted [StreamHash] values of at most 16 written streams. Nil means any stream.
 	Streams []uint32
 }
 
-// StreamHash is FNV-1a (32 bit) of the stream's text form, by which a token names a stream.
+// StreamHash returns the 32-bit FNV-1a hash of the stream's text form. Tokens identify streams by this hash.
 func StreamHash(s StreamID) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(s.String()))
 	return h.Sum32()
 }
 
-// MakeToken is for engines: it makes the token of an append. Marks of one partition are joined.
+// MakeToken returns a token with the given epoch and marks, merging marks of the same partition. It is for store
+// implementations.
 func MakeToken(epoch uuid.UUID, marks ...Mark) Token {
 	t := Token{epoch: epoch}
 	for _, m := range marks {
@@ -46,17 +49,17 @@ func MakeToken(epoch uuid.UUID, marks ...Mark) Token {
 	return t
 }
 
-// Epoch identifies the history of the store that the token belongs to.
+// Epoch returns the identity of the store history that the token belongs to. A restored database gets a new epoch.
 func (t Token) Epoch() uuid.UUID { return t.epoch }
 
-// Marks returns the parts of the token by partition; the caller must not change them.
+// Marks returns the token's marks, sorted by partition. The caller must not modify them.
 func (t Token) Marks() []Mark { return t.marks }
 
-// IsZero reports whether the token asks for nothing.
+// IsZero reports whether the token has no marks, and so needs no waiting.
 func (t Token) IsZero() bool { return len(t.marks) == 0 }
 
-// Merge returns a token that asks for what t and other ask for. Tokens of two epochs cannot both be met: the error is
-// a [*HistoryError], and the older token should be dropped.
+// Merge returns a token that covers the writes of both t and other. It returns a [*HistoryError] if their epochs
+// differ. In that case, discard the older token.
 func (t Token) Merge(other Token) (Token, error) {
 	switch {
 	case other.IsZero():
@@ -76,6 +79,7 @@ func (t Token) Merge(other Token) (Token, error) {
 	return merged, nil
 }
 
+// insertMark adds m to the sorted marks, or merges it into the mark of the same partition.
 func insertMark(marks []Mark, m Mark) []Mark {
 	at, found := slices.BinarySearchFunc(marks, m, func(a, b Mark) int { return a.Partition - b.Partition })
 	if !found {
@@ -89,18 +93,19 @@ func insertMark(marks []Mark, m Mark) []Mark {
 	slices.Sort(streams)
 	streams = slices.Compact(streams)
 	if len(old.Streams) == 0 || len(m.Streams) == 0 || len(streams) > maxTokenStreams {
-		streams = nil // any stream; the text form cannot tell an empty list from nil
+		streams = nil // any stream; the text form does not distinguish an empty list from nil
 	}
 	m.Streams = streams
 	marks[at] = m
 	return marks
 }
 
-// tokenFormat is the first byte of the binary form: format 1 is the epoch (16 bytes), then for each partition its
-// number, its position and the number of hashes as unsigned varints, and the hashes with 4 bytes each, little endian.
+// tokenFormat is the first byte of a token's binary form. In format 1, it is followed by the 16-byte epoch and the
+// marks. Each mark has its partition, position and number of hashes as unsigned varints, then the hashes as 4-byte
+// little-endian integers.
 const tokenFormat = 1
 
-// String returns the text form: base64url without padding of the binary form, or "" for the zero Token.
+// String returns the token as unpadded base64url, or "" for the zero Token.
 func (t Token) String() string {
 	if t.IsZero() {
 		return ""
@@ -118,10 +123,10 @@ func (t Token) String() string {
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// MarshalText returns the text form.
+// MarshalText returns the result of [Token.String].
 func (t Token) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// UnmarshalText reads the text form; see [ParseToken].
+// UnmarshalText parses the text form; see [ParseToken].
 func (t *Token) UnmarshalText(text []byte) error {
 	parsed, err := ParseToken(string(text))
 	if err != nil {
@@ -131,7 +136,8 @@ func (t *Token) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParseToken reads what [Token.String] wrote; "" is the zero Token. The error is an [*InvalidError].
+// ParseToken parses the result of [Token.String]. It returns the zero Token for "", and an [*InvalidError] for
+// malformed text.
 func ParseToken(text string) (Token, error) {
 	if text == "" {
 		return Token{}, nil
@@ -165,7 +171,7 @@ func ParseToken(text string) (Token, error) {
 		}
 		m := Mark{Partition: int(fields[0]), Position: Position{int64(fields[1])}}
 		if n := len(t.marks); n > 0 && t.marks[n-1].Partition >= m.Partition {
-			return invalid("is damaged") // also keeps a hostile text from costing quadratic time
+			return invalid("is damaged") // unsorted marks would also make parsing take quadratic time
 		}
 		for range hashes {
 			m.Streams, b = append(m.Streams, binary.LittleEndian.Uint32(b)), b[4:]

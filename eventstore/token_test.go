@@ -41,11 +41,11 @@ func TestMakeToken(t *testing.T) {
 		{"none", nil, nil},
 		{"sorted by partition", []eventstore.Mark{mark(9, 1, 4), mark(2, 3, 5)}, []eventstore.Mark{mark(2, 3, 5), mark(9, 1, 4)}},
 		{"one partition", []eventstore.Mark{mark(2, 3, 5), mark(2, 9, 4), mark(2, 7, 5)}, []eventstore.Mark{mark(2, 9, 4, 5)}},
-		{"any stream absorbs", []eventstore.Mark{mark(2, 3, 5), mark(2, 9)}, []eventstore.Mark{mark(2, 9)}},
+		{"any stream overrides a list", []eventstore.Mark{mark(2, 3, 5), mark(2, 9)}, []eventstore.Mark{mark(2, 9)}},
 		{"an empty list is any stream", []eventstore.Mark{{Partition: 1, Streams: []uint32{}}}, []eventstore.Mark{mark(1, 0)}},
 		{"sixteen streams are kept", []eventstore.Mark{mark(1, 1, seventeen[:16]...)}, []eventstore.Mark{mark(1, 1, seventeen[:16]...)}},
-		{"more are any", []eventstore.Mark{mark(1, 1, seventeen...)}, []eventstore.Mark{mark(1, 1)}},
-		{"more after joining", []eventstore.Mark{mark(1, 1, seventeen[:9]...), mark(1, 1, seventeen[9:]...)}, []eventstore.Mark{mark(1, 1)}},
+		{"seventeen streams become any stream", []eventstore.Mark{mark(1, 1, seventeen...)}, []eventstore.Mark{mark(1, 1)}},
+		{"merging exceeds the limit", []eventstore.Mark{mark(1, 1, seventeen[:9]...), mark(1, 1, seventeen[9:]...)}, []eventstore.Mark{mark(1, 1)}},
 		{"repeated streams count once", []eventstore.Mark{mark(1, 1, append(seventeen[:16:16], 3)...)}, []eventstore.Mark{mark(1, 1, seventeen[:16]...)}},
 	}
 	for _, tt := range tests {
@@ -56,17 +56,17 @@ func TestMakeToken(t *testing.T) {
 				t.Fatalf("Marks() = %v, want %v", got.Marks(), tt.want)
 			}
 			if got.Epoch() != epoch || got.IsZero() != (len(tt.want) == 0) {
-				t.Errorf("epoch %s, IsZero %v", got.Epoch(), got.IsZero())
+				t.Errorf("got epoch %s and IsZero %v, want the given epoch and IsZero only without marks", got.Epoch(), got.IsZero())
 			}
 			back, err := eventstore.ParseToken(got.String())
 			if err != nil || !sameMarks(back.Marks(), tt.want) || back.String() != got.String() {
-				t.Errorf("through its text: %v, %v", back.Marks(), err)
+				t.Errorf("after String and ParseToken: got %v, %v, want the same marks", back.Marks(), err)
 			}
 		})
 	}
 }
 
-func TestTokenKeepsItsMarks(t *testing.T) {
+func TestTokenIsImmutable(t *testing.T) {
 	t.Parallel()
 	streams := []uint32{3, 1}
 	token := eventstore.MakeToken(epoch, mark(1, 1, streams...))
@@ -76,7 +76,7 @@ func TestTokenKeepsItsMarks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if token.String() != before {
-		t.Error("a token changed after it was made")
+		t.Error("the token was modified after MakeToken returned")
 	}
 }
 
@@ -90,13 +90,13 @@ func TestTokenMergeEpochs(t *testing.T) {
 	}
 	for _, pair := range [][2]eventstore.Token{{a, {}}, {{}, a}, {a, eventstore.MakeToken(uuid.Max)}} {
 		if got, err := pair[0].Merge(pair[1]); err != nil || got.String() != a.String() {
-			t.Errorf("merge with a token that asks for nothing: %v, %v", got, err)
+			t.Errorf("merge with an empty token: got %v, %v, want the other token", got, err)
 		}
 	}
 }
 
 func drawToken(t *rapid.T, label string) eventstore.Token {
-	// Few partitions and hashes, so that they meet; lists long enough to go over the limit.
+	// Small ranges make partitions and hashes collide. The lists can exceed the limit of 16 streams.
 	n := rapid.IntRange(0, 4).Draw(t, label+" marks")
 	var marks []eventstore.Mark
 	for range n {
@@ -129,7 +129,7 @@ func TestTokenMergeLaws(t *testing.T) {
 		if merge(t, a, a).String() != a.String() || merge(t, ab, a).String() != ab.String() {
 			t.Fatalf("not idempotent: %v", a.Marks())
 		}
-		// The merged token asks for at least as much as each part.
+		// The merged token covers every mark of its inputs.
 		for _, m := range a.Marks() {
 			at := slices.IndexFunc(ab.Marks(), func(x eventstore.Mark) bool { return x.Partition == m.Partition })
 			if at < 0 || ab.Marks()[at].Position.Before(m.Position) {
@@ -143,12 +143,12 @@ func TestTokenMergeLaws(t *testing.T) {
 		}
 		back, err := eventstore.ParseToken(ab.String())
 		if err != nil || !sameMarks(back.Marks(), ab.Marks()) {
-			t.Fatalf("through its text: %v, %v", back.Marks(), err)
+			t.Fatalf("after String and ParseToken: got %v, %v, want the same marks", back.Marks(), err)
 		}
 	})
 }
 
-func TestParseTokenRefuses(t *testing.T) {
+func TestParseTokenRejectsMalformedText(t *testing.T) {
 	t.Parallel()
 	good := eventstore.MakeToken(epoch, mark(1, 300, 1, 2), mark(2, 7, 3))
 	raw, err := base64.RawURLEncoding.DecodeString(good.String())
@@ -165,7 +165,7 @@ func TestParseTokenRefuses(t *testing.T) {
 		"too short":               "AQ",
 		"no marks":                damaged(func(b []byte) []byte { return b[:17] }),
 		"other format":            damaged(func(b []byte) []byte { b[0] = 2; return b }),
-		"cut":                     damaged(func(b []byte) []byte { return b[:len(b)-1] }),
+		"truncated":               damaged(func(b []byte) []byte { return b[:len(b)-1] }),
 		"one byte more":           damaged(func(b []byte) []byte { return append(b, 5) }),
 		"partitions out of order": damaged(func(b []byte) []byte { b[17] = 3; return b }),
 		"long varint":             damaged(func(b []byte) []byte { return slices.Insert(b, 17, 0x80) }),
@@ -178,7 +178,7 @@ func TestParseTokenRefuses(t *testing.T) {
 			got, err := eventstore.ParseToken(text)
 			wantInvalid(t, err, "token")
 			if !got.IsZero() {
-				t.Errorf("a refused token asks for %v", got.Marks())
+				t.Errorf("got marks %v with an error, want none", got.Marks())
 			}
 		})
 	}
@@ -194,12 +194,12 @@ func TestTokenInJSON(t *testing.T) {
 		text, err := json.Marshal(response{token})
 		var back response
 		if err != nil || json.Unmarshal(text, &back) != nil || back.Token.String() != token.String() {
-			t.Errorf("%s, %v, back %v", text, err, back.Token.Marks())
+			t.Errorf("token was marshaled as %s, %v, and unmarshaled with marks %v", text, err, back.Token.Marks())
 		}
 	}
 	kept := response{eventstore.MakeToken(epoch, mark(1, 1))}
 	if err := json.Unmarshal([]byte(`{"Token":"nonsense"}`), &kept); !errors.Is(err, eventstore.ErrInvalid) || kept.Token.IsZero() {
-		t.Errorf("a bad token must be refused and change nothing: %v", err)
+		t.Errorf("invalid token: got %v, want ErrInvalid and an unchanged target", err)
 	}
 	if text := eventstore.MakeToken(epoch, mark(1, 1)).String(); strings.ContainsAny(text, "+/=%& ") {
 		t.Errorf("%q is not safe in a URL", text)
@@ -214,7 +214,7 @@ func FuzzParseToken(f *testing.F) {
 		token, err := eventstore.ParseToken(text)
 		if err != nil {
 			if !errors.Is(err, eventstore.ErrInvalid) {
-				t.Fatalf("error of another kind: %v", err)
+				t.Fatalf("got %v, want ErrInvalid", err)
 			}
 			return
 		}
@@ -222,7 +222,7 @@ func FuzzParseToken(f *testing.F) {
 			t.Fatalf("%q became %q", text, token.String())
 		}
 		if merged, err := token.Merge(token); err != nil || merged.String() != text {
-			t.Fatalf("merge with itself: %v, %v", merged.Marks(), err)
+			t.Fatalf("merge with itself: got %v, %v, want the same token", merged.Marks(), err)
 		}
 	})
 }

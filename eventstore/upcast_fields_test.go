@@ -33,7 +33,7 @@ type (
 	object = map[string]any
 )
 
-// storedBill encodes a payload with another library than the codec that reads it.
+// storedBill returns a recorded event in the format of codec, but encodes it with an independent library.
 func storedBill(t testing.TB, codec es.Codec, version int, payload any) es.RecordedEvent {
 	t.Helper()
 	data, err := msgpack.Marshal(payload)
@@ -63,18 +63,18 @@ func TestUpcastFields(t *testing.T) {
 		stored object
 		want   bill
 	}{
-		"large integer":     {steps{es.RenameField(1, "Sum", "Total")}, object{"Sum": int64(9007199254740993)}, bill{Total: 9007199254740993}},
-		"already renamed":   {steps{es.RenameField(1, "Sum", "Total")}, object{"Total": 1}, bill{Total: 1}},
-		"swap":              {steps{es.RenameField(1, "Tax", "Total"), es.RenameField(1, "Total", "Tax")}, object{"Tax": 1, "Total": 2}, bill{Total: 1, Tax: 2}},
-		"name reused":       {steps{es.DropField(1, "Tax")}, object{"Tax": `"}\`, "Total": 2}, bill{Total: 2}},
-		"escaped name":      {steps{es.RenameField(1, `a\.<b`, "Tax")}, object{"a.<b": 1}, bill{Tax: 1}},
-		"slice":             {steps{es.RenameField(1, "Lines[].Cost", "Lines.Price")}, object{"Lines": cost, "Top": nil}, bill{Lines: lines}},
-		"map keys stay":     {steps{es.RenameField(1, "ByName.Cost", "Price")}, object{"ByName": object{"Cost": cost}}, bill{ByName: map[string][]billLine{"Cost": lines}}},
-		"recursive":         {steps{es.RenameField(1, "Top.Cost", "Price")}, object{"Top": object{"Cost": 1, "Parts": cost}}, bill{Top: &billLine{1, lines}}},
-		"parent renamed":    {steps{es.RenameField(1, "Rows.Cost", "Price"), es.RenameField(1, "Rows", "Lines")}, object{"Rows": cost}, bill{Lines: lines}},
-		"parent dropped":    {steps{es.RenameField(1, "Rows.Cost", "Fee"), es.DropField(2, "Rows")}, object{"Rows": cost}, bill{}},
-		"with an upcaster":  {steps{double, es.RenameField(1, "Sum", "Total")}, object{"Sum": 2}, bill{Total: 4}},
-		"after an upcaster": {steps{double, es.RenameField(2, "Sum", "Total")}, object{"Sum": 2}, bill{Total: 4}},
+		"large integer":      {steps{es.RenameField(1, "Sum", "Total")}, object{"Sum": int64(9007199254740993)}, bill{Total: 9007199254740993}},
+		"already renamed":    {steps{es.RenameField(1, "Sum", "Total")}, object{"Total": 1}, bill{Total: 1}},
+		"swap":               {steps{es.RenameField(1, "Tax", "Total"), es.RenameField(1, "Total", "Tax")}, object{"Tax": 1, "Total": 2}, bill{Total: 1, Tax: 2}},
+		"name reused":        {steps{es.DropField(1, "Tax")}, object{"Tax": `"}\`, "Total": 2}, bill{Total: 2}},
+		"escaped name":       {steps{es.RenameField(1, `a\.<b`, "Tax")}, object{"a.<b": 1}, bill{Tax: 1}},
+		"slice":              {steps{es.RenameField(1, "Lines[].Cost", "Lines.Price")}, object{"Lines": cost, "Top": nil}, bill{Lines: lines}},
+		"map keys unchanged": {steps{es.RenameField(1, "ByName.Cost", "Price")}, object{"ByName": object{"Cost": cost}}, bill{ByName: map[string][]billLine{"Cost": lines}}},
+		"recursive":          {steps{es.RenameField(1, "Top.Cost", "Price")}, object{"Top": object{"Cost": 1, "Parts": cost}}, bill{Top: &billLine{1, lines}}},
+		"parent renamed":     {steps{es.RenameField(1, "Rows.Cost", "Price"), es.RenameField(1, "Rows", "Lines")}, object{"Rows": cost}, bill{Lines: lines}},
+		"parent dropped":     {steps{es.RenameField(1, "Rows.Cost", "Fee"), es.DropField(2, "Rows")}, object{"Rows": cost}, bill{}},
+		"with an upcaster":   {steps{double, es.RenameField(1, "Sum", "Total")}, object{"Sum": 2}, bill{Total: 4}},
+		"after an upcaster":  {steps{double, es.RenameField(2, "Sum", "Total")}, object{"Sum": 2}, bill{Total: 4}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachCodec(t, func(t *testing.T, codec es.Codec) {
@@ -148,18 +148,19 @@ func TestUpcastWarnsOnceWithoutData(t *testing.T) {
 		wantText(t, logged.String(), "type=bill", "Note", "ByName.Cost", "Top.*", "DropField")
 		partsOf(t, es.Join(c), e)
 		if text := logged.String(); strings.Count(text, "\n") != 1 || strings.Contains(text, "secret") {
-			t.Errorf("log: %s", text)
+			t.Errorf("want one log line without payload data, got: %s", text)
 		}
 	}
 }
 
-// The test builds each history backwards from today's fields, so it knows where every stored value must end up.
+// The test generates each history backwards from the current fields, so it knows the expected field of every stored
+// value.
 func TestUpcastRandomFieldHistories(t *testing.T) {
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		const current = 5
 		names := []string{"Total", "Tax", "A", "B", "C", "D"}
-		// For each version: stored name -> today's name, or "" if the field is dropped.
+		// For each version: stored name -> current name, or "" if the field is dropped.
 		history := map[int]map[string]string{current: {"Total": "Total", "Tax": "Tax"}}
 		var steps []es.TypeOption
 		for version := current - 1; version > 0; version-- {
@@ -178,11 +179,11 @@ func TestUpcastRandomFieldHistories(t *testing.T) {
 		chain := billChain(steps...)
 		for version, fields := range history {
 			stored, want := object{}, map[string]int64{}
-			for name, today := range fields {
+			for name, currentName := range fields {
 				value := int64(slices.Index(names, name) + 1)
-				stored[name], want[today] = value, value
-				if got, kept := chain.FieldAt(es.Msgpack, version, []string{name}); got != today || kept != (today != "") {
-					t.Fatalf("seed %d, version %d: %s becomes %q, want %q", seed, version, name, got, today)
+				stored[name], want[currentName] = value, value
+				if got, kept := chain.FieldAt(es.Msgpack, version, []string{name}); got != currentName || kept != (currentName != "") {
+					t.Fatalf("seed %d, version %d: %s becomes %q, want %q", seed, version, name, got, currentName)
 				}
 			}
 			for _, codec := range codecs {

@@ -74,7 +74,7 @@ func TestUpcastReadsEveryVersionAndName(t *testing.T) {
 				plain, err := c.Decode(e)
 				typed, typedErr := es.DecodeAs[fee](c, e)
 				if err != nil || typedErr != nil || plain != want || typed.Payload != want {
-					t.Errorf("%s version %d: %v, %v; %v, %v", name, version, plain, err, typed.Payload, typedErr)
+					t.Errorf("%s version %d: Decode = %v, %v; DecodeAs = %v, %v; want 500 EUR", name, version, plain, err, typed.Payload, typedErr)
 				}
 				compare(t, partsOf(t, c, e), []es.Part{{Type: "fee", ID: e.ID, Payload: want}})
 			}
@@ -85,7 +85,7 @@ func TestUpcastReadsEveryVersionAndName(t *testing.T) {
 func TestUpcastEncodesOnlyTheCurrentVersion(t *testing.T) {
 	c := feeCatalog()
 	if data, err := c.Encode(fee{}); err != nil || data.Type != "fee" || data.SchemaVersion != 4 {
-		t.Errorf("Encode = %+v, %v", data, err)
+		t.Errorf("Encode = %+v, %v, want type fee at version 4", data, err)
 	}
 	for _, old := range []any{feeV1{}, openedWithFee{}} {
 		_, err := c.Encode(old)
@@ -98,7 +98,7 @@ func TestUpcastRefusesNewerVersions(t *testing.T) {
 		_, err := feeCatalog().DecodeAll(recorded(es.EventData{Type: name, SchemaVersion: known + 1, ContentType: "application/new"}))
 		newer, ok := errors.AsType[*es.NewerVersionError](err)
 		if !ok || !errors.Is(err, es.ErrNewerVersion) || *newer != (es.NewerVersionError{Stored: known + 1, Known: known}) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a NewerVersionError with both versions", name, err)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func TestUpcastFailuresNameTheEvent(t *testing.T) {
 	} {
 		parts, err := es.NewCatalog(declared, openedType).DecodeAll(storedAs(t, es.Msgpack, "old", 1, feeV1{}))
 		if _, ok := errors.AsType[*es.DecodeError](err); !ok || parts != nil {
-			t.Fatalf("%s: %v, %v", want, parts, err)
+			t.Fatalf("%s: got %v, %v, want no parts and a DecodeError", want, parts, err)
 		}
 		wantText(t, err.Error(), `"old"`, want)
 	}
@@ -180,7 +180,7 @@ func TestUpcastDeclarationsAreValidated(t *testing.T) {
 		"both change field":                 feeWith(es.RenameField(1, "A", "Sum"), es.DropField(1, "A")),
 		"empty name":                        feeWith(es.DropField(1, "")),
 		"not stored as named fields":        feeWith(es.DropField(1, "Sum.A")),
-		"cannot rename fields":              feeWith(es.EncodedAs(upper{}), es.RenameField(1, "A", "Sum")),
+		"cannot rename fields":              feeWith(es.EncodedAs(customCodec{}), es.RenameField(1, "A", "Sum")),
 		`RenamedFrom("fee")`:                feeWith(es.RenamedFrom("fee")),
 		`no stored field "Line"`:            billWith(es.DropField(1, "Line.A")),
 		"cannot move":                       billWith(es.RenameField(1, "A", "Top.Price")),

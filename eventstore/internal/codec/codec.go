@@ -1,5 +1,7 @@
-// Package codec implements eventstore.Msgpack and eventstore.JSON, whose documentation states the rules. The bytes are
-// a stored format. The tests are in package eventstore.
+// Package codec implements the built-in codecs of package eventstore, whose documentation states the encoding rules.
+//
+// A codec inspects each Go type once and caches the result as a plan, which then drives encoding and decoding. The
+// output is a stored format and must not change. The tests are in package eventstore.
 package codec
 
 import (
@@ -9,33 +11,35 @@ import (
 	"sync/atomic"
 )
 
-// maxDepth bounds how deep values may be nested, in both directions: what can be written can be read, a cycle of
-// pointers ends in an error, and hostile bytes cannot exhaust the stack.
+// maxDepth limits nesting in both encoding and decoding. Every value that can be written can therefore be read, a
+// pointer cycle causes an error, and malicious input cannot exhaust the stack.
 const maxDepth = 1000
 
-// Invalid builds the error for an unusable argument of Marshal or Unmarshal.
-type Invalid func(field string, v any, reason, remedy string) error
+// InvalidArgFunc builds the error for an invalid argument of Marshal or Unmarshal.
+type InvalidArgFunc func(field string, v any, reason, remedy string) error
 
 // NewMsgpack returns the MessagePack codec.
-func NewMsgpack(invalid Invalid) *Msgpack {
+func NewMsgpack(invalid InvalidArgFunc) *Msgpack {
 	return &Msgpack{planner{dialect: dialectMsgpack, invalid: invalid}}
 }
 
 // NewJSON returns the JSON codec.
-func NewJSON(invalid Invalid) *JSON { return &JSON{planner{dialect: dialectJSON, invalid: invalid}} }
-
-// planner makes and keeps the plans of one codec.
-type planner struct {
-	dialect  dialect
-	invalid  Invalid
-	plans    sync.Map // reflect.Type -> *planned
-	personal sync.Map // *plan -> *personalPlan
-	// first is a direct-mapped cache of plans by the type's address. Hashing the type would take a fifth of the time of
-	// a small decode. The first type keeps its slot, so that readers never contend.
-	first [509]atomic.Pointer[planned]
+func NewJSON(invalid InvalidArgFunc) *JSON {
+	return &JSON{planner{dialect: dialectJSON, invalid: invalid}}
 }
 
-type planned struct {
+// planner builds and caches the plans of one codec.
+type planner struct {
+	dialect  dialect
+	invalid  InvalidArgFunc
+	plans    sync.Map // reflect.Type -> *planResult
+	personal sync.Map // *plan -> *personalPlan
+	// fastCache is a direct-mapped cache in front of plans, indexed by the type's address. Hashing the type would take
+	// a fifth of the time of a small decode. A filled slot is not replaced, so readers never contend.
+	fastCache [509]atomic.Pointer[planResult]
+}
+
+type planResult struct {
 	typ  reflect.Type
 	plan *plan
 	err  error
@@ -52,7 +56,8 @@ func TakesPointers(c any) bool {
 	return ok
 }
 
-// CheckType reports whether c can store every value of t. It returns nil for a user's own codec.
+// CheckType returns an error if c cannot store every value of t. It returns nil for a custom codec that cannot be
+// checked.
 func CheckType(c any, t reflect.Type) (err error) {
 	if m, ok := c.(messageCodec); ok {
 		return m.CheckMessageType(t)
@@ -65,26 +70,27 @@ func CheckType(c any, t reflect.Type) (err error) {
 	return err
 }
 
+// planOf returns the plan of t, and builds it on first use.
 func (p *planner) planOf(t reflect.Type) (*plan, error) {
-	slot := &p.first[reflect.ValueOf(t).Pointer()%uintptr(len(p.first))]
+	slot := &p.fastCache[reflect.ValueOf(t).Pointer()%uintptr(len(p.fastCache))]
 	cached := slot.Load()
 	if cached != nil && cached.typ == t {
 		return cached.plan, cached.err
 	}
-	known, ok := p.plans.Load(t)
+	result, ok := p.plans.Load(t)
 	if !ok {
 		plan, err := buildPlan(t, p.dialect)
-		known, _ = p.plans.LoadOrStore(t, &planned{t, plan, err})
+		result, _ = p.plans.LoadOrStore(t, &planResult{t, plan, err})
 	}
-	found := known.(*planned)
+	found := result.(*planResult)
 	if cached == nil {
 		slot.Store(found)
 	}
 	return found.plan, found.err
 }
 
-// source returns the value to encode and its plan.
-func (p *planner) source(v any) (reflect.Value, *plan, error) {
+// encodeSource returns the value to encode and its plan. It copies the value if the plan needs an addressable one.
+func (p *planner) encodeSource(v any) (reflect.Value, *plan, error) {
 	value := reflect.ValueOf(v)
 	if value.Kind() == reflect.Pointer {
 		value = value.Elem()
@@ -96,16 +102,16 @@ func (p *planner) source(v any) (reflect.Value, *plan, error) {
 	if err != nil {
 		return value, nil, err
 	}
-	if plan.addressed && !value.CanAddr() {
-		copied := reflect.New(value.Type()).Elem()
-		copied.Set(value)
-		value = copied
+	if plan.needsAddr && !value.CanAddr() {
+		addressable := reflect.New(value.Type()).Elem()
+		addressable.Set(value)
+		value = addressable
 	}
 	return value, plan, nil
 }
 
-// target returns the value to decode into, set to zero, and its plan.
-func (p *planner) target(v any) (reflect.Value, *plan, error) {
+// decodeTarget zeroes the value that v points to, and returns it with its plan.
+func (p *planner) decodeTarget(v any) (reflect.Value, *plan, error) {
 	pointer := reflect.ValueOf(v)
 	if pointer.Kind() != reflect.Pointer || pointer.IsNil() {
 		return pointer, nil, p.invalid("target", v, "is not a pointer to a value", "pass the address of a variable")
@@ -119,10 +125,11 @@ func (p *planner) target(v any) (reflect.Value, *plan, error) {
 	return value, plan, nil
 }
 
-// maxPath bounds the path in an error's text, which is long where values are nested deep.
+// maxPath limits the length of the field path in an error message, since deeply nested values have long paths.
 const maxPath = 256
 
-// fieldError is an error at a place inside a value. The path grows from the inside out while the error is returned.
+// fieldError is an error in a field of a value. Each enclosing level prepends its step to path as the error is
+// returned. The type's name is part of dead-letter fingerprints, so it must not change.
 type fieldError struct {
 	path   string
 	reason string
@@ -151,8 +158,8 @@ func (e *fieldError) Error() string {
 
 func (e *fieldError) Unwrap() error { return e.err }
 
-// at puts a step in front of the path of err: ".Name" or "[3]".
-func at(step string, err error) error {
+// prependPath adds a step, such as ".Name" or "[3]", to the front of the field path of err.
+func prependPath(step string, err error) error {
 	if inner, ok := err.(*fieldError); ok {
 		inner.path = step + inner.path
 		return inner

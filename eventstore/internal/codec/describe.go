@@ -25,7 +25,7 @@ func (p *planner) describe(t reflect.Type, marshal func(any) ([]byte, error), un
 	if err != nil {
 		return &shapes.Node{Kind: "a type that this codec refuses", Reads: func([]byte) bool { return false }}
 	}
-	return describer{p.dialect == dialectJSON, marshal, unmarshal, map[*plan]*shapes.Node{}}.node(root)
+	return describer{p.dialect == dialectJSON, marshal, unmarshal, map[*plan]*shapes.Node{}}.nodeOf(root)
 }
 
 // describer converts plans to shapes.
@@ -33,23 +33,23 @@ type describer struct {
 	json      bool
 	marshal   func(any) ([]byte, error)
 	unmarshal func([]byte, any) error
-	made      map[*plan]*shapes.Node
+	nodes     map[*plan]*shapes.Node
 }
 
-func (d describer) node(p *plan) *shapes.Node {
-	if p.shape == shapePointer || p.shape == shapeWrap {
-		return d.node(p.elem)
+func (d describer) nodeOf(p *plan) *shapes.Node {
+	if p.shape == shapePointer || p.shape == shapeWrapper {
+		return d.nodeOf(p.elem)
 	}
-	if n := d.made[p]; n != nil {
+	if n := d.nodes[p]; n != nil {
 		return n
 	}
 	n := &shapes.Node{}
-	d.made[p] = n
+	d.nodes[p] = n
 	switch p.shape {
 	case shapeStruct:
 		n.Kind, n.IgnoreCase, n.Fields = shapes.Struct, d.json, map[string]*shapes.Field{}
 		for _, f := range p.fields {
-			n.Fields[f.name] = &shapes.Field{Node: d.field(p, f), Optional: f.omit}
+			n.Fields[f.name] = &shapes.Field{Node: d.fieldNode(p, f), Optional: f.omitEmpty}
 		}
 		for name, i := range p.byName {
 			if f := n.Fields[p.fields[i].name]; name != p.fields[i].name {
@@ -57,36 +57,38 @@ func (d describer) node(p *plan) *shapes.Node {
 			}
 		}
 	case shapeSlice:
-		n.Kind, n.Elem = shapes.List, d.node(p.elem)
+		n.Kind, n.Elem = shapes.List, d.nodeOf(p.elem)
 	case shapeArray:
-		n.Kind, n.Elem = fmt.Sprintf("[%d]", p.typ.Len()), d.node(p.elem)
+		n.Kind, n.Elem = fmt.Sprintf("[%d]", p.typ.Len()), d.nodeOf(p.elem)
 	case shapeMap:
-		n.Kind, n.Key, n.Elem = shapes.Map, d.node(p.key), d.node(p.elem)
-		if d.json { // keys are quoted, whatever their type
+		n.Kind, n.Key, n.Elem = shapes.Map, d.nodeOf(p.key), d.nodeOf(p.elem)
+		if d.json { // JSON quotes map keys of every type
 			keys := reflect.MapOf(p.key.typ, reflect.TypeFor[int]())
 			n.Key = &shapes.Node{Kind: n.Key.Kind, OwnDecoder: n.Key.OwnDecoder, Reads: func(key []byte) bool {
 				object, err := json.Marshal(map[string]int{string(key): 0})
-				return err == nil && d.decodes(object, keys)
+				return err == nil && d.canDecode(object, keys)
 			}}
 		}
 	default:
-		n.Kind, n.OwnDecoder = d.scalar(p), p.shape == shapeOwn && !isLibraryType(p.typ)
-		n.Zeroes = func(data []byte) bool { return d.zeroes(data, p.typ) }
+		n.Kind, n.OwnDecoder = d.scalarKind(p), p.shape == shapeMarshaler && !isLibraryType(p.typ)
+		n.Zeroes = func(data []byte) bool { return d.losesText(data, p.typ) }
 		n.Reads = func(data []byte) bool {
-			return d.decodes(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
+			return d.canDecode(data, p.typ) && (d.json || p.shape != shapeString || !holdsBinary(data))
 		}
 	}
 	return n
 }
 
-// isLibraryType reports whether t is a common type whose decoder keeps reading its earlier output.
+// isLibraryType reports whether t is a well-known type whose unmarshal method can be trusted to read its earlier
+// output.
 func isLibraryType(t reflect.Type) bool {
 	return roundtrip.Immutable(t) || slices.Contains([]string{"encoding/json", "math/big", "net", "net/url"}, t.PkgPath())
 }
 
-// field accounts for the tag option "string", with which encoding/json quotes a scalar.
-func (d describer) field(owner *plan, f fieldPlan) *shapes.Node {
-	n := d.node(f.plan)
+// fieldNode returns the shape of field f. It accounts for the tag option "string", which makes encoding/json quote a
+// scalar.
+func (d describer) fieldNode(owner *plan, f fieldPlan) *shapes.Node {
+	n := d.nodeOf(f.plan)
 	options := strings.Split(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",")[1:]
 	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
 	if !d.json || !scalar || !slices.Contains(options, "string") {
@@ -98,7 +100,7 @@ func (d describer) field(owner *plan, f fieldPlan) *shapes.Node {
 	}}
 }
 
-func (d describer) scalar(p *plan) string {
+func (d describer) scalarKind(p *plan) string {
 	switch {
 	case d.json && p.typ == reflect.TypeFor[json.Number]():
 		return shapes.Custom + p.typ.String()
@@ -112,26 +114,27 @@ func (d describer) scalar(p *plan) string {
 		return "bytes"
 	case p.shape == shapeTime && !d.json:
 		return "time"
-	case p.shape == shapeTime, p.own.kind == ownText:
+	case p.shape == shapeTime, p.marshaler.kind == marshalerText:
 		return shapes.Text + p.typ.String()
 	case p.shape == shapeByteArray:
 		return fmt.Sprintf("%s[%d]byte", shapes.Binary, p.typ.Len())
-	case p.own.kind == ownBinary:
+	case p.marshaler.kind == marshalerBinary:
 		return shapes.Binary + p.typ.String()
-	case p.shape == shapeOwn:
+	case p.shape == shapeMarshaler:
 		return shapes.Custom + p.typ.String()
 	}
 	return p.typ.Kind().String()
 }
 
-func (d describer) decodes(data []byte, t reflect.Type) (ok bool) {
+func (d describer) canDecode(data []byte, t reflect.Type) (ok bool) {
 	defer func() { _ = recover() }() // an application's unmarshal method may panic on another type's bytes
 	return d.unmarshal(data, reflect.New(t).Interface()) == nil
 }
 
-// zeroes reports whether a word decodes to the zero value of t, which is not written as that word.
-func (d describer) zeroes(data []byte, t reflect.Type) (lost bool) {
-	defer func() { _ = recover() }() // as in decodes
+// losesText reports whether data holds text that silently decodes to the zero value of t, as an unknown enum name may.
+// The zero value's own text does not count.
+func (d describer) losesText(data []byte, t reflect.Type) (lost bool) {
+	defer func() { _ = recover() }() // as in canDecode
 	value := reflect.New(t)
 	if d.unmarshal(data, value.Interface()) != nil || !value.Elem().IsZero() {
 		return false
@@ -139,13 +142,13 @@ func (d describer) zeroes(data []byte, t reflect.Type) (lost bool) {
 	letters := func(data []byte) []byte {
 		return slices.DeleteFunc(slices.Clone(data), func(b byte) bool { return b|0x20 < 'a' || b|0x20 > 'z' })
 	}
-	zero, _ := d.marshal(value.Interface()) // a zero value that cannot be written has no letters
+	zero, _ := d.marshal(value.Interface()) // if this fails, zero is empty and matches no text
 	return len(letters(data)) > 0 && !bytes.EqualFold(letters(data), letters(zero))
 }
 
 // holdsBinary reports whether a MessagePack value is a byte string that is not text, such as a UUID.
 func holdsBinary(data []byte) bool {
-	content, err := (&msgpackReader{data: data}).text()
+	content, err := (&msgpackReader{data: data}).readBytes()
 	return err == nil && data[0] >= codeBin8 && data[0] <= codeBin32 && (!utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0)
 }
 
@@ -156,9 +159,9 @@ func (c *Msgpack) Split(data []byte) (form shapes.Form, members []shapes.Member)
 		return shapes.Absent, nil
 	}
 	r.pos, form = 0, shapes.Object
-	n, err := r.length(data[0], 0x80, codeMap16, 2)
+	n, err := r.readLength(data[0], 0x80, codeMap16, 2)
 	if err != nil {
-		if n, err = r.length(data[0], 0x90, codeArray16, 1); err != nil {
+		if n, err = r.readLength(data[0], 0x90, codeArray16, 1); err != nil {
 			return shapes.Scalar, nil
 		}
 		form = shapes.Array
@@ -172,7 +175,7 @@ func (c *Msgpack) Split(data []byte) (form shapes.Form, members []shapes.Member)
 	for i := range members {
 		if form == shapes.Object {
 			members[i].Key = next()
-			name, _ := (&msgpackReader{data: members[i].Key}).text() // other keys have no name
+			name, _ := (&msgpackReader{data: members[i].Key}).readBytes() // only string keys have a name
 			members[i].Name = string(name)
 		}
 		members[i].Value = next()

@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// JSON is encoding/json between two walks: one before writing refuses what JSON would alter, one after reading
-// sets the location of times.
+// JSON wraps encoding/json. Before encoding, it rejects values that JSON would alter. After decoding, it converts times
+// to UTC.
 type JSON struct{ planner }
 
 // ContentType implements eventstore.Codec.
@@ -37,7 +37,7 @@ var jsonWriters = sync.Pool{New: func() any {
 
 // Marshal implements eventstore.Codec.
 func (c *JSON) Marshal(v any) ([]byte, error) {
-	value, p, err := c.source(v)
+	value, p, err := c.encodeSource(v)
 	if err != nil {
 		return nil, err
 	}
@@ -60,8 +60,8 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// encoding/json writes U+FFFD itself as three bytes, and this escape only for bytes that are no UTF-8. checkJSON has
-	// looked at all text but that of types which marshal themselves.
+	// encoding/json writes the escape \ufffd only in place of invalid UTF-8; a real U+FFFD is written unescaped.
+	// checkJSON has checked all other strings, so the escape must come from a marshal method.
 	if hasEscape(data, func(n uint64, _ []byte) bool { return n == utf8.RuneError }) {
 		return nil, &fieldError{
 			reason: "a type that marshals itself wrote text that is not valid UTF-8",
@@ -71,7 +71,7 @@ func (c *JSON) Marshal(v any) ([]byte, error) {
 	return data, nil
 }
 
-// checkJSON refuses what encoding/json would alter, naming the field.
+// checkJSON returns an error that names the field if encoding/json would alter a part of v.
 func checkJSON(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeString:
@@ -90,7 +90,7 @@ func checkJSON(p *plan, v reflect.Value, depth int) error {
 		if year := t.Year(); year < 0 || year > 9999 {
 			return &fieldError{reason: "the year is outside 0 to 9999", remedy: "store the type with Msgpack"}
 		}
-	case shapeWrap:
+	case shapeWrapper:
 		return checkJSON(p.elem, v.Field(0), depth)
 	case shapePointer:
 		if !v.IsNil() {
@@ -98,30 +98,30 @@ func checkJSON(p *plan, v reflect.Value, depth int) error {
 		}
 	case shapeStruct, shapeMap, shapeSlice, shapeArray:
 		if depth >= maxDepth {
-			return &fieldError{reason: "is a cycle or nested too deep", err: errDepth}
+			return &fieldError{reason: "is a cycle or nested too deep", err: errTooDeep}
 		}
-		return checkJSONInside(p, v, depth+1)
+		return checkJSONMembers(p, v, depth+1)
 	}
 	return nil
 }
 
-func checkJSONInside(p *plan, v reflect.Value, depth int) error {
+func checkJSONMembers(p *plan, v reflect.Value, depth int) error {
 	switch p.shape {
 	case shapeStruct:
 		for i := range p.fields {
 			f := &p.fields[i]
 			if err := checkJSON(f.plan, fieldOf(v, f), depth); err != nil {
-				return at("."+f.goName, err)
+				return prependPath("."+f.goName, err)
 			}
 		}
 	case shapeMap:
 		iter := v.MapRange()
 		for iter.Next() {
 			if err := checkJSON(p.key, iter.Key(), depth); err != nil {
-				return at("[key]", err)
+				return prependPath("[key]", err)
 			}
 			if err := checkJSON(p.elem, iter.Value(), depth); err != nil {
-				return at("[value]", err)
+				return prependPath("[value]", err)
 			}
 		}
 	default:
@@ -130,7 +130,7 @@ func checkJSONInside(p *plan, v reflect.Value, depth int) error {
 		}
 		for i := range v.Len() {
 			if err := checkJSON(p.elem, v.Index(i), depth); err != nil {
-				return at(fmt.Sprintf("[%d]", i), err)
+				return prependPath(fmt.Sprintf("[%d]", i), err)
 			}
 		}
 	}
@@ -143,46 +143,47 @@ func (c *JSON) Unmarshal(data []byte, v any) error {
 		_, err := c.unmarshalEnvelope(c, data, v, nil, false)
 		return err
 	}
-	value, p, err := c.target(v)
+	value, p, err := c.decodeTarget(v)
 	if err != nil {
 		return err
 	}
 	if p.shape == shapeStruct && bytes.Equal(bytes.TrimSpace(data), []byte("null")) {
-		return errNoValue
+		return errNilPayload
 	}
 	if !utf8.Valid(data) {
 		return &fieldError{reason: "the data is not valid UTF-8"}
 	}
-	if hasEscape(data, loneSurrogate) {
+	if hasEscape(data, isLoneSurrogate) {
 		return &fieldError{reason: "the data has half of a surrogate pair, which JSON would replace"}
 	}
 	if err := json.Unmarshal(data, v); err != nil {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			// Value may hold the stored number itself; only its kind is told.
+			// wrong.Value may include the stored number, which must not appear in errors.
 			kind, _, _ := strings.Cut(wrong.Value, " ")
 			return &fieldError{path: wrong.Field, reason: fmt.Sprintf("a stored %s does not fit %s", kind, wrong.Type)}
 		}
 		return err
 	}
-	if p.times {
+	if p.hasTime {
 		setUTC(p, value)
 	}
 	return nil
 }
 
-// hasEscape reports whether an escape \uXXXX in data satisfies is, which gets its number and the bytes behind it.
-func hasEscape(data []byte, is func(n uint64, rest []byte) bool) bool {
+// hasEscape reports whether match returns true for any \uXXXX escape in data. match receives the escape's code unit and
+// the bytes that follow it.
+func hasEscape(data []byte, match func(n uint64, rest []byte) bool) bool {
 	for {
 		i := bytes.IndexByte(data, '\\')
 		if i < 0 || i+1 >= len(data) {
 			return false
 		}
-		if n, ok := escape(data[i:]); ok {
-			if is(n, data[i+6:]) {
+		if n, ok := parseEscape(data[i:]); ok {
+			if match(n, data[i+6:]) {
 				return true
 			}
-			// The second half of a pair was looked at with the first.
-			if _, low := escape(data[i+6:]); low && n >= 0xd800 && n < 0xdc00 {
+			// Skip the second half of a surrogate pair, which match has seen with the first.
+			if _, low := parseEscape(data[i+6:]); low && n >= 0xd800 && n < 0xdc00 {
 				i += 6
 			}
 			data = data[i+6:]
@@ -192,8 +193,8 @@ func hasEscape(data []byte, is func(n uint64, rest []byte) bool) bool {
 	}
 }
 
-// escape returns the number of the escape \uXXXX that data begins with.
-func escape(data []byte) (uint64, bool) {
+// parseEscape returns the code unit of the \uXXXX escape at the start of data, and whether there is one.
+func parseEscape(data []byte) (uint64, bool) {
 	if len(data) < 6 || data[0] != '\\' || data[1] != 'u' {
 		return 0, false
 	}
@@ -201,27 +202,27 @@ func escape(data []byte) (uint64, bool) {
 	return n, err == nil
 }
 
-func loneSurrogate(n uint64, rest []byte) bool {
+func isLoneSurrogate(n uint64, rest []byte) bool {
 	switch {
 	case n >= 0xdc00 && n < 0xe000:
 		return true
 	case n >= 0xd800 && n < 0xdc00:
-		low, ok := escape(rest)
+		low, ok := parseEscape(rest)
 		return !ok || low < 0xdc00 || low >= 0xe000
 	}
 	return false
 }
 
-// setUTC gives every time in v the location UTC. v is addressable and was just decoded, so it has no cycles.
+// setUTC converts every time in v to UTC. v must be addressable. It has no cycles, because it was just decoded.
 func setUTC(p *plan, v reflect.Value) {
-	if !p.times {
+	if !p.hasTime {
 		return
 	}
 	switch p.shape {
 	case shapeTime:
 		t := v.Addr().Interface().(*time.Time)
 		*t = t.UTC()
-	case shapeWrap:
+	case shapeWrapper:
 		setUTC(p.elem, v.Field(0))
 	case shapePointer:
 		if !v.IsNil() {
@@ -233,10 +234,10 @@ func setUTC(p *plan, v reflect.Value) {
 		}
 	case shapeMap:
 		for _, key := range v.MapKeys() {
-			inside := reflect.New(p.elem.typ).Elem()
-			inside.Set(v.MapIndex(key))
-			setUTC(p.elem, inside)
-			v.SetMapIndex(key, inside)
+			elem := reflect.New(p.elem.typ).Elem()
+			elem.Set(v.MapIndex(key))
+			setUTC(p.elem, elem)
+			v.SetMapIndex(key, elem)
 		}
 	case shapeStruct:
 		for i := range p.fields {

@@ -11,12 +11,12 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// UnmarshalFields implements upcast.FieldCodec. It replaces only names, so values keep their exact text.
+// UnmarshalFields implements upcast.FieldCodec. It rewrites only field names, so values keep their exact text.
 func (c *JSON) UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
 	if personal.IsEnvelope(data) {
 		return c.unmarshalEnvelope(c, data, v, renames, report)
 	}
-	_, p, err := c.target(v)
+	_, p, err := c.decodeTarget(v)
 	if err != nil {
 		return nil, err
 	}
@@ -30,31 +30,31 @@ func (c *JSON) UnmarshalFields(data []byte, v any, renames upcast.Renames, repor
 	if rewrite {
 		w.out = make([]byte, 0, len(data)+len(data)/4)
 	}
-	if err = w.value(p); err == nil && rewrite {
+	if err = w.walkValue(p); err == nil && rewrite {
 		err = c.Unmarshal(append(w.out, data[w.copied:]...), v)
 	}
-	if err != nil || !report || !w.unknown {
+	if err != nil || !report || !w.sawUnknown {
 		return nil, err
 	}
 	w = jsonWalker{data: data, renames: renames, report: &dropReport{}}
-	err = w.value(p)
+	err = w.walkValue(p)
 	return w.report.dropped, err
 }
 
-// jsonWalker visits the field names of valid JSON, whose depth encoding/json has bounded. Unlike json.Decoder, it does
-// not allocate for each token.
+// jsonWalker visits the field names in a JSON document. The document must have passed validation by encoding/json,
+// which also limits its depth. Unlike json.Decoder, jsonWalker does not allocate for each token.
 type jsonWalker struct {
-	data    []byte
-	pos     int
-	renames upcast.Renames
-	out     []byte // data[:copied] with today's names
-	copied  int
-	unknown bool
-	report  *dropReport // nil in the first pass
+	data       []byte
+	pos        int
+	renames    upcast.Renames
+	out        []byte // data[:copied] with the renames applied
+	copied     int
+	sawUnknown bool
+	report     *dropReport // nil in the first pass
 }
 
-// next skips white space and separators, and returns the first byte of the next token.
-func (w *jsonWalker) next() byte {
+// peekToken skips white space and separators, and returns the first byte of the next token.
+func (w *jsonWalker) peekToken() byte {
 	for ; ; w.pos++ {
 		if c := w.data[w.pos]; c > ' ' && c != ',' && c != ':' {
 			return c
@@ -62,27 +62,27 @@ func (w *jsonWalker) next() byte {
 	}
 }
 
-// value goes over one value that is decoded by p, or skipped if p is nil.
-func (w *jsonWalker) value(p *plan) error {
-	for p != nil && (p.shape == shapePointer || p.shape == shapeWrap) {
+// walkValue advances over one value, whose plan is p. If p is nil, the value is only skipped.
+func (w *jsonWalker) walkValue(p *plan) error {
+	for p != nil && (p.shape == shapePointer || p.shape == shapeWrapper) {
 		p = p.elem
 	}
-	switch c := w.next(); {
+	switch c := w.peekToken(); {
 	case c == '{' && p != nil && p.shape == shapeStruct:
-		return w.structure(p)
+		return w.walkStruct(p)
 	case c == '{' || c == '[':
 		if p != nil {
 			p = p.elem
 		}
-		// A map's keys are strings, which no plan affects, so they can be visited like its values.
-		for w.pos++; w.next() != '}' && w.next() != ']'; {
-			if err := w.value(p); err != nil {
+		// Map keys are strings, which walkValue only skips, so they need no separate handling.
+		for w.pos++; w.peekToken() != '}' && w.peekToken() != ']'; {
+			if err := w.walkValue(p); err != nil {
 				return err
 			}
 		}
 		w.pos++
 	case c == '"':
-		w.text()
+		w.skipString()
 	default:
 		for ; w.pos < len(w.data); w.pos++ {
 			if c := w.data[w.pos]; c <= ' ' || c == ',' || c == '}' || c == ']' {
@@ -93,8 +93,8 @@ func (w *jsonWalker) value(p *plan) error {
 	return nil
 }
 
-// text goes over a string.
-func (w *jsonWalker) text() (escaped bool) {
+// skipString advances over a string, and reports whether it contains an escape.
+func (w *jsonWalker) skipString() (escaped bool) {
 	end := w.pos + 1
 	for ; w.data[end] != '"'; end++ {
 		if w.data[end] == '\\' {
@@ -105,9 +105,9 @@ func (w *jsonWalker) text() (escaped bool) {
 	return escaped
 }
 
-func (w *jsonWalker) name() ([]byte, error) {
+func (w *jsonWalker) readName() ([]byte, error) {
 	start := w.pos
-	if escaped := w.text(); !escaped {
+	if escaped := w.skipString(); !escaped {
 		return w.data[start+1 : w.pos-1], nil
 	}
 	var name string
@@ -115,35 +115,35 @@ func (w *jsonWalker) name() ([]byte, error) {
 	return []byte(name), err
 }
 
-// replaceName replaces the string from start to the current position. A field's name needs no escapes.
+// replaceName replaces the string between start and the current position with name. Field names need no escaping.
 func (w *jsonWalker) replaceName(start int, name string) {
 	w.out = append(append(w.out, w.data[w.copied:start+1]...), name...)
 	w.copied = w.pos - 1
 }
 
-func (w *jsonWalker) structure(p *plan) error {
+func (w *jsonWalker) walkStruct(p *plan) error {
 	renames := w.renames[p.typ]
 	filled := make([]int, 0, 16)
 	var unknown []upcast.Dropped
 	recognized, i := false, -1
-	for w.pos++; w.next() != '}'; {
+	for w.pos++; w.peekToken() != '}'; {
 		start := w.pos
-		name, err := w.name()
+		name, err := w.readName()
 		if err != nil {
 			return err
 		}
-		// Fields mostly come in the order of the struct.
+		// Stored fields are usually in struct order, so try the next field first.
 		if i++; renames != nil || i < 0 || i >= len(p.fields) || p.fields[i].name != string(name) {
 			i = p.lookupFolded(name, renames)
 		}
-		recognized, w.unknown = recognized || i != fieldUnknown, w.unknown || i == fieldUnknown
-		f := &fieldPlan{} // encoding/json skips the empty name, which no field has
+		recognized, w.sawUnknown = recognized || i != fieldUnknown, w.sawUnknown || i == fieldUnknown
+		f := &fieldPlan{} // an unknown field is renamed to "", which encoding/json skips
 		if i >= 0 {
 			f = &p.fields[i]
 		}
 		if renames != nil {
 			if slices.Contains(filled, i) {
-				return collision(f)
+				return collisionError(f)
 			} else if i >= 0 {
 				filled = append(filled, i)
 			}
@@ -152,10 +152,10 @@ func (w *jsonWalker) structure(p *plan) error {
 		if w.report != nil {
 			w.report.path = append(w.report.path, string(name))
 		}
-		w.next()
+		w.peekToken()
 		start = w.pos
-		if err := w.value(f.plan); err != nil {
-			return at("."+f.goName, err)
+		if err := w.walkValue(f.plan); err != nil {
+			return prependPath("."+f.goName, err)
 		}
 		if w.report != nil {
 			w.report.path = w.report.path[:len(w.report.path)-1]
@@ -171,7 +171,7 @@ func (w *jsonWalker) structure(p *plan) error {
 	return nil
 }
 
-// lookupFolded is lookup that ignores case when no name matches exactly, as encoding/json does.
+// lookupFolded is like lookup, but falls back to a case-insensitive match, as encoding/json does.
 func (p *plan) lookupFolded(name []byte, renames map[string][]int) int {
 	if i := p.lookup(name, renames); i != fieldUnknown {
 		return i

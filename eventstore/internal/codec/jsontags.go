@@ -7,17 +7,17 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// jsonTagsContentType is a media type of its own. A parameter of application/msgpack would not do: a reader that ignores
-// parameters would look for the Go names and return zero values.
+// jsonTagsContentType is a separate media type, not a parameter of application/msgpack. A reader that ignores
+// parameters would look for the Go field names and return zero values.
 const jsonTagsContentType = "application/vnd.daybook.json-tags+msgpack"
 
 // NewMsgpackJSONTags returns the MessagePack codec that honours json tags.
-func NewMsgpackJSONTags(invalid Invalid) *Msgpack {
+func NewMsgpackJSONTags(invalid InvalidArgFunc) *Msgpack {
 	return &Msgpack{planner{dialect: dialectJSONTags, invalid: invalid}}
 }
 
-// applyJSONTag combines the json tag of f, a field of owner, with its parsed msgpack tag. The json name wins, which
-// leaves the msgpack name free to describe the payloads from before the switch.
+// applyJSONTag combines the json tag of f, a field of owner, with its parsed msgpack tag. The json name takes
+// precedence, so the msgpack name can still describe payloads that were written before the type switched codecs.
 func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.StructField, path string) fieldTag {
 	text := f.Tag.Get("json")
 	if text == "-" {
@@ -30,23 +30,24 @@ func (b *planBuilder) applyJSONTag(tag fieldTag, owner reflect.Type, f reflect.S
 	}
 	name, options, _ := strings.Cut(text, ",")
 	if name != "" && validJSONName(name) {
-		tag.name, tag.apart = name, true
+		tag.name, tag.noInline = name, true
 	}
 	for option := range strings.SplitSeq(options, ",") {
 		switch f.Type.Kind() {
 		case reflect.Struct, reflect.Array:
 		case reflect.Slice, reflect.Map:
-			tag.omit = tag.omit || option == "omitempty" // omitzero keeps empty apart from nil
+			tag.omitEmpty = tag.omitEmpty || option == "omitempty" // omitzero does not apply: empty must stay distinct from nil
 		default:
-			tag.omit = tag.omit || option == "omitempty" || option == "omitzero"
+			tag.omitEmpty = tag.omitEmpty || option == "omitempty" || option == "omitzero"
 		}
 	}
 	return tag
 }
 
-// IgnoredJSONTags returns the paths of the fields of t whose json tag c ignores. Hidden fields are stored despite
-// json:"-". Renamed fields are stored under their Go name, which loses nothing. A name in a msgpack tag is deliberate
-// and is not reported. A struct type that occurs several times is reported at its first path.
+// IgnoredJSONTags returns the paths of the fields of t whose json tag c ignores. The fields in hidden are stored
+// despite json:"-". The fields in renamed are stored under their Go name, which loses no data. A field with a name in
+// its msgpack tag is not reported, because that choice is deliberate. A struct type that occurs several times is
+// reported only at its first path.
 func (c *Msgpack) IgnoredJSONTags(t reflect.Type) (hidden, renamed []string) {
 	if c.dialect != dialectMsgpack {
 		return nil, nil
@@ -79,7 +80,7 @@ func (c *Msgpack) IgnoredJSONTags(t reflect.Type) (hidden, renamed []string) {
 	return hidden, renamed
 }
 
-// hiddenFromJSON reports whether the field at index, or an embedded struct on the way to it, is tagged json:"-".
+// hiddenFromJSON reports whether the field at index, or an embedded struct that contains it, is tagged json:"-".
 func hiddenFromJSON(t reflect.Type, index []int) bool {
 	for i := range index {
 		if t.FieldByIndex(index[:i+1]).Tag.Get("json") == "-" {

@@ -11,41 +11,45 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// own says how a type that marshals itself does so.
-type own struct {
-	kind ownKind
-	// text and binary: the type has that pair too. Which of them wrote a stored value shows in its msgpack code.
-	text, binary bool
-	// addressed: the writing method has a pointer receiver.
-	addressed bool
+// marshalerInfo describes the marshal methods of a type.
+type marshalerInfo struct {
+	kind marshalerKind
+	// hasText and hasBinary report whether the type implements those method pairs, whichever one it is encoded with.
+	// The MessagePack code of a stored value shows which pair wrote it.
+	hasText, hasBinary bool
+	// pointerReceiver reports whether the marshal method has a pointer receiver.
+	pointerReceiver bool
 }
 
-type ownKind uint8
+// marshalerKind identifies the method pair that encodes a type.
+type marshalerKind uint8
 
 const (
-	ownNone ownKind = iota
-	ownStream
-	ownMsgpack
-	ownBinary
-	ownText
-	ownJSON
+	marshalerNone marshalerKind = iota
+	marshalerStream
+	marshalerMsgpack
+	marshalerBinary
+	marshalerText
+	marshalerJSON
 )
 
-var writingMethod = [...]roundtrip.Methods{
-	ownStream: roundtrip.EncodeMsgpack, ownMsgpack: roundtrip.MarshalMsgpack, ownBinary: roundtrip.MarshalBinary,
-	ownText: roundtrip.MarshalText, ownJSON: roundtrip.MarshalJSON,
+var marshalMethod = [...]roundtrip.Methods{
+	marshalerStream: roundtrip.EncodeMsgpack, marshalerMsgpack: roundtrip.MarshalMsgpack, marshalerBinary: roundtrip.MarshalBinary,
+	marshalerText: roundtrip.MarshalText, marshalerJSON: roundtrip.MarshalJSON,
 }
 
-func (k ownKind) isKey() bool { return k == ownBinary || k == ownText || k == ownJSON }
+func (k marshalerKind) canBeMapKey() bool {
+	return k == marshalerBinary || k == marshalerText || k == marshalerJSON
+}
 
 var (
 	textMarshaler   = reflect.TypeFor[encoding.TextMarshaler]()
 	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
 
-// ownPair is a pair of methods that stores a type and reads it back.
-type ownPair struct {
-	kind      ownKind
+// methodPair is a marshal method and its matching unmarshal method.
+type methodPair struct {
+	kind      marshalerKind
 	write     reflect.Type
 	read      reflect.Type
 	writeName string
@@ -53,16 +57,16 @@ type ownPair struct {
 }
 
 var (
-	textPair     = ownPair{ownText, textMarshaler, textUnmarshaler, "MarshalText", "UnmarshalText"}
-	binaryPair   = ownPair{ownBinary, reflect.TypeFor[encoding.BinaryMarshaler](), reflect.TypeFor[encoding.BinaryUnmarshaler](), "MarshalBinary", "UnmarshalBinary"}
-	msgpackPairs = []ownPair{
-		{ownStream, reflect.TypeFor[msgpack.CustomEncoder](), reflect.TypeFor[msgpack.CustomDecoder](), "EncodeMsgpack", "DecodeMsgpack"},
-		{ownMsgpack, reflect.TypeFor[msgpack.Marshaler](), reflect.TypeFor[msgpack.Unmarshaler](), "MarshalMsgpack", "UnmarshalMsgpack"},
+	textPair     = methodPair{marshalerText, textMarshaler, textUnmarshaler, "MarshalText", "UnmarshalText"}
+	binaryPair   = methodPair{marshalerBinary, reflect.TypeFor[encoding.BinaryMarshaler](), reflect.TypeFor[encoding.BinaryUnmarshaler](), "MarshalBinary", "UnmarshalBinary"}
+	msgpackPairs = []methodPair{
+		{marshalerStream, reflect.TypeFor[msgpack.CustomEncoder](), reflect.TypeFor[msgpack.CustomDecoder](), "EncodeMsgpack", "DecodeMsgpack"},
+		{marshalerMsgpack, reflect.TypeFor[msgpack.Marshaler](), reflect.TypeFor[msgpack.Unmarshaler](), "MarshalMsgpack", "UnmarshalMsgpack"},
 		binaryPair,
 		textPair,
 	}
-	jsonPairs = []ownPair{
-		{ownJSON, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[json.Unmarshaler](), "MarshalJSON", "UnmarshalJSON"},
+	jsonPairs = []methodPair{
+		{marshalerJSON, reflect.TypeFor[json.Marshaler](), reflect.TypeFor[json.Unmarshaler](), "MarshalJSON", "UnmarshalJSON"},
 		textPair,
 	}
 )
@@ -72,9 +76,9 @@ func implements(t, iface reflect.Type) bool {
 	return t.Implements(iface) || t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface && reflect.PointerTo(t).Implements(iface)
 }
 
-// planOwn plans a type with marshalling of its own, and reports whether t is one. Pointers are planned by what they
-// point to, which has the same methods.
-func (b *planBuilder) planOwn(p *plan, path string) bool {
+// planMarshaler fills in p if its type has marshal methods, and reports whether it does. It ignores pointer types,
+// because the plan of their element type finds the same methods.
+func (b *planBuilder) planMarshaler(p *plan, path string) bool {
 	t := p.typ
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
 		return false
@@ -93,33 +97,33 @@ func (b *planBuilder) planOwn(p *plan, path string) bool {
 			if reads {
 				have, miss = miss, have
 			}
-			b.refuse(path, fmt.Sprintf("has type %s with %s but without %s", t, have, miss), "add "+miss+", or use another type")
-			p.shape = shapeOwn
+			b.refuse(path, fmt.Sprintf("has type %s, which has %s but no %s", t, have, miss), "add "+miss+", or use another type")
+			p.shape = shapeMarshaler
 			return true
 		}
-		if roundtrip.Promoted(t, writingMethod[pair.kind]) {
+		if roundtrip.Promoted(t, marshalMethod[pair.kind]) {
 			return b.planPromoted(p, pair, path)
 		}
-		p.shape = shapeOwn
-		p.own = own{
-			kind:      pair.kind,
-			text:      implements(t, textPair.write) && implements(t, textPair.read),
-			binary:    implements(t, binaryPair.write) && implements(t, binaryPair.read),
-			addressed: !t.Implements(pair.write),
+		p.shape = shapeMarshaler
+		p.marshaler = marshalerInfo{
+			kind:            pair.kind,
+			hasText:         implements(t, textPair.write) && implements(t, textPair.read),
+			hasBinary:       implements(t, binaryPair.write) && implements(t, binaryPair.read),
+			pointerReceiver: !t.Implements(pair.write),
 		}
 		return true
 	}
 	return false
 }
 
-// planPromoted plans a struct whose marshalling belongs to a type that it embeds. With that one field it is stored as
-// the field is; any other field would be lost, because the method does not know it.
-func (b *planBuilder) planPromoted(p *plan, pair ownPair, path string) bool {
-	p.shape = shapeWrap
+// planPromoted plans a struct whose marshal method is promoted from an embedded field. The struct is stored as that
+// field. It must have no other fields, because the method would not store them.
+func (b *planBuilder) planPromoted(p *plan, pair methodPair, path string) bool {
+	p.shape = shapeWrapper
 	if p.typ.NumField() != 1 || p.typ.Field(0).Type.Kind() == reflect.Pointer || !p.typ.Field(0).IsExported() {
 		b.refuse(path, fmt.Sprintf("has type %s, whose %s comes from an embedded type and does not store its other fields", p.typ, pair.writeName),
 			"give the embedded type a field name")
-		p.shape = shapeOwn
+		p.shape = shapeMarshaler
 		return true
 	}
 	p.elem = b.plan(p.typ.Field(0).Type, path)

@@ -14,11 +14,11 @@ import (
 )
 
 var (
-	errTruncated = errors.New("the data ends in the middle of a value")
-	errTrailing  = errors.New("there is more data behind the value")
-	errTooMany   = errors.New("it claims more elements than there is data")
-	errCode      = errors.New("the data is no MessagePack value")
-	errNoValue   = errors.New("there is no value, only nil")
+	errTruncated      = errors.New("the data ends in the middle of a value")
+	errTrailing       = errors.New("there is trailing data after the value")
+	errLengthTooLarge = errors.New("an array or map declares more elements than the data can hold")
+	errBadCode        = errors.New("the data is not a valid MessagePack value")
+	errNilPayload     = errors.New("there is no value, only nil")
 )
 
 // Unmarshal implements eventstore.Codec.
@@ -27,16 +27,16 @@ func (c *Msgpack) Unmarshal(data []byte, v any) error {
 	return err
 }
 
-// read decodes all of r into v.
-func (c *Msgpack) read(r *msgpackReader, v any) error {
-	value, p, err := c.target(v)
+// decode decodes all of r's data into v.
+func (c *Msgpack) decode(r *msgpackReader, v any) error {
+	value, p, err := c.decodeTarget(v)
 	if err != nil {
 		return err
 	}
 	if p.shape == shapeStruct && len(r.data) > 0 && r.data[0] == codeNil {
-		return errNoValue
+		return errNilPayload
 	}
-	if err := r.value(p, value, 0); err != nil {
+	if err := r.decodeValue(p, value, 0); err != nil {
 		return err
 	}
 	if r.pos != len(r.data) {
@@ -45,17 +45,17 @@ func (c *Msgpack) read(r *msgpackReader, v any) error {
 	return nil
 }
 
-func mismatch(p *plan, code byte) error {
+func mismatchError(p *plan, code byte) error {
 	return &fieldError{reason: fmt.Sprintf("a stored %s does not fit %s", codeName(code), p.typ)}
 }
 
-// value decodes the next value into v, which is zero.
-func (r *msgpackReader) value(p *plan, v reflect.Value, depth int) error {
+// decodeValue decodes the next value into v, which must be zero.
+func (r *msgpackReader) decodeValue(p *plan, v reflect.Value, depth int) error {
 	code, err := r.peek()
 	if err != nil {
 		return err
 	}
-	if code == codeNil && p.shape != shapeOwn && p.shape != shapeWrap {
+	if code == codeNil && p.shape != shapeMarshaler && p.shape != shapeWrapper {
 		r.pos++
 		v.SetZero()
 		return nil
@@ -64,34 +64,34 @@ func (r *msgpackReader) value(p *plan, v reflect.Value, depth int) error {
 	case shapeBool:
 		r.pos++
 		if code != codeTrue && code != codeFalse {
-			return mismatch(p, code)
+			return mismatchError(p, code)
 		}
 		v.SetBool(code == codeTrue)
 		return nil
 	case shapeInt, shapeUint:
-		return r.integer(p, v, code)
+		return r.decodeInteger(p, v, code)
 	case shapeFloat32, shapeFloat64:
-		return r.float(p, v, code)
+		return r.decodeFloat(p, v, code)
 	case shapeString:
-		text, err := r.text()
+		text, err := r.readBytes()
 		if err != nil {
-			return r.reason(p, code, err)
+			return r.explainError(p, code, err)
 		}
 		v.SetString(string(text))
 		return nil
 	case shapeBytes:
-		data, err := r.text()
+		data, err := r.readBytes()
 		if err != nil {
-			return r.reason(p, code, err)
+			return r.explainError(p, code, err)
 		}
-		kept := make([]byte, len(data))
-		copy(kept, data)
-		v.SetBytes(kept)
+		cloned := make([]byte, len(data))
+		copy(cloned, data)
+		v.SetBytes(cloned)
 		return nil
 	case shapeByteArray:
-		data, err := r.text()
+		data, err := r.readBytes()
 		if err != nil {
-			return r.reason(p, code, err)
+			return r.explainError(p, code, err)
 		}
 		if len(data) > v.Len() {
 			return &fieldError{reason: fmt.Sprintf("%d stored bytes do not fit %s", len(data), p.typ)}
@@ -99,47 +99,48 @@ func (r *msgpackReader) value(p *plan, v reflect.Value, depth int) error {
 		copy(v.Bytes(), data)
 		return nil
 	case shapeTime:
-		t, err := r.time()
+		t, err := r.readTime()
 		if err != nil {
-			return r.reason(p, code, err)
+			return r.explainError(p, code, err)
 		}
 		*v.Addr().Interface().(*time.Time) = t
 		return nil
-	case shapeOwn:
-		return r.own(p, v, code, depth)
-	case shapeWrap:
-		return r.value(p.elem, v.Field(0), depth)
+	case shapeMarshaler:
+		return r.decodeMarshaler(p, v, code, depth)
+	case shapeWrapper:
+		return r.decodeValue(p.elem, v.Field(0), depth)
 	case shapePointer:
 		v.Set(reflect.New(p.elem.typ))
-		return r.value(p.elem, v.Elem(), depth)
+		return r.decodeValue(p.elem, v.Elem(), depth)
 	}
 	if depth >= maxDepth {
-		return errDepth
+		return errTooDeep
 	}
 	switch p.shape {
 	case shapeStruct:
-		return r.structure(p, v, code, depth+1)
+		return r.decodeStruct(p, v, code, depth+1)
 	case shapeMap:
-		return r.mapping(p, v, code, depth+1)
+		return r.decodeMap(p, v, code, depth+1)
 	case shapeSlice:
-		return r.slice(p, v, code, depth+1)
+		return r.decodeSlice(p, v, code, depth+1)
 	default:
-		return r.array(p, v, code, depth+1)
+		return r.decodeArray(p, v, code, depth+1)
 	}
 }
 
-// reason says what is wrong with the value that begins with code: a code of another kind, or broken data.
-func (r *msgpackReader) reason(p *plan, code byte, err error) error {
-	if errors.Is(err, errCode) {
-		return mismatch(p, code)
+// explainError replaces errBadCode with a type mismatch for the value that starts with code. It returns other errors
+// unchanged.
+func (r *msgpackReader) explainError(p *plan, code byte, err error) error {
+	if errors.Is(err, errBadCode) {
+		return mismatchError(p, code)
 	}
 	return err
 }
 
-func (r *msgpackReader) integer(p *plan, v reflect.Value, code byte) error {
-	n, negative, err := r.number(code)
+func (r *msgpackReader) decodeInteger(p *plan, v reflect.Value, code byte) error {
+	n, negative, err := r.readInteger(code)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
 	fits := false
 	if p.shape == shapeInt {
@@ -156,7 +157,7 @@ func (r *msgpackReader) integer(p *plan, v reflect.Value, code byte) error {
 	return nil
 }
 
-func (r *msgpackReader) float(p *plan, v reflect.Value, code byte) error {
+func (r *msgpackReader) decodeFloat(p *plan, v reflect.Value, code byte) error {
 	switch code {
 	case codeFloat32:
 		raw, err := r.take(5)
@@ -176,9 +177,9 @@ func (r *msgpackReader) float(p *plan, v reflect.Value, code byte) error {
 		v.SetFloat(math.Float64frombits(bigEndian(raw[1:])))
 		return nil
 	}
-	n, negative, err := r.number(code)
+	n, negative, err := r.readInteger(code)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
 	exact := uint64(1) << 53
 	if p.shape == shapeFloat32 {
@@ -195,26 +196,26 @@ func (r *msgpackReader) float(p *plan, v reflect.Value, code byte) error {
 	return nil
 }
 
-func (r *msgpackReader) structure(p *plan, v reflect.Value, code byte, depth int) error {
-	n, err := r.length(code, 0x80, codeMap16, 2)
+func (r *msgpackReader) decodeStruct(p *plan, v reflect.Value, code byte, depth int) error {
+	n, err := r.readLength(code, 0x80, codeMap16, 2)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
 	if r.report != nil || len(r.renames) > 0 && r.renames[p.typ] != nil {
-		return r.changedStructure(p, v, n, depth)
+		return r.decodeChangedStruct(p, v, n, depth)
 	}
 	next := 0
 	for range n {
-		name, err := r.text()
+		name, err := r.readBytes()
 		if err != nil {
-			return nameError(err)
+			return fieldNameError(err)
 		}
-		// Fields mostly come in the order in which they were written, so the map is a second try.
+		// Stored fields are usually in struct order, so try the next field before the map.
 		i := next
 		if i >= len(p.fields) || p.fields[i].name != string(name) {
 			known := false
 			if i, known = p.byName[string(name)]; !known {
-				r.unknown = true
+				r.sawUnknown = true
 				if err := r.skip(depth); err != nil {
 					return err
 				}
@@ -223,94 +224,94 @@ func (r *msgpackReader) structure(p *plan, v reflect.Value, code byte, depth int
 		}
 		next = i + 1
 		f := &p.fields[i]
-		if err := r.value(f.plan, fieldOf(v, f), depth); err != nil {
-			return at("."+f.goName, err)
+		if err := r.decodeValue(f.plan, fieldOf(v, f), depth); err != nil {
+			return prependPath("."+f.goName, err)
 		}
 	}
 	return nil
 }
 
-func nameError(err error) error {
-	if errors.Is(err, errCode) {
+func fieldNameError(err error) error {
+	if errors.Is(err, errBadCode) {
 		return &fieldError{reason: "a field's name is not text"}
 	}
 	return err
 }
 
-// firstChunk is how many elements get memory before their bytes have been seen: hostile data must not buy much memory
-// with a few bytes.
-func firstChunk(n int, t reflect.Type) int {
+// initialCapacity returns how many of n declared elements to allocate before decoding them. The limit prevents a few
+// malicious bytes from causing a large allocation.
+func initialCapacity(n int, t reflect.Type) int {
 	return min(n, max(16, 64<<10/max(1, int(t.Size()))))
 }
 
-func (r *msgpackReader) slice(p *plan, v reflect.Value, code byte, depth int) error {
-	n, err := r.length(code, 0x90, codeArray16, 1)
+func (r *msgpackReader) decodeSlice(p *plan, v reflect.Value, code byte, depth int) error {
+	n, err := r.readLength(code, 0x90, codeArray16, 1)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
 	if n == 0 {
 		v.Set(reflect.MakeSlice(p.typ, 0, 0))
 		return nil
 	}
 	v.SetZero()
-	v.Grow(firstChunk(n, p.elem.typ)) // MakeSlice would also allocate a slice header
+	v.Grow(initialCapacity(n, p.elem.typ)) // MakeSlice would also allocate a slice header
 	for i := range n {
 		if i == v.Cap() {
 			v.Grow(1)
 		}
 		v.SetLen(i + 1)
 		elem := v.Index(i)
-		if err := r.value(p.elem, elem, depth); err != nil {
-			return at(fmt.Sprintf("[%d]", i), err)
+		if err := r.decodeValue(p.elem, elem, depth); err != nil {
+			return prependPath(fmt.Sprintf("[%d]", i), err)
 		}
 	}
-	v.SetCap(n) // appends to copies of the value must not share memory
+	v.SetCap(n) // so that appends to two copies of the slice do not share memory
 	return nil
 }
 
-func (r *msgpackReader) array(p *plan, v reflect.Value, code byte, depth int) error {
-	n, err := r.length(code, 0x90, codeArray16, 1)
+func (r *msgpackReader) decodeArray(p *plan, v reflect.Value, code byte, depth int) error {
+	n, err := r.readLength(code, 0x90, codeArray16, 1)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
 	if n > v.Len() {
 		return &fieldError{reason: fmt.Sprintf("%d stored elements do not fit %s", n, p.typ)}
 	}
 	for i := range n {
-		if err := r.value(p.elem, v.Index(i), depth); err != nil {
-			return at(fmt.Sprintf("[%d]", i), err)
+		if err := r.decodeValue(p.elem, v.Index(i), depth); err != nil {
+			return prependPath(fmt.Sprintf("[%d]", i), err)
 		}
 	}
 	return nil
 }
 
-func (r *msgpackReader) mapping(p *plan, v reflect.Value, code byte, depth int) error {
-	n, err := r.length(code, 0x80, codeMap16, 2)
+func (r *msgpackReader) decodeMap(p *plan, v reflect.Value, code byte, depth int) error {
+	n, err := r.readLength(code, 0x80, codeMap16, 2)
 	if err != nil {
-		return r.reason(p, code, err)
+		return r.explainError(p, code, err)
 	}
-	v.Set(reflect.MakeMapWithSize(p.typ, firstChunk(n, p.typ.Elem())))
+	v.Set(reflect.MakeMapWithSize(p.typ, initialCapacity(n, p.typ.Elem())))
 	if n == 0 {
 		return nil
 	}
-	key, inside := reflect.New(p.key.typ).Elem(), reflect.New(p.elem.typ).Elem()
+	key, elem := reflect.New(p.key.typ).Elem(), reflect.New(p.elem.typ).Elem()
 	for range n {
 		key.SetZero()
-		inside.SetZero()
-		if err := r.value(p.key, key, depth); err != nil {
-			return at("[key]", err)
+		elem.SetZero()
+		if err := r.decodeValue(p.key, key, depth); err != nil {
+			return prependPath("[key]", err)
 		}
-		if err := r.value(p.elem, inside, depth); err != nil {
-			return at("[value]", err)
+		if err := r.decodeValue(p.elem, elem, depth); err != nil {
+			return prependPath("[value]", err)
 		}
-		v.SetMapIndex(key, inside)
+		v.SetMapIndex(key, elem)
 	}
 	return nil
 }
 
-// own lets the value read itself. Which of its pairs wrote it shows in the code, so that a type may get another pair
-// later.
-func (r *msgpackReader) own(p *plan, v reflect.Value, code byte, depth int) error {
+// decodeMarshaler decodes the next value with the unmarshal method of v. The stored code selects between UnmarshalText
+// and UnmarshalBinary, so old values remain readable after a type gains the other pair.
+func (r *msgpackReader) decodeMarshaler(p *plan, v reflect.Value, code byte, depth int) error {
 	start := r.pos
 	if err := r.skip(depth); err != nil {
 		return err
@@ -319,22 +320,22 @@ func (r *msgpackReader) own(p *plan, v reflect.Value, code byte, depth int) erro
 		return nil
 	}
 	x := v.Addr().Interface()
-	kind := p.own.kind
-	if kind == ownBinary || kind == ownText {
+	kind := p.marshaler.kind
+	if kind == marshalerBinary || kind == marshalerText {
 		isText := code >= 0xa0 && code <= 0xbf || code >= codeStr8 && code <= codeStr32
 		isBin := code >= codeBin8 && code <= codeBin32
 		switch {
 		case !isText && !isBin:
-			return mismatch(p, code)
-		case isText && p.own.text:
-			kind = ownText
-		case isBin && p.own.binary:
-			kind = ownBinary
+			return mismatchError(p, code)
+		case isText && p.marshaler.hasText:
+			kind = marshalerText
+		case isBin && p.marshaler.hasBinary:
+			kind = marshalerBinary
 		}
 	}
 	var err error
 	switch kind {
-	case ownStream:
+	case marshalerStream:
 		dec := msgpack.GetDecoder()
 		dec.Reset(bytes.NewReader(r.data[start:r.pos]))
 		err = x.(msgpack.CustomDecoder).DecodeMsgpack(dec)
@@ -342,22 +343,22 @@ func (r *msgpackReader) own(p *plan, v reflect.Value, code byte, depth int) erro
 			err = errTrailing
 		}
 		msgpack.PutDecoder(dec)
-	case ownMsgpack:
+	case marshalerMsgpack:
 		err = x.(msgpack.Unmarshaler).UnmarshalMsgpack(bytes.Clone(r.data[start:r.pos]))
 	default:
 		whole := msgpackReader{data: r.data[start:r.pos]}
 		var data []byte
-		if data, err = whole.text(); err == nil && kind == ownText {
+		if data, err = whole.readBytes(); err == nil && kind == marshalerText {
 			err = x.(encoding.TextUnmarshaler).UnmarshalText(data)
 		} else if err == nil {
 			if _, ok := x.(*uuid.NullUUID); ok && len(data) == 0 {
-				return nil // it writes its null value as no bytes, and refuses to read them
+				return nil // NullUUID marshals null as zero bytes, which its UnmarshalBinary rejects
 			}
 			err = x.(encoding.BinaryUnmarshaler).UnmarshalBinary(data)
 		}
 	}
 	if err != nil {
-		return &fieldError{reason: fmt.Sprintf("%s cannot read itself", p.typ), err: err}
+		return &fieldError{reason: fmt.Sprintf("the unmarshal method of %s failed", p.typ), err: err}
 	}
 	return nil
 }

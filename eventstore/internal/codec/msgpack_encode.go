@@ -16,10 +16,11 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Msgpack writes and reads MessagePack by its own plans, not by the reflection of the msgpack library: the library
-// wraps integers that do not fit, writes maps in random order, makes slices as long as hostile bytes claim, and brings
-// nil embedded pointers back as structs. The library serves types that write to its encoder themselves, and names,
-// tags and byte layout are the same.
+// Msgpack is the MessagePack codec. It is compatible with vmihailenco/msgpack in field names, tags and byte layout, but
+// uses that library only for types with EncodeMsgpack and DecodeMsgpack methods.
+//
+// The library's own reflection is unsuitable for stored events. It wraps integers on overflow, writes maps in random
+// order, allocates any slice length that the input declares, and decodes nil embedded pointers as zero structs.
 type Msgpack struct{ planner }
 
 // ContentType implements eventstore.Codec.
@@ -32,12 +33,13 @@ func (c *Msgpack) ContentType() string {
 
 var scratch = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }}
 
-// maxScratch keeps one huge event from staying in memory for ever.
+// maxScratch is the size of the largest buffer that is returned to a pool, so that a huge event does not pin its
+// memory.
 const maxScratch = 64 << 10
 
 // Marshal implements eventstore.Codec.
 func (c *Msgpack) Marshal(v any) ([]byte, error) {
-	value, p, err := c.source(v)
+	value, p, err := c.encodeSource(v)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +56,7 @@ func (c *Msgpack) Marshal(v any) ([]byte, error) {
 	return data, err
 }
 
-var errDepth = fmt.Errorf("values are nested deeper than %d", maxDepth)
+var errTooDeep = fmt.Errorf("values are nested deeper than %d", maxDepth)
 
 func appendValue(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 	switch p.shape {
@@ -82,9 +84,9 @@ func appendValue(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) 
 		return appendBytes(b, v.Bytes()), nil
 	case shapeTime:
 		return appendTime(b, v.Interface().(time.Time)), nil
-	case shapeOwn:
-		return appendOwn(b, p, v)
-	case shapeWrap:
+	case shapeMarshaler:
+		return appendMarshaler(b, p, v)
+	case shapeWrapper:
 		return appendValue(b, p.elem, v.Field(0), depth)
 	case shapePointer:
 		if v.IsNil() {
@@ -93,7 +95,7 @@ func appendValue(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) 
 		return appendValue(b, p.elem, v.Elem(), depth)
 	}
 	if depth >= maxDepth {
-		return b, &fieldError{reason: "is a cycle or nested too deep", err: errDepth}
+		return b, &fieldError{reason: "is a cycle or nested too deep", err: errTooDeep}
 	}
 	switch p.shape {
 	case shapeStruct:
@@ -113,7 +115,7 @@ func appendValue(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) 
 func appendStruct(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 	count := len(p.fields)
 	for i := range p.fields {
-		if f := &p.fields[i]; f.omit && isEmpty(fieldOf(v, f)) {
+		if f := &p.fields[i]; f.omitEmpty && isEmpty(fieldOf(v, f)) {
 			count--
 		}
 	}
@@ -121,13 +123,13 @@ func appendStruct(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error)
 	var err error
 	for i := range p.fields {
 		f := &p.fields[i]
-		inside := fieldOf(v, f)
-		if f.omit && isEmpty(inside) {
+		value := fieldOf(v, f)
+		if f.omitEmpty && isEmpty(value) {
 			continue
 		}
 		b = append(b, f.header...)
-		if b, err = appendValue(b, f.plan, inside, depth); err != nil {
-			return b, at("."+f.goName, err)
+		if b, err = appendValue(b, f.plan, value, depth); err != nil {
+			return b, prependPath("."+f.goName, err)
 		}
 	}
 	return b, nil
@@ -140,7 +142,8 @@ func fieldOf(v reflect.Value, f *fieldPlan) reflect.Value {
 	return v.FieldByIndex(f.index)
 }
 
-// isEmpty says what omitempty leaves out: what is zero, what has no elements, and what says so by its IsZero method.
+// isEmpty reports whether omitempty omits v, because v is zero, has no elements, or has an IsZero method that returns
+// true.
 func isEmpty(v reflect.Value) bool {
 	switch v.Kind() {
 	case reflect.Slice, reflect.Map, reflect.String:
@@ -161,13 +164,13 @@ func appendElements(b []byte, p *plan, v reflect.Value, depth int) ([]byte, erro
 	var err error
 	for i := range v.Len() {
 		if b, err = appendValue(b, p.elem, v.Index(i), depth); err != nil {
-			return b, at(fmt.Sprintf("[%d]", i), err)
+			return b, prependPath(fmt.Sprintf("[%d]", i), err)
 		}
 	}
 	return b, nil
 }
 
-// appendMap writes the pairs in the order of their keys, so that equal maps are equal bytes.
+// appendMap writes the entries in key order, so that equal maps encode to equal bytes.
 func appendMap(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 	if v.IsNil() {
 		return append(b, codeNil), nil
@@ -184,7 +187,7 @@ func appendMap(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 	for _, key := range v.MapKeys() {
 		written, err := appendValue(nil, p.key, key, depth)
 		if err != nil {
-			return b, at("[key]", err)
+			return b, prependPath("[key]", err)
 		}
 		pairs = append(pairs, pair{key, written})
 	}
@@ -203,36 +206,36 @@ func appendMap(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 		if i > 0 && bytes.Equal(pair.bytes, pairs[i-1].bytes) {
 			return b, &fieldError{reason: "has two keys with one stored form", remedy: "use keys that marshal differently"}
 		}
-		inside := v.MapIndex(pair.key)
-		if p.elem.addressed {
-			copied := reflect.New(inside.Type()).Elem()
-			copied.Set(inside)
-			inside = copied
+		value := v.MapIndex(pair.key)
+		if p.elem.needsAddr {
+			copied := reflect.New(value.Type()).Elem()
+			copied.Set(value)
+			value = copied
 		}
 		var err error
-		if b, err = appendValue(append(b, pair.bytes...), p.elem, inside, depth); err != nil {
-			return b, at("[value]", err)
+		if b, err = appendValue(append(b, pair.bytes...), p.elem, value, depth); err != nil {
+			return b, prependPath("[value]", err)
 		}
 	}
 	return b, nil
 }
 
-var errNotOne = errors.New("did not write exactly one MessagePack value")
+var errNotOneValue = errors.New("did not write exactly one MessagePack value")
 
-// appendOwn lets the value write itself.
-func appendOwn(b []byte, p *plan, v reflect.Value) ([]byte, error) {
+// appendMarshaler encodes v with its marshal method.
+func appendMarshaler(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
 		if v.IsNil() {
 			return append(b, codeNil), nil
 		}
 	}
-	if p.own.addressed {
+	if p.marshaler.pointerReceiver {
 		v = v.Addr()
 	}
 	var data []byte
 	var err error
-	switch x := v.Interface(); p.own.kind {
-	case ownStream:
+	switch x := v.Interface(); p.marshaler.kind {
+	case marshalerStream:
 		var out bytes.Buffer
 		enc := msgpack.GetEncoder()
 		enc.Reset(&out)
@@ -241,9 +244,9 @@ func appendOwn(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 		err = x.(msgpack.CustomEncoder).EncodeMsgpack(enc)
 		msgpack.PutEncoder(enc)
 		data = out.Bytes()
-	case ownMsgpack:
+	case marshalerMsgpack:
 		data, err = x.(msgpack.Marshaler).MarshalMsgpack()
-	case ownBinary:
+	case marshalerBinary:
 		if data, err = x.(encoding.BinaryMarshaler).MarshalBinary(); err == nil {
 			return appendBytes(b, data), nil
 		}
@@ -254,7 +257,7 @@ func appendOwn(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 	}
 	if err == nil {
 		if r := (&msgpackReader{data: data}); r.skip(0) != nil || r.pos != len(data) {
-			err = errNotOne
+			err = errNotOneValue
 		}
 	}
 	if err != nil {

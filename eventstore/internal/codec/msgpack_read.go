@@ -6,15 +6,15 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// msgpackReader goes through MessagePack bytes. No method reads behind the data or believes a length that the data
-// cannot hold.
+// msgpackReader parses MessagePack. Its methods never read past the end of data, and reject lengths that exceed the
+// remaining data.
 type msgpackReader struct {
 	data []byte
 	pos  int
 
-	renames upcast.Renames
-	unknown bool        // a stored field was skipped
-	report  *dropReport // nil in the first pass
+	renames    upcast.Renames
+	sawUnknown bool        // whether an unknown field was skipped
+	report     *dropReport // nil in the first pass
 }
 
 func (r *msgpackReader) peek() (byte, error) {
@@ -42,8 +42,8 @@ func bigEndian(b []byte) uint64 {
 	return n
 }
 
-// size reads a code and the width bytes of length behind it.
-func (r *msgpackReader) size(width int) (int, error) {
+// readSize reads a code and the length of width bytes that follows it.
+func (r *msgpackReader) readSize(width int) (int, error) {
 	b, err := r.take(1 + width)
 	if err != nil {
 		return 0, err
@@ -51,8 +51,8 @@ func (r *msgpackReader) size(width int) (int, error) {
 	return int(bigEndian(b[1:])), nil
 }
 
-// number reads the integer that begins with code. A negative one is returned as the bits of its int64.
-func (r *msgpackReader) number(code byte) (n uint64, negative bool, err error) {
+// readInteger reads the integer that starts with code. For a negative integer, n holds the bits of its int64 value.
+func (r *msgpackReader) readInteger(code byte) (n uint64, negative bool, err error) {
 	switch {
 	case code <= 0x7f:
 		r.pos++
@@ -76,11 +76,11 @@ func (r *msgpackReader) number(code byte) (n uint64, negative bool, err error) {
 		signed := int64(bigEndian(b[1:])<<shift) >> shift
 		return uint64(signed), signed < 0, nil
 	}
-	return 0, false, errCode
+	return 0, false, errBadCode
 }
 
-// text reads text or bytes, whose codes stand for each other.
-func (r *msgpackReader) text() ([]byte, error) {
+// readBytes reads a string or a byte string. The two are interchangeable when decoding.
+func (r *msgpackReader) readBytes() ([]byte, error) {
 	code, err := r.peek()
 	if err != nil {
 		return nil, err
@@ -91,11 +91,11 @@ func (r *msgpackReader) text() ([]byte, error) {
 		r.pos++
 		return r.take(int(code & 0x1f))
 	case code >= codeStr8 && code <= codeStr32:
-		n, err = r.size(1 << (code - codeStr8))
+		n, err = r.readSize(1 << (code - codeStr8))
 	case code >= codeBin8 && code <= codeBin32:
-		n, err = r.size(1 << (code - codeBin8))
+		n, err = r.readSize(1 << (code - codeBin8))
 	default:
-		return nil, errCode
+		return nil, errBadCode
 	}
 	if err != nil {
 		return nil, err
@@ -103,8 +103,9 @@ func (r *msgpackReader) text() ([]byte, error) {
 	return r.take(n)
 }
 
-// length reads the head of an array or map; each element takes at least perElement bytes.
-func (r *msgpackReader) length(code, fix, code16 byte, perElement int) (int, error) {
+// readLength reads the header of an array or map, and returns the number of elements. fix and code16 are as for
+// appendLen. Each element takes at least perElement bytes.
+func (r *msgpackReader) readLength(code, fix, code16 byte, perElement int) (int, error) {
 	n := 0
 	switch {
 	case code >= fix && code < fix+16:
@@ -112,20 +113,20 @@ func (r *msgpackReader) length(code, fix, code16 byte, perElement int) (int, err
 		n = int(code & 0x0f)
 	case code == code16 || code == code16+1:
 		var err error
-		if n, err = r.size(2 << (code - code16)); err != nil {
+		if n, err = r.readSize(2 << (code - code16)); err != nil {
 			return 0, err
 		}
 	default:
-		return 0, errCode
+		return 0, errBadCode
 	}
 	if n > (len(r.data)-r.pos)/perElement {
-		return 0, errTooMany
+		return 0, errLengthTooLarge
 	}
 	return n, nil
 }
 
-// extension reads the head of an extension and returns its type and data.
-func (r *msgpackReader) extension(code byte) (byte, []byte, error) {
+// readExtension reads an extension value, and returns its type and data.
+func (r *msgpackReader) readExtension(code byte) (byte, []byte, error) {
 	n := 0
 	switch {
 	case code >= codeFixExt1 && code <= codeFixExt16:
@@ -133,11 +134,11 @@ func (r *msgpackReader) extension(code byte) (byte, []byte, error) {
 		n = 1 << (code - codeFixExt1)
 	case code >= codeExt8 && code <= codeExt32:
 		var err error
-		if n, err = r.size(1 << (code - codeExt8)); err != nil {
+		if n, err = r.readSize(1 << (code - codeExt8)); err != nil {
 			return 0, nil, err
 		}
 	default:
-		return 0, nil, errCode
+		return 0, nil, errBadCode
 	}
 	b, err := r.take(n + 1)
 	if err != nil {
@@ -146,15 +147,15 @@ func (r *msgpackReader) extension(code byte) (byte, []byte, error) {
 	return b[0], b[1:], nil
 }
 
-func (r *msgpackReader) time() (time.Time, error) {
-	kind, b, err := r.extension(r.data[r.pos])
+func (r *msgpackReader) readTime() (time.Time, error) {
+	kind, b, err := r.readExtension(r.data[r.pos])
 	if err != nil {
 		return time.Time{}, err
 	}
 	var sec, nsec uint64
 	switch {
 	case kind != extTime:
-		return time.Time{}, errCode
+		return time.Time{}, errBadCode
 	case len(b) == 4:
 		sec = bigEndian(b)
 	case len(b) == 8:
@@ -162,18 +163,18 @@ func (r *msgpackReader) time() (time.Time, error) {
 	case len(b) == 12:
 		sec, nsec = bigEndian(b[4:]), bigEndian(b[:4])
 	default:
-		return time.Time{}, errCode
+		return time.Time{}, errBadCode
 	}
 	if nsec >= uint64(time.Second) {
-		return time.Time{}, errCode
+		return time.Time{}, errBadCode
 	}
 	return time.Unix(int64(sec), int64(nsec)).UTC(), nil
 }
 
-// skip goes over one value of any kind.
+// skip advances over one value of any kind.
 func (r *msgpackReader) skip(depth int) error {
 	if depth > maxDepth {
-		return errDepth
+		return errTooDeep
 	}
 	code, err := r.peek()
 	if err != nil {
@@ -184,18 +185,18 @@ func (r *msgpackReader) skip(depth int) error {
 	case code <= 0x7f, code >= 0xe0, code == codeNil, code == codeFalse, code == codeTrue:
 		r.pos++
 	case code >= 0x80 && code <= 0x8f, code == codeMap16, code == codeMap32:
-		items, err = r.length(code, 0x80, codeMap16, 2)
+		items, err = r.readLength(code, 0x80, codeMap16, 2)
 		items *= 2
 	case code >= 0x90 && code <= 0x9f, code == codeArray16, code == codeArray32:
-		items, err = r.length(code, 0x90, codeArray16, 1)
+		items, err = r.readLength(code, 0x90, codeArray16, 1)
 	case code == codeFloat32, code == codeFloat64:
 		_, err = r.take(1 + 4<<(code-codeFloat32))
 	case code >= codeUint8 && code <= codeInt64:
-		_, _, err = r.number(code)
+		_, _, err = r.readInteger(code)
 	case code >= codeFixExt1 && code <= codeFixExt16, code >= codeExt8 && code <= codeExt32:
-		_, _, err = r.extension(code)
+		_, _, err = r.readExtension(code)
 	default:
-		_, err = r.text()
+		_, err = r.readBytes()
 	}
 	for range items {
 		if err != nil {
@@ -206,7 +207,7 @@ func (r *msgpackReader) skip(depth int) error {
 	return err
 }
 
-// codeName names the kind of value that a code begins.
+// codeName returns the kind of value that starts with code, for error messages.
 func codeName(code byte) string {
 	switch {
 	case code <= 0x7f, code >= 0xe0, code >= codeUint8 && code <= codeInt64:

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// The codes of the MessagePack format that carry a meaning of their own; ranges are written where they are used.
+// MessagePack type codes. The ranges of the fixed-size forms, such as fixint and fixmap, appear as literals where they
+// are used.
 const (
 	codeNil      = 0xc0
 	codeFalse    = 0xc2
@@ -99,8 +100,8 @@ func appendBytes(b, data []byte) []byte {
 	return append(b, data...)
 }
 
-// appendLen writes the head of an array or map: fix is the code of the short form, which has room below limit, code16
-// that of the form with 16 bits.
+// appendLen writes the header of an array or map with n elements. fix is the code of the one-byte form, which is used
+// if n < limit. code16 is the code of the form with a 16-bit length.
 func appendLen(b []byte, n int, fix byte, limit int, code16 byte) []byte {
 	switch {
 	case n < limit:

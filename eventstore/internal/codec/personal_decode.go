@@ -8,8 +8,9 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// unmarshalEnvelope is UnmarshalFields for a payload with personal values.
-func (p *planner) unmarshalEnvelope(c coder, data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
+// unmarshalEnvelope implements UnmarshalFields for an envelope, which is a payload with marked or encrypted personal
+// values.
+func (p *planner) unmarshalEnvelope(c fieldCodec, data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error) {
 	plain, forgotten, err := personal.Reveal(data)
 	if err != nil {
 		return nil, err
@@ -21,15 +22,16 @@ func (p *planner) unmarshalEnvelope(c coder, data []byte, v any, renames upcast.
 	if err != nil || len(forgotten) == 0 {
 		return dropped, err
 	}
-	value, root, err := p.source(v)
+	value, root, err := p.encodeSource(v)
 	if err == nil {
 		p.personalPlanOf(c, root).applyErasure(root, value, reflect.Value{}, forgotten)
 	}
 	return dropped, err
 }
 
-// applyErasure sets the fields tagged "erased" whose subject is among forgotten. It also erases the subject's values that
-// were stored before their field was tagged, and gives unique fields their value.
+// applyErasure updates the decoded value v for the forgotten subjects. It sets their fields tagged "erased", erases
+// values that were stored before their field was tagged, and gives unique fields their per-subject erased value.
+// inherited is the subject of the enclosing struct.
 func (pp *personalPlan) applyErasure(p *plan, v, inherited reflect.Value, forgotten []string) {
 	switch p.shape {
 	case shapePointer:

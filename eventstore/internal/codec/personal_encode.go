@@ -20,8 +20,8 @@ func (c *JSON) LocatePersonal(v any, data []byte) ([]personal.Value, error) {
 	return c.locate(c, v, data)
 }
 
-func (p *planner) locate(c coder, v any, data []byte) ([]personal.Value, error) {
-	value, root, err := p.source(v)
+func (p *planner) locate(c fieldCodec, v any, data []byte) ([]personal.Value, error) {
+	value, root, err := p.encodeSource(v)
 	if err != nil {
 		return nil, err
 	}
@@ -30,36 +30,36 @@ func (p *planner) locate(c coder, v any, data []byte) ([]personal.Value, error) 
 	return l.values, err
 }
 
-// locator walks a value together with its bytes.
+// locator finds the byte ranges of personal values by walking a Go value and its encoding together.
 type locator struct {
 	*personalPlan
 	data   []byte
 	values []personal.Value
 }
 
-// member is the place of a struct field, map value or element in the bytes.
+// member is the byte range of an encoded struct field, map value or element.
 type member struct {
-	name       string // of a struct field
+	name       string // set for a struct field
 	start, end int
 }
 
-func (l *locator) walk(p *plan, v reflect.Value, at member, subject reflect.Value) error {
-	if !personal.Has(p.typ) || bytes.Equal(l.data[at.start:at.end], l.null()) {
+func (l *locator) walk(p *plan, v reflect.Value, span member, subject reflect.Value) error {
+	if !personal.Has(p.typ) || bytes.Equal(l.data[span.start:span.end], l.encodeNull()) {
 		return nil
 	}
 	if p.shape == shapePointer {
-		return l.walk(p.elem, v.Elem(), at, subject)
+		return l.walk(p.elem, v.Elem(), span, subject)
 	}
 	split := msgpackMembers
 	if l.json {
 		split = jsonMembers
 	}
-	members, err := split(l.data[:at.end], at.start, p.shape)
+	members, err := split(l.data[:span.end], span.start, p.shape)
 	for i := 0; i < len(members) && err == nil; i++ {
 		switch m := members[i]; p.shape {
 		case shapeStruct:
-			err = l.field(p, v, m, subject)
-		case shapeMap: // the bytes have an order of their own
+			err = l.walkField(p, v, m, subject)
+		case shapeMap: // the encoded order differs from the iteration order of v, so decode each value
 			elem := reflect.New(p.elem.typ)
 			if err = l.codec.Unmarshal(l.data[m.start:m.end], elem.Interface()); err == nil {
 				err = l.walk(p.elem, elem.Elem(), m, subject)
@@ -71,13 +71,13 @@ func (l *locator) walk(p *plan, v reflect.Value, at member, subject reflect.Valu
 	return err
 }
 
-func (l *locator) field(p *plan, owner reflect.Value, m member, inherited reflect.Value) error {
+func (l *locator) walkField(p *plan, owner reflect.Value, m member, inherited reflect.Value) error {
 	i, s := p.byName[m.name], l.structs[p]
 	f, subject := p.fields[i], s.subjectOf(i, owner, inherited)
 	v := owner.FieldByIndex(f.index)
 	if s.fields[i].Role != personal.RolePersonal {
 		if err := l.walk(f.plan, v, m, subject); err != nil {
-			return at("."+f.goName, err)
+			return prependPath("."+f.goName, err)
 		}
 		return nil
 	}
@@ -94,7 +94,8 @@ func (l *locator) field(p *plan, owner reflect.Value, m member, inherited reflec
 	return nil
 }
 
-// subjectOf returns the subject of field i of owner.
+// subjectOf returns the subject of field i of owner: the field that its tag names, or the struct's subject, or else
+// inherited.
 func (s *personalStruct) subjectOf(i int, owner, inherited reflect.Value) reflect.Value {
 	for _, index := range [...][]int{s.fields[i].subject, s.subject} {
 		if index != nil {
@@ -104,7 +105,7 @@ func (s *personalStruct) subjectOf(i int, owner, inherited reflect.Value) reflec
 	return inherited
 }
 
-// subjectText returns a subject as Forget takes it, or "" if it is zero or has no text.
+// subjectText returns the subject v as the string that Forget takes. It returns "" if v is zero or cannot be marshaled.
 func subjectText(v reflect.Value) string {
 	if v = reflect.Indirect(v); !v.IsValid() || v.IsZero() {
 		return ""
@@ -150,20 +151,20 @@ func isBlank(p *plan, v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// msgpackMembers splits the container at data[start:].
+// msgpackMembers returns the members of the map or array at data[start:].
 func msgpackMembers(data []byte, start int, container shape) ([]member, error) {
 	r := msgpackReader{data: data, pos: start}
 	fix, code16 := byte(0x90), byte(codeArray16)
 	if container == shapeStruct || container == shapeMap {
 		fix, code16 = 0x80, codeMap16
 	}
-	n, err := r.length(data[start], fix, code16, 1)
+	n, err := r.readLength(data[start], fix, code16, 1)
 	members := make([]member, n)
 	for i := 0; i < n && err == nil; i++ {
 		var name []byte
 		switch container {
 		case shapeStruct:
-			name, err = r.text()
+			name, err = r.readBytes()
 		case shapeMap:
 			err = r.skip(0)
 		}
@@ -175,7 +176,7 @@ func msgpackMembers(data []byte, start int, container shape) ([]member, error) {
 	return members, err
 }
 
-// jsonMembers splits the container at data[start:].
+// jsonMembers returns the members of the object or array at data[start:].
 func jsonMembers(data []byte, start int, _ shape) (members []member, err error) {
 	d := json.NewDecoder(bytes.NewReader(data[start:]))
 	open, err := d.Token()

@@ -14,15 +14,16 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// personalPlan says where the values of one Go type have personal fields.
+// personalPlan describes the personal fields of one Go type, including those of nested structs.
 type personalPlan struct {
-	codec   coder
+	codec   fieldCodec
 	json    bool
 	structs map[*plan]*personalStruct
-	faults  []error
+	errs    []error
 }
 
-type coder interface {
+// fieldCodec is implemented by Msgpack and JSON.
+type fieldCodec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
 	UnmarshalFields(data []byte, v any, renames upcast.Renames, report bool) ([]upcast.Dropped, error)
@@ -35,9 +36,9 @@ type personalStruct struct {
 
 type personalField struct {
 	personal.Tag
-	subject []int  // index of the field that the tag names, or nil
-	erased  []byte // stored form of the erased value
-	bare    []byte // the same without the quotes of the json option "string"
+	subject        []int  // index of the subject field named in the tag, or nil
+	erased         []byte // stored form of the erased value
+	erasedUnquoted []byte // erased, without the quotes that the json option "string" adds
 }
 
 // CheckPersonal implements personal.Locator.
@@ -46,29 +47,29 @@ func (c *Msgpack) CheckPersonal(t reflect.Type) error { return c.checkPersonal(c
 // CheckPersonal implements personal.Locator.
 func (c *JSON) CheckPersonal(t reflect.Type) error { return c.checkPersonal(c, t) }
 
-func (p *planner) checkPersonal(c coder, t reflect.Type) error {
+func (p *planner) checkPersonal(c fieldCodec, t reflect.Type) error {
 	root, err := p.planOf(t)
 	if err != nil {
 		return err
 	}
-	return errors.Join(p.personalPlanOf(c, root).faults...)
+	return errors.Join(p.personalPlanOf(c, root).errs...)
 }
 
-func (p *planner) personalPlanOf(c coder, root *plan) *personalPlan {
+func (p *planner) personalPlanOf(c fieldCodec, root *plan) *personalPlan {
 	if known, ok := p.personal.Load(root); ok {
 		return known.(*personalPlan)
 	}
-	made := &personalPlan{codec: c, json: p.dialect == dialectJSON, structs: map[*plan]*personalStruct{}}
-	made.add(scope{plan: root}, "", map[scope]bool{})
-	p.personal.Store(root, made)
-	return made
+	built := &personalPlan{codec: c, json: p.dialect == dialectJSON, structs: map[*plan]*personalStruct{}}
+	built.add(scope{plan: root}, "", map[scope]bool{})
+	p.personal.Store(root, built)
+	return built
 }
 
 func (pp *personalPlan) refuse(path, reason, remedy string) {
-	pp.faults = append(pp.faults, &fieldError{path: path, reason: reason, remedy: remedy})
+	pp.errs = append(pp.errs, &fieldError{path: path, reason: reason, remedy: remedy})
 }
 
-// scope is a type, and whether a struct around it has a subject.
+// scope is a type's plan, together with whether an enclosing struct has a subject.
 type scope struct {
 	*plan
 	hasSubject bool
@@ -80,8 +81,8 @@ func (pp *personalPlan) add(s scope, path string, seen map[scope]bool) {
 	}
 	seen[s] = true
 	switch {
-	case (s.shape == shapeOwn || s.shape == shapeWrap) && personal.Has(s.typ), s.key != nil && personal.Has(s.key.typ):
-		pp.refuse(path, fmt.Sprintf("%s has personal fields behind marshal methods", s.typ), "move the tag to the field that holds the whole value")
+	case (s.shape == shapeMarshaler || s.shape == shapeWrapper) && personal.Has(s.typ), s.key != nil && personal.Has(s.key.typ):
+		pp.refuse(path, fmt.Sprintf("%s has personal fields, but is encoded by its marshal methods", s.typ), "move the tag to the field that holds the whole value")
 	case s.shape == shapeStruct:
 		pp.addStruct(s, path, seen)
 	default:
@@ -90,38 +91,38 @@ func (pp *personalPlan) add(s scope, path string, seen map[scope]bool) {
 }
 
 func (pp *personalPlan) addStruct(s scope, path string, seen map[scope]bool) {
-	made := &personalStruct{fields: make([]personalField, len(s.fields))}
-	pp.structs[s.plan] = made
+	built := &personalStruct{fields: make([]personalField, len(s.fields))}
+	pp.structs[s.plan] = built
 	for i, f := range s.fields {
-		if made.fields[i].Tag = personal.TagAt(s.typ, f.index); made.fields[i].Role != personal.RoleSubject {
+		if built.fields[i].Tag = personal.TagAt(s.typ, f.index); built.fields[i].Role != personal.RoleSubject {
 			continue
 		}
-		if made.subject != nil {
+		if built.subject != nil {
 			pp.refuse(path+"."+f.goName, "is a second subject", `remove its tag, and tag its values privacy:"personal,subject=`+f.goName+`"`)
 		}
-		made.subject, s.hasSubject = pp.subjectField(s.plan, f.goName, path), true
+		built.subject, s.hasSubject = pp.subjectField(s.plan, f.goName, path), true
 	}
 	for i, f := range s.fields {
-		field, here := &made.fields[i], path+"."+f.goName
+		field, fieldPath := &built.fields[i], path+"."+f.goName
 		if field.Role != personal.RolePersonal && field.Role != personal.RoleErased {
-			pp.add(scope{f.plan, s.hasSubject}, here, seen)
+			pp.add(scope{f.plan, s.hasSubject}, fieldPath, seen)
 			continue
 		}
 		if field.Subject != "" {
 			field.subject = pp.subjectField(s.plan, field.Subject, path)
 		} else if !s.hasSubject {
-			pp.refuse(here, "has no subject", `tag the field with the person's ID privacy:"subject"`)
+			pp.refuse(fieldPath, "has no subject", `tag the field with the person's ID privacy:"subject"`)
 		}
 		switch {
 		case field.Role == personal.RoleErased && f.plan.shape != shapeBool:
-			pp.refuse(here, `is tagged "erased" but is not a bool`, `use a bool, or tag it "personal"`)
+			pp.refuse(fieldPath, `is tagged "erased" but is not a bool`, `use a bool, or tag it "personal"`)
 		case f.plan.reaches(hasPrivacyTags, map[*plan]bool{}):
-			pp.refuse(here, "is personal and has privacy tags inside", "tag either the whole field or its parts")
+			pp.refuse(fieldPath, "is personal and has privacy tags inside", "tag either the whole field or its parts")
 		default:
-			field.bare = pp.erased(f.plan, here, nil)
-			field.erased = pp.quoted(s.plan, f, field.bare)
+			field.erasedUnquoted = pp.encodeErased(f.plan, fieldPath, nil)
+			field.erased = pp.applyStringOption(s.plan, f, field.erasedUnquoted)
 			if field.Unique && !pp.canBeUnique(f.plan, *field) {
-				pp.refuse(here, fmt.Sprintf(`is tagged "unique", but %s has no distinct erased values`, f.plan.typ),
+				pp.refuse(fieldPath, fmt.Sprintf(`is tagged "unique", but %s has no distinct erased values`, f.plan.typ),
 					"use a string, a number of at least 32 bits, a time, a UUID or bytes")
 			}
 		}
@@ -132,7 +133,7 @@ func hasPrivacyTags(p *plan) bool {
 	return slices.ContainsFunc(p.fields, func(f fieldPlan) bool { return personal.TagAt(p.typ, f.index).Role != "" })
 }
 
-// subjectField returns the index of the named field of p.
+// subjectField checks that the named field of p can be a subject, and returns its index.
 func (pp *personalPlan) subjectField(p *plan, name, path string) []int {
 	path += "." + name
 	i := slices.IndexFunc(p.fields, func(f fieldPlan) bool { return f.goName == name })
@@ -154,14 +155,14 @@ func (pp *personalPlan) subjectField(p *plan, name, path string) []int {
 	return f.index
 }
 
-func (pp *personalPlan) null() []byte {
+func (pp *personalPlan) encodeNull() []byte {
 	if pp.json {
 		return []byte("null")
 	}
 	return []byte{codeNil}
 }
 
-func (pp *personalPlan) text(s string) []byte {
+func (pp *personalPlan) encodeString(s string) []byte {
 	if pp.json {
 		data, _ := json.Marshal(s) // a string always encodes
 		return data
@@ -169,10 +170,10 @@ func (pp *personalPlan) text(s string) []byte {
 	return appendText(nil, s)
 }
 
-// erasedValue returns what a field decodes to once subject is forgotten.
+// erasedValue returns the value that field f decodes to after subject is forgotten.
 func (pp *personalPlan) erasedValue(p *plan, f personalField, subject string) reflect.Value {
 	v := reflect.New(p.typ)
-	_ = pp.codec.Unmarshal(f.bare, v.Interface()) // a type that cannot read it is refused
+	_ = pp.codec.Unmarshal(f.erasedUnquoted, v.Interface()) // encodeErased has rejected types for which this fails
 	if f.Unique {
 		personal.Distinguish(v.Elem(), personal.Number(subject))
 	}
@@ -183,43 +184,45 @@ func (pp *personalPlan) canBeUnique(p *plan, f personalField) bool {
 	return !reflect.DeepEqual(pp.erasedValue(p, f, "1").Interface(), pp.erasedValue(p, f, "2").Interface())
 }
 
-// quoted applies the json option "string" to the stored form of a field.
-func (pp *personalPlan) quoted(owner *plan, f fieldPlan, data []byte) []byte {
+// applyStringOption quotes the encoded value of f if the field has the json option "string".
+func (pp *personalPlan) applyStringOption(owner *plan, f fieldPlan, data []byte) []byte {
 	scalar := f.plan.shape <= shapeString || f.plan.shape == shapePointer && f.plan.elem.shape <= shapeString
 	if pp.json && scalar && strings.Contains(owner.typ.FieldByIndex(f.index).Tag.Get("json"), ",string") {
-		return pp.text(string(data))
+		return pp.encodeString(string(data))
 	}
 	return data
 }
 
-// erased returns the stored form of an erased value: strings are personal.Erased, and everything else is zero. Pointers
-// point to an erased value where there is one, so that code which never saw nil does not meet it after an erasure.
-func (pp *personalPlan) erased(p *plan, path string, outer []*plan) []byte {
+// encodeErased returns the encoding of an erased value. Strings become personal.Erased, and other values become zero.
+// Where possible, a pointer points to an erased value, so that an erasure does not introduce nil pointers. outer lists
+// the enclosing structs, to stop at recursive types.
+func (pp *personalPlan) encodeErased(p *plan, path string, outer []*plan) []byte {
 	switch {
 	case slices.Contains(outer, p):
-		return pp.null()
+		return pp.encodeNull()
 	case p.shape == shapeString && p.typ != reflect.TypeFor[json.Number]():
-		return pp.text(personal.Erased)
+		return pp.encodeString(personal.Erased)
 	case p.shape == shapeStruct:
-		return pp.erasedStruct(p, path, append(outer, p))
+		return pp.encodeErasedStruct(p, path, append(outer, p))
 	case p.shape == shapePointer && (p.elem.shape == shapeString || p.elem.shape == shapeStruct):
-		return pp.erased(p.elem, path, outer)
+		return pp.encodeErased(p.elem, path, outer)
 	}
 	t := p.typ
 	if p.shape == shapePointer {
 		t = t.Elem()
 	}
-	if zero := pp.readable(p, func() ([]byte, error) { return pp.codec.Marshal(reflect.New(t).Interface()) }); zero != nil {
+	if zero := pp.encodeIfDecodable(p, func() ([]byte, error) { return pp.codec.Marshal(reflect.New(t).Interface()) }); zero != nil {
 		return zero
 	}
-	if pp.readable(p, func() ([]byte, error) { return pp.null(), nil }) == nil {
+	if pp.encodeIfDecodable(p, func() ([]byte, error) { return pp.encodeNull(), nil }) == nil {
 		pp.refuse(path, fmt.Sprintf("cannot be erased, because %s decodes neither null nor its zero value", t), "use a pointer")
 	}
-	return pp.null()
+	return pp.encodeNull()
 }
 
-// readable returns the result of encode if it decodes as p, or else nil. Marshal methods may panic on a zero value.
-func (pp *personalPlan) readable(p *plan, encode func() ([]byte, error)) []byte {
+// encodeIfDecodable returns the result of encode if it can be decoded with p, and nil otherwise. It recovers from
+// panics, because marshal methods may panic on a zero value.
+func (pp *personalPlan) encodeIfDecodable(p *plan, encode func() ([]byte, error)) []byte {
 	defer func() { _ = recover() }()
 	data, err := encode()
 	if err != nil || pp.codec.Unmarshal(data, reflect.New(p.typ).Interface()) != nil {
@@ -228,14 +231,14 @@ func (pp *personalPlan) readable(p *plan, encode func() ([]byte, error)) []byte 
 	return data
 }
 
-func (pp *personalPlan) erasedStruct(p *plan, path string, outer []*plan) []byte {
+func (pp *personalPlan) encodeErasedStruct(p *plan, path string, outer []*plan) []byte {
 	open, colon, comma, end := appendLen(nil, len(p.fields), 0x80, 16, codeMap16), "", "", ""
 	if pp.json {
 		open, colon, comma, end = []byte("{"), ":", ",", "}"
 	}
 	members := make([][]byte, len(p.fields))
 	for i, f := range p.fields {
-		members[i] = slices.Concat(pp.text(f.name), []byte(colon), pp.quoted(p, f, pp.erased(f.plan, path+"."+f.goName, outer)))
+		members[i] = slices.Concat(pp.encodeString(f.name), []byte(colon), pp.applyStringOption(p, f, pp.encodeErased(f.plan, path+"."+f.goName, outer)))
 	}
 	return slices.Concat(open, bytes.Join(members, []byte(comma)), []byte(end))
 }

@@ -8,14 +8,16 @@ import (
 	"time"
 )
 
+// dialect selects the encoding and the struct tags that a codec uses.
 type dialect uint8
 
 const (
 	dialectMsgpack dialect = iota
 	dialectJSON
-	dialectJSONTags // MessagePack, with the fields that json tags select and name
+	dialectJSONTags // MessagePack, with fields selected and named by json tags
 )
 
+// shape selects how a type is encoded. The scalar shapes come first, and code relies on their order.
 type shape uint8
 
 const (
@@ -28,8 +30,8 @@ const (
 	shapeBytes     // slice of bytes
 	shapeByteArray // array of bytes
 	shapeTime
-	shapeOwn // marshals itself
-	shapeWrap
+	shapeMarshaler // has marshal methods
+	shapeWrapper   // struct that only embeds a type with marshal methods
 	shapePointer
 	shapeSlice
 	shapeArray
@@ -37,30 +39,30 @@ const (
 	shapeStruct
 )
 
-// plan says how the values of one Go type are stored. It is made once per type and codec, by reflection, and is
-// read-only afterwards. Plans of recursive types refer to themselves.
+// plan describes how the values of one Go type are encoded. It is built once per type and codec, and is read-only
+// afterwards. The plans of recursive types form cycles.
 type plan struct {
-	typ   reflect.Type
-	shape shape
-	bits  int // of shapeInt and shapeUint
-	key   *plan
-	elem  *plan // of pointers, slices, arrays, maps; of shapeWrap the one embedded field
-	own   own
+	typ       reflect.Type
+	shape     shape
+	bits      int // integer size, for shapeInt and shapeUint
+	key       *plan
+	elem      *plan // element of a pointer, slice, array or map, or the embedded field of shapeWrapper
+	marshaler marshalerInfo
 
 	fields []fieldPlan
-	byName map[string]int // wire name or alias -> index in fields
+	byName map[string]int // stored name or alias -> index in fields
 
-	times     bool // a time.Time can be reached
-	addressed bool // a method on a pointer receiver can be reached
+	hasTime   bool // the type contains a time.Time
+	needsAddr bool // encoding needs an addressable value, for a pointer receiver or a byte array
 }
 
 type fieldPlan struct {
-	name   string // on the wire
-	goName string
-	index  []int
-	header []byte // name as msgpack text
-	omit   bool
-	plan   *plan
+	name      string // stored name
+	goName    string
+	index     []int
+	header    []byte // name, encoded as a MessagePack string
+	omitEmpty bool
+	plan      *plan
 }
 
 var (
@@ -68,41 +70,42 @@ var (
 	bigFloatType = reflect.TypeFor[big.Float]()
 )
 
-// planBuilder walks one type and collects everything that is wrong with it.
+// planBuilder builds the plans for one type, and collects all reasons why the type cannot be stored.
 type planBuilder struct {
 	dialect dialect
-	made    map[reflect.Type]*plan
+	plans   map[reflect.Type]*plan
 	order   []*plan
-	paths   map[*plan]string // where a plan was met first
-	faults  []error
+	paths   map[*plan]string // the first field path at which each plan was found
+	errs    []error
 }
 
 func buildPlan(t reflect.Type, d dialect) (*plan, error) {
-	b := &planBuilder{dialect: d, made: map[reflect.Type]*plan{}, paths: map[*plan]string{}}
+	b := &planBuilder{dialect: d, plans: map[reflect.Type]*plan{}, paths: map[*plan]string{}}
 	root := b.plan(t, "")
 	b.checkMapValues()
-	if len(b.faults) > 0 {
-		return nil, fmt.Errorf("type %s cannot be stored: %w", t, errors.Join(b.faults...))
+	if len(b.errs) > 0 {
+		return nil, fmt.Errorf("type %s cannot be stored: %w", t, errors.Join(b.errs...))
 	}
 	for _, p := range b.order {
-		p.times = p.reaches(func(q *plan) bool { return q.shape == shapeTime }, map[*plan]bool{})
-		p.addressed = p.reaches(func(q *plan) bool {
-			return q.shape == shapeOwn && q.own.addressed || q.shape == shapeByteArray
+		p.hasTime = p.reaches(func(q *plan) bool { return q.shape == shapeTime }, map[*plan]bool{})
+		p.needsAddr = p.reaches(func(q *plan) bool {
+			return q.shape == shapeMarshaler && q.marshaler.pointerReceiver || q.shape == shapeByteArray
 		}, map[*plan]bool{})
 	}
 	return root, nil
 }
 
-func (p *plan) reaches(is func(*plan) bool, seen map[*plan]bool) bool {
+// reaches reports whether match returns true for p or any plan nested in it.
+func (p *plan) reaches(match func(*plan) bool, seen map[*plan]bool) bool {
 	if p == nil || seen[p] {
 		return false
 	}
 	seen[p] = true
-	if is(p) || p.key.reaches(is, seen) || p.elem.reaches(is, seen) {
+	if match(p) || p.key.reaches(match, seen) || p.elem.reaches(match, seen) {
 		return true
 	}
 	for _, f := range p.fields {
-		if f.plan.reaches(is, seen) {
+		if f.plan.reaches(match, seen) {
 			return true
 		}
 	}
@@ -110,17 +113,17 @@ func (p *plan) reaches(is func(*plan) bool, seen map[*plan]bool) bool {
 }
 
 func (b *planBuilder) refuse(path, reason, remedy string) {
-	b.faults = append(b.faults, &fieldError{path: path, reason: reason, remedy: remedy})
+	b.errs = append(b.errs, &fieldError{path: path, reason: reason, remedy: remedy})
 }
 
-// plan returns the plan of t, reached by path. It returns a plan even for a refused type, so that one run finds all
-// faults.
+// plan returns the plan of t, which is found at the field path path. It returns a plan even for an unsupported type, so
+// that one pass finds all errors.
 func (b *planBuilder) plan(t reflect.Type, path string) *plan {
-	if p, ok := b.made[t]; ok {
+	if p, ok := b.plans[t]; ok {
 		return p
 	}
 	p := &plan{typ: t}
-	b.made[t], b.paths[p] = p, path
+	b.plans[t], b.paths[p] = p, path
 	b.order = append(b.order, p)
 	switch t {
 	case timeType:
@@ -130,7 +133,7 @@ func (b *planBuilder) plan(t reflect.Type, path string) *plan {
 		b.refuse(path, "big.Float loses digits in its own text form", "use big.Rat, a decimal type, or text")
 		return p
 	}
-	if b.planOwn(p, path) {
+	if b.planMarshaler(p, path) {
 		return p
 	}
 	switch t.Kind() {
@@ -163,10 +166,10 @@ func (b *planBuilder) plan(t reflect.Type, path string) *plan {
 	case reflect.Struct:
 		b.planStruct(p, path)
 	case reflect.Interface:
-		b.refuse(path, fmt.Sprintf("has the interface type %s, whose concrete type is not on the wire", t),
+		b.refuse(path, fmt.Sprintf("has the interface type %s, whose concrete type would not be stored", t),
 			"use a concrete type, or a struct with one pointer field for each alternative")
 	default:
-		b.refuse(path, fmt.Sprintf("has type %s, which has no stored form", t), "leave it out, or tag it \"-\"")
+		b.refuse(path, fmt.Sprintf("has type %s, which cannot be encoded", t), "remove the field, or tag it \"-\"")
 	}
 	return p
 }
@@ -175,7 +178,7 @@ func (b *planBuilder) planPointer(p *plan, path string) {
 	p.shape = shapePointer
 	switch elem := p.typ.Elem(); elem.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Map:
-		b.refuse(path, fmt.Sprintf("has type %s, of which a pointer to nil and nil are stored alike", p.typ),
+		b.refuse(path, fmt.Sprintf("has type %s, so a pointer to nil could not be distinguished from nil", p.typ),
 			fmt.Sprintf("use %s", elem))
 	default:
 		p.elem = b.plan(elem, path)
@@ -189,46 +192,47 @@ func (b *planBuilder) planMap(p *plan, path string) {
 	switch {
 	case p.key.shape == shapeInt, p.key.shape == shapeUint:
 	case p.key.shape == shapeString:
-		// encoding/json writes such a key as it is but reads it through UnmarshalText.
+		// encoding/json writes such a key as a plain string, but reads it through UnmarshalText.
 		if b.dialect == dialectJSON && (implements(key, textMarshaler) || implements(key, textUnmarshaler)) {
 			b.refuse(path, fmt.Sprintf("has map keys of type %s, which JSON writes and reads differently", key), "use plain strings as keys")
 		}
-	case p.key.shape == shapeOwn && !p.key.own.addressed && p.key.own.kind.isKey() && key.Kind() != reflect.Pointer:
-		if b.dialect == dialectJSON && (key.Kind() == reflect.String || !p.key.own.text) {
+	case p.key.shape == shapeMarshaler && !p.key.marshaler.pointerReceiver && p.key.marshaler.kind.canBeMapKey() && key.Kind() != reflect.Pointer:
+		if b.dialect == dialectJSON && (key.Kind() == reflect.String || !p.key.marshaler.hasText) {
 			b.refuse(path, fmt.Sprintf("has map keys of type %s, which JSON writes and reads differently", key), "use plain strings as keys")
 		}
 	default:
 		b.refuse(path, fmt.Sprintf("has map keys of type %s", key),
-			"use strings, integers, or a type with MarshalText on its value; for times, their Unix number")
+			"use strings, integers, or a type whose MarshalText has a value receiver; for times, use a Unix timestamp")
 	}
 }
 
-// checkMapValues refuses methods with a pointer receiver inside map values: map values have no address, so the method
-// would be passed over and the value stored empty. It runs when all plans are finished.
+// checkMapValues rejects map values whose marshal method has a pointer receiver. Map values are not addressable, so the
+// method would be ignored and the value stored empty. It must run after all plans are complete.
 func (b *planBuilder) checkMapValues() {
 	for _, p := range b.order {
 		if p.shape != shapeMap {
 			continue
 		}
-		if found := addressedInValue(p.elem); found != nil {
-			b.refuse(b.paths[p], fmt.Sprintf("has map values that hold a %s, whose marshalling has a pointer receiver and cannot be called in a map", found.typ),
+		if found := findPointerReceiver(p.elem); found != nil {
+			b.refuse(b.paths[p], fmt.Sprintf("has map values that hold a %s, whose marshal method has a pointer receiver and cannot be called on a map value", found.typ),
 				fmt.Sprintf("use map values of type *%s", p.elem.typ))
 		}
 	}
 }
 
-// addressedInValue finds a type with a pointer receiver that lies in the value itself, not behind a pointer or slice.
-func addressedInValue(p *plan) *plan {
+// findPointerReceiver returns the first type within p whose marshal method has a pointer receiver, or nil. It does not
+// follow pointers or slices, whose elements are addressable.
+func findPointerReceiver(p *plan) *plan {
 	switch p.shape {
-	case shapeOwn:
-		if p.own.addressed {
+	case shapeMarshaler:
+		if p.marshaler.pointerReceiver {
 			return p
 		}
-	case shapeArray, shapeWrap:
-		return addressedInValue(p.elem)
+	case shapeArray, shapeWrapper:
+		return findPointerReceiver(p.elem)
 	case shapeStruct:
 		for _, f := range p.fields {
-			if found := addressedInValue(f.plan); found != nil {
+			if found := findPointerReceiver(f.plan); found != nil {
 				return found
 			}
 		}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	maxDropped   = 64 // dropped fields reported for one payload
-	maxFieldName = 64 // bytes of an unknown name that may be logged
+	maxDropped   = 64 // maximum number of dropped fields reported for one payload
+	maxFieldName = 64 // maximum length in bytes of an unknown field name that may be logged
 )
 
 // Results of a field lookup other than an index in plan.fields.
@@ -28,7 +28,7 @@ func (p *planner) CheckType(t reflect.Type) error {
 
 // Fields implements upcast.FieldCodec.
 func (p *planner) Fields(t reflect.Type) (reflect.Type, map[string]upcast.Field) {
-	inner, _ := p.planOf(t) // a refused type has no plan
+	inner, _ := p.planOf(t) // nil for an unsupported type
 	// The bound ends the search in a type such as `type T []T`.
 	for i := 0; inner != nil && inner.elem != nil && i < maxDepth; i++ {
 		inner = inner.elem
@@ -38,12 +38,12 @@ func (p *planner) Fields(t reflect.Type) (reflect.Type, map[string]upcast.Field)
 	}
 	fields := make(map[string]upcast.Field, len(inner.byName))
 	for name, i := range inner.byName {
-		fields[name] = upcast.Field{Name: inner.fields[i].name, Index: inner.fields[i].index, Omit: inner.fields[i].omit}
+		fields[name] = upcast.Field{Name: inner.fields[i].name, Index: inner.fields[i].index, Omit: inner.fields[i].omitEmpty}
 	}
 	return inner.typ, fields
 }
 
-// lookup returns the field that receives a stored name.
+// lookup returns the index of the field that a stored name decodes into, or fieldUnknown or fieldDropped.
 func (p *plan) lookup(name []byte, renames map[string][]int) int {
 	if index, ok := renames[string(name)]; ok {
 		if index == nil {
@@ -60,8 +60,8 @@ func (p *plan) lookup(name []byte, renames map[string][]int) int {
 	return fieldUnknown
 }
 
-// collision is the error for a rename whose new name is stored too: either value would overwrite the other.
-func collision(f *fieldPlan) error {
+// collisionError reports a payload that has both the old and the new name of f. One value would overwrite the other.
+func collisionError(f *fieldPlan) error {
 	return &fieldError{path: "." + f.goName, reason: "receives two stored fields", remedy: "declare DropField or RenameField for one of them"}
 }
 
@@ -71,8 +71,9 @@ type dropReport struct {
 	dropped []upcast.Dropped
 }
 
-// add records the unknown fields of the struct at d.path, whose Path holds only their own name. If no stored name of a
-// nested struct was recognized, it may have been a map, so the names are hidden from logs.
+// add records the unknown fields of the struct at d.path. Their Path must hold only the field name. If none of a nested
+// struct's stored names was recognized, the value may have been a map whose keys are data, so the names are hidden from
+// logs.
 func (d *dropReport) add(unknown []upcast.Dropped, recognized bool) {
 	for _, f := range unknown {
 		if len(d.path) > 0 && !recognized || !isFieldName(f.Path) {
@@ -83,7 +84,8 @@ func (d *dropReport) add(unknown []upcast.Dropped, recognized bool) {
 	}
 }
 
-// appendDropped adds f unless it is listed. In a full list, a field with a value replaces the last entry.
+// appendDropped adds f to list, unless it is already there. If the list is full, a field with a non-zero value replaces
+// the last entry.
 func appendDropped(list []upcast.Dropped, f upcast.Dropped) []upcast.Dropped {
 	switch i := slices.IndexFunc(list, func(d upcast.Dropped) bool { return d.Path == f.Path }); {
 	case i >= 0:

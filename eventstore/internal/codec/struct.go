@@ -7,66 +7,67 @@ import (
 	"unicode"
 )
 
-// fieldTag is what a codec's tag says about one field.
+// fieldTag is a parsed struct tag.
 type fieldTag struct {
-	name    string
-	skip    bool
-	omit    bool
-	apart   bool // an embedded struct is stored as a field of its own
-	aliases []string
+	name      string
+	skip      bool
+	omitEmpty bool
+	noInline  bool // store an embedded struct as a named field
+	aliases   []string
 }
 
 func (b *planBuilder) planStruct(p *plan, path string) {
 	p.shape = shapeStruct
 	byName := map[string]int{}
-	b.structFields(p, byName, p.typ, nil, path)
+	b.planFields(p, byName, p.typ, nil, path)
 	p.byName = byName
 }
 
-// structFields adds the stored fields of struct t, which lies at index in the struct of p.
-func (b *planBuilder) structFields(p *plan, byName map[string]int, t reflect.Type, index []int, path string) {
+// planFields adds the stored fields of struct t to p. index locates t within p's type, and is nil unless t is embedded.
+func (b *planBuilder) planFields(p *plan, byName map[string]int, t reflect.Type, index []int, path string) {
 	for i := range t.NumField() {
 		f := t.Field(i)
-		here := path + "." + f.Name
+		fieldPath := path + "." + f.Name
 		if f.Name == "_" {
 			continue
 		}
-		tag, ok := b.tag(f, here)
+		tag, ok := b.parseTag(f, fieldPath)
 		if ok && !tag.skip && b.dialect == dialectJSONTags {
-			tag = b.applyJSONTag(tag, t, f, here)
+			tag = b.applyJSONTag(tag, t, f, fieldPath)
 		}
 		if !ok || tag.skip {
 			continue
 		}
-		place := append(append([]int(nil), index...), i)
-		if f.Anonymous && !tag.apart {
-			if b.embedded(p, byName, f, tag, place, here) {
+		fieldIndex := append(append([]int(nil), index...), i)
+		if f.Anonymous && !tag.noInline {
+			if b.planEmbedded(p, byName, f, tag, fieldIndex, fieldPath) {
 				continue
 			}
 		}
 		if !f.IsExported() {
-			b.refuse(here, "is unexported, so its value would be lost", "export it, or tag it `"+b.tagName()+":\"-\"`; "+
+			b.refuse(fieldPath, "is unexported, so its value would be lost", "export it, or tag it `"+b.tagName()+":\"-\"`; "+
 				"if it belongs to another package, use that package's type or an alias, so that its marshal methods apply")
 			continue
 		}
-		made := fieldPlan{name: tag.name, goName: f.Name, index: place, omit: tag.omit}
-		if made.name == "" {
-			made.name = f.Name
+		field := fieldPlan{name: tag.name, goName: f.Name, index: fieldIndex, omitEmpty: tag.omitEmpty}
+		if field.name == "" {
+			field.name = f.Name
 		}
-		made.header = appendText(nil, made.name)
-		made.plan = b.plan(f.Type, here)
-		for _, name := range append([]string{made.name}, tag.aliases...) {
+		field.header = appendText(nil, field.name)
+		field.plan = b.plan(f.Type, fieldPath)
+		for _, name := range append([]string{field.name}, tag.aliases...) {
 			if other, taken := byName[name]; taken && other < len(p.fields) {
-				b.refuse(here, fmt.Sprintf("is stored as %q, like field %s", name, p.fields[other].goName), "give one of them another name by a tag")
+				b.refuse(fieldPath, fmt.Sprintf("is stored as %q, like field %s", name, p.fields[other].goName), "rename one of them with a tag")
 			}
 			byName[name] = len(p.fields)
 		}
-		p.fields = append(p.fields, made)
+		p.fields = append(p.fields, field)
 	}
 }
 
-// embedded plans an embedded field and reports whether that is done; otherwise it is stored like a named field.
-func (b *planBuilder) embedded(p *plan, byName map[string]int, f reflect.StructField, tag fieldTag, place []int, here string) bool {
+// planEmbedded inlines or rejects the embedded field f. It returns false if f must be stored like a named field
+// instead.
+func (b *planBuilder) planEmbedded(p *plan, byName map[string]int, f reflect.StructField, tag fieldTag, fieldIndex []int, fieldPath string) bool {
 	t := f.Type
 	pointer := t.Kind() == reflect.Pointer
 	if pointer {
@@ -75,9 +76,9 @@ func (b *planBuilder) embedded(p *plan, byName map[string]int, f reflect.StructF
 	if t.Kind() != reflect.Struct {
 		return false
 	}
-	if t == timeType || b.marshalsItself(t) {
+	if t == timeType || b.hasMarshalMethods(t) {
 		if b.dialect == dialectJSON {
-			b.refuse(here, fmt.Sprintf("embeds %s, whose marshalling encoding/json passes over here", t), "give it a field name")
+			b.refuse(fieldPath, fmt.Sprintf("embeds %s, whose marshal methods encoding/json would ignore here", t), "give it a field name")
 			return true
 		}
 		return false
@@ -87,18 +88,18 @@ func (b *planBuilder) embedded(p *plan, byName map[string]int, f reflect.StructF
 		if b.dialect == dialectJSON {
 			remedy = "tag it `json:\"" + f.Name + "\"`"
 		}
-		b.refuse(here, "embeds a pointer, of which nil and a struct of zeros would be stored alike", remedy)
+		b.refuse(fieldPath, "embeds a pointer, so nil could not be distinguished from a zero struct", remedy)
 		return true
 	}
 	if tag.name != "" {
-		b.refuse(here, "embeds a struct under a name", "tag it `msgpack:\""+tag.name+",noinline\"` to store it as a field of its own, or drop the name")
+		b.refuse(fieldPath, "embeds a struct under a name", "tag it `msgpack:\""+tag.name+",noinline\"` to store it as a named field, or remove the name")
 		return true
 	}
-	b.structFields(p, byName, t, place, here)
+	b.planFields(p, byName, t, fieldIndex, fieldPath)
 	return true
 }
 
-func (b *planBuilder) marshalsItself(t reflect.Type) bool {
+func (b *planBuilder) hasMarshalMethods(t reflect.Type) bool {
 	pairs := msgpackPairs
 	if b.dialect == dialectJSON {
 		pairs = jsonPairs
@@ -118,8 +119,8 @@ func (b *planBuilder) tagName() string {
 	return "msgpack"
 }
 
-// tag reads the codec's tag of f. It reports false when the field is not to be planned.
-func (b *planBuilder) tag(f reflect.StructField, path string) (fieldTag, bool) {
+// parseTag parses the codec's tag on f. It records an error and returns false if the tag is invalid.
+func (b *planBuilder) parseTag(f reflect.StructField, path string) (fieldTag, bool) {
 	text := f.Tag.Get(b.tagName())
 	if text == "-" {
 		return fieldTag{skip: true}, true
@@ -127,14 +128,14 @@ func (b *planBuilder) tag(f reflect.StructField, path string) (fieldTag, bool) {
 	name, rest, _ := strings.Cut(text, ",")
 	tag := fieldTag{name: name}
 	if b.dialect == dialectJSON {
-		// An embedded struct with a name is a field of its own in encoding/json.
-		tag.apart = name != ""
+		// encoding/json does not inline an embedded struct whose tag has a name.
+		tag.noInline = name != ""
 		if !validJSONName(name) {
 			b.refuse(path, fmt.Sprintf("has the tag name %q, which encoding/json ignores", name), "use letters, digits and plain punctuation")
 			return tag, false
 		}
 		for option := range strings.SplitSeq(rest, ",") {
-			tag.omit = tag.omit || option == "omitempty" || option == "omitzero"
+			tag.omitEmpty = tag.omitEmpty || option == "omitempty" || option == "omitzero"
 		}
 		return tag, true
 	}
@@ -143,7 +144,7 @@ func (b *planBuilder) tag(f reflect.StructField, path string) (fieldTag, bool) {
 		return tag, false
 	}
 	if f.Name == "_msgpack" {
-		b.refuse(path, "asks for options of the whole struct", "set them on each field; structs are always stored with the names of their fields")
+		b.refuse(path, "sets options for the whole struct", "set them on each field; structs are always stored with their field names")
 		return tag, false
 	}
 	for option := range strings.SplitSeq(rest, ",") {
@@ -152,9 +153,9 @@ func (b *planBuilder) tag(f reflect.StructField, path string) (fieldTag, bool) {
 		switch {
 		case option == "", option == "inline":
 		case option == "omitempty":
-			tag.omit = true
+			tag.omitEmpty = true
 		case option == "noinline":
-			tag.apart = true
+			tag.noInline = true
 		case isAlias && alias != "":
 			tag.aliases = append(tag.aliases, alias)
 		default:
@@ -165,7 +166,8 @@ func (b *planBuilder) tag(f reflect.StructField, path string) (fieldTag, bool) {
 	return tag, true
 }
 
-// validJSONName reports whether encoding/json accepts name in a tag; otherwise it would silently use another one.
+// validJSONName reports whether encoding/json accepts name in a tag. It silently uses the Go name instead of an invalid
+// one.
 func validJSONName(name string) bool {
 	for _, c := range name {
 		if !strings.ContainsRune("!#$%&()*+-./:;<=>?@[]^_{|}~ ", c) && !unicode.IsLetter(c) && !unicode.IsDigit(c) {
