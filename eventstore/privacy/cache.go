@@ -13,33 +13,34 @@ import (
 // batchSize is the number of keys that one statement prefetches, rewraps or invalidates.
 const batchSize = 1000
 
-// cache holds unwrapped keys. They may be used for keyring.Lease after the last check for erasures began.
+// cache holds unwrapped subject keys. They are valid for keyring.Lease, counted from the start of the last check for
+// erasures.
 type cache struct {
-	mu      sync.Mutex
-	keys    *simplelru.LRU[string, personal.Key]
-	checked time.Time
-	version version
+	mu        sync.Mutex
+	keys      *simplelru.LRU[string, personal.Key]
+	checkedAt time.Time
+	version   version
 
-	// Subjects that were announced together form a batch. A miss loads its whole batch.
-	batches  *simplelru.LRU[string, *[]string]
-	filling  *[]string
-	maxBatch int
+	// Subjects that are passed to Expect together form a batch. A cache miss loads the subject's whole batch.
+	batches   *simplelru.LRU[string, *[]string]
+	openBatch *[]string
+	maxBatch  int
 }
 
-// version changes whenever cached keys are invalidated.
+// version identifies the state of the cache. It changes whenever cached keys are invalidated.
 type version struct {
 	erasures uint64
 	server   string
 }
 
 func newCache(size int) *cache {
-	c := &cache{filling: new([]string), maxBatch: min(batchSize, size/4+1)}
+	c := &cache{openBatch: new([]string), maxBatch: min(batchSize, size/4+1)}
 	c.keys, _ = simplelru.NewLRU[string, personal.Key](size, nil) // size is positive
 	c.batches, _ = simplelru.NewLRU[string, *[]string](max(size, 100*batchSize), nil)
 	return c
 }
 
-func (c *cache) leased() bool { return time.Since(c.checked) < keyring.Lease }
+func (c *cache) leased() bool { return time.Since(c.checkedAt) < keyring.Lease }
 
 func (c *cache) state() (v version, leased bool) {
 	c.mu.Lock()
@@ -70,7 +71,8 @@ func (c *cache) add(v version, keys map[string]personal.Key) bool {
 	return true
 }
 
-// renew applies the result of a check that began at the given time.
+// renew applies the result of an erasure check that started at began. It drops the keys of forgotten subjects, or all
+// keys if the server changed or the list of erasures is incomplete.
 func (c *cache) renew(began time.Time, changes keyring.Changes) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +83,7 @@ func (c *cache) renew(began time.Time, changes keyring.Changes) {
 	for _, subject := range changes.Forgotten {
 		c.keys.Remove(subject)
 	}
-	c.checked, c.version = began, next
+	c.checkedAt, c.version = began, next
 }
 
 // Expect implements personal.Source.
@@ -92,21 +94,21 @@ func (c *cache) Expect(subject []byte) {
 	if _, cached := c.keys.Get(name); cached || c.batches.Contains(name) || personal.CheckSubject(name) != nil {
 		return
 	}
-	if len(*c.filling) >= c.maxBatch {
-		c.filling = new([]string)
+	if len(*c.openBatch) >= c.maxBatch {
+		c.openBatch = new([]string)
 	}
-	*c.filling = append(*c.filling, name)
-	c.batches.Add(name, c.filling)
+	*c.openBatch = append(*c.openBatch, name)
+	c.batches.Add(name, c.openBatch)
 }
 
-// batchOf returns subject and the uncached subjects that were announced with it.
+// batchOf returns subject and the uncached subjects of its batch.
 func (c *cache) batchOf(subject string) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	subjects := []string{subject}
 	if batch, ok := c.batches.Peek(subject); ok {
-		if batch == c.filling {
-			c.filling = new([]string)
+		if batch == c.openBatch {
+			c.openBatch = new([]string)
 		}
 		for _, other := range *batch {
 			if other != subject && !c.keys.Contains(other) {

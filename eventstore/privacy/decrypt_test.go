@@ -31,13 +31,13 @@ func TestPersonalFieldsFollowJSONTags(t *testing.T) {
 	want.Home.Street = "PII street"
 	e := f.add(c, want)
 	want.Password = ""
-	if f.want(c, e, want); bytes.Contains(e.Data, []byte(personalPrefix)) {
+	if f.wantDecoded(c, e, want); bytes.Contains(e.Data, []byte(personalPrefix)) {
 		t.Errorf("stored in clear: %q", e.Data)
 	}
-	f.want(c, f.add(catalogOf[tagged](), want), want) // from before the switch
+	f.wantDecoded(c, f.add(catalogOf[tagged](), want), want) // an event written before the type switched codecs
 	f.forget("ann")
 	want.Email, want.Home.Street = privacy.Erased, privacy.Erased
-	f.want(c, e, want)
+	f.wantDecoded(c, e, want)
 }
 
 // fixedKey gives all subjects one key, which is the same in every fuzzing process.
@@ -56,8 +56,8 @@ func (k fixedKey) WriteKeys(_ context.Context, subjects []string) (map[string]pe
 	return keys, nil
 }
 
-// A sealed input decrypts to the original or fails with a typed error. A marked input is sealed first, which takes
-// arbitrary plaintext through decryption.
+// Encrypted input must decrypt to the original or fail with a known error. Input that is only marked is encrypted
+// first, so that arbitrary plaintext goes through decryption too.
 func FuzzDecrypt(f *testing.F) {
 	ring := personal.Keyring{ID: uuid.Max}
 	f.Cleanup(must(personal.Register(ring, fixedKey{key: must(subtle.NewAESGCM(make([]byte, 32)))})))
@@ -77,9 +77,9 @@ func FuzzDecrypt(f *testing.F) {
 		plain, _, err := personal.Reveal(data)
 		switch marked := personal.IsMarked(data); {
 		case err != nil && !errors.Is(err, privacy.ErrTampered) && !errors.Is(err, privacy.ErrNoKeys):
-			t.Fatalf("untyped error: %v", err)
+			t.Fatalf("got %v, want ErrTampered or ErrNoKeys", err)
 		case err == nil && personal.IsEnvelope(data) && !marked && !originals[string(plain)]:
-			t.Fatalf("changed data is revealed as %q", plain)
+			t.Fatalf("tampered data was decrypted to %q", plain)
 		case marked && seal(&data) == nil:
 			if got, _, sealedErr := personal.Reveal(data); !bytes.Equal(got, plain) || (err == nil) != (sealedErr == nil) {
 				t.Fatalf("decrypted %q, %v, want %q, %v", got, sealedErr, plain, err)
@@ -87,7 +87,7 @@ func FuzzDecrypt(f *testing.F) {
 		}
 		for _, codec := range codecs {
 			if codec.Unmarshal(data, new(Booked)) == nil && err != nil {
-				t.Fatalf("%s ignores %v", codec.ContentType(), err)
+				t.Fatalf("%s decoded a payload whose decryption failed with %v", codec.ContentType(), err)
 			}
 		}
 	})

@@ -65,7 +65,7 @@ func booking() Booked {
 	}
 }
 
-// The parallel cases also show that stores with different keys share a process.
+// The parallel subtests also show that stores with different keys can share a process.
 func TestEachSubjectIsErasedSeparately(t *testing.T) {
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags} {
 		t.Run(codec.ContentType(), func(t *testing.T) {
@@ -76,21 +76,21 @@ func TestEachSubjectIsErasedSeparately(t *testing.T) {
 			if bytes.Contains(e.Data, []byte(personalPrefix)) {
 				t.Fatalf("stored in clear: %q", e.Data)
 			}
-			f.want(c, e, want)
+			f.wantDecoded(c, e, want)
 
 			f.forget("2")
 			f.forget(want.Agent.String())
 			want.Guests[2], want.Rooms[10], want.AgentName = &Guest{2, erased, true}, Guest{2, erased, true}, erased
-			f.want(c, e, want)
+			f.wantDecoded(c, e, want)
 
 			f.forget("ann")
 			want = Booked{
 				Address: Address{Street: erased}, Billing: &Address{Street: erased}, Age: new(0), Customer: "ann", Gone: true, Agent: want.Agent,
 				AgentName: erased, Note: Note{erased, &Note{Text: erased}}, Guests: want.Guests, Rooms: want.Rooms, Cents: 500,
 			}
-			f.want(c, e, want)
-			f.want(c, f.add(c, want), want)
-			wantIs(t, f.try(write(c, booking())), privacy.ErrForgotten)
+			f.wantDecoded(c, e, want)
+			f.wantDecoded(c, f.add(c, want), want)
+			wantIs(t, f.tryAppend(write(c, booking())), privacy.ErrForgotten)
 		})
 	}
 }
@@ -104,12 +104,12 @@ func TestEncryptedFieldsEvolve(t *testing.T) {
 	f, untagged := newFixture(t), catalogOf[Untagged]()
 	upcast := catalogOf[Current](eventstore.RenameField(1, "Email", "Mail"),
 		eventstore.Upcast(2, func(r Renamed) (Current, error) { return Current{r.Mail}, nil }))
-	f.want(events, f.add(untagged, Untagged(ann)), ann)
+	f.wantDecoded(events, f.add(untagged, Untagged(ann)), ann)
 	stored := []eventstore.RecordedEvent{f.add(events, ann), f.add(catalogOf[Registered](eventstore.EncodedAs(eventstore.JSON)), ann)}
 	for _, email := range []string{ann.Email, privacy.Erased} {
 		for _, e := range stored {
-			f.want(untagged, e, Untagged{"ann", email, "pro"})
-			f.want(upcast, e, Current{email})
+			f.wantDecoded(untagged, e, Untagged{"ann", email, "pro"})
+			f.wantDecoded(upcast, e, Current{email})
 			if e.Data[0] != 0xc1 || json.Valid(e.Data) { // MessagePack never uses 0xc1
 				t.Errorf("an earlier release could decode %q", e.Data)
 			}
@@ -190,7 +190,7 @@ func TestTamperingIsATypedError(t *testing.T) {
 		livetest.Exec(t, f.pool, sql)
 		f.restart()
 		f.read()
-		f.want(events, other, bob)
+		f.wantDecoded(events, other, bob)
 		wantIs(t, decodeErr(e), privacy.ErrTampered)
 	}
 }
@@ -212,7 +212,7 @@ func FuzzDecodeEnvelope(f *testing.F) {
 				continue
 			}
 			if plain, _, err := personal.Reveal(marked); err != nil || !bytes.Equal(plain, must(codec.Marshal(v))) {
-				t.Fatalf("%q is revealed as %q: %v", marked, plain, err)
+				t.Fatalf("%q was revealed as %q, %v, want the plain encoding", marked, plain, err)
 			}
 			livetest.Check(t, codec.Unmarshal(personal.Redacted(marked), &v))
 		}
@@ -254,8 +254,8 @@ func TestUniqueFieldsDifferForEachForgottenSubject(t *testing.T) {
 			seen[fmt.Sprint(value)] = owner
 		}
 		if !privacy.IsErased(erased.Email) {
-			t.Errorf("the address is %q", erased.Email)
+			t.Errorf("got the address %q, want an erased value", erased.Email)
 		}
-		f.want(c, f.add(c, erased), erased)
+		f.wantDecoded(c, f.add(c, erased), erased)
 	}
 }

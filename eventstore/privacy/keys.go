@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// KeysetEnv is the environment variable with the path of the default [LocalKeyset].
+// KeysetEnv is the environment variable that holds the path of the default [LocalKeyset].
 const KeysetEnv = "DAYBOOK_KEYSET_FILE"
 
 // Config configures [Open].
@@ -24,15 +24,15 @@ type Config struct {
 	Schema string
 	// KMS wraps the keys. Default: the [LocalKeyset] that [KeysetEnv] names.
 	KMS KMS
-	// OldKMS unwraps keys that KMS cannot. To change the KMS, deploy both, call [Keys.Rotate], then remove this one.
+	// OldKMS unwraps keys that KMS cannot. To change the KMS, deploy with both, call [Keys.Rotate], then remove OldKMS.
 	OldKMS KMS
 	// CacheSize limits the number of cached keys. Each takes about 1 KiB. Default 50,000.
 	CacheSize int
 }
 
-// Keys are the open keys of one store. They are safe for concurrent use.
+// Keys gives a process access to the encryption keys of one store. It is safe for concurrent use.
 type Keys struct {
-	roots *roots
+	roots *rootStore
 	close func()
 }
 
@@ -64,7 +64,7 @@ func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (_ *Keys, err err
 			pool.Close()
 		}
 	}()
-	r := &roots{table: keyring.Table{DB: pool, Schema: cfg.Schema}, kms: cfg.KMS, oldKMS: cfg.OldKMS}
+	r := &rootStore{table: keyring.Table{DB: pool, Schema: cfg.Schema}, kms: cfg.KMS, oldKMS: cfg.OldKMS}
 	if err = r.open(ctx); pgsql.IsMissing(err) {
 		return nil, fmt.Errorf("privacy: migrate the store first: %w", err)
 	} else if err != nil {
@@ -87,8 +87,8 @@ func Open(ctx context.Context, pool *pgxpool.Pool, cfg Config) (_ *Keys, err err
 // Close drops the cached keys and closes the connections. Calling it again does nothing.
 func (k *Keys) Close() { k.close() }
 
-// unavailable classifies a failure of the key table or the KMS. The cause is not wrapped: callers would take it for a
-// failure of their own connection or context.
+// unavailable converts a failure of the key table or the KMS to ErrUnavailable. It does not wrap the cause, because
+// callers would mistake it for a failure of their own connection or context.
 func unavailable(ctx context.Context, err error) error {
 	switch {
 	case err == nil, errors.Is(err, ErrTampered):

@@ -27,30 +27,30 @@ func TestUnavailableKeysAreNotAnErasure(t *testing.T) {
 	f.restart()
 	livetest.Exec(t, f.pool, `ALTER TABLE daybook.subject_keys RENAME TO away`)
 	wantIs(t, decodeErr(e), privacy.ErrUnavailable)
-	wantIs(t, f.try(write(events, bob)), privacy.ErrUnavailable)
+	wantIs(t, f.tryAppend(write(events, bob)), privacy.ErrUnavailable)
 	livetest.Exec(t, f.pool, `ALTER TABLE daybook.away RENAME TO subject_keys`)
-	f.want(events, e, ann)
+	f.wantDecoded(events, e, ann)
 
 	second := f.open(f.cfg)
 	f.keys.Close()
-	f.want(events, e, ann)
+	f.wantDecoded(events, e, ann)
 	second.Close()
 	wantIs(t, decodeErr(e), privacy.ErrNoKeys)
 }
 
-func TestCachedKeyEndsWithItsLease(t *testing.T) {
+func TestCachedKeyExpiresWithItsLease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newFixture(t)
 	e, other := f.add(events, ann), f.add(events, bob)
-	f.want(events, e, ann)
+	f.wantDecoded(events, e, ann)
 	for range 2 {
 		if n := must(keyring.Destroy(t.Context(), f.pool, "", "ann")); n != 1 {
 			t.Fatalf("%d erasures, want 1", n)
 		}
 	}
-	wantIs(t, f.try(write(events, ann)), privacy.ErrForgotten)
-	f.want(events, other, bob)
+	wantIs(t, f.tryAppend(write(events, ann)), privacy.ErrForgotten)
+	f.wantDecoded(events, other, bob)
 	must(keyring.Destroy(t.Context(), f.pool, "", "bob"))
 	livetest.Eventually(t, "the key is dropped", func() bool { return must(events.Decode(other)).(Registered).Email == privacy.Erased })
 }
@@ -72,7 +72,7 @@ func TestKeysAreLoadedInBatchesIntoABoundedCache(t *testing.T) {
 	for n := range payloads {
 		payloads[n] = customer(n)
 	}
-	livetest.Check(t, f.try(write(events, payloads...)))
+	livetest.Check(t, f.tryAppend(write(events, payloads...)))
 	livetest.Check(t, f.keys.Rotate(t.Context()))
 	cfg, loads := f.pool.Config(), new(keyLoads)
 	cfg.ConnConfig.Tracer = loads
@@ -80,15 +80,15 @@ func TestKeysAreLoadedInBatchesIntoABoundedCache(t *testing.T) {
 	f.restart()
 	for range 2 {
 		for e, err := range f.store.ReadStream(t.Context(), stream, eventstore.Range{}) {
-			f.want(events, must(e, err), payloads[e.Version-1])
+			f.wantDecoded(events, must(e, err), payloads[e.Version-1])
 		}
 		if n := loads.Swap(0); n < 3 || n > 30 {
-			t.Errorf("%d loads for %d subjects", n, len(payloads))
+			t.Errorf("got %d loads for %d subjects, want 3 to 30", n, len(payloads))
 		}
 	}
 }
 
-// failingKMS encrypts a limited number of times.
+// failingKMS fails after a limited number of encryptions.
 type failingKMS struct {
 	privacy.KMS
 	left int
@@ -113,11 +113,11 @@ func TestRotationRetiresTheOldWrappingKey(t *testing.T) {
 	}
 	f.cfg = privacy.Config{KMS: next}
 	f.restart()
-	f.want(events, e, ann)
+	f.wantDecoded(events, e, ann)
 	livetest.Check(t, f.keys.Rotate(t.Context()))
 	f.restart()
-	f.want(events, e, ann)
-	f.want(events, forgotten, Registered{"bob", privacy.Erased, "free"})
+	f.wantDecoded(events, e, ann)
+	f.wantDecoded(events, forgotten, Registered{"bob", privacy.Erased, "free"})
 
 	_, err := privacy.Open(t.Context(), f.pool, old)
 	wantIs(t, err, privacy.ErrUnavailable)
@@ -135,7 +135,7 @@ func TestConcurrentWritersAndRotationsLoseNoKey(t *testing.T) {
 		group.Go(func() error {
 			defer operator.Close()
 			for n := range 15 {
-				if err := f.try(write(events, customer(n))); err != nil {
+				if err := f.tryAppend(write(events, customer(n))); err != nil {
 					return err
 				}
 				if err := operator.Rotate(t.Context()); err != nil && !strings.Contains(err.Error(), "another rotation") {
@@ -156,7 +156,7 @@ func TestLocalKeyset(t *testing.T) {
 	f := newFixture(t)
 	path := string(f.cfg.KMS.(privacy.LocalKeyset))
 	if mode := must(os.Stat(path)).Mode().Perm(); mode != 0o600 {
-		t.Errorf("mode %v", mode)
+		t.Errorf("got file mode %v, want 0600", mode)
 	}
 	text := string(must(os.ReadFile(path)))
 	livetest.Check(t, os.WriteFile(path, []byte("\ufeff"+text+"\r\n"), 0))
@@ -166,7 +166,7 @@ func TestLocalKeyset(t *testing.T) {
 	for _, damaged := range []string{"", "{}", text[:len(text)-5]} {
 		livetest.Check(t, os.WriteFile(path, []byte(damaged), 0))
 		if err := privacy.AddLocalKey(path); !strings.Contains(fmt.Sprint(err), "not a cleartext Tink") || string(must(os.ReadFile(path))) != damaged {
-			t.Errorf("adding a key to a damaged file: %v", err)
+			t.Errorf("adding a key to a damaged file: got %v, want a parse error and an unchanged file", err)
 		}
 	}
 	for _, value := range []string{"", path + ".missing", text} {
@@ -178,18 +178,18 @@ func TestLocalKeyset(t *testing.T) {
 	}
 }
 
-func TestProcessWithALeasedKeyReadsWhatWasWrittenAfterTheErasure(t *testing.T) {
+func TestCachedKeyReadsEventsWrittenAfterErasure(t *testing.T) {
 	f, erased := newFixture(t), Registered{"ann", privacy.Erased, "pro"}
 	before := f.add(events, ann)
 	key := livetest.QueryValue[[]byte](t, f.pool, `SELECT wrapped FROM daybook.subject_keys`)
 	f.forget("ann")
 	after := f.add(events, erased)
 
-	// Put the key back, to cache it as another process would have.
+	// Restore the key and cache it, to simulate a process that has not seen the erasure yet.
 	livetest.Exec(t, f.pool, `UPDATE daybook.subject_keys SET wrapped = $1, erasure = NULL`, key)
 	f.restart()
-	f.want(events, before, ann)
+	f.wantDecoded(events, before, ann)
 	wantIs(t, decodeErr(after), privacy.ErrTampered) // removing the ciphertext does not fake an erasure
 	must(keyring.Destroy(t.Context(), f.pool, "", "ann"))
-	f.want(events, after, erased)
+	f.wantDecoded(events, after, erased)
 }

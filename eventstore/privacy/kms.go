@@ -15,15 +15,17 @@ import (
 	"github.com/tink-crypto/tink-go/v2/tink"
 )
 
-// KMS holds the wrapping key, outside the database. It has the methods of tink.AEADWithContext. A process calls it when
-// it opens the keys and around a rotation, never per subject. It must be safe for concurrent use.
+// KMS is a key management service, which holds the wrapping key outside the database. It has the methods of
+// tink.AEADWithContext, and must be safe for concurrent use. A process calls it when it opens the keys and during a
+// rotation, never per subject.
 type KMS interface {
 	EncryptWithContext(ctx context.Context, plaintext, associatedData []byte) ([]byte, error)
 	DecryptWithContext(ctx context.Context, ciphertext, associatedData []byte) ([]byte, error)
 }
 
-// LocalKeyset is a [KMS] given by the path of a cleartext Tink keyset in JSON. [AddLocalKey] creates the file. It is read
-// on every use, so a new key needs no restart. Losing it loses all personal values.
+// LocalKeyset is a [KMS] backed by a file. Its value is the path of a cleartext Tink keyset in JSON, which
+// [AddLocalKey] creates. The file is read on every use, so adding a key needs no restart. If the file is lost, so are
+// all personal values.
 type LocalKeyset string
 
 // EncryptWithContext encrypts with the primary key.

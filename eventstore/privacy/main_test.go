@@ -71,7 +71,7 @@ func (f *fixture) open(cfg privacy.Config) *privacy.Keys {
 	return keys
 }
 
-// restart empties the key cache.
+// restart reopens the keys, which empties the cache.
 func (f *fixture) restart() {
 	f.keys.Close()
 	f.keys = f.open(f.cfg)
@@ -90,7 +90,7 @@ func write(c *eventstore.Catalog, payloads ...any) eventstore.Write {
 	return w
 }
 
-func (f *fixture) try(w eventstore.Write) error {
+func (f *fixture) tryAppend(w eventstore.Write) error {
 	_, err := f.store.Append(f.Context(), w)
 	return err
 }
@@ -98,7 +98,7 @@ func (f *fixture) try(w eventstore.Write) error {
 // add appends an event and returns it as stored.
 func (f *fixture) add(c *eventstore.Catalog, payload any) eventstore.RecordedEvent {
 	f.Helper()
-	livetest.Check(f, f.try(write(c, payload)))
+	livetest.Check(f, f.tryAppend(write(c, payload)))
 	all := f.read()
 	return all[len(all)-1]
 }
@@ -110,7 +110,7 @@ func (f *fixture) read() (all []eventstore.RecordedEvent) {
 	return all
 }
 
-func (f *fixture) want(c *eventstore.Catalog, e eventstore.RecordedEvent, want any) {
+func (f *fixture) wantDecoded(c *eventstore.Catalog, e eventstore.RecordedEvent, want any) {
 	f.Helper()
 	got, err := c.Decode(e)
 	livetest.Check(f, err)

@@ -1,5 +1,5 @@
 // Package privacy encrypts personal fields with a key per person, so that destroying the key erases them from an
-// immutable log. This is known as crypto-shredding. Package erasure forgets a person.
+// immutable log. This is known as crypto-shredding. Package erasure destroys the key and removes the remaining copies.
 //
 // Tag the fields of events, saga states and queued commands:
 //
@@ -10,40 +10,42 @@
 //		Erased   bool      `privacy:"erased"`
 //	}
 //
-// Then set daybook.Config.Privacy, or call [Open] in an application without an App. The in-memory store and the test
-// kits need no keys. Other stores refuse personal values that they cannot encrypt.
+// With an App, set daybook.Config.Privacy, and call App.Forget to erase a person. Without an App, call [Open]. The
+// in-memory store and the test kits need no keys. Other stores reject personal values that they cannot encrypt.
 //
 // # Tags
 //
-//	subject                 identifies the person for this struct and the structs inside it that have no subject
-//	personal                is encrypted as a whole; any type that the codec stores
-//	personal,subject=Field  belongs to the person in another field of the same struct
-//	personal,unique         has another erased value for each subject, for use as a key; also takes subject=Field
+//	subject                 identifies the person, for this struct and for nested structs without their own subject
+//	personal                is encrypted as a whole, and can have any type that the codec stores
+//	personal,subject=Field  belongs to the person identified by another field of the same struct
+//	personal,unique         gets a different erased value per subject, so it can be a key; also takes subject=Field
 //	erased                  an optional bool that decoding sets once the subject is forgotten; also takes subject=Field
 //	public                  is not personal, although it looks like a copy of a personal field
 //
-// Any other value is refused by an App, and in a type that has a subject, personal or erased tag. Elsewhere it is taken
-// for another library's tag and ignored.
+// An App rejects any other value of the privacy tag. Without an App, other values are rejected only in a type that has
+// a subject, personal or erased tag. Elsewhere they are assumed to belong to another library.
 //
 // A subject is a string, an integer or a value with MarshalText, and must not be zero. It is never encrypted or erased,
 // so use an opaque ID that is unique in the whole store. Stream IDs, keys and metadata are not encrypted either.
 //
+// # Erased values
+//
 // After an erasure, personal strings decode as [Erased] and other values as zero. Structs and pointers hold erased
-// values, and slices and maps are nil. A unique string is [Erased] followed by up to 13 letters and digits; a unique
-// number, time, UUID or byte string is derived from the subject too.
+// values, and slices and maps are nil. A unique string is [Erased] followed by up to 13 letters and digits. A unique
+// number, time, UUID or byte string is also derived from the subject.
 package privacy
 
 import "github.com/daybook-go/daybook/internal/privacy/personal"
 
-// Erased is the value of a personal string whose subject was forgotten. A user can type the same text; a field tagged
-// privacy:"erased" is unambiguous.
+// Erased is the value of a personal string whose subject was forgotten. A user could enter the same text, so add a
+// field tagged privacy:"erased" if you need to be certain.
 const Erased = personal.Erased
 
 // IsErased reports whether text is [Erased], or the erased value of a unique field or column.
 func IsErased(text string) bool { return personal.IsErased(text) }
 
 var (
-	// ErrUnavailable means that the key table or the KMS failed. Workers wait until the keys are back.
+	// ErrUnavailable means that the key table or the KMS failed. Workers wait until the keys are available again.
 	ErrUnavailable = personal.ErrUnavailable
 	// ErrNoKeys means that the process has not opened the store's keys. It also matches [ErrUnavailable].
 	ErrNoKeys = personal.ErrNoKeys

@@ -18,7 +18,7 @@ import (
 
 var errRootChanged = errors.New("another rotation has started, and replaces this one")
 
-// root is the keyset that wraps the subjects' keys. The KMS wraps only this keyset.
+// root is the root keyset, which wraps the subjects' keys. The KMS wraps only this keyset.
 type root struct {
 	wrapped []byte
 	handle  *keyset.Handle
@@ -39,8 +39,8 @@ func (r *root) unwrapKey(subject string, wrapped []byte) (*keyset.Handle, error)
 	return key, nil
 }
 
-// roots reads and replaces the root keyset of a store.
-type roots struct {
+// rootStore reads and replaces the root keyset of a store.
+type rootStore struct {
 	table       keyring.Table
 	ring        personal.Keyring
 	kms, oldKMS KMS
@@ -48,7 +48,7 @@ type roots struct {
 }
 
 // open reads the root keyset, or creates the first one.
-func (r *roots) open(ctx context.Context) (err error) {
+func (r *rootStore) open(ctx context.Context) (err error) {
 	var wrapped []byte
 	if r.ring, wrapped, err = r.table.Root(ctx); err != nil {
 		return err
@@ -64,7 +64,7 @@ func (r *roots) open(ctx context.Context) (err error) {
 	return err
 }
 
-func (r *roots) unwrap(ctx context.Context, wrapped []byte) (*root, error) {
+func (r *rootStore) unwrap(ctx context.Context, wrapped []byte) (*root, error) {
 	if last := r.last.Load(); last != nil && bytes.Equal(last.wrapped, wrapped) {
 		return last, nil
 	}
@@ -90,7 +90,7 @@ func (r *roots) unwrap(ctx context.Context, wrapped []byte) (*root, error) {
 }
 
 // replace stores a changed root keyset, after checking that the KMS can unwrap it.
-func (r *roots) replace(ctx context.Context, old *root, change func(*keyset.Handle) (*keyset.Handle, error)) (*root, error) {
+func (r *rootStore) replace(ctx context.Context, old *root, change func(*keyset.Handle) (*keyset.Handle, error)) (*root, error) {
 	handle, err := change(old.handle)
 	if err != nil {
 		return nil, err
@@ -106,6 +106,7 @@ func (r *roots) replace(ctx context.Context, old *root, change func(*keyset.Hand
 	return next, requireCurrent(r.table.SetRoot(ctx, r.ring.ID, old.wrapped, next.wrapped))
 }
 
+// requireCurrent returns err, or errRootChanged if the root keyset is no longer current.
 func requireCurrent(current bool, err error) error {
 	if err == nil && !current {
 		return errRootChanged
@@ -113,9 +114,9 @@ func requireCurrent(current bool, err error) error {
 	return err
 }
 
-// Rotate wraps all keys anew, under the current key of [Config.KMS]. Afterwards the store needs no earlier wrapping key,
-// and destroying those makes the personal values in earlier backups unreadable. Payloads are not rewritten, and
-// applications keep running. After an error everything stays readable: call Rotate again.
+// Rotate rewraps all keys under the current key of [Config.KMS]. Afterwards the store needs none of the earlier
+// wrapping keys. Destroying those makes the personal values in earlier backups unreadable. Payloads are not rewritten,
+// and applications keep running. If Rotate fails, all data stays readable; call it again.
 func (k *Keys) Rotate(ctx context.Context) error {
 	if err := k.roots.rotate(ctx); err != nil {
 		return fmt.Errorf("privacy: rotate: %w", err)
@@ -123,7 +124,7 @@ func (k *Keys) Rotate(ctx context.Context) error {
 	return nil
 }
 
-func (r *roots) rotate(ctx context.Context) error {
+func (r *rootStore) rotate(ctx context.Context) error {
 	_, wrapped, err := r.table.Root(ctx)
 	if err != nil {
 		return err
@@ -143,7 +144,7 @@ func (r *roots) rotate(ctx context.Context) error {
 }
 
 // rewrap wraps every subject's key with the primary key of current.
-func (r *roots) rewrap(ctx context.Context, current *root) error {
+func (r *rootStore) rewrap(ctx context.Context, current *root) error {
 	for after := ""; ; {
 		page, err := r.table.Page(ctx, after, batchSize)
 		if err := requireCurrent(bytes.Equal(page.Root, current.wrapped), err); err != nil || len(page.Subjects) == 0 {

@@ -15,19 +15,19 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// keyTimeout limits the wait for one batch of keys. Decoding has no context that could end it.
+// keyTimeout limits the wait for one batch of keys. It is needed because decoding takes no context.
 const keyTimeout = 10 * time.Second
 
 // source implements personal.Source.
 type source struct {
 	*cache
-	roots    *roots
-	renewing chan struct{} // a lock that a context can give up on
+	roots    *rootStore
+	renewing chan struct{} // a lock whose wait can be canceled
 	lifetime context.Context
 	cancel   func()
 }
 
-func newSource(r *roots, cacheSize int) *source {
+func newSource(r *rootStore, cacheSize int) *source {
 	s := &source{cache: newCache(cacheSize), roots: r, renewing: make(chan struct{}, 1)}
 	s.lifetime, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -38,7 +38,7 @@ func (s *source) close() {
 	s.renew(time.Time{}, keyring.Changes{})
 }
 
-// lease checks for erasures if the last check is too old.
+// lease returns the cache's version. It first checks for erasures if the lease has expired.
 func (s *source) lease(ctx context.Context) (version, error) {
 	if v, leased := s.state(); leased {
 		return v, nil
@@ -108,19 +108,21 @@ func (s *source) readKey(subject string, cached bool) (personal.Key, error) {
 	}
 }
 
-// WriteKeys bypasses the cache. A cached key may have been lost in a failover, and values written under it would be too.
+// WriteKeys bypasses the cache. A failover may have lost a cached key, and values encrypted with it would be
+// unreadable.
 func (s *source) WriteKeys(ctx context.Context, subjects []string) (map[string]personal.Key, error) {
 	keys := make(map[string]personal.Key, len(subjects))
 	for batch := range slices.Chunk(subjects, batchSize) {
-		if err := s.ensure(ctx, batch, keys); err != nil {
+		if err := s.loadOrCreate(ctx, batch, keys); err != nil {
 			return nil, unavailable(ctx, err)
 		}
 	}
 	return keys, nil
 }
 
-// ensure adds the keys of subjects to keys. New keys are read back, because another process may have stored its own.
-func (s *source) ensure(ctx context.Context, subjects []string, keys map[string]personal.Key) error {
+// loadOrCreate adds the keys of subjects to keys, and creates the missing ones. It reads new keys back, because another
+// process may have stored a different key first.
+func (s *source) loadOrCreate(ctx context.Context, subjects []string, keys map[string]personal.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
 	defer cancel()
 	for {
@@ -163,7 +165,7 @@ func (s *source) create(ctx context.Context, r *root, subjects []string) error {
 	return err
 }
 
-// loadedKeys has an entry in keys or damaged for each subject with a row.
+// loadedKeys is the result of a load. Each subject that has a row appears in either keys or damaged.
 type loadedKeys struct {
 	root    *root
 	keys    map[string]personal.Key
@@ -189,7 +191,7 @@ func (s *source) load(ctx context.Context, subjects []string) (loadedKeys, error
 	return l, nil
 }
 
-// subjectKey returns nil for a forgotten subject.
+// subjectKey unwraps the key of subject. It returns nil if the subject was forgotten.
 func (r *root) subjectKey(subject string, wrapped []byte) (personal.Key, error) {
 	if wrapped == nil {
 		return nil, nil
@@ -200,7 +202,7 @@ func (r *root) subjectKey(subject string, wrapped []byte) (personal.Key, error) 
 	}
 	if primary, err := handle.Primary(); err == nil && handle.Len() == 1 {
 		if key, ok := primary.Key().(*aesgcm.Key); ok {
-			return aesgcm.NewAEAD(key) // skips the search for a key on each decryption
+			return aesgcm.NewAEAD(key) // avoids a keyset lookup on each decryption
 		}
 	}
 	return aead.New(handle)

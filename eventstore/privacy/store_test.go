@@ -26,19 +26,19 @@ func (f *fixture) enqueue(e eventstore.EventData) error {
 func TestValuesThatCouldNotBeErasedAreRefused(t *testing.T) {
 	f, other, w := newFixture(t), newFixture(t), write(events, ann)
 	f.keys.Close()
-	wantIs(t, f.try(w), privacy.ErrNoKeys)
+	wantIs(t, f.tryAppend(w), privacy.ErrNoKeys)
 	wantIs(t, f.enqueue(w.Events[0]), privacy.ErrNoKeys)
 	_, _, err := eventstore.Prepare(t.Context(), []eventstore.Write{w}) // as a third-party store calls it
 	wantIs(t, err, eventstore.ErrInvalid)
 	must(memory.New(memory.Config{}).Append(t.Context(), w))
 
-	wantIs(t, other.try(write(events, Registered{Customer: ann.Email, Email: ann.Email})), eventstore.ErrInvalid)
+	wantIs(t, other.tryAppend(write(events, Registered{Customer: ann.Email, Email: ann.Email})), eventstore.ErrInvalid)
 	w.Stream.ID = ann.Email
-	wantIs(t, other.try(w), eventstore.ErrInvalid)
+	wantIs(t, other.tryAppend(w), eventstore.ErrInvalid)
 	_, err = events.Encode(Registered{Email: ann.Email})
 	wantIs(t, err, eventstore.ErrInvalid)
-	other.forget("bob") // before he has a key
-	wantIs(t, other.try(write(events, bob)), privacy.ErrForgotten)
+	other.forget("bob") // bob has no key yet
+	wantIs(t, other.tryAppend(write(events, bob)), privacy.ErrForgotten)
 }
 
 func TestMessagesAreEncrypted(t *testing.T) {
@@ -53,7 +53,7 @@ func TestMessagesAreEncrypted(t *testing.T) {
 	livetest.Check(t, f.enqueue(must(events.Encode(ann))))
 	rows, _ := f.pool.Query(t.Context(), `SELECT id, data FROM daybook.outbox`)
 	if n := must(pgx.ForEachRow(rows, []any{&e.ID, &e.Data}, func() error {
-		if f.want(events, e, ann); bytes.Contains(e.Data, []byte(ann.Email)) {
+		if f.wantDecoded(events, e, ann); bytes.Contains(e.Data, []byte(ann.Email)) {
 			t.Errorf("stored in clear: %q", e.Data)
 		}
 		return nil
@@ -65,14 +65,14 @@ func TestMessagesAreEncrypted(t *testing.T) {
 func TestRepeatedAppendComparesContent(t *testing.T) {
 	f, first, changed := newFixture(t), write(events, ann), write(events, Registered{"ann", "other", "pro"})
 	first.Events[0].ID, changed.Events[0].ID = uuid.Max, uuid.Max
-	livetest.Check(t, f.try(first))
+	livetest.Check(t, f.tryAppend(first))
 	if !must(f.store.Append(t.Context(), first)).Repeated {
 		t.Error("the retry was appended")
 	}
-	wantIs(t, f.try(changed), eventstore.ErrReusedID)
+	wantIs(t, f.tryAppend(changed), eventstore.ErrReusedID)
 }
 
-func TestFingerprintConfirmsNoGuessAfterErasure(t *testing.T) {
+func TestRequestHashCannotConfirmErasedValues(t *testing.T) {
 	f := newFixture(t)
 	send := func(key string, data []byte) error {
 		claim := eventstore.Claim{Key: key, Request: slices.Concat([]byte("transact\x00register\x00"), data, []byte("\x00to\x00ann"))}
@@ -93,7 +93,7 @@ func TestFingerprintConfirmsNoGuessAfterErasure(t *testing.T) {
 	wantIs(t, send("tagged", must(events.Encode(bob)).Data), eventstore.ErrReusedKey)
 }
 
-func TestKeysNeedNoConnectionOfAFullPool(t *testing.T) {
+func TestKeysLoadWhenPoolIsExhausted(t *testing.T) {
 	testscale.Long(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		f := newFixture(t)
@@ -103,11 +103,11 @@ func TestKeysNeedNoConnectionOfAFullPool(t *testing.T) {
 		f.pool = livetest.Connect(t, cfg)
 		f.restart()
 		livetest.Check(t, pgx.BeginFunc(t.Context(), f.pool, func(tx pgx.Tx) error {
-			f.want(events, e, ann)
+			f.wantDecoded(events, e, ann)
 			must(f.store.WithTx(tx).Append(t.Context(), write(events, bob)))
 			return f.keys.Rotate(t.Context())
 		}))
 		f.forget("ann")
-		f.want(events, f.read()[1], bob)
+		f.wantDecoded(events, f.read()[1], bob)
 	}
 }

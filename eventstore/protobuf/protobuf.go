@@ -45,7 +45,7 @@ func (codec) ContentType() string { return "application/protobuf" }
 // CheckMessageType lets catalogs accept pointers as event types.
 func (c codec) CheckMessageType(t reflect.Type) error { return c.CheckType(t) }
 
-// CheckType reports whether t is a pointer to a generated message.
+// CheckType returns an error unless t is a pointer to a generated message.
 func (codec) CheckType(t reflect.Type) error {
 	switch {
 	case isMessage(t):
@@ -56,7 +56,8 @@ func (codec) CheckType(t reflect.Type) error {
 	return fmt.Errorf("%s is not a generated protobuf message: use a type from protoc-gen-go, or another codec", t)
 }
 
-// isMessage is false for a struct that embeds a message, whose other fields would be lost, and for dynamic messages.
+// isMessage reports whether t is a pointer to a generated message. It excludes dynamic messages, and structs that embed
+// a message, whose other fields would be lost.
 func isMessage(t reflect.Type) bool {
 	if t.Kind() != reflect.Pointer || t.Elem().Kind() != reflect.Struct || !t.Implements(reflect.TypeFor[proto.Message]()) {
 		return false
@@ -83,7 +84,7 @@ func (c codec) Unmarshal(data []byte, v any) error {
 	return err
 }
 
-// UnmarshalReport is Unmarshal, and returns the stored fields that the message neither declares nor reserves.
+// UnmarshalReport is like Unmarshal, but also returns the stored fields that the message neither declares nor reserves.
 func (codec) UnmarshalReport(data []byte, v any) ([]upcast.Dropped, error) {
 	if variable, ok := pointerVariable(v); ok {
 		variable.Set(reflect.New(variable.Type().Elem()))

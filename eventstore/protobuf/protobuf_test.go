@@ -60,7 +60,7 @@ func TestEqualMessagesHaveEqualBytesAndDecodeToNewValues(t *testing.T) {
 	second, err := eventstore.DecodeAs[proto.Message](c, record(t, c, &finepb.Issued{}))
 	livetest.Check(t, err)
 	if !proto.Equal(first.Payload, largeFine()) || !proto.Equal(second.Payload, &finepb.Issued{}) {
-		t.Errorf("decoded %v and %v", first.Payload, second.Payload)
+		t.Errorf("got %v and %v, want the large fine and an empty message", first.Payload, second.Payload)
 	}
 }
 
@@ -119,14 +119,14 @@ func TestUpcastFromAStructAndBetweenMessages(t *testing.T) {
 	} {
 		got, err := eventstore.DecodeAs[*finepb.PaidZigzag](current, record(t, writer, event))
 		if err != nil || got.Payload.Cents != 500 {
-			t.Errorf("%T: got %v, %v", event, got.Payload, err)
+			t.Errorf("%T: got %v, %v, want 500 cents", event, got.Payload, err)
 		}
-		wantText(t, problems(t, writer, current), "compatible")
+		wantText(t, shapeProblems(t, writer, current), "compatible")
 	}
 }
 
-// problems compares a catalog with the stored shapes of an earlier one.
-func problems(t *testing.T, before, after *eventstore.Catalog) string {
+// shapeProblems compares a catalog with the stored shapes of an earlier one. It returns the problems, or "compatible".
+func shapeProblems(t *testing.T, before, after *eventstore.Catalog) string {
 	data, err := json.Marshal(shape.Set{Types: upcast.Of(before)}.Entries())
 	livetest.Check(t, err)
 	var recorded []shape.Entry
@@ -137,7 +137,7 @@ func problems(t *testing.T, before, after *eventstore.Catalog) string {
 	return "compatible"
 }
 
-func TestShapesGoByFieldNumber(t *testing.T) {
+func TestShapesIdentifyFieldsByNumber(t *testing.T) {
 	t.Parallel()
 	type plain struct{ Cents int64 }
 	paid := catalogOf[*finepb.Paid]()
@@ -154,7 +154,7 @@ func TestShapesGoByFieldNumber(t *testing.T) {
 		"removal declared":  {paid, catalogOf[*finepb.PaidWithoutCents](eventstore.DropField(1, "#1 cents")), "compatible"},
 		"formerly a struct": {eventstore.NewCatalog(eventstore.TypeOf[plain]("fine")), paid, "Upcast(1"},
 	} {
-		t.Run(name, func(t *testing.T) { wantText(t, problems(t, c.before, c.after), c.want) })
+		t.Run(name, func(t *testing.T) { wantText(t, shapeProblems(t, c.before, c.after), c.want) })
 	}
 }
 
@@ -169,7 +169,7 @@ func FuzzUnmarshal(f *testing.F) {
 		again, err := protobuf.Codec.Marshal(&first)
 		livetest.Check(t, err)
 		if err := protobuf.Codec.Unmarshal(again, &second); err != nil || !proto.Equal(first, second) {
-			t.Errorf("%v came back as %v, %v", first, second, err)
+			t.Errorf("%v round-tripped as %v, %v", first, second, err)
 		}
 	})
 }

@@ -54,7 +54,8 @@ func (s shapes) value(f protoreflect.FieldDescriptor) *shape.Node {
 	return &shape.Node{Kind: f.Kind().String()}
 }
 
-// enumShape describes values like numbered fields, because removing or renumbering one changes stored events too.
+// enumShape describes enum values as numbered fields, because removing or renumbering a value also changes how stored
+// events are read.
 func enumShape(values protoreflect.EnumValueDescriptors) *shape.Node {
 	node := &shape.Node{Kind: shape.Struct, Fields: map[string]*shape.Field{}}
 	for i := range values.Len() {

@@ -1,16 +1,17 @@
-// Package erasure forgets data subjects. It needs a database connection, but neither keys nor definitions.
+// Package erasure erases the personal data of a subject. It needs only a database connection, not the encryption keys
+// or the application's definitions. With an App, call App.Forget. Without one:
 //
 //	status, err := erasure.New(pool, "").Forget(ctx, erasure.Request{Subject: "42", Actor: "support", Reason: "ticket 7"})
 //
 // An erasure destroys the subject's key, which makes its tagged fields unreadable in events, commands, saga state, dead
-// letters and the outbox. It then waits for cached keys to expire and for open transactions to end, deletes snapshots,
-// redacts stored error texts, and has the affected projections rebuilt or their OnForget called. Erasures that are
-// pending together share one scan of the log and one rebuild.
+// letters and the outbox. It then waits for cached keys to expire and for open transactions to end. Finally it deletes
+// snapshots, redacts stored error texts, and rebuilds the affected projections or calls their OnForget. Erasures that
+// are pending together share one scan of the log and one rebuild.
 //
 // Every step is stored, so any process can continue after a crash: see [Erasures.Run].
 //
-// The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups, logs,
-// untagged fields and the subject's ID are never erased.
+// The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups,
+// logs, untagged fields and the subject's ID are never erased.
 package erasure
 
 import (
@@ -31,14 +32,14 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// ErrPending matches the error of an erasure whose key is destroyed, but whose values may still have copies.
+// ErrPending means that the subject's key is destroyed, but copies of its values may still exist.
 var ErrPending = sentinel.ErrErasurePending
 
-// Request is the audit record of an erasure. It is kept for ever, so it must not contain personal data.
+// Request is the audit record of an erasure. It is stored permanently, so it must not contain personal data.
 type Request struct {
 	// Subject is the text of the field tagged privacy:"subject".
 	Subject string `json:"subject"`
-	// Actor and Reason say who asked and why. Both are required.
+	// Actor is the person or program that requested the erasure, and Reason explains why. Both are required.
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
 	// RequestedAt defaults to the database's current time.
@@ -67,10 +68,10 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
 // even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work.
 //
-// A repeated request keeps the first audit record. It starts the work again if the erasure is outdated: an earlier release
-// has completed it, or the personal tags have changed since.
+// A repeated request keeps the first audit record. It restarts the erasure if that is outdated, which means that an
+// earlier release completed it or that the personal tags have changed since.
 func (e *Erasures) Start(ctx context.Context, r Request) error {
-	return e.explain(e.transact(ctx, func(tx pgx.Tx) error {
+	return e.wrapError(e.transact(ctx, func(tx pgx.Tx) error {
 		_, err := e.record(ctx, tx, r)
 		return err
 	}))
@@ -100,15 +101,15 @@ const stallTimeout = 30 * time.Second
 // Forget starts or resumes an erasure and returns nil once it is complete. That takes a few seconds, plus the time that
 // the application's workers need to rebuild the affected views. Do not call it from a handler or inside a transaction.
 //
-// Check Status.NotErased and Status.Unchecked even then: they name the copies that no waiting removes.
+// Even after success, check Status.NotErased and Status.Unchecked. They list copies that the erasure cannot remove.
 //
-// The error matches [ErrPending] if ctx ends, if the rest needs an operator, or if nothing could work on it for 30 seconds.
-// Status.Pending then says what is left.
+// The error matches [ErrPending] if ctx ends, if an operator must act, or if the erasure is stalled for 30 seconds.
+// Status.Pending then lists the remaining work.
 func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	if err := e.Start(ctx, r); err != nil {
 		return Status{}, err
 	}
-	status, attendedAt := Status{Request: r}, time.Now()
+	status, progressAt := Status{Request: r}, time.Now()
 	for poll := (backoff.Exponential{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}); ; poll.Sleep(ctx) {
 		err := e.advance(ctx, r.Subject)
 		now, readErr := e.status(ctx, r.Subject)
@@ -116,12 +117,12 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 			status = now
 		}
 		if status.outlook == working {
-			attendedAt = time.Now()
+			progressAt = time.Now()
 		}
 		if status.Complete() {
 			return status, nil
 		}
-		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(attendedAt) > stallTimeout {
+		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(progressAt) > stallTimeout {
 			return status, errors.Join(fmt.Errorf("erasure: subject %q: %w: %s", r.Subject, ErrPending, strings.Join(status.Pending, "; ")), err)
 		}
 	}
@@ -143,7 +144,7 @@ func (e *Erasures) transact(ctx context.Context, f func(pgx.Tx) error) error {
 	return pgx.BeginTxFunc(ctx, e.pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, f)
 }
 
-func (e *Erasures) explain(err error) error {
+func (e *Erasures) wrapError(err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Export writes the [Request] of every erasure as one line of JSON. Keep the list apart from the database's backups,
-// because a restore brings back the keys that were destroyed after the backup.
+// Export writes the [Request] of every erasure as one line of JSON. Store the list separately from the database's
+// backups, because a restore brings back the keys that were destroyed after the backup.
 func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 	lines := json.NewEncoder(w)
 	for s, err := range e.All(ctx) {
@@ -24,15 +24,16 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 			return err
 		}
 		if err := lines.Encode(s.Request); err != nil {
-			return e.explain(err)
+			return e.wrapError(err)
 		}
 	}
 	return nil
 }
 
-// Import calls [Erasures.Start] for each line of an export, and returns how many erasures the store lacked.
-// An invalid line or an empty list is an error, and nothing changes.
-// Call it after a restore, before the application starts, or to repeat all outdated erasures.
+// Import calls [Erasures.Start] for each line of an export, and returns the number of erasures that were new to the
+// store. If a line is invalid or the list is empty, it returns an error and changes nothing.
+//
+// Call it after a restore, before the application starts. It also repeats all outdated erasures.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {
@@ -44,14 +45,15 @@ func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err erro
 		})
 	})
 	if err != nil {
-		return 0, e.explain(fmt.Errorf("import: %w", err))
+		return 0, e.wrapError(fmt.Errorf("import: %w", err))
 	}
 	return added, nil
 }
 
 const maxLine = 1 << 20
 
-// readRequests accepts blank lines, and the byte order marks and UTF-16 of Windows shells.
+// readRequests calls each for every request in r. It accepts blank lines, and the byte order marks and UTF-16 that
+// Windows shells write.
 func readRequests(r io.Reader, each func(Request) error) error {
 	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, maxLine)

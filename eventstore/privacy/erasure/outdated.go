@@ -9,17 +9,17 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// tagsDigestSQL identifies the personal fields that the store's applications have recorded.
+// tagsDigestSQL computes a hash of the personal fields that the store's applications have recorded.
 const tagsDigestSQL = `(
   SELECT left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
     FROM {schema}.shapes WHERE scope LIKE 'personal %')`
 
-// outdatedSQL is true for a completed erasure that would find more if it ran now.
+// outdatedSQL is true for a completed erasure that might find more values if it ran again.
 const outdatedSQL = "(completed_at IS NOT NULL AND checked_tags IS DISTINCT FROM " + tagsDigestSQL + ")"
 
 // reopen makes an outdated erasure pending again.
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
-	if granted, err := e.hasCurrentGrants(ctx, tx); err != nil || !granted { // it would end as outdated again
+	if granted, err := e.hasCurrentGrants(ctx, tx); err != nil || !granted { // with old grants, it would complete as outdated again
 		return err
 	}
 	tag, err := tx.Exec(ctx, e.sql(`
@@ -32,8 +32,8 @@ UPDATE {schema}.erasures SET phase = 'keys', leases_end = NULL, completed_at = N
 	return versions.Unmark(ctx, tx, e.schema, subject)
 }
 
-// outdated describes erasures that a repeated request starts again. which is the subject of the sentence.
-func outdated(which string) finding.Finding {
+// outdatedFinding returns the finding for outdated erasures. which names them at the start of the message.
+func outdatedFinding(which string) finding.Finding {
 	return finding.Finding{
 		Code: "erasure-outdated", Cause: which + " ran before the personal tags changed, or with the code or grants of an earlier release, so copies may remain",
 		Remedy: "forget the subject again, or all of them with `daybook erasure export | daybook erasure import -`; " +

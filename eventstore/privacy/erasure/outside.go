@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// outsideSQL lists the copies that PostgreSQL makes of read models: materialized views, also over other views, and
-// published tables. The id of a materialized view changes when a refresh replaces its file.
+// outsideSQL lists the copies of read models that PostgreSQL maintains outside Daybook: materialized views, including
+// those over other views, and tables published for logical replication. The id of a materialized view changes when a
+// refresh replaces its file.
 //
-// Subscribers miss an erasure if it swaps the table, or if the publication leaves out updates or deletes. The rebuild of
-// a view changes its rows in place.
+// Subscribers miss an erasure if it swaps the table, or if the publication omits updates or deletes. Rebuilding a
+// projection.View does not swap its table, but changes the rows in place.
 const outsideSQL = `
 WITH RECURSIVE selected(view, relation) AS (
     SELECT oid, oid FROM pg_class WHERE relkind = 'm' AND relispopulated
@@ -36,10 +37,10 @@ outside(id, name, consumer, missed) AS MATERIALIZED (
       FROM pg_publication p JOIN pg_publication_tables t USING (pubname) JOIN models m ON (m.nspname, m.relname) = (t.schemaname, t.tablename)
      WHERE m.relname <> '` + versions.WindowClock + `' GROUP BY m.consumer, m.relname)`
 
-// holdsCopiesSQL is true if the row o of outside may hold values when the erasure e completes.
+// holdsCopiesSQL is true if the copy o, a row of outsideSQL, may hold personal values when erasure e completes.
 const holdsCopiesSQL = `e.events > 0 AND o.missed AND (o.consumer IS NULL OR o.consumer = ANY (e.projections || e.readers))`
 
-// stillHoldsCopiesSQL is the same for a completed erasure.
+// stillHoldsCopiesSQL is like holdsCopiesSQL, for an erasure that has already completed.
 const stillHoldsCopiesSQL = `coalesce(o.id = ANY (e.outside), ` + holdsCopiesSQL + `)`
 
 // outsideCopy is a materialized view or a published table.
@@ -61,9 +62,9 @@ func (c outsideCopy) finding() finding.Finding {
 	return f
 }
 
-// refreshing names the materialized views that an erasure waits for. A running refresh may have read the old values,
-// but would count as a later one.
-func (e *Erasures) refreshing(ctx context.Context, db pgsql.DB) ([]string, error) {
+// refreshingViews returns the materialized views that are being refreshed. An erasure waits for them, because a running
+// refresh may have read the old values, but would look like a refresh after the erasure.
+func (e *Erasures) refreshingViews(ctx context.Context, db pgsql.DB) ([]string, error) {
 	rows, _ := db.Query(ctx, e.sql(outsideSQL+`
 SELECT view::regclass::text FROM views JOIN pg_locks l ON l.relation = view JOIN pg_database d ON d.oid = l.database
  WHERE d.datname = current_database() AND l.mode = 'AccessExclusiveLock' ORDER BY 1`))

@@ -24,39 +24,39 @@ const (
 )
 
 const (
-	// maxBatch is the number of erasures that take a step together.
+	// maxBatch is the maximum number of erasures that run a step together.
 	maxBatch = 10_000
-	// maxSplits finds one broken erasure in a full batch, and bounds the work if all of them fail.
+	// maxSplits limits how often a failing batch is split. It is enough to isolate one failing erasure in a full batch.
 	maxSplits = 16
-	// gatherTime is how long a scan waits at most for later erasures that could share it.
+	// gatherTime is the longest time that a scan waits for later erasures that could share it.
 	gatherTime = 10 * time.Second
 	// lockClass is the first key of the advisory lock that a step holds.
 	lockClass = "1701994867"
 )
 
-// Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and retried.
-// Any number of processes may run it. An App with workers and personal fields does.
+// Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and
+// retried. Any number of processes may call Run. An App calls it if it has workers and personal fields.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
-		return e.explain(err)
+		return e.wrapError(err)
 	}
 	service.Periodic{
-		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.explain(e.advance(ctx, "")) },
+		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.wrapError(e.advance(ctx, "")) },
 		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue",
 	}.Run(ctx)
 	return nil
 }
 
-// step takes erasures out of one phase.
+// step does the work of one phase, and moves erasures to the next.
 type step struct {
 	phase string
-	ready string // a condition on the erasure e
+	ready string // SQL condition that an erasure e must meet
 	do    func(ctx context.Context, tx pgx.Tx, subjects []string) error
 }
 
-// advance takes the steps that need no waiting, for all unfinished erasures together. If own is a subject, it does not
-// return the failures of other subjects.
-func (e *Erasures) advance(ctx context.Context, own string) (failed error) {
+// advance runs every step that is ready, for all unfinished erasures together. If awaited is not empty, it ignores the
+// failures of other subjects.
+func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 	for _, s := range []step{
 		{phaseKeys, "true", e.awaitKeys},
 		{phaseTransactions, "NOT EXISTS (" + awaitedSQL + ")", e.scan},
@@ -71,17 +71,18 @@ func (e *Erasures) advance(ctx context.Context, own string) (failed error) {
 		if !slices.Contains(phases, s.phase) {
 			continue
 		}
-		a := attempt{step: s, own: own}
-		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.take(ctx, tx, &a) }); !pgsql.IsContention(err) {
+		a := attempt{step: s, awaited: awaited}
+		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) }); !pgsql.IsContention(err) {
 			failed = cmp.Or(failed, err, a.failed)
 		}
 	}
-	return cmp.Or(failed, e.startRebuilds(ctx, own))
+	return cmp.Or(failed, e.startRebuilds(ctx, awaited))
 }
 
-// take does a step for the erasures that are ready, unless another process is doing so.
-func (e *Erasures) take(ctx context.Context, tx pgx.Tx, a *attempt) error {
-	// The lock timeout is below the default deadlock timeout, so that the erasure gives way to workers.
+// runStep runs a step for the erasures that are ready, unless another process is already running it.
+func (e *Erasures) runStep(ctx context.Context, tx pgx.Tx, a *attempt) error {
+	// The lock timeout is below the default deadlock timeout, so that in a deadlock the erasure fails instead of a
+	// worker.
 	var locked bool
 	err := tx.QueryRow(ctx, `
 SELECT pg_try_advisory_xact_lock(`+lockClass+`, $1), set_config('lock_timeout', '500ms', true), set_config('statement_timeout', '0', true)`,
@@ -102,28 +103,29 @@ SELECT subject FROM {schema}.erasures e WHERE completed_at IS NULL AND phase = $
 // attempt is one execution of a step.
 type attempt struct {
 	step
-	own    string // the subject that the caller waits for, or "" for all
-	splits int
-	failed error // of own
+	awaited string // the subject that the caller waits for, or "" for all
+	splits  int
+	failed  error // the first failure that concerns awaited
 }
 
-// run does the step in a savepoint. It splits a batch that fails, so that one broken erasure holds up no other.
+// run runs the step in a savepoint. It splits a batch that fails, so that one failing erasure does not block the
+// others.
 func (a *attempt) run(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	err := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return a.do(ctx, tx, subjects) })
 	if err == nil || pgsql.IsTransient(err) || ctx.Err() != nil {
 		return err
 	}
 	if len(subjects) == 1 || a.splits == maxSplits {
-		if a.own == "" || slices.Contains(subjects, a.own) {
+		if a.awaited == "" || slices.Contains(subjects, a.awaited) {
 			a.failed = cmp.Or(a.failed, err)
 		}
 		return nil
 	}
 	a.splits++
-	rand.Shuffle(len(subjects), func(i, j int) { subjects[i], subjects[j] = subjects[j], subjects[i] }) // the next attempt reaches others
+	rand.Shuffle(len(subjects), func(i, j int) { subjects[i], subjects[j] = subjects[j], subjects[i] }) // so that the next attempt isolates different subjects
 	first := len(subjects) / 2
-	if i := slices.Index(subjects, a.own); i >= 0 {
-		subjects[0], subjects[i], first = a.own, subjects[0], 1
+	if i := slices.Index(subjects, a.awaited); i >= 0 {
+		subjects[0], subjects[i], first = a.awaited, subjects[0], 1
 	}
 	if err := a.run(ctx, tx, subjects[:first]); err != nil {
 		return err
@@ -131,7 +133,8 @@ func (a *attempt) run(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	return a.run(ctx, tx, subjects[first:])
 }
 
-// awaitKeys counts the lease of cached keys from now, because the time at which Start committed is unknown.
+// awaitKeys waits for cached keys to expire, then records the open transactions. It counts the lease from its first
+// call, because the commit time of Start is unknown.
 func (e *Erasures) awaitKeys(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	b := &pgx.Batch{}
 	b.Queue(e.sql(`
@@ -144,14 +147,15 @@ UPDATE {schema}.erasures SET phase = 'transactions', transactions = ARRAY(SELECT
 }
 
 // openSQL lists the other transactions of this database, including those that have not written yet. It uses only
-// columns that every role can see. Autovacuum has no user, and the steps of erasures decrypt nothing.
+// columns that every role can see. It excludes autovacuum, which has no user, and the steps of erasures, which decrypt
+// nothing.
 const openSQL = `
 WITH open_transactions AS MATERIALIZED (
   SELECT l.pid, l.pid || ' ' || l.virtualxid AS id FROM pg_locks l JOIN pg_stat_activity a USING (pid)
    WHERE l.locktype = 'virtualxid' AND l.granted AND a.datname = current_database() AND a.usesysid IS NOT NULL AND l.pid <> pg_backend_pid()
      AND l.pid NOT IN (SELECT k.pid FROM pg_locks k WHERE k.locktype = 'advisory' AND k.classid = ` + lockClass + ` AND k.objsubid = 2 AND k.pid IS NOT NULL))`
 
-// awaitedSQL lists the backends that erasure e waits for. It follows openSQL.
+// awaitedSQL lists the backends that erasure e waits for. The statement must begin with openSQL.
 const awaitedSQL = `SELECT t.pid FROM open_transactions t WHERE t.id = ANY (e.transactions)`
 
 func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string) error {
@@ -161,7 +165,7 @@ func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'projections'")
 }
 
-// eraseAndSet removes snapshots and error texts, and then assigns columns of the erasures.
+// eraseAndSet removes snapshots and error texts, then applies the SQL assignments to the subjects' erasures.
 func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string, assignments string) error {
 	granted, err := e.hasCurrentGrants(ctx, tx)
 	if err != nil {
@@ -177,7 +181,8 @@ func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string
 	return tx.SendBatch(ctx, b).Close()
 }
 
-// hasCurrentGrants is false for a role that got the grants of an earlier release after the last migration.
+// hasCurrentGrants reports whether the role has this release's privileges. It does not if the grants of an earlier
+// release were applied after the last migration.
 func (e *Erasures) hasCurrentGrants(ctx context.Context, tx pgx.Tx) (granted bool, err error) {
 	err = tx.QueryRow(ctx, "SELECT has_column_privilege($1::text, 'readers', 'UPDATE') AND has_function_privilege($2::text, 'EXECUTE')",
 		pgsql.Quote(e.schema, "erasures"), pgsql.Quote(e.schema, "erase_all_copies")+"(text[])").Scan(&granted)

@@ -9,25 +9,26 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// startRebuilds rebuilds or empties the marked projections. With own, it returns only the errors of that subject's.
-func (e *Erasures) startRebuilds(ctx context.Context, own string) error {
+// startRebuilds rebuilds or empties the marked projections. If awaited is not empty, it ignores the errors of other
+// subjects.
+func (e *Erasures) startRebuilds(ctx context.Context, awaited string) error {
 	rows, _ := e.pool.Query(ctx, e.sql(`
-SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'projections' ORDER BY subject <> $2, number LIMIT $1`), maxBatch, own)
+SELECT subject FROM {schema}.erasures WHERE completed_at IS NULL AND phase = 'projections' ORDER BY subject <> $2, number LIMIT $1`), maxBatch, awaited)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(subjects) == 0 {
 		return err
 	}
 	switch err := versions.StartErasure(ctx, e.pool, e.schema, subjects); {
-	case err == nil || own == "":
+	case err == nil || awaited == "":
 		return err
-	case subjects[0] == own:
+	case subjects[0] == awaited:
 		return versions.StartErasure(ctx, e.pool, e.schema, subjects[:1])
 	}
 	return nil
 }
 
-// markDue marks all readers ahead of their turn. Their rebuilds wait for their sources, but one Migrate can already
-// create the tables for all of them.
+// markDue marks all readers, which are the projections that read other projections, before their sources are clean.
+// Their rebuilds still wait for the sources, but a single Migrate can create the tables for all of them.
 func (e *Erasures) markDue(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	progress, err := versions.ListReaders(ctx, tx, e.schema, subjects)
 	if err != nil {
@@ -41,7 +42,8 @@ func (e *Erasures) markDue(ctx context.Context, tx pgx.Tx, subjects []string) er
 	return nil
 }
 
-// groupBy groups subjects by a list of projections, joined with spaces. It leaves out those with an empty list.
+// groupBy groups subjects by the projections that names returns, joined with spaces. It omits subjects with an empty
+// list.
 func groupBy(progress []versions.Readers, names func(versions.Readers) []string) map[string][]string {
 	subjects := map[string][]string{}
 	for _, r := range progress {
@@ -52,7 +54,7 @@ func groupBy(progress []versions.Readers, names func(versions.Readers) []string)
 	return subjects
 }
 
-// finishableSQL is false for an erasure e that can only wait for its marked projections.
+// finishableSQL is false for an erasure e that has nothing to do until its marked projections are clean.
 const finishableSQL = `(NOT EXISTS (SELECT FROM {schema}.projection_erasures m WHERE m.subject = e.subject)
     OR EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.sources <> '{}' AND v.consumer <> ALL (e.readers)))`
 
@@ -87,9 +89,10 @@ func (e *Erasures) markReaders(ctx context.Context, tx pgx.Tx, subjects, names [
 	return err
 }
 
-// complete erases the error texts again: until now, new ones could quote the rows of a projection.
+// complete finishes the erasures. It erases error texts a second time, because errors stored since the first time may
+// quote the old rows of a projection.
 func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	if refreshing, err := e.refreshing(ctx, tx); err != nil || len(refreshing) > 0 {
+	if refreshing, err := e.refreshingViews(ctx, tx); err != nil || len(refreshing) > 0 {
 		return err
 	}
 	if err := versions.MarkUnchecked(ctx, tx, e.schema, subjects); err != nil {

@@ -15,11 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// maxFiltered is the number of subjects up to which the database filters payloads. Its cost grows with each subject,
-// while reading all personal payloads costs the same for any number.
+// maxFiltered is the largest number of subjects for which the database filters payloads. The cost of filtering grows
+// with each subject, while the cost of reading all personal payloads is constant.
 const maxFiltered = 8
 
-// scan reads the log once for all subjects, and marks the projections of their events.
+// scan reads the log once for all subjects, and marks the projections that consume their events.
 func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error {
 	var gathering bool
 	if err := tx.QueryRow(ctx, e.sql(gatheringSQL), subjects, gatherTime.Seconds()).Scan(&gathering); err != nil || gathering && len(subjects) < maxBatch {
@@ -31,12 +31,12 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	s := search{found: map[string]*occurrences{}}
 	var traces [][]byte
 	for _, subject := range subjects {
-		s.found[subject] = &occurrences{streams: map[string]bool{}, types: map[string]bool{}, cleartext: map[place]int64{}}
+		s.found[subject] = &occurrences{streams: map[string]bool{}, types: map[string]bool{}, cleartext: map[clearField]int64{}}
 		if len(subjects) <= maxFiltered {
 			traces = append(traces, personal.Traces(subject)...)
 		}
 	}
-	var digest string // read first, so that a tag that is added meanwhile outdates the erasure
+	var digest string // read first, so that a tag added during the scan makes the erasure outdated
 	err := tx.QueryRow(ctx, e.sql("SELECT "+tagsDigestSQL)).Scan(&digest)
 	if err != nil {
 		return err
@@ -47,18 +47,19 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := e.eachPayload(ctx, tx, s.add, payloadsSQL, s.tags.names(), traces); err != nil {
 		return err
 	}
-	if streams := s.ownStreams(); len(streams) > 0 {
+	if streams := s.subjectsByStream(); len(streams) > 0 {
 		add := func(p payload) { s.addUnnamed(p, streams[p.stream]) }
 		if err := e.eachPayload(ctx, tx, add, streamsSQL, s.tags.names(), slices.Collect(maps.Keys(streams))); err != nil {
 			return err
 		}
 	}
-	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // one may have been detached since
+	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a table partition may have been detached during the scan
 		return err
 	}
-	return e.store(ctx, tx, s.found, digest)
+	return e.saveScan(ctx, tx, s.found, digest)
 }
 
+// gatheringSQL is true while a scan should wait for other erasures that could share it.
 const gatheringSQL = `
 SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL AND phase IN ('keys', 'transactions') AND subject <> ALL ($1))
    AND (SELECT min(leases_end) FROM {schema}.erasures WHERE subject = ANY ($1)) > clock_timestamp() - make_interval(secs => $2)`
@@ -66,7 +67,7 @@ SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL AND phas
 // payload is a stored event, message, command or saga state.
 type payload struct {
 	typeName
-	stream  string // of an event in the log
+	stream  string // set only for an event in the log
 	version int
 	data    []byte
 }
@@ -81,7 +82,8 @@ func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload
 	return err
 }
 
-// payloadsSQL selects the envelopes, and the payloads of tagged types, that contain one of the traces, if there are any.
+// payloadsSQL selects envelopes and the payloads of tagged types. If $2 is not null, it selects only those that contain
+// one of its byte strings.
 const payloadsSQL = `
 SELECT * FROM (
   SELECT '` + shape.Event + `' AS kind, type, stream_id, schema_version, data FROM {schema}.events
@@ -103,25 +105,25 @@ type search struct {
 	found map[string]*occurrences
 }
 
-// occurrences says where a subject occurs.
+// occurrences records where a subject's values are stored.
 type occurrences struct {
 	events, unencrypted int64
-	streams, types      map[string]bool // with its encrypted values
-	cleartext           map[place]int64
+	streams, types      map[string]bool // the streams and event types that hold the subject's encrypted values
+	cleartext           map[clearField]int64
 }
 
-// place is a field that was stored unencrypted. The path is empty if the fields of the payload are unknown.
-type place struct {
+// clearField is a personal field that was stored unencrypted. The path is empty if the payload's fields are unknown.
+type clearField struct {
 	typeName
 	path string
 }
 
 // add records a payload for the subjects that it names.
 func (s search) add(p payload) {
-	subjects, concerned := personal.Subjects(p.data), false
+	subjects, relevant := personal.Subjects(p.data), false
 	for _, subject := range subjects {
 		f := s.found[subject]
-		if concerned = concerned || f != nil; f == nil || p.kind != shape.Event {
+		if relevant = relevant || f != nil; f == nil || p.kind != shape.Event {
 			continue
 		}
 		if f.types[p.name] = true; p.stream != "" {
@@ -131,7 +133,7 @@ func (s search) add(p payload) {
 		}
 	}
 	t := s.tags.types[p.typeName]
-	if len(t.fields) == 0 || len(subjects) > 0 && !concerned && !t.severalSubjects {
+	if len(t.fields) == 0 || len(subjects) > 0 && !relevant && !t.severalSubjects {
 		return
 	}
 	values, _ := personal.FindCleartext(p.data, t.fields)
@@ -146,8 +148,9 @@ func (s search) add(p payload) {
 	}
 }
 
-// ownStreams maps streams to their subjects. A stream belongs to a subject if it has its encrypted values or its ID.
-func (s search) ownStreams() map[string][]string {
+// subjectsByStream maps streams to their subjects. A stream belongs to a subject if it holds the subject's encrypted
+// values, or if its ID is the subject.
+func (s search) subjectsByStream() map[string][]string {
 	subjects := map[string][]string{}
 	for subject, f := range s.found {
 		streams := maps.Clone(f.streams)
@@ -161,7 +164,8 @@ func (s search) ownStreams() map[string][]string {
 	return subjects
 }
 
-// addUnnamed records an event in a stream of subjects, if it may have unencrypted values without naming their subject.
+// addUnnamed records an event that may hold unencrypted values without naming their subject. subjects are the subjects
+// of its stream.
 func (s search) addUnnamed(p payload, subjects []string) {
 	t := s.tags.types[p.typeName]
 	values, readable := personal.FindCleartext(p.data, t.fields)
@@ -189,24 +193,25 @@ func (f *occurrences) addCleartext(p payload, paths []string) {
 	}
 	slices.Sort(paths)
 	for _, path := range slices.Compact(paths) {
-		f.cleartext[place{p.typeName, path}]++
+		f.cleartext[clearField{p.typeName, path}]++
 	}
 }
 
 func (f *occurrences) notErased() (texts []string) {
-	for at, n := range f.cleartext {
-		what := "field " + at.path + " of "
-		if at.path == "" {
-			what = ""
+	for field, n := range f.cleartext {
+		prefix := "field " + field.path + " of "
+		if field.path == "" {
+			prefix = ""
 		}
-		texts = append(texts, fmt.Sprintf("%s%s %q was stored without encryption (rows: %d)", what, at.kind, at.name, n))
+		texts = append(texts, fmt.Sprintf("%s%s %q was stored without encryption (rows: %d)", prefix, field.kind, field.name, n))
 	}
 	slices.Sort(texts)
 	return pgsql.NotNull(texts)
 }
 
-// store marks the projections first. While it waits for them, a repeated Start must not wait for the updated rows.
-func (e *Erasures) store(ctx context.Context, tx pgx.Tx, found map[string]*occurrences, tagsDigest string) error {
+// saveScan stores the result of a scan. It marks the projections before it updates the erasures. Marking may wait for
+// locks, and a repeated Start must not be blocked by the updated rows meanwhile.
+func (e *Erasures) saveScan(ctx context.Context, tx pgx.Tx, found map[string]*occurrences, tagsDigest string) error {
 	types := map[string][]string{}
 	for subject, f := range found {
 		types[subject] = slices.Collect(maps.Keys(f.types))

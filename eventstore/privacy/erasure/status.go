@@ -22,15 +22,17 @@ type Status struct {
 	Events int64 `json:"events"`
 	// Unencrypted counts the events with personal values of the subject that were stored before their field was tagged.
 	Unencrypted int64 `json:"unencrypted,omitempty"`
-	// NotErased names the fields of those events, and of such commands and saga states. Their values remain in the store.
+	// NotErased names the unencrypted fields of those events, and of commands and saga states. Their values remain in
+	// the store.
 	NotErased []string `json:"not_erased,omitempty"`
-	// Unchecked names the places that may hold copies, and that the completed erasure could not inspect. Each has a remedy.
+	// Unchecked names the places that may hold copies, but that the completed erasure could not inspect. Each has a
+	// remedy.
 	Unchecked []string `json:"unchecked,omitempty"`
 	// CompletedAt is zero while anything is pending.
 	CompletedAt time.Time `json:"completed_at,omitzero"`
 	// FirstCompletedAt is the original CompletedAt of an erasure that was outdated and has been repeated.
 	FirstCompletedAt time.Time `json:"first_completed_at,omitzero"`
-	// Pending describes what the erasure waits for, with a remedy where it needs one.
+	// Pending lists the unfinished work, with a remedy where an operator must act.
 	Pending []string `json:"pending,omitempty"`
 
 	phase     string
@@ -46,12 +48,12 @@ func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
 func (s Status) Findings() []finding.Finding {
 	found := slices.Clone(s.unchecked)
 	if len(s.NotErased) > 0 {
-		found = append(found, incomplete(strings.Join(s.NotErased, "; ")))
+		found = append(found, incompleteFinding(strings.Join(s.NotErased, "; ")))
 	}
 	return found
 }
 
-// outlook says whether waiting helps, from best to worst.
+// outlook predicts whether waiting will complete an erasure. The values are ordered from best to worst.
 type outlook int
 
 const (
@@ -66,7 +68,7 @@ func (e *Erasures) All(ctx context.Context) iter.Seq2[Status, error] {
 		for after, more := "", true; more; {
 			page, err := e.read(ctx, "subject > $1 ORDER BY subject LIMIT 1000", after)
 			if err != nil {
-				yield(Status{}, e.explain(err))
+				yield(Status{}, e.wrapError(err))
 				return
 			}
 			for _, s := range page {
@@ -103,7 +105,7 @@ SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_era
 		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &s.backends)
 		s.RequestedAt, s.CompletedAt, s.FirstCompletedAt = s.RequestedAt.UTC(), completed.Time.UTC(), first.Time.UTC()
 		if isOutdated {
-			s.unchecked = []finding.Finding{outdated("the erasure")}
+			s.unchecked = []finding.Finding{outdatedFinding("the erasure")}
 		}
 		if s.Unencrypted > 0 && s.NotErased == nil { // an earlier release has only counted them
 			s.NotErased = []string{fmt.Sprintf("events were stored without encryption (rows: %d)", s.Unencrypted)}
@@ -111,7 +113,7 @@ SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_era
 		return s, err
 	})
 	for i := 0; i < len(page) && err == nil; i++ {
-		err = e.describe(ctx, &page[i])
+		err = e.describePending(ctx, &page[i])
 	}
 	if err != nil {
 		return nil, err
@@ -119,8 +121,8 @@ SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_era
 	return page, e.addUnchecked(ctx, page)
 }
 
-// describe fills in what an erasure waits for.
-func (e *Erasures) describe(ctx context.Context, s *Status) error {
+// describePending fills in s.Pending and s.outlook.
+func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	switch {
 	case s.Complete():
 		return nil
@@ -136,7 +138,7 @@ func (e *Erasures) describe(ctx context.Context, s *Status) error {
 		return err
 	}
 	var readers versions.Readers
-	if len(progress) > 0 { // else it has just completed
+	if len(progress) > 0 { // empty if the erasure has just completed
 		readers = progress[0]
 	}
 	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.Subject)
@@ -144,7 +146,7 @@ func (e *Erasures) describe(ctx context.Context, s *Status) error {
 		return err
 	}
 	if len(marked) == 0 && s.phase == phaseProjections {
-		if views, err := e.refreshing(ctx, e.pool); err != nil || len(views) > 0 {
+		if views, err := e.refreshingViews(ctx, e.pool); err != nil || len(views) > 0 {
 			s.outlook, s.Pending = stalled, []string{"materialized views are being refreshed: " + strings.Join(views, ", ")}
 			return err
 		}
@@ -168,7 +170,7 @@ func (e *Erasures) describe(ctx context.Context, s *Status) error {
 		}
 		s.Pending = append(s.Pending, fmt.Sprintf("projection %s %s", u.Ref, u.Waits))
 	}
-	if len(readers.Next) > 0 || !slices.Equal(slices.Compact(names), readers.Marked) { // a step is due, or has just been taken
+	if len(readers.Next) > 0 || !slices.Equal(slices.Compact(names), readers.Marked) { // a step is due, or has just run
 		s.outlook = working
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 // tags holds the personal fields that the releases of the store's applications have recorded.
 type tags struct {
 	types      map[typeName]taggedType
-	categories []string // of the aggregates that have any
+	categories []string // categories of the aggregates that have personal fields
 }
 
 type typeName struct{ kind, name string }
@@ -50,7 +50,7 @@ SELECT substr(scope, length('aggregate ') + 1), jsonb_object_keys(record -> 'per
 	return t, err
 }
 
-// addType records that a type has personal fields, without saying which.
+// addType records that a type has personal fields, even if the fields are unknown.
 func (t tags) addType(name typeName) {
 	if _, known := t.types[name]; !known {
 		t.types[name] = taggedType{}

@@ -10,15 +10,15 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// uncheckedSQL lists the consumers that completed erasures could not vouch for.
+// uncheckedSQL lists the consumers that completed erasures could not check.
 const uncheckedSQL = `
   FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
   LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind) k
  WHERE e.completed_at IS NOT NULL`
 
-// unchecked describes a consumer that may hold copies of personal values.
-func unchecked(kind string, ref registry.Ref) finding.Finding {
+// uncheckedFinding returns the finding for a consumer that may hold copies of personal values.
+func uncheckedFinding(kind string, ref registry.Ref) finding.Finding {
 	f := finding.Finding{Code: "erasure-unchecked", Subject: ref.Name}
 	switch kind {
 	case "inbox":
@@ -40,7 +40,7 @@ func unchecked(kind string, ref registry.Ref) finding.Finding {
 	return f
 }
 
-func incomplete(detail string) finding.Finding {
+func incompleteFinding(detail string) finding.Finding {
 	return finding.Finding{
 		Code: "erasure-incomplete", Cause: "personal values remain after an erasure: " + detail,
 		Remedy: "see `daybook erasure list`; events cannot be changed, so only a new store without those values removes them",
@@ -62,7 +62,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	var ref registry.Ref
 	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version)"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, unchecked(kind, ref))
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref))
 		return nil
 	}); err != nil {
 		return err
@@ -82,14 +82,14 @@ SELECT subject, o.name, o.consumer IS NULL FROM {schema}.erasures e, outside o W
 	return err
 }
 
-// Findings sums up Status.NotErased and Status.Unchecked over all completed erasures. It names no subject.
-// An App includes them in its findings.
+// Findings summarizes Status.NotErased and Status.Unchecked over all completed erasures, without naming any subject. An
+// App includes the result in its findings.
 func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 	if err := e.check(); err != nil {
-		return nil, e.explain(err)
+		return nil, e.wrapError(err)
 	}
 	found, err := e.findings(ctx)
-	return found, e.explain(err)
+	return found, e.wrapError(err)
 }
 
 func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
@@ -110,16 +110,16 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 		return nil, err
 	}
 	if stale > 0 {
-		found = append(found, outdated(fmt.Sprintf("%d of %d erasures", stale, completed)))
+		found = append(found, outdatedFinding(fmt.Sprintf("%d of %d erasures", stale, completed)))
 	}
 	if withCleartext > 0 {
-		found = append(found, incomplete(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
+		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
 	var kind string
 	var ref registry.Ref
 	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version}, func() error {
-		found = append(found, unchecked(kind, ref))
+		found = append(found, uncheckedFinding(kind, ref))
 		return nil
 	})
 	return found, err
