@@ -186,8 +186,7 @@ func (c *Catalog) StoredTypes(names ...string) []string {
 
 // Contains reports whether name is the stored name of a current event type.
 func (c *Catalog) Contains(name string) bool {
-	_, ok := c.byName[name]
-	return ok
+	return c.byName[name] != nil
 }
 
 // TypeName returns the stored name of the Go type t, and whether t is a current event type.

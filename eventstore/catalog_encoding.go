@@ -50,7 +50,7 @@ func (c *Catalog) unknownGoTypeError(event any) error {
 	t := reflect.TypeOf(event)
 	if t == nil {
 		invalid.Reason, invalid.Remedy = "is nil", "pass an event"
-	} else if _, known := c.byType[indirect(t)]; known {
+	} else if t.Kind() == reflect.Pointer && c.byType[t.Elem()] != nil {
 		invalid.Reason, invalid.Remedy = "is a pointer to an event", "pass the event itself"
 	}
 	for _, r := range c.registrations() {
@@ -61,13 +61,6 @@ func (c *Catalog) unknownGoTypeError(event any) error {
 		}
 	}
 	return invalid
-}
-
-func indirect(t reflect.Type) reflect.Type {
-	if t.Kind() == reflect.Pointer {
-		return t.Elem()
-	}
-	return t
 }
 
 // Decode returns the payload of e as a value of the Go type registered for e.Type, upcast to the current schema

@@ -133,21 +133,17 @@ func (o Outcome) Validate() error {
 			Field: "Outcome.Result", Value: strconv.Itoa(len(o.Result)), Reason: "is more than 1 MiB", Remedy: "store the result elsewhere and return its ID",
 		}
 	}
-	for _, f := range [...]struct{ name, text string }{{"Outcome.Code", o.Code}, {"Outcome.Text", o.Text}, {"Outcome.ContentType", o.ContentType}} {
-		if err := checkEventText(f.name, f.text, maxOutcomeText); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cmp.Or(
+		checkEventText("Outcome.Code", o.Code, maxOutcomeText),
+		checkEventText("Outcome.Text", o.Text, maxOutcomeText),
+		checkEventText("Outcome.ContentType", o.ContentType, maxOutcomeText),
+	)
 }
 
 // ValidateOnce checks the arguments of [OnceAppender].AppendOnce, and returns an [*InvalidError] if they are invalid.
 // It is for store implementations.
 func ValidateOnce(claim Claim, outcome Outcome, writes []Write) error {
-	if err := claim.Validate(); err != nil {
-		return err
-	}
-	if err := outcome.Validate(); err != nil {
+	if err := cmp.Or(claim.Validate(), outcome.Validate()); err != nil {
 		return err
 	}
 	for i, s := range outcome.Streams {

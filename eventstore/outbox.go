@@ -76,7 +76,7 @@ func (q OutboxQuery) Validate() error {
 			Field: "OutboxQuery.PartitionKey", Value: q.PartitionKey, Reason: "needs a topic and a partition", Remedy: "give Topic and the Partition of the key",
 		}
 	case q.PageBytes < 0:
-		return negativeBoundError("OutboxQuery.PageBytes", int64(q.PageBytes))
+		return checkBound("OutboxQuery.PageBytes", int64(q.PageBytes))
 	case q.Limit < 1:
 		return &InvalidError{
 			Field: "OutboxQuery.Limit", Value: strconv.Itoa(q.Limit), Reason: "is below 1", Remedy: "ask for at least one message",

@@ -130,10 +130,7 @@ func completeEvent(e EventData, shared Metadata) (EventData, error) {
 	if e.Type == "" {
 		return e, &InvalidError{Field: "Type", Value: "", Reason: "is empty", Remedy: "give the wire name of the event"}
 	}
-	if err := checkEventText("Type", e.Type, maxTypeName); err != nil {
-		return e, err
-	}
-	if err := checkEventText("ContentType", e.ContentType, maxTypeName); err != nil {
+	if err := cmp.Or(checkEventText("Type", e.Type, maxTypeName), checkEventText("ContentType", e.ContentType, maxTypeName)); err != nil {
 		return e, err
 	}
 	if e.Replaces != "" && e.Metadata.Headers[upcast.ReplacesHeader] != e.Replaces {

@@ -50,23 +50,20 @@ func (r Route) Validate() error {
 		return err
 	}
 	for i, category := range r.Categories {
+		field := "Route.Categories[" + strconv.Itoa(i) + "]"
 		if category == "" || strings.Contains(category, "-") {
-			return &InvalidError{
-				Field: "Route.Categories[" + strconv.Itoa(i) + "]", Value: category, Reason: "is empty or contains a dash",
-				Remedy: "use the part of the stream ID before the first dash",
-			}
+			return &InvalidError{Field: field, Value: category, Reason: "is empty or contains a dash", Remedy: "use the part of the stream ID before the first dash"}
 		}
-		if err := checkEventText("Route.Categories["+strconv.Itoa(i)+"]", category, maxStreamID); err != nil {
+		if err := checkEventText(field, category, maxStreamID); err != nil {
 			return err
 		}
 	}
 	for i, name := range r.Types {
+		field := "Route.Types[" + strconv.Itoa(i) + "]"
 		if name == "" {
-			return &InvalidError{
-				Field: "Route.Types[" + strconv.Itoa(i) + "]", Value: "", Reason: "is empty", Remedy: "give the wire name of the event",
-			}
+			return &InvalidError{Field: field, Reason: "is empty", Remedy: "give the stored name of the event type"}
 		}
-		if err := checkEventText("Route.Types["+strconv.Itoa(i)+"]", name, maxTypeName); err != nil {
+		if err := checkEventText(field, name, maxTypeName); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"strconv"
@@ -80,18 +81,13 @@ type Range struct {
 
 // Validate returns an [*InvalidError] if a field is negative. Stores call it before they read.
 func (r Range) Validate() error {
-	for _, f := range [...]struct {
-		name  string
-		value int64
-	}{{"Range.From", int64(r.From)}, {"Range.To", int64(r.To)}, {"Range.Limit", int64(r.Limit)}} {
-		if f.value < 0 {
-			return negativeBoundError(f.name, f.value)
-		}
-	}
-	return nil
+	return cmp.Or(checkBound("Range.From", int64(r.From)), checkBound("Range.To", int64(r.To)), checkBound("Range.Limit", int64(r.Limit)))
 }
 
-func negativeBoundError(field string, value int64) error {
+func checkBound(field string, value int64) error {
+	if value >= 0 {
+		return nil
+	}
 	return &InvalidError{Field: field, Value: strconv.FormatInt(value, 10), Reason: "is negative", Remedy: "use 0 for no bound"}
 }
 
@@ -123,11 +119,8 @@ type Filter struct {
 // Validate returns an [*InvalidError] if a limit is negative, or if a name has invalid UTF-8 or a zero byte. Stores
 // call it before they read.
 func (f Filter) Validate() error {
-	if f.Limit < 0 {
-		return negativeBoundError("Filter.Limit", int64(f.Limit))
-	}
-	if f.PageBytes < 0 {
-		return negativeBoundError("Filter.PageBytes", int64(f.PageBytes))
+	if err := cmp.Or(checkBound("Filter.Limit", int64(f.Limit)), checkBound("Filter.PageBytes", int64(f.PageBytes))); err != nil {
+		return err
 	}
 	for _, category := range f.Categories {
 		if err := checkText("Filter.Categories", category); err != nil {
