@@ -208,7 +208,7 @@ func (c *Catalog) GoType(name string) (reflect.Type, bool) {
 }
 
 // CheckImplements returns an error that names every current event type that does not implement the interface iface.
-// Methods with a pointer receiver do not count, because events are passed by value.
+// Methods with a pointer receiver do not count, because events are values, not pointers.
 func (c *Catalog) CheckImplements(iface reflect.Type) error {
 	if iface == nil || iface.Kind() != reflect.Interface {
 		return &InvalidError{Field: "event interface", Value: fmt.Sprint(iface), Reason: "is not an interface type", Remedy: "pass reflect.TypeFor of the interface"}

@@ -24,7 +24,7 @@ type Codec interface {
 // Every catalog can read the built-in codecs. A type that they cannot store without loss is rejected when it is
 // registered. Both follow these rules:
 //
-//	subject             rule
+//	feature             rule
 //	field names         the Go name, or the name in the codec's tag (`msgpack:"x"`, `json:"x"`)
 //	unknown fields      ignored; declare a renamed or removed field with RenameField or DropField
 //	missing fields      decoded as zero

@@ -94,9 +94,8 @@ type Outcome struct {
 	// outcome without writes, the caller lists the streams that it read, and the store does not verify their versions.
 	Streams []OutcomeStream
 
-	// The store sets the remaining fields.
-
-	// Token lets a reader wait for the command's events. It is zero if there are none.
+	// The store sets Token and the fields below it. Token lets a reader wait for the command's events, and is zero if
+	// there are none.
 	Token Token
 	// RecordedAt is the time stored in the command's events, or zero if there are none. At is the time at which the
 	// outcome was stored.
@@ -108,8 +107,7 @@ type Outcome struct {
 // OutcomeStream describes a stream that a command wrote or checked.
 type OutcomeStream struct {
 	Stream StreamID
-	// Version is the stream's version after the command. Events is the number of events that the command appended to
-	// it.
+	// Version is the stream's version after the command. Events counts the events that the command appended.
 	Version Version
 	Events  int
 }

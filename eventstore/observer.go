@@ -33,7 +33,7 @@ type Observer interface {
 type AppendObservation struct {
 	Streams, Events int
 	Duration        time.Duration
-	Err             error // nil when the append was stored
+	Err             error // nil if the append was stored
 }
 
 // BatchObservation describes one batch of a consumer.
@@ -46,7 +46,7 @@ type BatchObservation struct {
 	// Marks lists the partitions that the batch advanced beyond Through. It is set only for events from a subscription.
 	Marks    []Mark
 	Duration time.Duration
-	Err      error // nil when the batch was committed
+	Err      error // nil if the batch was committed
 }
 
 // FailureObservation describes one failed attempt to process a message.
@@ -56,8 +56,7 @@ type FailureObservation struct {
 	// Topic is set for a relay's message. Type is the message's type.
 	Topic, Type string
 	Kind        FailureKind
-	// Attempt is the number of attempts, including this one. It is 0 for an [Environment] failure, which does not
-	// count.
+	// Attempt is the number of attempts, including this one. It is 0 for an [Environment] failure.
 	Attempt int
 	// Parked reports that the message is not retried until an operator redrives it.
 	Parked bool
@@ -79,7 +78,7 @@ type ParkedObservation struct {
 type WaitObservation struct {
 	Consumers []string
 	Duration  time.Duration
-	Err       error // nil when the token was reached
+	Err       error // nil if the token was reached
 }
 
 // PublishObservation describes one attempt by a relay to publish a page of messages.

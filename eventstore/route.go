@@ -19,8 +19,8 @@ const maxTopic = 200
 // Route selects the events to publish on a topic, and optionally transforms them.
 //
 // Routes are part of a store's configuration, because an append writes its events and their outbox messages in one
-// transaction. An event is therefore published only if it was stored. Adding or changing a route affects only later
-// appends.
+// transaction. A selected event is therefore published if and only if it was stored. Adding or changing a route affects
+// only later appends.
 //
 // Where and Map must be pure, because a retried append calls them again. They must be safe for concurrent use.
 type Route struct {
@@ -36,8 +36,7 @@ type Route struct {
 	// splits. If Types or Patterns is set, an event must match an entry in one of them. Entries of Types are always
 	// literal.
 	Patterns []string
-	// Where, if not nil, selects events by content. It receives the event as it will be stored, with its ID and
-	// metadata.
+	// Where, if not nil, selects events by content. It receives the event with its final ID and metadata.
 	Where func(StreamID, EventData) bool
 	// Map, if not nil, returns the message to publish instead of the event. The message is stored separately and has
 	// its own position. An error fails the append. See [Route.Message].

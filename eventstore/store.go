@@ -15,7 +15,7 @@ type Write struct {
 	// Events are appended in order. If there are none, only the expected version is checked.
 	Events []EventData
 	// PartitionKey groups streams whose events must be delivered in order. It defaults to the stream ID. The stream's
-	// first append fixes the key, and later values are ignored. Events with the same key are delivered in position
+	// first event fixes the key, and later values are ignored. Events with the same key are delivered in position
 	// order, by one worker at a time.
 	PartitionKey string
 	// NewIDs promises that the event IDs were generated for this write and are only ever sent with this exact
@@ -45,8 +45,7 @@ type AppendResult struct {
 	Token Token
 	// RecordedAt is the time stored in the appended events, or zero if there are none.
 	RecordedAt time.Time
-	// Repeated reports that an earlier call stored the same events. This call wrote nothing and returns the earlier
-	// result.
+	// Repeated reports that an earlier call stored the same events. This call only returned that result.
 	Repeated bool
 }
 
@@ -103,7 +102,6 @@ type StreamReader interface {
 // Filter selects events from the log. An event must match every list that is not empty, so the zero Filter selects all
 // events.
 type Filter struct {
-	// Categories lists stream categories.
 	Categories []string
 	// Types lists stored names. Use [Catalog.StoredTypes] to include the former names of a type. A name also selects
 	// the events that replace it after [RenamedFrom] or [Split], so that older code does not miss them.
