@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-func TestInstancesAreLockedWithACachedPlan(t *testing.T) {
+func TestLockUsesCachedPlan(t *testing.T) {
 	t.Parallel()
 	var b pgx.Batch
 	for range 10 {

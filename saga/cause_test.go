@@ -8,23 +8,24 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// An operator can skip a failing input by its code alone, and by its text alone in a row of an older release.
-func TestCauseOfAStoredInstance(t *testing.T) {
+// An operator can skip a failing input that is identified only by its cause code, or, in a row from an older release,
+// only by its text.
+func TestSkipFindsCauseByCodeOrText(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	w.start(w.manager(quick(), script(1)))
+	w := newScriptFixture(t, script(1))
+	w.start(w.manager(fastConfig(), script(1)))
 	for key, change := range map[string]string{"reworded": "stuck_text = 'other words'", "old": "progress = '{}'"} {
-		w.keptFails(key)
+		w.startWithFailingInput(key)
 		mustEqual(t, w.column(key, 1, "convert_from(progress, 'UTF8')::json #>> '{cause,code}'"), "input_failed")
 		w.exec("UPDATE daybook.sagas SET "+change+" WHERE key = $1", key)
-		w.planEnds(w.plan(flow.ActionSkip, "", "", key))
-		w.sees(key, 1, "opened; poked")
-		mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_history WHERE kind = 'stuck' AND key = $1", key), 1)
+		w.awaitPlan(w.plan(flow.ActionSkip, "", "", key))
+		w.awaitInputs(key, 1, "opened; poked")
+		mustEqual(t, w.queryInt("SELECT count(*) FROM daybook.saga_history WHERE kind = 'stuck' AND key = $1", key), 1)
 	}
 }
 
-func TestCauseBesideAnOlderRelease(t *testing.T) {
+func TestCauseSurvivesOlderRelease(t *testing.T) {
 	t.Parallel()
 	timer, input := flow.Cause{Code: flow.TimerFailed, Timer: "pay/retry"}, flow.Cause{Code: flow.InputFailed}
 	byTimer, byInput := timer.Failure(3, errScript, noon), input.Failure(3, errScript, noon)
@@ -35,7 +36,7 @@ func TestCauseBesideAnOlderRelease(t *testing.T) {
 	mustEqual(t, flow.CauseOf(flow.Stuck{}, stored), flow.Cause{})
 	mustEqual(t, flow.CauseOf(flow.Stuck{Reason: flow.DeadLetter, Step: "pay", Text: byInput.Text}, stored), flow.Cause{})
 
-	// An older release passes the progress through this form whenever it replaces a cause.
+	// An older release decodes and re-encodes the progress with this struct whenever it replaces a cause.
 	var old struct {
 		Steps []flow.Step       `json:"steps"`
 		Extra map[string]string `json:"extra,omitempty"`

@@ -12,13 +12,13 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// picky is a sender that knows some types of commands.
-type picky struct {
-	*post
+// knowingSender is a Sender whose Knows method accepts only some command types.
+type knowingSender struct {
+	*fakeSender
 	known []reflect.Type
 }
 
-func (p picky) Knows(payload reflect.Type) error {
+func (p knowingSender) Knows(payload reflect.Type) error {
 	if slices.Contains(p.known, payload) {
 		return nil
 	}
@@ -26,45 +26,45 @@ func (p picky) Knows(payload reflect.Type) error {
 }
 
 type (
-	goes      struct{}
-	comesBack struct{}
-	says      struct{}
-	reminds   struct{}
-	walker    struct{ To string }
+	doStep       struct{}
+	undoStep     struct{}
+	reportEnd    struct{}
+	sendReminder struct{}
+	walker       struct{ To string }
 )
 
-// Commands that nobody has registered are found when the manager is made, all of them, each with its step.
-func TestManagersAskForWhatIsSent(t *testing.T) {
+// NewManager reports every command that has no handler, with its step.
+func TestNewManagerReportsMissingHandlers(t *testing.T) {
 	t.Parallel()
 	walk := Define(Process[walker]{
 		Name: "walk", Version: 3, Events: scriptEvents, Start: StartOn(func(Event[opened]) walker { return walker{} }),
 		Steps: []Step[walker]{
-			{Name: "go", Send: Send(func(walker) (string, goes) { return "", goes{} }), Undo: Send(func(walker) (string, comesBack) { return "", comesBack{} })},
-			{Name: "both", Together: []Step[walker]{{Name: "again", Send: Send(func(walker) (string, goes) { return "", goes{} }), NothingToUndo: "no"}}},
+			{Name: "go", Send: Send(func(walker) (string, doStep) { return "", doStep{} }), Undo: Send(func(walker) (string, undoStep) { return "", undoStep{} })},
+			{Name: "both", Together: []Step[walker]{{Name: "again", Send: Send(func(walker) (string, doStep) { return "", doStep{} }), NothingToUndo: "no"}}},
 		},
-		Completed: Send(func(walker) (string, says) { return "", says{} }),
+		Completed: Send(func(walker) (string, reportEnd) { return "", reportEnd{} }),
 	})
-	remind := After("remind", time.Hour, scriptEvents, When(func(e Event[opened]) (string, reminds) { return e.Stream.ID, reminds{} }), Unless())
-	react := NewReactor("react", scriptEvents, When(func(e Event[opened]) (string, reminds) { return "", reminds{} }))
-	types := []reflect.Type{reflect.TypeFor[goes](), reflect.TypeFor[comesBack](), reflect.TypeFor[says](), reflect.TypeFor[reminds]()}
+	remind := After("remind", time.Hour, scriptEvents, When(func(e Event[opened]) (string, sendReminder) { return e.Stream.ID, sendReminder{} }), Unless())
+	react := NewReactor("react", scriptEvents, When(func(e Event[opened]) (string, sendReminder) { return "", sendReminder{} }))
+	types := []reflect.Type{reflect.TypeFor[doStep](), reflect.TypeFor[undoStep](), reflect.TypeFor[reportEnd](), reflect.TypeFor[sendReminder]()}
 	all := []Definition{walk, remind, react}
-	if _, err := NewManager(&pgxpool.Pool{}, newPost(), picky{newPost(), types}, Config{}, all...); err != nil {
-		t.Errorf("all are known: %v", err)
+	if _, err := NewManager(&pgxpool.Pool{}, newFakeSender(), knowingSender{newFakeSender(), types}, Config{}, all...); err != nil {
+		t.Errorf("all commands are known: got %v, want no error", err)
 	}
-	if _, err := NewManager(&pgxpool.Pool{}, newPost(), newPost(), Config{}, all...); err != nil {
-		t.Errorf("a sender that cannot be asked: %v", err)
+	if _, err := NewManager(&pgxpool.Pool{}, newFakeSender(), newFakeSender(), Config{}, all...); err != nil {
+		t.Errorf("sender without Knows: got %v, want no error", err)
 	}
-	_, err := NewManager(&pgxpool.Pool{}, newPost(), picky{newPost(), types[:1]}, Config{}, all...)
+	_, err := NewManager(&pgxpool.Pool{}, newFakeSender(), knowingSender{newFakeSender(), types[:1]}, Config{}, all...)
 	for _, want := range []string{
-		`define "walk" version 3: step "go": field Undo sends saga.comesBack, which has no handler: register one first with daybook.Command or bus.Handle`,
-		`define "walk" version 3: field Completed sends saga.says`, `define "remind" version 1: field when sends saga.reminds`, `define "react" version 1: field when sends`,
+		`define "walk" version 3: step "go": field Undo sends saga.undoStep, which has no handler: register one first with daybook.Command or bus.Handle`,
+		`define "walk" version 3: field Completed sends saga.reportEnd`, `define "remind" version 1: field when sends saga.sendReminder`, `define "react" version 1: field when sends`,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("the faults lack %q: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	var fault *DefinitionError
-	if !errors.As(err, &fault) || strings.Contains(fmt.Sprint(err), "saga.goes") {
-		t.Errorf("the faults are %v", err)
+	if !errors.As(err, &fault) || strings.Contains(fmt.Sprint(err), "saga.doStep") {
+		t.Errorf("got %v, want a DefinitionError that omits the known command", err)
 	}
 }

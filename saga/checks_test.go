@@ -18,14 +18,14 @@ type dropped struct {
 
 type unstorable struct{ F func() }
 
-func TestDefinitionsThatCannotRun(t *testing.T) {
+func TestValidateProcess(t *testing.T) {
 	t.Parallel()
 	none := saga.Command[shop]{}
 	type process = saga.Process[shop]
 	for _, test := range []struct {
 		step   string
 		change func(p *process)
-		texts  []string // in the one fault, remedy included
+		texts  []string // expected in the single error, including its remedy
 	}{
 		{"", func(p *process) { p.Name = "Check out" }, []string{`"Check out" is invalid`, "starting with a letter"}},
 		{"", func(p *process) { p.Name = "a-replies" }, []string{"reserved for the reply consumers of sagas"}},
@@ -53,12 +53,12 @@ func TestDefinitionsThatCannotRun(t *testing.T) {
 		{"reserve-stock", func(p *process) { p.Steps[0].Undo, p.Steps[0].NothingToUndo = none, "reads only" }, []string{"Deadline and no Undo", "leave Deadline out"}},
 		{"mail", func(p *process) { p.Steps[3].Together[1].Deadline = time.Hour }, []string{"Deadline and no Undo"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Deadline = -1 }, []string{"field Deadline"}},
-		{"mail", func(p *process) { p.Steps[3].Together[1].Refused = answers{saga.On(same[noCarrier])} }, []string{"can be refused after the pivot", "before the pivot"}},
+		{"mail", func(p *process) { p.Steps[3].Together[1].Refused = answers{saga.On(unchanged[noCarrier])} }, []string{"can be refused after the pivot", "before the pivot"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Retry.Forever = true }, []string{"Forever before the pivot", "set Attempts"}},
 		{"mail", func(p *process) { p.Steps[3].Together[1].Retry.Attempts = 2 }, []string{"both Attempts and Forever"}},
 		{"take-payment", func(p *process) { p.Steps[1].Retry = saga.Retry{Base: time.Hour, Cap: time.Second} }, []string{"field Retry: Cap: 1s is below Base"}},
 		{"hand-over", func(p *process) { p.Steps[1].Pivot = true; p.Steps[2].Refused = nil }, []string{"an earlier step is already the pivot"}},
-		{"invoice", func(p *process) { p.Steps[2].Pivot = false; p.Steps[2].NothingToUndo = "no"; inside(p, true) }, []string{"inside a group", "after the group tell"}},
+		{"invoice", func(p *process) { p.Steps[2].Pivot = false; p.Steps[2].NothingToUndo = "no"; pivotInGroup(p, true) }, []string{"inside a group", "after the group tell"}},
 		{"tell", func(p *process) { p.Steps[3].Together = steps{} }, []string{"Together is empty"}},
 		{"tell", func(p *process) { p.Steps[3].Send = p.Steps[0].Send }, []string{"may set only Name, If and Together"}},
 		{"tell", func(p *process) { p.Steps[3].Pivot, p.Steps[2].Pivot, p.Steps[2].NothingToUndo = true, false, "no" }, []string{"does not complete atomically"}},
@@ -66,21 +66,21 @@ func TestDefinitionsThatCannotRun(t *testing.T) {
 
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{{}} }, []string{"field Succeeded has a zero value"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{saga.On[shop, stockReserved](nil)} }, []string{"has no function"}},
-		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{saga.On(same[foreign])} }, []string{"foreign is not in Events"}},
+		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = answers{saga.On(unchanged[foreign])} }, []string{"foreign is not in Events"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Refused = p.Steps[0].Succeeded }, []string{"listed twice among the step's answers"}},
 		{"reserve-stock", func(p *process) { p.Steps[0].Succeeded = nil }, []string{"has Refused or Failed and no Succeeded"}},
 		{"take-payment", func(p *process) { p.Steps[1].Succeeded = answers{saga.OnKey(saga.Key[paymentTaken]{}, shop.paid)} }, []string{"the key of saga_test.paymentTaken has no function"}},
 		{"hand-over", func(p *process) { p.Steps[2].Succeeded = p.Steps[1].Succeeded }, []string{`also answers step "take-payment" by key`, "use On in one"}},
 	} {
-		d := changed(test.change)
+		d := checkoutWith(test.change)
 		err := d.Validate()
 		fault := (*saga.DefinitionError)(nil)
 		if !errors.As(err, &fault) {
-			t.Errorf("%v: no fault is found", test.texts)
+			t.Errorf("%v: got no DefinitionError", test.texts)
 			continue
 		}
 		if fault.Step != test.step || fault.Remedy == "" || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%v: the step is %q: %v", test.texts, fault.Step, err)
+			t.Errorf("%v: got step %q and error %v, want one error for the test's step, with a remedy", test.texts, fault.Step, err)
 		}
 		for _, want := range test.texts {
 			if !strings.Contains(err.Error(), want) {
@@ -88,13 +88,13 @@ func TestDefinitionsThatCannotRun(t *testing.T) {
 			}
 		}
 		if _, err := d.Parts(); err == nil {
-			t.Errorf("%v: it can run all the same", test.texts)
+			t.Errorf("%v: Parts returned no error", test.texts)
 		}
 	}
 }
 
-// inside makes the first member of the group the pivot.
-func inside(p *saga.Process[shop], pivot bool) {
+// pivotInGroup sets Pivot on the first member of the group.
+func pivotInGroup(p *saga.Process[shop], pivot bool) {
 	g := saga.Step[shop]{Name: "tell", Together: append(steps{}, p.Steps[3].Together...)}
 	for n := range g.Together {
 		g.Together[n].Retry, g.Together[n].NothingToUndo = saga.Retry{}, "no"
@@ -103,15 +103,15 @@ func inside(p *saga.Process[shop], pivot bool) {
 	p.Steps[3] = g
 }
 
-func TestEveryFaultIsFound(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	t.Parallel()
-	err := changed(func(p *saga.Process[shop]) { p.Name, p.Version, p.Steps[0].Name = "", 0, "" }).Validate()
+	err := checkoutWith(func(p *saga.Process[shop]) { p.Name, p.Version, p.Steps[0].Name = "", 0, "" }).Validate()
 	if got := strings.Count(err.Error(), "saga: define"); got != 3 {
-		t.Errorf("%d faults: %v", got, err)
+		t.Errorf("got %d errors, want 3: %v", got, err)
 	}
 }
 
-func TestStatesThatCannotBeStored(t *testing.T) {
+func TestValidateState(t *testing.T) {
 	t.Parallel()
 	for text, d := range map[string]saga.Definition{
 		"dropped.Lost":     stateOf[dropped](),
@@ -124,19 +124,19 @@ func TestStatesThatCannotBeStored(t *testing.T) {
 	}
 	if err := stateOf[struct {
 		At   time.Time
-		List map[string][]dropAfter
+		List map[string][]privateField
 	}]().Validate(); err != nil {
 		t.Error(err)
 	}
 }
 
-// dropAfter keeps a field to itself.
-type dropAfter struct {
+// privateField has an unexported field that is not stored.
+type privateField struct {
 	X     int
 	cache int `msgpack:"-"`
 }
 
-var _ = dropAfter{}.cache
+var _ = privateField{}.cache
 
 func stateOf[S any]() saga.Definition {
 	return saga.Define(saga.Process[S]{
@@ -148,7 +148,7 @@ func stateOf[S any]() saga.Definition {
 	})
 }
 
-func TestOtherDefinitionsThatCannotRun(t *testing.T) {
+func TestValidateOtherKinds(t *testing.T) {
 	t.Parallel()
 	when := saga.When(func(saga.Event[orderPlaced]) (string, tell) { return "", tell{} })
 	react := func(r ...saga.Reaction[parcel]) saga.Definition {
@@ -178,19 +178,19 @@ func TestOtherDefinitionsThatCannotRun(t *testing.T) {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q, got %v", text, err)
 		}
-		d.Diagram() // draws what it understands
+		d.Diagram() // must not panic for an invalid definition
 	}
-	for _, d := range []saga.Definition{checkoutDefinition, parcelDefinition, cancelUnpaid, three()} {
+	for _, d := range []saga.Definition{checkoutDefinition, parcelDefinition, cancelUnpaid, processWithGroup()} {
 		if err := d.Validate(); err != nil {
 			t.Error(err)
 		}
 	}
 	if checkoutDefinition.Name() != "checkout" || checkoutDefinition.Version() != 1 {
-		t.Error("the definition has another name")
+		t.Error("got another name or version, want checkout version 1")
 	}
 }
 
-func TestDefinitionsOfOneName(t *testing.T) {
+func TestValidateVersions(t *testing.T) {
 	t.Parallel()
 	f := parcelFlow()
 	f.Name, f.Version = "checkout", 2
@@ -201,7 +201,7 @@ func TestDefinitionsOfOneName(t *testing.T) {
 	for text, d := range map[string]saga.Definition{
 		`define "checkout" version 2: its kind is "flow", but the kind of version 1 is "process": give one of them another name`: saga.Define(f),
 		"another definition has the same name and version":                                                                       checkoutDefinition,
-		"": saga.Define(other), // only the state is of another type
+		"": saga.Define(other), // only the state type differs
 	} {
 		_, err := saga.NewManager(nil, nil, nil, saga.Config{}, checkoutDefinition, d)
 		fault := (*saga.DefinitionError)(nil)

@@ -17,8 +17,8 @@ func TestDiagrams(t *testing.T) {
 	t.Parallel()
 	for name, d := range map[string]saga.Definition{
 		"checkout": checkoutDefinition,
-		"group":    three(),
-		"escaped": changed(func(p *saga.Process[shop]) {
+		"group":    processWithGroup(),
+		"escaped": checkoutWith(func(p *saga.Process[shop]) {
 			p.Steps[0] = saga.Step[shop]{
 				Name: "ask", Send: saga.Send(func(shop) (string, odd[int]) { return "", odd[int]{} }),
 				NothingToUndo: "\"reads\" only;\n[see] #5 <b>`bold`</b> | \\ (x) {y} & ü",
@@ -26,7 +26,7 @@ func TestDiagrams(t *testing.T) {
 			p.Steps[3].If = func(shop) bool { return true }
 			p.Completed = saga.Command[shop]{}
 		}),
-		"invalid": changed(func(p *saga.Process[shop]) {
+		"invalid": checkoutWith(func(p *saga.Process[shop]) {
 			p.Events, p.Start = nil, saga.Start[shop]{}
 			p.Steps[0] = saga.Step[shop]{Name: "no-send", Together: steps{}}
 		}),
@@ -49,18 +49,18 @@ func TestDiagrams(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(string(want), got); diff != "" {
-			t.Errorf("%s: another diagram (-want +got); UPDATE_GOLDEN=1 writes it:\n%s", name, diff)
+			t.Errorf("%s: the diagram differs (-want +got); set UPDATE_GOLDEN=1 to update it:\n%s", name, diff)
 		}
 		for _, line := range strings.Split(got, "\n") {
 			if strings.Count(line, `"`)%2 != 0 {
-				t.Errorf("%s: a label is not closed: %s", name, line)
+				t.Errorf("%s: unterminated label: %s", name, line)
 			}
 		}
 		if got != d.Diagram() {
-			t.Errorf("%s: the diagram differs the second time", name)
+			t.Errorf("%s: a second call returned a different diagram", name)
 		}
 	}
 	if saga.Define(nil).Diagram() != "" {
-		t.Error("nothing is drawn as something")
+		t.Error("got a diagram for a nil specification, want none")
 	}
 }

@@ -29,7 +29,7 @@ func TestInputForARenamedStepOrTimerFails(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = parts.Machine.React(t.Context(), newPost(), &c.instance, c.input)
+		_, err = parts.Machine.React(t.Context(), newFakeSender(), &c.instance, c.input)
 		if (err != nil) != c.fails || c.fails && !strings.Contains(err.Error(), `"old": restore it`) {
 			t.Errorf("%s: error %v, want failure %t", name, err, c.fails)
 		}

@@ -37,7 +37,7 @@ var refundKinds = map[string]func(*eventstore.Catalog) saga.Definition{
 	"reactor": refundReactor, "flow": func(c *eventstore.Catalog) saga.Definition { return refundFlow(c, amountState{500}) },
 }
 
-func (o *fineOffice) operator() admin.Operator {
+func (o *fineFixture) operator() admin.Operator {
 	return admin.Operator{DB: o.pool, Actor: "ann", Reason: "test"}
 }
 
@@ -46,7 +46,7 @@ func TestEachPartOfASplitEventActsOnce(t *testing.T) {
 	t.Parallel()
 	for kind, define := range refundKinds {
 		t.Run(kind, func(t *testing.T) {
-			o := newFineOffice(t, define(splitFines))
+			o := newFineFixture(t, define(splitFines))
 			o.append(unsplitFines, "a", fineSettled{})
 			o.awaitRefunds("a=499 a=498")
 			o.stop()
@@ -59,7 +59,7 @@ func TestEachPartOfASplitEventActsOnce(t *testing.T) {
 }
 
 func TestBufferedSplitEventKeepsItsParts(t *testing.T) {
-	o := newFineOffice(t, refundFlow(splitFines, amountState{500}))
+	o := newFineFixture(t, refundFlow(splitFines, amountState{500}))
 	o.append(splitFines, "a", finePaid{})
 	o.await("a", "true")
 	_, err := o.operator().Pause(t.Context(), admin.Of("refund", "a"))
@@ -77,7 +77,7 @@ func TestRenamedEventWaitsForNewerCode(t *testing.T) {
 	t.Parallel()
 	for kind, define := range refundKinds {
 		t.Run(kind, func(t *testing.T) {
-			o := newFineOffice(t, define(fineEvents))
+			o := newFineFixture(t, define(fineEvents))
 			o.append(renamedFines, "a", finePaid{}, fineWaived{1})
 			o.awaitHealth("fine.dropped")
 			o.deploy(define(renamedFines))
@@ -104,7 +104,7 @@ func TestEarlyAndManualAnswersWithUpcasters(t *testing.T) {
 			},
 		})
 	}
-	o := newFineOffice(t, process(fineEvents))
+	o := newFineFixture(t, process(fineEvents))
 	answer := func(fine, step string, a admin.HandAnswer) {
 		_, err := o.operator().Answer(t.Context(), admin.Of("refund", fine), step, a)
 		livetest.Check(t, err)

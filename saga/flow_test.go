@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-// parcel asks one carrier after the other, until one takes it.
+// parcel is the state of a flow that asks carriers in turn until one accepts.
 type parcel struct {
 	Order   string
 	Asked   int
@@ -88,17 +88,17 @@ func parcelFlow() saga.Flow[parcel] {
 
 var parcelDefinition = saga.Define(parcelFlow())
 
-func asked(t *testing.T, d saga.Definition) *sagatest.Scenario {
+func askedCarrier(t *testing.T, d saga.Definition) *sagatest.Scenario {
 	t.Helper()
 	return sagatest.For(t, d).In("order-812").When(orderPlaced{}).ThenSends(handOver{})
 }
 
 func TestFlows(t *testing.T) {
 	t.Parallel()
-	asked(t, parcelDefinition).ThenAwaits("an answer to ask (handOver to 812)").
+	askedCarrier(t, parcelDefinition).ThenAwaits("an answer to ask (handOver to 812)").
 		When(shipped{}).ThenNothing().ThenCompleted().
 		When(noCarrier{}).ThenNothing().ThenCompleted()
-	asked(t, parcelDefinition).
+	askedCarrier(t, parcelDefinition).
 		After(time.Minute).ThenSends(tell{}).
 		WhenReply("tell", saga.ReplyDone).ThenNothing().
 		WhenCausedBy("ask", noCarrier{}).ThenSends(handOver{}).
@@ -106,61 +106,61 @@ func TestFlows(t *testing.T) {
 		ThenState(parcel{Order: "812", Asked: 3, Ends: 1, Reminds: 1}).
 		WhenCausedBy("ask", noCarrier{}).ThenNothing().ThenCompensated().
 		After(time.Hour).ThenNothing()
-	asked(t, parcelDefinition).When(paymentTaken{Order: "812"}).ThenSends(releaseStock{}).ThenRunning().ThenAwaits("ask to be undone").
+	askedCarrier(t, parcelDefinition).When(paymentTaken{Order: "812"}).ThenSends(releaseStock{}).ThenRunning().ThenAwaits("ask to be undone").
 		WhenReply("ask", saga.ReplyDone).ThenCompensated()
-	asked(t, parcelDefinition).When(orderPlaced{}).ThenNothing()
+	askedCarrier(t, parcelDefinition).When(orderPlaced{}).ThenNothing()
 }
 
-func TestFlowsAreStuck(t *testing.T) {
+func TestStuckFlow(t *testing.T) {
 	t.Parallel()
-	asked(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenStuck("dead_letter").ThenAwaits("an operator to decide").
+	askedCarrier(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenStuck("dead_letter").ThenAwaits("an operator to decide").
 		WhenOperatorIsRefused(sagatest.Retry, "ask", "only a reaction can send a new one").
 		WhenOperator(sagatest.Cancel, "").ThenSends(releaseStock{}).ThenRunning().
 		WhenOperator(sagatest.Retry, "ask").ThenSends(releaseStock{}).
 		WhenOperator(sagatest.Mark, "ask").ThenCompensated().
 		WhenOperatorIsRefused(sagatest.Cancel, "", "is compensated")
-	// Without a reaction to replies it is stuck by itself.
+	// Without a ReactReply, a failed command makes the instance stuck.
 	f := parcelFlow()
 	f.Reactions = append(f.Reactions[:5:5], saga.ReactTimer("other", func(p parcel, fx *saga.Effects) parcel { return p }))
 	d := saga.Define(f)
-	asked(t, d).WhenOperatorIsRefused(sagatest.Cancel, "", "has no ReactCancel").
+	askedCarrier(t, d).WhenOperatorIsRefused(sagatest.Cancel, "", "has no ReactCancel").
 		WhenOperator(sagatest.Retry, "ask").ThenSends(handOver{}).
 		WhenReply("ask", saga.ReplyDone).ThenRunning().
 		When(paymentTaken{Order: "812"}).ThenSends(releaseStock{}).
 		WhenReply("ask", saga.ReplyFailed, "gone").ThenStuck("compensation_failed").
 		WhenOperator(sagatest.Mark, "ask").ThenRunning()
-	asked(t, d).WhenReply("ask", saga.ReplyExpired).ThenStuck("dead_letter").
+	askedCarrier(t, d).WhenReply("ask", saga.ReplyExpired).ThenStuck("dead_letter").
 		WhenOperatorIsRefused(sagatest.Answer, "tell", "no such command").
 		WhenOperatorIsRefused(sagatest.Mark, "ask", "use another action").
 		WhenOperator(sagatest.Answer, "ask").ThenRunning()
 }
 
-// toldState is the replies that a flow was told of.
-type toldState struct{ Replies []saga.Reply }
+// replyLog is a state that records the replies that its flow received.
+type replyLog struct{ Replies []saga.Reply }
 
-// TestRepliesOfWhatWasReplaced: a flow is never told the end of one command as if it were that of the next of its name.
-func TestRepliesOfWhatWasReplaced(t *testing.T) {
+// A flow never receives the result of a replaced command as if it belonged to the replacement.
+func TestFlowRepliesToReplacedCommands(t *testing.T) {
 	t.Parallel()
-	send := func(s toldState, _ saga.Event[orderPlaced], fx *saga.Effects) toldState {
+	send := func(s replyLog, _ saga.Event[orderPlaced], fx *saga.Effects) replyLog {
 		fx.Send("ask", "", tell{})
 		return s
 	}
-	m, i, _ := started(t, saga.Define(saga.Flow[toldState]{
-		Name: "f", Version: 1, Events: shopEvents, Start: saga.StartOn(func(saga.Event[orderPlaced]) toldState { return toldState{} }),
-		Reactions: []saga.Reaction[toldState]{
+	m, i, _ := startMachine(t, saga.Define(saga.Flow[replyLog]{
+		Name: "f", Version: 1, Events: shopEvents, Start: saga.StartOn(func(saga.Event[orderPlaced]) replyLog { return replyLog{} }),
+		Reactions: []saga.Reaction[replyLog]{
 			saga.React(send),
-			saga.ReactKey(payment, func(s toldState, _ saga.Event[paymentTaken], fx *saga.Effects) toldState {
+			saga.ReactKey(payment, func(s replyLog, _ saga.Event[paymentTaken], fx *saga.Effects) replyLog {
 				fx.Send("ask", "", tell{})
 				return s
 			}),
-			saga.ReactCancel(func(s toldState, fx *saga.Effects) toldState { fx.Undo("ask", "", tell{}); return s }),
-			saga.ReactReply(func(s toldState, r saga.Reply, _ *saga.Effects) toldState { s.Replies = append(s.Replies, r); return s }),
+			saga.ReactCancel(func(s replyLog, fx *saga.Effects) replyLog { fx.Undo("ask", "", tell{}); return s }),
+			saga.ReactReply(func(s replyLog, r saga.Reply, _ *saga.Effects) replyLog { s.Replies = append(s.Replies, r); return s }),
 		},
 	}))
 	react := func(in flow.Input) flow.Effects {
 		t.Helper()
 		in.Now = noon
-		fx, err := m.React(t.Context(), plain{}, i, in)
+		fx, err := m.React(t.Context(), stubPreparer{}, i, in)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,13 +168,13 @@ func TestRepliesOfWhatWasReplaced(t *testing.T) {
 	}
 	reply := func(direction flow.Direction, attempt int, state saga.ReplyState, want ...saga.Reply) {
 		t.Helper()
-		i.Data = toldState{}
+		i.Data = replyLog{}
 		fx := react(flow.Input{Reply: &flow.Reply{State: state}, Origin: flow.Origin{Step: "ask", Direction: direction, Intent: attempt}})
-		if got := i.Data.(toldState).Replies; !slices.Equal(got, want) {
-			t.Errorf("%s %d %s: told %+v, want %+v", direction, attempt, state, got, want)
+		if got := i.Data.(replyLog).Replies; !slices.Equal(got, want) {
+			t.Errorf("%s %d %s: got replies %+v, want %+v", direction, attempt, state, got, want)
 		}
 		if len(want) == 0 && fx.Ignored != 1 {
-			t.Errorf("%s %d %s: it is not counted as ignored", direction, attempt, state)
+			t.Errorf("%s %d %s: the reply was not counted as ignored", direction, attempt, state)
 		}
 	}
 	again := event(t, paymentTaken{Order: "812"})
@@ -183,7 +183,7 @@ func TestRepliesOfWhatWasReplaced(t *testing.T) {
 	reply(flow.Do, 1, saga.ReplyRefused)
 	reply(flow.Do, 1, saga.ReplyDone, saga.Reply{Name: "ask", Attempt: 1, Late: true, State: saga.ReplyDone})
 	if s := i.Step("ask"); s.State != flow.Waiting || s.Carried {
-		t.Errorf("by the end of the first the second is %s, carried out: %v", s.State, s.Carried)
+		t.Errorf("after the first command's reply, the second is %s with Carried %v; want waiting and false", s.State, s.Carried)
 	}
 	reply(flow.Do, 2, saga.ReplyRefused, saga.Reply{Name: "ask", Attempt: 2, State: saga.ReplyRefused})
 	reply(flow.Do, 2, saga.ReplyDone, saga.Reply{Name: "ask", Attempt: 2, Late: true, State: saga.ReplyDone})
@@ -191,7 +191,7 @@ func TestRepliesOfWhatWasReplaced(t *testing.T) {
 	react(again) // ask 3
 	cancel := flow.Input{Action: &flow.Action{Name: flow.ActionCancel, Actor: "ada", Reason: "test"}}
 	react(cancel)
-	reply(flow.Do, 3, saga.ReplyExpired) // its undo has seen to that
+	reply(flow.Do, 3, saga.ReplyExpired) // ignored, because its undo was sent
 	react(again)                         // ask 4
 	reply(flow.Undo, 1, saga.ReplyRefused, saga.Reply{Name: "ask", Undo: true, Attempt: 1, Late: true, State: saga.ReplyRefused})
 	react(cancel)
@@ -200,40 +200,40 @@ func TestRepliesOfWhatWasReplaced(t *testing.T) {
 	reply(flow.Undo, 2, saga.ReplyDone, saga.Reply{Name: "ask", Undo: true, Attempt: 2, Late: true, State: saga.ReplyDone})
 	reply(flow.Undo, 2, saga.ReplyDone)
 	if s := i.Step("ask"); s.State != flow.Undone {
-		t.Errorf("it is %s", s.State)
+		t.Errorf("got step state %s, want undone", s.State)
 	}
 }
 
-func TestTimersThatCannotBeSet(t *testing.T) {
+func TestFlowNotesCancelOfUnknownTimer(t *testing.T) {
 	t.Parallel()
 	f := parcelFlow()
 	f.Reactions = []saga.Reaction[parcel]{
 		saga.React(func(p parcel, _ saga.Event[orderPlaced], fx *saga.Effects) parcel {
-			fx.Cancel("remind") // it may be set, for all that the reaction knows
+			fx.Cancel("remind") // not noted, because this timer could be set
 			fx.Cancel("remnid")
 			return p
 		}), saga.ReactTimer("remind", parcel.remind),
 	}
-	_, _, fx := started(t, saga.Define(f))
+	_, _, fx := startMachine(t, saga.Define(f))
 	if n := len(fx.History); n != 2 || fx.History[1].Kind != "ignored" || !strings.Contains(fx.History[1].Text, `cancel timer "remnid": it is not set`) {
-		t.Errorf("the history is %+v", fx.History)
+		t.Errorf("got history %+v, want one ignored entry for the misspelled timer", fx.History)
 	}
 }
 
-func TestFlowsAnsweredByHand(t *testing.T) {
+func TestFlowAnsweredByOperator(t *testing.T) {
 	t.Parallel()
-	m, i, fx := started(t, parcelDefinition)
+	m, i, fx := startMachine(t, parcelDefinition)
 	if len(fx.Commands) != 1 || fx.Timers[0].Name != "remind" {
-		t.Fatalf("%+v", fx)
+		t.Fatalf("got effects %+v, want one command and the timer remind", fx)
 	}
 	in := flow.Input{Now: noon, Action: &flow.Action{Name: flow.ActionAnswer, Step: "ask", Event: event(t, shipped{}).Event, Actor: "ada", Reason: "seen"}}
-	fx, err := m.React(t.Context(), plain{}, i, in)
+	fx, err := m.React(t.Context(), stubPreparer{}, i, in)
 	if err != nil || i.State != flow.Completed || !fx.CancelAll || len(fx.Closed) != 1 {
-		t.Errorf("%v, %s, %+v", err, i.State, fx)
+		t.Errorf("got error %v, state %s, effects %+v; want a completed instance with its command closed", err, i.State, fx)
 	}
 }
 
-func TestWhatAFlowMustNotDo(t *testing.T) {
+func TestFlowRejectsInvalidEffects(t *testing.T) {
 	t.Parallel()
 	for text, react := range map[string]func(fx *saga.Effects){
 		"nothing reacts to it":      func(fx *saga.Effects) { fx.After("never", 1) },
@@ -252,7 +252,7 @@ func TestWhatAFlowMustNotDo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, err = parts.Machine.Begin(t.Context(), plain{errors.New("unknown")}, flow.Ref{Saga: "f", Key: "1", Run: 1}, event(t, orderPlaced{}))
+		_, _, err = parts.Machine.Begin(t.Context(), stubPreparer{errors.New("unknown")}, flow.Ref{Saga: "f", Key: "1", Run: 1}, event(t, orderPlaced{}))
 		if err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("want %q in the error, got %v", text, err)
 		}
@@ -268,9 +268,9 @@ func unpaid(t *testing.T) *sagatest.Scenario {
 	return sagatest.For(t, cancelUnpaid).In("order-812").When(orderPlaced{}).ThenNothing()
 }
 
-func TestADelayedCommandThatEndsIsNoLongerStuck(t *testing.T) {
+func TestDelayedCommandSuccessClearsStuck(t *testing.T) {
 	t.Parallel()
-	m, i, fx := started(t, cancelUnpaid)
+	m, i, fx := startMachine(t, cancelUnpaid)
 	timer := fx.Timers[0].Name
 	attempt := func(n int, state flow.ReplyState) {
 		t.Helper()
@@ -279,7 +279,7 @@ func TestADelayedCommandThatEndsIsNoLongerStuck(t *testing.T) {
 			{Reply: &flow.Reply{State: state}, Origin: flow.Origin{Step: "send", Direction: flow.Do, Intent: n}},
 		} {
 			in.Now = noon.Add(time.Duration(n) * time.Hour)
-			if _, err := m.React(t.Context(), plain{}, i, in); err != nil {
+			if _, err := m.React(t.Context(), stubPreparer{}, i, in); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -290,7 +290,7 @@ func TestADelayedCommandThatEndsIsNoLongerStuck(t *testing.T) {
 	}
 	stuck := i.Stuck.Reason
 	if attempt(6, flow.ReplyDone); stuck != flow.DeadLetter || i.State != flow.Completed || i.Stuck.Reason != "" {
-		t.Errorf("stuck with %q, then %s and stuck with %q", stuck, i.State, i.Stuck.Reason)
+		t.Errorf("got stuck reason %q, then state %s and reason %q; want dead_letter, then completed and none", stuck, i.State, i.Stuck.Reason)
 	}
 }
 
@@ -314,14 +314,14 @@ func TestDelayedCommands(t *testing.T) {
 		WhenOperator(sagatest.Answer, "send").ThenCompleted()
 }
 
-func TestADelayCountsFromTheEvent(t *testing.T) {
+func TestDelayCountsFromEvent(t *testing.T) {
 	t.Parallel()
-	_, i, fx := started(t, cancelUnpaid)
+	_, i, fx := startMachine(t, cancelUnpaid)
 	if timer := fx.Timers[0]; timer.After != 15*time.Minute || !timer.From.Equal(noon.Truncate(time.Microsecond)) {
-		t.Errorf("the timer is %+v", timer)
+		t.Errorf("got timer %+v, want 15m after the event", timer)
 	}
 	if i.Key != "812" {
-		t.Errorf("the key is %q", i.Key)
+		t.Errorf("got key %q, want 812", i.Key)
 	}
 }
 
@@ -331,9 +331,9 @@ var spreadUnpaid = saga.After("cancel-unpaid", 15*time.Minute, shopEvents,
 
 func TestDelaysAreSpread(t *testing.T) {
 	t.Parallel()
-	_, _, fx := started(t, spreadUnpaid)
+	_, _, fx := startMachine(t, spreadUnpaid)
 	if timer := fx.Timers[0]; timer.After != 15*time.Minute || timer.Spread != 10*time.Minute {
-		t.Errorf("the timer is %+v", timer)
+		t.Errorf("got timer %+v, want 15m with a spread of 10m", timer)
 	}
 	sagatest.For(t, spreadUnpaid).In("order-812").When(orderPlaced{}).ThenNothing().
 		After(25*time.Minute-1).ThenNothing().After(1).ThenSendsTo("812", cancelOrder{"not paid"})
@@ -356,11 +356,11 @@ func TestReactors(t *testing.T) {
 		t.Fatal(err)
 	}
 	in := event(t, orderPlaced{"ada", 2})
-	commands, err := parts.Reactor.Commands(t.Context(), plain{}, in.Event, in.Payload)
+	commands, err := parts.Reactor.Commands(t.Context(), stubPreparer{}, in.Event, in.Payload)
 	if err != nil || len(commands) != 2 || commands[1].ID != flow.ReactorCommandID("thanks", in.Event.ID, 1) || commands[0].ID == commands[1].ID {
-		t.Errorf("%v, %+v", err, commands)
+		t.Errorf("got error %v and commands %+v, want two commands with distinct derived IDs", err, commands)
 	}
-	if _, err := parts.Reactor.Commands(t.Context(), plain{errors.New("unknown")}, in.Event, in.Payload); err == nil {
-		t.Error("a command that the bus does not know is sent")
+	if _, err := parts.Reactor.Commands(t.Context(), stubPreparer{errors.New("unknown")}, in.Event, in.Payload); err == nil {
+		t.Error("got no error for a command that cannot be prepared")
 	}
 }

@@ -19,14 +19,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// errand carries out commands as a dispatcher does, each once, and answers with what the saga does next.
-type errand struct {
-	w    *scriptWorld
-	did  map[string]bool
-	next map[string][]string // by step
+// fakeDispatcher executes each sent command once, and appends an answer with the saga's next operations.
+type fakeDispatcher struct {
+	w        *scriptFixture
+	executed map[string]bool
+	next     map[string][]string // the operations to answer with, by step
 }
 
-func (e *errand) look() {
+func (e *fakeDispatcher) dispatch() {
 	rows, err := e.w.pool.Query(context.Background(), "SELECT id, min(step) FROM sent GROUP BY id ORDER BY min(n)")
 	if err != nil {
 		e.w.t.Fatal(err)
@@ -34,7 +34,7 @@ func (e *errand) look() {
 	var id, step string
 	var todo [][2]string
 	if _, err := pgx.ForEachRow(rows, []any{&id, &step}, func() error {
-		if !e.did[id] {
+		if !e.executed[id] {
 			todo = append(todo, [2]string{id, step})
 		}
 		return nil
@@ -42,17 +42,17 @@ func (e *errand) look() {
 		e.w.t.Fatal(err)
 	}
 	for _, c := range todo {
-		e.did[c[0]] = true
+		e.executed[c[0]] = true
 		command := uuid.MustParse(c[0])
-		e.w.post.reply(command, flow.ReplyDone)
+		e.w.sender.reply(command, flow.ReplyDone)
 		if ops, ok := e.next[c[1]]; ok {
 			e.w.answer(command, ops...)
 		}
 	}
 }
 
-// victim is a pool whose connections can be ended.
-func (w *scriptWorld) victim(name string) *pgxpool.Pool {
+// namedPool returns a pool whose connections terminate can find by name.
+func (w *scriptFixture) namedPool(name string) *pgxpool.Pool {
 	w.t.Helper()
 	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
 	if err != nil {
@@ -62,7 +62,7 @@ func (w *scriptWorld) victim(name string) *pgxpool.Pool {
 	return livetest.Connect(w.t, cfg)
 }
 
-func (w *scriptWorld) terminate(name string) {
+func (w *scriptFixture) terminate(name string) {
 	_, err := w.pool.Exec(context.Background(), `SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
  WHERE datname = current_database() AND application_name = $1`, name)
 	if err != nil {
@@ -70,19 +70,20 @@ func (w *scriptWorld) terminate(name string) {
 	}
 }
 
-// dying runs a manager until it comes to a place the nth time, and there all its connections break and it ends.
-func (w *scriptWorld) dying(place string, visit int, definitions ...Definition) (died <-chan struct{}, stop func()) {
+// startAndCrash runs a manager until it reaches a crash point for the given time. It then terminates the manager's
+// connections and stops it.
+func (w *scriptFixture) startAndCrash(point string, visit int, definitions ...Definition) (died <-chan struct{}, stop func()) {
 	w.t.Helper()
-	name := fmt.Sprintf("victim %s %d", place, visit)
-	pool := w.victim(name)
+	name := fmt.Sprintf("victim %s %d", point, visit)
+	pool := w.namedPool(name)
 	ctx, cancel := context.WithCancel(context.Background())
 	reached := make(chan struct{})
 	var mu sync.Mutex
-	cfg := quick()
+	cfg := fastConfig()
 	cfg.Probe = func(at string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if at != place {
+		if at != point {
 			return
 		}
 		if visit--; visit == 0 {
@@ -91,7 +92,7 @@ func (w *scriptWorld) dying(place string, visit int, definitions ...Definition) 
 			close(reached)
 		}
 	}
-	m, err := NewManager(pool, w.store.Log(), w.post, cfg, definitions...)
+	m, err := NewManager(pool, w.store.Log(), w.sender, cfg, definitions...)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -102,24 +103,24 @@ func (w *scriptWorld) dying(place string, visit int, definitions ...Definition) 
 		select {
 		case err := <-done:
 			if err != nil {
-				w.t.Errorf("at %s: %v", place, err)
+				w.t.Errorf("at %s: %v", point, err)
 			}
 		case <-time.After(livetest.Timeout):
-			w.t.Errorf("at %s: Run did not end", place)
+			w.t.Errorf("at %s: Run did not return", point)
 		}
 	}
 }
 
-// A manager that dies wherever it hurts leaves what the next one brings to the same end: what has happened is the same, and
-// each command that takes effect is the same, once.
-func TestManagersThatDie(t *testing.T) {
+// After a manager crashes at any point, the next one reaches the same result: instances see the same inputs, and each
+// command is sent once.
+func TestManagerRecoversFromCrashes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, place := range []string{"taken", "claimed", "handled", "reacted", "fired", "acted", "applied", "committed"} {
-		t.Run(place, func(t *testing.T) {
+	for _, point := range []string{"taken", "claimed", "handled", "reacted", "fired", "acted", "applied", "committed"} {
+		t.Run(point, func(t *testing.T) {
 			t.Parallel()
-			w := newScriptWorld(t, script(1), again{})
-			e := &errand{w, map[string]bool{}, map[string][]string{"one": {"send two"}, "two": {"script send four"}, "four": {"complete"}}}
+			w := newScriptFixture(t, script(1), testReactor{})
+			e := &fakeDispatcher{w, map[string]bool{}, map[string][]string{"one": {"send two"}, "two": {"script send four"}, "four": {"complete"}}}
 			const keys = 4
 			for n := range keys {
 				w.open(fmt.Sprint("k", n), "send one", "timer soon 1ms")
@@ -127,18 +128,18 @@ func TestManagersThatDie(t *testing.T) {
 			w.open("acted", "script send never")
 			planned := false
 			ended := func() bool {
-				e.look()
-				// Its timer must have fired: the end, to which the plan leads, takes it away.
-				if !planned && w.number("SELECT count(*) FROM sent WHERE step = 'never'") > 0 {
+				e.dispatch()
+				// Wait for the timer to fire first, because the plan ends the instance, which cancels the timer.
+				if !planned && w.queryInt("SELECT count(*) FROM sent WHERE step = 'never'") > 0 {
 					planned = true
 					w.plan(flow.ActionRetry, "send one", "", "acted", "never begun")
 				}
-				return w.number("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == keys+1 &&
-					w.number("SELECT count(DISTINCT id) FROM sent WHERE step = 'react'") == keys+1
+				return w.queryInt("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == keys+1 &&
+					w.queryInt("SELECT count(DISTINCT id) FROM sent WHERE step = 'react'") == keys+1
 			}
 			for visit := 1; visit <= 3; visit++ {
-				died, stop := w.dying(place, visit, script(1), again{})
-				livetest.Eventually(t, "the manager dies at "+place, func() bool {
+				died, stop := w.startAndCrash(point, visit, script(1), testReactor{})
+				livetest.Eventually(t, "the manager dies at "+point, func() bool {
 					select {
 					case <-died:
 						return true
@@ -148,34 +149,34 @@ func TestManagersThatDie(t *testing.T) {
 				})
 				stop()
 			}
-			w.start(w.manager(quick(), script(1), again{}))
-			livetest.Eventually(t, "all have ended", ended, func() string {
-				return w.value("SELECT string_agg(key || ' ' || state || ' ' || stuck || ' ' || encode(data, 'escape'), E'\\n') FROM daybook.sagas")
+			w.start(w.manager(fastConfig(), script(1), testReactor{}))
+			livetest.Eventually(t, "all instances have ended", ended, func() string {
+				return w.queryText("SELECT string_agg(key || ' ' || state || ' ' || stuck || ' ' || encode(data, 'escape'), E'\\n') FROM daybook.sagas")
 			})
 			for n := range keys {
 				key := fmt.Sprint("k", n)
-				got := strings.Split(w.log(key, 1), "; ")
+				got := strings.Split(w.inputs(key, 1), "; ")
 				want := []string{"opened", "answered one", "answered two", "timer do send four", "answered four"}
 				if strings.Count(strings.Join(got, "; "), "timer soon") > 1 {
-					t.Errorf("%s has seen %v", key, got)
+					t.Errorf("%s received %v, want the timer at most once", key, got)
 				}
-				// Replies may come after the end, and leave no trace then; a timer that was claimed may be cancelled by it.
+				// Ignore replies, which leave no trace after the end, and the timer, which the end may cancel.
 				got = slices.DeleteFunc(got, func(s string) bool { return strings.HasPrefix(s, "reply") || s == "timer soon" })
 				slices.Sort(got)
 				slices.Sort(want)
 				if !slices.Equal(got, want) {
-					t.Errorf("%s has seen %v\nwant      %v", key, got, want)
+					t.Errorf("%s received %v\nwant %v", key, got, want)
 				}
 			}
-			effective := w.value("SELECT string_agg(step || ' ' || n, ', ' ORDER BY step) FROM (SELECT step, count(DISTINCT id) AS n FROM sent GROUP BY step) x")
+			effective := w.queryText("SELECT string_agg(step || ' ' || n, ', ' ORDER BY step) FROM (SELECT step, count(DISTINCT id) AS n FROM sent GROUP BY step) x")
 			if want := "four 5, never 1, one 5, react 5, two 5"; effective != want {
 				t.Errorf("effective commands: %s, want %s", effective, want)
 			}
-			if n := w.number("SELECT count(*) FROM (SELECT id FROM sent GROUP BY id HAVING count(*) > 1) x"); n != 0 {
+			if n := w.queryInt("SELECT count(*) FROM (SELECT id FROM sent GROUP BY id HAVING count(*) > 1) x"); n != 0 {
 				t.Errorf("%d commands were sent twice", n)
 			}
-			if n := w.number("SELECT count(*) FROM daybook.saga_plans WHERE state = 'done' AND done = 1 AND refused = 1"); n != 1 {
-				t.Error("the plan has not come to its end")
+			if n := w.queryInt("SELECT count(*) FROM daybook.saga_plans WHERE state = 'done' AND done = 1 AND refused = 1"); n != 1 {
+				t.Error("the plan did not finish with one item done and one refused")
 			}
 		})
 	}

@@ -33,23 +33,23 @@ func (m *failingStart) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	return m.scripted.Begin(ctx, prep, ref, in)
 }
 
-func worldWithFailingStart(t *testing.T) (*scriptWorld, *failingStart) {
+func newFailingStartFixture(t *testing.T) (*scriptFixture, *failingStart) {
 	m := &failingStart{scripted: script(1)}
 	m.failing.Store(true)
-	return newScriptWorld(t, m), m
+	return newScriptFixture(t, m), m
 }
 
 // retryForever keeps a failing event blocked until it succeeds.
 func retryForever() Config {
-	cfg := quick()
+	cfg := fastConfig()
 	cfg.Attempts = 1 << 20
 	return cfg
 }
 
 // awaitCheckpoint waits until the saga has applied or blocked every event.
-func (w *scriptWorld) awaitCheckpoint() {
+func (w *scriptFixture) awaitCheckpoint() {
 	w.t.Helper()
-	w.becomes("the checkpoint", "true",
+	w.awaitValue("the checkpoint", "true",
 		"SELECT (floor >= (SELECT max(position) FROM daybook.events))::text FROM daybook.segments WHERE consumer = 'saga-script'")
 }
 
@@ -57,7 +57,7 @@ const countInputs = "SELECT count(*)::text FROM daybook.saga_inputs"
 
 func TestKeyedEventsWaitForABlockedStart(t *testing.T) {
 	t.Parallel()
-	w, m := worldWithFailingStart(t)
+	w, m := newFailingStartFixture(t)
 	w.poke("x", "send premature")
 	w.open("x")
 	w.poke("x", "send first") // in the batch that blocks the start event
@@ -67,14 +67,14 @@ func TestKeyedEventsWaitForABlockedStart(t *testing.T) {
 	w.awaitCheckpoint()
 
 	m.failing.Store(false)
-	w.sees("x", 1, "opened; poked; poked")
+	w.awaitInputs("x", 1, "opened; poked; poked")
 	mustEqual(t, w.sent(), []string{"first 1", "second 1"})
 }
 
 func TestKeyedEventsOfSeveralPagesArriveInOrder(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, m := worldWithFailingStart(t)
+	w, m := newFailingStartFixture(t)
 	var events []any
 	var want []string
 	for i := range 250 {
@@ -86,9 +86,9 @@ func TestKeyedEventsOfSeveralPagesArriveInOrder(t *testing.T) {
 	w.awaitCheckpoint()
 
 	m.failing.Store(false)
-	w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+	w.awaitValue("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
 	mustEqual(t, w.sent(), want)
-	mustEqual(t, w.value(countInputs), "0")
+	mustEqual(t, w.queryText(countInputs), "0")
 }
 
 func TestKeyedEventsWaitForTheNextRun(t *testing.T) {
@@ -101,23 +101,23 @@ func TestKeyedEventsWaitForTheNextRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := &failingStart{scripted: script(1)}
-			w := newScriptWorld(t, m)
+			w := newScriptFixture(t, m)
 			w.start(w.manager(retryForever(), m))
 			w.open("x")
-			w.sees("x", 1, "opened")
+			w.awaitInputs("x", 1, "opened")
 			m.failing.Store(true)
-			w.open("other") // blocked, so that the events below may overtake
+			w.open("other") // blocked, so that the events below may overtake a start event
 			w.poke("x", "complete")
-			w.sees("x", 1, "opened; poked")
+			w.awaitInputs("x", 1, "opened; poked")
 			w.open("x")
 			w.poke("x", c.op)
 			w.awaitCheckpoint()
 
 			m.failing.Store(false)
-			w.becomes("the second run", "2", "SELECT max(run)::text FROM daybook.sagas")
+			w.awaitValue("the second run", "2", "SELECT max(run)::text FROM daybook.sagas")
 			w.poke("x", "send last")
-			w.becomes("the last event", "1", "SELECT count(*)::text FROM sent WHERE step = 'last'")
-			mustEqual(t, w.log("x", 2), c.want)
+			w.awaitValue("the last event", "1", "SELECT count(*)::text FROM sent WHERE step = 'last'")
+			mustEqual(t, w.inputs("x", 2), c.want)
 		})
 	}
 }
@@ -134,7 +134,7 @@ func TestBlockedStartsOfOneKeyFollowLogOrder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w, m := worldWithFailingStart(t)
+			w, m := newFailingStartFixture(t)
 			w.start(w.manager(retryForever(), m))
 			w.open("x")
 			w.poke("x", c.firstOp)
@@ -143,17 +143,17 @@ func TestBlockedStartsOfOneKeyFollowLogOrder(t *testing.T) {
 			w.awaitCheckpoint()
 
 			m.failing.Store(false)
-			w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
-			mustEqual(t, []string{w.log("x", 1), w.log("x", 2)}, c.want)
+			w.awaitValue("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+			mustEqual(t, []string{w.inputs("x", 1), w.inputs("x", 2)}, c.want)
 		})
 	}
 }
 
-func TestLateDuplicateStartBeginsNoRun(t *testing.T) {
+func TestLateDuplicateStartIsIgnored(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	m := script(1)
-	w := newScriptWorld(t, m)
+	w := newScriptFixture(t, m)
 	w.exec("ALTER TABLE sent ADD CONSTRAINT blocks CHECK (step <> 'blocker')")
 	w.start(w.manager(retryForever(), m))
 	w.open("x")
@@ -161,19 +161,19 @@ func TestLateDuplicateStartBeginsNoRun(t *testing.T) {
 	w.append("x", uuid.Nil, poked{"other", []string{"send blocker"}})
 	w.open("x") // waits behind the event that fails
 	w.poke("x", "complete")
-	w.sees("x", 1, "opened; poked")
+	w.awaitInputs("x", 1, "opened; poked")
 
 	w.exec("ALTER TABLE sent DROP CONSTRAINT blocks")
-	w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
-	mustEqual(t, w.log("x", 2), "")
+	w.awaitValue("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+	mustEqual(t, w.inputs("x", 2), "")
 	w.open("x")
-	w.sees("x", 2, "opened")
+	w.awaitInputs("x", 2, "opened")
 }
 
 func TestFailingEarlyEventMakesItsInstanceStuck(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, m := worldWithFailingStart(t)
+	w, m := newFailingStartFixture(t)
 	stop := w.start(w.manager(retryForever(), m))
 	w.open("x", "send start")
 	w.poke("x", "send first")
@@ -183,39 +183,39 @@ func TestFailingEarlyEventMakesItsInstanceStuck(t *testing.T) {
 	stop()
 
 	m.failing.Store(false)
-	w.start(w.manager(quick(), m))
-	w.becomes("stuck", "dead_letter 2", "SELECT stuck || ' ' || held FROM daybook.sagas")
-	mustEqual(t, w.value("SELECT count(*)::text FROM daybook.parked"), "0")
-	w.planEnds(w.plan("skip", "", "", "x"))
-	w.sees("x", 1, "opened; poked; poked")
+	w.start(w.manager(fastConfig(), m))
+	w.awaitValue("the stuck reason", "dead_letter 2", "SELECT stuck || ' ' || held FROM daybook.sagas")
+	mustEqual(t, w.queryText("SELECT count(*)::text FROM daybook.parked"), "0")
+	w.awaitPlan(w.plan("skip", "", "", "x"))
+	w.awaitInputs("x", 1, "opened; poked; poked")
 	mustEqual(t, w.sent(), []string{"start 1", "first 1", "last 1"})
 }
 
 func TestEarlyEventsAreStoredOnlyWhileAStartCanFollow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, m := worldWithFailingStart(t)
+	w, m := newFailingStartFixture(t)
 	stop := w.start(w.manager(retryForever(), m))
 	w.poke("unknown")
 	w.awaitCheckpoint()
-	mustEqual(t, w.value(countInputs), "0")
+	mustEqual(t, w.queryText(countInputs), "0")
 	w.open("x")
 	w.poke("x")
 	w.poke("unknown")
 	w.awaitCheckpoint()
 	stop()
 
-	// A manager cleans when it starts. Only the event that precedes the blocked one may go.
+	// A manager cleans up when it starts. It may delete only the event that precedes the blocked one.
 	w.exec("INSERT INTO daybook.saga_inputs (saga, key, run, input, kind, body) OVERRIDING SYSTEM VALUE VALUES ('script', 'old', 0, 1, 'event', '')")
 	stop = w.start(w.manager(retryForever(), m))
-	w.becomes("the early events", "unknown x", "SELECT string_agg(key, ' ' ORDER BY key) FROM daybook.saga_inputs")
+	w.awaitValue("the early events", "unknown x", "SELECT string_agg(key, ' ' ORDER BY key) FROM daybook.saga_inputs")
 	m.failing.Store(false)
-	w.sees("x", 1, "opened; poked")
-	w.becomes("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
+	w.awaitInputs("x", 1, "opened; poked")
+	w.awaitValue("the blocked keys", "0", "SELECT count(*)::text FROM daybook.parked")
 	stop()
 
 	w.start(w.manager(retryForever(), m))
-	w.becomes("the early events", "0", countInputs)
+	w.awaitValue("the early events", "0", countInputs)
 }
 
 // scriptedBroker is a stream that delivers fixed batches, in another order than the log's.
@@ -255,7 +255,7 @@ func TestKeyedEventsWaitForAStartThatABrokerDelays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newScriptWorld(t, script(1))
+			w := newScriptFixture(t, script(1))
 			w.open("x")
 			w.poke("x", "send first")
 			w.poke("x", "send second")
@@ -278,10 +278,10 @@ func TestKeyedEventsWaitForAStartThatABrokerDelays(t *testing.T) {
 				}
 				broker.batches = append(broker.batches, batch)
 			}
-			m, err := NewManager(w.pool, broker, w.post, quick(), script(1))
+			m, err := NewManager(w.pool, broker, w.sender, fastConfig(), script(1))
 			livetest.Check(t, err)
 			w.start(m)
-			w.sees("x", 1, "opened; poked; poked")
+			w.awaitInputs("x", 1, "opened; poked; poked")
 			mustEqual(t, w.sent(), []string{"first 1", "second 1"})
 		})
 	}

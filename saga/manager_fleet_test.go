@@ -17,21 +17,21 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Eight managers of one saga: nobody waits for another in a circle, and nothing happens twice.
+// Eight managers run one saga without deadlocks or duplicate effects.
 func TestEightManagers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
+	w := newScriptFixture(t, script(1))
 	n := testscale.N(500)
 	var managers []*Manager
 	for range 8 {
-		cfg := quick()
+		cfg := fastConfig()
 		cfg.BatchSize = 20
 		m := w.manager(cfg, script(1))
 		managers = append(managers, m)
 		w.start(m)
 	}
-	e := &errand{w, map[string]bool{}, map[string][]string{"one": {"timer b 1ms", "timer c 1ms", "send two"}, "two": {"timer d 1ms", "script complete"}}}
+	e := &fakeDispatcher{w, map[string]bool{}, map[string][]string{"one": {"timer b 1ms", "timer c 1ms", "send two"}, "two": {"timer d 1ms", "script complete"}}}
 	var keys []string
 	for i := range n {
 		keys = append(keys, fmt.Sprint("k", i))
@@ -41,29 +41,29 @@ func TestEightManagers(t *testing.T) {
 		}
 	}
 	plan := w.plan(flow.ActionRetry, "nothing", "", keys...)
-	livetest.Eventually(t, "all have ended", func() bool {
-		e.look()
-		return w.number("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == n
+	livetest.Eventually(t, "all instances have ended", func() bool {
+		e.dispatch()
+		return w.queryInt("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == n
 	})
-	w.planEnds(plan)
-	if got := w.number("SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()"); got != 0 {
-		t.Errorf("%d deadlocks", got)
+	w.awaitPlan(plan)
+	if got := w.queryInt("SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()"); got != 0 {
+		t.Errorf("got %d deadlocks, want 0", got)
 	}
 	for _, key := range keys {
-		seen := strings.Split(w.log(key, 1), "; ")
+		seen := strings.Split(w.inputs(key, 1), "; ")
 		unique := slices.Clone(seen)
 		slices.Sort(unique)
 		unique = slices.Compact(unique)
 		if len(unique) != len(seen) {
-			t.Fatalf("%s has seen %v", key, seen)
+			t.Fatalf("%s received an input twice: %v", key, seen)
 		}
 		for _, want := range []string{"opened", "timer a", "timer a2", "answered one", "answered two", "timer do complete"} {
-			if !slices.Contains(seen, want) && !strings.HasPrefix(want, "timer a") { // those may be cancelled by the end
-				t.Fatalf("%s has not seen %q: %v", key, want, seen)
+			if !slices.Contains(seen, want) && !strings.HasPrefix(want, "timer a") { // the end may cancel these timers
+				t.Fatalf("%s did not receive %q: %v", key, want, seen)
 			}
 		}
 	}
-	if twice := w.number("SELECT count(*) FROM (SELECT id FROM sent GROUP BY id HAVING count(*) > 1) x"); twice != 0 {
+	if twice := w.queryInt("SELECT count(*) FROM (SELECT id FROM sent GROUP BY id HAVING count(*) > 1) x"); twice != 0 {
 		t.Errorf("%d commands were sent twice", twice)
 	}
 	events := 0
@@ -73,7 +73,7 @@ func TestEightManagers(t *testing.T) {
 		}
 	}
 	if events != 1 {
-		t.Errorf("%d managers take the events", events)
+		t.Errorf("%d managers handle the events, want 1", events)
 	}
 }
 
@@ -85,7 +85,7 @@ type (
 
 var walkEvents = eventstore.NewCatalog(eventstore.TypeOf[began]("walk.began"))
 
-// walk is a process of four steps that are undone because the fifth is refused.
+// walk returns a process of five steps. The test refuses the fifth, so the first four are undone.
 func walk() Definition {
 	p := Process[walked]{
 		Name: "walk", Version: 1, Events: walkEvents, Start: StartOn(func(e Event[began]) walked { return walked{e.Stream.ID} }),
@@ -105,11 +105,11 @@ func walk() Definition {
 	return Define(p)
 }
 
-// R-ST16: a manager that dies in the middle of a compensation goes on with what is left of it, in order.
-func TestCompensationGoesOn(t *testing.T) {
+// After a crash during compensation, the next manager undoes the remaining steps in order.
+func TestCompensationResumesAfterCrash(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, walk())
+	w := newScriptFixture(t, walk())
 	d, err := walkEvents.Encode(began{})
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func TestCompensationGoesOn(t *testing.T) {
 	if _, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("walk", "w"), eventstore.NoStream, d)); err != nil {
 		t.Fatal(err)
 	}
-	// Each manager dies at the reply to one more command: that has no effect, the next manager takes it again.
+	// Each manager crashes while it handles a reply. If the reply was not committed, the next manager handles it again.
 	done := map[string]bool{}
 	var order []string
 	reply := func() {
@@ -141,15 +141,15 @@ func TestCompensationGoesOn(t *testing.T) {
 			if strings.Contains(what, "step-5") {
 				state = flow.ReplyRefused
 			}
-			w.post.reply(uuid.MustParse(id), state)
+			w.sender.reply(uuid.MustParse(id), state)
 		}
 	}
 	over := func() bool {
 		reply()
-		return w.number("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == 1
+		return w.queryInt("SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL") == 1
 	}
 	for visit := 0; visit < 12 && !over(); visit++ {
-		died, stop := w.dying([]string{"reacted", "committed"}[visit%2], 1+visit%3, walk())
+		died, stop := w.startAndCrash([]string{"reacted", "committed"}[visit%2], 1+visit%3, walk())
 		livetest.Eventually(t, "the manager dies", func() bool {
 			select {
 			case <-died:
@@ -160,8 +160,8 @@ func TestCompensationGoesOn(t *testing.T) {
 		})
 		stop()
 	}
-	w.start(w.manager(quick(), walk()))
-	livetest.Eventually(t, "the end", over)
+	w.start(w.manager(fastConfig(), walk()))
+	livetest.Eventually(t, "the instance has ended", over)
 	var want []string
 	for n := 1; n <= 5; n++ {
 		want = append(want, fmt.Sprintf(`{"Name":"step-%d","Direction":"do"}`, n))
@@ -172,8 +172,8 @@ func TestCompensationGoesOn(t *testing.T) {
 	if !slices.Equal(order, want) {
 		t.Errorf("sent:\n%s\nwant\n%s", strings.Join(order, "\n"), strings.Join(want, "\n"))
 	}
-	if got := w.value("SELECT state FROM daybook.sagas"); got != "compensated" {
-		t.Errorf("it is %s", got)
+	if got := w.queryText("SELECT state FROM daybook.sagas"); got != "compensated" {
+		t.Errorf("got state %s, want compensated", got)
 	}
 }
 
@@ -182,14 +182,14 @@ func TestStandbyUsesNoWorkConnection(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	definitions := greeters(1, undeclared)
-	w := newScriptWorld(t, definitions...)
+	w := newScriptFixture(t, definitions...)
 	w.exec("UPDATE daybook.segments SET owner = 'other', expires_at = now() + interval '1 hour'")
 	pool, err := service.Open(w.pool, w.pool.Config(), service.MinConns+1) // the smallest with a separate work pool
 	w.must(err)
 	defer pool.Close()
-	m := w.manager(Config{Poll: quick().Poll, Lease: 2 * time.Second}, definitions...)
+	m := w.manager(Config{Poll: fastConfig().Poll, Lease: 2 * time.Second}, definitions...)
 	defer livetest.Start(t, func(ctx context.Context) error { return m.Run(service.WithPool(ctx, pool)) })()
-	livetest.Eventually(t, "it has polled", func() bool { return m.Health(t.Context()).Ready && pool.Background.Stat().AcquireCount() > 60 })
+	livetest.Eventually(t, "the manager has polled", func() bool { return m.Health(t.Context()).Ready && pool.Background.Stat().AcquireCount() > 60 })
 	mustEqual(t, pool.Work.Stat().NewConnsCount(), 0)
 
 	// One connection for handlers is enough to take over.

@@ -16,20 +16,20 @@ func TestManagerWithoutPreparedStatements(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
 			t.Parallel()
-			w := newScriptWorld(t)
+			w := newScriptFixture(t)
 			w.open("old")
-			w.idle(120)
+			w.insertIdle(120)
 			cfg := w.pool.Config()
 			cfg.ConnConfig.DefaultQueryExecMode = mode
-			pool, definitions := livetest.Connect(t, cfg), []Definition{FromNow(script(1)), again{}}
+			pool, definitions := livetest.Connect(t, cfg), []Definition{FromNow(script(1)), testReactor{}}
 			w.must(Schema("").InstallWith(t.Context(), pool, InstallConfig{RequireStart: true}, definitions...))
-			m, err := NewManager(pool, w.store.Log(), w.post, quick(), definitions...)
+			m, err := NewManager(pool, w.store.Log(), w.sender, fastConfig(), definitions...)
 			w.must(err)
 			w.start(m)
-			w.walkThrough(m, "x", "idle-1", 5)
-			w.keptFails("y")
+			w.exercise(m, "x", "idle-1", 5)
+			w.startWithFailingInput("y")
 			w.awaitIdle(m)
-			mustEqual(t, w.log("old", 1), "")
+			mustEqual(t, w.inputs("old", 1), "")
 		})
 	}
 }

@@ -19,27 +19,27 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// earlier is version 1 of the script, which does not read yet what is found by key.
-type earlier struct{ *scripted }
+// withoutPokes is a version of the script that does not read poked events.
+type withoutPokes struct{ *scripted }
 
-func (m earlier) Parts() (flow.Parts, error) { return flow.Parts{Machine: m}, nil }
-func (m earlier) Types() []string {
+func (m withoutPokes) Parts() (flow.Parts, error) { return flow.Parts{Machine: m}, nil }
+func (m withoutPokes) Types() []string {
 	return slices.DeleteFunc(m.scripted.Types(), func(name string) bool { return name == "script.poked" })
 }
 
-// While a deployment goes on a program that lacks the newest version owns the events. From the moment on when that version is
-// installed it commits nothing any more, not even what it has in hand, and who has that version takes over.
-func TestOlderProgramsLeaveTheEvents(t *testing.T) {
+// During a deployment, a process without the newest version owns the events. Once that version is installed, the
+// process commits nothing more, not even its current batch. A process with the new version takes over.
+func TestOlderVersionStandsBy(t *testing.T) {
 	t.Parallel()
-	old := earlier{script(1)}
-	w := newScriptWorld(t, old)
+	old := withoutPokes{script(1)}
+	w := newScriptFixture(t, old)
 	reached, installed := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	var lines livetest.LogBuffer
-	cfg := quick()
+	cfg := fastConfig()
 	cfg.Logger = lines.Logger()
-	cfg.Probe = func(place string) {
-		if place == ProbeReacted && w.log("before", 1) != "" {
+	cfg.Probe = func(point string) {
+		if point == ProbeReacted && w.inputs("before", 1) != "" {
 			once.Do(func() {
 				close(reached)
 				<-installed
@@ -49,7 +49,7 @@ func TestOlderProgramsLeaveTheEvents(t *testing.T) {
 	m := w.manager(cfg, old)
 	w.start(m)
 	w.open("before", "timer soon 1ms")
-	w.sees("before", 1, "opened; timer soon")
+	w.awaitInputs("before", 1, "opened; timer soon")
 	w.open("while")
 	<-reached
 	if err := Install(t.Context(), w.pool, script(2)); err != nil {
@@ -59,74 +59,74 @@ func TestOlderProgramsLeaveTheEvents(t *testing.T) {
 	w.open("behind")
 	w.poke("behind")
 	close(installed)
-	livetest.Eventually(t, "it stands by, and says why", func() bool {
+	livetest.Eventually(t, "the old manager stands by and says why", func() bool {
 		p := m.Health(t.Context()).Parts[0]
 		return p.Ready && p.State == "standby" && strings.Contains(p.Reason, "version 2 is installed") && strings.Contains(p.Reason, "none above 1")
 	})
 	if got := lines.String(); !strings.Contains(got, "a newer version of the saga is installed") || !strings.Contains(got, "newest=2 has=1") {
-		t.Errorf("the log says %s", got)
+		t.Errorf("got log %s, want a line about the newer version", got)
 	}
-	if got := w.log("while", 1) + w.log("behind", 1); got != "" {
-		t.Errorf("the old program has taken %q", got)
+	if got := w.inputs("while", 1) + w.inputs("behind", 1); got != "" {
+		t.Errorf("the old process applied %q, want nothing", got)
 	}
-	w.start(w.manager(quick(), old, script(2)))
-	w.sees("while", 1, "opened; poked")
-	w.sees("behind", 1, "opened; poked")
+	w.start(w.manager(fastConfig(), old, script(2)))
+	w.awaitInputs("while", 1, "opened; poked")
+	w.awaitInputs("behind", 1, "opened; poked")
 	if got := w.column("while", 1, "version") + w.column("behind", 1, "version"); got != "22" {
-		t.Errorf("they began with versions %s", got)
+		t.Errorf("got versions %s, want 2 for both instances", got)
 	}
 }
 
-// A version that runs without having been installed is the newest too.
-func TestVersionsThatRunAreKnown(t *testing.T) {
+// A version also becomes the newest by running without being installed.
+func TestRunningVersionBecomesNewest(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	old := earlier{script(1)}
-	w := newScriptWorld(t, old)
-	w.start(w.manager(quick(), old))
+	old := withoutPokes{script(1)}
+	w := newScriptFixture(t, old)
+	w.start(w.manager(fastConfig(), old))
 	w.open("x")
-	w.sees("x", 1, "opened")
-	w.start(w.manager(quick(), script(2)))
-	w.becomes("the newest", "2", "SELECT newest::text FROM daybook.saga_names")
+	w.awaitInputs("x", 1, "opened")
+	w.start(w.manager(fastConfig(), script(2)))
+	w.awaitValue("the newest version", "2", "SELECT newest::text FROM daybook.saga_names")
 	w.open("y")
 	w.poke("y")
-	w.sees("y", 1, "opened; poked")
+	w.awaitInputs("y", 1, "opened; poked")
 }
 
-// A version that does not come back leaves the events to nobody, which health says, until an operator withdraws it.
+// If no process has the newest version, events wait and Health reports it, until an operator withdraws that version.
 func TestWithdrawnVersions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	old := earlier{script(1)}
-	w := newScriptWorld(t, old)
-	m := w.manager(quick(), old)
+	old := withoutPokes{script(1)}
+	w := newScriptFixture(t, old)
+	m := w.manager(fastConfig(), old)
 	w.start(m)
-	stop := w.start(w.manager(quick(), old, script(2)))
-	w.becomes("the newest", "2", "SELECT newest::text FROM daybook.saga_names")
+	stop := w.start(w.manager(fastConfig(), old, script(2)))
+	w.awaitValue("the newest version", "2", "SELECT newest::text FROM daybook.saga_names")
 	w.open("newer", "send one")
 	w.poke("newer")
-	w.sees("newer", 1, "opened; poked")
+	w.awaitInputs("newer", 1, "opened; poked")
 	stop()
 	w.open("x")
-	livetest.Eventually(t, "health says that nobody takes events", func() bool {
+	livetest.Eventually(t, "Health reports the state outdated", func() bool {
 		h := m.Health(t.Context())
 		return !h.Ready && h.State == "outdated" && strings.Contains(h.Reason, "version 2 is installed") && strings.Contains(h.Reason, "daybook saga withdraw")
 	})
-	if got := w.log("x", 1); got != "" {
-		t.Errorf("it has seen %q", got)
+	if got := w.inputs("x", 1); got != "" {
+		t.Errorf("got inputs %q, want none", got)
 	}
 	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "version 2 is rolled back"}
 	if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 		t.Fatal(err)
 	}
-	w.sees("x", 1, "opened")
-	livetest.Eventually(t, "it is ready", func() bool { return m.Health(t.Context()).Ready })
-	if got := w.value("SELECT newest || newest_by || ': ' || newest_why FROM daybook.saga_names"); got != "1ann: version 2 is rolled back" {
-		t.Errorf("the store says %q", got)
+	w.awaitInputs("x", 1, "opened")
+	livetest.Eventually(t, "the manager is ready", func() bool { return m.Health(t.Context()).Ready })
+	if got := w.queryText("SELECT newest || newest_by || ': ' || newest_why FROM daybook.saga_names"); got != "1ann: version 2 is rolled back" {
+		t.Errorf("got %q, want version 1 with the actor and reason", got)
 	}
-	// What belongs to an instance of the version is kept for it.
-	w.answer(idOf("script", "newer", 1, "one", 1))
-	w.becomes("stuck", "handler_missing", "SELECT stuck FROM daybook.sagas WHERE key = 'newer'")
+	// Inputs for an instance of the withdrawn version are buffered.
+	w.answer(commandID("script", "newer", 1, "one", 1))
+	w.awaitValue("the stuck reason", "handler_missing", "SELECT stuck FROM daybook.sagas WHERE key = 'newer'")
 	for _, c := range []struct {
 		saga   string
 		newest int
@@ -137,52 +137,52 @@ func TestWithdrawnVersions(t *testing.T) {
 			t.Errorf("want an error with %q, got %v", c.want, err)
 		}
 	}
-	// When the version runs again it is the newest again.
-	w.start(w.manager(quick(), old, script(2)))
-	w.sees("newer", 1, "opened; poked; answered one")
-	w.becomes("the newest", "2", "SELECT newest || newest_by FROM daybook.saga_names")
+	// When the version runs again, it becomes the newest again.
+	w.start(w.manager(fastConfig(), old, script(2)))
+	w.awaitInputs("newer", 1, "opened; poked; answered one")
+	w.awaitValue("the newest version", "2", "SELECT newest || newest_by FROM daybook.saga_names")
 }
 
-// A version is withdrawn while a program that has it runs: it is the newest again, and nothing that it alone reads is lost,
-// wherever the lease goes.
-func TestVersionsThatRunCannotBeWithdrawn(t *testing.T) {
+// If a version is withdrawn while a process still runs it, it becomes the newest again. No event that only this version
+// reads is lost, whichever process holds the lease.
+func TestRunningVersionOverridesWithdrawal(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	old := earlier{script(1)}
-	w := newScriptWorld(t, old)
-	patient := quick()
-	patient.Lease = time.Minute
-	w.start(w.manager(patient, old))
+	old := withoutPokes{script(1)}
+	w := newScriptFixture(t, old)
+	longLease := fastConfig()
+	longLease.Lease = time.Minute
+	w.start(w.manager(longLease, old))
 	var lines livetest.LogBuffer
-	cfg := quick()
+	cfg := fastConfig()
 	cfg.Logger = lines.Logger()
 	w.start(w.manager(cfg, old, script(2)))
-	w.becomes("the newest", "2", "SELECT newest::text FROM daybook.saga_names")
+	w.awaitValue("the newest version", "2", "SELECT newest::text FROM daybook.saga_names")
 	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 seems to be gone"}
 	for n := range 5 {
 		key := fmt.Sprint("x", n)
 		w.open(key)
-		w.sees(key, 1, "opened")
+		w.awaitInputs(key, 1, "opened")
 		if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 			t.Fatal(err)
 		}
 		w.poke(key)
-		w.sees(key, 1, "opened; poked")
-		w.becomes("the newest", "2", "SELECT newest || newest_by FROM daybook.saga_names")
+		w.awaitInputs(key, 1, "opened; poked")
+		w.awaitValue("the newest version", "2", "SELECT newest || newest_by FROM daybook.saga_names")
 	}
 	if got := lines.String(); !strings.Contains(got, "it is the newest again") || !strings.Contains(got, "withdrawn_to=1 by=ann") || !strings.Contains(got, "2 seems to be gone") {
-		t.Errorf("the log says %s", got)
+		t.Errorf("got log %s, want a line about the restored version", got)
 	}
 }
 
-// Programs that lack a version that was withdrawn wait for those that have it, and not for longer than the lease.
-func TestWithdrawnVersionsHaveTheirTime(t *testing.T) {
+// After a withdrawal, processes without that version wait up to one lease for a process that still has it.
+func TestWithdrawalWaitsOneLease(t *testing.T) {
 	t.Parallel()
-	w := newScriptWorld(t, script(1), script(2))
-	cfg := quick()
+	w := newScriptFixture(t, script(1), script(2))
+	cfg := fastConfig()
 	cfg.Lease = time.Minute
 	old, next := w.manager(cfg, script(1)).sagas[0], w.manager(cfg, script(1), script(2)).sagas[0]
-	asks := func(u *runtime.Saga, want string) {
+	wantOutdated := func(u *runtime.Saga, want string) {
 		t.Helper()
 		why, err := u.Outdated(t.Context(), w.pool)
 		if err != nil || want == "" && why != "" || !strings.Contains(why, want) {
@@ -190,43 +190,44 @@ func TestWithdrawnVersionsHaveTheirTime(t *testing.T) {
 		}
 	}
 	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
-	asks(old, "version 2 is installed")
-	asks(next, "")
+	wantOutdated(old, "version 2 is installed")
+	wantOutdated(next, "")
 	for range 2 {
 		if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 			t.Fatal(err)
 		}
-		asks(old, "a version above 1 was withdrawn just now")
+		wantOutdated(old, "a version above 1 was withdrawn just now")
 		w.exec("UPDATE daybook.saga_names SET newest_since = newest_since - interval '1 minute'")
-		asks(old, "")
-		asks(next, "")
-		asks(old, "version 2 is installed")
+		wantOutdated(old, "")
+		wantOutdated(next, "")
+		wantOutdated(old, "version 2 is installed")
 	}
-	if got := w.number("SELECT epoch FROM daybook.segments WHERE consumer = 'saga-script'"); got != 5 {
-		t.Errorf("two versions, two that were withdrawn and came back: the epoch is %d", got)
+	if got := w.queryInt("SELECT epoch FROM daybook.segments WHERE consumer = 'saga-script'"); got != 5 {
+		t.Errorf("got epoch %d, want 5: one installation, two withdrawals and two returns", got)
 	}
 }
 
-// The newest version dies whenever it has taken the events: health of the others says so all the same, until one commits.
-func TestTheNewestVersionDiesAgainAndAgain(t *testing.T) {
+// If the newest version crashes each time it takes the lease, the other processes report the state outdated until it
+// commits.
+func TestCrashingNewestVersionIsReported(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1), script(2))
-	m := w.manager(quick(), script(1))
+	w := newScriptFixture(t, script(1), script(2))
+	m := w.manager(fastConfig(), script(1))
 	w.start(m)
 	w.open("x")
-	livetest.Eventually(t, "health says that nobody takes events", func() bool {
+	livetest.Eventually(t, "Health reports the state outdated", func() bool {
 		w.exec(`UPDATE daybook.segments SET owner = 'dead', epoch = epoch + 1, expires_at = clock_timestamp() + interval '200 ms'
 WHERE consumer = 'saga-script' AND expires_at < clock_timestamp()`)
 		h := m.Health(t.Context())
 		return !h.Ready && h.State == "outdated" && strings.Contains(h.Reason, "none takes them")
 	})
-	w.start(w.manager(quick(), script(1), script(2)))
-	w.sees("x", 1, "opened")
-	livetest.Eventually(t, "it is ready", func() bool { return m.Health(t.Context()).Ready })
+	w.start(w.manager(fastConfig(), script(1), script(2)))
+	w.awaitInputs("x", 1, "opened")
+	livetest.Eventually(t, "the manager is ready", func() bool { return m.Health(t.Context()).Ready })
 }
 
-// withoutAnswers is version 1 of the script that does not read answers.
+// withoutAnswers is a version of the script that does not read answers.
 type withoutAnswers struct{ *scripted }
 
 func (m withoutAnswers) Parts() (flow.Parts, error) { return flow.Parts{Machine: m}, nil }
@@ -234,60 +235,62 @@ func (m withoutAnswers) Types() []string {
 	return slices.DeleteFunc(m.scripted.Types(), func(name string) bool { return name == "script.answered" })
 }
 
-// A program that runs since before there was a newer version keeps what comes for the instances of that version when it is
-// withdrawn, also what only that version reads.
-func TestAnswersOfWithdrawnVersions(t *testing.T) {
+// After a withdrawal, a process that predates the withdrawn version buffers the inputs of that version's instances,
+// including the event types that only that version reads.
+func TestAnswersForWithdrawnVersionAreBuffered(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	old := withoutAnswers{script(1)}
-	w := newScriptWorld(t, old)
-	w.start(w.manager(quick(), old))
+	w := newScriptFixture(t, old)
+	w.start(w.manager(fastConfig(), old))
 	w.open("first")
-	w.sees("first", 1, "opened")
-	stop := w.start(w.manager(quick(), old, script(2)))
-	w.becomes("the newest", "2", "SELECT newest::text FROM daybook.saga_names")
+	w.awaitInputs("first", 1, "opened")
+	stop := w.start(w.manager(fastConfig(), old, script(2)))
+	w.awaitValue("the newest version", "2", "SELECT newest::text FROM daybook.saga_names")
 	w.open("other", "send one")
-	w.sees("other", 1, "opened")
+	w.awaitInputs("other", 1, "opened")
 	stop()
 	o := admin.Operator{DB: w.pool, Actor: "ann", Reason: "2 is rolled back"}
 	if err := o.Withdraw(t.Context(), "script", 1); err != nil {
 		t.Fatal(err)
 	}
-	w.keepsAnswer("other")
-	w.start(w.manager(quick(), old, script(2)))
-	w.sees("other", 1, "opened; answered one")
+	w.answerAndAwaitBuffered("other")
+	w.start(w.manager(fastConfig(), old, script(2)))
+	w.awaitInputs("other", 1, "opened; answered one")
 }
 
-// An owner keeps what comes for instances of an older version that it lacks from when a program has said what that reads.
-func TestAnswersOfVersionsThatComeLater(t *testing.T) {
+// The lease owner buffers the inputs for an older version that it lacks, once that version's event types have been
+// installed.
+func TestAnswersForOlderVersionAreBuffered(t *testing.T) {
 	t.Parallel()
 	next := withoutAnswers{script(2)}
-	w := newScriptWorld(t, next)
-	w.start(w.manager(quick(), next))
+	w := newScriptFixture(t, next)
+	w.start(w.manager(fastConfig(), next))
 	w.open("other", "send one")
-	w.sees("other", 1, "opened")
+	w.awaitInputs("other", 1, "opened")
 	w.exec("UPDATE daybook.sagas SET version = 1")
 	if err := Install(t.Context(), w.pool, script(1)); err != nil {
 		t.Fatal(err)
 	}
-	w.keepsAnswer("other")
-	w.start(w.manager(quick(), next, script(1)))
-	w.sees("other", 1, "opened; answered one")
+	w.answerAndAwaitBuffered("other")
+	w.start(w.manager(fastConfig(), next, script(1)))
+	w.awaitInputs("other", 1, "opened; answered one")
 }
 
-// keepsAnswer answers the command of an instance, whose version is not there, and waits until that is kept.
-func (w *scriptWorld) keepsAnswer(key string) {
+// answerAndAwaitBuffered answers the command of an instance whose version is missing, and waits until the answer is
+// buffered.
+func (w *scriptFixture) answerAndAwaitBuffered(key string) {
 	w.t.Helper()
-	w.answer(idOf("script", key, 1, "one", 1))
+	w.answer(commandID("script", key, 1, "one", 1))
 	w.open("behind")
-	w.sees("behind", 1, "opened")
-	w.becomes("what is kept", "1handler_missing", "SELECT held || stuck FROM daybook.sagas WHERE key = $1", key)
+	w.awaitInputs("behind", 1, "opened")
+	w.awaitValue("the buffered inputs", "1handler_missing", "SELECT held || stuck FROM daybook.sagas WHERE key = $1", key)
 }
 
-// Programs that are installed at the same time lose nothing of each other.
-func TestEnrolledAtTheSameTime(t *testing.T) {
+// Concurrent installations do not overwrite each other's event types.
+func TestConcurrentAnnouncementsMerge(t *testing.T) {
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
+	w := newScriptFixture(t, script(1))
 	types := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 	var all sync.WaitGroup
 	for n, name := range types {
@@ -302,8 +305,8 @@ func TestEnrolledAtTheSameTime(t *testing.T) {
 	}
 	all.Wait()
 	want := strings.Join(append(types, script(1).Types()...), " ") + " 8"
-	if got := w.value("SELECT array_to_string(types, ' ') || ' ' || newest FROM daybook.saga_names"); got != want {
-		t.Errorf("the store knows %s", got)
+	if got := w.queryText("SELECT array_to_string(types, ' ') || ' ' || newest FROM daybook.saga_names"); got != want {
+		t.Errorf("got types and version %s, want all types and version 8", got)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-func (w *scriptWorld) pending(m *Manager) string {
+func (w *scriptFixture) pending(m *Manager) string {
 	w.t.Helper()
 	work, err := m.Pending(w.t.Context())
 	if err != nil {
@@ -25,7 +25,7 @@ func (w *scriptWorld) pending(m *Manager) string {
 	return work
 }
 
-func (w *scriptWorld) awaitIdle(m *Manager) {
+func (w *scriptFixture) awaitIdle(m *Manager) {
 	w.t.Helper()
 	livetest.Eventually(w.t, "the manager is idle", func() bool { return w.pending(m) == "" },
 		func() string { return w.pending(m) + "; " + m.Health(w.t.Context()).Reason })
@@ -34,8 +34,8 @@ func (w *scriptWorld) awaitIdle(m *Manager) {
 func TestPending(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	m := w.manager(quick(), script(1))
+	w := newScriptFixture(t, script(1))
+	m := w.manager(fastConfig(), script(1))
 	finish := func(want string) {
 		t.Helper()
 		mustEqual(t, w.pending(m), "saga script has "+want)
@@ -45,9 +45,9 @@ func TestPending(t *testing.T) {
 	mustEqual(t, w.pending(m), "")
 	w.open("x", "send one", "timer late 1h")
 	finish("unprocessed events or replies")
-	w.post.reply(idOf("script", "x", 1, "one", 1), flow.ReplyDone)
+	w.sender.reply(commandID("script", "x", 1, "one", 1), flow.ReplyDone)
 	finish("unprocessed events or replies")
-	w.overdue(1)
+	w.makeTimersDue(1)
 	finish("due timers")
 	w.plan(flow.ActionPause, "", "", "x")
 	finish("a running plan")
@@ -55,7 +55,7 @@ func TestPending(t *testing.T) {
 	finish("unprocessed events or replies")
 	w.exec("UPDATE daybook.sagas SET paused_at = NULL")
 	finish("buffered inputs")
-	mustEqual(t, w.log("x", 1), "opened; reply one done; timer late; poked")
+	mustEqual(t, w.inputs("x", 1), "opened; reply one done; timer late; poked")
 	mustEqual(t, w.column("x", 1, "stuck"), flow.DeadLetter) // an exhausted timer is not pending
 }
 
@@ -76,9 +76,9 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 	const unprocessed = "saga reactor has unprocessed events or replies"
 	d := greeters(1, undeclared)[0]
 	// setup returns a topic with one message, which the relay has published.
-	setup := func(t *testing.T, start outbox.Start) (*scriptWorld, *outbox.Direct) {
+	setup := func(t *testing.T, start outbox.Start) (*scriptFixture, *outbox.Direct) {
 		t.Parallel()
-		w := newScriptWorld(t, d)
+		w := newScriptFixture(t, d)
 		w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 		w.open("one")
 		w.must(registry.Register(t.Context(), w.pool, registry.Ref{Name: "outbox-relay", Version: 1}, registry.Spec{Kind: "relay", Segments: 1, Start: w.position(1)}))
@@ -86,13 +86,13 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 		w.must(err)
 		return w, topic
 	}
-	clean := func(w *scriptWorld) {
+	clean := func(w *scriptFixture) {
 		report, err := w.store.Outbox().Clean(w.t.Context(), time.Microsecond)
 		w.must(err)
 		mustEqual(w.t, report.Cleaned.Ordinal(), 1)
 	}
-	manager := func(w *scriptWorld, source Source) *Manager {
-		m, err := NewManager(w.pool, source, w.post, quick(), d)
+	manager := func(w *scriptFixture, source Source) *Manager {
+		m, err := NewManager(w.pool, source, w.sender, fastConfig(), d)
 		w.must(err)
 		return m
 	}
@@ -100,7 +100,7 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 	t.Run("the checkpoint moves during the call", func(t *testing.T) {
 		w, topic := setup(t, outbox.AtBeginning)
 		m := manager(w, beforeRead{topic, sync.OnceFunc(func() {
-			mustEqual(t, w.greeted(topic, d), "one")
+			mustEqual(t, w.runGreeters(topic, d), "one")
 			clean(w)
 		})})
 		mustEqual(t, w.pending(m), unprocessed)
@@ -110,14 +110,14 @@ func TestPendingAfterOutboxCleanup(t *testing.T) {
 		w, topic := setup(t, outbox.AtHead)
 		clean(w)
 		mustEqual(t, w.pending(manager(w, topic)), unprocessed)
-		mustEqual(t, w.greeted(topic, d), "")
+		mustEqual(t, w.runGreeters(topic, d), "")
 	})
 	t.Run("the saga has lost messages", func(t *testing.T) {
 		w, topic := setup(t, outbox.AtBeginning)
 		clean(w)
 		m := manager(w, topic)
 		defer w.start(m)()
-		w.becomes("the saga stops", "stopped", "SELECT state FROM daybook.consumers WHERE consumer = 'saga-reactor'")
+		w.awaitValue("the saga stops", "stopped", "SELECT state FROM daybook.consumers WHERE consumer = 'saga-reactor'")
 		if _, err := m.Pending(t.Context()); !errors.Is(err, outbox.ErrLost) {
 			t.Errorf("got %v, want outbox.ErrLost", err)
 		}

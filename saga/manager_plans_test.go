@@ -16,14 +16,14 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
-// statementTracer keeps the statements of a pool about sagas, with their last arguments.
+// statementTracer records a pool's statements on the saga tables, with their latest arguments.
 type statementTracer struct {
 	mu      sync.Mutex
 	seen    map[string][]any
 	ordered sync.Map // statements that follow store.OrderedPlans
 }
 
-func (tr *statementTracer) keep(sql string, args []any) {
+func (tr *statementTracer) record(sql string, args []any) {
 	if !strings.Contains(sql, ".saga") && !strings.Contains(sql, ".timers") {
 		return
 	}
@@ -33,7 +33,7 @@ func (tr *statementTracer) keep(sql string, args []any) {
 }
 
 func (tr *statementTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	tr.keep(data.SQL, data.Args)
+	tr.record(data.SQL, data.Args)
 	return ctx
 }
 func (*statementTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
@@ -42,24 +42,25 @@ func (tr *statementTracer) TraceBatchStart(ctx context.Context, _ *pgx.Conn, dat
 		if n > 0 && data.Batch.QueuedQueries[n-1].SQL == store.OrderedPlans {
 			tr.ordered.Store(q.SQL, true)
 		}
-		tr.keep(q.SQL, q.Arguments)
+		tr.record(q.SQL, q.Arguments)
 	}
 	return ctx
 }
 func (*statementTracer) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
 func (*statementTracer) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
 
-// scanned are scans of tables of sagas. Of the named indexes all of a saga may be read: there is little in them, or a limit.
-var scanned = regexp.MustCompile(`(?:Seq Scan on (?:saga|timers)|Index(?: Only)? Scan(?: Backward)? using (saga_names_pkey|sagas_held|sagas_stuck|sagas_ended|saga_commands_alone|saga_plans_running|timers_visible)?.* on (?:saga|timers))`)
+// scanPattern matches scans of the saga tables. The named indexes may be read for a whole saga, because they are small
+// or the query has a limit.
+var scanPattern = regexp.MustCompile(`(?:Seq Scan on (?:saga|timers)|Index(?: Only)? Scan(?: Backward)? using (saga_names_pkey|sagas_held|sagas_stuck|sagas_ended|saga_commands_alone|saga_plans_running|timers_visible)?.* on (?:saga|timers))`)
 
-// Each statement finds its rows by conditions of an index, also by a plan that was made when the tables were empty and is kept.
-func TestPlansOfStatements(t *testing.T) {
+// Every statement finds its rows by an index condition, even with a cached plan from when the tables were empty.
+func TestStatementsUseIndexes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	machine := &failingStart{scripted: script(1)}
-	w := newScriptWorld(t, machine, again{})
+	w := newScriptFixture(t, machine, testReactor{})
 	w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers, daybook.saga_inputs, daybook.saga_plans, daybook.saga_plan_items")
-	w.idle(500)
+	w.insertIdle(500)
 	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
 	if err != nil {
 		t.Fatal(err)
@@ -67,16 +68,16 @@ func TestPlansOfStatements(t *testing.T) {
 	tr := &statementTracer{seen: map[string][]any{}}
 	cfg.ConnConfig.Tracer = tr
 	pool := livetest.Connect(t, cfg)
-	m, err := NewManager(pool, w.store.Log(), w.post, quick(), machine, again{})
+	m, err := NewManager(pool, w.store.Log(), w.sender, fastConfig(), machine, testReactor{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	stop := w.start(m)
-	w.walkThrough(m, "x", "idle-1", 5)
+	w.exercise(m, "x", "idle-1", 5)
 	w.open("y", "script fail")
-	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'y'")
+	w.awaitValue("the stuck reason", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = 'y'")
 	stop()
-	m, err = NewManager(pool, w.store.Log(), w.post, retryForever(), machine, again{})
+	m, err = NewManager(pool, w.store.Log(), w.sender, retryForever(), machine, testReactor{})
 	livetest.Check(t, err)
 	machine.failing.Store(true)
 	stop = w.start(m)
@@ -86,7 +87,7 @@ func TestPlansOfStatements(t *testing.T) {
 	w.poke("late")
 	w.awaitCheckpoint()
 	machine.failing.Store(false)
-	w.sees("late", 2, "opened; poked")
+	w.awaitInputs("late", 2, "opened; poked")
 	stop()
 	for sql := range tr.seen {
 		settings := []string{store.IndexPlans}
@@ -100,23 +101,23 @@ func TestPlansOfStatements(t *testing.T) {
 			if n+1 < len(lines) && strings.Contains(lines[n+1], "Index Cond") {
 				cond = lines[n+1]
 			}
-			switch found := scanned.FindStringSubmatch(line); {
+			switch found := scanPattern.FindStringSubmatch(line); {
 			case found == nil:
 			case strings.Contains(line, "Seq Scan on"):
-				t.Errorf("a table is read whole:\n%s\n%s", sql, plan)
+				t.Errorf("sequential scan:\n%s\n%s", sql, plan)
 			case strings.Contains(line, "saga_inputs_early") && strings.Contains(cond, "input <= "): // cleanup, with a limit
 			case cond == "", found[1] == "" && !strings.Contains(cond, "key = ") && !strings.Contains(cond, "command = ") && !strings.Contains(cond, "name ") && !strings.Contains(cond, "plan = "):
-				t.Errorf("an index is read whole, or all of a saga: %s\n%s\n%s", line, sql, plan)
+				t.Errorf("scan of a whole index or a whole saga: %s\n%s\n%s", line, sql, plan)
 			}
 		}
 	}
 	if len(tr.seen) < 25 {
-		t.Errorf("only %d statements were seen", len(tr.seen))
+		t.Errorf("traced %d statements, want at least 25", len(tr.seen))
 	}
 }
 
-// explain is the plan of a statement as it is kept by a session, whatever the arguments.
-func (w *scriptWorld) explain(sql string, settings ...string) string {
+// explain returns the generic plan of a statement, which a session caches for all arguments.
+func (w *scriptFixture) explain(sql string, settings ...string) string {
 	w.t.Helper()
 	tx, err := w.pool.Begin(w.t.Context())
 	if err != nil {

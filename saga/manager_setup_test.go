@@ -13,13 +13,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// wrong is a definition with a fault.
-type wrong struct{ scripted }
+// invalidDefinition always fails validation.
+type invalidDefinition struct{ scripted }
 
-func (*wrong) Parts() (flow.Parts, error) { return flow.Parts{}, errors.New("as it is wrong") }
-func (*wrong) Validate() error            { return errors.New("as it is wrong") }
+func (*invalidDefinition) Parts() (flow.Parts, error) {
+	return flow.Parts{}, errors.New("as it is wrong")
+}
+func (*invalidDefinition) Validate() error { return errors.New("as it is wrong") }
 
-func TestManagersAreChecked(t *testing.T) {
+func TestNewManagerValidatesArguments(t *testing.T) {
 	t.Parallel()
 	_, err := NewManager(nil, nil, nil, Config{Lease: 1, BatchSize: -1, Attempts: -1, KeepEnded: -1, Poll: 1, Timeout: -1})
 	for _, want := range []string{
@@ -27,38 +29,38 @@ func TestManagersAreChecked(t *testing.T) {
 		"Config.KeepEnded", "Config.Poll", "Config.Timeout",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("the joined faults lack %q: %v", want, err)
+			t.Errorf("want %q in the error, got %v", want, err)
 		}
 	}
 	for want, definitions := range map[string][]Definition{
-		"as it is wrong":                {&wrong{}},
+		"as it is wrong":                {&invalidDefinition{}},
 		"has the same name and version": {script(1), script(1)},
 		"definition 2 is nil":           {script(1), nil},
 	} {
-		if _, err := NewManager(&pgxpool.Pool{}, newPost(), newPost(), Config{}, definitions...); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := NewManager(&pgxpool.Pool{}, newFakeSender(), newFakeSender(), Config{}, definitions...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want an error with %q, got %v", want, err)
 		}
 	}
 	var fault *DefinitionError
-	if _, err := NewManager(&pgxpool.Pool{}, newPost(), newPost(), Config{}, script(1), script(1)); !errors.As(err, &fault) || fault.Saga != "script" {
-		t.Errorf("the error is %v", err)
+	if _, err := NewManager(&pgxpool.Pool{}, newFakeSender(), newFakeSender(), Config{}, script(1), script(1)); !errors.As(err, &fault) || fault.Saga != "script" {
+		t.Errorf("got %v, want a DefinitionError for the saga script", err)
 	}
 }
 
-func TestSagasAreInstalled(t *testing.T) {
+func TestInstall(t *testing.T) {
 	t.Parallel()
-	if err := Install(t.Context(), nil, &wrong{}, nil); err == nil || !strings.Contains(err.Error(), "as it is wrong") || !strings.Contains(err.Error(), "definition 2 is nil") {
-		t.Errorf("the error is %v", err)
+	if err := Install(t.Context(), nil, &invalidDefinition{}, nil); err == nil || !strings.Contains(err.Error(), "as it is wrong") || !strings.Contains(err.Error(), "definition 2 is nil") {
+		t.Errorf("got %v, want errors for both definitions", err)
 	}
-	w := newScriptWorld(t)
-	mustMiss := func(err error, want string) {
+	w := newScriptFixture(t)
+	wantNotInstalled := func(err error, want string) {
 		t.Helper()
 		var missing *NotInstalledError
 		if !errors.As(err, &missing) || !strings.Contains(err.Error(), want) {
-			t.Errorf("the error is %v", err)
+			t.Errorf("got %v, want a NotInstalledError with the remedy", err)
 		}
 	}
-	mustMiss(w.manager(quick(), script(1)).Run(t.Context()), "call saga.Install")
+	wantNotInstalled(w.manager(fastConfig(), script(1)).Run(t.Context()), "call saga.Install")
 	done := make(chan error, 4)
 	for range 4 {
 		go func() { done <- Install(t.Context(), w.pool, script(1), script(2)) }()
@@ -68,66 +70,66 @@ func TestSagasAreInstalled(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got := w.value("SELECT string_agg(consumer || ' ' || version || ' ' || kind, ', ' ORDER BY consumer) FROM daybook.consumers"); got != "saga-script 1 saga, saga-script-replies 1 saga" {
-		t.Errorf("the consumers are %s", got)
+	if got := w.queryText("SELECT string_agg(consumer || ' ' || version || ' ' || kind, ', ' ORDER BY consumer) FROM daybook.consumers"); got != "saga-script 1 saga, saga-script-replies 1 saga" {
+		t.Errorf("got consumers %s, want one for events and one for replies", got)
 	}
 	empty := postgrestest.Empty(t)
-	mustMiss(Install(t.Context(), empty, script(1)), "daybook migrate")
+	wantNotInstalled(Install(t.Context(), empty, script(1)), "daybook migrate")
 	w.exec("UPDATE daybook.consumers SET kind = 'projection'")
-	if err := w.manager(quick(), script(1)).Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another name") {
-		t.Errorf("the error is %v", err)
+	if err := w.manager(fastConfig(), script(1)).Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another name") {
+		t.Errorf("got %v, want an error about the name conflict", err)
 	}
 }
 
-// A role that has what the grants script gives runs sagas.
-func TestRoleOfAManager(t *testing.T) {
+// The privileges of the grants script are enough to run sagas.
+func TestManagerRunsWithRuntimeRole(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1), again{})
+	w := newScriptFixture(t, script(1), testReactor{})
 	app := livetest.RuntimeRole(t, w.pool, "", "GRANT INSERT ON sent")
-	m, err := NewManager(app, w.store.Log(), w.post, quick(), script(1), again{})
+	m, err := NewManager(app, w.store.Log(), w.sender, fastConfig(), script(1), testReactor{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	stop := w.start(m)
-	w.walkThrough(m, "x", "idle-", 0)
+	w.exercise(m, "x", "idle-", 0)
 	stop()
 }
 
-// Health tells what is away, what is overdue, and that another process is at work.
-func TestHealthOfManagers(t *testing.T) {
+// Health reports a manager that is not running, on standby, or has overdue timers.
+func TestManagerHealth(t *testing.T) {
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	m := w.manager(quick(), script(1))
+	w := newScriptFixture(t, script(1))
+	m := w.manager(fastConfig(), script(1))
 	if h := m.Health(t.Context()); h.Ready || h.Reason != "call Run" {
-		t.Errorf("before Run it is %+v", h)
+		t.Errorf("got %+v before Run, want not ready", h)
 	}
 	stop := w.start(m)
-	livetest.Eventually(t, "it is ready", func() bool { return m.Health(t.Context()).Ready })
+	livetest.Eventually(t, "the manager is ready", func() bool { return m.Health(t.Context()).Ready })
 	h := m.Health(t.Context())
 	var parts []string
 	for _, p := range h.Parts {
 		parts = append(parts, p.Component)
 	}
 	if got := strings.Join(parts, ", "); got != "saga script events, saga script replies, saga script timers, saga script manager" {
-		t.Errorf("the parts are %s", got)
+		t.Errorf("got parts %s, want events, replies, timers and manager", got)
 	}
-	other := w.manager(quick(), script(1))
+	other := w.manager(fastConfig(), script(1))
 	stopOther := w.start(other)
-	livetest.Eventually(t, "the other stands by", func() bool {
+	livetest.Eventually(t, "the second manager stands by", func() bool {
 		h := other.Health(t.Context())
 		return h.Ready && h.Parts[0].State == "standby"
 	})
 	if err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "runs already") {
-		t.Errorf("run twice: %v", err)
+		t.Errorf("second Run: got %v, want an error that it is already running", err)
 	}
 	stop()
-	livetest.Eventually(t, "the other takes over", func() bool { return other.Health(t.Context()).Parts[0].State == "running" })
-	// R-ST19: a timer that waits is none to complain of, one that nobody fires is: here somebody keeps it locked.
+	livetest.Eventually(t, "the second manager takes over", func() bool { return other.Health(t.Context()).Parts[0].State == "running" })
+	// A timer that is not yet due is healthy. A due timer that cannot fire, here because of a lock, is overdue.
 	w.open("x", "timer later 24h", "timer late 1h")
-	w.sees("x", 1, "opened")
+	w.awaitInputs("x", 1, "opened")
 	if h := other.Health(t.Context()); !h.Ready {
-		t.Errorf("with timers that wait: %+v", h)
+		t.Errorf("got %+v with timers that are not due, want ready", h)
 	}
 	stopOther()
 	w.exec("UPDATE daybook.timers SET visible_at = clock_timestamp() - interval '5 minutes' WHERE name LIKE '%:late'")
@@ -137,12 +139,12 @@ func TestHealthOfManagers(t *testing.T) {
 	}
 	livetest.Exec(t, lock, "SELECT FROM daybook.timers WHERE name LIKE '%:late' FOR UPDATE")
 	w.start(other)
-	livetest.Eventually(t, "it is overdue", func() bool {
+	livetest.Eventually(t, "the timers are overdue", func() bool {
 		h := other.Health(t.Context())
 		return !h.Ready && h.State == "overdue" && strings.Contains(h.Reason, "saga script timers overdue: timers are overdue since ")
 	})
 	if err := lock.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	livetest.Eventually(t, "it is ready again", func() bool { return other.Health(t.Context()).Ready })
+	livetest.Eventually(t, "the manager is ready again", func() bool { return other.Health(t.Context()).Ready })
 }

@@ -12,75 +12,75 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// keptFails makes an instance that cannot take the first of what was kept for it.
-func (w *scriptWorld) keptFails(key string) {
+// startWithFailingInput creates an instance that is stuck because its first buffered input fails.
+func (w *scriptFixture) startWithFailingInput(key string) {
 	w.t.Helper()
 	w.open(key)
-	w.sees(key, 1, "opened")
-	w.planEnds(w.plan(flow.ActionPause, "", "", key))
+	w.awaitInputs(key, 1, "opened")
+	w.awaitPlan(w.plan(flow.ActionPause, "", "", key))
 	w.poke(key, "fail")
 	w.poke(key, "send two")
-	w.becomes("what is kept", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", key)
-	w.planEnds(w.plan(flow.ActionResume, "", "", key))
-	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = $1", key)
+	w.awaitValue("the buffered inputs", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", key)
+	w.awaitPlan(w.plan(flow.ActionResume, "", "", key))
+	w.awaitValue("the stuck reason", "dead_letter", "SELECT stuck FROM daybook.sagas WHERE key = $1", key)
 }
 
-// Who decides for an instance that cannot take what was kept for it passes that by, in its history, for ever, or has it tried
-// again; what was kept behind it is taken.
-func TestOperatorsPassByWhatFails(t *testing.T) {
+// An operator can retry a failing buffered input, or drop it permanently with skip or cancel. The history records the
+// drop, and the later inputs are applied.
+func TestOperatorSkipsFailingInput(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	stop := w.start(w.manager(quick(), script(1)))
+	w := newScriptFixture(t, script(1))
+	stop := w.start(w.manager(fastConfig(), script(1)))
 	for _, c := range []struct{ action, sees string }{
 		{flow.ActionSkip, "opened; poked"},
 		{flow.ActionCancel, "opened; action cancel send three; poked"},
 	} {
-		w.keptFails(c.action)
-		if got := w.planEnds(w.plan(flow.ActionAnswer, "send none", "", c.action)); !strings.Contains(got, "comes first") {
-			t.Errorf("the plan: %s", got)
+		w.startWithFailingInput(c.action)
+		if got := w.awaitPlan(w.plan(flow.ActionAnswer, "send none", "", c.action)); !strings.Contains(got, "comes first") {
+			t.Errorf("got plan result %s, want a refusal because of the buffered input", got)
 		}
-		if got := w.planEnds(w.plan(flow.ActionRetry, "", "", c.action)); !strings.HasPrefix(got, "1 done") {
-			t.Errorf("the plan: %s", got)
+		if got := w.awaitPlan(w.plan(flow.ActionRetry, "", "", c.action)); !strings.HasPrefix(got, "1 done") {
+			t.Errorf("got plan result %s, want 1 done", got)
 		}
 		step := ""
 		if c.action == flow.ActionCancel {
 			step = "send three"
 		}
-		if got := w.planEnds(w.plan(c.action, step, "", c.action)); !strings.HasPrefix(got, "1 done") {
-			t.Errorf("the plan: %s", got)
+		if got := w.awaitPlan(w.plan(c.action, step, "", c.action)); !strings.HasPrefix(got, "1 done") {
+			t.Errorf("got plan result %s, want 1 done", got)
 		}
-		w.sees(c.action, 1, c.sees)
+		w.awaitInputs(c.action, 1, c.sees)
 		if got := w.column(c.action, 1, "stuck || held"); got != "0" {
-			t.Errorf("it is %s", got)
+			t.Errorf("got stuck reason and buffered count %s, want none and 0", got)
 		}
-		if got := w.value("SELECT text || actor || reason FROM daybook.saga_history WHERE key = $1 AND kind = 'ignored' AND actor <> ''", c.action); got != "script.poked, which was kept for it and could not be taken, is passed byadabecause" {
-			t.Errorf("the history says %q", got)
+		if got := w.queryText("SELECT text || actor || reason FROM daybook.saga_history WHERE key = $1 AND kind = 'ignored' AND actor <> ''", c.action); got != "script.poked, which was kept for it and could not be taken, is passed byadabecause" {
+			t.Errorf("got history text %q, want a note of the skip with actor and reason", got)
 		}
-		if got := w.column(c.action, 1, "entries"); got != w.value("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.action) {
-			t.Errorf("the row counts %s lines of history", got)
+		if got := w.column(c.action, 1, "entries"); got != w.queryText("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.action) {
+			t.Errorf("the instance counts %s history entries, which differs from the table", got)
 		}
-		if got := w.planEnds(w.plan(flow.ActionSkip, "", "", c.action)); !strings.Contains(got, "nothing that was kept for it fails") {
-			t.Errorf("the plan: %s", got)
+		if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", c.action)); !strings.Contains(got, "nothing that was kept for it fails") {
+			t.Errorf("got plan result %s, want a refusal because no input fails", got)
 		}
 	}
 	stop()
-	// It does not come again.
+	// A skipped event is not applied when it is redelivered.
 	w.rewind("script")
-	w.start(w.manager(quick(), script(1)))
+	w.start(w.manager(fastConfig(), script(1)))
 	w.open("z")
-	w.sees("z", 1, "opened")
-	if got := w.log(flow.ActionSkip, 1); got != "opened; poked" {
-		t.Errorf("it has seen %s", got)
+	w.awaitInputs("z", 1, "opened")
+	if got := w.inputs(flow.ActionSkip, 1); got != "opened; poked" {
+		t.Errorf("got inputs %s, want the skipped event to stay skipped", got)
 	}
 }
 
-// What fails of what was kept takes the place of what the instance was stuck for before, which comes back behind it.
-func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
+// A failing buffered input replaces the instance's stuck reason. The earlier reason returns once the input is dropped.
+func TestFailingInputReplacesStuckReason(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type state struct{}
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	key := KeyOf(func(e Event[poked]) string { return e.Payload.Key })
 	ops := func(fx *Effects, all []string) {
 		for _, op := range all {
@@ -101,7 +101,7 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 			React(func(s state, e Event[opened], fx *Effects) state { ops(fx, e.Payload.Ops); return s }),
 			ReactKey(key, func(s state, e Event[poked], fx *Effects) state { ops(fx, e.Payload.Ops); return s }),
 			ReactTimer("soon", func(s state, fx *Effects) state {
-				if !mended.Load() {
+				if !fixed.Load() {
 					panic("a bug")
 				}
 				fx.Complete()
@@ -110,15 +110,15 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 			ReactCancel(func(s state, fx *Effects) state { fx.Compensated(); return s }),
 		},
 	})
-	w := newScriptWorld(t, d)
-	w.start(w.manager(quick(), d))
+	w := newScriptFixture(t, d)
+	w.start(w.manager(fastConfig(), d))
 	const reason = "SELECT stuck || ' ' || stuck_step || ' ' || held || ' ' || substr(stuck_text, 1, 25) FROM daybook.sagas WHERE key = $1"
 	const fails = "dead_letter  %d what was kept for it fail"
 	for _, c := range []struct {
 		key, first string
-		kept       []string
-		before     string // what it is stuck at until then
-		behind     string // and behind that
+		buffered   []string
+		before     string // the stuck state before the input fails
+		after      string // the stuck state after the input is dropped
 	}{
 		{"step", "send", []string{"fail", "none"}, "dead_letter one 0 nobody knows", "dead_letter one 0 nobody knows"},
 		{"timer", "timer", []string{"fail", "none"}, "dead_letter  0 timer soon failed 3 times", "dead_letter  0 timer soon failed 3 times"},
@@ -126,39 +126,39 @@ func TestWhatWasKeptFailsForOneThatIsStuck(t *testing.T) {
 		{"cancel", "send", []string{"fail", "none"}, "dead_letter one 0 nobody knows", "  0 "},
 	} {
 		w.open(c.key, c.first)
-		w.becomes("before", c.before, reason, c.key)
-		w.planEnds(w.plan(flow.ActionPause, "", "", c.key))
-		for _, op := range c.kept {
+		w.awaitValue("the initial stuck state", c.before, reason, c.key)
+		w.awaitPlan(w.plan(flow.ActionPause, "", "", c.key))
+		for _, op := range c.buffered {
 			w.poke(c.key, op)
 		}
-		w.becomes("what is kept", fmt.Sprint(len(c.kept)), "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
-		w.planEnds(w.plan(flow.ActionResume, "", "", c.key))
-		w.becomes("what fails", fmt.Sprintf(fails, 2), reason, c.key)
+		w.awaitValue("the buffered inputs", fmt.Sprint(len(c.buffered)), "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
+		w.awaitPlan(w.plan(flow.ActionResume, "", "", c.key))
+		w.awaitValue("the stuck state for the failing input", fmt.Sprintf(fails, 2), reason, c.key)
 		e, err := admin.Explain(t.Context(), w.pool, "script", c.key)
 		if err != nil || len(e.Problems) == 0 || !strings.Contains(e.Problems[0].Text, "a bug") || !strings.Contains(strings.Join(e.Problems[0].Commands, "; "), "daybook saga skip") {
-			t.Errorf("%v, %+v", err, e.Problems)
+			t.Errorf("got error %v and problems %+v, want the panic and the skip command", err, e.Problems)
 		}
 		action := flow.ActionSkip
 		if c.key == "cancel" {
 			action = flow.ActionCancel
 		}
 		for _, a := range []string{flow.ActionRetry, action} {
-			if got := w.planEnds(w.plan(a, "", "", c.key)); !strings.HasPrefix(got, "1 done") {
-				t.Errorf("%s, %s: %s", c.key, a, got)
+			if got := w.awaitPlan(w.plan(a, "", "", c.key)); !strings.HasPrefix(got, "1 done") {
+				t.Errorf("%s, %s: got plan result %s, want 1 done", c.key, a, got)
 			}
 		}
-		w.becomes("behind it", c.behind, reason, c.key)
-		if got := w.column(c.key, 1, "entries"); got != w.value("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.key) {
-			t.Errorf("the row counts %s lines of history", got)
+		w.awaitValue("the final stuck state", c.after, reason, c.key)
+		if got := w.column(c.key, 1, "entries"); got != w.queryText("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.key) {
+			t.Errorf("the instance counts %s history entries, which differs from the table", got)
 		}
 	}
-	mended.Store(true)
-	w.planEnds(w.plan(flow.ActionRetry, "", "", "timer"))
-	w.becomes("the timer", "completed", "SELECT state FROM daybook.sagas WHERE key = 'timer'")
+	fixed.Store(true)
+	w.awaitPlan(w.plan(flow.ActionRetry, "", "", "timer"))
+	w.awaitValue("the state after the timer's retry", "completed", "SELECT state FROM daybook.sagas WHERE key = 'timer'")
 }
 
-// A timer that was kept and fails is not passed by: nothing else might wake the instance.
-func TestTimersAreNotPassedBy(t *testing.T) {
+// A failing buffered timer cannot be skipped, because the instance might never get another input.
+func TestTimersCannotBeSkipped(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type state struct{}
@@ -179,39 +179,39 @@ func TestTimersAreNotPassedBy(t *testing.T) {
 			}},
 		})
 	}
-	w := newScriptWorld(t, pay(1))
-	stop := w.start(w.manager(quick(), pay(1)))
+	w := newScriptFixture(t, pay(1))
+	stop := w.start(w.manager(fastConfig(), pay(1)))
 	w.open("x")
-	w.becomes("the deadline", "1", "SELECT count(*)::text FROM daybook.timers")
+	w.awaitValue("the deadline", "1", "SELECT count(*)::text FROM daybook.timers")
 	stop()
-	stop = w.start(w.manager(quick(), pay(2)))
-	w.overdue(1)
-	w.becomes("what is kept", "timer", "SELECT coalesce(string_agg(kind, ' '), '') FROM daybook.saga_inputs")
+	stop = w.start(w.manager(fastConfig(), pay(2)))
+	w.makeTimersDue(1)
+	w.awaitValue("the buffered inputs", "timer", "SELECT coalesce(string_agg(kind, ' '), '') FROM daybook.saga_inputs")
 	stop()
 	broken.Store(true)
-	w.start(w.manager(quick(), pay(1), pay(2)))
-	w.becomes("stuck", "dead_letter", "SELECT stuck FROM daybook.sagas")
-	if got := w.planEnds(w.plan(flow.ActionSkip, "", "", "x")); !strings.Contains(got, "what fails is timer pay/deadline") {
-		t.Errorf("the plan: %s", got)
+	w.start(w.manager(fastConfig(), pay(1), pay(2)))
+	w.awaitValue("the stuck reason", "dead_letter", "SELECT stuck FROM daybook.sagas")
+	if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", "x")); !strings.Contains(got, "what fails is timer pay/deadline") {
+		t.Errorf("got plan result %s, want a refusal that names the timer", got)
 	}
 	if got := w.column("x", 1, "stuck || held"); got != "dead_letter1" {
-		t.Errorf("it is %s", got)
+		t.Errorf("got stuck reason and buffered count %s, want dead_letter and 1", got)
 	}
 	broken.Store(false)
-	w.planEnds(w.plan(flow.ActionRetry, "", "", "x"))
-	w.becomes("the instance", "compensating 0", "SELECT state || ' ' || held FROM daybook.sagas")
+	w.awaitPlan(w.plan(flow.ActionRetry, "", "", "x"))
+	w.awaitValue("the instance", "compensating 0", "SELECT state || ' ' || held FROM daybook.sagas")
 }
 
-// Cancelling drops the timers that were kept and that it cancels; one that fails and that it does not cancel stays.
-func TestCancellingDropsTimersThatWereKept(t *testing.T) {
+// Cancelling an instance drops the buffered timers that the reaction cancels. Any other failing timer stays.
+func TestCancelDropsBufferedTimers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	w.start(w.manager(quick(), script(1)))
+	w := newScriptFixture(t, script(1))
+	w.start(w.manager(fastConfig(), script(1)))
 	const reason = "SELECT held || ' ' || stuck FROM daybook.sagas WHERE key = $1"
 	for _, c := range []struct {
 		key     string
-		first   bool // the timer is the first
+		first   bool // the timer is the first buffered input
 		cancels string
 		left    string
 	}{
@@ -222,25 +222,25 @@ func TestCancellingDropsTimersThatWereKept(t *testing.T) {
 		{"over", true, "complete", "0 "},
 	} {
 		w.open(c.key)
-		w.sees(c.key, 1, "opened")
-		w.planEnds(w.plan(flow.ActionPause, "", "", c.key))
+		w.awaitInputs(c.key, 1, "opened")
+		w.awaitPlan(w.plan(flow.ActionPause, "", "", c.key))
 		w.poke(c.key, "script fail")
 		w.poke(c.key, "fail")
-		w.becomes("what is kept", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
-		w.planEnds(w.plan(flow.ActionResume, "", "", c.key))
-		w.sees(c.key, 1, "opened; poked")
-		w.becomes("what fails, and the timer", "2 dead_letter", reason, c.key)
+		w.awaitValue("the buffered inputs", "2", "SELECT held::text FROM daybook.sagas WHERE key = $1", c.key)
+		w.awaitPlan(w.plan(flow.ActionResume, "", "", c.key))
+		w.awaitInputs(c.key, 1, "opened; poked")
+		w.awaitValue("the failing event and the timer are buffered", "2 dead_letter", reason, c.key)
 		if c.first {
-			w.planEnds(w.plan(flow.ActionSkip, "", "", c.key))
-			w.becomes("the timer", "1 dead_letter", reason, c.key)
+			w.awaitPlan(w.plan(flow.ActionSkip, "", "", c.key))
+			w.awaitValue("only the timer is buffered", "1 dead_letter", reason, c.key)
 		}
-		if got := w.planEnds(w.plan(flow.ActionCancel, c.cancels, "", c.key)); !strings.HasPrefix(got, "1 done") {
-			t.Errorf("the plan: %s", got)
+		if got := w.awaitPlan(w.plan(flow.ActionCancel, c.cancels, "", c.key)); !strings.HasPrefix(got, "1 done") {
+			t.Errorf("got plan result %s, want 1 done", got)
 		}
-		w.becomes("what is left", c.left, reason, c.key)
-		w.sees(c.key, 1, "opened; poked; action cancel "+c.cancels)
-		if got := w.number("SELECT count(*) FROM daybook.saga_inputs WHERE key = $1", c.key); fmt.Sprint(got) != c.left[:1] {
-			t.Errorf("%s keeps %d inputs", c.key, got)
+		w.awaitValue("the remaining inputs", c.left, reason, c.key)
+		w.awaitInputs(c.key, 1, "opened; poked; action cancel "+c.cancels)
+		if got := w.queryInt("SELECT count(*) FROM daybook.saga_inputs WHERE key = $1", c.key); fmt.Sprint(got) != c.left[:1] {
+			t.Errorf("%s has the wrong number of buffered inputs: %d", c.key, got)
 		}
 	}
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// A timer that was given up keeps its instance stuck, whatever comes meanwhile, until it is retried.
-func TestTimersThatWereGivenUpStayKnown(t *testing.T) {
+// A timer that used up its attempts keeps its instance stuck, despite other inputs, until it is retried or cancelled.
+func TestFailedTimerKeepsInstanceStuck(t *testing.T) {
 	t.Parallel()
 	type state struct{ Pokes int }
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	key := KeyOf(func(e Event[poked]) string { return e.Payload.Key })
 	d := Define(Flow[state]{
 		Name: "script", Version: 1, Events: scriptEvents, Start: StartOn(func(Event[opened]) state { return state{} }),
@@ -27,7 +27,7 @@ func TestTimersThatWereGivenUpStayKnown(t *testing.T) {
 				return s
 			}),
 			ReactTimer("soon", func(s state, fx *Effects) state {
-				if !mended.Load() {
+				if !fixed.Load() {
 					panic("a bug")
 				}
 				fx.Complete()
@@ -35,11 +35,11 @@ func TestTimersThatWereGivenUpStayKnown(t *testing.T) {
 			}),
 		},
 	})
-	w := newScriptWorld(t, d)
-	w.start(w.manager(quick(), d))
+	w := newScriptFixture(t, d)
+	w.start(w.manager(fastConfig(), d))
 	stuck := func(key, want string) {
 		t.Helper()
-		w.becomes("what "+key+" is stuck at", want, "SELECT stuck FROM daybook.sagas WHERE key = $1", key)
+		w.awaitValue("the stuck reason of "+key, want, "SELECT stuck FROM daybook.sagas WHERE key = $1", key)
 	}
 	w.open("x")
 	w.open("y")
@@ -47,16 +47,16 @@ func TestTimersThatWereGivenUpStayKnown(t *testing.T) {
 	stuck("y", flow.DeadLetter)
 	w.poke("x")
 	w.poke("y")
-	w.becomes("history", "2", "SELECT count(DISTINCT key)::text FROM daybook.saga_history WHERE kind = 'answered'")
+	w.awaitValue("the answers in the history", "2", "SELECT count(DISTINCT key)::text FROM daybook.saga_history WHERE kind = 'answered'")
 	stuck("x", flow.DeadLetter)
 	e, err := admin.Explain(t.Context(), w.pool, "script", "x")
 	if err != nil || !e.Stuck || len(e.Problems) != 1 || !strings.Contains(e.Sentence, "timer soon failed 3 times") {
-		t.Errorf("%v, %v, %+v", err, e.Stuck, e.Problems)
+		t.Errorf("got error %v, stuck %v, problems %+v; want one problem about the timer", err, e.Stuck, e.Problems)
 	}
 	w.poke("y", "cancel")
 	stuck("y", "")
-	mended.Store(true)
-	w.planEnds(w.plan(flow.ActionRetry, "", "", "x"))
-	w.becomes("x", "completed", "SELECT state FROM daybook.sagas WHERE key = 'x'")
+	fixed.Store(true)
+	w.awaitPlan(w.plan(flow.ActionRetry, "", "", "x"))
+	w.awaitValue("the state of x", "completed", "SELECT state FROM daybook.sagas WHERE key = 'x'")
 	stuck("x", "")
 }

@@ -18,32 +18,32 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// hookedPost calls hook during the reaction that sends "react", and when it enqueues "enqueue".
-type hookedPost struct {
-	*post
+// hookedSender calls hook when it prepares the command "react", and when it enqueues the command "enqueue".
+type hookedSender struct {
+	*fakeSender
 	hook func(context.Context) error
 }
 
-func (p hookedPost) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
+func (p hookedSender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	if payload == "react" {
 		if err := p.hook(ctx); err != nil {
 			return flow.Command{}, err
 		}
 	}
-	return p.post.Prepare(ctx, to, payload)
+	return p.fakeSender.Prepare(ctx, to, payload)
 }
 
-func (p hookedPost) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
+func (p hookedSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
 	if slices.ContainsFunc(commands, func(c flow.Command) bool { return c.Step == "enqueue" }) {
 		return p.hook(ctx)
 	}
-	return p.post.Enqueue(ctx, tx, saga, meta, commands)
+	return p.fakeSender.Enqueue(ctx, tx, saga, meta, commands)
 }
 
-func startHooked(t *testing.T, cfg Config, hook func(context.Context) error) *scriptWorld {
+func startHooked(t *testing.T, cfg Config, hook func(context.Context) error) *scriptFixture {
 	t.Helper()
-	w := newScriptWorld(t, script(1))
-	m, err := NewManager(w.pool, w.store.Log(), hookedPost{w.post, hook}, cfg, script(1))
+	w := newScriptFixture(t, script(1))
+	m, err := NewManager(w.pool, w.store.Log(), hookedSender{w.sender, hook}, cfg, script(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func startHooked(t *testing.T, cfg Config, hook func(context.Context) error) *sc
 	return w
 }
 
-func TestUserErrorIsNoOutage(t *testing.T) {
+func TestUserErrorIsNotAnOutage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, err := range map[string]error{
@@ -59,15 +59,15 @@ func TestUserErrorIsNoOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := startHooked(t, quick(), func(context.Context) error { return err })
+			w := startHooked(t, fastConfig(), func(context.Context) error { return err })
 			for _, step := range []string{"react", "enqueue"} {
 				w.open("event "+step, "send "+step)
 				w.open("timer "+step, "script send "+step)
 			}
 			w.open("healthy", "timer t 1ms")
-			w.sees("healthy", 1, "opened; timer t")
-			w.becomes("parked events", "2", "SELECT count(*)::text FROM daybook.letters WHERE state = 'parked'")
-			w.becomes("failed timers", "2", "SELECT count(*)::text FROM daybook.sagas WHERE stuck = 'dead_letter'")
+			w.awaitInputs("healthy", 1, "opened; timer t")
+			w.awaitValue("parked events", "2", "SELECT count(*)::text FROM daybook.letters WHERE state = 'parked'")
+			w.awaitValue("failed timers", "2", "SELECT count(*)::text FROM daybook.sagas WHERE stuck = 'dead_letter'")
 		})
 	}
 }
@@ -75,29 +75,29 @@ func TestUserErrorIsNoOutage(t *testing.T) {
 func TestReactionMayOutlastTheLease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for name, trigger := range map[string]func(*scriptWorld){
-		"event":  func(w *scriptWorld) { w.poke("x", "send react") },
-		"timer":  func(w *scriptWorld) { w.poke("x", "script send react") },
-		"action": func(w *scriptWorld) { w.plan(flow.ActionRetry, "send react", "", "x") },
-		"buffered input": func(w *scriptWorld) {
+	for name, trigger := range map[string]func(*scriptFixture){
+		"event":  func(w *scriptFixture) { w.poke("x", "send react") },
+		"timer":  func(w *scriptFixture) { w.poke("x", "script send react") },
+		"action": func(w *scriptFixture) { w.plan(flow.ActionRetry, "send react", "", "x") },
+		"buffered input": func(w *scriptFixture) {
 			w.exec("UPDATE daybook.sagas SET paused_at = now()")
 			w.poke("x", "send react")
-			w.becomes("buffered", "1", "SELECT held::text FROM daybook.sagas")
+			w.awaitValue("the buffered inputs", "1", "SELECT held::text FROM daybook.sagas")
 			w.exec("UPDATE daybook.sagas SET paused_at = NULL")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cfg := quick()
+			cfg := fastConfig()
 			cfg.Lease = time.Second
 			w := startHooked(t, cfg, func(context.Context) error {
 				<-time.After(2 * cfg.Lease)
 				return nil
 			})
 			w.open("x")
-			w.sees("x", 1, "opened")
+			w.awaitInputs("x", 1, "opened")
 			trigger(w)
-			w.becomes("sent", "1", "SELECT count(*)::text FROM sent")
+			w.awaitValue("the sent commands", "1", "SELECT count(*)::text FROM sent")
 		})
 	}
 }
@@ -105,29 +105,29 @@ func TestReactionMayOutlastTheLease(t *testing.T) {
 func TestTimerReactionThatExceedsTimeoutFails(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	cfg := quick()
+	cfg := fastConfig()
 	cfg.Timeout, cfg.Attempts = time.Second, 2
 	w := startHooked(t, cfg, func(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	})
 	w.open("x", "script send react")
-	w.becomes("stuck", "true", "SELECT (stuck_text LIKE '%Config.Timeout%')::text FROM daybook.sagas")
+	w.awaitValue("the stuck reason", "true", "SELECT (stuck_text LIKE '%Config.Timeout%')::text FROM daybook.sagas")
 }
 
 func TestBufferedInputsAreLimitedByBytes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newScriptWorld(t, script(1))
-	w.start(w.manager(Config{Poll: quick().Poll}, script(1)))
+	w := newScriptFixture(t, script(1))
+	w.start(w.manager(Config{Poll: fastConfig().Poll}, script(1)))
 	w.open("x")
-	w.sees("x", 1, "opened")
+	w.awaitInputs("x", 1, "opened")
 	w.exec("UPDATE daybook.sagas SET paused_at = now()")
 	for range 3 {
 		w.poke("x", "send one", strings.Repeat("x", pagesize.Bytes/2))
 	}
-	w.becomes("buffered", "3", "SELECT held::text FROM daybook.sagas")
+	w.awaitValue("the buffered inputs", "3", "SELECT held::text FROM daybook.sagas")
 	w.exec("UPDATE daybook.sagas SET paused_at = NULL")
-	w.sees("x", 1, "opened; poked; poked; poked")
-	mustEqual(t, w.number("SELECT count(DISTINCT xmin::text) FROM sent"), 2)
+	w.awaitInputs("x", 1, "opened; poked; poked; poked")
+	mustEqual(t, w.queryInt("SELECT count(DISTINCT xmin::text) FROM sent"), 2)
 }

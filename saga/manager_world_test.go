@@ -24,27 +24,28 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// The events of these tests. Ops says what a [scripted] machine does when it sees one: "send x", "again x", "timer x 5s",
-// "cancel x", "cancel all", "close x", "complete", "compensate", "stick", "fail", "hang" and "panic".
+// The events of the manager tests. Ops lists the operations that a [scripted] machine performs on receiving the event,
+// such as "send x", "again x", "timer x 5s", "cancel x", "cancel all", "close x", "complete", "stick", "fail", "hang"
+// and "panic".
 type (
-	opened struct{ Ops []string } // begins an instance whose key is the stream's id
+	opened struct{ Ops []string } // starts an instance whose key is the stream ID
 	poked  struct {
 		Key string
 		Ops []string
-	} // is found by its key
-	answered struct{ Ops []string } // is found by the command that caused it
+	} // is routed by key
+	answered struct{ Ops []string } // is routed by the command that caused it
 )
 
 var scriptEvents = eventstore.NewCatalog(eventstore.TypeOf[opened]("script.opened"), eventstore.TypeOf[poked]("script.poked"),
 	eventstore.TypeOf[answered]("script.answered"))
 
-// scripted is a machine whose inputs say what it does, and that remembers them all.
+// scripted is a machine that performs the operations in its inputs, and logs every input in its state.
 type scripted struct {
-	name    string
-	version int
-	broken  *atomic.Bool  // it fails at everything
-	deaf    bool          // it reads no answers
-	hangs   chan struct{} // what "hang" waits for
+	name      string
+	version   int
+	broken    *atomic.Bool  // if true, every reaction fails
+	noAnswers bool          // marks a version that is not meant to read answers
+	unblock   chan struct{} // the operation "hang" waits for this channel
 }
 
 func (m *scripted) Name() string               { return m.name }
@@ -74,14 +75,14 @@ func (m *scripted) Keys(_ *eventstore.RecordedEvent, payload any) ([]string, err
 
 func (m *scripted) Answers(e *eventstore.RecordedEvent) bool { return e.Type == "script.answered" }
 
-// memory is the state: what came in, in order.
-type memory struct {
+// scriptState is the state of a scripted machine. Log lists its inputs in order.
+type scriptState struct {
 	Log  []string
 	Sent map[string]int // intents by step
 }
 
 func (m *scripted) Begin(ctx context.Context, prep flow.Preparer, ref flow.Ref, in flow.Input) (*flow.Instance, flow.Effects, error) {
-	i := &flow.Instance{Ref: ref, State: flow.Running, Data: memory{Sent: map[string]int{}}}
+	i := &flow.Instance{Ref: ref, State: flow.Running, Data: scriptState{Sent: map[string]int{}}}
 	fx, err := m.React(ctx, prep, i, in)
 	return i, fx, err
 }
@@ -92,7 +93,7 @@ func (m *scripted) React(ctx context.Context, prep flow.Preparer, i *flow.Instan
 	if m.broken != nil && m.broken.Load() {
 		return fx, errScript
 	}
-	data := i.Data.(memory)
+	data := i.Data.(scriptState)
 	var ops []string
 	var line string
 	switch p := in.Payload.(type) {
@@ -133,7 +134,7 @@ func (m *scripted) React(ctx context.Context, prep flow.Preparer, i *flow.Instan
 	return fx, nil
 }
 
-func (m *scripted) op(ctx context.Context, prep flow.Preparer, i *flow.Instance, data *memory, fx *flow.Effects, op string) error {
+func (m *scripted) op(ctx context.Context, prep flow.Preparer, i *flow.Instance, data *scriptState, fx *flow.Effects, op string) error {
 	verb, rest, _ := strings.Cut(op, " ")
 	switch verb {
 	case "send", "end":
@@ -165,7 +166,7 @@ func (m *scripted) op(ctx context.Context, prep flow.Preparer, i *flow.Instance,
 			return err
 		}
 		fx.Timers = append(fx.Timers, flow.Timer{Name: name, After: d, Does: "what " + name + " does"})
-	case "script": // a timer with a script, due at once
+	case "script": // sets a timer that is due immediately and performs the remaining operations
 		fx.Timers = append(fx.Timers, flow.Timer{Name: "do " + rest})
 	case "cancel":
 		if rest == "all" {
@@ -187,7 +188,7 @@ func (m *scripted) op(ctx context.Context, prep flow.Preparer, i *flow.Instance,
 	case "fail":
 		return errScript
 	case "hang":
-		<-m.hangs
+		<-m.unblock
 	case "panic":
 		panic("as the script says")
 	}
@@ -200,7 +201,7 @@ func (m *scripted) Encode(i *flow.Instance) ([]byte, string, []byte, error) {
 }
 
 func (m *scripted) Restore(i *flow.Instance, data []byte, _ string, _ []byte) error {
-	var state memory
+	var state scriptState
 	err := json.Unmarshal(data, &state)
 	if state.Sent == nil {
 		state.Sent = map[string]int{}
@@ -213,23 +214,23 @@ func (m *scripted) HasDeadline(*flow.Step) bool { return false }
 
 func (m *scripted) Awaits(*flow.Instance) string { return "what the script says" }
 
-// post is a Sender that keeps commands in a table and lets tests say how they end.
-type post struct {
+// fakeSender is a Sender that stores commands in the table sent. Tests supply the replies.
+type fakeSender struct {
 	mu      sync.Mutex
 	replies []eventstore.RecordedEvent
 	more    chan struct{}
 }
 
-func newPost() *post { return &post{more: make(chan struct{})} }
+func newFakeSender() *fakeSender { return &fakeSender{more: make(chan struct{})} }
 
-func (*post) Schema() string { return "daybook" }
+func (*fakeSender) Schema() string { return "daybook" }
 
-func (*post) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
+func (*fakeSender) Prepare(_ context.Context, to string, payload any) (flow.Command, error) {
 	data, err := json.Marshal(payload)
 	return flow.Command{Type: "script.do", Target: to, ContentType: "application/json", Data: data}, err
 }
 
-func (*post) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
+func (*fakeSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
 	var ids, steps, actors, causes []string
 	var data [][]byte
 	for n, c := range commands {
@@ -241,15 +242,15 @@ SELECT $1, u.* FROM unnest($2::text[], $3::text[], $4::bytea[], $5::text[], $6::
 	return err
 }
 
-func (p *post) Replies(string) (Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
+func (p *fakeSender) Replies(string) (Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
 	return p, func(e eventstore.RecordedEvent) (r flow.Reply, err error) {
 		err = json.Unmarshal(e.Data, &r)
 		return r, err
 	}, nil
 }
 
-// reply says how a command ended.
-func (p *post) reply(command uuid.UUID, state flow.ReplyState) {
+// reply publishes the result of a command.
+func (p *fakeSender) reply(command uuid.UUID, state flow.ReplyState) {
 	data, err := json.Marshal(flow.Reply{Command: command, State: state, Reason: "because", At: time.Now()})
 	if err != nil {
 		panic(err)
@@ -265,7 +266,7 @@ func (p *post) reply(command uuid.UUID, state flow.ReplyState) {
 	p.more = make(chan struct{})
 }
 
-func (p *post) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (eventstore.Page, error) {
+func (p *fakeSender) ReadPage(_ context.Context, after eventstore.Position, _ eventstore.Filter, limit int) (eventstore.Page, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	from := min(int(after.Ordinal()), len(p.replies))
@@ -273,7 +274,7 @@ func (p *post) ReadPage(_ context.Context, after eventstore.Position, _ eventsto
 	return eventstore.Page{Events: slices.Clone(p.replies[from:to]), Through: eventstore.PositionAt(int64(to))}, nil
 }
 
-func (p *post) Wait(ctx context.Context, after eventstore.Position) error {
+func (p *fakeSender) Wait(ctx context.Context, after eventstore.Position) error {
 	p.mu.Lock()
 	more, n := p.more, int64(len(p.replies))
 	p.mu.Unlock()
@@ -288,19 +289,19 @@ func (p *post) Wait(ctx context.Context, after eventstore.Position) error {
 	}
 }
 
-// scriptWorld is a store with a manager of scripted sagas.
-type scriptWorld struct {
-	t     testing.TB
-	pool  *pgxpool.Pool
-	store *postgres.Store
-	post  *post
+// scriptFixture is a store in which tests run scripted sagas.
+type scriptFixture struct {
+	t      testing.TB
+	pool   *pgxpool.Pool
+	store  *postgres.Store
+	sender *fakeSender
 }
 
-func newScriptWorld(t testing.TB, definitions ...Definition) *scriptWorld {
+func newScriptFixture(t testing.TB, definitions ...Definition) *scriptFixture {
 	t.Helper()
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
-	w := &scriptWorld{t, pool, store, newPost()}
+	w := &scriptFixture{t, pool, store, newFakeSender()}
 	w.exec("CREATE TABLE sent (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, saga text, id text, step text, data bytea, actor text, cause text)")
 	if err := Install(t.Context(), pool, definitions...); err != nil {
 		t.Fatal(err)
@@ -308,26 +309,26 @@ func newScriptWorld(t testing.TB, definitions ...Definition) *scriptWorld {
 	return w
 }
 
-// quick is a configuration for tests that wait for pauses.
-func quick() Config {
+// fastConfig returns a configuration with short leases, polls and backoffs.
+func fastConfig() Config {
 	return Config{Lease: 500 * time.Millisecond, Poll: 20 * time.Millisecond, RetryBase: time.Millisecond, RetryCap: 20 * time.Millisecond, Attempts: 3}
 }
 
-func (w *scriptWorld) manager(cfg Config, definitions ...Definition) *Manager {
+func (w *scriptFixture) manager(cfg Config, definitions ...Definition) *Manager {
 	w.t.Helper()
-	m, err := NewManager(w.pool, w.store.Log(), w.post, cfg, definitions...)
+	m, err := NewManager(w.pool, w.store.Log(), w.sender, cfg, definitions...)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return m
 }
 
-func (w *scriptWorld) start(m *Manager) (stop func()) {
+func (w *scriptFixture) start(m *Manager) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, m.Run)
 }
 
-func (w *scriptWorld) exec(sql string, args ...any) int64 {
+func (w *scriptFixture) exec(sql string, args ...any) int64 {
 	w.t.Helper()
 	tag, err := w.pool.Exec(context.Background(), sql, args...)
 	if err != nil {
@@ -336,7 +337,7 @@ func (w *scriptWorld) exec(sql string, args ...any) int64 {
 	return tag.RowsAffected()
 }
 
-func (w *scriptWorld) append(stream string, cause uuid.UUID, events ...any) {
+func (w *scriptFixture) append(stream string, cause uuid.UUID, events ...any) {
 	w.t.Helper()
 	var all []eventstore.EventData
 	for _, e := range events {
@@ -354,25 +355,25 @@ func (w *scriptWorld) append(stream string, cause uuid.UUID, events ...any) {
 	}
 }
 
-func (w *scriptWorld) open(key string, ops ...string) { w.append(key, uuid.Nil, opened{ops}) }
-func (w *scriptWorld) poke(key string, ops ...string) { w.append("pokes", uuid.Nil, poked{key, ops}) }
-func (w *scriptWorld) answer(command uuid.UUID, ops ...string) {
+func (w *scriptFixture) open(key string, ops ...string) { w.append(key, uuid.Nil, opened{ops}) }
+func (w *scriptFixture) poke(key string, ops ...string) { w.append("pokes", uuid.Nil, poked{key, ops}) }
+func (w *scriptFixture) answer(command uuid.UUID, ops ...string) {
 	w.append("answers-"+command.String(), command, answered{ops})
 }
 
-// ofAnySaga lets an instance be found by the primary key. Without it the index is read whole, which starves what a test with very
-// many instances waits for.
+// ofAnySaga is a condition that lets a query by key use the primary key. Without it, the query scans the whole index,
+// which starves the manager in tests with very many instances.
 const ofAnySaga = "saga = ANY (ARRAY(SELECT n.saga FROM daybook.saga_names n))"
 
-// log is what an instance has seen, one word for each run.
-func (w *scriptWorld) log(key string, run int) string {
+// inputs returns the inputs that a run has received, separated by semicolons.
+func (w *scriptFixture) inputs(key string, run int) string {
 	w.t.Helper()
 	var data []byte
 	err := w.pool.QueryRow(context.Background(), "SELECT data FROM daybook.sagas WHERE "+ofAnySaga+" AND key = $1 AND run = $2", key, run).Scan(&data)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return ""
 	}
-	var m memory
+	var m scriptState
 	if err == nil {
 		err = json.Unmarshal(data, &m)
 	}
@@ -382,19 +383,19 @@ func (w *scriptWorld) log(key string, run int) string {
 	return strings.Join(m.Log, "; ")
 }
 
-// sees waits until an instance has seen something.
-func (w *scriptWorld) sees(key string, run int, want string) {
+// awaitInputs waits until a run has received exactly these inputs.
+func (w *scriptFixture) awaitInputs(key string, run int, want string) {
 	w.t.Helper()
-	livetest.Eventually(w.t, key+" sees "+want, func() bool { return w.log(key, run) == want }, func() string { return w.log(key, run) })
+	livetest.Eventually(w.t, key+" has received "+want, func() bool { return w.inputs(key, run) == want }, func() string { return w.inputs(key, run) })
 }
 
-// column is one value of the row of an instance.
-func (w *scriptWorld) column(key string, run int, name string) string {
+// column evaluates an SQL expression on the row of a run.
+func (w *scriptFixture) column(key string, run int, name string) string {
 	w.t.Helper()
-	return w.value("SELECT coalesce(("+name+")::text, '') FROM daybook.sagas WHERE "+ofAnySaga+" AND key = $1 AND run = $2", key, run)
+	return w.queryText("SELECT coalesce(("+name+")::text, '') FROM daybook.sagas WHERE "+ofAnySaga+" AND key = $1 AND run = $2", key, run)
 }
 
-func (w *scriptWorld) value(sql string, args ...any) (text string) {
+func (w *scriptFixture) queryText(sql string, args ...any) (text string) {
 	w.t.Helper()
 	if err := w.pool.QueryRow(context.Background(), sql, args...).Scan(&text); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		w.t.Fatalf("%s: %v", sql, err)
@@ -402,39 +403,40 @@ func (w *scriptWorld) value(sql string, args ...any) (text string) {
 	return text
 }
 
-func (w *scriptWorld) number(sql string, args ...any) int {
+func (w *scriptFixture) queryInt(sql string, args ...any) int {
 	w.t.Helper()
-	n, err := strconv.Atoi(w.value("SELECT ("+sql+")::text", args...))
+	n, err := strconv.Atoi(w.queryText("SELECT ("+sql+")::text", args...))
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return n
 }
 
-func (w *scriptWorld) becomes(what, want string, sql string, args ...any) {
+// awaitValue waits until a query returns want.
+func (w *scriptFixture) awaitValue(what, want string, sql string, args ...any) {
 	w.t.Helper()
-	livetest.Eventually(w.t, what, func() bool { return w.value(sql, args...) == want }, func() string { return w.value(sql, args...) })
+	livetest.Eventually(w.t, what, func() bool { return w.queryText(sql, args...) == want }, func() string { return w.queryText(sql, args...) })
 }
 
-// sent are the commands that were sent, effective once each: ids in order.
-func (w *scriptWorld) sent() []string {
+// sent returns the step and the number of copies of each distinct command, in the order of sending.
+func (w *scriptFixture) sent() []string {
 	w.t.Helper()
 	return livetest.QueryColumn[string](w.t, w.pool, "SELECT step || ' ' || count(*) FROM sent GROUP BY id, step ORDER BY min(n)")
 }
 
-func idOf(saga, key string, run int, step string, intent int) uuid.UUID {
+func commandID(saga, key string, run int, step string, intent int) uuid.UUID {
 	return flow.CommandID(flow.Ref{Saga: saga, Key: key, Run: run}, step, flow.Do, intent)
 }
 
 func script(version int) *scripted { return &scripted{name: "script", version: version} }
 
-func (w *scriptWorld) position(n int64) eventstore.Position { return eventstore.PositionAt(n) }
+func (w *scriptFixture) position(n int64) eventstore.Position { return eventstore.PositionAt(n) }
 
 func (m *scripted) filter() eventstore.Filter { return eventstore.Filter{Types: m.Types()} }
 
 func mustEqual[T any](t testing.TB, got, want T) {
 	t.Helper()
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(eventstore.Position{})); diff != "" {
-		t.Errorf("differs:\n%s", diff)
+		t.Errorf("mismatch (-want +got):\n%s", diff)
 	}
 }

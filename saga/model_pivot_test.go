@@ -13,19 +13,19 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Where the model ends at a pivot that was given up, of which nobody knows what became, an answer that comes after all leads on:
-// a refusal to the end of a compensation, a failure to that or to another attempt, a success to what is behind the pivot.
-func TestModelOfPivotsThatWereGivenUp(t *testing.T) {
+// When the dispatcher has given up on the pivot, a late answer resolves its unknown outcome. A refusal leads to
+// compensation, a failure to compensation or a retry, and a success to the steps after the pivot.
+func TestModelLateAnswerResolvesPivot(t *testing.T) {
 	t.Parallel()
 	found := map[string]int{}
 	for n, left := 0, testscale.N(300); left > 0 || len(found) < 3; n++ {
 		if n == 200_000 {
 			t.Fatalf("too few cases, or none for one of the three answers: %v", found)
 		}
-		w := &modelWorld{
+		w := &model{
 			rand: rand.New(rand.NewPCG(uint64(n), 11)), timers: map[string]bool{}, sent: map[uuid.UUID]flow.Command{},
-			outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombs: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
-			steps: map[string]saga.Step[modelState]{}, forth: map[string]bool{}, undoes: map[string]uuid.UUID{},
+			outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombstones: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
+			steps: map[string]saga.Step[modelState]{}, undoneForRetry: map[string]bool{}, undoes: map[string]uuid.UUID{},
 		}
 		parts, err := w.process().Parts()
 		if err != nil {
@@ -44,19 +44,19 @@ func TestModelOfPivotsThatWereGivenUp(t *testing.T) {
 		}
 		left--
 		answer := []any{modelRefused{}, modelBusy{}, modelDone{}}[w.rand.IntN(3)]
-		if fault := w.answersGivenUp(s, answer); fault != nil {
+		if fault := w.answerGivenUpPivot(s, answer); fault != nil {
 			t.Fatalf("seed %d, %T: %v\n%s", n, answer, fault, strings.Join(w.lines, "\n"))
 		}
 		found[fmt.Sprintf("%T", answer)]++
 	}
 }
 
-// answersGivenUp lets the answer come, and what follows from it.
-func (w *modelWorld) answersGivenUp(s *flow.Step, answer any) error {
+// answerGivenUpPivot delivers the answer, and runs the model to its end.
+func (w *model) answerGivenUpPivot(s *flow.Step, answer any) error {
 	in := w.event(answer)
 	in.Origin = flow.Origin{ID: flow.CommandID(w.i.Ref, s.Name, flow.Do, s.Intent), Step: s.Name, Direction: flow.Do, Intent: s.Intent}
 	if _, done := answer.(modelDone); done {
-		w.effective[in.Origin.ID] = true // outside
+		w.effective[in.Origin.ID] = true // an external effect
 	}
 	attempts := s.Attempts
 	w.log("event %T of %s %d, which was given up", answer, s.Name, s.Intent)
@@ -67,15 +67,15 @@ func (w *modelWorld) answersGivenUp(s *flow.Step, answer any) error {
 	switch answer.(type) {
 	case modelRefused:
 		if w.i.State == flow.Running {
-			return fmt.Errorf("it is not undone")
+			return fmt.Errorf("the saga is still running after a refusal")
 		}
 	case modelBusy:
 		if s.Attempts != attempts+1 || w.i.Stuck.Step == w.pivot {
-			return fmt.Errorf("it does not go on: %+v", w.i.Stuck)
+			return fmt.Errorf("the failure was not counted, or the pivot is still stuck: %+v", w.i.Stuck)
 		}
 	default:
 		if s.State != flow.Done {
-			return fmt.Errorf("it is %s", s.State)
+			return fmt.Errorf("the pivot is %s, want done", s.State)
 		}
 	}
 	for range 5_000 {
@@ -86,11 +86,11 @@ func (w *modelWorld) answersGivenUp(s *flow.Step, answer any) error {
 		case len(w.timers) > 0:
 			err = w.fire()
 		default:
-			return w.settled()
+			return w.checkEnd()
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return fmt.Errorf("there is no end")
+	return fmt.Errorf("the saga does not terminate")
 }

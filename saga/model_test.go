@@ -17,24 +17,25 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// The model: any list of steps, receivers that keep to the rules for receivers, and a world that delivers everything at least
-// once, in any order, with deadlines at any time. The saga must come to a known end, and the sum of what took effect must fit.
+// The model test generates random processes and well-behaved handlers. It delivers every message at least once, in any
+// order, and fires timers at any time. Each saga must end or be reported as stuck, and the net effects must match its
+// end state.
 
-// rules that may be left out, to see that the model notices.
-type rules struct {
-	noTombstones bool // a receiver forgets that it was told to undo what had not come yet, and nobody asks the saga
-	newIDs       bool // what is sent again has another id
-	noLate       bool // answers that come late are lost
-	lostReplies  bool // that a command was carried out comes late, and is lost
-	patient      bool // nobody calls refused what is under way
-	notAsked     bool // what was given up is carried out once more without asking the saga
+// sabotage disables safeguards, to check that the model detects their absence.
+type sabotage struct {
+	noTombstones    bool // handlers execute commands that were already undone or closed
+	newIDs          bool // a resent command gets a new ID
+	noLate          bool // late answers are lost
+	lostReplies     bool // late successful replies are lost
+	noEarlyRefusals bool // operators never refuse a step whose command is in flight
+	ignoreClosed    bool // a redriven command is executed even if the saga has closed it
 }
 
 func TestModel(t *testing.T) {
 	t.Parallel()
 	ends := map[string]int{}
 	for n := range max(testscale.N(10_000), 1000) {
-		end, fault := play(t, uint64(n), rules{})
+		end, fault := runModel(t, uint64(n), sabotage{})
 		if fault != "" {
 			t.Fatalf("seed %d: %s", n, fault)
 		}
@@ -47,29 +48,29 @@ func TestModel(t *testing.T) {
 	}
 }
 
-func TestModelNoticesWhatIsLeftOut(t *testing.T) {
+func TestModelDetectsSabotage(t *testing.T) {
 	t.Parallel()
-	for name, left := range map[string]rules{
-		// Where it is told late, the saga undoes once more what came behind its undo.
-		"tombstones": {noTombstones: true, lostReplies: true, patient: true}, "late replies": {lostReplies: true}, "ids by intent": {newIDs: true}, "late answers": {noLate: true},
-		"asking": {notAsked: true},
+	for name, disabled := range map[string]sabotage{
+		// Late replies must be lost too, or the saga would undo a command that ran after its undo.
+		"tombstones": {noTombstones: true, lostReplies: true, noEarlyRefusals: true}, "late replies": {lostReplies: true}, "ids by intent": {newIDs: true}, "late answers": {noLate: true},
+		"closed commands": {ignoreClosed: true},
 	} {
-		noticed := ""
-		for n := 0; n < 20_000 && noticed == ""; n++ {
-			_, noticed = play(t, uint64(n), left)
+		violation := ""
+		for n := 0; n < 20_000 && violation == ""; n++ {
+			_, violation = runModel(t, uint64(n), disabled)
 		}
-		if noticed == "" {
-			t.Errorf("%s: nothing is noticed", name)
+		if violation == "" {
+			t.Errorf("%s: the model detected no violation", name)
 		}
 	}
 }
 
-func play(t *testing.T, seed uint64, left rules) (end, fault string) {
+func runModel(t *testing.T, seed uint64, disabled sabotage) (end, fault string) {
 	t.Helper()
-	w := &modelWorld{
-		rand: rand.New(rand.NewPCG(seed, 7)), rules: left, timers: map[string]bool{}, sent: map[uuid.UUID]flow.Command{},
-		outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombs: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
-		steps: map[string]saga.Step[modelState]{}, forth: map[string]bool{}, undoes: map[string]uuid.UUID{},
+	w := &model{
+		rand: rand.New(rand.NewPCG(seed, 7)), sabotage: disabled, timers: map[string]bool{}, sent: map[uuid.UUID]flow.Command{},
+		outcome: map[uuid.UUID]flow.ReplyState{}, effective: map[uuid.UUID]bool{}, tombstones: map[uuid.UUID]bool{}, closed: map[uuid.UUID]bool{},
+		steps: map[string]saga.Step[modelState]{}, undoneForRetry: map[string]bool{}, undoes: map[string]uuid.UUID{},
 	}
 	d := w.process()
 	parts, err := d.Parts()
@@ -100,18 +101,18 @@ var modelEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[modelRefused]("model.refused"), eventstore.TypeOf[modelBusy]("model.busy"),
 )
 
-func counted[E any](s modelState, _ saga.Event[E]) modelState { s.Answers++; return s }
+func countAnswer[E any](s modelState, _ saga.Event[E]) modelState { s.Answers++; return s }
 
 func (s modelState) command() (string, modelCommand) { return "", modelCommand(s) }
 
-type modelWorld struct {
-	rules
-	rand  *rand.Rand
-	m     flow.Machine
-	i     *flow.Instance
-	steps map[string]saga.Step[modelState]
-	pivot string
-	late  map[string]bool // behind the pivot
+type model struct {
+	sabotage
+	rand       *rand.Rand
+	m          flow.Machine
+	i          *flow.Instance
+	steps      map[string]saga.Step[modelState]
+	pivot      string
+	afterPivot map[string]bool // the steps after the pivot
 
 	queue  []message
 	timers map[string]bool
@@ -119,37 +120,37 @@ type modelWorld struct {
 	count  int
 	lines  []string
 
-	outcome   map[uuid.UUID]flow.ReplyState // what a receiver keeps under a command's id
-	effective map[uuid.UUID]bool            // commands that have taken effect, and are not undone
-	tombs     map[uuid.UUID]bool            // commands that were undone before they came
-	closed    map[uuid.UUID]bool            // what the saga tells who asks
-	done      []string                      // steps in the order in which the saga took them as done
-	// Members of a group that were being undone when the saga turned around, so as to be tried again, go on.
-	forth  map[string]bool
-	undoes map[string]uuid.UUID
+	outcome    map[uuid.UUID]flow.ReplyState // the result that a handler has stored for each command ID
+	effective  map[uuid.UUID]bool            // commands that have taken effect and are not undone
+	tombstones map[uuid.UUID]bool            // commands that were undone, possibly before they arrived
+	closed     map[uuid.UUID]bool            // commands that the saga has closed
+	done       []string                      // steps in the order in which the saga completed them
+	// Steps that were undone for a retry. Such an undo may still be in progress when compensation starts.
+	undoneForRetry map[string]bool
+	undoes         map[string]uuid.UUID
 }
 
-// message is on its way: one of a command, an event, a reply, an effect that is about to happen outside, and a redrive.
+// message is a command, event, reply, external effect or redrive that is in flight.
 type message struct {
-	command *flow.Command
-	event   any
-	reply   flow.ReplyState
-	outside bool
-	redrive bool // an operator sends what was given up once more, when its outcome is forgotten
-	origin  flow.Origin
+	command  *flow.Command
+	event    any
+	reply    flow.ReplyState
+	external bool
+	redrive  bool // an operator redrives a failed command after its stored result has expired
+	origin   flow.Origin
 }
 
-func (w *modelWorld) chance(percent int) bool { return w.rand.IntN(100) < percent }
+func (w *model) chance(percent int) bool { return w.rand.IntN(100) < percent }
 
-// process makes any definition that the checks let through.
-func (w *modelWorld) process() saga.Definition {
+// process returns a random valid definition.
+func (w *model) process() saga.Definition {
 	p := saga.Process[modelState]{
 		Name: "model", Version: 1, Events: modelEvents,
 		Start: saga.StartOn(func(saga.Event[modelStart]) modelState { return modelState{} }), UndoRetry: saga.Retry{Attempts: 3},
 	}
-	w.late = map[string]bool{}
+	w.afterPivot = map[string]bool{}
 	n := 1 + w.rand.IntN(4)
-	pivot := w.rand.IntN(n + 2) // may be none
+	pivot := w.rand.IntN(n + 2) // may be out of range, which means no pivot
 	for k := range n {
 		name := fmt.Sprintf("s%d", k)
 		if k != pivot && w.chance(25) {
@@ -168,65 +169,65 @@ func (w *modelWorld) process() saga.Definition {
 	return saga.Define(p)
 }
 
-func (w *modelWorld) step(name string, k, pivot int) saga.Step[modelState] {
+func (w *model) step(name string, k, pivot int) saga.Step[modelState] {
 	s := saga.Step[modelState]{Name: name, Send: saga.Send(modelState.command), Pivot: k == pivot}
 	if s.Pivot {
 		w.pivot = name
 	}
-	behind := k > pivot
-	w.late[name] = behind
+	afterPivot := k > pivot
+	w.afterPivot[name] = afterPivot
 	if w.chance(10) {
 		s.If = func(modelState) bool { return false }
 	}
 	switch {
-	case w.chance(80) && !behind || behind && w.chance(40):
+	case w.chance(80) && !afterPivot || afterPivot && w.chance(40):
 		s.Undo = saga.Send(modelState.command)
-	case !s.Pivot && !behind:
+	case !s.Pivot && !afterPivot:
 		s.NothingToUndo = "reads only"
 	}
 	if w.chance(70) {
-		s.Succeeded = []saga.Answer[modelState]{saga.On(counted[modelDone])}
-		s.Failed = []saga.Answer[modelState]{saga.On(counted[modelBusy])}
-		if !behind {
-			s.Refused = []saga.Answer[modelState]{saga.On(counted[modelRefused])}
+		s.Succeeded = []saga.Answer[modelState]{saga.On(countAnswer[modelDone])}
+		s.Failed = []saga.Answer[modelState]{saga.On(countAnswer[modelBusy])}
+		if !afterPivot {
+			s.Refused = []saga.Answer[modelState]{saga.On(countAnswer[modelRefused])}
 		}
 	}
 	if w.chance(50) && w.undoable(s) {
 		s.Deadline = time.Minute
 	}
 	s.Retry.Attempts = w.rand.IntN(4)
-	if behind && w.chance(50) {
+	if afterPivot && w.chance(50) {
 		s.Retry = saga.Retry{Forever: true}
 	}
 	w.steps[name] = s
 	return s
 }
 
-func (w *modelWorld) undoable(s saga.Step[modelState]) bool { return !isZero(s.Undo) }
+func (w *model) undoable(s saga.Step[modelState]) bool { return !isZero(s.Undo) }
 
 func isZero(c saga.Command[modelState]) bool {
 	return fmt.Sprintf("%v", c) == fmt.Sprintf("%v", saga.Command[modelState]{})
 }
 
-func (w *modelWorld) log(format string, args ...any) {
+func (w *model) log(format string, args ...any) {
 	w.lines = append(w.lines, fmt.Sprintf(format, args...))
 }
 
-// run delivers what there is until nothing is left, and looks at the end.
-func (w *modelWorld) run() error {
+// run delivers messages and fires timers until none are left, and then checks the final state.
+func (w *model) run() error {
 	in := w.event(modelStart{})
 	var err error
 	var fx flow.Effects
-	w.i, fx, err = w.m.Begin(context.Background(), plain{}, flow.Ref{Saga: "model", Key: "1", Run: 1}, in)
+	w.i, fx, err = w.m.Begin(context.Background(), stubPreparer{}, flow.Ref{Saga: "model", Key: "1", Run: 1}, in)
 	if err != nil {
 		return err
 	}
-	if err := w.take(fx); err != nil {
+	if err := w.applyEffects(fx); err != nil {
 		return err
 	}
-	helps, hasty := w.rand.IntN(3), w.chance(25)
+	repairs, refusesEarly := w.rand.IntN(3), w.chance(25)
 	for range 5_000 {
-		if hasty && !w.patient && w.chance(10) {
+		if refusesEarly && !w.noEarlyRefusals && w.chance(10) {
 			if err := w.refuse(); err != nil {
 				return err
 			}
@@ -243,25 +244,26 @@ func (w *modelWorld) run() error {
 			}
 			continue
 		}
-		if w.i.Stuck.Reason == "" || helps == 0 {
-			return w.settled()
+		if w.i.Stuck.Reason == "" || repairs == 0 {
+			return w.checkEnd()
 		}
-		helps--
-		if err := w.help(); err != nil {
+		repairs--
+		if err := w.repair(); err != nil {
 			return err
 		}
 	}
-	return fmt.Errorf("there is no end")
+	return fmt.Errorf("the saga does not terminate")
 }
 
-// help is somebody who looks at what is stuck. A pivot that was given up has no effect here, so that it may be called refused.
-func (w *modelWorld) help() error {
+// repair acts as an operator on a stuck instance. A pivot that was given up has no effect in this model, so it may be
+// answered as refused.
+func (w *model) repair() error {
 	act := &flow.Action{Name: flow.ActionRetry, Step: w.i.Stuck.Step, Actor: "ada", Reason: "again"}
 	if s := w.i.Step(act.Step); act.Step == w.pivot && s.State == flow.Refused && w.i.State == flow.Running {
 		cancel := *act
 		cancel.Name, cancel.Step = flow.ActionCancel, ""
-		if _, err := w.m.React(context.Background(), plain{}, w.i, flow.Input{Now: noon, Action: &cancel}); err == nil {
-			return fmt.Errorf("it is cancelled, and nobody knows what became of the pivot")
+		if _, err := w.m.React(context.Background(), stubPreparer{}, w.i, flow.Input{Now: noon, Action: &cancel}); err == nil {
+			return fmt.Errorf("cancel was accepted although the pivot's outcome is unknown")
 		}
 		if act.Refuse = w.chance(50); act.Refuse {
 			act.Name = flow.ActionAnswer
@@ -271,11 +273,11 @@ func (w *modelWorld) help() error {
 	return w.react(flow.Input{Action: act})
 }
 
-// refuse is somebody who calls a step refused while its command is under way, or carried out and its reply is.
-func (w *modelWorld) refuse() error {
+// refuse acts as an operator who refuses a step while its command or its reply is still in flight.
+func (w *model) refuse() error {
 	for _, s := range w.i.Steps {
 		step, sends := w.steps[s.Name]
-		if !sends || s.State != flow.Waiting || w.i.State != flow.Running || w.late[s.Name] || !w.undoable(step) {
+		if !sends || s.State != flow.Waiting || w.i.State != flow.Running || w.afterPivot[s.Name] || !w.undoable(step) {
 			continue
 		}
 		w.log("%s is refused by hand", s.Name)
@@ -284,7 +286,7 @@ func (w *modelWorld) refuse() error {
 	return nil
 }
 
-func (w *modelWorld) event(payload any) flow.Input {
+func (w *model) event(payload any) flow.Input {
 	w.count++
 	data, _ := modelEvents.Encode(payload)
 	return flow.Input{Now: noon, Payload: payload, Event: &eventstore.RecordedEvent{
@@ -292,7 +294,7 @@ func (w *modelWorld) event(payload any) flow.Input {
 	}}
 }
 
-func (w *modelWorld) react(in flow.Input) error {
+func (w *model) react(in flow.Input) error {
 	in.Now = noon
 	data, form, steps, err := w.m.Encode(w.i)
 	if err != nil {
@@ -301,15 +303,15 @@ func (w *modelWorld) react(in flow.Input) error {
 	if err := w.m.Restore(w.i, data, form, steps); err != nil {
 		return err
 	}
-	fx, err := w.m.React(context.Background(), plain{}, w.i, in)
+	fx, err := w.m.React(context.Background(), stubPreparer{}, w.i, in)
 	if err != nil {
 		return err
 	}
-	return w.take(fx)
+	return w.applyEffects(fx)
 }
 
-// take carries out effects, and looks at what they say.
-func (w *modelWorld) take(fx flow.Effects) error {
+// applyEffects applies the effects of a reaction to the model, and checks them.
+func (w *model) applyEffects(fx flow.Effects) error {
 	for _, e := range fx.History {
 		w.log("  %s %s: %s", e.Kind, e.Step, e.Text)
 		if e.Kind == "answered" && w.steps[e.Step].Name != "" && !slices.Contains(w.done, e.Step) {
@@ -331,13 +333,13 @@ func (w *modelWorld) take(fx flow.Effects) error {
 	for _, c := range fx.Commands {
 		before, known := w.sent[c.ID]
 		if known != c.Again {
-			return fmt.Errorf("%s %s %d: sent before: %v, but again: %v", c.Direction, c.Step, c.Intent, known, c.Again)
+			return fmt.Errorf("%s %s %d: sent before is %v, but Again is %v", c.Direction, c.Step, c.Intent, known, c.Again)
 		}
 		if c.Again {
 			c = before
 		}
 		w.sent[c.ID] = c
-		if err := w.inOrder(c); err != nil {
+		if err := w.checkUndoOrder(c); err != nil {
 			return err
 		}
 		w.queue = append(w.queue, message{command: &c})
@@ -345,19 +347,19 @@ func (w *modelWorld) take(fx flow.Effects) error {
 	return nil
 }
 
-// inOrder looks at an undo that compensation sends: it is the only one, and nothing that was done later is left.
-func (w *modelWorld) inOrder(c flow.Command) error {
+// checkUndoOrder checks an undo that compensation sends: no other undo is in progress, and all later steps are undone.
+func (w *model) checkUndoOrder(c flow.Command) error {
 	s := w.i.Step(c.Step)
 	if c.Direction == flow.Undo && w.i.State == flow.Running {
-		w.forth[c.Step] = true
+		w.undoneForRetry[c.Step] = true
 	}
-	if c.Direction != flow.Undo || w.i.State != flow.Compensating || c.Intent != s.UndoIntent || w.forth[c.Step] && c.Undoes == w.undoes[c.Step] {
+	if c.Direction != flow.Undo || w.i.State != flow.Compensating || c.Intent != s.UndoIntent || w.undoneForRetry[c.Step] && c.Undoes == w.undoes[c.Step] {
 		w.undoes[c.Step] = c.Undoes
 		return nil
 	}
 	w.undoes[c.Step] = c.Undoes
 	for _, other := range w.i.Steps {
-		if _, sends := w.steps[other.Name]; sends && other.Name != c.Step && !w.forth[other.Name] && (other.State == flow.Undoing || other.State == flow.UndoLater || other.State == flow.UndoFailed) {
+		if _, sends := w.steps[other.Name]; sends && other.Name != c.Step && !w.undoneForRetry[other.Name] && (other.State == flow.Undoing || other.State == flow.UndoLater || other.State == flow.UndoFailed) {
 			return fmt.Errorf("%s is undone while %s is %s", c.Step, other.Name, other.State)
 		}
 	}
@@ -370,7 +372,7 @@ func (w *modelWorld) inOrder(c flow.Command) error {
 	return nil
 }
 
-func (w *modelWorld) fire() error {
+func (w *model) fire() error {
 	names := make([]string, 0, len(w.timers))
 	for name := range w.timers {
 		names = append(names, name)
@@ -382,11 +384,11 @@ func (w *modelWorld) fire() error {
 	return w.react(flow.Input{Timer: name})
 }
 
-// settled looks at the end, when nothing is under way any more.
-func (w *modelWorld) settled() error {
+// checkEnd checks the final state, when nothing is in flight.
+func (w *model) checkEnd() error {
 	if !w.i.State.Over() {
 		if w.i.Stuck.Reason == "" || w.m.Awaits(w.i) == "" {
-			return fmt.Errorf("the saga is %s, and nothing is under way", w.i.State)
+			return fmt.Errorf("the saga is %s with nothing in flight, but is not reported as stuck", w.i.State)
 		}
 		return nil
 	}

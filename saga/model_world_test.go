@@ -6,8 +6,8 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// deliver takes any message that is on its way. Some come twice.
-func (w *modelWorld) deliver() error {
+// deliver delivers a random message in flight. Some messages are delivered twice.
+func (w *model) deliver() error {
 	n := w.rand.IntN(len(w.queue))
 	m := w.queue[n]
 	if !w.chance(8) {
@@ -17,8 +17,8 @@ func (w *modelWorld) deliver() error {
 	case m.command != nil:
 		w.receive(*m.command)
 		return nil
-	case m.outside:
-		// It happens once, whatever became of its command, and then somebody tells.
+	case m.external:
+		// The external effect happens once, whatever its command's result, and an event then reports it.
 		w.log("outside: %s %d takes effect", m.origin.Step, m.origin.Intent)
 		if _, before := w.effective[m.origin.ID]; !before {
 			w.effective[m.origin.ID] = true
@@ -26,7 +26,7 @@ func (w *modelWorld) deliver() error {
 		w.queue = append(w.queue, message{event: modelDone{}, origin: m.origin})
 		return nil
 	case m.redrive:
-		if !w.closed[m.origin.ID] || w.notAsked {
+		if !w.closed[m.origin.ID] || w.ignoreClosed {
 			w.log("redrive: %s %d takes effect", m.origin.Step, m.origin.Intent)
 			w.effective[m.origin.ID] = true
 		}
@@ -50,11 +50,11 @@ func (w *modelWorld) deliver() error {
 	return w.react(flow.Input{Reply: &flow.Reply{Command: m.origin.ID, State: m.reply}, Origin: m.origin})
 }
 
-// receive is what a dispatcher and a receiver do with a command: the first outcome counts.
-func (w *modelWorld) receive(c flow.Command) {
+// receive acts as the dispatcher and the handler of a command. A duplicate gets the first result.
+func (w *model) receive(c flow.Command) {
 	o := flow.Origin{ID: c.ID, Step: c.Step, Direction: c.Direction, Intent: c.Intent}
 	if w.newIDs && c.Direction == flow.Do {
-		// The receiver does not know it again.
+		// With a new ID, the handler does not recognize the duplicate.
 		if _, before := w.outcome[c.ID]; before {
 			fresh := uuid.NewSHA1(c.ID, []byte("again"))
 			w.sent[fresh], w.effective[fresh] = c, true
@@ -69,16 +69,16 @@ func (w *modelWorld) receive(c flow.Command) {
 		case flow.Undo:
 			state = w.undo(c)
 		default:
-			state = w.any(flow.ReplyDone, 70, flow.ReplyFailed, 20, flow.ReplyExpired, 8, flow.ReplyRefused, 2)
+			state = w.pick(flow.ReplyDone, 70, flow.ReplyFailed, 20, flow.ReplyExpired, 8, flow.ReplyRefused, 2)
 		}
 		w.outcome[c.ID] = state
 	}
-	w.log("%s %s %d is carried out: %s", c.Direction, c.Step, c.Intent, state)
+	w.log("%s %s %d is executed: %s", c.Direction, c.Step, c.Intent, state)
 	w.queue = append(w.queue, message{reply: state, origin: o})
 }
 
-// any returns one of several states, each followed by its share in percent.
-func (w *modelWorld) any(choices ...any) flow.ReplyState {
+// pick returns a random state. The arguments are pairs of a state and its probability in percent.
+func (w *model) pick(choices ...any) flow.ReplyState {
 	n := w.rand.IntN(100)
 	for k := 0; k < len(choices); k += 2 {
 		if n -= choices[k+1].(int); n < 0 {
@@ -88,44 +88,44 @@ func (w *modelWorld) any(choices ...any) flow.ReplyState {
 	return choices[0].(flow.ReplyState)
 }
 
-func (w *modelWorld) do(c flow.Command, o flow.Origin) flow.ReplyState {
-	if !w.noTombstones && (w.closed[c.ID] || w.tombs[c.ID]) {
+func (w *model) do(c flow.Command, o flow.Origin) flow.ReplyState {
+	if !w.noTombstones && (w.closed[c.ID] || w.tombstones[c.ID]) {
 		return flow.ReplyExpired
 	}
 	step := w.steps[c.Step]
-	tells := len(step.Succeeded) > 0
+	hasAnswers := len(step.Succeeded) > 0
 	refusals := 12
-	if w.late[c.Step] {
+	if w.afterPivot[c.Step] {
 		refusals = 2
 	}
-	state := w.any(flow.ReplyDone, 86-refusals, flow.ReplyRefused, refusals, flow.ReplyFailed, 14)
+	state := w.pick(flow.ReplyDone, 86-refusals, flow.ReplyRefused, refusals, flow.ReplyFailed, 14)
 	switch {
-	case state == flow.ReplyFailed && tells && w.undoable(step) && w.chance(50):
-		w.queue = append(w.queue, message{outside: true, origin: o})
-	case state == flow.ReplyDone && tells && w.chance(20):
+	case state == flow.ReplyFailed && hasAnswers && w.undoable(step) && w.chance(50):
+		w.queue = append(w.queue, message{external: true, origin: o})
+	case state == flow.ReplyDone && hasAnswers && w.chance(20):
 		w.queue = append(w.queue, message{event: modelBusy{}, origin: o})
-	case state == flow.ReplyRefused && tells && len(step.Refused) > 0:
+	case state == flow.ReplyRefused && hasAnswers && len(step.Refused) > 0:
 		state = flow.ReplyDone
 		w.queue = append(w.queue, message{event: modelRefused{}, origin: o})
 	case state == flow.ReplyDone:
 		w.effective[c.ID] = true
-		if tells {
+		if hasAnswers {
 			w.queue = append(w.queue, message{event: modelDone{}, origin: o})
 		}
 	}
 	return state
 }
 
-func (w *modelWorld) undo(c flow.Command) flow.ReplyState {
+func (w *model) undo(c flow.Command) flow.ReplyState {
 	state := flow.ReplyDone
-	// One for an attempt that another has replaced is not tried again.
+	// The saga does not retry the undo of a replaced attempt, so it always succeeds here.
 	if c.Intent == w.i.Step(c.Step).UndoIntent {
-		state = w.any(flow.ReplyDone, 77, flow.ReplyFailed, 16, flow.ReplyExpired, 4, flow.ReplyRefused, 3)
+		state = w.pick(flow.ReplyDone, 77, flow.ReplyFailed, 16, flow.ReplyExpired, 4, flow.ReplyRefused, 3)
 	}
 	if state != flow.ReplyDone {
 		return state
 	}
-	w.tombs[c.Undoes] = true
+	w.tombstones[c.Undoes] = true
 	if w.effective[c.Undoes] {
 		w.effective[c.Undoes] = false
 	}

@@ -13,20 +13,20 @@ type (
 		Account string
 		Cents   int64
 	}
-	orderAgain      struct{ Order string }
-	stockReserved   struct{ Shelf string }
-	stockRejected   struct{}
-	paymentTaken    struct{ Order, Receipt string }
-	paymentDeclined struct{}
-	paymentBusy     struct{}
-	shipped         struct{}
-	noCarrier       struct{}
-	invoiced        struct{}
-	invoiceFailed   struct{}
-	told            struct{}
+	orderAgain       struct{ Order string }
+	stockReserved    struct{ Shelf string }
+	stockRejected    struct{}
+	paymentTaken     struct{ Order, Receipt string }
+	paymentDeclined  struct{}
+	paymentBusy      struct{}
+	shipped          struct{}
+	noCarrier        struct{}
+	invoiced         struct{}
+	invoiceFailed    struct{}
+	customerNotified struct{}
 )
 
-// Its commands.
+// The commands of the shop.
 type (
 	reserveStock struct{}
 	releaseStock struct{ Shelf string }
@@ -48,7 +48,7 @@ var shopEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[paymentTaken]("payment.taken"), eventstore.TypeOf[paymentDeclined]("payment.declined"),
 	eventstore.TypeOf[paymentBusy]("payment.busy"), eventstore.TypeOf[shipped]("parcel.shipped"),
 	eventstore.TypeOf[noCarrier]("parcel.refused"), eventstore.TypeOf[invoiced]("invoice.sent"),
-	eventstore.TypeOf[invoiceFailed]("invoice.failed"), eventstore.TypeOf[told]("customer.told"),
+	eventstore.TypeOf[invoiceFailed]("invoice.failed"), eventstore.TypeOf[customerNotified]("customer.told"),
 )
 
 // shop is the state of a checkout.
@@ -76,7 +76,7 @@ func (s shop) reserved(e saga.Event[stockReserved]) shop { s.Shelf = e.Payload.S
 func (s shop) paid(e saga.Event[paymentTaken]) shop      { s.Receipt = e.Payload.Receipt; return s }
 func (s shop) busy(saga.Event[paymentBusy]) shop         { s.Busy++; return s }
 
-func same[E any](s shop, _ saga.Event[E]) shop { return s }
+func unchanged[E any](s shop, _ saga.Event[E]) shop { return s }
 
 var payment = saga.KeyOf(func(e saga.Event[paymentTaken]) string { return e.Payload.Order })
 
@@ -85,7 +85,7 @@ type (
 	answers = []saga.Answer[shop]
 )
 
-// checkout is the whole process; tests change copies of it.
+// checkout returns a process that uses every feature. Tests modify copies of it.
 func checkout() saga.Process[shop] {
 	return saga.Process[shop]{
 		Name: "checkout", Version: 1, Events: shopEvents,
@@ -93,33 +93,33 @@ func checkout() saga.Process[shop] {
 		Steps: steps{
 			{
 				Name: "reserve-stock", Send: saga.Send(shop.reserve), Undo: saga.Send(shop.release),
-				Succeeded: answers{saga.On(shop.reserved)}, Refused: answers{saga.On(same[stockRejected])},
+				Succeeded: answers{saga.On(shop.reserved)}, Refused: answers{saga.On(unchanged[stockRejected])},
 				Deadline: 30 * time.Second,
 			},
 			{
 				Name: "take-payment", Send: saga.Send(shop.pay), Undo: saga.Send(shop.refund),
-				Succeeded: answers{saga.OnKey(payment, shop.paid)}, Refused: answers{saga.On(same[paymentDeclined])},
+				Succeeded: answers{saga.OnKey(payment, shop.paid)}, Refused: answers{saga.On(unchanged[paymentDeclined])},
 				Failed: answers{saga.On(shop.busy)}, Deadline: 15 * time.Minute,
 				Retry: saga.Retry{Attempts: 3, Base: time.Second, Cap: time.Minute},
 			},
 			{
-				Name: "hand-over", Send: saga.Send(shop.handOver), Succeeded: answers{saga.On(same[shipped])},
-				Refused: answers{saga.On(same[noCarrier])}, Pivot: true,
+				Name: "hand-over", Send: saga.Send(shop.handOver), Succeeded: answers{saga.On(unchanged[shipped])},
+				Refused: answers{saga.On(unchanged[noCarrier])}, Pivot: true,
 			},
 			{Name: "tell", Together: steps{
 				{
-					Name: "invoice", Send: saga.Send(shop.invoice), Succeeded: answers{saga.On(same[invoiced])},
-					Failed: answers{saga.On(same[invoiceFailed])}, Retry: saga.Retry{Forever: true},
+					Name: "invoice", Send: saga.Send(shop.invoice), Succeeded: answers{saga.On(unchanged[invoiced])},
+					Failed: answers{saga.On(unchanged[invoiceFailed])}, Retry: saga.Retry{Forever: true},
 				},
-				{Name: "mail", Send: saga.Send(shop.tell), Succeeded: answers{saga.On(same[told])}, Retry: saga.Retry{Forever: true}},
+				{Name: "mail", Send: saga.Send(shop.tell), Succeeded: answers{saga.On(unchanged[customerNotified])}, Retry: saga.Retry{Forever: true}},
 			}},
 		},
 		Completed: saga.Send(shop.confirm), Compensated: saga.Send(shop.cancel),
 	}
 }
 
-// changed is the checkout with something else about it.
-func changed(change func(*saga.Process[shop])) saga.Definition {
+// checkoutWith defines a modified copy of checkout.
+func checkoutWith(change func(*saga.Process[shop])) saga.Definition {
 	p := checkout()
 	change(&p)
 	return saga.Define(p)

@@ -41,21 +41,21 @@ func greeters(version int, declare func(Definition) Definition) []Definition {
 
 func undeclared(d Definition) Definition { return d }
 
-func (w *scriptWorld) must(err error) {
+func (w *scriptFixture) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// greeted runs definitions until they are idle, and returns the streams of the events that led to commands.
-func (w *scriptWorld) greeted(source Source, definitions ...Definition) string {
+// runGreeters runs definitions until they are idle, and returns the streams of the events that caused commands.
+func (w *scriptFixture) runGreeters(source Source, definitions ...Definition) string {
 	w.t.Helper()
-	m, err := NewManager(w.pool, source, w.post, Config{Poll: quick().Poll}, definitions...)
+	m, err := NewManager(w.pool, source, w.sender, Config{Poll: fastConfig().Poll}, definitions...)
 	w.must(err)
 	defer w.start(m)()
 	w.awaitIdle(m)
-	return w.value(`SELECT coalesce(string_agg(right(e.stream_id, 3), ' ' ORDER BY e.position), '') FROM sent s JOIN daybook.events e ON e.id::text = s.cause`)
+	return w.queryText(`SELECT coalesce(string_agg(right(e.stream_id, 3), ' ' ORDER BY e.position), '') FROM sent s JOIN daybook.events e ON e.id::text = s.cause`)
 }
 
 func TestStartPosition(t *testing.T) {
@@ -73,7 +73,7 @@ func TestStartPosition(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newScriptWorld(t)
+			w := newScriptFixture(t)
 			w.open("old")
 			var installers errgroup.Group
 			for range 3 {
@@ -83,39 +83,39 @@ func TestStartPosition(t *testing.T) {
 			w.open("new")
 			next := greeters(2, c.redeployed)
 			w.must(Install(t.Context(), w.pool, next...))
-			mustEqual(t, w.greeted(w.store.Log(), next...), c.want)
+			mustEqual(t, w.runGreeters(w.store.Log(), next...), c.want)
 			w.rewind("reactor")
 			w.rewind("flow")
-			mustEqual(t, w.greeted(w.store.Log(), next...), c.want)
+			mustEqual(t, w.runGreeters(w.store.Log(), next...), c.want)
 		})
 	}
 }
 
 func TestStartFromNowWithOpenAppends(t *testing.T) {
 	t.Parallel()
-	w, d := newScriptWorld(t), greeters(1, FromNow)[0]
-	below, err := w.writes(t.Context(), "low", opened{})
+	w, d := newScriptFixture(t), greeters(1, FromNow)[0]
+	below, err := w.appendInTx(t.Context(), "low", opened{})
 	w.must(err)
 	defer func() { _ = below.Rollback(context.Background()) }()
 	w.open("old")
-	above, err := w.writes(t.Context(), "new", opened{})
+	above, err := w.appendInTx(t.Context(), "new", opened{})
 	w.must(err)
 	defer func() { _ = above.Rollback(context.Background()) }()
 
 	installed := make(chan error, 1)
 	go func() { installed <- Install(t.Context(), w.pool, d) }()
-	w.becomes("Install waits", "1", `SELECT count(*)::text FROM pg_stat_activity
+	w.awaitValue("Install waits", "1", `SELECT count(*)::text FROM pg_stat_activity
  WHERE datname = current_database() AND pid <> pg_backend_pid() AND state = 'idle in transaction' AND query LIKE '%.writing_since(%'`)
-	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 0)
+	mustEqual(t, w.queryInt("SELECT count(*) FROM daybook.saga_names"), 0)
 	w.must(below.Commit(t.Context()))
 	w.must(<-installed)
 	w.must(above.Commit(t.Context()))
-	mustEqual(t, w.greeted(w.store.Log(), d), "new")
+	mustEqual(t, w.runGreeters(w.store.Log(), d), "new")
 }
 
 func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
 	t.Parallel()
-	w := newScriptWorld(t)
+	w := newScriptFixture(t)
 	strict := InstallConfig{RequireStart: true}
 	dry := InstallConfig{RequireStart: true, DryRun: true}
 	install := func(cfg InstallConfig, definitions ...Definition) error {
@@ -131,9 +131,9 @@ func TestStartPositionIsRequiredForExistingEvents(t *testing.T) {
 		}
 	}
 	w.must(install(dry, greeters(2, FromNow)...))
-	mustEqual(t, w.value("SELECT string_agg(saga || newest, ' ') FROM daybook.saga_names"), "flow1")
+	mustEqual(t, w.queryText("SELECT string_agg(saga || newest, ' ') FROM daybook.saga_names"), "flow1")
 	w.must(install(strict, greeters(2, FromBeginning)...))
-	mustEqual(t, w.number("SELECT count(*) FROM daybook.saga_names"), 4)
+	mustEqual(t, w.queryInt("SELECT count(*) FROM daybook.saga_names"), 4)
 }
 
 func TestStartPositionOverABroker(t *testing.T) {
@@ -152,7 +152,7 @@ func TestStartPositionOverABroker(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w, d := newScriptWorld(t), greeters(1, c.declare)[0]
+			w, d := newScriptFixture(t), greeters(1, c.declare)[0]
 			w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 			for _, key := range c.before {
 				w.open(key)
@@ -166,14 +166,14 @@ func TestStartPositionOverABroker(t *testing.T) {
 			defer livetest.Start(t, relay.Run)()
 			topic, err := outbox.NewSubscription(w.store.Outbox(), broker, outbox.SubscriptionConfig{Topic: "all", Group: "sagas", StartAt: c.startAt})
 			w.must(err)
-			mustEqual(t, w.greeted(topic, d), c.want)
+			mustEqual(t, w.runGreeters(topic, d), c.want)
 		})
 	}
 }
 
 func TestOutboxIsRetainedUntilTheFirstRun(t *testing.T) {
 	t.Parallel()
-	w, d := newScriptWorld(t), greeters(1, FromNow)[0]
+	w, d := newScriptFixture(t), greeters(1, FromNow)[0]
 	w.store = livetest.Store(t, w.pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	w.open("old")
 	w.must(Install(t.Context(), w.pool, d))
@@ -189,6 +189,6 @@ func TestOutboxIsRetainedUntilTheFirstRun(t *testing.T) {
 		return report.Cleaned.Ordinal()
 	}
 	mustEqual(t, cleaned(), 0)
-	mustEqual(t, w.greeted(w.store.Log(), d), "new")
+	mustEqual(t, w.runGreeters(w.store.Log(), d), "new")
 	mustEqual(t, cleaned(), 2)
 }

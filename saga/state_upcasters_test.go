@@ -55,8 +55,8 @@ func refundFlow[S interface{ due() int }](events *eventstore.Catalog, start S, s
 	})
 }
 
-// fineOffice runs one deployment of a saga at a time, without App and without a dispatcher.
-type fineOffice struct {
+// fineFixture runs one deployment of a saga at a time, without App and without a dispatcher.
+type fineFixture struct {
 	*testing.T
 	pool    *pgxpool.Pool
 	store   *postgres.Store
@@ -65,15 +65,15 @@ type fineOffice struct {
 	strict  bool
 }
 
-func newFineOffice(t *testing.T, d saga.Definition) *fineOffice {
+func newFineFixture(t *testing.T, d saga.Definition) *fineFixture {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	o := &fineOffice{T: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), stop: func() {}}
+	o := &fineFixture{T: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), stop: func() {}}
 	o.deploy(d)
 	return o
 }
 
-func (o *fineOffice) deploy(d saga.Definition) {
+func (o *fineFixture) deploy(d saga.Definition) {
 	o.stop()
 	b := bus.New(bus.Config{})
 	bus.Handle(b, bus.TypeOf[fineRefund]("fine.refund", bus.EncodedAs(eventstore.JSON)), func(context.Context, fineRefund) (bus.Reply, error) {
@@ -86,7 +86,7 @@ func (o *fineOffice) deploy(d saga.Definition) {
 	o.manager, o.stop = m, livetest.Start(o, m.Run)
 }
 
-func (o *fineOffice) append(catalog *eventstore.Catalog, fine string, events ...any) {
+func (o *fineFixture) append(catalog *eventstore.Catalog, fine string, events ...any) {
 	for _, e := range events {
 		data, err := catalog.Encode(e)
 		livetest.Check(o, err)
@@ -95,19 +95,19 @@ func (o *fineOffice) append(catalog *eventstore.Catalog, fine string, events ...
 	}
 }
 
-func (o *fineOffice) await(fine, condition string) {
+func (o *fineFixture) await(fine, condition string) {
 	o.Helper()
 	livetest.Until(o, o.pool, condition, `SELECT EXISTS (SELECT FROM daybook.sagas WHERE key = $1 AND `+condition+`)`, fine)
 }
 
-func (o *fineOffice) awaitHealth(text string) {
+func (o *fineFixture) awaitHealth(text string) {
 	o.Helper()
 	health := func() string { return fmt.Sprintf("%+v", o.manager.Health(o.Context())) }
 	livetest.Eventually(o, "health says "+text, func() bool { return strings.Contains(health(), text) }, health)
 }
 
 // awaitRefunds waits until exactly these commands have been sent, each given as fine=cents.
-func (o *fineOffice) awaitRefunds(want string) {
+func (o *fineFixture) awaitRefunds(want string) {
 	o.Helper()
 	sent := func() string {
 		return strings.Join(livetest.QueryColumn[string](o, o.pool,
@@ -120,7 +120,7 @@ func TestRenamedStateFieldNeverRefundsZero(t *testing.T) {
 	testscale.Long(t)
 	original := refundFlow(fineEvents, amountState{500})
 	migrated := refundFlow(fineEvents, sumState{70}, eventstore.RenameField(1, "Amount", "Sum"))
-	o := newFineOffice(t, original)
+	o := newFineFixture(t, original)
 	o.append(fineEvents, "old", finePaid{})
 	o.await("old", "true")
 
@@ -151,7 +151,7 @@ func TestRenamedStateFieldNeverRefundsZero(t *testing.T) {
 func TestAddedStateFieldSurvivesARollback(t *testing.T) {
 	testscale.Long(t)
 	added := refundFlow(fineEvents, bonusState{500, 20})
-	o := newFineOffice(t, added)
+	o := newFineFixture(t, added)
 	o.append(fineEvents, "a", finePaid{})
 	o.await("a", "true")
 	o.deploy(refundFlow(fineEvents, amountState{70}))
@@ -172,9 +172,9 @@ type linesState[T interface{ due() int }] struct {
 
 func (s linesState[T]) due() int { return s.Lines[0].due() }
 
-func TestRemovedStateFieldHoldsOnlyAStrictSaga(t *testing.T) {
+func TestRemovedStateFieldBlocksOnlyStrictSaga(t *testing.T) {
 	testscale.Long(t)
-	o := newFineOffice(t, refundFlow(fineEvents, linesState[bonusState]{Lines: []bonusState{{500, 20}}}))
+	o := newFineFixture(t, refundFlow(fineEvents, linesState[bonusState]{Lines: []bonusState{{500, 20}}}))
 	o.append(fineEvents, "a", finePaid{})
 	o.await("a", "true")
 	removed := refundFlow(fineEvents, linesState[amountState]{})
@@ -196,7 +196,7 @@ func TestInvalidStateUpcastersAreRefused(t *testing.T) {
 }
 
 func TestDelayedCommandsAreSampled(t *testing.T) {
-	o := newFineOffice(t, saga.After("refund", time.Hour, fineEvents,
+	o := newFineFixture(t, saga.After("refund", time.Hour, fineEvents,
 		saga.When(func(e saga.Event[finePaid]) (string, fineRefund) { return e.Stream.ID, fineRefund(e.Payload) }), saga.Unless(waivedFine)))
 	for _, cents := range []int{1, 2, 3} {
 		o.append(fineEvents, fmt.Sprint(cents), finePaid{cents})

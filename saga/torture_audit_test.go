@@ -13,16 +13,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// effects is what the log says has happened.
+// effects summarizes the events in the log.
 type effects struct {
-	of     map[string]map[string]int // by order: what, how often
-	pieces map[string]int            // by goods
-	cents  map[string]int            // by purse
-	caused map[string]int            // by command: how many events
+	of     map[string]map[string]int // number of events, by order and kind
+	pieces map[string]int            // net pieces held, by goods
+	cents  map[string]int            // net cents paid, by purse
+	caused map[string]int            // number of events, by causing command
 	placed map[string]time.Time
 }
 
-func (w *tortureWorld) effects(ctx context.Context) (effects, error) {
+func (w *tortureFixture) effects(ctx context.Context) (effects, error) {
 	f := effects{map[string]map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}, map[string]time.Time{}}
 	for e, err := range w.store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
 		if err != nil {
@@ -72,27 +72,28 @@ func (w *tortureWorld) effects(ctx context.Context) (effects, error) {
 	return f, nil
 }
 
-// effectsOf are what an order must have brought about. What is drawn while the saga turns around may be drawn or not; then it
-// is torn or not.
-func effectsOf(f fate) (must map[string]int, may string) {
-	completed := map[string]int{"goods.held": 1, "purse.paid": 1, "label drawn": 1, "invoice drawn": 1, "parcel drawn": 1, "completed": 1}
+// wantEffects returns the events that an order must cause. It also names a document that may be in progress when
+// compensation starts: that document is either never issued, or issued and voided.
+func wantEffects(f fate) (must map[string]int, may string) {
+	completed := map[string]int{"goods.held": 1, "purse.paid": 1, "label issued": 1, "invoice issued": 1, "parcel issued": 1, "completed": 1}
 	switch f {
-	case hasty:
+	case fateBusyOnce:
 		completed["label busy"] = 1
-	case penniless:
+	case fateDeclined:
 		return map[string]int{"goods.held": 1, "purse.declined": 1, "goods.freed": 1, "compensated": 1}, ""
-	case lacking:
+	case fateSoldOut:
 		return map[string]int{"goods.sold-out": 1, "compensated": 1}, ""
-	case forbidden:
+	case fateRefused:
 		return map[string]int{"goods.held": 1, "purse.paid": 1, "purse.repaid": 1, "goods.freed": 1, "compensated": 1}, "invoice"
-	case silent:
+	case fateUnanswered:
 		return map[string]int{"goods.held": 1, "purse.paid": 1, "purse.repaid": 1, "goods.freed": 1, "compensated": 1}, "consent"
 	}
 	return completed, ""
 }
 
-// audit is what is wrong with n orders, of which all must have ended, and how long the slowest took from being placed to its end.
-func (w *tortureWorld) audit(ctx context.Context, n int) (faults []string, slowest time.Duration, err error) {
+// audit checks n orders that must all have ended. It returns the violations, and the longest time from an order's
+// placement to its end.
+func (w *tortureFixture) audit(ctx context.Context, n int) (faults []string, slowest time.Duration, err error) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	f, err := w.effects(ctx)
 	if err != nil {
@@ -101,13 +102,13 @@ func (w *tortureWorld) audit(ctx context.Context, n int) (faults []string, slowe
 	pieces, cents := map[string]int{}, map[string]int{}
 	for i := range n {
 		o, got := orderOf(i, n), f.of[keyOf(i)]
-		want, may := effectsOf(o.Fate)
-		if k := got[may+" drawn"]; may != "" && k <= 1 && k == got[may+" torn"] {
-			delete(got, may+" drawn")
-			delete(got, may+" torn")
+		want, may := wantEffects(o.Fate)
+		if k := got[may+" issued"]; may != "" && k <= 1 && k == got[may+" voided"] {
+			delete(got, may+" issued")
+			delete(got, may+" voided")
 		}
 		if !maps.Equal(got, want) {
-			fault("%s (%s) has brought about %v, want %v", keyOf(i), o.Fate, got, want)
+			fault("%s (%s) caused %v, want %v", keyOf(i), o.Fate, got, want)
 		}
 		pieces[o.Goods] += 0
 		cents[o.Purse] += 0
@@ -116,26 +117,26 @@ func (w *tortureWorld) audit(ctx context.Context, n int) (faults []string, slowe
 			cents[o.Purse] += o.Cents
 		}
 	}
-	sums(fault, "pieces", f.pieces, pieces)
-	sums(fault, "cents", f.cents, cents)
+	checkSums(fault, "pieces", f.pieces, pieces)
+	checkSums(fault, "cents", f.cents, cents)
 	for command, k := range f.caused {
 		if k != 1 || command == "" {
-			fault("command %q has had %d effects", command, k)
+			fault("command %q had %d effects", command, k)
 		}
 	}
-	slowest, err = w.ends(ctx, fault, f, n)
+	slowest, err = w.checkInstances(ctx, fault, f, n)
 	if err != nil {
 		return faults, slowest, err
 	}
-	if err := w.transitions(ctx, fault); err != nil {
+	if err := w.checkHistory(ctx, fault); err != nil {
 		return faults, slowest, err
 	}
 	for what, sql := range map[string]string{
-		"deadlocks":                        "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()",
-		"commands whose ends nobody heard": "SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed",
-		"timers that are left":             "SELECT count(*) FROM daybook.timers",
-		"letters":                          "SELECT count(*) FROM daybook.parked",
-		"inputs that are held":             "SELECT count(*) FROM daybook.saga_inputs WHERE run > 0",
+		"deadlocks":                "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()",
+		"commands without a reply": "SELECT count(*) FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed",
+		"leftover timers":          "SELECT count(*) FROM daybook.timers",
+		"blocked keys":             "SELECT count(*) FROM daybook.parked",
+		"buffered inputs":          "SELECT count(*) FROM daybook.saga_inputs WHERE run > 0",
 	} {
 		var k int
 		if err := w.pool.QueryRow(ctx, sql).Scan(&k); err != nil {
@@ -149,8 +150,8 @@ func (w *tortureWorld) audit(ctx context.Context, n int) (faults []string, slowe
 	return faults, slowest, nil
 }
 
-// sums compares what is in the aggregates, one by one and together.
-func sums(fault func(string, ...any), what string, got, want map[string]int) {
+// checkSums compares the amounts in the aggregates with want, individually and in total.
+func checkSums(fault func(string, ...any), what string, got, want map[string]int) {
 	total := map[bool]int{}
 	for id := range want {
 		total[true] += want[id]
@@ -162,12 +163,12 @@ func sums(fault func(string, ...any), what string, got, want map[string]int) {
 		total[false] += k
 	}
 	if total[false] != total[true] {
-		fault("%d %s in all, want %d", total[false], what, total[true])
+		fault("%d %s in total, want %d", total[false], what, total[true])
 	}
 }
 
-// ends looks at the instances.
-func (w *tortureWorld) ends(ctx context.Context, fault func(string, ...any), f effects, n int) (slowest time.Duration, err error) {
+// checkInstances checks the end state of each instance.
+func (w *tortureFixture) checkInstances(ctx context.Context, fault func(string, ...any), f effects, n int) (slowest time.Duration, err error) {
 	rows, err := w.pool.Query(ctx, "SELECT key, run, state, stuck || ' ' || stuck_text, coalesce(ended_at, 'epoch') FROM daybook.sagas")
 	if err != nil {
 		return 0, err
@@ -186,7 +187,7 @@ func (w *tortureWorld) ends(ctx context.Context, fault func(string, ...any), f e
 			want = "completed"
 		}
 		if state != want || run != 1 || stuck != " " || ended.Unix() == 0 {
-			fault("%s is %s in run %d, stuck %q, ended %v; want it %s", key, state, run, stuck, ended, want)
+			fault("%s is %s in run %d, stuck %q, ended %v; want %s", key, state, run, stuck, ended, want)
 		}
 		seen[key] = true
 		slowest = max(slowest, ended.Sub(f.placed[key]))
@@ -194,14 +195,14 @@ func (w *tortureWorld) ends(ctx context.Context, fault func(string, ...any), f e
 	})
 	for i := range n {
 		if !seen[keyOf(i)] {
-			fault("%s has not begun", keyOf(i))
+			fault("%s has not started", keyOf(i))
 		}
 	}
 	return slowest, err
 }
 
-// transitions looks for steps that were done twice, or undone twice, and for beginnings and ends that came twice.
-func (w *tortureWorld) transitions(ctx context.Context, fault func(string, ...any)) error {
+// checkHistory finds steps that were done or undone twice, and instances that started or ended twice.
+func (w *tortureFixture) checkHistory(ctx context.Context, fault func(string, ...any)) error {
 	rows, err := w.pool.Query(ctx, "SELECT key || ' run ' || run, kind, step, text FROM daybook.saga_history ORDER BY key, run, entry")
 	if err != nil {
 		return err
@@ -211,7 +212,7 @@ func (w *tortureWorld) transitions(ctx context.Context, fault func(string, ...an
 	var undos, undone, late, once map[string]int
 	twice := func(is bool) {
 		if is {
-			fault("%s: %s %s (%s) came twice", of, step, kind, text)
+			fault("%s: %s %s (%s) happened twice", of, step, kind, text)
 		}
 	}
 	_, err = pgx.ForEachRow(rows, []any{&of, &kind, &step, &text}, func() error {
@@ -223,7 +224,7 @@ func (w *tortureWorld) transitions(ctx context.Context, fault func(string, ...an
 		case "started", "completed":
 			once[kind]++
 			twice(once[kind] > 1)
-		case "compensated": // an answer that comes behind the end is undone, and then it ends again
+		case "compensated": // after a late answer is undone, the instance ends again
 			once[kind]++
 			all := 0
 			for _, n := range late {
@@ -235,7 +236,7 @@ func (w *tortureWorld) transitions(ctx context.Context, fault func(string, ...an
 		case "answered":
 			twice(done[step])
 			done[step] = true
-		case "late": // it is undone once more
+		case "late": // a late answer allows one more undo
 			late[step]++
 			twice(late[step] > 1)
 		case "undo":

@@ -20,22 +20,22 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// here runs a worker in this process until all of n orders have ended.
-func (w *tortureWorld) here(n int, what worker) {
+// runInProcess runs a worker in this process until all n orders have ended.
+func (w *tortureFixture) runInProcess(n int, what worker) {
 	w.t.Helper()
 	what.url, what.logs = postgrestest.URL(w.pool), &w.logs
 	if what.reached == nil {
 		what.reached = func(string) {}
 	}
 	stop := livetest.Start(w.t, what.run)
-	if took, ended := w.through(n, calmPatience, func() {}); !ended {
-		w.t.Fatalf("it does not end within %v: %s", took, w.unended())
+	if took, ended := w.processOrders(n, undisturbedTimeout, func() {}); !ended {
+		w.t.Fatalf("the orders did not end within %v: %s", took, w.describeUnfinished())
 	}
 	stop()
 }
 
-// notices fails unless there is a fault that says so.
-func (w *tortureWorld) notices(n int, what, text string) {
+// wantViolation fails the test unless the audit reports a violation that contains text.
+func (w *tortureFixture) wantViolation(n int, what, text string) {
 	w.t.Helper()
 	faults, _, err := w.audit(w.t.Context(), n)
 	if err != nil {
@@ -46,20 +46,21 @@ func (w *tortureWorld) notices(n int, what, text string) {
 			return
 		}
 	}
-	w.t.Errorf("%s: no fault says %q, only\n%s", what, text, strings.Join(faults, "\n"))
+	w.t.Errorf("%s: want a violation with %q, got:\n%s", what, text, strings.Join(faults, "\n"))
 }
 
-// Eight managers and two dispatchers in one process: no deadlock, nothing twice. What is made wrong afterwards is noticed.
-func TestTortureManagersSideBySide(t *testing.T) {
+// Eight managers and two dispatchers in one process cause no deadlocks or duplicates. The test then corrupts the data,
+// to check that the audit detects it.
+func TestTortureConcurrentManagers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	n := testscale.N(1000)
-	if testscale.Factor() < 1 { // all fates
+	if testscale.Factor() < 1 { // 50 orders cover all fates
 		n = 50
 	}
-	w := newTortureWorld(t)
-	w.here(n, worker{managers: 8, dispatchers: 2})
-	w.sound(n)
+	w := newTortureFixture(t)
+	w.runInProcess(n, worker{managers: 8, dispatchers: 2})
+	w.verify(n)
 	if t.Failed() {
 		return
 	}
@@ -71,29 +72,30 @@ func TestTortureManagersSideBySide(t *testing.T) {
 	if _, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("goods", orderOf(20, n).Goods), eventstore.AnyVersion, e)); err != nil {
 		t.Fatal(err)
 	}
-	w.notices(n, "held twice", keyOf(20)+" (smooth) has brought about")
-	w.notices(n, "held twice", "pieces in all")
+	w.wantViolation(n, "held twice", keyOf(20)+" (smooth) caused")
+	w.wantViolation(n, "held twice", "pieces in total")
 	for _, c := range []struct{ what, sql, text string }{
 		{"a step done twice", `INSERT INTO daybook.saga_history (saga, key, run, entry, kind, step, text)
 			SELECT saga, key, run, 1000, kind, step, text FROM daybook.saga_history WHERE key = 'o21' AND kind = 'answered' AND step = 'goods'`, "o21 run 1: goods answered"},
 		{"a step undone twice", `INSERT INTO daybook.saga_history (saga, key, run, entry, kind, step, text)
 			SELECT saga, key, run, 1000, kind, step, text FROM daybook.saga_history WHERE key = 'o4' AND kind = 'undone' AND step = 'goods'`, "o4 run 1: goods undone"},
-		{"another end", "UPDATE daybook.sagas SET state = 'compensated' WHERE key = 'o22'", "o22 is compensated"},
+		{"wrong end state", "UPDATE daybook.sagas SET state = 'compensated' WHERE key = 'o22'", "o22 is compensated"},
 		{"no end", "UPDATE daybook.sagas SET ended_at = NULL WHERE key = 'o23'", "o23 is completed"},
-		{"no instance", "DELETE FROM daybook.sagas WHERE key = 'o24'", "o24 has not begun"},
-		{"a timer", "INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('saga:order', 'x', now(), now())", "1 timers that are left"},
+		{"no instance", "DELETE FROM daybook.sagas WHERE key = 'o24'", "o24 has not started"},
+		{"a timer", "INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('saga:order', 'x', now(), now())", "1 leftover timers"},
 	} {
 		if k := livetest.Exec(t, w.pool, c.sql); k != 1 {
-			t.Fatalf("%s: %d rows", c.what, k)
+			t.Fatalf("%s: changed %d rows, want 1", c.what, k)
 		}
-		w.notices(n, c.what, c.text)
+		w.wantViolation(n, c.what, c.text)
 	}
 }
 
-// renaming sends each command twice, the second time under an id of its own, as one does who has ids by attempt.
-type renaming struct{ saga.Sender }
+// duplicatingSender sends each command twice, the second time with a new ID. It simulates IDs that change with each
+// attempt.
+type duplicatingSender struct{ saga.Sender }
 
-func (r renaming) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
+func (r duplicatingSender) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []eventstore.Metadata, list []flow.Command) error {
 	var again []bus.Command
 	for i, c := range list {
 		again = append(again, bus.Command{
@@ -103,34 +105,34 @@ func (r renaming) Enqueue(ctx context.Context, tx pgx.Tx, name string, meta []ev
 	return errors.Join(r.Sender.Enqueue(ctx, tx, name, meta, list), commands.Enqueue(ctx, tx, again...))
 }
 
-// When what is tried again has another id, it happens twice, and that is noticed.
-func TestTortureNoticesIDsByAttempt(t *testing.T) {
+// The audit detects the duplicate effects of a command that is resent with a new ID.
+func TestTortureDetectsUnstableIDs(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const n = 20
-	w := newTortureWorld(t)
-	w.here(n, worker{managers: 1, dispatchers: 1, sender: func(s saga.Sender) saga.Sender { return renaming{s} }})
-	w.notices(n, "ids by attempt", "held:2")
-	w.notices(n, "ids by attempt", "cents in all")
+	w := newTortureFixture(t)
+	w.runInProcess(n, worker{managers: 1, dispatchers: 1, sender: func(s saga.Sender) saga.Sender { return duplicatingSender{s} }})
+	w.wantViolation(n, "ids by attempt", "held:2")
+	w.wantViolation(n, "ids by attempt", "cents in total")
 }
 
-// When receivers do not know what they have carried out, what a worker had in hand when it was killed happens twice, and that
-// is noticed.
-func TestTortureNoticesForgetfulReceivers(t *testing.T) {
+// Without idempotent handlers, the commands in flight when a worker is killed take effect twice. The audit detects
+// this.
+func TestTortureDetectsMissingIdempotency(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const n = 2 * page
-	w := newTortureWorld(t)
+	const n = 2 * orderBatch
+	w := newTortureFixture(t)
 	w.env = []string{tortureForgetful + "=1"}
-	const kills = 8 // not each of them has a command in hand that does harm when it happens twice
-	next := func() *tortured {
+	const kills = 8 // not every kill interrupts a command whose repetition is visible
+	next := func() *workerProcess {
 		if w.kills >= kills {
 			return w.spawn()
 		}
-		return w.spawn(fmt.Sprintf("%s=carried out:%d:kill", tortureAt, 5+w.kills))
+		return w.spawn(fmt.Sprintf("%s=executed:%d:kill", tortureAt, 5+w.kills))
 	}
 	w.alive = append(w.alive, next(), next())
-	took, ended := w.through(n, calmPatience, func() {
+	took, ended := w.processOrders(n, undisturbedTimeout, func() {
 		for i, p := range w.alive {
 			select {
 			case <-p.Done():
@@ -140,10 +142,10 @@ func TestTortureNoticesForgetfulReceivers(t *testing.T) {
 			}
 		}
 	})
-	w.end()
+	w.killAll()
 	if !ended || w.kills == 0 {
-		t.Fatalf("%d kills in %v: %s", w.kills, took, w.unended())
+		t.Fatalf("%d kills in %v: %s", w.kills, took, w.describeUnfinished())
 	}
-	w.notices(n, "forgetful receivers", " effects")
-	w.notices(n, "forgetful receivers", "has brought about")
+	w.wantViolation(n, "forgetful receivers", " effects")
+	w.wantViolation(n, "forgetful receivers", "caused")
 }

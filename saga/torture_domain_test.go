@@ -15,8 +15,9 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// The orders of the torture tests. Goods and purses belong to several orders each, papers to one. What does
-// something looks at nothing that keeps it from happening twice: that is what is tested. What undoes something undoes it once.
+// The domain of the torture tests. Several orders share goods and purses, while each paper belongs to one order. The
+// handlers have no duplicate checks of their own, because deduplication is under test. The undo handlers are
+// idempotent.
 type (
 	placement struct {
 		N      int
@@ -48,45 +49,45 @@ type (
 		Cents int
 	}
 
-	drawn  struct{ What string }
+	issued struct{ What string }
 	busy   struct{ What string }
-	torn   struct{ What string }
-	signed struct{} // never comes
+	voided struct{ What string }
+	signed struct{} // is never appended
 )
 
-// fate is what is to become of an order.
+// fate is the planned outcome of an order.
 type fate string
 
 const (
-	smooth    fate = "smooth"
-	hasty     fate = "busy once"      // a step fails at first; completed
-	penniless fate = "declined"       // by an answer by key
-	lacking   fate = "sold out"       // by an answer
-	forbidden fate = "refused"        // by the receiver's error, in a group
-	silent    fate = "never answered" // a deadline passes
+	fateSmooth     fate = "smooth"
+	fateBusyOnce   fate = "busy once"      // a step fails once, and the saga completes
+	fateDeclined   fate = "declined"       // refused by an answer matched by key
+	fateSoldOut    fate = "sold out"       // refused by an answer matched by causation
+	fateRefused    fate = "refused"        // refused by the handler's error, in a group
+	fateUnanswered fate = "never answered" // a deadline passes
 )
 
 func fateOf(n int) fate {
 	switch n %= 50; {
 	case n < 3:
-		return hasty
+		return fateBusyOnce
 	case n < 6:
-		return penniless
+		return fateDeclined
 	case n < 8:
-		return lacking
+		return fateSoldOut
 	case n < 10:
-		return forbidden
+		return fateRefused
 	case n < 11:
-		return silent
+		return fateUnanswered
 	}
-	return smooth
+	return fateSmooth
 }
 
-func (f fate) completes() bool { return f == smooth || f == hasty }
+func (f fate) completes() bool { return f == fateSmooth || f == fateBusyOnce }
 
-// orderOf is the nth order of so many.
-func orderOf(n, of int) placement {
-	shared := max(1, of/10)
+// orderOf returns order n of a test with the given total.
+func orderOf(n, total int) placement {
+	shared := max(1, total/10)
 	return placement{
 		N: n, Fate: fateOf(n), Goods: fmt.Sprint("g", n%shared), Purse: fmt.Sprint("p", (n/7)%shared), Pieces: 1 + n%4, Cents: 100 + n%977,
 	}
@@ -107,11 +108,11 @@ type (
 		Poor         bool
 	}
 	repay struct{ Purse, Order string }
-	draw  struct {
+	issue struct {
 		What, Order  string
 		Busy, Denied bool
 	}
-	tear   struct{ What, Order string }
+	void   struct{ What, Order string }
 	settle struct{ Order, How string }
 )
 
@@ -128,15 +129,15 @@ func (freed) goods()     {}
 func (paid) purse()      {}
 func (declined) purse()  {}
 func (repaid) purse()    {}
-func (drawn) paper()     {}
+func (issued) paper()    {}
 func (busy) paper()      {}
-func (torn) paper()      {}
+func (voided) paper()    {}
 func (signed) paper()    {}
 func (placement) order() {}
 func (settled) order()   {}
 
-// paper is how often it was drawn and not torn, and how often its maker was busy.
-type paper struct{ Drawn, Busy int }
+// paper counts the copies of a document that are issued and not voided, and how often its issuer was busy.
+type paper struct{ Issued, Busy int }
 
 var (
 	goodsType = aggregate.Define("goods", func(s map[string]int, e goodsEvent) map[string]int {
@@ -159,15 +160,15 @@ var (
 	}, eventstore.NewCatalog(eventstore.TypeOf[paid]("purse.paid"), eventstore.TypeOf[declined]("purse.declined"), eventstore.TypeOf[repaid]("purse.repaid")))
 	paperType = aggregate.Define("paper", func(s paper, e paperEvent) paper {
 		switch e.(type) {
-		case drawn:
-			s.Drawn++
-		case torn:
-			s.Drawn--
+		case issued:
+			s.Issued++
+		case voided:
+			s.Issued--
 		case busy:
 			s.Busy++
 		}
 		return s
-	}, eventstore.NewCatalog(eventstore.TypeOf[drawn]("paper.drawn"), eventstore.TypeOf[busy]("paper.busy"), eventstore.TypeOf[torn]("paper.torn"), eventstore.TypeOf[signed]("paper.signed")))
+	}, eventstore.NewCatalog(eventstore.TypeOf[issued]("paper.issued"), eventstore.TypeOf[busy]("paper.busy"), eventstore.TypeOf[voided]("paper.voided"), eventstore.TypeOf[signed]("paper.signed")))
 	orderType = aggregate.Define("order", func(n int, _ orderEvent) int { return n + 1 },
 		eventstore.NewCatalog(eventstore.TypeOf[placement]("order.placed"), eventstore.TypeOf[settled]("order.settled")))
 
@@ -212,27 +213,27 @@ func (c repay) decide(s map[string]int) ([]purseEvent, error) {
 	return []purseEvent{repaid{c.Order, s[c.Order]}}, nil
 }
 
-func (c draw) decide(s paper) ([]paperEvent, error) {
+func (c issue) decide(s paper) ([]paperEvent, error) {
 	switch {
 	case c.Denied:
 		return nil, errDenied
 	case c.Busy && s.Busy == 0:
 		return []paperEvent{busy{c.What}}, nil
 	}
-	return []paperEvent{drawn{c.What}}, nil
+	return []paperEvent{issued{c.What}}, nil
 }
 
-func (c tear) decide(s paper) ([]paperEvent, error) {
-	if s.Drawn == 0 {
+func (c void) decide(s paper) ([]paperEvent, error) {
+	if s.Issued == 0 {
 		return nil, nil
 	}
-	return []paperEvent{torn{c.What}}, nil
+	return []paperEvent{voided{c.What}}, nil
 }
 
-// ordersBus has the receivers. The middleware stands before the one that keeps outcomes.
+// ordersBus returns a bus with the handlers. The middleware runs before the idempotency middleware.
 func ordersBus(store *postgres.Store, forgetful bool, middleware ...bus.Middleware) *bus.Bus {
 	if forgetful {
-		middleware = append(middleware, byAttempt)
+		middleware = append(middleware, randomKey)
 	} else {
 		middleware = append(middleware, bus.Idempotent(store))
 	}
@@ -243,91 +244,91 @@ func ordersBus(store *postgres.Store, forgetful bool, middleware ...bus.Middlewa
 	bus.HandleAggregate(b, bus.TypeOf[free]("goods.free"), goods, func(c free) string { return c.Goods }, free.decide)
 	bus.HandleAggregate(b, bus.TypeOf[pay]("purse.pay"), purses, func(c pay) string { return c.Purse }, pay.decide)
 	bus.HandleAggregate(b, bus.TypeOf[repay]("purse.repay"), purses, func(c repay) string { return c.Purse }, repay.decide)
-	bus.HandleAggregate(b, bus.TypeOf[draw]("paper.draw"), papers, func(c draw) string { return c.What + "-" + c.Order }, draw.decide)
-	bus.HandleAggregate(b, bus.TypeOf[tear]("paper.tear"), papers, func(c tear) string { return c.What + "-" + c.Order }, tear.decide)
+	bus.HandleAggregate(b, bus.TypeOf[issue]("paper.issue"), papers, func(c issue) string { return c.What + "-" + c.Order }, issue.decide)
+	bus.HandleAggregate(b, bus.TypeOf[void]("paper.void"), papers, func(c void) string { return c.What + "-" + c.Order }, void.decide)
 	bus.HandleAggregate(b, bus.TypeOf[settle]("order.settle"), orders, func(c settle) string { return c.Order },
 		func(c settle, _ int) ([]orderEvent, error) { return []orderEvent{settled{c.How}}, nil })
 	return b
 }
 
-// byAttempt keeps outcomes under keys of attempts, so that none is ever found.
-func byAttempt(next bus.Handler) bus.Handler {
+// randomKey gives each attempt a new idempotency key, so that duplicates are never detected.
+func randomKey(next bus.Handler) bus.Handler {
 	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 		return next(aggregate.ContextWithIdempotencyKey(ctx, uuid.NewString()), c)
 	}
 }
 
-// noticing tells of each command that has been carried out, and may yet be forgotten.
-func noticing(reached func(place string)) bus.Middleware {
+// afterExecution reports the crash point "executed" after each command, before the dispatcher records its result.
+func afterExecution(reached func(place string)) bus.Middleware {
 	return func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 			reply, err := next(ctx, c)
-			reached("carried out")
+			reached("executed")
 			return reply, err
 		}
 	}
 }
 
-// request is the state of the saga.
-type request struct {
+// orderState is the state of the saga.
+type orderState struct {
 	Order string
 	Of    placement
-	Seen  int // answers
+	Seen  int // number of answers
 }
 
-func answer[E any](r request, _ saga.Event[E]) request { r.Seen++; return r }
+func answer[E any](r orderState, _ saga.Event[E]) orderState { r.Seen++; return r }
 
-// slack is a deadline that no disturbance reaches.
-const slack = time.Hour
+// longDeadline is longer than any delay that the test causes.
+const longDeadline = time.Hour
 
-func papersStep(what string) saga.Step[request] {
-	return saga.Step[request]{
+func papersStep(what string) saga.Step[orderState] {
+	return saga.Step[orderState]{
 		Name: what,
-		Send: saga.Send(func(r request) (string, draw) {
+		Send: saga.Send(func(r orderState) (string, issue) {
 			label := what == "label"
-			return "", draw{What: what, Order: r.Order, Busy: label && r.Of.Fate == hasty, Denied: label && r.Of.Fate == forbidden}
+			return "", issue{What: what, Order: r.Order, Busy: label && r.Of.Fate == fateBusyOnce, Denied: label && r.Of.Fate == fateRefused}
 		}),
-		Undo:      saga.Send(func(r request) (string, tear) { return "", tear{what, r.Order} }),
-		Succeeded: []saga.Answer[request]{saga.On(answer[drawn])}, Failed: []saga.Answer[request]{saga.On(answer[busy])},
-		Retry: saga.Retry{Attempts: 3, Base: 100 * time.Millisecond}, Deadline: slack,
+		Undo:      saga.Send(func(r orderState) (string, void) { return "", void{what, r.Order} }),
+		Succeeded: []saga.Answer[orderState]{saga.On(answer[issued])}, Failed: []saga.Answer[orderState]{saga.On(answer[busy])},
+		Retry: saga.Retry{Attempts: 3, Base: 100 * time.Millisecond}, Deadline: longDeadline,
 	}
 }
 
-var orderSaga = saga.Define(saga.Process[request]{
+var orderSaga = saga.Define(saga.Process[orderState]{
 	Name: "order", Version: 1, Events: orderEvents,
-	Start: saga.StartOn(func(e saga.Event[placement]) request { return request{Order: e.Stream.ID, Of: e.Payload} }),
-	Steps: []saga.Step[request]{
+	Start: saga.StartOn(func(e saga.Event[placement]) orderState { return orderState{Order: e.Stream.ID, Of: e.Payload} }),
+	Steps: []saga.Step[orderState]{
 		{
 			Name: "goods",
-			Send: saga.Send(func(r request) (string, hold) {
-				return "", hold{r.Of.Goods, r.Order, r.Of.Pieces, r.Of.Fate == lacking}
+			Send: saga.Send(func(r orderState) (string, hold) {
+				return "", hold{r.Of.Goods, r.Order, r.Of.Pieces, r.Of.Fate == fateSoldOut}
 			}),
-			Undo:      saga.Send(func(r request) (string, free) { return "", free{r.Of.Goods, r.Order} }),
-			Succeeded: []saga.Answer[request]{saga.On(answer[held])}, Refused: []saga.Answer[request]{saga.On(answer[soldOut])},
-			Deadline: slack,
+			Undo:      saga.Send(func(r orderState) (string, free) { return "", free{r.Of.Goods, r.Order} }),
+			Succeeded: []saga.Answer[orderState]{saga.On(answer[held])}, Refused: []saga.Answer[orderState]{saga.On(answer[soldOut])},
+			Deadline: longDeadline,
 		},
 		{
 			Name: "money",
-			Send: saga.Send(func(r request) (string, pay) {
-				return "", pay{r.Of.Purse, r.Order, r.Of.Cents, r.Of.Fate == penniless}
+			Send: saga.Send(func(r orderState) (string, pay) {
+				return "", pay{r.Of.Purse, r.Order, r.Of.Cents, r.Of.Fate == fateDeclined}
 			}),
-			Undo:      saga.Send(func(r request) (string, repay) { return "", repay{r.Of.Purse, r.Order} }),
-			Succeeded: []saga.Answer[request]{saga.OnKey(saga.KeyOf(func(e saga.Event[paid]) string { return e.Payload.Order }), answer[paid])},
-			Refused:   []saga.Answer[request]{saga.OnKey(saga.KeyOf(func(e saga.Event[declined]) string { return e.Payload.Order }), answer[declined])},
-			Deadline:  slack,
+			Undo:      saga.Send(func(r orderState) (string, repay) { return "", repay{r.Of.Purse, r.Order} }),
+			Succeeded: []saga.Answer[orderState]{saga.OnKey(saga.KeyOf(func(e saga.Event[paid]) string { return e.Payload.Order }), answer[paid])},
+			Refused:   []saga.Answer[orderState]{saga.OnKey(saga.KeyOf(func(e saga.Event[declined]) string { return e.Payload.Order }), answer[declined])},
+			Deadline:  longDeadline,
 		},
-		{ // it is drawn, and the signature never comes
-			Name: "consent", If: func(r request) bool { return r.Of.Fate == silent },
-			Send:      saga.Send(func(r request) (string, draw) { return "", draw{What: "consent", Order: r.Order} }),
-			Undo:      saga.Send(func(r request) (string, tear) { return "", tear{"consent", r.Order} }),
-			Succeeded: []saga.Answer[request]{saga.On(answer[signed])}, Deadline: time.Second,
+		{ // the paper is issued, but never signed
+			Name: "consent", If: func(r orderState) bool { return r.Of.Fate == fateUnanswered },
+			Send:      saga.Send(func(r orderState) (string, issue) { return "", issue{What: "consent", Order: r.Order} }),
+			Undo:      saga.Send(func(r orderState) (string, void) { return "", void{"consent", r.Order} }),
+			Succeeded: []saga.Answer[orderState]{saga.On(answer[signed])}, Deadline: time.Second,
 		},
-		{Name: "papers", Together: []saga.Step[request]{papersStep("label"), papersStep("invoice")}},
+		{Name: "papers", Together: []saga.Step[orderState]{papersStep("label"), papersStep("invoice")}},
 		{
 			Name: "parcel", Pivot: true,
-			Send: saga.Send(func(r request) (string, draw) { return "", draw{What: "parcel", Order: r.Order} }),
+			Send: saga.Send(func(r orderState) (string, issue) { return "", issue{What: "parcel", Order: r.Order} }),
 		},
 	},
-	Completed:   saga.Send(func(r request) (string, settle) { return "", settle{r.Order, "completed"} }),
-	Compensated: saga.Send(func(r request) (string, settle) { return "", settle{r.Order, "compensated"} }),
+	Completed:   saga.Send(func(r orderState) (string, settle) { return "", settle{r.Order, "completed"} }),
+	Compensated: saga.Send(func(r orderState) (string, settle) { return "", settle{r.Order, "compensated"} }),
 })

@@ -23,40 +23,40 @@ import (
 )
 
 const (
-	workers      = 3
-	tortureOften = time.Second      // on average, between kills
-	stopOften    = 4 * time.Second  // on average, between stops
-	stopFor      = 3 * tortureLease // a worker that was stopped has lost everything when it wakes
-	calmPatience = 10 * time.Minute // bounds an undisturbed run
+	workers            = 3
+	meanKillInterval   = time.Second      // mean time between kills
+	meanStopInterval   = 4 * time.Second  // mean time between suspensions
+	stopDuration       = 3 * tortureLease // a suspended worker loses all its leases
+	undisturbedTimeout = 10 * time.Minute // limits an undisturbed run
 )
 
-// tortureWorld is a store with workers.
-type tortureWorld struct {
+// tortureFixture is a store with worker processes.
+type tortureFixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
 	logs  livetest.LogBuffer
-	env   []string // of workers that are processes
+	env   []string // environment of the worker processes
 
-	alive        []*tortured
+	alive        []*workerProcess
 	kills, stops int
-	chance       *rand.Rand
+	rand         *rand.Rand
 	nextKill     time.Time
 	nextStop     time.Time
-	often        time.Duration // on average, between kills
-	shares       int           // see released
+	killInterval time.Duration // mean time between kills
+	shares       int           // see ordersAllowed
 }
 
-// tortured is a worker that is a process.
-type tortured struct {
+// workerProcess is a worker in a child process.
+type workerProcess struct {
 	*livetest.Process
-	wakes time.Time   // not zero: it is stopped until then
-	up    atomic.Bool // it has begun to work
+	resumeAt time.Time   // if set, the process is suspended until then
+	up       atomic.Bool // the process has started working
 }
 
-func newTortureWorld(t testing.TB) *tortureWorld {
+func newTortureFixture(t testing.TB) *tortureFixture {
 	t.Helper()
-	w := &tortureWorld{t: t, pool: postgrestest.New(t), chance: rand.New(rand.NewPCG(1, 2))}
+	w := &tortureFixture{t: t, pool: postgrestest.New(t), rand: rand.New(rand.NewPCG(1, 2))}
 	store := livetest.Store(t, w.pool, postgres.Config{})
 	w.store = store
 	if err := saga.Install(t.Context(), w.pool, orderSaga); err != nil {
@@ -65,13 +65,13 @@ func newTortureWorld(t testing.TB) *tortureWorld {
 	return w
 }
 
-func (w *tortureWorld) spawn(env ...string) *tortured {
+func (w *tortureFixture) spawn(env ...string) *workerProcess {
 	w.t.Helper()
-	p := new(tortured)
+	p := new(workerProcess)
 	p.Process = livetest.Spawn(w.t, livetest.Child{
 		DB: w.pool, Env: slices.Concat(w.env, env),
 		OnLine: func(line string) bool {
-			if line == isUp {
+			if line == readyLine {
 				p.up.Store(true)
 			}
 			_, _ = fmt.Fprintln(&w.logs, line)
@@ -82,12 +82,12 @@ func (w *tortureWorld) spawn(env ...string) *tortured {
 	return p
 }
 
-// place appends orders from to, of so many.
-func (w *tortureWorld) place(from, to, of int) {
+// place appends the orders in the range [from, to).
+func (w *tortureFixture) place(from, to, total int) {
 	w.t.Helper()
 	var writes []eventstore.Write
 	for i := from; i < to; i++ {
-		e, err := orderEvents.Encode(orderOf(i, of))
+		e, err := orderEvents.Encode(orderOf(i, total))
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -99,20 +99,20 @@ func (w *tortureWorld) place(from, to, of int) {
 	w.store.Wake()
 }
 
-// page is how many orders are placed at once.
-const page = 25
+// orderBatch is the number of orders that are placed at once.
+const orderBatch = 25
 
-// through places n orders, at most half of them under way at a time, and waits until all have ended, calling tick meanwhile.
-// It returns how long that took, and false when it was not within the limit.
-func (w *tortureWorld) through(n int, limit time.Duration, tick func()) (took time.Duration, ended bool) {
+// processOrders places n orders, with at most half of them in progress at a time, and calls tick until all have ended.
+// It returns the elapsed time, and whether they ended within the limit.
+func (w *tortureFixture) processOrders(n int, limit time.Duration, tick func()) (took time.Duration, ended bool) {
 	w.t.Helper()
 	began := time.Now()
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
-	window := max(page, n/2)
+	window := max(orderBatch, n/2)
 	for placed, over := 0, 0; over < n; <-ticker.C {
-		for may := w.released(n); placed < may && placed-over+page <= window; {
-			next := min(may, placed+page)
+		for may := w.ordersAllowed(n); placed < may && placed-over+orderBatch <= window; {
+			next := min(may, placed+orderBatch)
 			w.place(placed, next, n)
 			placed = next
 		}
@@ -120,21 +120,21 @@ func (w *tortureWorld) through(n int, limit time.Duration, tick func()) (took ti
 		if took = time.Since(began); took > limit {
 			return took, false
 		}
-		if err := w.pool.QueryRow(w.t.Context(), overSQL).Scan(&over); err != nil {
+		if err := w.pool.QueryRow(w.t.Context(), countEndedSQL).Scan(&over); err != nil {
 			w.t.Fatal(err)
 		}
 	}
 	took = time.Since(began)
-	// The last replies of what was closed may be on their way.
-	livetest.Eventually(w.t, "everything is heard", func() bool {
+	// The last replies may still be in flight.
+	livetest.Eventually(w.t, "every open command has a reply", func() bool {
 		return livetest.QueryValue[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.saga_commands WHERE replied_at IS NULL AND NOT closed") == 0
 	})
 	return took, true
 }
 
-// released is how many of n orders may be placed: all; or where they would be over before anybody is killed, a share more with
-// each kill, and the last one behind a stop.
-func (w *tortureWorld) released(n int) int {
+// ordersAllowed returns how many of n orders may be placed so far, which is normally all of them. A small test would
+// finish before the first kill, so it releases one share per kill, and the last share only after a suspension.
+func (w *tortureFixture) ordersAllowed(n int) int {
 	if w.shares == 0 {
 		return n
 	}
@@ -145,59 +145,59 @@ func (w *tortureWorld) released(n int) int {
 	return may
 }
 
-const overSQL = "SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL"
+const countEndedSQL = "SELECT count(*) FROM daybook.sagas WHERE ended_at IS NOT NULL"
 
-// look fails when a worker has ended by itself.
-func (w *tortureWorld) look() {
+// checkAlive fails the test if a worker has exited on its own.
+func (w *tortureFixture) checkAlive() {
 	w.t.Helper()
 	for _, p := range w.alive {
 		select {
 		case <-p.Done():
-			w.t.Fatalf("a worker has ended by itself:\n%s", w.logs.String())
+			w.t.Fatalf("a worker exited unexpectedly:\n%s", w.logs.String())
 		default:
 		}
 	}
 }
 
-func (w *tortureWorld) within(mean time.Duration) time.Time {
-	return time.Now().Add(mean/2 + time.Duration(w.chance.Int64N(int64(mean))))
+func (w *tortureFixture) randomTimeAround(mean time.Duration) time.Time {
+	return time.Now().Add(mean/2 + time.Duration(w.rand.Int64N(int64(mean))))
 }
 
-// disturb kills one worker a second, and stops one for longer than its lease now and then. One that has not begun to work is
-// spared: on a machine with too much to do nothing would be done between its start and its death.
-func (w *tortureWorld) disturb() {
+// disturb kills about one worker per second, and occasionally suspends one for longer than its lease. It spares workers
+// that are still starting, or else none would make progress on an overloaded machine.
+func (w *tortureFixture) disturb() {
 	w.t.Helper()
-	w.look()
+	w.checkAlive()
 	now := time.Now()
-	var standing []int
+	var active []int
 	for i, p := range w.alive {
-		if !p.wakes.IsZero() && now.After(p.wakes) {
-			p.wakes = time.Time{}
+		if !p.resumeAt.IsZero() && now.After(p.resumeAt) {
+			p.resumeAt = time.Time{}
 			p.Resume()
 		}
-		if p.wakes.IsZero() && p.up.Load() {
-			standing = append(standing, i)
+		if p.resumeAt.IsZero() && p.up.Load() {
+			active = append(active, i)
 		}
 	}
-	if now.After(w.nextKill) && len(standing) > 0 {
-		i := standing[w.chance.IntN(len(standing))]
+	if now.After(w.nextKill) && len(active) > 0 {
+		i := active[w.rand.IntN(len(active))]
 		w.alive[i].Kill()
 		w.alive[i] = w.spawn()
 		w.kills++
-		standing = nil
-		w.nextKill = w.within(w.often)
+		active = nil
+		w.nextKill = w.randomTimeAround(w.killInterval)
 	}
-	if now.After(w.nextStop) && len(standing) > 1 {
-		p := w.alive[standing[w.chance.IntN(len(standing))]]
+	if now.After(w.nextStop) && len(active) > 1 {
+		p := w.alive[active[w.rand.IntN(len(active))]]
 		p.Suspend()
-		p.wakes = now.Add(stopFor)
+		p.resumeAt = now.Add(stopDuration)
 		w.stops++
-		w.nextStop = w.within(w.often * stopOften / tortureOften)
+		w.nextStop = w.randomTimeAround(w.killInterval * meanStopInterval / meanKillInterval)
 	}
 }
 
-// end kills whoever is left.
-func (w *tortureWorld) end() {
+// killAll kills the remaining workers.
+func (w *tortureFixture) killAll() {
 	for _, p := range w.alive {
 		p.Kill()
 		<-p.Done()
@@ -205,83 +205,83 @@ func (w *tortureWorld) end() {
 	w.alive = nil
 }
 
-// working waits until there is somebody for each part of the work, so that no measured time is that of the start.
-func (w *tortureWorld) working() {
+// awaitWorkers waits until every consumer has an owner, so that measurements exclude the startup.
+func (w *tortureFixture) awaitWorkers() {
 	w.t.Helper()
-	livetest.Eventually(w.t, "the workers work", func() bool {
+	livetest.Eventually(w.t, "every consumer has an owner", func() bool {
 		return livetest.QueryValue[int](w.t, w.pool, "SELECT count(*)::int FROM daybook.segments WHERE owner <> ''") == 3
 	})
 }
 
-// sound fails with what is wrong, if anything is, and returns the time of the slowest order.
-func (w *tortureWorld) sound(n int) time.Duration {
+// verify fails the test if the audit finds violations. It returns the duration of the slowest order.
+func (w *tortureFixture) verify(n int) time.Duration {
 	w.t.Helper()
 	faults, slowest, err := w.audit(w.t.Context(), n)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	if len(faults) > 0 {
-		w.t.Errorf("%d faults:\n%s", len(faults), strings.Join(faults[:min(len(faults), 20)], "\n"))
+		w.t.Errorf("%d violations:\n%s", len(faults), strings.Join(faults[:min(len(faults), 20)], "\n"))
 	}
 	if logs := w.logs.String(); strings.Contains(logs, "deadlock") {
-		w.t.Errorf("a worker says deadlock:\n%s", logs)
+		w.t.Errorf("a worker logged a deadlock:\n%s", logs)
 	}
 	return slowest
 }
 
-// slower is by how much disturbed sagas may be slower than undisturbed ones. Those that take less than twenty leases are
-// compared as if they took these: a saga is handed on twenty times, and each time may have to wait for a lease.
+// maxSlowdown is how much slower a disturbed run may be than an undisturbed one. The baseline is at least twenty
+// leases, because a saga passes between workers twenty times, and may wait for a lease each time.
 const (
-	slower = 10
-	least  = 20 * tortureLease
+	maxSlowdown = 10
+	minBaseline = 20 * tortureLease
 )
 
-// Ten thousand sagas, whose workers are killed every second and stopped for longer than their leases now and then: each ends
-// as it must, within ten times the time that it takes without that, and nothing has happened twice. Leases are half a second, so that what a
-// worker had in hand when it was killed waits about as long as there is between two kills.
+// Ten thousand sagas run while workers are killed every second and sometimes suspended beyond their leases. Each saga
+// must end correctly, without duplicate effects, within ten times the undisturbed duration. The lease is half a second,
+// so the work of a killed worker is taken over at about the rate of the kills.
 func TestTorture(t *testing.T) {
 	testscale.Long(t)
-	n, often, shares := testscale.N(10_000), tortureOften, 0
-	if testscale.Factor() < 1 { // processes and leases do not shrink with it, but it must not be over before it is disturbed
-		n, often, shares = testscale.N(1_500), tortureOften/2, 6
+	n, killInterval, shares := testscale.N(10_000), meanKillInterval, 0
+	if testscale.Factor() < 1 { // startup and leases do not scale down, and the run must last long enough to be disturbed
+		n, killInterval, shares = testscale.N(1_500), meanKillInterval/2, 6
 	}
-	run := func(limit time.Duration, shares int, tick func(*tortureWorld)) (w *tortureWorld, took, slowest time.Duration) {
+	run := func(limit time.Duration, shares int, tick func(*tortureFixture)) (w *tortureFixture, took, slowest time.Duration) {
 		t.Helper()
-		w = newTortureWorld(t)
-		w.often, w.shares = often, shares
+		w = newTortureFixture(t)
+		w.killInterval, w.shares = killInterval, shares
 		for range workers {
 			w.alive = append(w.alive, w.spawn())
 		}
-		w.working()
-		w.nextKill, w.nextStop = w.within(w.often), w.within(w.often*stopOften/tortureOften)
-		took, ended := w.through(n, limit, func() { tick(w) })
-		w.end()
+		w.awaitWorkers()
+		w.nextKill, w.nextStop = w.randomTimeAround(w.killInterval), w.randomTimeAround(w.killInterval*meanStopInterval/meanKillInterval)
+		took, ended := w.processOrders(n, limit, func() { tick(w) })
+		w.killAll()
 		if !ended {
-			t.Errorf("it does not end within %v, %d kills: %s", limit, w.kills, w.unended())
+			t.Errorf("the orders did not end within %v, after %d kills: %s", limit, w.kills, w.describeUnfinished())
 		}
-		return w, took, w.sound(n)
+		return w, took, w.verify(n)
 	}
-	_, calm, calmest := run(calmPatience, 0, (*tortureWorld).look)
+	_, baseline, baselineSlowest := run(undisturbedTimeout, 0, (*tortureFixture).checkAlive)
 	if t.Failed() {
 		return
 	}
 	if shares > 0 { // a worker must live long enough to commit a batch, which takes longer on a slow machine
-		often = min(max(often, calm/6), 2*tortureOften)
+		killInterval = min(max(killInterval, baseline/6), 2*meanKillInterval)
 	}
-	w, took, slowest := run(slower*max(calm, least), shares, (*tortureWorld).disturb)
+	w, took, slowest := run(maxSlowdown*max(baseline, minBaseline), shares, (*tortureFixture).disturb)
 	t.Logf("%d sagas: undisturbed in %v, the slowest in %v; with %d kills and %d stops in %v (%.1f times), the slowest in %v (%.1f times)", n,
-		calm.Round(time.Millisecond), calmest.Round(time.Millisecond), w.kills, w.stops, took.Round(time.Millisecond), float64(took)/float64(calm),
-		slowest.Round(time.Millisecond), float64(slowest)/float64(calmest))
-	if slowest > slower*max(calmest, least) {
-		t.Errorf("a saga took %v, the slowest undisturbed one %v", slowest, calmest)
+		baseline.Round(time.Millisecond), baselineSlowest.Round(time.Millisecond), w.kills, w.stops, took.Round(time.Millisecond), float64(took)/float64(baseline),
+		slowest.Round(time.Millisecond), float64(slowest)/float64(baselineSlowest))
+	if slowest > maxSlowdown*max(baselineSlowest, minBaseline) {
+		t.Errorf("the slowest saga took %v, too long compared with %v undisturbed", slowest, baselineSlowest)
 	}
-	if want := int(took / (4 * tortureOften)); w.kills < max(shares-1, want) || w.stops == 0 {
+	if want := int(took / (4 * meanKillInterval)); w.kills < max(shares-1, want) || w.stops == 0 {
 		t.Errorf("only %d kills and %d stops in %v", w.kills, w.stops, took)
 	}
 }
 
-// unended are some of those that have not ended, for people.
-func (w *tortureWorld) unended() string {
+// describeUnfinished describes some unfinished instances, for failure messages.
+func (w *tortureFixture) describeUnfinished() string {
 	rows, err := w.pool.Query(context.Background(), `SELECT key || ' is ' || state || ' ' || stuck || ' and waits for ' || awaits
  FROM daybook.sagas WHERE ended_at IS NULL ORDER BY changed_at LIMIT 10`)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// The torture tests run this test binary again as a process of its own, which is a worker and can be killed.
+// The torture tests start this test binary again as a worker process that they can kill. These variables configure it.
 const (
-	tortureAt        = "DAYBOOK_SAGA_TORTURE_AT"        // "place:n:kill"
-	tortureForgetful = "DAYBOOK_SAGA_TORTURE_FORGETFUL" // its bus does not know what it has carried out
+	tortureAt        = "DAYBOOK_SAGA_TORTURE_AT"        // "point:n:kill"
+	tortureForgetful = "DAYBOOK_SAGA_TORTURE_FORGETFUL" // if set, the handlers are not idempotent
 )
 
 func init() { livetest.RunChild(tortureChild) }
@@ -29,7 +29,7 @@ func tortureChild(ctx context.Context, c livetest.Worker) error {
 	c.Store.Close() // the worker opens its own
 	ctx, end := context.WithCancel(ctx)
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // it ends with the test, however that ends
+		_, _ = io.Copy(io.Discard, os.Stdin) // stdin closes when the test exits, for any reason
 		end()
 	}()
 	return worker{
@@ -38,23 +38,23 @@ func tortureChild(ctx context.Context, c livetest.Worker) error {
 	}.run(ctx)
 }
 
-// tortureLease is how long the work of a worker that was killed waits for the next one.
+// tortureLease is how long a killed worker's work waits to be taken over.
 const tortureLease = 500 * time.Millisecond
 
-// isUp is the line that says that a worker begins to work.
-const isUp = "up"
+// readyLine is the line that a worker prints when it starts working.
+const readyLine = "up"
 
-// worker is what a program has in each of its processes.
+// worker is one process of an application, with its managers and dispatchers.
 type worker struct {
 	url                   string
 	logs                  io.Writer
 	reached               func(place string)
 	forgetful             bool
 	managers, dispatchers int
-	sender                func(saga.Sender) saga.Sender // nil: as it is
+	sender                func(saga.Sender) saga.Sender // optional wrapper
 }
 
-// run works until ctx ends.
+// run runs the worker until ctx is cancelled.
 func (w worker) run(ctx context.Context) error {
 	pool, err := livetest.Pool(context.WithoutCancel(ctx), w.url, 8)
 	if err != nil {
@@ -66,7 +66,7 @@ func (w worker) run(ctx context.Context) error {
 		return err
 	}
 	defer store.Close()
-	b := ordersBus(store, w.forgetful, noticing(w.reached))
+	b := ordersBus(store, w.forgetful, afterExecution(w.reached))
 	sender := saga.Sender(commands.ForSagas(b, store.Outbox()))
 	if w.sender != nil {
 		sender = w.sender(sender)
@@ -90,7 +90,7 @@ func (w worker) run(ctx context.Context) error {
 		}
 		runs = append(runs, d.Run)
 	}
-	_, _ = fmt.Fprintln(w.logs, isUp)
+	_, _ = fmt.Fprintln(w.logs, readyLine)
 	var all sync.WaitGroup
 	errs := make([]error, len(runs))
 	for i, run := range runs {

@@ -9,16 +9,16 @@ import (
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
-// refusing is an order that is being undone: the refund was sent.
-func refusing(t *testing.T, d saga.Definition) *sagatest.Scenario {
+// compensating returns a scenario in which compensation has started and the refund was sent.
+func compensating(t *testing.T, d saga.Definition) *sagatest.Scenario {
 	t.Helper()
 	return delivering(t, d).When(noCarrier{}).ThenSends(refund{"r1"})
 }
 
-func TestUndoingIsTriedAgain(t *testing.T) {
+func TestUndoIsRetried(t *testing.T) {
 	t.Parallel()
-	// The one before never begins while this one is not confirmed.
-	refusing(t, checkoutDefinition).
+	// The previous step is not undone until this undo is confirmed.
+	compensating(t, checkoutDefinition).
 		WhenReply("take-payment", saga.ReplyFailed).ThenNothing().ThenAwaits("the next attempt to undo take-payment").
 		WhenTimer("take-payment/undo").ThenSends(refund{"r1"}).
 		WhenReply("take-payment", saga.ReplyExpired).ThenNothing().
@@ -27,9 +27,9 @@ func TestUndoingIsTriedAgain(t *testing.T) {
 		WhenReply("reserve-stock", saga.ReplyDone).ThenCompensated()
 }
 
-func TestUndoingFails(t *testing.T) {
+func TestFailedUndoMakesInstanceStuck(t *testing.T) {
 	t.Parallel()
-	s := refusing(t, checkoutDefinition)
+	s := compensating(t, checkoutDefinition)
 	for range 4 {
 		s.WhenReply("take-payment", saga.ReplyFailed).ThenNothing().After(time.Minute).ThenSends(refund{"r1"})
 	}
@@ -38,25 +38,25 @@ func TestUndoingFails(t *testing.T) {
 		WhenOperator(sagatest.Retry, "").ThenSends(refund{"r1"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(releaseStock{"s1"}).
 		WhenReply("reserve-stock", saga.ReplyDone).ThenCompensated()
-	// Refused: at once, and never called compensated.
-	refusing(t, checkoutDefinition).WhenReply("take-payment", saga.ReplyRefused, "paid out already").ThenStuck("compensation_failed").
+	// A refused undo makes the instance stuck immediately. It is not reported as compensated.
+	compensating(t, checkoutDefinition).WhenReply("take-payment", saga.ReplyRefused, "paid out already").ThenStuck("compensation_failed").
 		ThenNothing().WhenOperator(sagatest.Mark, "take-payment").ThenSends(releaseStock{"s1"}).
 		WhenReply("reserve-stock", saga.ReplyDone).ThenCompensated()
-	never := changed(func(p *saga.Process[shop]) { p.UndoRetry = saga.Retry{Forever: true} })
-	s = refusing(t, never)
+	never := checkoutWith(func(p *saga.Process[shop]) { p.UndoRetry = saga.Retry{Forever: true} })
+	s = compensating(t, never)
 	for range 30 {
 		s.WhenReply("take-payment", saga.ReplyFailed).ThenNothing().After(time.Minute).ThenSends(refund{"r1"})
 	}
 }
 
-// What the receiver says of a refusal is said once.
-func TestWordsOfRefusedUndos(t *testing.T) {
+// The stuck text contains the handler's refusal once.
+func TestRefusedUndoText(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[string]string{"": "undoing was refused: paid out", "closed": "undoing was refused (closed): paid out"} {
-		m, i, _ := started(t, checkoutDefinition)
+		m, i, _ := startMachine(t, checkoutDefinition)
 		react := func(in flow.Input) {
 			in.Now = noon
-			if _, err := m.React(t.Context(), plain{}, i, in); err != nil {
+			if _, err := m.React(t.Context(), stubPreparer{}, i, in); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -66,17 +66,17 @@ func TestWordsOfRefusedUndos(t *testing.T) {
 			Reply:  &flow.Reply{State: flow.ReplyRefused, Code: code, Reason: "paid out"},
 		})
 		if got := i.Stuck; got.Reason != flow.CompensationFailed || got.Text != want {
-			t.Errorf("it is stuck: %q: %q", got.Reason, got.Text)
+			t.Errorf("got stuck reason %q and text %q, want compensation_failed with the handler's refusal", got.Reason, got.Text)
 		}
 	}
 }
 
-func TestUndoingIsLate(t *testing.T) {
+func TestUndoDeadline(t *testing.T) {
 	t.Parallel()
-	refusing(t, checkoutDefinition).WhenDeadline("take-payment").ThenStuck("reply_overdue").ThenNothing().
+	compensating(t, checkoutDefinition).WhenDeadline("take-payment").ThenStuck("reply_overdue").ThenNothing().
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(releaseStock{"s1"}).
 		WhenReply("reserve-stock", saga.ReplyDone).ThenCompensated()
-	refusing(t, checkoutDefinition).After(time.Hour).ThenStuck("reply_overdue").
+	compensating(t, checkoutDefinition).After(time.Hour).ThenStuck("reply_overdue").
 		WhenOperator(sagatest.Retry, "take-payment").ThenSends(refund{"r1"}).
 		After(time.Hour).ThenStuck("reply_overdue").
 		WhenOperator(sagatest.Mark, "").ThenSends(releaseStock{"s1"}).
@@ -86,24 +86,24 @@ func TestUndoingIsLate(t *testing.T) {
 func TestLateAnswers(t *testing.T) {
 	t.Parallel()
 	late := paymentTaken{"812", "late"}
-	// While it is being undone: once more, after the one that is under way.
+	// The answer arrives during the step's undo. A second undo follows the first.
 	paying(t, checkoutDefinition).WhenDeadline("take-payment").ThenSends(refund{}).
 		When(late).ThenNothing().
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(releaseStock{"s1"}).
 		WhenReply("reserve-stock", saga.ReplyDone).ThenCompensated()
-	// Between two attempts to undo it.
+	// The answer arrives between two attempts of the undo.
 	paying(t, checkoutDefinition).WhenDeadline("take-payment").ThenSends(refund{}).
 		WhenReply("take-payment", saga.ReplyFailed).ThenNothing().
 		When(late).ThenNothing().After(time.Minute).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenCompensates("reserve-stock").ThenCompensated()
-	// While an earlier one is being undone: one undo at a time.
+	// The answer arrives while an earlier step is being undone. Undos are sent one at a time.
 	paying(t, checkoutDefinition).WhenDeadline("take-payment").ThenSends(refund{}).
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(releaseStock{"s1"}).
 		When(late).ThenNothing().
 		WhenReply("reserve-stock", saga.ReplyDone).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(cancelOrder{"compensated"}).ThenCompensated()
-	// While the last command is under way, before and after its reply: it is sent once.
+	// The answer arrives while the final command is in flight. That command is sent once, whichever reply comes first.
 	end := func() *sagatest.Scenario {
 		return paying(t, checkoutDefinition).WhenDeadline("take-payment").ThenCompensates("take-payment", "reserve-stock")
 	}
@@ -113,15 +113,15 @@ func TestLateAnswers(t *testing.T) {
 	end().When(late).ThenSends(refund{"late"}).
 		WhenReply("compensated", saga.ReplyDone).ThenNothing().ThenAwaits("take-payment to be undone").
 		WhenReply("take-payment", saga.ReplyDone).ThenNothing().ThenCompensated()
-	// After the end.
+	// The answer arrives after the end.
 	end().ThenCompensated().When(late).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenNothing().ThenCompensated()
-	// Of a step that was refused.
+	// The answer is for a step that was refused.
 	paying(t, checkoutDefinition).When(paymentDeclined{}).ThenSends(releaseStock{"s1"}).
 		When(late).ThenNothing().
 		WhenReply("reserve-stock", saga.ReplyDone).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenCompensated()
-	// A refusal that comes late says nothing new.
+	// A late refusal changes nothing.
 	paying(t, checkoutDefinition).WhenDeadline("take-payment").ThenSends(refund{}).
 		When(paymentDeclined{}).ThenNothing().
 		WhenReply("take-payment", saga.ReplyDone).ThenCompensates("reserve-stock").ThenCompensated().
@@ -130,22 +130,22 @@ func TestLateAnswers(t *testing.T) {
 
 func TestLateAnswersOfEarlierAttempts(t *testing.T) {
 	t.Parallel()
-	d := changed(func(p *saga.Process[shop]) { p.Steps[1].Succeeded = answers{saga.On(shop.paid)} })
+	d := checkoutWith(func(p *saga.Process[shop]) { p.Steps[1].Succeeded = answers{saga.On(shop.paid)} })
 	late := paymentTaken{"812", "late"}
 	given := func() *sagatest.Scenario {
 		return paying(t, d).WhenReply("take-payment", saga.ReplyFailed).ThenSends(refund{})
 	}
-	// While it is being undone, so as to be tried again.
+	// The answer arrives while the step is being undone for a retry.
 	given().When(late).ThenNothing().
 		WhenReply("take-payment", saga.ReplyDone).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenNothing().
 		After(time.Minute).ThenSends(takePayment{"812", 500}).When(paymentTaken{"812", "r2"}).ThenSends(handOver{})
-	// In the pause after that.
+	// The answer arrives during the backoff that follows.
 	given().WhenReply("take-payment", saga.ReplyDone).ThenNothing().
 		When(late).ThenSends(refund{"late"}).
 		WhenReply("take-payment", saga.ReplyDone).ThenNothing().
 		After(time.Minute).ThenSends(takePayment{"812", 500})
-	// While the next attempt is under way, and when it is done: the state stays that of the attempt that counts.
+	// The answer arrives during or after the next attempt. The state follows the latest attempt.
 	given().WhenReply("take-payment", saga.ReplyDone).ThenNothing().
 		After(time.Minute).ThenSends(takePayment{"812", 500}).
 		WhenCausedByAttempt("take-payment", 1, late).ThenSends(refund{"late"}).
@@ -156,13 +156,13 @@ func TestLateAnswersOfEarlierAttempts(t *testing.T) {
 		WhenReply("take-payment", saga.ReplyDone).ThenCompensates("reserve-stock").ThenCompensated()
 }
 
-// three is a process with a group of three before its last step.
-func three() saga.Definition {
-	return changed(func(p *saga.Process[shop]) {
+// processWithGroup returns a process with a group of three steps before its last step.
+func processWithGroup() saga.Definition {
+	return checkoutWith(func(p *saga.Process[shop]) {
 		member := func(name string) saga.Step[shop] {
 			return saga.Step[shop]{
-				Name: name, Send: saga.Send(shop.tell), Undo: saga.Send(shop.refund), Succeeded: answers{saga.On(same[told])},
-				Refused: answers{saga.On(same[noCarrier])}, Failed: answers{saga.On(same[paymentBusy])},
+				Name: name, Send: saga.Send(shop.tell), Undo: saga.Send(shop.refund), Succeeded: answers{saga.On(unchanged[customerNotified])},
+				Refused: answers{saga.On(unchanged[noCarrier])}, Failed: answers{saga.On(unchanged[paymentBusy])},
 				Retry: saga.Retry{Attempts: 2}, Deadline: time.Minute,
 			}
 		}
@@ -173,19 +173,19 @@ func three() saga.Definition {
 func TestGroups(t *testing.T) {
 	t.Parallel()
 	given := func() *sagatest.Scenario {
-		return ordered(t, three()).When(stockReserved{"s1"}).ThenSends(tell{}, tell{}, tell{}).
-			WhenCausedBy("b", told{}).ThenNothing()
+		return ordered(t, processWithGroup()).When(stockReserved{"s1"}).ThenSends(tell{}, tell{}, tell{}).
+			WhenCausedBy("b", customerNotified{}).ThenNothing()
 	}
-	given().WhenCausedBy("c", told{}).ThenNothing().WhenCausedBy("a", told{}).ThenSends(handOver{}).
+	given().WhenCausedBy("c", customerNotified{}).ThenNothing().WhenCausedBy("a", customerNotified{}).ThenSends(handOver{}).
 		WhenReply("hand-over", saga.ReplyRefused).ThenCompensates("a", "c", "b", "reserve-stock").ThenCompensated()
-	// One is refused: what waits is undone as by a deadline, then what was done, then what was before.
+	// One member is refused. The waiting members are undone first, then the completed ones, then the earlier steps.
 	given().WhenCausedBy("a", noCarrier{}).ThenCompensates("c", "b", "reserve-stock").ThenCompensated()
 	given().WhenCausedBy("a", noCarrier{}).ThenSends(refund{}).WhenOperatorIsRefused(sagatest.Mark, "all", "name one of c").
 		WhenOperator(sagatest.Mark, "").ThenCompensates("b", "reserve-stock").ThenCompensated()
-	// The one whose deadline has passed comes first.
+	// A member that missed its deadline is undone first.
 	given().WhenDeadline("a").ThenCompensates("a", "c", "b", "reserve-stock").ThenCompensated()
-	// What waits may still be answered, and is undone in its turn, or not when it was not done.
-	given().WhenDeadline("a").ThenSends(refund{}).WhenCausedBy("c", told{}).ThenNothing().
+	// A waiting member can still be answered. It is undone in turn, unless it was refused or failed.
+	given().WhenDeadline("a").ThenSends(refund{}).WhenCausedBy("c", customerNotified{}).ThenNothing().
 		WhenReply("a", saga.ReplyDone).ThenCompensates("c", "b", "reserve-stock").ThenCompensated()
 	for _, no := range []any{noCarrier{}, paymentBusy{}} {
 		given().WhenDeadline("a").ThenSends(refund{}).WhenCausedBy("c", no).ThenNothing().
@@ -193,17 +193,17 @@ func TestGroups(t *testing.T) {
 	}
 	given().WhenDeadline("a").ThenSends(refund{}).WhenReply("c", saga.ReplyFailed).ThenNothing().
 		WhenReply("a", saga.ReplyDone).ThenCompensates("c", "b", "reserve-stock").ThenCompensated()
-	// What is about to be tried again is not done.
+	// A member that waits for a retry needs no undo.
 	given().WhenCausedBy("c", paymentBusy{}).ThenNothing().WhenCausedBy("a", noCarrier{}).
 		ThenCompensates("b", "reserve-stock").ThenCompensated()
-	// What is being undone so as to be tried again is undone first, and not tried again.
+	// A member that is being undone for a retry finishes its undo first, and is not retried.
 	given().WhenReply("c", saga.ReplyFailed).ThenSends(refund{}).WhenCausedBy("a", noCarrier{}).ThenNothing().
 		WhenReply("c", saga.ReplyDone).ThenCompensates("b", "reserve-stock").ThenCompensated()
 }
 
 func TestNothingToUndo(t *testing.T) {
 	t.Parallel()
-	d := changed(func(p *saga.Process[shop]) {
+	d := checkoutWith(func(p *saga.Process[shop]) {
 		p.Steps[1].Undo, p.Steps[1].NothingToUndo, p.Steps[1].Deadline = saga.Command[shop]{}, "only asks", 0
 	})
 	delivering(t, d).When(noCarrier{}).ThenCompensates("reserve-stock").ThenCompensated()
@@ -211,9 +211,9 @@ func TestNothingToUndo(t *testing.T) {
 		When(paymentTaken{"812", "late"}).ThenNothing().ThenCompensated()
 }
 
-func TestOperators(t *testing.T) {
+func TestOperatorsRetry(t *testing.T) {
 	t.Parallel()
-	// The stored bytes under the same id.
+	// Retrying a pending command resends the stored payload with the same ID.
 	paying(t, checkoutDefinition).WhenOperator(sagatest.Retry, "").ThenSends(takePayment{"812", 500}).
 		When(paymentBusy{}).ThenNothing().WhenOperator(sagatest.Retry, "take-payment").ThenSends(takePayment{"812", 500}).
 		WhenOperator(sagatest.Answer, "take-payment").ThenSends(handOver{})
