@@ -1,10 +1,13 @@
 package saga
 
 import (
+	"maps"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // Trigger maps an event type to the commands that a saga sends for it. Create one with [When] or [WhenEach].
@@ -20,14 +23,7 @@ type Trigger struct {
 func When[E, C any](f func(Event[E]) (to string, command C)) Trigger {
 	t := Trigger{event: reflect.TypeFor[E](), payload: reflect.TypeFor[C]()}
 	if f != nil {
-		t.build = func(payload any, r *eventstore.RecordedEvent, send func(string, any)) error {
-			e, err := typedEvent[E](payload, r)
-			if err == nil {
-				to, command := f(e)
-				send(to, command)
-			}
-			return err
-		}
+		t.build = WhenEach(func(e Event[E], send func(string, any)) { send(f(e)) }).build
 	}
 	return t
 }
@@ -74,12 +70,44 @@ type Cancel struct{ keys []AnyKey }
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
 // backoff of up to 60 s.
 //
-// A delayed command has no versions. Before it uses a new event type, deploy it everywhere, and only then append events
-// of that type.
+// A delayed command has no versions. If you add an event type to it, deploy the change to every process before any
+// event of that type is appended.
 func After(name string, d time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel, options ...AfterOption) Definition {
 	var spread time.Duration
 	for _, o := range options {
 		spread = o.spread
 	}
-	return defineAfter(name, d, spread, events, when, unless)
+	c := &validator{saga: name, version: 1, catalog: events}
+	c.checkCommon()
+	c.checkTrigger("when", when)
+	switch {
+	case when.multiple:
+		c.addError("", "use When", "a delayed command is one command, but WhenEach sends any number")
+	case d <= 0:
+		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", d)
+	}
+	checkDuration(c, "", "Spread", spread)
+	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: d, spread: spread, when: when}
+	m.state = stateChain[delayed](c, nil)
+	if eventType, ok := m.typeName(when.event); ok {
+		m.starts[eventType] = startPlan{}
+	}
+	for _, k := range unless.keys {
+		if k == nil {
+			c.addError("", "create it with KeyOf", "Unless has a nil key")
+			continue
+		}
+		key := k.key()
+		if !c.checkEvent("", "Unless", key.event) {
+			continue
+		}
+		c.checkKey("", "Unless", key.event, &key)
+		eventType, _ := m.typeName(key.event)
+		if key.event == when.event {
+			c.addError("", "use two different event types", "%s both starts and cancels the delayed command", key.event)
+		}
+		m.keys[eventType] = append(m.keys[eventType], key)
+	}
+	m.collectTypes()
+	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -36,42 +34,6 @@ func (d delayed) CommandData() []byte { return d.Data }
 func (d delayed) WithCommandData(data []byte) flow.DelayedCommand {
 	d.Data = data
 	return d
-}
-
-func defineAfter(name string, wait, spread time.Duration, events *eventstore.Catalog, when Trigger, unless Cancel) *definition {
-	c := &validator{saga: name, version: 1, catalog: events}
-	c.checkCommon()
-	c.checkTrigger("when", when)
-	switch {
-	case when.multiple:
-		c.addError("", "use When", "a delayed command is one command, but WhenEach sends any number")
-	case wait <= 0:
-		c.addError("", "use a positive duration, or NewReactor", "the delay %v is not positive", wait)
-	}
-	checkDuration(c, "", "Spread", spread)
-	m := &afterMachine{baseMachine: newBaseMachine[delayed](name, 1, "after", events, Start[delayed]{}), delay: wait, spread: spread, when: when}
-	m.state = stateChain[delayed](c, nil)
-	if eventType, ok := m.typeName(when.event); ok {
-		m.starts[eventType] = startPlan{}
-	}
-	for _, k := range unless.keys {
-		if k == nil {
-			c.addError("", "create it with KeyOf", "Unless has a nil key")
-			continue
-		}
-		key := k.key()
-		if !c.checkEvent("", "Unless", key.event) {
-			continue
-		}
-		c.checkKey("", "Unless", key.event, &key)
-		eventType, _ := m.typeName(key.event)
-		if key.event == when.event {
-			c.addError("", "use two different event types", "%s both starts and cancels the delayed command", key.event)
-		}
-		m.keys[eventType] = append(m.keys[eventType], key)
-	}
-	m.baseMachine.collectTypes()
-	return c.definition(flow.Parts{Machine: m, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
 }
 
 func (c *validator) checkTrigger(field string, t Trigger) {
@@ -182,14 +144,8 @@ func (m *afterMachine) onReply(r *recorder, s *flow.Step) {
 		r.note("refused", sendStep, text)
 		m.end(r, "the handler refused the command")
 	default:
-		s.Attempts++
-		s.State, s.Text = flow.RetryLater, text
-		wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, sendStep, flow.Do, s.Intent))
 		r.closeDo(sendStep, s.Intent)
-		r.setTimer(flow.Timer{Name: sendStep + flow.RetryTimer, After: wait, Does: "sends " + s.Sent + " again"})
-		r.note("failed", sendStep, text)
-		r.note("retry", sendStep, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
-		r.markStuckIfFailing(s)
+		r.retryIndefinitely(s, flow.Do, text, "sends "+s.Sent+" again")
 	}
 }
 
@@ -217,8 +173,7 @@ func (m *afterMachine) onAction(r *recorder, s *flow.Step) error {
 	case a.Name == flow.ActionRetry && s != nil && s.State == flow.Waiting:
 		r.noteAction(sendStep, "resending the command")
 		r.clearStuck(sendStep)
-		r.resend(sendStep, flow.Do, s.Intent, 0)
-		r.note("sent again", sendStep, s.Sent)
+		r.resend(s, flow.Do)
 	case a.Name == flow.ActionRetry:
 		r.noteAction(sendStep, "sending the command now")
 		r.clearStuck(sendStep)

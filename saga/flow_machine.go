@@ -81,7 +81,7 @@ func (f *Flow[S]) compile() *flowMachine {
 			m.cancels = append(m.cancels, plan)
 		}
 	}
-	m.baseMachine.collectTypes()
+	m.collectTypes()
 	return m
 }
 
@@ -116,7 +116,7 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	case i.State.Over():
 		fx.fx.Ignored++
 	case in.Event != nil:
-		err = m.onEvent(fx, in.Payload)
+		err = m.onEvent(fx)
 	case in.Reply != nil:
 		err = m.onReply(fx, in.Origin, *in.Reply)
 	case in.Timer != "" && len(m.timers[in.Timer]) == 0:
@@ -134,9 +134,8 @@ func (m *flowMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Ins
 	return fx.fx, nil
 }
 
-func (m *flowMachine) onEvent(fx *Effects, payload any) error {
+func (m *flowMachine) onEvent(fx *Effects) error {
 	e := fx.in.Event
-	r := reactionInput{event: e, payload: payload}
 	var reactions []reactionPlan
 	if fx.in.Origin.Step != "" {
 		reactions = append(reactions, m.byCause[e.Type]...)
@@ -149,7 +148,7 @@ func (m *flowMachine) onEvent(fx *Effects, payload any) error {
 		return nil
 	}
 	fx.note("answered", fx.in.Origin.Step, e.Type)
-	return fx.run(reactions, r)
+	return fx.run(reactions, reactionInput{event: e, payload: fx.in.Payload})
 }
 
 // AnsweredBy implements [flow.Asker]. A reaction is not tied to a command, so all sent commands qualify.
@@ -228,9 +227,12 @@ func (fx *Effects) recordResult(s *flow.Step, r *flow.Reply, undo bool) {
 	case undo:
 		s.State, s.Text = flow.UndoFailed, text
 		fx.note("failed", s.Name, "undoing: "+text)
+	case r.State == flow.ReplyFailed:
+		s.State, s.Text = flow.Refused, text
+		fx.note("failed", s.Name, text)
 	default:
 		s.State, s.Text = flow.Refused, text
-		fx.note(failureKind(r.State), s.Name, text)
+		fx.note("refused", s.Name, text)
 	}
 }
 
@@ -259,11 +261,10 @@ func (m *flowMachine) onAction(fx *Effects) error {
 	case a.Name == flow.ActionRetry && (s.State == flow.Waiting || s.State == flow.Undoing):
 		fx.noteAction(s.Name, "resending the command")
 		if undoing {
-			fx.resend(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
+			fx.resend(s, flow.Undo)
 		} else {
-			fx.resend(s.Name, flow.Do, s.Intent, 0)
+			fx.resend(s, flow.Do)
 		}
-		fx.note("sent again", s.Name, s.Sent)
 		return nil
 	case a.Name == flow.ActionRetry:
 		return fx.actionError(s.Name, "the command has finished, and only a reaction can send a new one", "answer it, or cancel")
@@ -315,14 +316,6 @@ func (m *flowMachine) Awaits(i *flow.Instance) string {
 		return "an event or a timer"
 	}
 	return strings.Join(waits, "; ")
-}
-
-// failureKind returns the kind of history entry for a reply that is not a success.
-func failureKind(s flow.ReplyState) string {
-	if s == flow.ReplyFailed {
-		return "failed"
-	}
-	return "refused"
 }
 
 func (m *flowMachine) Cancellable(*flow.Instance) bool { return len(m.cancels) > 0 }

@@ -10,14 +10,12 @@ import (
 // Health reports the state of the manager's sagas as this process knows it, without querying the database. Each saga
 // has four parts: events, replies, timers and operator actions.
 //
-// A part is not ready while it waits for an unavailable dependency, retries without progress, or has stopped. These
-// states need explanation:
+// A part is not ready while it waits for an unavailable dependency, keeps retrying, or has stopped. Other states are:
 //
 //   - "standby" (ready): another process does the work, or a newer version of the saga is installed.
 //   - "degraded" (ready): partition keys are blocked or instances are stuck. The reason counts up to 1,000 stuck
 //     instances, as of the last poll. admin.List finds them.
-//   - "overdue" (not ready): due timers have waited, or gone unfired, for 30 s. The reason says what they wait for,
-//     also before that.
+//   - "overdue" (not ready): timers have been due for 30 s. The reason says why timers wait, even before that.
 //   - "outdated" (not ready): a newer version is installed, and no process has handled its events for six times
 //     Config.Lease. The reason has the remedy.
 //

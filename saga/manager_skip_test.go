@@ -89,7 +89,7 @@ func TestFailingInputReplacesStuckReason(t *testing.T) {
 				fx.After("soon", 0)
 			case "send":
 				fx.Send("one", "a", state{})
-				fx.Stuck("one", "nobody knows")
+				fx.Stuck("one", "outcome unknown")
 			case "fail":
 				panic("a bug")
 			}
@@ -120,10 +120,10 @@ func TestFailingInputReplacesStuckReason(t *testing.T) {
 		before     string // the stuck state before the input fails
 		after      string // the stuck state after the input is dropped
 	}{
-		{"step", "send", []string{"fail", "none"}, "dead_letter one 0 nobody knows", "dead_letter one 0 nobody knows"},
+		{"step", "send", []string{"fail", "none"}, "dead_letter one 0 outcome unknown", "dead_letter one 0 outcome unknown"},
 		{"timer", "timer", []string{"fail", "none"}, "dead_letter  0 timer soon failed 3 times", "dead_letter  0 timer soon failed 3 times"},
-		{"at once", "none", []string{"send", "fail", "none"}, "  0 ", "dead_letter one 0 nobody knows"},
-		{"cancel", "send", []string{"fail", "none"}, "dead_letter one 0 nobody knows", "  0 "},
+		{"at once", "none", []string{"send", "fail", "none"}, "  0 ", "dead_letter one 0 outcome unknown"},
+		{"cancel", "send", []string{"fail", "none"}, "dead_letter one 0 outcome unknown", "  0 "},
 	} {
 		w.open(c.key, c.first)
 		w.awaitValue("the initial stuck state", c.before, reason, c.key)

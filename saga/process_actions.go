@@ -91,35 +91,29 @@ func (c *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 	return s, nil
 }
 
-func (c *transition) isFinal(s *flow.Step) bool {
-	return c.m.byName[s.Name] == nil && isFinalStep(s.Name)
-}
-
 func (c *transition) canRetry(s *flow.Step) bool {
-	if c.m.byName[s.Name] == nil && !c.isFinal(s) {
+	if c.m.byName[s.Name] == nil && !isFinalStep(s.Name) {
 		return false
 	}
 	switch s.State {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 		return true
 	case flow.Waiting, flow.RetryLater:
-		return c.isFinal(s) || c.i.State == flow.Running
+		return isFinalStep(s.Name) || c.i.State == flow.Running
 	case flow.Refused, flow.Undone:
-		_, stuck := c.i.Extra[flow.StuckExtra+s.Name]
-		return stuck
+		return isStuck(c.i, s)
 	}
 	return false
 }
 
 func (c *transition) canAnswer(s *flow.Step) bool {
-	if c.isFinal(s) {
+	if isFinalStep(s.Name) {
 		return s.State != flow.Done
 	}
 	if c.m.byName[s.Name] == nil || c.i.State != flow.Running {
 		return false
 	}
-	_, stuck := c.i.Extra[flow.StuckExtra+s.Name]
-	return s.State == flow.Waiting || s.State == flow.RetryLater || stuck && (s.State == flow.Refused || s.State == flow.Undone)
+	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(c.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
 }
 
 func (c *transition) retryStep(step *stepPlan, s *flow.Step) error {
@@ -129,20 +123,16 @@ func (c *transition) retryStep(step *stepPlan, s *flow.Step) error {
 			return c.actionError(s.Name, "its command has not been sent", "wait for its answer")
 		}
 		c.noteAction(s.Name, "resending the command")
-		c.resend(s.Name, flow.Do, s.Intent, 0)
-		c.note("sent again", s.Name, s.Sent)
+		c.resend(s, flow.Do)
 		return nil
 	case flow.RetryLater:
 		c.noteAction(s.Name, "retrying the step now")
 		return c.sendDo(step, s, step.afterPivot)
 	case flow.Undoing:
 		c.noteAction(s.Name, "resending the undo")
-		c.resend(s.Name, flow.Undo, s.UndoIntent, s.Undoes)
-		c.note("sent again", s.Name, s.Sent)
+		c.resend(s, flow.Undo)
 		c.clearStuck(s.Name)
-		c.setTimer(flow.Timer{
-			Name: s.Name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + s.Name + " is not undone",
-		})
+		c.setUndoDeadline(s)
 		return nil
 	case flow.UndoLater, flow.UndoFailed:
 		c.noteAction(s.Name, "retrying the undo now")
@@ -159,8 +149,7 @@ func (c *transition) retryFinal(s *flow.Step) error {
 	c.clearStuck(s.Name)
 	if s.State == flow.Waiting {
 		c.noteAction(s.Name, "resending the final command")
-		c.resend(s.Name, flow.End, s.Intent, 0)
-		c.note("sent again", s.Name, s.Sent)
+		c.resend(s, flow.End)
 		return nil
 	}
 	c.noteAction(s.Name, "retrying the final command now")

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -119,11 +120,13 @@ func (c *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error 
 		c.cancelTimers(step.name + deadlineTimer)
 	}
 	if restart {
-		c.setTimer(flow.Timer{
-			Name: step.name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + step.name + " is not undone",
-		})
+		c.setUndoDeadline(s)
 	}
 	return nil
+}
+
+func (c *transition) setUndoDeadline(s *flow.Step) {
+	c.setTimer(flow.Timer{Name: s.Name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + s.Name + " is not undone"})
 }
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
@@ -191,10 +194,7 @@ func (c *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
 	if c.i.State != flow.Running {
 		return c.undoNext()
 	}
-	reason := c.i.Extra[reasonExtra+step.name]
-	if reason == "" {
-		reason = flow.DeadLetter
-	}
+	reason := cmp.Or(c.i.Extra[reasonExtra+step.name], flow.DeadLetter)
 	// Package admin matches this stored text.
 	c.markStuck(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
 	return nil
@@ -238,7 +238,7 @@ func (c *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent in
 		return nil
 	}
 	c.note("late", step.name, text)
-	state, err := c.foldedState(answer)
+	state, err := answer.fold(c.i.Data, c.in.Payload, c.in.Event)
 	if err != nil {
 		return err
 	}

@@ -42,10 +42,7 @@ func (p *Process[S]) compile() *processMachine {
 		}
 		m.entries = append(m.entries, entry)
 	}
-	for _, s := range m.steps {
-		m.stepNames = append(m.stepNames, s.name)
-	}
-	m.baseMachine.collectTypes()
+	m.collectTypes()
 	return m
 }
 
@@ -61,6 +58,7 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 		}
 	}
 	m.steps = append(m.steps, plan)
+	m.stepNames = append(m.stepNames, plan.name)
 	m.byName[plan.name] = plan
 	if s.Pivot {
 		m.pivot = plan

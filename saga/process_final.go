@@ -1,22 +1,19 @@
 package saga
 
 import (
-	"fmt"
-
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // finish sends the final command. If there is none, or it has already been executed, finish ends the instance.
 func (c *transition) finish(state flow.State) error {
 	name := string(state)
-	command := c.finalCommand(name)
 	if s := c.i.Step(name); s != nil {
 		if s.State == flow.Done {
 			c.end(state)
 		}
 		return nil // the command was sent before a late answer reopened compensation
 	}
-	if !command.isSet() {
+	if !c.finalCommand(name).isSet() {
 		c.end(state)
 		return nil
 	}
@@ -32,17 +29,7 @@ func (c *transition) finalCommand(name string) commandPlan {
 }
 
 func (c *transition) sendFinal(s *flow.Step) error {
-	s.Intent++
-	s.State, s.SentAt = flow.Waiting, c.now
-	to, payload := c.finalCommand(s.Name).build(c.i.Data)
-	sent, err := c.addCommand(flow.Command{Step: s.Name, Direction: flow.End, Intent: s.Intent}, to, payload)
-	if err != nil {
-		return err
-	}
-	s.Sent = sent
-	c.note("sent", s.Name, sent)
-	c.cancelRetries(s)
-	return nil
+	return c.send(s, flow.End, c.finalCommand(s.Name))
 }
 
 // onFinalReply handles the result of the final command.
@@ -60,13 +47,7 @@ func (c *transition) onFinalReply(text string) error {
 		c.note("refused", s.Name, text)
 		c.markStuck(s.Name, flow.DeadLetter, text)
 	default:
-		s.Attempts++
-		s.State, s.Text = flow.RetryLater, text
-		wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(c.i.Ref, s.Name, flow.End, s.Intent))
-		c.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: "sends the final command again"})
-		c.note("failed", s.Name, text)
-		c.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
-		c.markStuckIfFailing(s)
+		c.retryIndefinitely(s, flow.End, text, "sends the final command again")
 	}
 	return nil
 }
@@ -98,7 +79,7 @@ func (c *transition) end(state flow.State) {
 		s := &c.i.Steps[n]
 		c.clearStuck(s.Name)
 		if c.m.byName[s.Name] == nil && s.Name != string(state) && state == flow.Compensated && s.State != flow.Skipped {
-			s.State, s.EndedAt = flow.Undone, c.now // a group
+			s.State, s.EndedAt = flow.Undone, c.now // the entry of a group
 		}
 	}
 	c.note(string(state), "", "")

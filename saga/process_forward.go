@@ -97,19 +97,26 @@ func (c *transition) startStep(step *stepPlan) error {
 
 // sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
 func (c *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
+	s.Carried = false
+	err := c.send(s, flow.Do, step.send)
+	if err == nil && restart {
+		c.setDeadline(step)
+	}
+	return err
+}
+
+// send builds a command from the current state, and sends it with a new intent.
+func (c *transition) send(s *flow.Step, direction flow.Direction, command commandPlan) error {
 	s.Intent++
-	s.State, s.SentAt, s.Carried = flow.Waiting, c.now, false
-	to, payload := step.send.build(c.i.Data)
-	sent, err := c.addCommand(flow.Command{Step: step.name, Direction: flow.Do, Intent: s.Intent}, to, payload)
+	s.State, s.SentAt = flow.Waiting, c.now
+	to, payload := command.build(c.i.Data)
+	sent, err := c.addCommand(flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent}, to, payload)
 	if err != nil {
 		return err
 	}
 	s.Sent = sent
-	c.note("sent", step.name, sent)
+	c.note("sent", s.Name, sent)
 	c.cancelRetries(s)
-	if restart {
-		c.setDeadline(step)
-	}
 	return nil
 }
 

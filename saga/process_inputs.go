@@ -90,13 +90,8 @@ func (m *processMachine) AnsweredBy(i *flow.Instance, eventType string) []string
 
 // fold applies the input event to the instance's state.
 func (c *transition) fold(a answerPlan) (err error) {
-	c.i.Data, err = c.foldedState(a)
+	c.i.Data, err = a.fold(c.i.Data, c.in.Payload, c.in.Event)
 	return err
-}
-
-// foldedState returns the state after the input event, without changing the instance.
-func (c *transition) foldedState(a answerPlan) (any, error) {
-	return a.fold(c.i.Data, c.in.Payload, c.in.Event)
 }
 
 // onSuccess handles an event or reply that reports the success of one of a step's intents.

@@ -59,6 +59,7 @@ type commandPlan struct {
 
 func (c commandPlan) isSet() bool { return c.build != nil }
 
+// outcome is the result that an answer reports.
 type outcome int
 
 const (
@@ -166,13 +167,12 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 
 // describeWait describes what a step is waiting for, or returns "" if it is not waiting.
 func describeWait(i *flow.Instance, s *flow.Step) string {
-	_, stuck := i.Extra[flow.StuckExtra+s.Name]
 	switch {
 	case s.State == flow.Undoing:
 		return s.Name + " to be undone (" + s.Sent + ")"
 	case s.State == flow.UndoLater:
 		return "the next attempt to undo " + s.Name
-	case stuck:
+	case isStuck(i, s):
 		return "an operator to decide about " + s.Name
 	case s.State == flow.RetryLater:
 		return "the next attempt of " + s.Name

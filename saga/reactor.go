@@ -12,8 +12,8 @@ import (
 // NewReactor defines a stateless saga that sends commands in reaction to events, once per event. This is also known as
 // choreography. If you need to wait for an outcome or to compensate, use a [Process].
 //
-// A reactor has no versions. Before it uses a new event type, deploy it everywhere, and only then append events of that
-// type.
+// A reactor has no versions. If you add an event type to it, deploy the change to every process before any event of
+// that type is appended.
 func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Definition {
 	c := &validator{saga: name, version: 1, catalog: events}
 	c.checkCommon()

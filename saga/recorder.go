@@ -61,15 +61,15 @@ func (r *recorder) addCommand(c flow.Command, to string, payload any) (string, e
 	return describeCommand(payloadName(payload), to), nil
 }
 
-// resend records that a stored command is to be sent again, with the same ID and payload.
-func (r *recorder) resend(step string, direction flow.Direction, intent, undoes int) {
-	c := flow.Command{
-		ID: flow.CommandID(r.i.Ref, step, direction, intent), Step: step, Direction: direction, Intent: intent, Again: true,
-	}
+// resend records that a step's latest command or undo is to be sent again, with the same ID and payload.
+func (r *recorder) resend(s *flow.Step, direction flow.Direction) {
+	c := flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent, Again: true}
 	if direction == flow.Undo {
-		c.Undoes = flow.CommandID(r.i.Ref, step, flow.Do, undoes)
+		c.Intent, c.Undoes = s.UndoIntent, flow.CommandID(r.i.Ref, s.Name, flow.Do, s.Undoes)
 	}
+	c.ID = flow.CommandID(r.i.Ref, s.Name, direction, c.Intent)
 	r.fx.Commands = append(r.fx.Commands, c)
+	r.note("sent again", s.Name, s.Sent)
 }
 
 // closeDo closes a step's command, so that dispatchers do not execute it.
@@ -136,13 +136,21 @@ func (r *recorder) markStuck(step, reason, text string) {
 // failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.
 const failingLimit = 10 * time.Minute
 
-// markStuckIfFailing marks a step as stuck once its command has failed for failingLimit. Its retries continue.
-func (r *recorder) markStuckIfFailing(s *flow.Step) {
-	_, marked := r.i.Extra[flow.StuckExtra+s.Name]
-	if !marked && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
+// retryIndefinitely schedules the next attempt of a failed command that has no attempt limit. After failingLimit, it
+// also marks the step as stuck.
+func (r *recorder) retryIndefinitely(s *flow.Step, direction flow.Direction, text, timerDescription string) {
+	s.Attempts++
+	s.State, s.Text = flow.RetryLater, text
+	wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, s.Name, direction, s.Intent))
+	r.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: timerDescription})
+	r.note("failed", s.Name, text)
+	r.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
+	if !isStuck(r.i, s) && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
 		r.markStuck(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
 	}
 }
+
+func isStuck(i *flow.Instance, s *flow.Step) bool { return i.Extra[flow.StuckExtra+s.Name] != "" }
 
 func (r *recorder) clearStuck(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
 

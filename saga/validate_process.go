@@ -2,6 +2,7 @@ package saga
 
 import (
 	"reflect"
+	"slices"
 )
 
 // checkProcess finds the errors that could keep a process from reaching a definite end.
@@ -16,7 +17,11 @@ func checkProcess[S any](c *validator, p *Process[S]) {
 	if len(p.Steps) == 0 {
 		c.addError("", "declare a step", "field Steps is empty")
 	}
-	s := stepValidator[S]{validator: c, names: map[string]bool{}, byKey: map[reflect.Type]string{}, pivot: pivotIndex(p)}
+	pivot := slices.IndexFunc(p.Steps, func(s Step[S]) bool { return s.Pivot })
+	if pivot < 0 {
+		pivot = len(p.Steps)
+	}
+	s := stepValidator[S]{validator: c, names: map[string]bool{}, byKey: map[reflect.Type]string{}, pivot: pivot}
 	for n := range p.Steps {
 		if step := &p.Steps[n]; step.Together != nil {
 			s.checkGroup(n, step)
@@ -26,21 +31,11 @@ func checkProcess[S any](c *validator, p *Process[S]) {
 	}
 }
 
-// pivotIndex returns the index of the pivot in p.Steps, or len(p.Steps) if there is none.
-func pivotIndex[S any](p *Process[S]) int {
-	for n := range p.Steps {
-		if p.Steps[n].Pivot {
-			return n
-		}
-	}
-	return len(p.Steps)
-}
-
 type stepValidator[S any] struct {
 	*validator
 	names map[string]bool
 	byKey map[reflect.Type]string // the name of the step that each event type answers by key
-	pivot int
+	pivot int                     // its index in Process.Steps, or their number if there is none
 }
 
 func (c *stepValidator[S]) checkName(step *Step[S]) {
