@@ -33,17 +33,17 @@ type startPlan struct {
 	begin func(any, *eventstore.RecordedEvent) (any, error)
 }
 
-func (c *baseMachine) Name() string    { return c.name }
-func (c *baseMachine) Version() int    { return c.version }
-func (c *baseMachine) Kind() string    { return c.kind }
-func (c *baseMachine) Types() []string { return c.types }
+func (m *baseMachine) Name() string    { return m.name }
+func (m *baseMachine) Version() int    { return m.version }
+func (m *baseMachine) Kind() string    { return m.kind }
+func (m *baseMachine) Types() []string { return m.types }
 
-func (c *baseMachine) Catalog() *eventstore.Catalog { return c.catalog }
+func (m *baseMachine) Catalog() *eventstore.Catalog { return m.catalog }
 
-func (c *baseMachine) Decode(e eventstore.RecordedEvent) (any, error) { return c.catalog.Decode(e) }
+func (m *baseMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
 
-func (c *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
-	start, ok := c.starts[e.Type]
+func (m *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, bool, error) {
+	start, ok := m.starts[e.Type]
 	if !ok {
 		return "", false, nil
 	}
@@ -57,9 +57,9 @@ func (c *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, 
 	return key, true, flow.CheckKey(key)
 }
 
-func (c *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) {
+func (m *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, error) {
 	var found []string
-	for _, k := range c.keys[e.Type] {
+	for _, k := range m.keys[e.Type] {
 		key, err := k.of(payload, e)
 		if err != nil {
 			return nil, err
@@ -75,14 +75,14 @@ func (c *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, 
 	return found, nil
 }
 
-func (c *baseMachine) Answers(e *eventstore.RecordedEvent) bool { return c.answers[e.Type] }
+func (m *baseMachine) Answers(e *eventstore.RecordedEvent) bool { return m.answers[e.Type] }
 
 // startInstance creates the instance for a start event.
-func (c *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
+func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
 	if in.Event == nil {
 		return nil, errors.New("saga: begin: there is no event")
 	}
-	start, ok := c.starts[in.Event.Type]
+	start, ok := m.starts[in.Event.Type]
 	if !ok {
 		return nil, fmt.Errorf("saga: begin %s: %q is not a start event", ref, in.Event.Type)
 	}
@@ -90,7 +90,7 @@ func (c *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance
 	if err != nil {
 		return nil, err
 	}
-	return newInstance(c.version, ref, in, data), nil
+	return newInstance(m.version, ref, in, data), nil
 }
 
 func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Instance {
@@ -104,22 +104,22 @@ func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Insta
 	return i
 }
 
-func (c *baseMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
-	if data, err = stored.EncodeState(c.state, i.Data, i.Unknown); err != nil {
+func (m *baseMachine) Encode(i *flow.Instance) (data []byte, contentType string, steps []byte, err error) {
+	if data, err = stored.EncodeState(m.state, i.Data, i.Unknown); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the state of %s: %w", i.Ref, err)
 	}
-	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: c.stepNames, Cause: i.Stuck.Cause}); err != nil {
+	if steps, err = json.Marshal(flow.Progress{Steps: i.Steps, Extra: i.Extra, Plan: m.stepNames, Cause: i.Stuck.Cause}); err != nil {
 		return nil, "", nil, fmt.Errorf("saga: encode the steps of %s: %w", i.Ref, err)
 	}
-	return data, stored.ContentType(c.state), steps, nil
+	return data, stored.ContentType(m.state), steps, nil
 }
 
-func (c *baseMachine) Restore(i *flow.Instance, data []byte, contentType string, steps []byte) error {
+func (m *baseMachine) Restore(i *flow.Instance, data []byte, contentType string, steps []byte) error {
 	var p flow.Progress
 	if err := json.Unmarshal(steps, &p); err != nil {
 		return fmt.Errorf("saga: restore the steps of %s: %w", i.Ref, err)
 	}
-	state, unknown, err := stored.DecodeState(c.state, contentType, data)
+	state, unknown, err := stored.DecodeState(m.state, contentType, data)
 	if err != nil && stored.EvidenceOf(err) != stored.Weak {
 		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, i.Ref, err)
 	}
@@ -132,38 +132,38 @@ func (c *baseMachine) Restore(i *flow.Instance, data []byte, contentType string,
 
 // newBaseMachine returns the common part of a machine. Call collectTypes after adding its answers and keys.
 func newBaseMachine[S any](name string, version int, kind string, catalog *eventstore.Catalog, start Start[S]) baseMachine {
-	c := baseMachine{
+	m := baseMachine{
 		name: name, version: version, kind: kind, catalog: catalog,
 		starts: map[string]startPlan{}, keys: map[string][]untypedKey{}, answers: map[string]bool{},
 	}
 	for _, on := range start.on {
-		if eventType, ok := c.typeName(on.event); ok {
-			c.starts[eventType] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
+		if eventType, ok := m.typeName(on.event); ok {
+			m.starts[eventType] = startPlan{key: on.key, begin: func(payload any, e *eventstore.RecordedEvent) (any, error) {
 				return on.begin(payload, e)
 			}}
 		}
 	}
-	return c
+	return m
 }
 
 // payloadName returns the stored name of an event type, and whether the catalog has the type.
-func (c *baseMachine) typeName(event reflect.Type) (string, bool) {
-	if c.catalog == nil || event == nil {
+func (m *baseMachine) typeName(event reflect.Type) (string, bool) {
+	if m.catalog == nil || event == nil {
 		return "", false
 	}
-	return c.catalog.TypeName(event)
+	return m.catalog.TypeName(event)
 }
 
 // collectTypes computes the event types that the machine reads.
-func (c *baseMachine) collectTypes() {
-	types := maps.Clone(c.answers)
-	for eventType := range c.starts {
+func (m *baseMachine) collectTypes() {
+	types := maps.Clone(m.answers)
+	for eventType := range m.starts {
 		types[eventType] = true
 	}
-	for eventType := range c.keys {
+	for eventType := range m.keys {
 		types[eventType] = true
 	}
-	c.types = slices.Sorted(maps.Keys(types))
+	m.types = slices.Sorted(maps.Keys(types))
 }
 
 func (*baseMachine) HasDeadline(*flow.Step) bool { return false }

@@ -9,198 +9,198 @@ import (
 )
 
 // onAction applies an operator's action.
-func (c *transition) onAction() error {
-	if err := c.checkAudit(); err != nil {
+func (t *transition) onAction() error {
+	if err := t.checkAudit(); err != nil {
 		return err
 	}
-	a := c.in.Action
+	a := t.in.Action
 	if a.Name == flow.ActionCancel {
-		return c.onCancel()
+		return t.onCancel()
 	}
-	if c.i.State.Over() {
-		return c.actionError(a.Step, "the instance is "+string(c.i.State), "no action is needed")
+	if t.i.State.Over() {
+		return t.actionError(a.Step, "the instance is "+string(t.i.State), "no action is needed")
 	}
 	var eligible func(*flow.Step) bool
 	switch a.Name {
 	case flow.ActionRetry:
-		eligible = c.canRetry
+		eligible = t.canRetry
 	case flow.ActionAnswer:
-		eligible = c.canAnswer
+		eligible = t.canAnswer
 	case flow.ActionMark:
 		eligible = func(s *flow.Step) bool {
-			return c.m.byName[s.Name] != nil &&
+			return t.m.byName[s.Name] != nil &&
 				(s.State == flow.Undoing || s.State == flow.UndoLater || s.State == flow.UndoFailed)
 		}
 	default:
-		return c.actionError(a.Step, "unknown action", "use retry, answer, cancel or mark")
+		return t.actionError(a.Step, "unknown action", "use retry, answer, cancel or mark")
 	}
-	s, err := c.selectStep(eligible)
+	s, err := t.selectStep(eligible)
 	if err != nil {
 		return err
 	}
-	step := c.m.byName[s.Name] // nil for the final command
+	step := t.m.byName[s.Name] // nil for the final command
 	switch {
 	case a.Name == flow.ActionRetry && step == nil:
-		return c.retryFinal(s)
+		return t.retryFinal(s)
 	case a.Name == flow.ActionRetry:
-		return c.retryStep(step, s)
+		return t.retryStep(step, s)
 	case a.Name == flow.ActionMark:
 		s.Marked = true
-		c.noteAction(s.Name, "marked as undone")
-		delete(c.i.Extra, lateExtra+s.Name)
-		return c.onUndone(step, s, "by hand")
+		t.noteAction(s.Name, "marked as undone")
+		delete(t.i.Extra, lateExtra+s.Name)
+		return t.onUndone(step, s, "by hand")
 	case step == nil:
 		if a.Refuse || a.Event != nil {
-			return c.actionError(s.Name, "the final command has no answers", "answer it as succeeded without an event, or retry it")
+			return t.actionError(s.Name, "the final command has no answers", "answer it as succeeded without an event, or retry it")
 		}
 		s.Marked = true
-		c.noteAction(s.Name, "marked as executed")
-		c.completeFinal(s, "by hand")
+		t.noteAction(s.Name, "marked as executed")
+		t.completeFinal(s, "by hand")
 		return nil
 	}
-	return c.answerStep(step, s)
+	return t.answerStep(step, s)
 }
 
 // selectStep returns the step that the action names. If it names none, exactly one step must be eligible.
-func (c *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, error) {
+func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, error) {
 	var found *flow.Step
 	var names []string
-	for n := range c.i.Steps {
-		if s := &c.i.Steps[n]; eligible(s) {
+	for n := range t.i.Steps {
+		if s := &t.i.Steps[n]; eligible(s) {
 			found, names = s, append(names, s.Name)
 		}
 	}
-	named := c.in.Action.Step
+	named := t.in.Action.Step
 	remedy := "check what the instance is waiting for"
 	if len(names) > 0 {
 		remedy = "name one of " + strings.Join(names, ", ")
 	}
 	if named == "" {
 		if len(names) != 1 {
-			return nil, c.actionError("", fmt.Sprintf("the action applies to %d steps", len(names)), remedy)
+			return nil, t.actionError("", fmt.Sprintf("the action applies to %d steps", len(names)), remedy)
 		}
 		return found, nil
 	}
-	s := c.i.Step(named)
+	s := t.i.Step(named)
 	switch {
 	case s == nil:
-		return nil, c.actionError(named, "the step has not started", remedy)
+		return nil, t.actionError(named, "the step has not started", remedy)
 	case !eligible(s):
-		return nil, c.actionError(named, fmt.Sprintf("the step is %s, and the instance is %s", s.State, c.i.State), remedy)
+		return nil, t.actionError(named, fmt.Sprintf("the step is %s, and the instance is %s", s.State, t.i.State), remedy)
 	}
 	return s, nil
 }
 
-func (c *transition) canRetry(s *flow.Step) bool {
-	if c.m.byName[s.Name] == nil && !isFinalStep(s.Name) {
+func (t *transition) canRetry(s *flow.Step) bool {
+	if t.m.byName[s.Name] == nil && !isFinalStep(s.Name) {
 		return false
 	}
 	switch s.State {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 		return true
 	case flow.Waiting, flow.RetryLater:
-		return isFinalStep(s.Name) || c.i.State == flow.Running
+		return isFinalStep(s.Name) || t.i.State == flow.Running
 	case flow.Refused, flow.Undone:
-		return isStuck(c.i, s)
+		return isStuck(t.i, s)
 	}
 	return false
 }
 
-func (c *transition) canAnswer(s *flow.Step) bool {
+func (t *transition) canAnswer(s *flow.Step) bool {
 	if isFinalStep(s.Name) {
 		return s.State != flow.Done
 	}
-	if c.m.byName[s.Name] == nil || c.i.State != flow.Running {
+	if t.m.byName[s.Name] == nil || t.i.State != flow.Running {
 		return false
 	}
-	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(c.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
+	return s.State == flow.Waiting || s.State == flow.RetryLater || isStuck(t.i, s) && (s.State == flow.Refused || s.State == flow.Undone)
 }
 
-func (c *transition) retryStep(step *stepPlan, s *flow.Step) error {
+func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
 		if s.Intent == 0 {
-			return c.actionError(s.Name, "its command has not been sent", "wait for its answer")
+			return t.actionError(s.Name, "its command has not been sent", "wait for its answer")
 		}
-		c.noteAction(s.Name, "resending the command")
-		c.resend(s, flow.Do)
+		t.noteAction(s.Name, "resending the command")
+		t.resend(s, flow.Do)
 		return nil
 	case flow.RetryLater:
-		c.noteAction(s.Name, "retrying the step now")
-		return c.sendDo(step, s, step.afterPivot)
+		t.noteAction(s.Name, "retrying the step now")
+		return t.sendDo(step, s, step.afterPivot)
 	case flow.Undoing:
-		c.noteAction(s.Name, "resending the undo")
-		c.resend(s, flow.Undo)
-		c.clearStuck(s.Name)
-		c.setUndoDeadline(s)
+		t.noteAction(s.Name, "resending the undo")
+		t.resend(s, flow.Undo)
+		t.clearStuck(s.Name)
+		t.setUndoDeadline(s)
 		return nil
 	case flow.UndoLater, flow.UndoFailed:
-		c.noteAction(s.Name, "retrying the undo now")
-		c.clearStuck(s.Name)
-		return c.sendUndo(step, s, true)
+		t.noteAction(s.Name, "retrying the undo now")
+		t.clearStuck(s.Name)
+		return t.sendUndo(step, s, true)
 	}
-	c.noteAction(s.Name, "restarting the step")
-	c.clearStuck(s.Name)
+	t.noteAction(s.Name, "restarting the step")
+	t.clearStuck(s.Name)
 	s.Attempts, s.EndedAt = 0, time.Time{}
-	return c.sendDo(step, s, true)
+	return t.sendDo(step, s, true)
 }
 
-func (c *transition) retryFinal(s *flow.Step) error {
-	c.clearStuck(s.Name)
+func (t *transition) retryFinal(s *flow.Step) error {
+	t.clearStuck(s.Name)
 	if s.State == flow.Waiting {
-		c.noteAction(s.Name, "resending the final command")
-		c.resend(s, flow.End)
+		t.noteAction(s.Name, "resending the final command")
+		t.resend(s, flow.End)
 		return nil
 	}
-	c.noteAction(s.Name, "retrying the final command now")
-	return c.sendFinal(s)
+	t.noteAction(s.Name, "retrying the final command now")
+	return t.sendFinal(s)
 }
 
 // answerStep applies the outcome that an operator gives for a step.
-func (c *transition) answerStep(step *stepPlan, s *flow.Step) error {
-	a := c.in.Action
+func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
+	a := t.in.Action
 	want := succeeded
 	if a.Refuse {
 		want = refused
 	}
 	if a.Refuse && step.afterPivot {
-		return c.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
+		return t.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
 	text := "by hand"
 	if e := a.Event; e != nil {
 		answer, ok := step.answers[e.Type]
 		if !ok || answer.outcome != want {
-			return c.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
+			return t.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
 		}
-		payload := c.in.Payload
+		payload := t.in.Payload
 		if payload == nil {
 			var err error
-			if payload, err = c.m.Decode(*e); err != nil {
-				return c.actionError(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
+			if payload, err = t.m.Decode(*e); err != nil {
+				return t.actionError(s.Name, "the event cannot be read: "+err.Error(), "pass an event that the catalog can decode")
 			}
 		}
 		var err error
-		if c.i.Data, err = answer.fold(c.i.Data, payload, e); err != nil {
+		if t.i.Data, err = answer.fold(t.i.Data, payload, e); err != nil {
 			return err
 		}
 		text = e.Type + ", by hand"
 	}
 	s.Marked = true
 	if a.Refuse {
-		c.noteAction(s.Name, "marked as refused")
-		return c.refuse(step, s, text)
+		t.noteAction(s.Name, "marked as refused")
+		return t.refuse(step, s, text)
 	}
-	c.noteAction(s.Name, "marked as done")
-	return c.succeed(step, s, text)
+	t.noteAction(s.Name, "marked as done")
+	return t.succeed(step, s, text)
 }
 
 // onCancel starts compensation at an operator's request.
-func (c *transition) onCancel() error {
-	if step, reason, remedy := c.m.cancelObstacle(c.i); reason != "" {
-		return c.actionError(step, reason, remedy)
+func (t *transition) onCancel() error {
+	if step, reason, remedy := t.m.cancelObstacle(t.i); reason != "" {
+		return t.actionError(step, reason, remedy)
 	}
-	c.noteAction("", "compensating all steps")
-	return c.compensate("")
+	t.noteAction("", "compensating all steps")
+	return t.compensate("")
 }
 
 // cancelObstacle returns why an instance cannot be cancelled, and a remedy. The reason is empty if it can be cancelled.

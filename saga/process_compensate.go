@@ -17,18 +17,18 @@ const (
 
 // compensate starts compensation. If first is not empty, it names a step with an unknown outcome, which is undone
 // first.
-func (c *transition) compensate(first string) error {
-	c.i.State = flow.Compensating
-	if err := c.takeEarlySuccesses(); err != nil {
+func (t *transition) compensate(first string) error {
+	t.i.State = flow.Compensating
+	if err := t.takeEarlySuccesses(); err != nil {
 		return err
 	}
 	scheduleUndo := func(s *flow.Step) {
-		s.State, s.Place = flow.Waiting, c.nextPlace()
-		c.cancelStepTimers(c.m.byName[s.Name], s)
+		s.State, s.Place = flow.Waiting, t.nextPlace()
+		t.cancelStepTimers(t.m.byName[s.Name], s)
 	}
-	for n := range c.i.Steps {
-		s := &c.i.Steps[n]
-		step := c.m.byName[s.Name]
+	for n := range t.i.Steps {
+		s := &t.i.Steps[n]
+		step := t.m.byName[s.Name]
 		if step == nil && s.State == flow.Waiting {
 			s.State = flow.Undoing // a group has no commands of its own
 		}
@@ -42,25 +42,25 @@ func (c *transition) compensate(first string) error {
 			if s.State = flow.Refused; undoSent(s) {
 				s.State = flow.Undone
 			}
-			s.EndedAt = c.now
-			c.closeStep(step, s)
+			s.EndedAt = t.now
+			t.closeStep(step, s)
 		case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 			s.Again = false
 			if step.deadline > 0 {
-				c.cancelTimers(s.Name + deadlineTimer)
+				t.cancelTimers(s.Name + deadlineTimer)
 			}
 		}
 	}
-	if s := c.i.Step(first); s != nil {
+	if s := t.i.Step(first); s != nil {
 		scheduleUndo(s)
 	}
-	return c.undoNext()
+	return t.undoNext()
 }
 
 // nextPlace returns the next number in the order of completion.
-func (c *transition) nextPlace() int {
+func (t *transition) nextPlace() int {
 	last := 0
-	for _, s := range c.i.Steps {
+	for _, s := range t.i.Steps {
 		last = max(last, s.Place)
 	}
 	return last + 1
@@ -68,12 +68,12 @@ func (c *transition) nextPlace() int {
 
 // undoNext undoes the most recently completed step, unless an undo is in progress. It finishes the instance when no
 // step is left.
-func (c *transition) undoNext() error {
-	for c.i.State == flow.Compensating {
+func (t *transition) undoNext() error {
+	for t.i.State == flow.Compensating {
 		var next *flow.Step
-		for n := range c.i.Steps {
-			s := &c.i.Steps[n]
-			if c.m.byName[s.Name] == nil {
+		for n := range t.i.Steps {
+			s := &t.i.Steps[n]
+			if t.m.byName[s.Name] == nil {
 				continue
 			}
 			switch s.State {
@@ -86,144 +86,144 @@ func (c *transition) undoNext() error {
 			}
 		}
 		if next == nil {
-			return c.finish(flow.Compensated)
+			return t.finish(flow.Compensated)
 		}
-		step := c.m.byName[next.Name]
+		step := t.m.byName[next.Name]
 		if step.undo.isSet() {
-			return c.sendUndo(step, next, true)
+			return t.sendUndo(step, next, true)
 		}
-		next.State, next.EndedAt = flow.Undone, c.now
-		c.closeStep(step, next)
-		c.note("undone", step.name, "nothing to undo: "+step.nothingToUndo)
+		next.State, next.EndedAt = flow.Undone, t.now
+		t.closeStep(step, next)
+		t.note("undone", step.name, "nothing to undo: "+step.nothingToUndo)
 	}
 	return nil
 }
 
 // sendUndo sends a step's undo with a new intent. If restart is set, it also resets the undo's attempts and deadline.
-func (c *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
+func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Undos++
 	s.UndoIntent = s.Undos
 	s.Undoes = max(1, s.Intent)
-	s.State, s.SentAt = flow.Undoing, c.now
-	c.cancelRetries(s)
+	s.State, s.SentAt = flow.Undoing, t.now
+	t.cancelRetries(s)
 	if restart {
 		s.UndoAttempts = 0
-		delete(c.i.Extra, lateExtra+step.name)
+		delete(t.i.Extra, lateExtra+step.name)
 	}
-	sent, err := c.addUndoCommand(step, s.UndoIntent, s.Undoes, c.i.Data)
+	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, t.i.Data)
 	if err != nil {
 		return err
 	}
 	s.Sent = sent
-	c.closeDo(step.name, s.Undoes)
-	if step.deadline > 0 && (c.i.State != flow.Running || step.afterPivot) {
-		c.cancelTimers(step.name + deadlineTimer)
+	t.closeDo(step.name, s.Undoes)
+	if step.deadline > 0 && (t.i.State != flow.Running || step.afterPivot) {
+		t.cancelTimers(step.name + deadlineTimer)
 	}
 	if restart {
-		c.setUndoDeadline(s)
+		t.setUndoDeadline(s)
 	}
 	return nil
 }
 
-func (c *transition) setUndoDeadline(s *flow.Step) {
-	c.setTimer(flow.Timer{Name: s.Name + undoDeadlineTimer, After: c.m.undoDeadline, Does: "reports that " + s.Name + " is not undone"})
+func (t *transition) setUndoDeadline(s *flow.Step) {
+	t.setTimer(flow.Timer{Name: s.Name + undoDeadlineTimer, After: t.m.undoDeadline, Does: "reports that " + s.Name + " is not undone"})
 }
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
-func (c *transition) addUndoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
+func (t *transition) addUndoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
 	to, payload := step.undo.build(state)
-	sent, err := c.addCommand(flow.Command{
-		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(c.i.Ref, step.name, flow.Do, undoes),
+	sent, err := t.addCommand(flow.Command{
+		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(t.i.Ref, step.name, flow.Do, undoes),
 	}, to, payload)
 	if err == nil {
-		c.note("undo", step.name, sent)
+		t.note("undo", step.name, sent)
 	}
 	return sent, err
 }
 
 // onUndoReply handles the result of an undo command.
-func (c *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) error {
-	if c.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
-		c.fx.Ignored++
+func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) error {
+	if t.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
+		t.fx.Ignored++
 		return nil
 	}
-	switch c.in.Reply.State {
+	switch t.in.Reply.State {
 	case flow.ReplyDone:
-		return c.onUndone(step, s, text)
+		return t.onUndone(step, s, text)
 	case flow.ReplyRefused:
-		return c.giveUpUndo(step, s, "undoing was "+text) // text starts with "refused"
+		return t.giveUpUndo(step, s, "undoing was "+text) // text starts with "refused"
 	}
 	s.UndoAttempts++
 	s.Text = text
-	if r := c.m.undoRetry; !r.Forever && s.UndoAttempts >= r.Attempts {
+	if r := t.m.undoRetry; !r.Forever && s.UndoAttempts >= r.Attempts {
 		// Package admin matches this stored text.
-		return c.giveUpUndo(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
+		return t.giveUpUndo(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
 	}
 	s.State = flow.UndoLater
-	wait := retryDelay(c.m.undoRetry, s.UndoAttempts, flow.CommandID(c.i.Ref, step.name, flow.Undo, s.UndoIntent))
-	c.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
-	c.note("failed", step.name, "undoing: "+text)
-	c.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
+	wait := retryDelay(t.m.undoRetry, s.UndoAttempts, flow.CommandID(t.i.Ref, step.name, flow.Undo, s.UndoIntent))
+	t.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
+	t.note("failed", step.name, "undoing: "+text)
+	t.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
 	return nil
 }
 
-func (c *transition) giveUpUndo(step *stepPlan, s *flow.Step, text string) error {
+func (t *transition) giveUpUndo(step *stepPlan, s *flow.Step, text string) error {
 	s.State, s.Text = flow.UndoFailed, text
-	c.cancelRetries(s)
-	c.cancelTimers(step.name + undoDeadlineTimer)
-	c.markStuck(step.name, flow.CompensationFailed, text)
+	t.cancelRetries(s)
+	t.cancelTimers(step.name + undoDeadlineTimer)
+	t.markStuck(step.name, flow.CompensationFailed, text)
 	return nil
 }
 
 // onUndone continues after a step was undone: it repeats the undo, retries the step, undoes the next step, or reports
 // the step as stuck.
-func (c *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
-	c.cancelRetries(s)
-	c.cancelTimers(step.name + undoDeadlineTimer)
-	c.clearStuck(step.name)
-	c.note("undone", step.name, text)
-	if _, late := c.i.Extra[lateExtra+step.name]; late {
-		return c.sendUndo(step, s, true)
+func (t *transition) onUndone(step *stepPlan, s *flow.Step, text string) error {
+	t.cancelRetries(s)
+	t.cancelTimers(step.name + undoDeadlineTimer)
+	t.clearStuck(step.name)
+	t.note("undone", step.name, text)
+	if _, late := t.i.Extra[lateExtra+step.name]; late {
+		return t.sendUndo(step, s, true)
 	}
-	if c.i.State == flow.Running && s.Again {
+	if t.i.State == flow.Running && s.Again {
 		s.Again = false
-		c.scheduleRetry(step, s)
+		t.scheduleRetry(step, s)
 		return nil
 	}
-	s.State, s.EndedAt = flow.Undone, c.now
-	if c.i.State != flow.Running {
-		return c.undoNext()
+	s.State, s.EndedAt = flow.Undone, t.now
+	if t.i.State != flow.Running {
+		return t.undoNext()
 	}
-	reason := cmp.Or(c.i.Extra[reasonExtra+step.name], flow.DeadLetter)
+	reason := cmp.Or(t.i.Extra[reasonExtra+step.name], flow.DeadLetter)
 	// Package admin matches this stored text.
-	c.markStuck(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
+	t.markStuck(step.name, reason, "it is undone, and was tried as often as it may be: "+s.Text)
 	return nil
 }
 
 // onLateSuccess handles the success of a step that was refused, has been undone or is being undone. It applies the
 // answer to the state and undoes the step again, so that the undo is built from the new state.
-func (c *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPlan) error {
-	if err := c.fold(answer); err != nil {
+func (t *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPlan) error {
+	if err := t.fold(answer); err != nil {
 		return err
 	}
-	c.note("late", step.name, fmt.Sprintf("%s, when the step was %s", c.successText(), s.State))
+	t.note("late", step.name, fmt.Sprintf("%s, when the step was %s", t.successText(), s.State))
 	if !step.undo.isSet() {
 		return nil
 	}
 	switch s.State {
 	case flow.Undoing:
-		c.i.Extra[lateExtra+step.name] = "1" // one undo at a time
+		t.i.Extra[lateExtra+step.name] = "1" // one undo at a time
 	case flow.UndoLater, flow.UndoFailed: // the next undo is built from the new state
 	case flow.RetryLater:
 		s.Again = true
-		return c.sendUndo(step, s, true)
+		return t.sendUndo(step, s, true)
 	default:
-		if c.i.State == flow.Running {
-			return c.sendUndo(step, s, true)
+		if t.i.State == flow.Running {
+			return t.sendUndo(step, s, true)
 		}
-		c.i.State = flow.Compensating // this reopens an instance that has ended
-		s.State, s.Place, s.EndedAt = flow.Done, c.nextPlace(), time.Time{}
-		return c.undoNext()
+		t.i.State = flow.Compensating // this reopens an instance that has ended
+		s.State, s.Place, s.EndedAt = flow.Done, t.nextPlace(), time.Time{}
+		return t.undoNext()
 	}
 	return nil
 }
@@ -231,18 +231,18 @@ func (c *transition) onLateSuccess(step *stepPlan, s *flow.Step, answer answerPl
 // onSupersededSuccess handles the success of an intent that a later one has replaced. That intent was undone or
 // reported as failed, so the external system's earlier report was wrong, and another undo is sent immediately. The
 // answer is used only to build that undo: the instance's state follows the later intent.
-func (c *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
-	text := fmt.Sprintf("%s of attempt %d, when the step was %s", c.successText(), intent, s.State)
+func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent int, answer answerPlan) error {
+	text := fmt.Sprintf("%s of attempt %d, when the step was %s", t.successText(), intent, s.State)
 	if !step.undo.isSet() {
-		c.ignore(step.name, text)
+		t.ignore(step.name, text)
 		return nil
 	}
-	c.note("late", step.name, text)
-	state, err := answer.fold(c.i.Data, c.in.Payload, c.in.Event)
+	t.note("late", step.name, text)
+	state, err := answer.fold(t.i.Data, t.in.Payload, t.in.Event)
 	if err != nil {
 		return err
 	}
 	s.Undos++
-	_, err = c.addUndoCommand(step, s.Undos, intent, state)
+	_, err = t.addUndoCommand(step, s.Undos, intent, state)
 	return err
 }

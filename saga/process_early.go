@@ -63,81 +63,81 @@ func decodeEarly(text string) (*eventstore.RecordedEvent, error) {
 }
 
 // onEarlyAnswer handles an answer for a step that has not started. A running instance stores it for later.
-func (c *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType string) error {
-	if c.i.State == flow.Running {
-		if before, ok := c.i.Extra[earlyExtra+step.name]; ok {
-			part, err := c.earlyAnswer(step, before)
+func (t *transition) onEarlyAnswer(step *stepPlan, answer answerPlan, eventType string) error {
+	if t.i.State == flow.Running {
+		if before, ok := t.i.Extra[earlyExtra+step.name]; ok {
+			part, err := t.earlyAnswer(step, before)
 			if err != nil {
 				return err
 			}
 			if e := part.Event; step.answers[e.Type].outcome == succeeded {
-				c.ignore(step.name, eventType+", because "+e.Type+" had already arrived before the step started")
+				t.ignore(step.name, eventType+", because "+e.Type+" had already arrived before the step started")
 				return nil
 			}
 		}
-		text, err := encodeEarly(c.in.StoredEvent())
+		text, err := encodeEarly(t.in.StoredEvent())
 		if err != nil {
 			return fmt.Errorf("saga: store early answer %q: %w", eventType, err)
 		}
-		c.i.Extra[earlyExtra+step.name] = text
-		c.note("answered", step.name, eventType+", stored until the step starts")
+		t.i.Extra[earlyExtra+step.name] = text
+		t.note("answered", step.name, eventType+", stored until the step starts")
 		return nil
 	}
 	// The instance is compensating or has ended. If the external system did the work anyway, it must be undone.
-	if answer.outcome != succeeded || c.i.State == flow.Completed || !step.undo.isSet() {
-		c.ignore(step.name, eventType+", for a step that will not start")
+	if answer.outcome != succeeded || t.i.State == flow.Completed || !step.undo.isSet() {
+		t.ignore(step.name, eventType+", for a step that will not start")
 		return nil
 	}
-	if err := c.fold(answer); err != nil {
+	if err := t.fold(answer); err != nil {
 		return err
 	}
-	c.note("late", step.name, eventType+", for a step that had not started")
-	c.i.State = flow.Compensating
-	c.appendDone(step)
-	return c.undoNext()
+	t.note("late", step.name, eventType+", for a step that had not started")
+	t.i.State = flow.Compensating
+	t.appendDone(step)
+	return t.undoNext()
 }
 
 // appendDone records a step as done although its command was never sent.
-func (c *transition) appendDone(step *stepPlan) {
-	c.i.Steps = append(c.i.Steps, flow.Step{Name: step.name, State: flow.Done, Place: c.nextPlace(), BeganAt: c.now})
+func (t *transition) appendDone(step *stepPlan) {
+	t.i.Steps = append(t.i.Steps, flow.Step{Name: step.name, State: flow.Done, Place: t.nextPlace(), BeganAt: t.now})
 }
 
 // takeEarly removes a step's stored early answer and applies it to the state. It returns the event type, which is empty
 // if there is no such answer, and the outcome.
-func (c *transition) takeEarly(step *stepPlan) (string, outcome, error) {
-	text, ok := c.i.Extra[earlyExtra+step.name]
+func (t *transition) takeEarly(step *stepPlan) (string, outcome, error) {
+	text, ok := t.i.Extra[earlyExtra+step.name]
 	if !ok {
 		return "", 0, nil
 	}
-	delete(c.i.Extra, earlyExtra+step.name)
-	part, err := c.earlyAnswer(step, text)
+	delete(t.i.Extra, earlyExtra+step.name)
+	part, err := t.earlyAnswer(step, text)
 	if err != nil {
 		return "", 0, err
 	}
 	answer := step.answers[part.Event.Type]
-	c.i.Data, err = answer.fold(c.i.Data, part.Payload, part.Event)
+	t.i.Data, err = answer.fold(t.i.Data, part.Payload, part.Event)
 	return part.Event.Type, answer.outcome, err
 }
 
 // earlyAnswer decodes a stored early answer. If the event was split, it returns the first part that is a success, or
 // else the last answer. Separate events follow the same rule.
-func (c *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
+func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventPart, err error) {
 	e, err := decodeEarly(text)
 	if err != nil {
 		return found, err
 	}
-	parts, err := flow.Expand(c.m, e)
+	parts, err := flow.Expand(t.m, e)
 	if err != nil {
 		return found, err
 	}
 	for _, part := range parts {
 		answer, ok := step.answers[part.Event.Type]
 		if ok && part.Split {
-			keys, err := c.m.Keys(part.Event, part.Payload)
+			keys, err := t.m.Keys(part.Event, part.Payload)
 			if err != nil {
 				return found, err
 			}
-			ok = slices.Contains(keys, c.i.Key)
+			ok = slices.Contains(keys, t.i.Key)
 		}
 		if ok {
 			if found = part; answer.outcome == succeeded {
@@ -146,31 +146,31 @@ func (c *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 		}
 	}
 	if found.Event == nil {
-		err = fmt.Errorf("saga: %s: early answer %q is not an answer of step %q: raise Version when answers change", c.i.Ref, e.Type, step.name)
+		err = fmt.Errorf("saga: %s: early answer %q is not an answer of step %q: raise Version when answers change", t.i.Ref, e.Type, step.name)
 	}
 	return found, err
 }
 
-func (c *transition) dropEarly(step *stepPlan, why string) {
-	if _, ok := c.i.Extra[earlyExtra+step.name]; ok {
-		delete(c.i.Extra, earlyExtra+step.name)
-		c.note("ignored", step.name, "early answer dropped: "+why)
+func (t *transition) dropEarly(step *stepPlan, why string) {
+	if _, ok := t.i.Extra[earlyExtra+step.name]; ok {
+		delete(t.i.Extra, earlyExtra+step.name)
+		t.note("ignored", step.name, "early answer dropped: "+why)
 	}
 }
 
 // takeEarlySuccesses records the steps that have an early success as done, so that compensation undoes them.
-func (c *transition) takeEarlySuccesses() error {
-	for _, step := range c.m.steps {
-		if _, ok := c.i.Extra[earlyExtra+step.name]; !ok {
+func (t *transition) takeEarlySuccesses() error {
+	for _, step := range t.m.steps {
+		if _, ok := t.i.Extra[earlyExtra+step.name]; !ok {
 			continue
 		}
-		eventType, outcome, err := c.takeEarly(step)
+		eventType, outcome, err := t.takeEarly(step)
 		if err != nil {
 			return err
 		}
 		if outcome == succeeded {
-			c.note("answered", step.name, eventType+", which arrived before the step started")
-			c.appendDone(step)
+			t.note("answered", step.name, eventType+", which arrived before the step started")
+			t.appendDone(step)
 		}
 	}
 	return nil

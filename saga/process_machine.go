@@ -78,13 +78,13 @@ func (m *processMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow
 	if err != nil {
 		return nil, flow.Effects{}, err
 	}
-	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
-	c.note("started", "", in.Event.Type)
-	if err := c.advance(); err != nil {
+	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	t.note("started", "", in.Event.Type)
+	if err := t.advance(); err != nil {
 		return nil, flow.Effects{}, err
 	}
-	c.updateStuck()
-	return i, c.fx, nil
+	t.updateStuck()
+	return i, t.fx, nil
 }
 
 func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.Instance, in flow.Input) (flow.Effects, error) {
@@ -92,24 +92,24 @@ func (m *processMachine) React(ctx context.Context, prep flow.Preparer, i *flow.
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	c := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
+	t := &transition{recorder: newRecorder(ctx, prep, i, in), m: m}
 	switch {
 	case in.Action != nil:
-		err = c.onAction()
+		err = t.onAction()
 	case in.Event != nil:
-		err = c.onEvent()
+		err = t.onEvent()
 	case in.Reply != nil:
-		err = c.onReply()
+		err = t.onReply()
 	case in.Timer != "":
-		err = c.onTimer()
+		err = t.onTimer()
 	default:
 		err = errors.New("saga: react: there is no input")
 	}
 	if err != nil {
 		return flow.Effects{}, err
 	}
-	c.updateStuck()
-	return c.fx, nil
+	t.updateStuck()
+	return t.fx, nil
 }
 
 // StepNames returns the step names that instances store as their plan. App checks them at startup.

@@ -21,13 +21,13 @@ import (
 )
 
 // runInProcess runs a worker in this process until all n orders have ended.
-func (w *tortureFixture) runInProcess(n int, what worker) {
+func (w *tortureFixture) runInProcess(n int, name worker) {
 	w.t.Helper()
-	what.url, what.logs = postgrestest.URL(w.pool), &w.logs
-	if what.reached == nil {
-		what.reached = func(string) {}
+	name.url, name.logs = postgrestest.URL(w.pool), &w.logs
+	if name.reached == nil {
+		name.reached = func(string) {}
 	}
-	stop := livetest.Start(w.t, what.run)
+	stop := livetest.Start(w.t, name.run)
 	if took, ended := w.processOrders(n, undisturbedTimeout, func() {}); !ended {
 		w.t.Fatalf("the orders did not end within %v: %s", took, w.describeUnfinished())
 	}
@@ -35,7 +35,7 @@ func (w *tortureFixture) runInProcess(n int, what worker) {
 }
 
 // wantViolation fails the test unless the audit reports a violation that contains text.
-func (w *tortureFixture) wantViolation(n int, what, text string) {
+func (w *tortureFixture) wantViolation(n int, name, text string) {
 	w.t.Helper()
 	faults, _, err := w.audit(w.t.Context(), n)
 	if err != nil {
@@ -46,7 +46,7 @@ func (w *tortureFixture) wantViolation(n int, what, text string) {
 			return
 		}
 	}
-	w.t.Errorf("%s: want a violation with %q, got:\n%s", what, text, strings.Join(faults, "\n"))
+	w.t.Errorf("%s: want a violation with %q, got:\n%s", name, text, strings.Join(faults, "\n"))
 }
 
 // Eight managers and two dispatchers in one process cause no deadlocks or duplicates. The test then corrupts the data,
@@ -74,7 +74,7 @@ func TestTortureConcurrentManagers(t *testing.T) {
 	}
 	w.wantViolation(n, "held twice", keyOf(20)+" (smooth) caused")
 	w.wantViolation(n, "held twice", "pieces in total")
-	for _, c := range []struct{ what, sql, text string }{
+	for _, c := range []struct{ name, sql, text string }{
 		{"a step done twice", `INSERT INTO daybook.saga_history (saga, key, run, entry, kind, step, text)
 			SELECT saga, key, run, 1000, kind, step, text FROM daybook.saga_history WHERE key = 'o21' AND kind = 'answered' AND step = 'goods'`, "o21 run 1: goods answered"},
 		{"a step undone twice", `INSERT INTO daybook.saga_history (saga, key, run, entry, kind, step, text)
@@ -85,9 +85,9 @@ func TestTortureConcurrentManagers(t *testing.T) {
 		{"a timer", "INSERT INTO daybook.timers (queue, name, due_at, visible_at) VALUES ('saga:order', 'x', now(), now())", "1 leftover timers"},
 	} {
 		if k := livetest.Exec(t, w.pool, c.sql); k != 1 {
-			t.Fatalf("%s: changed %d rows, want 1", c.what, k)
+			t.Fatalf("%s: changed %d rows, want 1", c.name, k)
 		}
-		w.wantViolation(n, c.what, c.text)
+		w.wantViolation(n, c.name, c.text)
 	}
 }
 

@@ -49,9 +49,9 @@ type (
 		Cents int
 	}
 
-	issued struct{ What string }
-	busy   struct{ What string }
-	voided struct{ What string }
+	issued struct{ Kind string }
+	busy   struct{ Kind string }
+	voided struct{ Kind string }
 	signed struct{} // is never appended
 )
 
@@ -109,10 +109,10 @@ type (
 	}
 	repay struct{ Purse, Order string }
 	issue struct {
-		What, Order  string
+		Kind, Order  string
 		Busy, Denied bool
 	}
-	void   struct{ What, Order string }
+	void   struct{ Kind, Order string }
 	settle struct{ Order, How string }
 )
 
@@ -218,16 +218,16 @@ func (c issue) decide(s paper) ([]paperEvent, error) {
 	case c.Denied:
 		return nil, errDenied
 	case c.Busy && s.Busy == 0:
-		return []paperEvent{busy{c.What}}, nil
+		return []paperEvent{busy{c.Kind}}, nil
 	}
-	return []paperEvent{issued{c.What}}, nil
+	return []paperEvent{issued{c.Kind}}, nil
 }
 
 func (c void) decide(s paper) ([]paperEvent, error) {
 	if s.Issued == 0 {
 		return nil, nil
 	}
-	return []paperEvent{voided{c.What}}, nil
+	return []paperEvent{voided{c.Kind}}, nil
 }
 
 // ordersBus returns a bus with the handlers. The middleware runs before the idempotency middleware.
@@ -244,8 +244,8 @@ func ordersBus(store *postgres.Store, forgetful bool, middleware ...bus.Middlewa
 	bus.HandleAggregate(b, bus.TypeOf[free]("goods.free"), goods, func(c free) string { return c.Goods }, free.decide)
 	bus.HandleAggregate(b, bus.TypeOf[pay]("purse.pay"), purses, func(c pay) string { return c.Purse }, pay.decide)
 	bus.HandleAggregate(b, bus.TypeOf[repay]("purse.repay"), purses, func(c repay) string { return c.Purse }, repay.decide)
-	bus.HandleAggregate(b, bus.TypeOf[issue]("paper.issue"), papers, func(c issue) string { return c.What + "-" + c.Order }, issue.decide)
-	bus.HandleAggregate(b, bus.TypeOf[void]("paper.void"), papers, func(c void) string { return c.What + "-" + c.Order }, void.decide)
+	bus.HandleAggregate(b, bus.TypeOf[issue]("paper.issue"), papers, func(c issue) string { return c.Kind + "-" + c.Order }, issue.decide)
+	bus.HandleAggregate(b, bus.TypeOf[void]("paper.void"), papers, func(c void) string { return c.Kind + "-" + c.Order }, void.decide)
 	bus.HandleAggregate(b, bus.TypeOf[settle]("order.settle"), orders, func(c settle) string { return c.Order },
 		func(c settle, _ int) ([]orderEvent, error) { return []orderEvent{settled{c.How}}, nil })
 	return b
@@ -281,14 +281,14 @@ func answer[E any](r orderState, _ saga.Event[E]) orderState { r.Seen++; return 
 // longDeadline is longer than any delay that the test causes.
 const longDeadline = time.Hour
 
-func papersStep(what string) saga.Step[orderState] {
+func papersStep(kind string) saga.Step[orderState] {
 	return saga.Step[orderState]{
-		Name: what,
+		Name: kind,
 		Send: saga.Send(func(r orderState) (string, issue) {
-			label := what == "label"
-			return "", issue{What: what, Order: r.Order, Busy: label && r.Of.Fate == fateBusyOnce, Denied: label && r.Of.Fate == fateRefused}
+			label := kind == "label"
+			return "", issue{Kind: kind, Order: r.Order, Busy: label && r.Of.Fate == fateBusyOnce, Denied: label && r.Of.Fate == fateRefused}
 		}),
-		Undo:      saga.Send(func(r orderState) (string, void) { return "", void{what, r.Order} }),
+		Undo:      saga.Send(func(r orderState) (string, void) { return "", void{kind, r.Order} }),
 		Succeeded: []saga.Answer[orderState]{saga.On(answer[issued])}, Failed: []saga.Answer[orderState]{saga.On(answer[busy])},
 		Retry: saga.Retry{Attempts: 3, Base: 100 * time.Millisecond}, Deadline: longDeadline,
 	}
@@ -319,14 +319,14 @@ var orderSaga = saga.Define(saga.Process[orderState]{
 		},
 		{ // the paper is issued, but never signed
 			Name: "consent", If: func(r orderState) bool { return r.Of.Fate == fateUnanswered },
-			Send:      saga.Send(func(r orderState) (string, issue) { return "", issue{What: "consent", Order: r.Order} }),
+			Send:      saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "consent", Order: r.Order} }),
 			Undo:      saga.Send(func(r orderState) (string, void) { return "", void{"consent", r.Order} }),
 			Succeeded: []saga.Answer[orderState]{saga.On(answer[signed])}, Deadline: time.Second,
 		},
 		{Name: "papers", Together: []saga.Step[orderState]{papersStep("label"), papersStep("invoice")}},
 		{
 			Name: "parcel", Pivot: true,
-			Send: saga.Send(func(r orderState) (string, issue) { return "", issue{What: "parcel", Order: r.Order} }),
+			Send: saga.Send(func(r orderState) (string, issue) { return "", issue{Kind: "parcel", Order: r.Order} }),
 		},
 	},
 	Completed:   saga.Send(func(r orderState) (string, settle) { return "", settle{r.Order, "completed"} }),
