@@ -7,35 +7,37 @@ import (
 )
 
 const (
-	// The limit is looked at again after this long, if there were enough measurements.
-	windowMin = 250 * time.Millisecond
-	windowMax = 5 * time.Second
-	windowLen = 25
-	// The limit does not run away from what there is to do: it is at most so many times the number that ran at once, the
-	// highest of the last seconds.
+	// The limit is recomputed once per window. A window lasts between windowMin and windowMax, and needs windowSamples
+	// measurements.
+	windowMin     = 250 * time.Millisecond
+	windowMax     = 5 * time.Second
+	windowSamples = 25
+	// The limit is at most headroom times the peak concurrency of the last peakWindow. This stops it from growing
+	// without bound under light load.
 	headroom   = 5
 	peakWindow = 10 * time.Second
 )
 
-// adaptive is a limit that follows the measured durations. It is asked only whether there is room, never to wait: the
-// gate has the queue. So it has no goroutine and no timer.
-type adaptive struct {
+// adaptiveLimiter adjusts its limit to the measured latency. The gate does all queueing and never blocks on the
+// limiter, so the limiter needs no goroutine or timer.
+type adaptiveLimiter struct {
 	inner adaptivelimiter.AdaptiveLimiter[any]
 }
 
-func newAdaptive(c Config) limiter {
-	return &adaptive{adaptivelimiter.NewBuilder[any]().
+func newAdaptiveLimiter(c Config) limiter {
+	return &adaptiveLimiter{adaptivelimiter.NewBuilder[any]().
 		WithLimits(uint(c.MinConcurrency), uint(c.MaxConcurrency), uint(c.InitialConcurrency)).
-		WithRecentWindow(windowMin, windowMax, windowLen).
+		WithRecentWindow(windowMin, windowMax, windowSamples).
 		WithMaxLimitStabilizationWindow(peakWindow).
-		// Not below where it began, though: otherwise a quiet hour would have the next burst sent away.
+		// The cap never falls below the initial limit. Otherwise the first burst after a quiet period would be
+		// rejected.
 		WithMaxLimitFunc(func(inflight int) float64 { return float64(max(c.InitialConcurrency, headroom*inflight)) }).
 		Build()}
 }
 
-func (a *adaptive) take() (permit, bool) {
+func (a *adaptiveLimiter) tryAcquire() (permit, bool) {
 	p, ok := a.inner.TryAcquirePermit()
 	return p, ok
 }
 
-func (a *adaptive) limit() int { return a.inner.Limit() }
+func (a *adaptiveLimiter) limit() int { return a.inner.Limit() }

@@ -12,92 +12,93 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// backend takes longer the more it does at once: first side by side, then at each other's cost.
+// backend simulates a server whose latency grows with concurrency: linearly at first, then quadratically from
+// contention.
 type backend struct {
-	running   atomic.Int64
-	done      atomic.Int64
-	crosstalk atomic.Int64 // in millionths per pair
+	running    atomic.Int64
+	done       atomic.Int64
+	contention atomic.Int64 // slowdown per pair of concurrent requests, in millionths
 }
 
 func (b *backend) work(context.Context) error {
 	n := float64(b.running.Add(1))
 	defer b.running.Add(-1)
-	slower := 1 + 0.02*(n-1) + float64(b.crosstalk.Load())/1e6*n*(n-1)
-	elapse(time.Duration(float64(service) * slower))
+	slower := 1 + 0.02*(n-1) + float64(b.contention.Load())/1e6*n*(n-1)
+	elapse(time.Duration(float64(serviceTime) * slower))
 	b.done.Add(1)
 	return nil
 }
 
-// phase is a stretch of a run under overload.
+// phase is one period of an overload run, with its results.
 type phase struct {
-	crosstalk int64
-	during    time.Duration
-	rate      float64 // completions a second in its second half
-	limit     float64 // its average there
+	contention int64
+	duration   time.Duration
+	rate       float64 // completions per second in the second half of the phase
+	limit      float64 // average limit in the second half
 }
 
-func pressed(t *testing.T, cfg admission.Config, phases []phase) []phase {
+// runOverload sends 1,500 requests a second through a gate, and returns the phases with their results.
+func runOverload(t *testing.T, cfg admission.Config, phases []phase) []phase {
 	out := make([]phase, len(phases))
 	synctest.Test(t, func(t *testing.T) {
-		w, b, r := newWorld(newGate(t, cfg)), &backend{}, rand.New(rand.NewPCG(7, 0))
+		sim, b, r := newSimulation(newGate(t, cfg)), &backend{}, rand.New(rand.NewPCG(7, 0))
 		for i, p := range phases {
-			b.crosstalk.Store(p.crosstalk)
-			begin, half, done := time.Now(), false, int64(0)
-			looks, sum := 0, 0
-			for time.Since(begin) < p.during {
+			b.contention.Store(p.contention)
+			begin, inSecondHalf, done := time.Now(), false, int64(0)
+			samples, sum := 0, 0
+			for time.Since(begin) < p.duration {
 				elapse(time.Duration(r.ExpFloat64() / 1500 * float64(time.Second)))
-				w.send(normal(""), b.work)
-				if !half && time.Since(begin) >= p.during/2 {
-					half, done = true, b.done.Load()
+				sim.send(normal(""), b.work)
+				if !inSecondHalf && time.Since(begin) >= p.duration/2 {
+					inSecondHalf, done = true, b.done.Load()
 				}
-				if half {
-					looks++
-					sum += w.gate.Stats().Limit
+				if inSecondHalf {
+					samples++
+					sum += sim.gate.Stats().Limit
 				}
 			}
-			p.rate = float64(b.done.Load()-done) / (p.during / 2).Seconds()
-			p.limit = float64(sum) / float64(max(looks, 1))
+			p.rate = float64(b.done.Load()-done) / (p.duration / 2).Seconds()
+			p.limit = float64(sum) / float64(max(samples, 1))
 			out[i] = p
 		}
-		w.finished(t)
+		sim.finish(t)
 	})
 	return out
 }
 
-// The limit comes down when requests get in each other's way, keeps the throughput near what the best fixed limit has,
-// and comes up again.
-func TestAdaptiveLimitFollowsTheBackend(t *testing.T) {
+// The limit falls when contention rises, and recovers afterwards. Throughput stays near that of the best fixed limit.
+func TestAdaptiveLimitFollowsContention(t *testing.T) {
 	testscale.Long(t)
-	healthy, ill := phase{crosstalk: 2000, during: 40 * time.Second}, phase{crosstalk: 20000, during: 40 * time.Second}
-	// For these crosstalks the best limits are near the root of 0.98 over it.
+	healthy, degraded := phase{contention: 2000, duration: 40 * time.Second}, phase{contention: 20000, duration: 40 * time.Second}
+	// The best fixed limit is about sqrt(0.98 / contention).
 	best := func(limit int, p phase) float64 {
 		if testscale.Factor() < 1 {
-			p.during /= 4 // a limit that does not move has nothing to find
+			p.duration /= 4 // a fixed limit needs no time to converge
 		}
-		return pressed(t, admission.Config{MinConcurrency: limit, MaxConcurrency: limit}, []phase{p})[0].rate
+		return runOverload(t, admission.Config{MinConcurrency: limit, MaxConcurrency: limit}, []phase{p})[0].rate
 	}
-	bestHealthy, bestIll := best(22, healthy), best(7, ill)
-	got := pressed(t, admission.Config{InitialConcurrency: 100}, []phase{healthy, ill, healthy})
-	for i, want := range []float64{bestHealthy, bestIll, bestHealthy} {
+	bestHealthy, bestDegraded := best(22, healthy), best(7, degraded)
+	got := runOverload(t, admission.Config{InitialConcurrency: 100}, []phase{healthy, degraded, healthy})
+	for i, want := range []float64{bestHealthy, bestDegraded, bestHealthy} {
 		t.Logf("phase %d: %.0f/s, the best fixed limit %.0f/s; limit %.1f on average", i+1, got[i].rate, want, got[i].limit)
 		if got[i].rate < 0.8*want {
-			t.Errorf("phase %d: %.0f/s; want 80 %% of %.0f/s", i+1, got[i].rate, want)
+			t.Errorf("phase %d: got %.0f/s, want at least 80 %% of %.0f/s", i+1, got[i].rate, want)
 		}
 	}
 	if got[0].limit > 40 || got[1].limit > 0.7*got[0].limit || got[2].limit < 1.3*got[1].limit {
-		t.Errorf("limits %.1f, %.1f, %.1f on average; want it to come down from 100, further, and up again", got[0].limit, got[1].limit, got[2].limit)
+		t.Errorf("got average limits %.1f, %.1f, %.1f, want a fall from 100, a further fall, and a rise", got[0].limit, got[1].limit, got[2].limit)
 	}
 }
 
-// A request that was cut short, or never began, moves nothing.
-func TestAdaptiveLimitIsNotMovedByWhatSaysNothing(t *testing.T) {
+// A cancelled request changes neither the limit nor the latency estimate.
+func TestAdaptiveLimitIgnoresUnmeasuredRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		batches := func(took time.Duration, err error) admission.Stats {
 			g := newGate(t, admission.Config{InitialConcurrency: 10})
 			for range 400 {
 				var passes []*admission.Pass
 				for range 10 {
-					passes = append(passes, ask(t, g, normal(""), 0).in(t))
+					passes = append(passes, startAdmit(t, g, normal(""), 0).wantAdmitted(t))
 				}
 				elapse(took)
 				for _, p := range passes {
@@ -105,39 +106,39 @@ func TestAdaptiveLimitIsNotMovedByWhatSaysNothing(t *testing.T) {
 				}
 				elapse(time.Millisecond)
 			}
-			empty(t, g)
+			wantEmpty(t, g)
 			return g.Stats()
 		}
 		if s := batches(time.Millisecond, context.Canceled); s.Limit != 10 || s.ServiceTime != 0 {
-			t.Errorf("limit %d, service time %v; want 10 and nothing", s.Limit, s.ServiceTime)
+			t.Errorf("got limit %d and service time %v, want 10 and 0", s.Limit, s.ServiceTime)
 		}
-		// Nor does work of no duration divide anything by zero.
+		// A request of zero duration must not cause a division by zero.
 		if s := batches(0, nil); s.Limit != 10 || s.ServiceTime != 0 {
-			t.Errorf("limit %d, service time %v; want 10 and nothing", s.Limit, s.ServiceTime)
+			t.Errorf("got limit %d and service time %v, want 10 and 0", s.Limit, s.ServiceTime)
 		}
 		if s := batches(time.Millisecond, nil); s.Limit == 10 || s.ServiceTime != time.Millisecond {
-			t.Errorf("limit %d, service time %v; want it to have moved", s.Limit, s.ServiceTime)
+			t.Errorf("got limit %d and service time %v, want a limit other than 10, and 1ms", s.Limit, s.ServiceTime)
 		}
 	})
 }
 
-func TestManyGoroutinesAdaptive(t *testing.T) {
-	crowd(t, newGate(t, admission.Config{}), 64, 50, 64)
+func TestConcurrentClientsWithAdaptiveLimit(t *testing.T) {
+	runClients(t, newGate(t, admission.Config{}), 64, 50, 64)
 }
 
-// A quiet time does not leave a gate that has no room for the burst after it.
-func TestAdaptiveLimitAfterAQuietTime(t *testing.T) {
+// After a quiet period, the limit is still high enough for a burst.
+func TestAdaptiveLimitAdmitsBurstAfterQuietPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(newGate(t, admission.Config{}))
-		w.poisson(rand.New(rand.NewPCG(3, 0)), 20, minute, func() admission.Request { return normal("") })
-		if limit := w.gate.Stats().Limit; limit < 20 {
-			t.Errorf("limit %d; want at least the 20 that it began with", limit)
+		sim := newSimulation(newGate(t, admission.Config{}))
+		sim.poisson(rand.New(rand.NewPCG(3, 0)), 20, minute, func() admission.Request { return normal("") })
+		if limit := sim.gate.Stats().Limit; limit < 20 {
+			t.Errorf("got limit %d, want at least the initial 20", limit)
 		}
 		for range 40 {
-			w.send(normal(""), work)
+			sim.send(normal(""), work)
 		}
-		if in := share(w.finished(t), nil); in < 1 {
-			t.Errorf("%.2f %% in time", 100*in)
+		if inTime := fractionInTime(sim.finish(t), nil); inTime < 1 {
+			t.Errorf("got %.2f %% served in time, want 100 %%", 100*inTime)
 		}
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 )
 
-// What the door costs a request that is let in at once.
+// BenchmarkAdmit measures the cost of admitting a request that does not have to wait.
 func BenchmarkAdmit(b *testing.B) {
 	g := newGate(b, admission.Config{MinConcurrency: 64, MaxConcurrency: 64, Queue: 1 << 10})
 	b.ReportAllocs()
@@ -19,8 +19,8 @@ func BenchmarkAdmit(b *testing.B) {
 	})
 }
 
-// What it costs to send one away.
-func BenchmarkSendAway(b *testing.B) {
+// BenchmarkReject measures the cost of rejecting a request.
+func BenchmarkReject(b *testing.B) {
 	g := newGate(b, admission.Config{MinConcurrency: 1, MaxConcurrency: 1, Queue: 1})
 	pass, err := g.Admit(b.Context(), normal(""))
 	if err != nil {
@@ -28,12 +28,12 @@ func BenchmarkSendAway(b *testing.B) {
 	}
 	waiting := make(chan *admission.Pass)
 	go func() {
-		p, _ := g.Admit(b.Context(), of(admission.Critical))
+		p, _ := g.Admit(b.Context(), match(admission.Critical))
 		waiting <- p
 	}()
 	b.ReportAllocs()
 	for b.Loop() {
-		if p, err := g.Admit(b.Context(), of(admission.Bulk)); err == nil {
+		if p, err := g.Admit(b.Context(), match(admission.Bulk)); err == nil {
 			p.Done(nil)
 		}
 	}

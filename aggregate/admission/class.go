@@ -6,24 +6,27 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Class says how much a request matters when not all can be served. The zero value is [Normal].
+// Class is the priority of a request under overload. The zero value is [Normal].
+//
+// Priority is strict: enough critical requests starve all others. Let only trusted code choose the class.
 type Class int
 
-// The classes. A higher one is let in before a lower one, and when the queue is full the lower one is sent away.
+// The priority classes. A gate admits a higher class first, and rejects a lower class first when its queue is full.
 const (
-	// Normal is what most requests are.
+	// Normal is the class of most requests.
 	Normal Class = iota
-	// Critical goes before all others that wait, and is sent away last.
+	// Critical requests are admitted first and rejected last.
 	Critical
-	// Bulk goes after all others, and is sent away first: imports, reports, what nobody waits for.
+	// Bulk requests are admitted last and rejected first. Use it for imports, reports and other background work.
 	Bulk
-	// Operator is never sent away and never waits: health checks, and people who mend things. It is not counted
-	// against the limit either, so it must be rare, and nothing that a stranger can ask for.
+	// Operator requests are admitted immediately, unless their context has already ended. Use it for health checks and
+	// repairs. They do not count against the limit and their latency is not measured, so they must be rare and
+	// unavailable to untrusted callers.
 	Operator
 )
 
-// queues is how many classes wait; rank is their order.
-const queues = 3
+// numQueues is the number of classes that can wait: all except Operator.
+const numQueues = 3
 
 var classNames = [...]string{Normal: "normal", Critical: "critical", Bulk: "bulk", Operator: "operator"}
 
@@ -35,7 +38,8 @@ func (c Class) String() string {
 	return "Class(" + strconv.Itoa(int(c)) + ")"
 }
 
-// ParseClass is the reverse of [Class.String]; the empty text is [Normal]. The error is an [*eventstore.InvalidError].
+// ParseClass parses a name returned by [Class.String]. The empty string means [Normal]. For an unknown name it returns
+// an [*eventstore.InvalidError].
 func ParseClass(text string) (Class, error) {
 	if text == "" {
 		return Normal, nil
@@ -52,7 +56,7 @@ func ParseClass(text string) (Class, error) {
 
 func (c Class) valid() bool { return c >= Normal && c <= Operator }
 
-// rank is the place in the order of the queues, from 0.
+// rank returns the index of the class's queue. Rank 0 is served first.
 func (c Class) rank() int {
 	switch c {
 	case Critical:

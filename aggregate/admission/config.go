@@ -21,41 +21,43 @@ const (
 	defaultNormalWait   = time.Second
 	defaultBulkWait     = 500 * time.Millisecond
 
-	// mostQueue and mostConcurrency keep a slip of the keyboard from being a bound that binds nothing.
-	mostQueue       = 1 << 20
-	mostConcurrency = 1 << 16
+	// These upper bounds catch typing mistakes that would disable a limit in practice.
+	maxQueueLimit       = 1 << 20
+	maxConcurrencyLimit = 1 << 16
 )
 
-// Config of a [Gate]. The zero value works.
+// Config configures a [Gate]. The zero value is ready to use.
 type Config struct {
-	// Queue is how many requests of all classes wait at most. It is what decides how long an accepted request takes at
-	// worst: Queue times the time between two completions. Default 20.
+	// Queue is the maximum number of waiting requests, across all classes. It determines the worst latency of an
+	// admitted request: Queue times the interval between completions. The default is 20.
 	Queue int
-	// MaxWaitCritical, MaxWaitNormal and MaxWaitBulk are how long a request of the class waits at most. Defaults 2 s,
-	// 1 s, 500 ms.
+	// MaxWaitCritical, MaxWaitNormal and MaxWaitBulk limit how long a request of each class stays in the queue. The
+	// defaults are 2 s, 1 s and 500 ms.
 	MaxWaitCritical, MaxWaitNormal, MaxWaitBulk time.Duration
-	// MinConcurrency and MaxConcurrency bound how many requests run at once; InitialConcurrency is the limit to begin
-	// with. In between, the limit follows the measured time that requests take. Equal bounds fix it, and nothing is
-	// measured for it. MaxConcurrency above the connections of the pool only moves the queue there. Defaults 4, 200,
-	// 20, each as far as the others allow.
+	// MinConcurrency and MaxConcurrency bound the concurrency limit, and InitialConcurrency is its starting value.
+	// Equal bounds fix the limit. The defaults are 4, 200 and 20, adjusted to fit the values that are set. A maximum
+	// above the size of the connection pool only moves the queue into the pool.
+	//
+	// The limit changes at most a few times a second, after at least 25 measured requests, and oscillates around its
+	// best value. It reacts to changes in latency, so a server that is slow from the start looks healthy.
 	MinConcurrency, MaxConcurrency, InitialConcurrency int
-	// Measures says whether the duration of a request that ended with err tells how long requests take. Default: all
-	// but those whose error is [context.Canceled] (the client left), [eventstore.ErrInvalid] (nothing was done) or
-	// [ErrOverloaded] (a gate further in).
+	// Measures reports whether the duration of a request that ended with err counts as a latency sample. By default all
+	// requests count, except those that fail with [context.Canceled] (the client left), [eventstore.ErrInvalid] (no
+	// work was done) or [ErrOverloaded] (an inner gate rejected the request).
 	Measures func(err error) bool
-	// Observer is told of each decision, outside of the lock of the gate. Default: none.
+	// Observer, if set, is notified of every decision. The gate does not hold its lock during the call.
 	Observer eventstore.Observer
-	// Rand returns numbers in [0, 1) for the jitter; it is called from many goroutines at once. Default
+	// Rand returns a number in [0, 1) for the jitter of RetryAfter. It must be safe for concurrent use. The default is
 	// [rand.Float64].
 	Rand func() float64
 }
 
-// validate joins all faults.
+// validate reports every invalid field.
 func (c Config) validate() error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.Queue < 0 || c.Queue > mostQueue {
-		fault("Config.Queue: %d: must be between 1 and %d, or 0 for %d", c.Queue, mostQueue, defaultQueue)
+	var errs []error
+	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	if c.Queue < 0 || c.Queue > maxQueueLimit {
+		invalid("Config.Queue: %d: must be between 1 and %d, or 0 for %d", c.Queue, maxQueueLimit, defaultQueue)
 	}
 	for _, w := range []struct {
 		name       string
@@ -66,28 +68,28 @@ func (c Config) validate() error {
 		{"Bulk", c.MaxWaitBulk, defaultBulkWait},
 	} {
 		if w.value < 0 {
-			fault("Config.MaxWait%s: %v: must be positive, or 0 for %v", w.name, w.value, w.def)
+			invalid("Config.MaxWait%s: %v: must be positive, or 0 for %v", w.name, w.value, w.def)
 		}
 	}
-	bad := false
+	outOfRange := false
 	for _, l := range []struct {
 		name       string
 		value, def int
 	}{
 		{"Min", c.MinConcurrency, defaultMin}, {"Max", c.MaxConcurrency, defaultMax}, {"Initial", c.InitialConcurrency, defaultInitial},
 	} {
-		if l.value < 0 || l.value > mostConcurrency {
-			bad = true
-			fault("Config.%sConcurrency: %d: must be between 1 and %d, or 0 for %d", l.name, l.value, mostConcurrency, l.def)
+		if l.value < 0 || l.value > maxConcurrencyLimit {
+			outOfRange = true
+			invalid("Config.%sConcurrency: %d: must be between 1 and %d, or 0 for %d", l.name, l.value, maxConcurrencyLimit, l.def)
 		}
 	}
-	if d := c.withDefaults(); !bad && d.MinConcurrency > d.MaxConcurrency {
-		fault("Config.MinConcurrency: %d: must not be above MaxConcurrency, which is %d", d.MinConcurrency, d.MaxConcurrency)
-	} else if !bad && (d.InitialConcurrency < d.MinConcurrency || d.InitialConcurrency > d.MaxConcurrency) {
-		fault("Config.InitialConcurrency: %d: must be between MinConcurrency (%d) and MaxConcurrency (%d)",
+	if d := c.withDefaults(); !outOfRange && d.MinConcurrency > d.MaxConcurrency {
+		invalid("Config.MinConcurrency: %d: must not be above MaxConcurrency, which is %d", d.MinConcurrency, d.MaxConcurrency)
+	} else if !outOfRange && (d.InitialConcurrency < d.MinConcurrency || d.InitialConcurrency > d.MaxConcurrency) {
+		invalid("Config.InitialConcurrency: %d: must be between MinConcurrency (%d) and MaxConcurrency (%d)",
 			d.InitialConcurrency, d.MinConcurrency, d.MaxConcurrency)
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 func (c Config) withDefaults() Config {
@@ -101,7 +103,7 @@ func (c Config) withDefaults() Config {
 		c.InitialConcurrency = max(c.MinConcurrency, min(defaultInitial, c.MaxConcurrency))
 	}
 	if c.Measures == nil {
-		c.Measures = measures
+		c.Measures = defaultMeasures
 	}
 	if c.Observer == nil {
 		c.Observer = eventstore.NopObserver{}
@@ -122,7 +124,7 @@ func (c Config) maxWait(class Class) time.Duration {
 	return c.MaxWaitNormal
 }
 
-// measures: a deadline that was missed does tell something, namely that it takes at least as long.
-func measures(err error) bool {
+// defaultMeasures is the default of Config.Measures. A timeout counts, because it is a lower bound of the latency.
+func defaultMeasures(err error) bool {
 	return !errors.Is(err, context.Canceled) && !errors.Is(err, eventstore.ErrInvalid) && !errors.Is(err, ErrOverloaded)
 }

@@ -2,32 +2,33 @@ package admission
 
 import "time"
 
-// What is in this file runs under the lock of the gate.
+// Every function in this file requires g.mu to be held.
 
-// dispatch lets waiters in while there is room, and drops those that waited in vain. Afterwards either nobody waits or
-// no place is free; whoever frees one calls it.
+// dispatch admits waiters while slots are free, and rejects the expired waiters that it meets. Afterwards either the
+// queue is empty or all slots are in use. Code that frees a slot must call dispatch.
 func (g *Gate) dispatch(now time.Time) {
 	for rank := range g.queues {
 		q := &g.queues[rank]
 		for w := q.next(); w != nil; w = q.next() {
-			if reason := g.vain(now, w); reason != "" {
+			if reason := g.expiryReason(now, w); reason != "" {
 				g.remove(w)
-				g.settle(w, now, g.sendAway(now, reason))
+				g.notify(w, now, g.reject(now, reason))
 				continue
 			}
-			permit, ok := g.limit.take()
+			permit, ok := g.limiter.tryAcquire()
 			if !ok {
 				return
 			}
-			q.served(w)
+			q.removeAndRotate(w)
 			g.waiting--
-			g.settle(w, now, g.letIn(now, permit))
+			g.notify(w, now, g.admit(now, permit))
 		}
 	}
 }
 
-// makeRoom takes a place in the full queue for a request: from a lower class, else from a tenant of its own class that
-// would still have as many waiting as its own afterwards. Else it returns why the request must go.
+// makeRoom evicts a waiter from the full queue to make room for r. It prefers the lowest class below r's. Otherwise it
+// picks the tenant of r's class with the most waiters, if that tenant would still have as many as r's tenant. If no
+// waiter qualifies, it returns the reason to reject r.
 func (g *Gate) makeRoom(now time.Time, r Request) Reason {
 	for rank := len(g.queues) - 1; rank > r.Class.rank(); rank-- {
 		if t := g.queues[rank].longest(); t != nil {
@@ -36,12 +37,12 @@ func (g *Gate) makeRoom(now time.Time, r Request) Reason {
 		}
 	}
 	own := &g.queues[r.Class.rank()]
-	mine := own.of(r.Tenant)
-	if t := own.longest(); t != nil && t.waiting.Len() >= mine+2 {
+	queued := own.countOf(r.Tenant)
+	if t := own.longest(); t != nil && t.waiting.Len() >= queued+2 {
 		g.evict(now, t.newest(), OverShare)
 		return ""
 	}
-	if mine*len(own.tenants) > own.count {
+	if queued*len(own.tenants) > own.count {
 		return OverShare
 	}
 	return QueueFull
@@ -49,57 +50,58 @@ func (g *Gate) makeRoom(now time.Time, r Request) Reason {
 
 func (g *Gate) evict(now time.Time, w *waiter, reason Reason) {
 	g.remove(w)
-	g.settle(w, now, g.sendAway(now, reason))
+	g.notify(w, now, g.reject(now, reason))
 }
 
-// remove takes a waiter out of the queue; its verdict must follow.
+// remove takes w out of the queue. The caller must then give w a decision.
 func (g *Gate) remove(w *waiter) {
 	g.queues[w.class.rank()].remove(w)
 	g.waiting--
 }
 
-// settle gives a waiter its verdict.
-func (g *Gate) settle(w *waiter, now time.Time, v verdict) {
-	v.waited = now.Sub(w.since)
-	w.verdict = v
+// notify stores the decision of w and wakes its goroutine.
+func (g *Gate) notify(w *waiter, now time.Time, d decision) {
+	d.waited = now.Sub(w.enqueuedAt)
+	w.decision = d
 	close(w.decided)
 }
 
-// stale: the deadline has passed, or comes before the request could be done. While nothing runs the estimate is not
-// asked: it could be wrong for ever if nothing was let in any more.
-func (g *Gate) stale(now, deadline time.Time) bool {
+// missesDeadline reports whether the deadline has passed, or will pass before a request could finish. An idle gate
+// ignores the latency estimate: an estimate that rejected every request would never be corrected.
+func (g *Gate) missesDeadline(now, deadline time.Time) bool {
 	if deadline.IsZero() {
 		return false
 	}
 	if g.running == 0 {
 		return !now.Before(deadline)
 	}
-	return now.Add(g.meter.service).After(deadline)
+	return now.Add(g.estimator.serviceTime).After(deadline)
 }
 
-// vain says why a waiter need not wait on.
-func (g *Gate) vain(now time.Time, w *waiter) Reason {
+// expiryReason returns the reason to reject w now, or "" if w can keep waiting.
+func (g *Gate) expiryReason(now time.Time, w *waiter) Reason {
 	switch {
-	case g.stale(now, w.deadline):
+	case g.missesDeadline(now, w.deadline):
 		return Stale
-	case !now.Before(w.until):
+	case !now.Before(w.expiresAt):
 		return WaitedTooLong
 	}
 	return ""
 }
 
-func (g *Gate) letIn(now time.Time, permit permit) verdict {
+func (g *Gate) admit(now time.Time, permit permit) decision {
 	g.running++
-	g.count.admitted++
-	return g.decided(verdict{pass: &Pass{gate: g, permit: permit, start: now}})
+	g.counters.admitted++
+	return g.withLoad(decision{pass: &Pass{gate: g, permit: permit, start: now}})
 }
 
-func (g *Gate) sendAway(now time.Time, reason Reason) verdict {
-	g.count.shed.add(reason)
-	return g.decided(verdict{reason: reason, retry: g.meter.sent(now, g.waiting, g.limit.limit())})
+func (g *Gate) reject(now time.Time, reason Reason) decision {
+	g.counters.shed.add(reason)
+	return g.withLoad(decision{reason: reason, retryAfter: g.estimator.recordRejection(now, g.waiting, g.limiter.limit())})
 }
 
-func (g *Gate) decided(v verdict) verdict {
-	v.queue, v.limit = g.waiting, g.limit.limit()
-	return v
+// withLoad adds the current queue length and concurrency limit to a decision.
+func (g *Gate) withLoad(d decision) decision {
+	d.queueLen, d.limit = g.waiting, g.limiter.limit()
+	return d
 }

@@ -1,65 +1,53 @@
-// Package admission decides what is done when not everything can be. A [Gate] stands in front of everything else, even of
-// reading a request's body: it lets requests in while there is room, lets a few wait, and sends the others away before
-// anything was done for them.
+// Package admission sheds load, so that an overloaded server keeps answering in time.
+//
+// A [Gate] limits how many requests run at once and holds a few more in a short queue. It rejects the rest before they
+// do any work, with an [*OverloadedError] that says when to retry.
+//
+// The short queue matters. Suppose that a server can handle 100 requests a second, receives 120, and has clients that
+// time out after a second. Over one minute, an unbounded queue serves about 7% of them in time. A queue of 20 serves
+// about 83%, each within 0.21 s.
+//
+// # Use with App
+//
+// Add a gate to the App's command bus. Its zero [Config] suits most services.
 //
 //	gate, err := admission.New(admission.Config{})
-//
-//	pass, err := gate.Admit(ctx, admission.Request{Class: admission.Critical, Tenant: "acme"})
 //	if err != nil {
-//		return err // not executed; an *OverloadedError says when to come back
+//		return err
+//	}
+//	app := daybook.New(pool, daybook.Config{Middleware: []bus.Middleware{bus.Admit(gate)}})
+//
+//	// After registration:
+//	_, err = app.Send(ctx, "12A", Reserve{}, bus.WithClass(admission.Critical))
+//
+// For an HTTP API, also set commandhttp.Config.Gate. Requests are then rejected before their bodies are read.
+//
+// # Use without App
+//
+// A gate can protect any code. Call [Gate.Admit] before the work and [Pass.Done] after it.
+//
+//	pass, err := gate.Admit(ctx, admission.Request{Class: admission.Bulk, Tenant: "acme"})
+//	if err != nil {
+//		return err
 //	}
 //	defer func() { pass.Done(err) }()
 //
-// A short queue is what keeps a full server useful. At 120 requests a second where 100 can be served, and clients that
-// give up after a second, an unbounded queue serves one in fourteen in time, since it works on what nobody waits for any
-// more. With twenty waiting it is five in six, none of them later than 0.21 s.
+// # Scheduling
 //
-// # What happens at the door
+// The concurrency limit adapts to the measured latency, with the algorithm of failsafe-go's adaptivelimiter. It falls
+// when more concurrency makes requests slower. [Config] can bound or fix it.
 //
-//   - How many run at once follows the measured time that they take, between Config.MinConcurrency and MaxConcurrency:
-//     when it grows with the number, the number comes down. The algorithm is that of failsafe-go's adaptivelimiter. Equal
-//     bounds fix the number.
-//   - Order: [Critical] before [Normal] before [Bulk]; within a class tenant by tenant; within a tenant first come, first
-//     served.
-//   - A full queue sends away the newest of the lowest class below the one that comes, of the tenant with the most
-//     waiters there. Is there none below, then the newest of that tenant of its own class that has the most waiters, if it
-//     still has as many as the one that comes afterwards. Else the one that comes.
-//   - Work that is in vain is dropped as soon as that is known: it waited for as long as its class may, its context has
-//     ended, or its deadline is nearer than the estimated duration.
+// Queued requests are admitted by [Class]: [Critical], then [Normal], then [Bulk]. Within a class, tenants take turns,
+// and each tenant's requests run in arrival order. A full queue rejects the lowest class first. A request also leaves
+// the queue when it has waited too long, its context ends, or it can no longer meet its deadline.
 //
 // # Guarantees
 //
-//   - What was sent away was not executed: there is a [Pass] or an error, never both and never neither.
-//   - No more run than the limit says, [Operator] not counted. A limit that has come down interrupts nothing.
-//   - No more wait than Config.Queue, all classes together, and none longer than its class may. What a gate remembers is
-//     bounded by that, however many tenants there are.
-//   - A tenant with any number of waiters delays the request of another one of the same class by one turn.
-//   - While a request waits, every place is taken. A context that ends takes its request out of the queue; a place that
-//     it was given at that moment goes to the next.
-//   - [Operator] is let in at once, always, unless its context has ended before.
-//   - A [Gate] has no goroutine; a request that waits costs a channel and a timer. It runs in the virtual time of
-//     testing/synctest.
+//   - Admit returns either a [Pass] or an error. A rejected request has not run.
+//   - No request is admitted beyond the limit, except those of class [Operator]. Lowering the limit interrupts nothing.
+//   - Requests wait only while every slot is in use.
+//   - Config.Queue bounds the number of waiting requests and the gate's memory, however many tenants there are.
+//   - A tenant with any number of queued requests delays another tenant of the same class by one turn.
 //
-// # Caveats
-//
-//   - A [Pass] that is never done takes its place for ever. Use a defer.
-//   - The order of classes is strict: enough critical requests keep all others out. Whoever may choose the class of a
-//     request must be trusted; so must whoever names its tenant.
-//   - The share of a tenant is counted in requests, not in what they cost, and among those that wait: a tenant that is
-//     alone may take every place.
-//   - A gate is for one process. Several share what is behind them without knowing of each other; each finds its limit by
-//     the durations that it measures.
-//   - The limit moves a few times a second at most, after at least 25 measured requests, and swings around the best value.
-//     It cannot know better than the durations: when everything is slow from the start, that is taken for normal.
-//   - Durations of [Operator] are not measured.
-//   - The estimated duration is one for all requests, the smoothed mean. Where some take much longer than others, give
-//     them a gate of their own.
-//
-// # Errors
-//
-//	error                      meaning                                         the caller should
-//	*OverloadedError           sent away, not executed; Reason says why        come back after RetryAfter: 503, or 429 for OverShare
-//	context.Canceled           the caller left, not executed                   nothing
-//	context.DeadlineExceeded   its time was up while it waited, not executed   answer busy, if anybody still listens
-//	*eventstore.InvalidError   a class that does not exist                     mend the code
+// To monitor a gate, use [Gate.Stats] or Config.Observer.
 package admission

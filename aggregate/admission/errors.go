@@ -6,40 +6,41 @@ import (
 	"time"
 )
 
-// ErrOverloaded: the request was sent away and not executed, not even in part. Come back later; details are in
-// [*OverloadedError].
+// ErrOverloaded means that a gate rejected the request before any of it ran. The request can be retried later.
+// [*OverloadedError] has the details.
 var ErrOverloaded = errors.New("admission: overloaded")
 
-// Reason says why a request was sent away.
+// Reason says why a request was rejected.
 type Reason string
 
-// The reasons.
+// The reasons for a rejection.
 const (
-	// QueueFull: as many were waiting as may, and none of them mattered less.
+	// QueueFull means that the queue was full, and no queued request had a lower priority.
 	QueueFull Reason = "queue full"
-	// Displaced: it was waiting, and its place was given to a request of a higher class.
+	// Displaced means that the request was evicted from the queue by a request of a higher class.
 	Displaced Reason = "displaced by a higher class"
-	// OverShare: the queue was full, and its tenant had more of it than the others.
+	// OverShare means that the queue was full, and the request's tenant had more than its share of it.
 	OverShare Reason = "over the share of its tenant"
-	// WaitedTooLong: it stood in the queue for as long as its class may.
+	// WaitedTooLong means that the request reached the maximum wait of its class.
 	WaitedTooLong Reason = "waited too long"
-	// Stale: its deadline comes before it could be done.
+	// Stale means that the request could not have finished before its deadline.
 	Stale Reason = "deadline too near"
 )
 
-// OverloadedError says why a request was sent away, and when to come back. It matches [ErrOverloaded].
+// OverloadedError says why a request was rejected and when to retry it. It matches [ErrOverloaded]. An HTTP server
+// should respond with 429 for [OverShare], and with 503 for the other reasons.
 type OverloadedError struct {
 	Class  Class
 	Reason Reason
-	// RetryAfter is how long it takes to work off what waits and what was sent away lately, as measured, times a random
-	// factor between 0.5 and 1.5 so that not all come back at once. Between 100 ms and 30 s.
+	// RetryAfter estimates the time needed to serve the queued and the recently rejected requests. It is multiplied by
+	// a random factor between 0.5 and 1.5 to spread the retries, and lies between 100 ms and 30 s.
 	RetryAfter time.Duration
 }
 
-// Error names the class, the reason and the time to wait.
+// Error returns a message with the class, the reason and the retry delay.
 func (e *OverloadedError) Error() string {
 	return fmt.Sprintf("admission: %s request not executed: %s: try again in %v", e.Class, string(e.Reason), e.RetryAfter)
 }
 
-// Is matches [ErrOverloaded].
+// Is reports whether target is [ErrOverloaded].
 func (e *OverloadedError) Is(target error) bool { return target == ErrOverloaded }

@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 )
 
-// One request at a time. While it runs, one that nobody waits for is sent away after a moment; it was not executed, and
-// is told when to come back. An operator gets in all the same.
+// This gate runs one request at a time. While a payment holds the slot, a bulk import is rejected after a short wait. A
+// health check of class Operator is still admitted.
 func ExampleGate_Admit() {
 	gate, err := admission.New(admission.Config{
-		MinConcurrency: 1, MaxConcurrency: 1, // usually not: the limit finds itself
+		MinConcurrency: 1, MaxConcurrency: 1, // a fixed limit; omit both for an adaptive one
 		MaxWaitBulk: time.Millisecond,
 	})
 	if err != nil {
@@ -31,7 +31,7 @@ func ExampleGate_Admit() {
 	}
 
 	err = execute(admission.Request{Class: admission.Critical, Tenant: "acme"}, func() error {
-		fmt.Println("a payment runs")
+		fmt.Println("payment is running")
 
 		err := execute(admission.Request{Class: admission.Bulk, Tenant: "acme"}, func() error {
 			fmt.Println("never printed")
@@ -39,17 +39,17 @@ func ExampleGate_Admit() {
 		})
 		var over *admission.OverloadedError
 		if errors.As(err, &over) {
-			fmt.Printf("the %s import: %s; again in 100 ms to 30 s: %t\n", over.Class, over.Reason, over.RetryAfter >= 100*time.Millisecond)
+			fmt.Printf("%s import rejected: %s; has a retry delay: %t\n", over.Class, over.Reason, over.RetryAfter >= 100*time.Millisecond)
 		}
 		return execute(admission.Request{Class: admission.Operator}, func() error {
-			fmt.Println("healthy, running:", gate.Stats().Running)
+			fmt.Println("health check admitted; running requests:", gate.Stats().Running)
 			return nil
 		})
 	})
 	fmt.Println(err, gate.Stats().Running, gate.Stats().Shed.Total())
 	// Output:
-	// a payment runs
-	// the bulk import: waited too long; again in 100 ms to 30 s: true
-	// healthy, running: 1
+	// payment is running
+	// bulk import rejected: waited too long; has a retry delay: true
+	// health check admitted; running requests: 1
 	// <nil> 0 1
 }

@@ -11,81 +11,81 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A tenant with a thousand waiting requests delays another one by one turn, whenever that one comes.
-func TestOneTurnPerTenant(t *testing.T) {
+// A tenant with a thousand queued requests delays another tenant by one turn, whenever the other tenant arrives.
+func TestTenantsAreServedRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{Queue: 2000, MaxWaitNormal: time.Hour}))
-		running := ask(t, g, normal("flood"), 0).in(t)
-		var flood []*queued
+		g := newGate(t, singleSlot(admission.Config{Queue: 2000, MaxWaitNormal: time.Hour}))
+		running := startAdmit(t, g, normal("flood"), 0).wantAdmitted(t)
+		var flood []*admitCall
 		for range 1000 {
-			flood = append(flood, ask(t, g, normal("flood"), 0))
+			flood = append(flood, startAdmit(t, g, normal("flood"), 0))
 		}
 		served := func() (n int) {
 			for _, q := range flood {
-				if q.ended.Load() {
+				if q.returned.Load() {
 					n++
 				}
 			}
 			return n
 		}
-		turn := func() {
+		serveNext := func() {
 			for i := range flood {
-				if !flood[i].ended.Load() {
+				if !flood[i].returned.Load() {
 					running.Done(nil)
-					running = flood[i].in(t) // first come, first served
+					running = flood[i].wantAdmitted(t) // in arrival order
 					return
 				}
 			}
 		}
 		for _, before := range []int{0, 1, 17} {
 			for range before {
-				turn()
+				serveNext()
 			}
-			quiet, n := ask(t, g, normal("quiet"), 0), served()
-			for !quiet.ended.Load() {
+			quiet, n := startAdmit(t, g, normal("quiet"), 0), served()
+			for !quiet.returned.Load() {
 				running.Done(nil)
 				synctest.Wait()
 				for _, q := range flood[n:] {
-					if q.ended.Load() {
-						running = q.in(t)
+					if q.returned.Load() {
+						running = q.wantAdmitted(t)
 					}
 				}
 				if served() > n+1 {
-					t.Fatalf("%d of the flood went before", served()-n)
+					t.Fatalf("%d requests of the flooding tenant were served first, want at most 1", served()-n)
 				}
 			}
-			running = quiet.in(t)
+			running = quiet.wantAdmitted(t)
 		}
 		for range 1000 - served() {
-			turn()
+			serveNext()
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-// Nine tenants ask for less than their share and one for ten times as much as there is: they get what they ask for, and
-// it gets what is left.
-func TestTenTenantsOneFloods(t *testing.T) {
+// Nine tenants send less than their share, and one sends ten times the capacity. The nine are served in full, and the
+// flooding tenant gets the remaining capacity.
+func TestFloodingTenantDoesNotStarveOthers(t *testing.T) {
 	testscale.Long(t)
 	for _, seed := range seeds {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(newGate(t, one(admission.Config{})))
+			sim := newSimulation(newGate(t, singleSlot(admission.Config{})))
 			r := rand.New(rand.NewPCG(seed, 0))
 			quiet := func(tenant string) bool { return tenant != "0" }
-			w.poisson(r, 1054, 20*time.Second, func() admission.Request {
+			sim.poisson(r, 1054, 20*time.Second, func() admission.Request {
 				if r.Float64() < 1000.0/1054 {
 					return normal("0")
 				}
-				return normal(fmt.Sprint(1 + r.IntN(9))) // 6 a second each
+				return normal(fmt.Sprint(1 + r.IntN(9))) // 6 requests a second each
 			})
-			answers := w.finished(t)
-			of := func(a answer) bool { return quiet(a.tenant) }
-			in, p99 := share(answers, of), quantile(accepted(answers, of), 0.99)
-			all := float64(len(accepted(answers, nil))) / 20
-			t.Logf("seed %d: the quiet %.2f %% in time, p99 %v; %.1f served a second", seed, 100*in, p99, all)
-			if in < 0.99 || p99 > 250*time.Millisecond || all < 99 {
-				t.Errorf("seed %d: the quiet %.2f %% in time, p99 %v; %.1f served a second", seed, 100*in, p99, all)
+			results := sim.finish(t)
+			isQuiet := func(a result) bool { return quiet(a.tenant) }
+			inTime, p99 := fractionInTime(results, isQuiet), quantile(servedLatencies(results, isQuiet), 0.99)
+			all := float64(len(servedLatencies(results, nil))) / 20
+			t.Logf("seed %d: quiet tenants %.2f %% in time, p99 %v; %.1f served a second", seed, 100*inTime, p99, all)
+			if inTime < 0.99 || p99 > 250*time.Millisecond || all < 99 {
+				t.Errorf("seed %d: quiet tenants got %.2f %% in time and p99 %v, with %.1f served a second in total; want 99 %%, 250ms and 99", seed, 100*inTime, p99, all)
 			}
 		})
 	}

@@ -2,14 +2,14 @@ package admission
 
 import "sync/atomic"
 
-// fixed is a limit that never moves.
-type fixed struct {
+// fixedLimiter has a constant limit. It serves as its own permit.
+type fixedLimiter struct {
 	max  int
 	used atomic.Int64
 }
 
-// take is called under the lock of the gate, so that only ends can come in between.
-func (f *fixed) take() (permit, bool) {
+// tryAcquire runs under the gate's lock, so no other acquisition can happen between its check and its increment.
+func (f *fixedLimiter) tryAcquire() (permit, bool) {
 	if f.used.Load() >= int64(f.max) {
 		return nil, false
 	}
@@ -17,10 +17,10 @@ func (f *fixed) take() (permit, bool) {
 	return f, true
 }
 
-func (f *fixed) limit() int { return f.max }
+func (f *fixedLimiter) limit() int { return f.max }
 
-// Record ends a permit.
-func (f *fixed) Record() { f.used.Add(-1) }
+// Record releases a permit.
+func (f *fixedLimiter) Record() { f.used.Add(-1) }
 
-// Drop ends a permit.
-func (f *fixed) Drop() { f.used.Add(-1) }
+// Drop releases a permit.
+func (f *fixedLimiter) Drop() { f.used.Add(-1) }

@@ -11,27 +11,33 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// Request is what a gate knows of a request.
+// Request describes a request to a [Gate].
 type Request struct {
-	// Class is its priority.
+	// Class is the request's priority.
 	Class Class
-	// Tenant is whose it is: requests of one class are let in tenant by tenant. All that name none share one turn.
+	// Tenant identifies the customer that sent the request, and must come from trusted code. Within a class, tenants
+	// are served round-robin, and all requests without a tenant count as one tenant. Fairness counts queued requests,
+	// not their cost, and a tenant without competitors can use every slot.
 	Tenant string
 }
 
-// Gate lets requests in while there is room, lets a few wait, and sends the others away. It is safe for concurrent use,
-// has no goroutine and needs no closing.
+// Gate limits the number of concurrent requests, queues a few more, and rejects the rest. It is safe for concurrent
+// use. It starts no goroutine, needs no closing, and works in the virtual time of testing/synctest. A queued request
+// costs a channel and a timer.
+//
+// A gate protects one process. Gates in front of the same database do not coordinate; each finds its own limit. A gate
+// also has a single latency estimate, so give much slower requests a gate of their own.
 type Gate struct {
-	cfg   Config
-	limit limiter
+	cfg     Config
+	limiter limiter
 
 	mu        sync.Mutex
-	queues    [queues]queue // by rank; while one waits, no place is free
+	queues    [numQueues]classQueue // by rank; empty unless all slots are in use
 	waiting   int
 	running   int
 	operators int
-	meter     meter
-	count     counters
+	estimator estimator
+	counters  counters
 }
 
 type counters struct {
@@ -39,103 +45,106 @@ type counters struct {
 	shed                Shed
 }
 
-// verdict is what was decided about a request. Exactly one of pass, reason and err is set.
-type verdict struct {
+// decision is the outcome of admission for one request. Exactly one of pass, reason and err is set.
+type decision struct {
 	pass   *Pass
 	reason Reason
-	err    error // of the context
+	err    error // the context's error
 
-	retry        time.Duration // with reason, before jitter
-	waited       time.Duration
-	queue, limit int
+	retryAfter      time.Duration // set with reason; before jitter
+	waited          time.Duration
+	queueLen, limit int
 }
 
-// New makes a gate. The error names every fault of the config.
+// New returns a gate, or an error that lists every invalid field of cfg.
 func New(cfg Config) (*Gate, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("admission: New: %w", err)
 	}
 	cfg = cfg.withDefaults()
-	return &Gate{cfg: cfg, limit: newLimiter(cfg)}, nil
+	return &Gate{cfg: cfg, limiter: newLimiter(cfg)}, nil
 }
 
-// Admit returns when the request may be executed, or with an error when it must not be. Call [Pass.Done] when it is done,
-// whatever became of it; a pass that is never done takes its place for ever.
+// Admit blocks until the request is admitted or rejected. The caller must call [Pass.Done] when an admitted request
+// finishes, whether or not it succeeded.
 //
-// The error is an [*OverloadedError], or that of ctx when it has ended, or an [*eventstore.InvalidError] for a class that
-// does not exist. A request whose deadline in ctx is nearer than the estimated duration of a request is not let in,
-// unless nothing runs; that one measures anew.
+// If Admit returns an error, the request must not run. The error is an [*OverloadedError] for a rejection, the
+// context's error if ctx has ended, or an [*eventstore.InvalidError] for an unknown class.
+//
+// A request is rejected if the deadline of ctx is closer than the estimated latency. An idle gate admits such a request
+// anyway, to refresh the estimate.
 func (g *Gate) Admit(ctx context.Context, r Request) (*Pass, error) {
 	if !r.Class.valid() {
 		return nil, &eventstore.InvalidError{
 			Field: "admission Request.Class", Value: strconv.Itoa(int(r.Class)), Reason: "is not known",
-			Remedy: "use one of the constants",
+			Remedy: "use Critical, Normal, Bulk or Operator",
 		}
 	}
-	w, v := g.arrive(ctx, r)
+	w, d := g.decideOrEnqueue(ctx, r)
 	if w != nil {
-		v = g.wait(ctx, w)
+		d = g.wait(ctx, w)
 	}
-	pass, err := g.tell(r, v)
-	if v.reason != "" { // the application creates its gates, so they do not have the App's observer
+	pass, err := g.report(r, d)
+	if d.reason != "" { // the application creates its gates, so they do not have the App's observer
 		instrument.Current(ctx).Beside(eventstore.NopObserver{}).ObserveAdmission(eventstore.AdmissionObservation{Err: err})
 	}
 	return pass, err
 }
 
-// arrive decides at once, or puts the request into the queue.
-func (g *Gate) arrive(ctx context.Context, r Request) (*waiter, verdict) {
+// decideOrEnqueue returns either a waiter, if the request was queued, or an immediate decision.
+func (g *Gate) decideOrEnqueue(ctx context.Context, r Request) (*waiter, decision) {
 	deadline, _ := ctx.Deadline()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
 	if err := ctx.Err(); err != nil {
-		g.count.cancelled++
-		return nil, g.decided(verdict{err: err})
+		g.counters.cancelled++
+		return nil, g.withLoad(decision{err: err})
 	}
 	if r.Class == Operator {
 		g.operators++
-		g.count.admitted++
-		return nil, g.decided(verdict{pass: &Pass{gate: g, start: now}})
+		g.counters.admitted++
+		return nil, g.withLoad(decision{pass: &Pass{gate: g, start: now}})
 	}
 	g.dispatch(now)
-	if g.stale(now, deadline) {
-		return nil, g.sendAway(now, Stale)
+	if g.missesDeadline(now, deadline) {
+		return nil, g.reject(now, Stale)
 	}
 	if g.waiting == 0 {
-		if permit, ok := g.limit.take(); ok {
-			return nil, g.letIn(now, permit)
+		if permit, ok := g.limiter.tryAcquire(); ok {
+			return nil, g.admit(now, permit)
 		}
 	}
 	if g.waiting >= g.cfg.Queue {
 		if reason := g.makeRoom(now, r); reason != "" {
-			return nil, g.sendAway(now, reason)
+			return nil, g.reject(now, reason)
 		}
 	}
 	w := &waiter{
-		class: r.Class, tenant: r.Tenant, since: now, until: now.Add(g.cfg.maxWait(r.Class)), deadline: deadline,
+		class: r.Class, tenant: r.Tenant, enqueuedAt: now, expiresAt: now.Add(g.cfg.maxWait(r.Class)), deadline: deadline,
 		decided: make(chan struct{}),
 	}
 	g.queues[r.Class.rank()].push(w)
 	g.waiting++
-	return w, verdict{}
+	return w, decision{}
 }
 
-// tell reports a verdict. The observer is the caller's code: if it panics, the place is not lost.
-func (g *Gate) tell(r Request, v verdict) (*Pass, error) {
-	err := v.err
-	if v.reason != "" {
-		err = &OverloadedError{Class: r.Class, Reason: v.reason, RetryAfter: jitter(v.retry, g.cfg.Rand())}
+// report passes a decision to the observer and converts it to the results of Admit. If the observer panics, report
+// releases the slot.
+func (g *Gate) report(r Request, d decision) (*Pass, error) {
+	err := d.err
+	if d.reason != "" {
+		err = &OverloadedError{Class: r.Class, Reason: d.reason, RetryAfter: jitter(d.retryAfter, g.cfg.Rand())}
 	}
-	told := false
+	reported := false
 	defer func() {
-		if !told && v.pass != nil {
-			v.pass.end(false, false)
+		if !reported && d.pass != nil {
+			d.pass.release(false, false)
 		}
 	}()
 	g.cfg.Observer.ObserveAdmission(eventstore.AdmissionObservation{
-		Class: r.Class.String(), Tenant: r.Tenant, Waited: v.waited, Queue: v.queue, Limit: v.limit, Err: err,
+		Class: r.Class.String(), Tenant: r.Tenant, Waited: d.waited, Queue: d.queueLen, Limit: d.limit, Err: err,
 	})
-	told = true
-	return v.pass, err
+	reported = true
+	return d.pass, err
 }

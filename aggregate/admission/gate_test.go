@@ -14,242 +14,243 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The newest of the lowest class goes first; within a class, of the tenant with the most.
+// A full queue evicts from the lowest class. Within a class, it evicts the newest request of the tenant with the most
+// waiters.
 func TestEvictionOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{Queue: 4}))
-		running := ask(t, g, normal(""), 0).in(t)
-		bulk := func(tenant string) *queued {
-			return ask(t, g, admission.Request{Class: admission.Bulk, Tenant: tenant}, 0)
+		g := newGate(t, singleSlot(admission.Config{Queue: 4}))
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		bulk := func(tenant string) *admitCall {
+			return startAdmit(t, g, admission.Request{Class: admission.Bulk, Tenant: tenant}, 0)
 		}
-		a1, a2, b1, n1 := bulk("a"), bulk("a"), bulk("b"), ask(t, g, normal(""), 0)
-		bulk("a").shed(t, admission.OverShare)
-		c1 := ask(t, g, of(admission.Critical), 0)
-		a2.shed(t, admission.Displaced)
-		c2 := ask(t, g, of(admission.Critical), 0)
-		b1.shed(t, admission.Displaced) // a and b had one each; b's came last
-		c3 := ask(t, g, of(admission.Critical), 0)
-		a1.shed(t, admission.Displaced)
-		ask(t, g, of(admission.Bulk), 0).shed(t, admission.QueueFull)
-		ask(t, g, normal(""), 0).shed(t, admission.QueueFull)
-		c4 := ask(t, g, of(admission.Critical), 0)
-		n1.shed(t, admission.Displaced)
-		ask(t, g, of(admission.Critical), 0).shed(t, admission.QueueFull) // they are bounded too
+		a1, a2, b1, n1 := bulk("a"), bulk("a"), bulk("b"), startAdmit(t, g, normal(""), 0)
+		bulk("a").wantRejected(t, admission.OverShare)
+		c1 := startAdmit(t, g, match(admission.Critical), 0)
+		a2.wantRejected(t, admission.Displaced)
+		c2 := startAdmit(t, g, match(admission.Critical), 0)
+		b1.wantRejected(t, admission.Displaced) // a and b have one waiter each, and b is served last
+		c3 := startAdmit(t, g, match(admission.Critical), 0)
+		a1.wantRejected(t, admission.Displaced)
+		startAdmit(t, g, match(admission.Bulk), 0).wantRejected(t, admission.QueueFull)
+		startAdmit(t, g, normal(""), 0).wantRejected(t, admission.QueueFull)
+		c4 := startAdmit(t, g, match(admission.Critical), 0)
+		n1.wantRejected(t, admission.Displaced)
+		startAdmit(t, g, match(admission.Critical), 0).wantRejected(t, admission.QueueFull) // the queue bound also applies to Critical
 		if s := g.Stats(); s.Critical != 4 || s.Normal != 0 || s.Bulk != 0 || s.Shed.Displaced != 4 || s.Shed.QueueFull != 3 || s.Shed.OverShare != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want 4 critical waiters, and 4 Displaced, 3 QueueFull and 1 OverShare rejections", s)
 		}
-		for _, c := range []*queued{c1, c2, c3, c4} {
-			c.waits(t)
+		for _, c := range []*admitCall{c1, c2, c3, c4} {
+			c.wantQueued(t)
 			running.Done(nil)
-			running = c.in(t)
+			running = c.wantAdmitted(t)
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-func TestOrderOfClasses(t *testing.T) {
+func TestHigherClassIsAdmittedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{}))
-		running := ask(t, g, normal(""), 0).in(t)
-		b, n, c := ask(t, g, of(admission.Bulk), 0), ask(t, g, of(admission.Normal), 0), ask(t, g, of(admission.Critical), 0)
-		for _, q := range []*queued{c, n, b} {
-			q.waits(t)
+		g := newGate(t, singleSlot(admission.Config{}))
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		b, n, c := startAdmit(t, g, match(admission.Bulk), 0), startAdmit(t, g, match(admission.Normal), 0), startAdmit(t, g, match(admission.Critical), 0)
+		for _, q := range []*admitCall{c, n, b} {
+			q.wantQueued(t)
 			running.Done(nil)
-			running = q.in(t)
+			running = q.wantAdmitted(t)
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-// A full queue has a place for a tenant that has less of it than another.
-func TestShareOfTheQueue(t *testing.T) {
+// A full queue makes room for a tenant that has fewer waiters than another.
+func TestTenantsShareFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{Queue: 4}))
-		running := ask(t, g, normal(""), 0).in(t)
-		var flood []*queued
+		g := newGate(t, singleSlot(admission.Config{Queue: 4}))
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		var flood []*admitCall
 		for range 4 {
-			flood = append(flood, ask(t, g, normal("flood"), 0))
+			flood = append(flood, startAdmit(t, g, normal("flood"), 0))
 		}
-		ask(t, g, normal("flood"), 0).shed(t, admission.QueueFull)
-		first, second := ask(t, g, normal("quiet"), 0), ask(t, g, normal("quiet"), 0)
-		flood[3].shed(t, admission.OverShare)
-		flood[2].shed(t, admission.OverShare)
-		ask(t, g, normal("quiet"), 0).shed(t, admission.QueueFull) // two each
-		third := ask(t, g, normal("other"), 0)
-		second.shed(t, admission.OverShare)
-		ask(t, g, normal("flood"), 0).shed(t, admission.OverShare)
-		for _, q := range []*queued{flood[0], first, third, flood[1]} {
-			q.waits(t)
+		startAdmit(t, g, normal("flood"), 0).wantRejected(t, admission.QueueFull)
+		first, second := startAdmit(t, g, normal("quiet"), 0), startAdmit(t, g, normal("quiet"), 0)
+		flood[3].wantRejected(t, admission.OverShare)
+		flood[2].wantRejected(t, admission.OverShare)
+		startAdmit(t, g, normal("quiet"), 0).wantRejected(t, admission.QueueFull) // both tenants have two waiters
+		third := startAdmit(t, g, normal("other"), 0)
+		second.wantRejected(t, admission.OverShare)
+		startAdmit(t, g, normal("flood"), 0).wantRejected(t, admission.OverShare)
+		for _, q := range []*admitCall{flood[0], first, third, flood[1]} {
+			q.wantQueued(t)
 			running.Done(nil)
-			running = q.in(t)
+			running = q.wantAdmitted(t)
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-func TestMaxWaitOfEachClass(t *testing.T) {
+func TestMaxWaitPerClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{}))
-		running := ask(t, g, normal(""), 0).in(t)
-		c, n, b := ask(t, g, of(admission.Critical), 0), ask(t, g, of(admission.Normal), 0), ask(t, g, of(admission.Bulk), 0)
+		g := newGate(t, singleSlot(admission.Config{}))
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		c, n, b := startAdmit(t, g, match(admission.Critical), 0), startAdmit(t, g, match(admission.Normal), 0), startAdmit(t, g, match(admission.Bulk), 0)
 		elapse(3 * time.Second)
-		for q, want := range map[*queued]time.Duration{c: 2 * time.Second, n: time.Second, b: 500 * time.Millisecond} {
-			q.shed(t, admission.WaitedTooLong)
-			if q.after != want {
-				t.Errorf("sent away after %v; want %v", q.after, want)
+		for q, want := range map[*admitCall]time.Duration{c: 2 * time.Second, n: time.Second, b: 500 * time.Millisecond} {
+			q.wantRejected(t, admission.WaitedTooLong)
+			if q.took != want {
+				t.Errorf("rejected after %v, want %v", q.took, want)
 			}
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-// measured is a gate that knows that a request takes a second, with one running.
-func measured(t *testing.T) (*admission.Gate, *admission.Pass) {
+// newMeasuredGate returns a gate whose latency estimate is one second, and the pass that holds its only slot.
+func newMeasuredGate(t *testing.T) (*admission.Gate, *admission.Pass) {
 	t.Helper()
-	g := newGate(t, one(admission.Config{MaxWaitNormal: time.Minute}))
-	pass := ask(t, g, normal(""), 0).in(t)
+	g := newGate(t, singleSlot(admission.Config{MaxWaitNormal: time.Minute}))
+	pass := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
 	elapse(time.Second)
 	pass.Done(nil)
 	if s := g.Stats(); s.ServiceTime != time.Second {
-		t.Fatalf("service time %v; want 1s", s.ServiceTime)
+		t.Fatalf("got service time %v, want 1s", s.ServiceTime)
 	}
-	return g, ask(t, g, normal(""), 0).in(t)
+	return g, startAdmit(t, g, normal(""), 0).wantAdmitted(t)
 }
 
-func TestStaleIsDropped(t *testing.T) {
+func TestUnreachableDeadlineIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, running := measured(t)
-		ask(t, g, normal(""), 900*time.Millisecond).shed(t, admission.Stale)
-		soon, late := ask(t, g, normal(""), 1500*time.Millisecond), ask(t, g, normal(""), 10*time.Second)
+		g, running := newMeasuredGate(t)
+		startAdmit(t, g, normal(""), 900*time.Millisecond).wantRejected(t, admission.Stale)
+		soon, late := startAdmit(t, g, normal(""), 1500*time.Millisecond), startAdmit(t, g, normal(""), 10*time.Second)
 		elapse(time.Second)
-		soon.shed(t, admission.Stale)
-		if soon.after < 500*time.Millisecond || soon.after > 501*time.Millisecond {
-			t.Errorf("sent away after %v; want it as soon as it is hopeless, after 500ms", soon.after)
+		soon.wantRejected(t, admission.Stale)
+		if soon.took < 500*time.Millisecond || soon.took > 501*time.Millisecond {
+			t.Errorf("rejected after %v, want 500ms, when the deadline becomes unreachable", soon.took)
 		}
 		running.Done(nil)
-		late.in(t).Done(nil)
-		empty(t, g)
+		late.wantAdmitted(t).Done(nil)
+		wantEmpty(t, g)
 	})
 }
 
-// An estimate that has become wrong does not keep everybody out for ever.
-func TestStaleIsNotAskedWhileNothingRuns(t *testing.T) {
+// A latency estimate that is too high must not reject all requests forever.
+func TestIdleGateIgnoresLatencyEstimate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, running := measured(t)
+		g, running := newMeasuredGate(t)
 		running.Done(context.Canceled)
 		for i := 0; g.Stats().ServiceTime > 100*time.Millisecond; i++ {
 			if i > 100 {
-				t.Fatalf("service time %v after %d quick requests", g.Stats().ServiceTime, i)
+				t.Fatalf("got service time %v after %d fast requests, want at most 100ms", g.Stats().ServiceTime, i)
 			}
-			pass := ask(t, g, normal(""), 100*time.Millisecond).in(t)
-			elapse(service)
+			pass := startAdmit(t, g, normal(""), 100*time.Millisecond).wantAdmitted(t)
+			elapse(serviceTime)
 			pass.Done(nil)
 		}
-		// Cut short by its deadline: it would have taken longer, and says nothing of how much shorter it is.
+		// A request that timed out would have taken longer, so it must not lower the estimate.
 		before := g.Stats().ServiceTime
-		pass := ask(t, g, normal(""), 0).in(t)
+		pass := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
 		elapse(time.Millisecond)
 		pass.Done(context.DeadlineExceeded)
 		if after := g.Stats().ServiceTime; after != before {
-			t.Errorf("service time %v after a request that was cut short; want %v", after, before)
+			t.Errorf("got service time %v after a timeout, want %v", after, before)
 		}
 	})
 }
 
-func TestEndedContext(t *testing.T) {
+func TestEndedContextIsNotAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{}))
+		g := newGate(t, singleSlot(admission.Config{}))
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, class := range []admission.Class{admission.Normal, admission.Operator} {
-			if pass, err := g.Admit(ctx, of(class)); pass != nil || !errors.Is(err, context.Canceled) || errors.Is(err, admission.ErrOverloaded) {
-				t.Errorf("%v: pass %v, error %v; want the context's", class, pass, err)
+			if pass, err := g.Admit(ctx, match(class)); pass != nil || !errors.Is(err, context.Canceled) || errors.Is(err, admission.ErrOverloaded) {
+				t.Errorf("%v: got pass %v and error %v, want only context.Canceled", class, pass, err)
 			}
 		}
-		running := ask(t, g, normal(""), 0).in(t)
-		left, timed := ask(t, g, normal(""), 0), ask(t, g, normal(""), 100*time.Millisecond)
-		left.cancel()
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		cancelled, timed := startAdmit(t, g, normal(""), 0), startAdmit(t, g, normal(""), 100*time.Millisecond)
+		cancelled.cancel()
 		elapse(time.Second)
 		synctest.Wait()
-		if !errors.Is(left.err, context.Canceled) || left.pass != nil {
-			t.Errorf("cancelled: error %v", left.err)
+		if !errors.Is(cancelled.err, context.Canceled) || cancelled.pass != nil {
+			t.Errorf("cancelled request: got error %v, want context.Canceled and no pass", cancelled.err)
 		}
-		if timed.pass != nil || timed.err == nil || timed.after != 100*time.Millisecond {
-			t.Errorf("timed out: error %v after %v", timed.err, timed.after)
+		if timed.pass != nil || timed.err == nil || timed.took != 100*time.Millisecond {
+			t.Errorf("request with a deadline: got error %v after %v, want an error after 100ms", timed.err, timed.took)
 		}
 		if s := g.Stats(); s.Waiting() != 0 || s.Running != 1 || s.Cancelled < 3 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want 0 waiting, 1 running and at least 3 cancelled", s)
 		}
 		running.Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-// A place that is given to a request in the moment when its context ends is not lost, and the request is not executed.
-func TestLeavingAtTheMomentOfEntry(t *testing.T) {
+// If a request gets a slot just as its context ends, the request does not run and the next request gets the slot.
+func TestCancellationDuringAdmissionReleasesSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{}))
+		g := newGate(t, singleSlot(admission.Config{}))
 		for i := range 500 {
-			running := ask(t, g, normal(""), 0).in(t)
-			leaves, next := ask(t, g, normal(""), 0), ask(t, g, normal(""), 0)
-			leaves.cancel()
+			running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+			cancelled, next := startAdmit(t, g, normal(""), 0), startAdmit(t, g, normal(""), 0)
+			cancelled.cancel()
 			running.Done(nil)
 			synctest.Wait()
-			if !leaves.ended.Load() || leaves.pass != nil || !errors.Is(leaves.err, context.Canceled) {
-				t.Fatalf("round %d: ended %t, pass %t, error %v", i, leaves.ended.Load(), leaves.pass != nil, leaves.err)
+			if !cancelled.returned.Load() || cancelled.pass != nil || !errors.Is(cancelled.err, context.Canceled) {
+				t.Fatalf("round %d: got returned %t, pass %t and error %v, want context.Canceled and no pass", i, cancelled.returned.Load(), cancelled.pass != nil, cancelled.err)
 			}
-			next.in(t).Done(nil)
-			empty(t, g)
+			next.wantAdmitted(t).Done(nil)
+			wantEmpty(t, g)
 		}
 		if s := g.Stats(); s.Admitted != 1000 || s.Cancelled != 500 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want 1000 admitted and 500 cancelled", s)
 		}
 	})
 }
 
-func TestOperatorsAlwaysGetIn(t *testing.T) {
+func TestOperatorIsAlwaysAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{Queue: 1}))
-		running, waiting := ask(t, g, normal(""), 0).in(t), ask(t, g, of(admission.Critical), 0)
+		g := newGate(t, singleSlot(admission.Config{Queue: 1}))
+		running, waiting := startAdmit(t, g, normal(""), 0).wantAdmitted(t), startAdmit(t, g, match(admission.Critical), 0)
 		var passes []*admission.Pass
 		for range 100 {
-			passes = append(passes, ask(t, g, of(admission.Operator), time.Nanosecond).in(t))
+			passes = append(passes, startAdmit(t, g, match(admission.Operator), time.Nanosecond).wantAdmitted(t))
 		}
 		if s := g.Stats(); s.Operators != 100 || s.Running != 1 {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want 100 operators and 1 running", s)
 		}
 		for _, p := range passes {
 			p.Done(nil)
 			p.Done(nil)
 		}
-		waiting.waits(t)
+		waiting.wantQueued(t)
 		running.Done(nil)
-		waiting.in(t).Done(nil)
-		empty(t, g)
+		waiting.wantAdmitted(t).Done(nil)
+		wantEmpty(t, g)
 	})
 }
 
-func TestDoneTwiceFreesOnePlace(t *testing.T) {
+func TestDoneTwiceReleasesOneSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, one(admission.Config{}))
-		first := ask(t, g, normal(""), 0).in(t)
-		a, b := ask(t, g, normal(""), 0), ask(t, g, normal(""), 0)
+		g := newGate(t, singleSlot(admission.Config{}))
+		first := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		a, b := startAdmit(t, g, normal(""), 0), startAdmit(t, g, normal(""), 0)
 		first.Done(nil)
 		first.Done(errors.New("late"))
-		pass := a.in(t)
-		b.waits(t)
+		pass := a.wantAdmitted(t)
+		b.wantQueued(t)
 		pass.Done(nil)
-		b.in(t).Done(nil)
+		b.wantAdmitted(t).Done(nil)
 		(*admission.Pass)(nil).Done(nil)
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-type watcher struct {
+type recordingObserver struct {
 	eventstore.NopObserver
 	mu    sync.Mutex
 	seen  []eventstore.AdmissionObservation
@@ -257,11 +258,11 @@ type watcher struct {
 	panic bool
 }
 
-func (w *watcher) ObserveAdmission(o eventstore.AdmissionObservation) {
+func (w *recordingObserver) ObserveAdmission(o eventstore.AdmissionObservation) {
 	if w.panic {
 		panic("observer")
 	}
-	w.gate().Stats() // would hang under the lock
+	w.gate().Stats() // deadlocks if the gate holds its lock
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = append(w.seen, o)
@@ -270,65 +271,65 @@ func (w *watcher) ObserveAdmission(o eventstore.AdmissionObservation) {
 func TestObserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g *admission.Gate
-		w := &watcher{gate: func() *admission.Gate { return g }}
-		g = newGate(t, one(admission.Config{Queue: 1, Observer: w}))
-		running, waiting := ask(t, g, normal("a"), 0).in(t), ask(t, g, normal("b"), 0)
-		ask(t, g, normal("c"), 0).shed(t, admission.QueueFull)
-		elapse(service)
+		w := &recordingObserver{gate: func() *admission.Gate { return g }}
+		g = newGate(t, singleSlot(admission.Config{Queue: 1, Observer: w}))
+		running, waiting := startAdmit(t, g, normal("a"), 0).wantAdmitted(t), startAdmit(t, g, normal("b"), 0)
+		startAdmit(t, g, normal("c"), 0).wantRejected(t, admission.QueueFull)
+		elapse(serviceTime)
 		running.Done(nil)
-		waiting.in(t).Done(nil)
-		ask(t, g, of(admission.Operator), 0).in(t).Done(nil)
+		waiting.wantAdmitted(t).Done(nil)
+		startAdmit(t, g, match(admission.Operator), 0).wantAdmitted(t).Done(nil)
 		var got []string
 		for _, o := range w.seen {
 			got = append(got, o.Class+" "+o.Tenant)
-			if o.Limit != 1 || (o.Err != nil) != (o.Tenant == "c") || (o.Waited == service) != (o.Tenant == "b") {
-				t.Errorf("%+v", o)
+			if o.Limit != 1 || (o.Err != nil) != (o.Tenant == "c") || (o.Waited == serviceTime) != (o.Tenant == "b") {
+				t.Errorf("got %+v, want limit 1, an error only for tenant c and a wait only for tenant b", o)
 			}
 		}
 		if want := []string{"normal a", "normal c", "normal b", "operator "}; !slices.Equal(got, want) {
-			t.Errorf("observed %q; want %q", got, want)
+			t.Errorf("got observations %q, want %q", got, want)
 		}
-		// An observer that panics costs no place.
+		// A panic in the observer must not leak the slot.
 		w.panic = true
 		func() {
 			defer func() { _ = recover() }()
 			_, _ = g.Admit(t.Context(), normal(""))
-			t.Error("no panic")
+			t.Error("Admit returned, want the observer's panic")
 		}()
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
 func TestUnknownClass(t *testing.T) {
 	g := newGate(t, admission.Config{})
 	for _, c := range []admission.Class{-1, 4} {
-		if pass, err := g.Admit(t.Context(), of(c)); pass != nil || !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%v: pass %v, error %v", c, pass, err)
+		if pass, err := g.Admit(t.Context(), match(c)); pass != nil || !errors.Is(err, eventstore.ErrInvalid) {
+			t.Errorf("%v: got pass %v and error %v, want ErrInvalid", c, pass, err)
 		}
 	}
 	if _, err := admission.ParseClass("Bulk"); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Error(err)
+		t.Errorf("got %v, want ErrInvalid", err)
 	}
 	for c := admission.Normal; c <= admission.Operator; c++ {
 		if got, err := admission.ParseClass(c.String()); got != c || err != nil {
-			t.Errorf("%v: %v, %v", c, got, err)
+			t.Errorf("parsing %v: got %v, %v, want the same class", c, got, err)
 		}
 	}
 	if c, err := admission.ParseClass(""); c != admission.Normal || err != nil {
-		t.Errorf("empty: %v, %v", c, err)
+		t.Errorf("parsing the empty string: got %v, %v, want normal", c, err)
 	}
 }
 
-func TestConfigFaults(t *testing.T) {
+func TestNewValidatesConfig(t *testing.T) {
 	_, err := admission.New(admission.Config{Queue: -1, MaxWaitBulk: -1, MinConcurrency: -1, InitialConcurrency: 1 << 30})
 	for _, field := range []string{"admission: New", "Queue", "MaxWaitBulk", "MinConcurrency", "InitialConcurrency"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%v does not name %s", err, field)
+			t.Errorf("got error %v, want it to mention %s", err, field)
 		}
 	}
 	for _, c := range []admission.Config{{MinConcurrency: 9, MaxConcurrency: 8}, {MinConcurrency: 3, InitialConcurrency: 2}, {MaxConcurrency: 3, InitialConcurrency: 5}} {
 		if _, err := admission.New(c); err == nil {
-			t.Errorf("%+v is accepted", c)
+			t.Errorf("New accepted the invalid config %+v", c)
 		}
 	}
 	for c, limit := range map[*admission.Config]int{
@@ -337,9 +338,9 @@ func TestConfigFaults(t *testing.T) {
 		g, err := admission.New(*c)
 		switch {
 		case limit == 0 && err == nil:
-			t.Errorf("%+v is accepted", *c)
+			t.Errorf("New accepted the invalid config %+v", *c)
 		case limit != 0 && (err != nil || g.Stats().Limit != limit):
-			t.Errorf("%+v: error %v; want limit %d", *c, err, limit)
+			t.Errorf("%+v: got error %v, want a gate with limit %d", *c, err, limit)
 		}
 	}
 }

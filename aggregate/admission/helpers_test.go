@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	service = 10 * time.Millisecond
-	giveUp  = time.Second
+	serviceTime   = 10 * time.Millisecond
+	clientTimeout = time.Second
 )
 
 func newGate(t testing.TB, cfg admission.Config) *admission.Gate {
@@ -28,103 +28,103 @@ func newGate(t testing.TB, cfg admission.Config) *admission.Gate {
 	return g
 }
 
-// one is a gate in front of something that does one thing at a time.
-func one(cfg admission.Config) admission.Config {
+// singleSlot fixes the concurrency limit of cfg at 1.
+func singleSlot(cfg admission.Config) admission.Config {
 	cfg.MinConcurrency, cfg.MaxConcurrency = 1, 1
 	return cfg
 }
 
-// answer is what became of one request.
-type answer struct {
+// result is the outcome of one request.
+type result struct {
 	class   admission.Class
 	tenant  string
-	arrived time.Duration // since the beginning
+	arrived time.Duration // since the start of the simulation
 	took    time.Duration
 	err     error
 }
 
-func (a answer) inTime() bool { return a.err == nil && a.took <= giveUp }
+func (a result) inTime() bool { return a.err == nil && a.took <= clientTimeout }
 
-// world is clients and a server in virtual time.
-type world struct {
-	gate    *admission.Gate
-	begin   time.Time
-	mu      sync.Mutex
-	answers []answer
-	wait    sync.WaitGroup
-	inside  atomic.Int64
-	most    atomic.Int64 // inside at once
+// simulation runs clients and a server in virtual time.
+type simulation struct {
+	gate     *admission.Gate
+	begin    time.Time
+	mu       sync.Mutex
+	results  []result
+	clients  sync.WaitGroup
+	inFlight atomic.Int64
+	peak     atomic.Int64 // the highest value of inFlight
 }
 
-func newWorld(g *admission.Gate) *world { return &world{gate: g, begin: time.Now()} }
+func newSimulation(g *admission.Gate) *simulation { return &simulation{gate: g, begin: time.Now()} }
 
-// send lets a client ask for work, in a goroutine of its own, which gives up after a second.
-func (w *world) send(r admission.Request, work func(context.Context) error) {
+// send starts a client that runs work through the gate and times out after a second.
+func (sim *simulation) send(r admission.Request, work func(context.Context) error) {
 	begin := time.Now()
-	w.wait.Go(func() {
-		ctx, cancel := context.WithDeadline(context.Background(), begin.Add(giveUp))
+	sim.clients.Go(func() {
+		ctx, cancel := context.WithDeadline(context.Background(), begin.Add(clientTimeout))
 		defer cancel()
-		n := w.inside.Add(1)
-		for most := w.most.Load(); n > most && !w.most.CompareAndSwap(most, n); most = w.most.Load() {
+		n := sim.inFlight.Add(1)
+		for peak := sim.peak.Load(); n > peak && !sim.peak.CompareAndSwap(peak, n); peak = sim.peak.Load() {
 		}
-		pass, err := w.gate.Admit(ctx, r)
+		pass, err := sim.gate.Admit(ctx, r)
 		if err == nil {
 			err = work(ctx)
 			pass.Done(err)
 		}
-		w.inside.Add(-1)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.answers = append(w.answers, answer{r.Class, r.Tenant, begin.Sub(w.begin), time.Since(begin), err})
+		sim.inFlight.Add(-1)
+		sim.mu.Lock()
+		defer sim.mu.Unlock()
+		sim.results = append(sim.results, result{r.Class, r.Tenant, begin.Sub(sim.begin), time.Since(begin), err})
 	})
 }
 
-// elapse lets time go by: virtual time, that of a bubble of testing/synctest, which costs none and waits for nobody.
+// elapse advances the virtual clock of a testing/synctest bubble. It takes no real time.
 func elapse(d time.Duration) {
-	if time.Now().Year() != 2000 { // where the clock of a bubble begins
-		panic("elapse outside of a bubble")
+	if time.Now().Year() != 2000 { // the year in which a bubble's clock starts
+		panic("elapse called outside a synctest bubble")
 	}
 	time.Sleep(d)
 }
 
-// poisson sends requests at a rate for a time.
-func (w *world) poisson(r *rand.Rand, rate float64, during time.Duration, request func() admission.Request) {
-	end := time.Now().Add(during)
+// poisson sends requests at random intervals, on average rate per second, for the given duration.
+func (sim *simulation) poisson(r *rand.Rand, rate float64, duration time.Duration, request func() admission.Request) {
+	end := time.Now().Add(duration)
 	for {
 		elapse(time.Duration(r.ExpFloat64() / rate * float64(time.Second)))
 		if !time.Now().Before(end) {
 			return
 		}
-		w.send(request(), work)
+		sim.send(request(), work)
 	}
 }
 
-// work takes ten milliseconds, whether anybody still wants it or not.
+// work takes ten milliseconds and ignores cancellation.
 func work(context.Context) error {
-	elapse(service)
+	elapse(serviceTime)
 	return nil
 }
 
-// finished waits for all clients and checks that nothing is left in the gate.
-func (w *world) finished(t *testing.T) []answer {
+// finish waits for all clients, checks that the gate is empty, and returns the results.
+func (sim *simulation) finish(t *testing.T) []result {
 	t.Helper()
-	w.wait.Wait()
-	empty(t, w.gate)
-	return w.answers
+	sim.clients.Wait()
+	wantEmpty(t, sim.gate)
+	return sim.results
 }
 
-func empty(t testing.TB, g *admission.Gate) {
+func wantEmpty(t testing.TB, g *admission.Gate) {
 	t.Helper()
 	if s := g.Stats(); s.Waiting() != 0 || s.Tenants != 0 || s.Running != 0 || s.Operators != 0 {
 		t.Errorf("the gate is not empty: %+v", s)
 	}
 }
 
-// share is which part of the answers was in time.
-func share(answers []answer, of func(answer) bool) float64 {
+// fractionInTime returns the fraction of the matching requests that were served in time. A nil match selects all.
+func fractionInTime(results []result, match func(result) bool) float64 {
 	all, good := 0, 0
-	for _, a := range answers {
-		if of == nil || of(a) {
+	for _, a := range results {
+		if match == nil || match(a) {
 			all++
 			if a.inTime() {
 				good++
@@ -134,11 +134,11 @@ func share(answers []answer, of func(answer) bool) float64 {
 	return float64(good) / float64(max(all, 1))
 }
 
-// accepted returns the sorted times of those that were served.
-func accepted(answers []answer, of func(answer) bool) []time.Duration {
+// servedLatencies returns the sorted latencies of the matching requests that were served.
+func servedLatencies(results []result, match func(result) bool) []time.Duration {
 	var times []time.Duration
-	for _, a := range answers {
-		if a.err == nil && (of == nil || of(a)) {
+	for _, a := range results {
+		if a.err == nil && (match == nil || match(a)) {
 			times = append(times, a.took)
 		}
 	}
@@ -153,29 +153,29 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 	return sorted[int(q*float64(len(sorted)-1))]
 }
 
-// queued is one request that stands at the gate, in a synctest bubble.
-type queued struct {
-	class  admission.Class
-	pass   *admission.Pass
-	err    error
-	after  time.Duration
-	ended  atomic.Bool // what else is here is set before
-	cancel context.CancelFunc
+// admitCall is a call of Admit that runs in its own goroutine, in a synctest bubble.
+type admitCall struct {
+	class    admission.Class
+	pass     *admission.Pass
+	err      error
+	took     time.Duration
+	returned atomic.Bool // set after the fields above
+	cancel   context.CancelFunc
 }
 
-// ask sends a request and returns when it has been let in, sent away, or waits.
-func ask(t *testing.T, g *admission.Gate, r admission.Request, timeout time.Duration) *queued {
+// startAdmit calls Admit in a new goroutine. It returns once the request is admitted, rejected or queued.
+func startAdmit(t *testing.T, g *admission.Gate, r admission.Request, timeout time.Duration) *admitCall {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	if timeout > 0 {
 		ctx, cancel = context.WithTimeout(t.Context(), timeout)
 	}
-	q := &queued{class: r.Class, cancel: cancel}
+	q := &admitCall{class: r.Class, cancel: cancel}
 	begin := time.Now()
 	go func() {
 		q.pass, q.err = g.Admit(ctx, r)
-		q.after = time.Since(begin)
-		q.ended.Store(true)
+		q.took = time.Since(begin)
+		q.returned.Store(true)
 	}()
 	synctest.Wait()
 	return q
@@ -183,41 +183,41 @@ func ask(t *testing.T, g *admission.Gate, r admission.Request, timeout time.Dura
 
 func normal(tenant string) admission.Request { return admission.Request{Tenant: tenant} }
 
-func of(class admission.Class) admission.Request { return admission.Request{Class: class} }
+func match(class admission.Class) admission.Request { return admission.Request{Class: class} }
 
-// shed checks that a request was sent away for a reason.
-func (q *queued) shed(t *testing.T, reason admission.Reason) *admission.OverloadedError {
+// wantRejected checks that the request was rejected for the given reason.
+func (q *admitCall) wantRejected(t *testing.T, reason admission.Reason) *admission.OverloadedError {
 	t.Helper()
 	synctest.Wait()
 	var over *admission.OverloadedError
-	if !q.ended.Load() || q.pass != nil || !errors.As(q.err, &over) || !errors.Is(q.err, admission.ErrOverloaded) || over.Reason != reason {
-		t.Fatalf("ended %t, pass %v, error %v; want it sent away: %s", q.ended.Load(), q.pass != nil, q.err, reason)
+	if !q.returned.Load() || q.pass != nil || !errors.As(q.err, &over) || !errors.Is(q.err, admission.ErrOverloaded) || over.Reason != reason {
+		t.Fatalf("got returned %t, pass %v and error %v, want a rejection with reason %q", q.returned.Load(), q.pass != nil, q.err, reason)
 	}
 	return over
 }
 
-func (q *queued) in(t *testing.T) *admission.Pass {
+func (q *admitCall) wantAdmitted(t *testing.T) *admission.Pass {
 	t.Helper()
 	synctest.Wait()
-	if !q.ended.Load() || q.err != nil || q.pass == nil {
-		t.Fatalf("ended %t, error %v; want it let in", q.ended.Load(), q.err)
+	if !q.returned.Load() || q.err != nil || q.pass == nil {
+		t.Fatalf("got returned %t and error %v, want the request admitted", q.returned.Load(), q.err)
 	}
 	return q.pass
 }
 
-func (q *queued) waits(t *testing.T) {
+func (q *admitCall) wantQueued(t *testing.T) {
 	t.Helper()
 	synctest.Wait()
-	if q.ended.Load() {
-		t.Fatalf("ended with error %v; want it to wait", q.err)
+	if q.returned.Load() {
+		t.Fatalf("Admit returned with error %v, want the request still queued", q.err)
 	}
 }
 
 func retryAfter(t *testing.T, err error) time.Duration {
 	var over *admission.OverloadedError
 	if !errors.As(err, &over) {
-		t.Errorf("error %v; want an OverloadedError", err)
-		return giveUp
+		t.Errorf("got error %v, want an OverloadedError", err)
+		return clientTimeout
 	}
 	return over.RetryAfter
 }

@@ -1,13 +1,13 @@
 package admission
 
-// limiter says how many requests may run at once. take is called under the lock of the gate, the permit's methods are
-// not; each permit is ended once.
+// limiter limits how many requests run at once. The gate holds its lock while it acquires or releases a permit.
 type limiter interface {
-	take() (permit, bool)
+	tryAcquire() (permit, bool)
 	limit() int
 }
 
-// permit is the right to run. record gives it back with its duration as a measurement, drop without.
+// permit allows one request to run. Exactly one of its methods must be called to release it: Record counts the
+// request's duration as a latency sample, and Drop does not.
 type permit interface {
 	Record()
 	Drop()
@@ -15,7 +15,7 @@ type permit interface {
 
 func newLimiter(c Config) limiter {
 	if c.MinConcurrency == c.MaxConcurrency {
-		return &fixed{max: c.MaxConcurrency}
+		return &fixedLimiter{max: c.MaxConcurrency}
 	}
-	return newAdaptive(c)
+	return newAdaptiveLimiter(c)
 }

@@ -3,37 +3,38 @@ package admission
 import "time"
 
 const (
-	// A measurement counts for 1/16 of the estimate: quick to follow, and one slow request does not turn it.
+	// smoothing is the weight of a new sample. The estimate follows changes quickly, but one slow request barely moves
+	// it.
 	smoothing = 1.0 / 16
 
-	leastRetry = 100 * time.Millisecond
-	mostRetry  = 30 * time.Second
+	minRetryAfter = 100 * time.Millisecond
+	maxRetryAfter = 30 * time.Second
 )
 
-// meter estimates how long a request takes and how fast the queue is worked off. Not safe for concurrent use.
-type meter struct {
-	service time.Duration // smoothed duration of a request; 0 before the first
-	gap     time.Duration // smoothed time between two completions while others waited; 0 before the first
-	last    time.Time     // the last completion, if others waited; else zero
+// estimator tracks the latency of requests and the rate at which the queue drains. It is not safe for concurrent use.
+type estimator struct {
+	serviceTime    time.Duration // smoothed duration of a request; 0 before the first sample
+	interval       time.Duration // smoothed time between completions while requests are queued; 0 before the first sample
+	lastCompletion time.Time     // zero if the queue was empty at the last completion
 
-	owed   float64 // requests that were sent away and will come back
-	owedAt time.Time
+	backlog   float64 // rejected requests that are expected to retry, as of backlogAt
+	backlogAt time.Time
 }
 
-// ended takes in a completion. took counts if measured says so, and only upwards if partial says that the request was
-// cut off.
-func (m *meter) ended(now time.Time, took time.Duration, measured, partial, othersWait bool) {
-	if measured && (!partial || took > m.service) {
-		m.service = smooth(m.service, took)
+// recordCompletion updates the estimates after a request has finished. Its duration counts only if measured is true.
+// The duration of a request that timed out is a lower bound, so it can only raise the estimate.
+func (e *estimator) recordCompletion(now time.Time, took time.Duration, measured, timedOut, hasWaiters bool) {
+	if measured && (!timedOut || took > e.serviceTime) {
+		e.serviceTime = smooth(e.serviceTime, took)
 	}
-	if !othersWait {
-		m.last = time.Time{}
+	if !hasWaiters {
+		e.lastCompletion = time.Time{}
 		return
 	}
-	if !m.last.IsZero() {
-		m.gap = smooth(m.gap, now.Sub(m.last))
+	if !e.lastCompletion.IsZero() {
+		e.interval = smooth(e.interval, now.Sub(e.lastCompletion))
 	}
-	m.last = now
+	e.lastCompletion = now
 }
 
 func smooth(old, sample time.Duration) time.Duration {
@@ -43,37 +44,37 @@ func smooth(old, sample time.Duration) time.Duration {
 	return old + time.Duration(float64(sample-old)*smoothing)
 }
 
-// pace is the time between two completions when all places are taken.
-func (m *meter) pace(limit int) time.Duration {
-	if m.gap > 0 {
-		return m.gap
+// pace returns the estimated time between completions while all slots are in use.
+func (e *estimator) pace(limit int) time.Duration {
+	if e.interval > 0 {
+		return e.interval
 	}
-	return m.service / time.Duration(max(limit, 1))
+	return e.serviceTime / time.Duration(max(limit, 1))
 }
 
-// sent counts a request that is sent away and returns when it should come back, before jitter: when those that wait, and
-// those that were sent away before it, are done.
-func (m *meter) sent(now time.Time, waiting, limit int) time.Duration {
-	pace := m.pace(limit)
-	m.owed = m.back(now, pace) + 1
-	m.owedAt = now
+// recordRejection counts a rejected request and returns its retry delay, before jitter. The delay is the time needed to
+// serve the queued requests and those rejected earlier.
+func (e *estimator) recordRejection(now time.Time, waiting, limit int) time.Duration {
+	pace := e.pace(limit)
+	e.backlog = e.remainingBacklog(now, pace) + 1
+	e.backlogAt = now
 	if pace <= 0 {
-		return 2 * leastRetry
+		return 2 * minRetryAfter
 	}
-	m.owed = min(m.owed, float64(mostRetry)/float64(pace))
-	drain := time.Duration((float64(waiting) + m.owed) * float64(pace))
-	return min(max(drain, 2*leastRetry), mostRetry*2/3) // so that the jitter spreads at both ends
+	e.backlog = min(e.backlog, float64(maxRetryAfter)/float64(pace))
+	drain := time.Duration((float64(waiting) + e.backlog) * float64(pace))
+	return min(max(drain, 2*minRetryAfter), maxRetryAfter*2/3) // leaves room for jitter in both directions
 }
 
-// back is how many of those that were sent away are not done yet, if they come back when they were told to.
-func (m *meter) back(now time.Time, pace time.Duration) float64 {
+// remainingBacklog estimates how many rejected requests are still unserved, assuming that they retry on time.
+func (e *estimator) remainingBacklog(now time.Time, pace time.Duration) float64 {
 	if pace <= 0 {
-		return m.owed
+		return e.backlog
 	}
-	return max(0, m.owed-float64(now.Sub(m.owedAt))/float64(pace))
+	return max(0, e.backlog-float64(now.Sub(e.backlogAt))/float64(pace))
 }
 
-// jitter spreads a time by a factor between 0.5 and 1.5.
+// jitter multiplies d by a factor between 0.5 and 1.5, and clamps the result to the bounds of a retry delay.
 func jitter(d time.Duration, random float64) time.Duration {
-	return min(max(time.Duration(float64(d)*(0.5+random)), leastRetry), mostRetry)
+	return min(max(time.Duration(float64(d)*(0.5+random)), minRetryAfter), maxRetryAfter)
 }

@@ -12,126 +12,127 @@ import (
 )
 
 const (
-	overload = time.Minute
-	settling = 2 * time.Second
-	calm     = 20 * time.Second
+	overloadDuration = time.Minute
+	recoveryTime     = 2 * time.Second
+	calmDuration     = 20 * time.Second
 )
 
-// calmAfter runs twenty seconds of bearable load, the same for a seed, after a time of ten times what can be done.
-func calmAfter(t *testing.T, seed uint64, pressed time.Duration) (later, during []answer, inside int64, tenants int) {
+// runOverloadThenCalm sends ten times the capacity for overloadFor, then a moderate load for twenty seconds. The
+// moderate load depends only on the seed.
+func runOverloadThenCalm(t *testing.T, seed uint64, overloadFor time.Duration) (later, during []result, inFlight int64, tenants int) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := newWorld(newGate(t, one(admission.Config{}))), 0
+		w, n := newSimulation(newGate(t, singleSlot(admission.Config{}))), 0
 		request := func() admission.Request {
 			n++
 			s := w.gate.Stats()
 			tenants = max(tenants, s.Tenants)
 			if s.Waiting() > 20 || s.Running > 1 {
-				t.Fatalf("%+v", s)
+				t.Fatalf("got %+v, want at most 20 waiting and 1 running", s)
 			}
 			return admission.Request{Class: admission.Class(n % 3), Tenant: fmt.Sprint(n)}
 		}
-		w.poisson(rand.New(rand.NewPCG(seed, 1)), 1000, pressed, request)
-		elapse(time.Until(w.begin.Add(pressed)))
+		w.poisson(rand.New(rand.NewPCG(seed, 1)), 1000, overloadFor, request)
+		elapse(time.Until(w.begin.Add(overloadFor)))
 		n = 0
-		w.poisson(rand.New(rand.NewPCG(seed, 2)), 70, calm, request)
-		for _, a := range w.finished(t) {
+		w.poisson(rand.New(rand.NewPCG(seed, 2)), 70, calmDuration, request)
+		for _, a := range w.finish(t) {
 			switch {
-			case a.arrived < pressed:
+			case a.arrived < overloadFor:
 				during = append(during, a)
-			case a.arrived >= pressed+settling:
+			case a.arrived >= overloadFor+recoveryTime:
 				later = append(later, a)
 			}
 		}
-		inside = w.most.Load()
+		inFlight = w.peak.Load()
 	})
-	return later, during, inside, tenants
+	return later, during, inFlight, tenants
 }
 
-// Ten times as much as can be done, for a minute, of as many tenants as there are requests: nothing grows, as much is
-// done as can be, and two seconds after its end requests take as long as if nothing had been.
+// The gate gets ten times its capacity for a minute, and every request has its own tenant. Its state stays bounded and
+// the server runs at capacity. Latency is back to normal two seconds after the overload.
 func TestTenfoldOverload(t *testing.T) {
 	testscale.Long(t)
-	few := seeds[:1]
+	testSeeds := seeds[:1]
 	if testscale.Factor() >= 1 {
-		few = seeds[:3]
+		testSeeds = seeds[:3]
 	}
-	for _, seed := range few {
-		never, _, _, _ := calmAfter(t, seed, 0)
-		later, during, inside, tenants := calmAfter(t, seed, overload)
-		was, is := quantile(accepted(never, nil), 0.99), quantile(accepted(later, nil), 0.99)
-		served := float64(len(accepted(during, nil))) / overload.Seconds()
-		t.Logf("seed %d: p99 %v, without the overload %v; %.1f served a second, %d inside and %d tenants at most", seed, is, was, served, inside, tenants)
-		if len(later) < 1000 || is > was+service || share(later, nil) < 0.99 {
-			t.Errorf("seed %d: p99 %v of %d, without the overload %v; %.2f %% in time", seed, is, len(later), was, 100*share(later, nil))
+	for _, seed := range testSeeds {
+		baseline, _, _, _ := runOverloadThenCalm(t, seed, 0)
+		later, during, inFlight, tenants := runOverloadThenCalm(t, seed, overloadDuration)
+		baselineP99, p99 := quantile(servedLatencies(baseline, nil), 0.99), quantile(servedLatencies(later, nil), 0.99)
+		served := float64(len(servedLatencies(during, nil))) / overloadDuration.Seconds()
+		t.Logf("seed %d: p99 %v, without the overload %v; %.1f served a second, %d in flight and %d tenants at most", seed, p99, baselineP99, served, inFlight, tenants)
+		if len(later) < 1000 || p99 > baselineP99+serviceTime || fractionInTime(later, nil) < 0.99 {
+			t.Errorf("seed %d: after the overload, got p99 %v over %d requests, want about %v; got %.2f %% in time, want 99 %%", seed, p99, len(later), baselineP99, 100*fractionInTime(later, nil))
 		}
-		// Those inside: 20 wait, one runs, and a few that are on their way out.
-		if served < 99 || inside > 50 || tenants > 20 {
-			t.Errorf("seed %d: %.1f served a second, %d inside, %d tenants at most", seed, served, inside, tenants)
+		// In flight are 20 queued requests, one running request, and a few that are being rejected.
+		if served < 99 || inFlight > 50 || tenants > 20 {
+			t.Errorf("seed %d: got %.1f served a second, %d in flight and %d tenants, want at least 99, at most 50 and at most 20", seed, served, inFlight, tenants)
 		}
 	}
 }
 
-// What is told to those sent away: never all the same, never out of bounds, and longer the more were sent away.
+// RetryAfter has jitter, stays within its bounds, and grows with the number of rejected requests.
 func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rand.New(rand.NewPCG(1, 0))
-		g := newGate(t, one(admission.Config{Queue: 20, MaxWaitNormal: time.Hour, Rand: r.Float64}))
-		running := ask(t, g, normal(""), 0).in(t)
-		waiting := make([]*queued, 0, 20)
-		full := func() {
+		g := newGate(t, singleSlot(admission.Config{Queue: 20, MaxWaitNormal: time.Hour, Rand: r.Float64}))
+		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
+		waiting := make([]*admitCall, 0, 20)
+		fillQueue := func() {
 			for len(waiting) < 20 {
-				waiting = append(waiting, ask(t, g, normal(""), 0))
+				waiting = append(waiting, startAdmit(t, g, normal(""), 0))
 			}
 		}
-		shed := func(n int) (least, mean, most time.Duration) {
+		reject := func(n int) (least, mean, most time.Duration) {
 			least = time.Hour
 			for range n {
-				after := ask(t, g, normal(""), 0).shed(t, admission.QueueFull).RetryAfter
+				after := startAdmit(t, g, normal(""), 0).wantRejected(t, admission.QueueFull).RetryAfter
 				least, most, mean = min(least, after), max(most, after), mean+after/time.Duration(n)
 			}
 			return least, mean, most
 		}
-		full()
-		if least, _, most := shed(50); least < 100*time.Millisecond || most > 300*time.Millisecond || least == most {
-			t.Errorf("before anything was measured: %v to %v; want 100ms to 300ms", least, most)
+		fillQueue()
+		if least, _, most := reject(50); least < 100*time.Millisecond || most > 300*time.Millisecond || least == most {
+			t.Errorf("before the first measurement: got %v to %v, want 100ms to 300ms", least, most)
 		}
-		for range 100 { // 10 ms each: a queue of 20 is 200 ms
-			elapse(service)
+		for range 100 { // at 10 ms per request, a queue of 20 drains in 200 ms
+			elapse(serviceTime)
 			running.Done(nil)
-			running, waiting = waiting[0].in(t), waiting[1:]
-			full()
+			running, waiting = waiting[0].wantAdmitted(t), waiting[1:]
+			fillQueue()
 		}
-		if p := g.Stats().Pace; p != service {
-			t.Errorf("pace %v; want %v", p, service)
+		if p := g.Stats().Pace; p != serviceTime {
+			t.Errorf("got pace %v, want %v", p, serviceTime)
 		}
-		elapse(10 * time.Second) // those sent away before are forgotten
-		if least, mean, most := shed(40); least < 100*time.Millisecond || least > 200*time.Millisecond || most < 300*time.Millisecond || most > 900*time.Millisecond ||
+		elapse(10 * time.Second) // lets the backlog of earlier rejections drain
+		if least, mean, most := reject(40); least < 100*time.Millisecond || least > 200*time.Millisecond || most < 300*time.Millisecond || most > 900*time.Millisecond ||
 			mean < 250*time.Millisecond || mean > 550*time.Millisecond {
-			t.Errorf("20 to 60 to be done, 10ms each: %v to %v, %v on average; want about 200ms to 600ms, halved to one and a half", least, most, mean)
+			t.Errorf("backlog of 20 to 60 requests of 10ms: got %v to %v with mean %v, want about 200ms to 600ms, ±50 %% jitter", least, most, mean)
 		}
-		shed(1000)
-		if _, mean, _ := shed(40); mean < 7*time.Second || mean > 14*time.Second {
-			t.Errorf("after a thousand more: %v on average; want about 10s", mean)
+		reject(1000)
+		if _, mean, _ := reject(40); mean < 7*time.Second || mean > 14*time.Second {
+			t.Errorf("after 1000 more rejections: got mean %v, want about 10s", mean)
 		}
-		shed(4000)
-		if least, _, most := shed(100); least < 10*time.Second || most > 30*time.Second || most < 25*time.Second {
-			t.Errorf("after thousands more: %v to %v; want 10s to 30s", least, most)
+		reject(4000)
+		if least, _, most := reject(100); least < 10*time.Second || most > 30*time.Second || most < 25*time.Second {
+			t.Errorf("after 4000 more rejections: got %v to %v, want 10s to 30s", least, most)
 		}
 		running.Done(nil)
 		for _, w := range waiting {
-			w.in(t).Done(nil)
+			w.wantAdmitted(t).Done(nil)
 		}
-		empty(t, g)
+		wantEmpty(t, g)
 	})
 }
 
-// Clients that come back when they are told to are served in the end, and do not press meanwhile.
-func TestClientsThatComeBack(t *testing.T) {
+// Clients that honour RetryAfter are all served eventually, without a retry storm.
+func TestRetryingClientsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(newGate(t, one(admission.Config{})))
+		w := newSimulation(newGate(t, singleSlot(admission.Config{})))
 		attempts, late := 0, 0
 		for range 2000 {
-			w.wait.Go(func() {
+			w.clients.Go(func() {
 				for {
 					w.mu.Lock()
 					attempts++
@@ -151,11 +152,11 @@ func TestClientsThatComeBack(t *testing.T) {
 				}
 			})
 		}
-		w.finished(t)
+		w.finish(t)
 		t.Logf("%d attempts for 2000 requests, done after %v", attempts, time.Since(w.begin))
-		// 20 s are needed if the place is never free.
+		// At full capacity, the 2000 requests take 20 s.
 		if attempts > 20000 || late > 0 {
-			t.Errorf("%d attempts, %d served after more than a minute", attempts, late)
+			t.Errorf("got %d attempts and %d requests served after more than a minute, want at most 20000 and 0", attempts, late)
 		}
 	})
 }

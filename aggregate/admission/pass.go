@@ -7,31 +7,30 @@ import (
 	"time"
 )
 
-// Pass is the place of one request that was let in. It is safe for concurrent use.
+// Pass is the concurrency slot of an admitted request. It is safe for concurrent use.
 type Pass struct {
 	gate   *Gate
-	permit permit // nil for an operator
+	permit permit // nil for class Operator
 	start  time.Time
 	done   atomic.Bool
 }
 
-// Done frees the place, whatever became of the request; err says what did. How long it took is a measurement unless
-// Config.Measures says otherwise. Only the first call counts. On a nil Pass it does nothing, so that a defer may come
-// before the error is looked at.
+// Done releases the request's concurrency slot. err is the result of the request; Config.Measures uses it to decide
+// whether the duration counts as a latency sample. Only the first call has an effect. Done does nothing on a nil Pass,
+// so it can be deferred before the error of Admit is checked.
 //
-// Nothing else frees the place, and nobody is warned: it is lost until the process ends if Done is never called. Call it
-// in a defer.
+// Always defer Done. Without it, the slot is silently lost until the process exits.
 func (p *Pass) Done(err error) {
 	if p == nil {
 		return
 	}
 	measured := false
-	defer func() { p.end(measured, errors.Is(err, context.DeadlineExceeded)) }() // also if Measures panics
+	defer func() { p.release(measured, errors.Is(err, context.DeadlineExceeded)) }() // runs even if Measures panics
 	measured = p.permit != nil && p.gate.cfg.Measures(err)
 }
 
-// end frees the place. partial says that the request was cut off and would have taken longer.
-func (p *Pass) end(measured, partial bool) {
+// release frees the slot. measured and timedOut are passed to [estimator.recordCompletion].
+func (p *Pass) release(measured, timedOut bool) {
 	if !p.done.CompareAndSwap(false, true) {
 		return
 	}
@@ -44,8 +43,10 @@ func (p *Pass) end(measured, partial bool) {
 	}
 	now := time.Now()
 	took := now.Sub(p.start)
-	measured = measured && took > 0 // the limiter divides by it
-	g.mu.Lock()                     // otherwise the next request could take the permit while this one still counts as running
+	measured = measured && took > 0 // the limiter divides by the duration
+
+	// Release the permit under the lock. Otherwise the next request could take it while this one still counts as running.
+	g.mu.Lock()
 	defer g.mu.Unlock()
 	if measured {
 		p.permit.Record()
@@ -53,6 +54,6 @@ func (p *Pass) end(measured, partial bool) {
 		p.permit.Drop()
 	}
 	g.running--
-	g.meter.ended(now, took, measured, partial, g.waiting > 0)
+	g.estimator.recordCompletion(now, took, measured, timedOut, g.waiting > 0)
 	g.dispatch(time.Now())
 }

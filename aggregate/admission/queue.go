@@ -5,91 +5,93 @@ import (
 	"time"
 )
 
-// waiter is a request that waits. What the decision says is written under the lock of the gate before decided is
-// closed, and read after.
+// waiter is a queued request. Its decision is written under the gate's lock before decided is closed, and is read only
+// afterwards.
 type waiter struct {
-	class    Class
-	tenant   string
-	since    time.Time
-	until    time.Time // since and the longest wait of the class
-	deadline time.Time // of the caller; zero: none
-	decided  chan struct{}
-	verdict  verdict
+	class      Class
+	tenant     string
+	enqueuedAt time.Time
+	expiresAt  time.Time // enqueuedAt plus the maximum wait of the class
+	deadline   time.Time // the deadline of the caller's context, or zero
+	decided    chan struct{}
+	decision   decision
 
-	turn *turn         // nil once it has left the queue
-	at   *list.Element // in turn.waiting
+	queue   *tenantQueue  // nil once the waiter has left the queue
+	element *list.Element // in queue.waiting
 }
 
-// queue holds the waiters of one class: tenants take turns, each first come, first served. Not safe for concurrent use.
-type queue struct {
-	count   int
-	turns   list.List // of *turn, whose is next in front
-	tenants map[string]*turn
+// classQueue holds the waiters of one class. It serves tenants round-robin, and the waiters of each tenant in arrival
+// order. It is not safe for concurrent use.
+type classQueue struct {
+	count    int
+	rotation list.List // of *tenantQueue; the front is served next
+	tenants  map[string]*tenantQueue
 }
 
-// turn is a tenant that has waiters; one without is forgotten.
-type turn struct {
+// tenantQueue holds the waiters of one tenant. It is deleted when it becomes empty.
+type tenantQueue struct {
 	tenant  string
-	at      *list.Element
+	element *list.Element
 	waiting list.List // of *waiter
 }
 
-func (q *queue) push(w *waiter) {
+func (q *classQueue) push(w *waiter) {
 	t := q.tenants[w.tenant]
 	if t == nil {
-		t = &turn{tenant: w.tenant}
-		t.at = q.turns.PushBack(t)
+		t = &tenantQueue{tenant: w.tenant}
+		t.element = q.rotation.PushBack(t)
 		if q.tenants == nil {
-			q.tenants = make(map[string]*turn)
+			q.tenants = make(map[string]*tenantQueue)
 		}
 		q.tenants[w.tenant] = t
 	}
-	w.turn, w.at = t, t.waiting.PushBack(w)
+	w.queue, w.element = t, t.waiting.PushBack(w)
 	q.count++
 }
 
-// next is the waiter whose turn it is, nil when nobody waits; it stays in the queue.
-func (q *queue) next() *waiter {
-	front := q.turns.Front()
+// next returns the waiter to admit next without removing it, or nil if the queue is empty.
+func (q *classQueue) next() *waiter {
+	front := q.rotation.Front()
 	if front == nil {
 		return nil
 	}
-	return front.Value.(*turn).waiting.Front().Value.(*waiter)
+	return front.Value.(*tenantQueue).waiting.Front().Value.(*waiter)
 }
 
-// served takes out the waiter whose turn it was, and its tenant goes behind the others.
-func (q *queue) served(w *waiter) {
-	q.turns.MoveToBack(w.turn.at)
+// removeAndRotate removes an admitted waiter and moves its tenant to the back of the rotation.
+func (q *classQueue) removeAndRotate(w *waiter) {
+	q.rotation.MoveToBack(w.queue.element)
 	q.remove(w)
 }
 
-func (q *queue) remove(w *waiter) {
-	t := w.turn
-	t.waiting.Remove(w.at)
+func (q *classQueue) remove(w *waiter) {
+	t := w.queue
+	t.waiting.Remove(w.element)
 	if t.waiting.Len() == 0 {
-		q.turns.Remove(t.at)
+		q.rotation.Remove(t.element)
 		delete(q.tenants, t.tenant)
 	}
-	w.turn, w.at = nil, nil
+	w.queue, w.element = nil, nil
 	q.count--
 }
 
-// longest is the tenant with the most waiters, among equals the one whose turn comes last; nil when nobody waits.
-func (q *queue) longest() *turn {
-	var found *turn
-	for e := q.turns.Front(); e != nil; e = e.Next() {
-		if t := e.Value.(*turn); found == nil || t.waiting.Len() >= found.waiting.Len() {
+// longest returns the tenant with the most waiters, or nil if the queue is empty. In a tie it returns the tenant that
+// is served last.
+func (q *classQueue) longest() *tenantQueue {
+	var found *tenantQueue
+	for e := q.rotation.Front(); e != nil; e = e.Next() {
+		if t := e.Value.(*tenantQueue); found == nil || t.waiting.Len() >= found.waiting.Len() {
 			found = t
 		}
 	}
 	return found
 }
 
-// newest is the waiter of the tenant that came last.
-func (t *turn) newest() *waiter { return t.waiting.Back().Value.(*waiter) }
+// newest returns the tenant's most recent waiter.
+func (t *tenantQueue) newest() *waiter { return t.waiting.Back().Value.(*waiter) }
 
-// of is how many waiters a tenant has.
-func (q *queue) of(tenant string) int {
+// countOf returns the number of waiters of a tenant.
+func (q *classQueue) countOf(tenant string) int {
 	if t := q.tenants[tenant]; t != nil {
 		return t.waiting.Len()
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 )
 
-// Whatever comes, waits, leaves, and ends in whatever order: no more run than may, no more wait than may, whoever waits
-// does so because every place is taken, and in the end nobody is left and every place is free.
+// Requests arrive, cancel and finish in random order. The limit and the queue bound always hold, requests wait only
+// while all slots are in use, and the gate is empty at the end.
 func TestRandomHistories(t *testing.T) {
 	var sum admission.Stats
 	for seed := range uint64(300) {
@@ -23,10 +23,10 @@ func TestRandomHistories(t *testing.T) {
 		for i := range steps {
 			steps[i] = r.IntN(1 << 20)
 		}
-		limit, places := 1+r.IntN(4), 1+r.IntN(8)
-		s, problem := history(t, limit, places, steps)
+		limit, queueSize := 1+r.IntN(4), 1+r.IntN(8)
+		s, problem := runHistory(t, limit, queueSize, steps)
 		if problem != "" {
-			t.Fatalf("seed %d, limit %d, queue %d: %s", seed, limit, places, problem)
+			t.Fatalf("seed %d, limit %d, queue %d: %s", seed, limit, queueSize, problem)
 		}
 		sum.Admitted, sum.Cancelled = sum.Admitted+s.Admitted, sum.Cancelled+s.Cancelled
 		sum.Shed.QueueFull += s.Shed.QueueFull
@@ -35,20 +35,20 @@ func TestRandomHistories(t *testing.T) {
 		sum.Shed.WaitedTooLong += s.Shed.WaitedTooLong
 		sum.Shed.Stale += s.Shed.Stale
 	}
-	t.Logf("%d let in, %d left, sent away %+v", sum.Admitted, sum.Cancelled, sum.Shed)
+	t.Logf("%d admitted, %d cancelled, rejected %+v", sum.Admitted, sum.Cancelled, sum.Shed)
 	if c := sum.Shed; min(sum.Admitted, sum.Cancelled, c.QueueFull, c.Displaced, c.OverShare, c.WaitedTooLong, c.Stale) < 50 {
-		t.Errorf("the histories do not go everywhere: %+v", sum)
+		t.Errorf("got %+v, want every outcome at least 50 times", sum)
 	}
 }
 
-// history runs steps in virtual time and returns what was wrong.
-func history(t *testing.T, limit, places int, steps []int) (end admission.Stats, problem string) {
+// runHistory runs steps in virtual time. It returns the final stats, and a description of the first violated invariant.
+func runHistory(t *testing.T, limit, queueSize int, steps []int) (end admission.Stats, problem string) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, admission.Config{Queue: places, MinConcurrency: limit, MaxConcurrency: limit})
-		var asked []*queued
-		passes := func() (held []*queued) {
-			for _, q := range asked {
-				if q.ended.Load() && q.pass != nil {
+		g := newGate(t, admission.Config{Queue: queueSize, MinConcurrency: limit, MaxConcurrency: limit})
+		var calls []*admitCall
+		passes := func() (held []*admitCall) {
+			for _, q := range calls {
+				if q.returned.Load() && q.pass != nil {
 					held = append(held, q)
 				}
 			}
@@ -57,34 +57,34 @@ func history(t *testing.T, limit, places int, steps []int) (end admission.Stats,
 		check := func(step int) {
 			synctest.Wait()
 			s, waiting, running, operators := g.Stats(), 0, 0, 0
-			for _, q := range asked {
+			for _, q := range calls {
 				switch {
-				case !q.ended.Load():
+				case !q.returned.Load():
 					waiting++
 				case q.pass == nil && q.err == nil, q.pass != nil && q.err != nil:
 					problem = fmt.Sprintf("step %d: pass %t with error %v", step, q.pass != nil, q.err)
 				case q.class == admission.Operator && q.err != nil:
-					problem = fmt.Sprintf("step %d: an operator was told %v", step, q.err)
+					problem = fmt.Sprintf("step %d: an operator request failed with %v", step, q.err)
 				case q.pass != nil && q.class == admission.Operator:
 					operators++
 				case q.pass != nil:
 					running++
 				}
 			}
-			if problem == "" && (waiting != s.Waiting() || running != s.Running || operators != s.Operators || running > limit || waiting > places ||
+			if problem == "" && (waiting != s.Waiting() || running != s.Running || operators != s.Operators || running > limit || waiting > queueSize ||
 				waiting > 0 && running < limit || s.Tenants > waiting) {
-				problem = fmt.Sprintf("step %d: %d wait, %d run, %d operators; the gate says %+v", step, waiting, running, operators, s)
+				problem = fmt.Sprintf("step %d: counted %d waiting, %d running and %d operators; the gate reports %+v", step, waiting, running, operators, s)
 			}
 		}
 		for i, step := range steps {
 			kind, pick := step%8, step/8
 			switch {
 			case kind < 4:
-				timeout := time.Duration(pick%7) * 300 * time.Millisecond // 0: none
+				timeout := time.Duration(pick%7) * 300 * time.Millisecond // 0 means no deadline
 				r := admission.Request{Class: admission.Class(pick / 7 % 4), Tenant: fmt.Sprint(pick / 28 % 3)}
-				asked = append(asked, ask(t, g, r, timeout))
-			case kind == 4 && len(asked) > 0:
-				asked[pick%len(asked)].cancel()
+				calls = append(calls, startAdmit(t, g, r, timeout))
+			case kind == 4 && len(calls) > 0:
+				calls[pick%len(calls)].cancel()
 			case kind == 5:
 				elapse(time.Duration(pick%300) * time.Millisecond)
 			default:
@@ -99,7 +99,7 @@ func history(t *testing.T, limit, places int, steps []int) (end admission.Stats,
 				return
 			}
 		}
-		for range len(asked) + 1 {
+		for range len(calls) + 1 {
 			for _, q := range passes() {
 				q.pass.Done(nil)
 				q.pass, q.err, q.class = nil, errors.New("done"), admission.Normal
@@ -110,23 +110,23 @@ func history(t *testing.T, limit, places int, steps []int) (end admission.Stats,
 		}
 		end = g.Stats()
 		if s := end; s.Waiting()+s.Running+s.Operators+s.Tenants != 0 {
-			problem = fmt.Sprintf("not empty: %+v", s)
+			problem = fmt.Sprintf("the gate is not empty: %+v", s)
 		}
 	})
 	return end, problem
 }
 
-// Many goroutines in real time, which leave when they like.
-func TestManyGoroutines(t *testing.T) {
+// Many goroutines use one gate in real time, with random timeouts.
+func TestConcurrentClientsWithFixedLimit(t *testing.T) {
 	const clients, each, limit = 64, 50, 3
 	g := newGate(t, admission.Config{MinConcurrency: limit, MaxConcurrency: limit})
-	crowd(t, g, clients, each, limit)
+	runClients(t, g, clients, each, limit)
 }
 
-// crowd lets clients come and go, and checks that no more than limit are inside.
-func crowd(t *testing.T, g *admission.Gate, clients, each, limit int) {
+// runClients sends requests from concurrent clients, and checks that at most limit of them run at once.
+func runClients(t *testing.T, g *admission.Gate, clients, each, limit int) {
 	t.Helper()
-	var inside, served atomic.Int64
+	var running, served atomic.Int64
 	ended := make(chan struct{}, clients)
 	for c := range clients {
 		go func() {
@@ -141,18 +141,18 @@ func crowd(t *testing.T, g *admission.Gate, clients, each, limit int) {
 				pass, err := g.Admit(ctx, admission.Request{Class: class, Tenant: fmt.Sprint(r.IntN(5))})
 				switch {
 				case err == nil:
-					if n := inside.Add(1); n > int64(limit) {
-						t.Errorf("%d inside", n)
+					if n := running.Add(1); n > int64(limit) {
+						t.Errorf("%d requests run at once, which exceeds the limit", n)
 					}
 					served.Add(1)
 					for range r.IntN(1000) {
 						_ = g.Stats()
 					}
-					inside.Add(-1)
+					running.Add(-1)
 					pass.Done(ctx.Err())
 					pass.Done(nil)
 				case !errors.Is(err, admission.ErrOverloaded) && ctx.Err() == nil:
-					t.Errorf("error %v", err)
+					t.Errorf("got error %v, want ErrOverloaded or a context error", err)
 				}
 				cancel()
 			}
@@ -161,9 +161,9 @@ func crowd(t *testing.T, g *admission.Gate, clients, each, limit int) {
 	for range clients {
 		<-ended
 	}
-	empty(t, g)
+	wantEmpty(t, g)
 	s := g.Stats()
 	if uint64(served.Load()) != s.Admitted || s.Admitted+s.Cancelled+s.Shed.Total() != uint64(clients*each) || s.Admitted == 0 {
-		t.Errorf("%d served of %d: %+v", served.Load(), clients*each, s)
+		t.Errorf("%d of %d requests were served, which does not match %+v", served.Load(), clients*each, s)
 	}
 }

@@ -2,12 +2,12 @@ package admission
 
 import "time"
 
-// Shed counts the requests that were sent away, by reason, since the gate was made.
+// Shed counts the requests that a gate has rejected since it was created, by [Reason].
 type Shed struct {
 	QueueFull, Displaced, OverShare, WaitedTooLong, Stale uint64
 }
 
-// Total is how many were sent away.
+// Total returns the number of rejected requests.
 func (s Shed) Total() uint64 {
 	return s.QueueFull + s.Displaced + s.OverShare + s.WaitedTooLong + s.Stale
 }
@@ -27,36 +27,37 @@ func (s *Shed) add(reason Reason) {
 	}
 }
 
-// Stats is what a gate looked like at one moment.
+// Stats is a snapshot of a gate's state and counters.
 type Stats struct {
-	// Critical, Normal and Bulk are how many of the class wait; Tenants is how many tenants have waiters, one in two
-	// classes counted twice.
+	// Critical, Normal and Bulk are the numbers of queued requests in each class. Tenants is the number of tenants with
+	// queued requests; a tenant counts once per class.
 	Critical, Normal, Bulk, Tenants int
-	// Running is how many were let in and are not done, operators not counted; they are in Operators. Limit is how many
-	// may. Running is above it for a while when the limit has come down.
+	// Running is the number of admitted requests that have not finished. It excludes those of class Operator, which
+	// Operators counts. Limit is the current concurrency limit. Running can exceed it for a while after the limit has
+	// fallen.
 	Running, Operators, Limit int
-	// Admitted and Cancelled are how many were let in, and how many left by themselves before that, since the gate was
-	// made.
+	// Admitted and Cancelled are totals since the gate was created. Cancelled counts the requests whose context ended
+	// before they were admitted.
 	Admitted, Cancelled uint64
 	Shed                Shed
-	// ServiceTime is the estimate of how long a request takes once it is in, Pace that of the time between two
-	// completions when all places are taken. 0 before the first measurement.
+	// ServiceTime is the estimated duration of an admitted request. Pace is the estimated time between completions
+	// while all slots are in use. Both are 0 before the first measurement.
 	ServiceTime, Pace time.Duration
 }
 
-// Waiting is how many wait.
+// Waiting returns the number of queued requests.
 func (s Stats) Waiting() int { return s.Critical + s.Normal + s.Bulk }
 
-// Stats returns what the gate looks like now. It is cheap: one lock, no allocation.
+// Stats returns the current state of the gate. It takes one lock and does not allocate.
 func (g *Gate) Stats() Stats {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	limit := g.limit.limit()
+	limit := g.limiter.limit()
 	s := Stats{
 		Critical: g.queues[Critical.rank()].count, Normal: g.queues[Normal.rank()].count, Bulk: g.queues[Bulk.rank()].count,
 		Running: g.running, Operators: g.operators, Limit: limit,
-		Admitted: g.count.admitted, Cancelled: g.count.cancelled, Shed: g.count.shed,
-		ServiceTime: g.meter.service, Pace: g.meter.pace(limit),
+		Admitted: g.counters.admitted, Cancelled: g.counters.cancelled, Shed: g.counters.shed,
+		ServiceTime: g.estimator.serviceTime, Pace: g.estimator.pace(limit),
 	}
 	for rank := range g.queues {
 		s.Tenants += len(g.queues[rank].tenants)

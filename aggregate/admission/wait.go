@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// wait returns the verdict about a waiter. It is the waiter's own goroutine that notices that its time is up.
-func (g *Gate) wait(ctx context.Context, w *waiter) verdict {
-	timer := time.NewTimer(g.patience(w))
+// wait blocks until w has a decision. Each waiter runs its own expiry timer, so the gate needs no goroutine.
+func (g *Gate) wait(ctx context.Context, w *waiter) decision {
+	timer := time.NewTimer(g.untilExpiry(w))
 	defer timer.Stop()
 	for {
 		select {
 		case <-w.decided:
-			return g.wanted(ctx, w.verdict)
+			return g.releaseIfCancelled(ctx, w.decision)
 		case <-ctx.Done():
-			return g.leave(ctx, w)
+			return g.cancelWait(ctx, w)
 		case <-timer.C:
 			if left := g.expire(w); left > 0 {
 				timer.Reset(left)
@@ -23,65 +23,66 @@ func (g *Gate) wait(ctx context.Context, w *waiter) verdict {
 	}
 }
 
-// patience is how long a waiter may sleep before it has to look whether it waits in vain.
-func (g *Gate) patience(w *waiter) time.Duration {
+// untilExpiry returns the time until w is expected to expire.
+func (g *Gate) untilExpiry(w *waiter) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.left(time.Now(), w)
+	return g.untilExpiryLocked(time.Now(), w)
 }
 
-func (g *Gate) left(now time.Time, w *waiter) time.Duration {
-	left := w.until.Sub(now)
+func (g *Gate) untilExpiryLocked(now time.Time, w *waiter) time.Duration {
+	left := w.expiresAt.Sub(now)
 	if !w.deadline.IsZero() {
-		// One nanosecond more: at the exact instant it could still be done.
-		left = min(left, w.deadline.Sub(now)-g.meter.service+1)
+		// Add a nanosecond, because at the exact instant the request could still finish in time.
+		left = min(left, w.deadline.Sub(now)-g.estimator.serviceTime+1)
 	}
 	return max(left, 1)
 }
 
-// expire sends a waiter away that waits in vain, which closes its channel, or returns when to look again: the estimate
-// may have become shorter. 0 means that there is a verdict.
+// expire rejects w if it has expired. Otherwise it returns the time until the next check, because the latency estimate
+// may have fallen. It returns 0 if w has a decision.
 func (g *Gate) expire(w *waiter) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if w.turn == nil {
+	if w.queue == nil {
 		return 0
 	}
 	now := time.Now()
-	reason := g.vain(now, w)
+	reason := g.expiryReason(now, w)
 	if reason == "" {
-		return g.left(now, w)
+		return g.untilExpiryLocked(now, w)
 	}
 	g.evict(now, w, reason)
 	return 0
 }
 
-// leave takes a waiter out whose context has ended, if it is still in the queue.
-func (g *Gate) leave(ctx context.Context, w *waiter) verdict {
+// cancelWait removes a waiter whose context has ended, unless the waiter already has a decision.
+func (g *Gate) cancelWait(ctx context.Context, w *waiter) decision {
 	g.mu.Lock()
-	if w.turn == nil {
+	if w.queue == nil {
 		g.mu.Unlock()
-		return g.wanted(ctx, w.verdict)
+		return g.releaseIfCancelled(ctx, w.decision)
 	}
 	defer g.mu.Unlock()
 	g.remove(w)
-	g.count.cancelled++
-	v := g.decided(verdict{err: ctx.Err()})
-	v.waited = time.Since(w.since)
-	return v
+	g.counters.cancelled++
+	d := g.withLoad(decision{err: ctx.Err()})
+	d.waited = time.Since(w.enqueuedAt)
+	return d
 }
 
-// wanted gives a place back that was given to a waiter in the moment when its context ended.
-func (g *Gate) wanted(ctx context.Context, v verdict) verdict {
+// releaseIfCancelled releases a slot that was granted just as the waiter's context ended, so that the next waiter gets
+// it.
+func (g *Gate) releaseIfCancelled(ctx context.Context, d decision) decision {
 	err := ctx.Err()
-	if err == nil || v.pass == nil {
-		return v
+	if err == nil || d.pass == nil {
+		return d
 	}
-	v.pass.end(false, false)
-	v.pass, v.err = nil, err
+	d.pass.release(false, false)
+	d.pass, d.err = nil, err
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.count.admitted--
-	g.count.cancelled++
-	return v
+	g.counters.admitted--
+	g.counters.cancelled++
+	return d
 }
