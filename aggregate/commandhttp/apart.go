@@ -13,67 +13,66 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// operationPath is where an operation is shown.
 func (a *API) operationPath(id string) string { return a.cfg.Prefix + "/operations/" + id }
 
-// apart has the command carried out apart from the request, and answers with where to ask for it: or with what became of
-// it, if the caller waits and that comes in time.
-func (e Endpoint[C]) apart(v *visit, w http.ResponseWriter, q asked, c C, opts []bus.SendOption) error {
-	// What cannot be right is told at once, as it would be without the preference.
+// enqueue queues the command and responds with 202 and the URL of its operation. If the client asked to wait and the
+// command finishes in time, it responds with the command's result instead.
+func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, opts []bus.SendOption) error {
+	// Reject an invalid command now, as a synchronous request would.
 	if err := validate(&c); err != nil {
 		return &bus.InvalidCommandError{Err: err}
 	}
-	if len(q.claims) == 1 {
-		opts = append(opts, bus.IfVersion(q.claims[0]))
+	if len(headers.versions) == 1 {
+		opts = append(opts, bus.IfVersion(headers.versions[0]))
 	}
 	if e.Within > 0 {
 		opts = append(opts, bus.WithDeadline(time.Now().Add(e.Within)))
 	}
-	// The deadline of the request is none of the command's, which may wait.
-	prepared, err := v.api.cfg.Bus.Prepare(context.WithoutCancel(v.r.Context()), c, opts...)
+	// The command may wait in the queue, so it must not inherit the request's deadline.
+	prepared, err := req.api.cfg.Bus.Prepare(context.WithoutCancel(req.r.Context()), c, opts...)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := v.api.working(v.r.Context())
+	ctx, cancel := req.api.workContext(req.r.Context())
 	defer cancel()
-	id, err := v.api.cfg.Operations.Enqueue(ctx, prepared)
+	id, err := req.api.cfg.Operations.Enqueue(ctx, prepared)
 	if err != nil {
 		return err
 	}
-	op, err := v.api.cfg.Operations.Operation(ctx, v.caller.scope(), id)
+	op, err := req.api.cfg.Operations.Operation(ctx, req.caller.scope(), id)
 	if err != nil {
 		return err
 	}
-	v.leave(nil) // what follows is waiting
-	q.done.note("respond-async")
-	if q.prefer.waits {
-		q.done.wait(q.fresh.wait)
-		if q.fresh.wait > 0 && !op.Finished() {
-			op = v.api.watchFor(v.r.Context(), op, q.fresh.wait)
+	req.release(nil) // the rest is waiting, which needs no slot
+	headers.applied.add("respond-async")
+	if headers.prefer.hasWait {
+		headers.applied.addWait(headers.consistency.timeout)
+		if headers.consistency.timeout > 0 && !op.Finished() {
+			op = req.api.awaitOperation(req.r.Context(), op, headers.consistency.timeout)
 		}
 	}
 	h := w.Header()
-	q.done.write(h)
-	if q.prefer.waits && op.Finished() {
-		return e.ended(v, w, c, op)
+	headers.applied.write(h)
+	if headers.prefer.hasWait && op.Finished() {
+		return e.writeOperationResult(req, w, c, op)
 	}
-	h.Set("Location", v.api.operationPath(id.String()))
+	h.Set("Location", req.api.operationPath(id.String()))
 	h.Set("ETag", revisionETag(op))
-	return writeJSON(w, http.StatusAccepted, v.api.view(op))
+	return writeJSON(w, http.StatusAccepted, req.api.describeOperation(op))
 }
 
-// validate asks a command that has a method Validate, on the value or on its pointer, as [bus.Validate] does.
+// validate calls the command's Validate method, if its type or pointer type has one, as [bus.Validate] does.
 func validate[C any](c *C) error {
-	if v, ok := any(c).(interface{ Validate() error }); ok {
-		return v.Validate()
+	if req, ok := any(c).(interface{ Validate() error }); ok {
+		return req.Validate()
 	}
 	return nil
 }
 
-// ended answers as if the request had been carried out itself.
-func (e Endpoint[C]) ended(v *visit, w http.ResponseWriter, c C, op bus.Operation) error {
+// writeOperationResult responds as if the command of a finished operation had run synchronously.
+func (e Endpoint[C]) writeOperationResult(req *request, w http.ResponseWriter, c C, op bus.Operation) error {
 	if op.State != bus.OperationDone {
-		return v.api.problemOfOperation(op)
+		return req.api.operationProblem(op)
 	}
 	reply := bus.Reply{Stream: op.Stream, Version: op.Version, Token: op.Token}
 	switch {
@@ -87,20 +86,20 @@ func (e Endpoint[C]) ended(v *visit, w http.ResponseWriter, c C, op bus.Operatio
 	case isJSON(op):
 		reply.Result = json.RawMessage(op.Result)
 	}
-	return e.show(v, w, c, reply)
+	return e.writeReply(req, w, c, reply)
 }
 
-// watchFor waits for the end of an operation for so long, and returns what was seen last. That the wait ends otherwise
-// than well is no matter: the caller can ask again.
-func (a *API) watchFor(ctx context.Context, op bus.Operation, wait time.Duration) bus.Operation {
-	_ = a.apart(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, wait)
+// awaitOperation waits until op finishes or the timeout passes, and returns its latest known state. It ignores errors,
+// because the client can poll again.
+func (a *API) awaitOperation(ctx context.Context, op bus.Operation, timeout time.Duration) bus.Operation {
+	_ = a.runWait(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		for seen, err := range a.cfg.Operations.Watch(ctx, op.Scope, op.ID) {
+		for latest, err := range a.cfg.Operations.Watch(ctx, op.Scope, op.ID) {
 			if err != nil {
 				return err
 			}
-			op = seen
+			op = latest
 			if op.Finished() {
 				return nil
 			}
@@ -110,9 +109,9 @@ func (a *API) watchFor(ctx context.Context, op bus.Operation, wait time.Duration
 	return op
 }
 
-// problemOfOperation is the problem of an operation that was not carried out. It is the one that the request would have
-// been answered with.
-func (a *API) problemOfOperation(op bus.Operation) *Problem {
+// operationProblem returns the problem of an operation that did not succeed. It matches the problem that a synchronous
+// request would have received.
+func (a *API) operationProblem(op bus.Operation) *Problem {
 	switch op.State {
 	case bus.OperationExpired:
 		return &Problem{Kind: kindExpired}
@@ -131,7 +130,7 @@ func (a *API) problemOfOperation(op bus.Operation) *Problem {
 			}
 		}
 		if t, ok := a.cfg.Problems.byCode(op.Code); ok {
-			return t.refuse(op.Reason)
+			return t.newProblem(op.Reason)
 		}
 		return &Problem{Kind: kindRule, Detail: op.Reason}
 	}
@@ -139,22 +138,22 @@ func (a *API) problemOfOperation(op bus.Operation) *Problem {
 	case "reused_key":
 		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
 	case "invalid":
-		return notValid(op.Reason)
+		return validationProblem(op.Reason)
 	}
-	// The reason is a fault's own text, which the dispatcher has logged.
+	// Omit op.Reason: it is the text of an internal error, which the dispatcher has logged.
 	return &Problem{Kind: kindFault, Err: errors.New("commandhttp: operation " + op.ID.String() + " failed: " + op.Code)}
 }
 
-// notValid is the problem of a command that says of itself that it is not valid, which is for whoever gave it.
-func notValid(reason string) *Problem {
+// validationProblem returns the problem of a command whose Validate method failed. The client sees the reason.
+func validationProblem(reason string) *Problem {
 	p := &Problem{Kind: kindRule, Title: "The request is not valid", Detail: reason, Remedy: "see detail"}
 	if reason == "" {
-		p.Remedy = "check its members"
+		p.Remedy = "check the fields of the request"
 	}
 	return p
 }
 
-// byCode finds the type for the code of a refusal.
+// byCode returns the problem type that is registered for a refusal code.
 func (p *Problems) byCode(code string) (ProblemType, bool) {
 	for _, t := range p.types {
 		if code != "" && t.Code == code {
@@ -169,8 +168,8 @@ func isJSON(op bus.Operation) bool {
 	return err == nil && kind == "application/json" && json.Valid(op.Result)
 }
 
-// operationView is an operation as JSON.
-type operationView struct {
+// operationJSON is the JSON representation of an operation.
+type operationJSON struct {
 	ID       uuid.UUID          `json:"id"`
 	State    bus.OperationState `json:"state"`
 	Progress float64            `json:"progress"`
@@ -191,8 +190,8 @@ type operationLinks struct {
 	Self string `json:"self"`
 }
 
-func (a *API) view(op bus.Operation) operationView {
-	out := operationView{
+func (a *API) describeOperation(op bus.Operation) operationJSON {
+	out := operationJSON{
 		ID: op.ID, State: op.State, Progress: min(max(op.Progress, 0), 1), Note: op.Note, Token: op.Token.String(), ETag: ETag(op.Version),
 		Accepted: op.AcceptedAt.UTC(), Started: op.StartedAt.UTC(), Changed: op.ChangedAt.UTC(), Finished: op.FinishedAt.UTC(),
 		Deadline: op.Deadline.UTC(), Links: operationLinks{Self: a.operationPath(op.ID.String())},
@@ -200,7 +199,7 @@ func (a *API) view(op bus.Operation) operationView {
 	switch {
 	case !op.Finished():
 	case op.State != bus.OperationDone:
-		out.Problem = a.cfg.Problems.complete(a.problemOfOperation(op))
+		out.Problem = a.cfg.Problems.complete(a.operationProblem(op))
 	case isJSON(op):
 		out.Result = op.Result
 	}

@@ -11,103 +11,124 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// API answers requests. It is an [http.Handler] and safe for concurrent use; add all endpoints before it serves.
+// API is an [http.Handler] that serves commands and queries. Add all endpoints before serving requests; it is then safe
+// for concurrent use.
+//
+// Each request is first authenticated by Config.Caller, then admitted by Config.Gate. The API then parses the headers,
+// waits for the consistency token, reads the body, and executes the command or query.
+//
+// Set http.Server.WriteTimeout to limit clients that read slowly. It must exceed Config.MaxPatience plus Config.Time.
+// Event streams set their own write deadlines and can outlast it.
 type API struct {
 	cfg     Config
 	mux     *http.ServeMux
-	waiting chan struct{} // a place for each request that waits
-	streams streamCount
-	ending  context.Context // ends with Close
-	end     context.CancelFunc
+	waiting chan struct{} // semaphore for the requests that wait for a token or an operation
+	streams streamLimiter
+	closing context.Context // cancelled by Close
+	cancel  context.CancelFunc
 }
 
-// New returns an API that answers GET /problems, GET /problems/{name} and, with Operations, GET /operations/{id}. The
-// error names every fault of the config.
+// New returns an API, or an error that lists every invalid field of cfg. The API starts with these routes:
+//
+//	GET /problems         all problem types
+//	GET /problems/{name}  one problem type
+//	GET /operations/{id}  the state of an asynchronous command, if Config.Operations is set
+//
+// An operation is a JSON object with the fields id, state, progress, note, result, problem, token, etag, accepted,
+// started, changed, finished, deadline and links. Fields without a value are omitted. The state is accepted, running,
+// done, refused, expired or failed. An unsuccessful operation is still served with 200; its problem field holds the
+// error response (see Config.ExplainRefusal). The ETag is the operation's revision, and Prefer: wait=N waits up to N
+// seconds for it to finish. Callers of another scope get 404.
+//
+// With Accept: text/event-stream, each change of the operation is sent as a server-sent event. The event's id is the
+// revision, its name is the state, and its data is the same JSON. Last-Event-ID resumes a stream. The stream ends when
+// the operation finishes, and a client that reconnects after the last event gets 204. Over HTTP/1.1, the connection
+// closes with the stream.
 func New(cfg Config) (*API, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting)}
-	a.ending, a.end = context.WithCancel(context.Background())
-	a.streams.most, a.streams.each = cfg.Streams, cfg.StreamsEach
-	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.list)
-	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.one)
+	a.closing, a.cancel = context.WithCancel(context.Background())
+	a.streams.maxTotal, a.streams.maxPerScope = cfg.Streams, cfg.StreamsEach
+	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.serveList)
+	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.serveOne)
 	if cfg.Operations != nil {
-		a.handle("GET "+a.operationPath("{id}"), a.operation)
+		a.handle("GET "+a.operationPath("{id}"), a.serveOperation)
 	}
 	return a, nil
 }
 
-// Close ends event streams and long waits, so that a server that is shutting down need not wait for them:
+// Close ends event streams and long waits, so that they do not delay a server's shutdown:
 //
 //	server.RegisterOnShutdown(api.Close)
 //
-// Commands in hand are done to their end. It may be called more than once.
-func (a *API) Close() { a.end() }
+// It does not interrupt running commands, and can be called more than once.
+func (a *API) Close() { a.cancel() }
 
-// Problems returns the registry.
+// Problems returns the API's registry of problem types.
 func (a *API) Problems() *Problems { return a.cfg.Problems }
 
-// handler answers a request, or returns why not: a [*Problem], or an error that [API.problemOf] makes one of.
+// handler serves a request or returns an error, which [API.toProblem] turns into the response.
 type handler func(http.ResponseWriter, *http.Request) error
 
-// handle adds an endpoint. Like [http.ServeMux.Handle] it panics on a pattern that is bad or in conflict with another.
-func (a *API) handle(pattern string, h handler) { a.mux.Handle(pattern, a.answer(h)) }
+// handle registers a route. Like [http.ServeMux.Handle], it panics if the pattern is invalid or conflicts with another.
+func (a *API) handle(pattern string, h handler) { a.mux.Handle(pattern, a.adapt(h)) }
 
-// ServeHTTP answers a request. A panic ends no more than its own request.
+// ServeHTTP serves a request. It logs a panic and responds with 500, or aborts the response if writing has begun.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	t := &tracked{ResponseWriter: w}
+	t := &trackingWriter{ResponseWriter: w}
 	t.Header().Set("Cache-Control", "no-store")
 	t.Header().Set("X-Content-Type-Options", "nosniff")
 	defer func() {
 		switch v := recover(); v {
 		case nil:
 		case http.ErrAbortHandler:
-			panic(v) // which the server knows
-		default: // its value may hold what was sent
+			panic(v) // net/http handles this value
+		default: // the panic value may contain request data, so log only a description
 			a.cfg.Logger.Error("request panicked", "route", r.Pattern, "panic", safetext.DescribePanic(v), "stack", safetext.PanicStack())
 			if t.wrote {
-				panic(http.ErrAbortHandler) // so that nobody takes half an answer for a whole one
+				panic(http.ErrAbortHandler) // the client must not mistake a partial response for a complete one
 			}
-			a.write(t, &Problem{Kind: kindFault})
+			a.writeProblem(t, &Problem{Kind: kindFault})
 		}
 	}()
 	if _, pattern := a.mux.Handler(r); pattern == "" {
-		a.answer(a.elsewhere)(t, r)
+		a.adapt(a.serveUnmatched)(t, r)
 		return
 	}
 	a.mux.ServeHTTP(t, r)
 }
 
-// answer writes the problem of a handler that could not answer, and logs what is a fault.
-func (a *API) answer(h handler) http.HandlerFunc {
+// adapt returns an HTTP handler that writes the error of h as a problem, and logs internal errors.
+func (a *API) adapt(h handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := h(w, r)
 		if err == nil {
 			return
 		}
-		p := a.cfg.Problems.complete(a.problemOf(err))
-		gone := errors.Is(p.Err, context.Canceled) && r.Context().Err() != nil
-		if p.Err != nil && p.Status >= http.StatusInternalServerError && !gone {
+		p := a.cfg.Problems.complete(a.toProblem(err))
+		disconnected := errors.Is(p.Err, context.Canceled) && r.Context().Err() != nil
+		if p.Err != nil && p.Status >= http.StatusInternalServerError && !disconnected {
 			a.cfg.Logger.Error("request failed", "route", r.Pattern, "status", p.Status, "problem", p.Kind, "error", p.Err.Error())
 		}
-		if e, ok := errors.AsType[*eventstore.InvalidError](err); ok && p.Kind == kindSyntax { // the program may be the cause
+		if e, ok := errors.AsType[*eventstore.InvalidError](err); ok && p.Kind == kindSyntax { // the cause may be a bug in the application
 			a.cfg.Logger.Info("request has invalid input", "route", r.Pattern, "field", Shorten(e.Field), "reason", e.Reason)
 		}
-		if t, ok := w.(*tracked); ok && t.wrote {
+		if t, ok := w.(*trackingWriter); ok && t.wrote {
 			panic(http.ErrAbortHandler)
 		}
-		a.write(w, p)
+		a.writeProblem(w, p)
 	}
 }
 
-// elsewhere answers what no endpoint is for: 405 where there are other methods, else 404.
-func (a *API) elsewhere(w http.ResponseWriter, r *http.Request) error {
-	probe := probe{header: make(http.Header)}
+// serveUnmatched handles a request that matches no route: 405 if the path has other methods, and 404 otherwise.
+func (a *API) serveUnmatched(w http.ResponseWriter, r *http.Request) error {
+	recorder := recorder{header: make(http.Header)}
 	h, _ := a.mux.Handler(r)
-	h.ServeHTTP(&probe, r)
-	if allow := probe.header.Get("Allow"); probe.status == http.StatusMethodNotAllowed {
+	h.ServeHTTP(&recorder, r)
+	if allow := recorder.header.Get("Allow"); recorder.status == http.StatusMethodNotAllowed {
 		return &Problem{
 			Kind: kindMethod, Field: "method", Value: Shorten(r.Method), Remedy: "use " + allow,
 			Header: http.Header{"Allow": {allow}},
@@ -116,40 +137,40 @@ func (a *API) elsewhere(w http.ResponseWriter, r *http.Request) error {
 	return &Problem{Kind: kindNotFound}
 }
 
-// probe keeps what the mux would answer.
-type probe struct {
+// statusRecorder captures the status and headers of a response, and discards its body.
+type recorder struct {
 	header http.Header
 	status int
 }
 
-func (p *probe) Header() http.Header         { return p.header }
-func (p *probe) Write(b []byte) (int, error) { return len(b), nil }
-func (p *probe) WriteHeader(status int)      { p.status = status }
+func (p *recorder) Header() http.Header         { return p.header }
+func (p *recorder) Write(b []byte) (int, error) { return len(b), nil }
+func (p *recorder) WriteHeader(status int)      { p.status = status }
 
-// tracked knows whether an answer has begun.
-type tracked struct {
+// trackingWriter records whether the response has started.
+type trackingWriter struct {
 	http.ResponseWriter
 	wrote bool
 }
 
-// Write passes on.
-func (t *tracked) Write(b []byte) (int, error) {
+// Write marks the response as started.
+func (t *trackingWriter) Write(b []byte) (int, error) {
 	t.wrote = true
 	return t.ResponseWriter.Write(b)
 }
 
-// WriteHeader passes on.
-func (t *tracked) WriteHeader(status int) {
+// WriteHeader marks the response as started, unless the status is informational.
+func (t *trackingWriter) WriteHeader(status int) {
 	t.wrote = t.wrote || status >= http.StatusOK
 	t.ResponseWriter.WriteHeader(status)
 }
 
-// Unwrap is for [http.ResponseController].
-func (t *tracked) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+// Unwrap gives [http.ResponseController] access to the underlying writer.
+func (t *trackingWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
-// working is the context for what shall be done to its end although nobody may wait for it any more: whether a command
-// was carried out should not be a matter of chance.
-func (a *API) working(ctx context.Context) (context.Context, context.CancelFunc) {
+// workContext returns the context in which a command or query runs. It ends after Config.Time, or Config.Grace after
+// ctx ends. The grace period keeps a command's outcome from depending on the moment at which its client disconnects.
+func (a *API) workContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.cfg.Time)
 	stop := context.AfterFunc(ctx, func() {
 		grace := time.AfterFunc(a.cfg.Grace, cancel)
@@ -161,21 +182,21 @@ func (a *API) working(ctx context.Context) (context.Context, context.CancelFunc)
 	}
 }
 
-// write answers with a problem that is complete, or one that names its kind.
-func (a *API) write(w http.ResponseWriter, p *Problem) {
+// writeProblem fills in the defaults of p and writes it as the response.
+func (a *API) writeProblem(w http.ResponseWriter, p *Problem) {
 	p = a.cfg.Problems.complete(p)
 	body, err := json.Marshal(p)
-	if err != nil { // an extension that JSON does not know
-		a.cfg.Logger.Error("problem not written", "problem", p.Kind, "error", err.Error())
+	if err != nil { // an extension cannot be encoded as JSON
+		a.cfg.Logger.Error("encoding a problem failed; check its Extensions", "problem", p.Kind, "error", err.Error())
 		p = a.cfg.Problems.complete(&Problem{Kind: kindFault})
-		body, _ = json.Marshal(p) // texts and numbers only
+		body, _ = json.Marshal(p) // cannot fail without extensions
 	}
 	h := w.Header()
 	for name, values := range p.Header {
 		h[http.CanonicalHeaderKey(name)] = values
 	}
 	h.Set("Content-Type", "application/problem+json")
-	retryAfter(h, p.RetryAfter)
+	setRetryAfter(h, p.RetryAfter)
 	w.WriteHeader(p.Status)
-	_, _ = w.Write(append(body, '\n')) // whoever asked has gone
+	_, _ = w.Write(append(body, '\n')) // an error means that the client disconnected
 }

@@ -16,13 +16,14 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// lateBody is how long a body may take before the time of its request says nothing about the server.
-const lateBody = 100 * time.Millisecond
+// slowBodyThreshold is the upload time above which a request's duration says more about the client than about the
+// server.
+const slowBodyThreshold = 100 * time.Millisecond
 
-// readBody reads the body of a request, which must be JSON.
-func (v *visit) readBody(w http.ResponseWriter) ([]byte, error) {
-	r, cfg := v.r, v.api.cfg
-	// A header that is there twice says two things, of which a proxy may have heeded the other.
+// readBody reads the request body, which must be declared as uncompressed JSON.
+func (req *request) readBody(w http.ResponseWriter) ([]byte, error) {
+	r, cfg := req.r, req.api.cfg
+	// Join repeated headers, so that they are rejected. A proxy might have honoured a different one.
 	sent := strings.Join(r.Header.Values("Content-Type"), ", ")
 	kind, params, err := mime.ParseMediaType(sent)
 	charset := params["charset"]
@@ -32,22 +33,22 @@ func (v *visit) readBody(w http.ResponseWriter) ([]byte, error) {
 	if coding := strings.Join(r.Header.Values("Content-Encoding"), ", "); coding != "" && !strings.EqualFold(coding, "identity") {
 		return nil, &Problem{Kind: kindMediaType, Field: "Content-Encoding", Value: Shorten(coding)}
 	}
-	tooLarge := &Problem{Kind: kindTooLarge, Detail: fmt.Sprintf("it has more than %d bytes", cfg.MaxBody)}
+	tooLarge := &Problem{Kind: kindTooLarge, Detail: fmt.Sprintf("the body has more than %d bytes", cfg.MaxBody)}
 	if r.ContentLength > cfg.MaxBody {
 		return nil, tooLarge
 	}
 	began := time.Now()
-	// A sender that trickles must not keep its place. Not every ResponseWriter knows deadlines.
+	// A slow upload must not hold a slot indefinitely. Not every ResponseWriter supports deadlines.
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(began.Add(cfg.BodyTime))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, cfg.MaxBody))
-	v.odd = v.odd || time.Since(began) > lateBody
+	req.unmeasured = req.unmeasured || time.Since(began) > slowBodyThreshold
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
 		return nil, tooLarge
 	case err != nil:
-		return nil, &Problem{Kind: kindSyntax, Detail: "the body ended early, or took too long", Remedy: "send all of it"}
+		return nil, &Problem{Kind: kindSyntax, Detail: "the body was incomplete, or took too long to arrive", Remedy: "send the complete body"}
 	case !utf8.Valid(body):
 		return nil, &Problem{Kind: kindSyntax, Detail: "the body is not UTF-8", Remedy: "encode it in UTF-8"}
 	}
@@ -55,50 +56,50 @@ func (v *visit) readBody(w http.ResponseWriter) ([]byte, error) {
 	return body, nil
 }
 
-// noBody refuses a body where none is expected: whoever sends one means something by it.
-func (v *visit) noBody(w http.ResponseWriter) error {
+// checkNoBody rejects a request that has a body. Ignoring the body would hide a mistake of the client.
+func (req *request) checkNoBody(w http.ResponseWriter) error {
 	var one [1]byte
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Now().Add(v.api.cfg.BodyTime))
-	n, err := io.ReadFull(v.r.Body, one[:])
+	_ = control.SetReadDeadline(time.Now().Add(req.api.cfg.BodyTime))
+	n, err := io.ReadFull(req.r.Body, one[:])
 	if n > 0 || err != nil && !errors.Is(err, io.EOF) {
-		return &Problem{Kind: kindSyntax, Detail: "the request has a body, and needs none", Remedy: "send it without a body"}
+		return &Problem{Kind: kindSyntax, Detail: "this endpoint does not accept a body", Remedy: "send the request without a body"}
 	}
 	_ = control.SetReadDeadline(time.Time{})
 	return nil
 }
 
-// DecodeJSON reads one JSON value and nothing behind it; members that C does not have are refused. The error is a
-// [*Problem] of 400 that names what is wrong. A Problem that an UnmarshalJSON returns comes back as it is.
+// DecodeJSON decodes a body that holds exactly one JSON value. It rejects null and unknown fields. Its error is a
+// [*Problem] with status 400 that describes the mistake. A Problem from an UnmarshalJSON method is returned unchanged.
 func DecodeJSON[C any](body []byte) (C, error) {
 	var out C
-	if string(bytes.TrimSpace(body)) == "null" { // which would be a command of empty members
-		return out, &Problem{Kind: kindSyntax, Detail: "the body is null", Remedy: "send the members of the command"}
+	if string(bytes.TrimSpace(body)) == "null" { // null would decode to the zero command
+		return out, &Problem{Kind: kindSyntax, Detail: "the body is null", Remedy: "send a JSON object with the fields of the command"}
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&out); err != nil {
-		return out, unreadable(err)
+		return out, decodeProblem(err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return out, &Problem{Kind: kindSyntax, Detail: "something follows behind the JSON value", Remedy: "send one value"}
+		return out, &Problem{Kind: kindSyntax, Detail: "there is extra data after the JSON value", Remedy: "send one value"}
 	}
 	return out, nil
 }
 
-// withArticle names what encoding/json calls a value.
-func withArticle(what string) string {
-	switch what {
+// withArticle turns encoding/json's name of a value type into a phrase, such as "an array".
+func withArticle(typeName string) string {
+	switch typeName {
 	case "bool":
 		return "a boolean"
 	case "array", "object":
-		return "an " + what
+		return "an " + typeName
 	}
-	return "a " + what
+	return "a " + typeName
 }
 
-// wanted says in the words of JSON what a Go type is read from.
-func wanted(t reflect.Type) string {
+// describeJSONType describes the JSON values that decode into t.
+func describeJSONType(t reflect.Type) string {
 	if t == nil {
 		return "another type"
 	}
@@ -127,17 +128,18 @@ func wanted(t reflect.Type) string {
 	return "another type"
 }
 
-func unreadable(err error) error {
-	var own *Problem
+// decodeProblem converts an error of encoding/json to a problem.
+func decodeProblem(err error) error {
+	var problem *Problem
 	var kind *json.UnmarshalTypeError
-	var text *json.SyntaxError
+	var syntaxErr *json.SyntaxError
 	switch {
-	case errors.As(err, &own): // of an UnmarshalJSON
-		return own
+	case errors.As(err, &problem): // from an UnmarshalJSON method
+		return problem
 	case errors.As(err, &kind):
-		what, literal, _ := strings.Cut(kind.Value, " ")
+		typeName, literal, _ := strings.Cut(kind.Value, " ")
 		p := &Problem{
-			Kind: kindSyntax, Field: Shorten(kind.Field), Detail: withArticle(what) + " stands where none can", Remedy: "write " + wanted(kind.Type),
+			Kind: kindSyntax, Field: Shorten(kind.Field), Detail: withArticle(typeName) + " is not valid here", Remedy: "write " + describeJSONType(kind.Type),
 		}
 		if literal != "" {
 			p.Detail = "the number " + Shorten(literal) + " does not fit"
@@ -145,11 +147,11 @@ func unreadable(err error) error {
 		return p
 	case errors.Is(err, io.EOF):
 		return &Problem{Kind: kindSyntax, Detail: "the body is empty", Remedy: "send JSON"}
-	case errors.As(err, &text), errors.Is(err, io.ErrUnexpectedEOF):
-		return &Problem{Kind: kindSyntax, Detail: "it is not JSON: " + err.Error(), Remedy: "send JSON"}
+	case errors.As(err, &syntaxErr), errors.Is(err, io.ErrUnexpectedEOF):
+		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + err.Error(), Remedy: "send JSON"}
 	}
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-		return &Problem{Kind: kindSyntax, Field: Shorten(strings.Trim(name, `"`)), Detail: "there is no such member", Remedy: "leave it out"}
+		return &Problem{Kind: kindSyntax, Field: Shorten(strings.Trim(name, `"`)), Detail: "there is no such member", Remedy: "remove it, or check its spelling"}
 	}
-	return &Problem{Kind: kindSyntax, Detail: Shorten(strings.TrimPrefix(err.Error(), "json: ")), Remedy: "write it in the form of the API"}
+	return &Problem{Kind: kindSyntax, Detail: Shorten(strings.TrimPrefix(err.Error(), "json: ")), Remedy: "use the format that the API documents"}
 }

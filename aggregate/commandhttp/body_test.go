@@ -7,8 +7,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Whoever sends a value of another type is told in the words of JSON what to write.
-func TestValuesOfAnotherType(t *testing.T) {
+// A value of the wrong type gets a problem that names the expected type in JSON terms.
+func TestDecodeJSONDescribesTypeErrors(t *testing.T) {
 	t.Parallel()
 	type body struct {
 		Int    int
@@ -24,24 +24,24 @@ func TestValuesOfAnotherType(t *testing.T) {
 		Inner  struct{ N int }
 	}
 	for text, want := range map[string]string{
-		`{"Int":"a"}`:        "Int: a string stands where none can: write an integer of at most 64 bits",
+		`{"Int":"a"}`:        "Int: a string is not valid here: write an integer of at most 64 bits",
 		`{"Int":1.5}`:        "Int: the number 1.5 does not fit: write an integer of at most 64 bits",
 		`{"Small":300}`:      "Small: the number 300 does not fit: write an integer of at most 8 bits",
 		`{"Uint":-1}`:        "Uint: the number -1 does not fit: write an integer of at most 16 bits, 0 or more",
-		`{"Float":[]}`:       "Float: an array stands where none can: write a number",
-		`{"Text":{}}`:        "Text: an object stands where none can: write a string",
-		`{"Yes":1}`:          "Yes: a number stands where none can: write a boolean",
-		`{"List":true}`:      "List: a boolean stands where none can: write an array",
-		`{"Bytes":1}`:        "Bytes: a number stands where none can: write a string in base64",
-		`{"Object":[]}`:      "Object: an array stands where none can: write an object",
-		`{"ID":1}`:           "ID: a number stands where none can: write a string",
-		`{"Inner":{"N":""}}`: "Inner.N: a string stands where none can: write an integer of at most 64 bits",
-		`[]`:                 ": an array stands where none can: write an object",
+		`{"Float":[]}`:       "Float: an array is not valid here: write a number",
+		`{"Text":{}}`:        "Text: an object is not valid here: write a string",
+		`{"Yes":1}`:          "Yes: a number is not valid here: write a boolean",
+		`{"List":true}`:      "List: a boolean is not valid here: write an array",
+		`{"Bytes":1}`:        "Bytes: a number is not valid here: write a string in base64",
+		`{"Object":[]}`:      "Object: an array is not valid here: write an object",
+		`{"ID":1}`:           "ID: a number is not valid here: write a string",
+		`{"Inner":{"N":""}}`: "Inner.N: a string is not valid here: write an integer of at most 64 bits",
+		`[]`:                 ": an array is not valid here: write an object",
 	} {
 		_, err := DecodeJSON[body]([]byte(text))
 		var p *Problem
 		if !errors.As(err, &p) || p.Field+": "+p.Detail+": "+p.Remedy != want {
-			t.Errorf("%s: %+v, want %q", text, err, want)
+			t.Errorf("%s: got %+v, want %q", text, err, want)
 		}
 	}
 }

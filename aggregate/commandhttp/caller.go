@@ -15,23 +15,24 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// ErrUnauthenticated is what Config.Caller returns, or wraps, when it cannot tell who asks.
+// ErrUnauthenticated produces a 401 response. Config.Caller returns or wraps it if a request has no valid credentials.
 var ErrUnauthenticated = errors.New("commandhttp: caller not known")
 
-// Caller is who asks.
+// Caller is the authenticated sender of a request.
 type Caller struct {
-	// Tenant shares the server with other tenants, and gets its share of it.
+	// Tenant is the caller's organization. Under overload, Config.Gate shares capacity fairly between tenants.
 	Tenant string
-	// Actor is the person or program.
+	// Actor is the user or program that sent the request.
 	Actor string
-	// Scope is the one in which keys and operations are the caller's own: nobody else can see or repeat them. At most 200
-	// bytes. Default: made of Tenant and Actor.
+	// Scope is the namespace of the caller's idempotency keys and operations. Callers in other scopes cannot see or
+	// replay them. It has at most 200 bytes. The default is derived from Tenant and Actor.
 	Scope string
-	// Class is how much the caller's requests matter, unless it is [admission.Normal]: then the endpoint says.
+	// Class overrides the endpoint's priority, unless Class is [admission.Normal] or the endpoint's is
+	// [admission.Operator].
 	Class admission.Class
-	// Headers go into the metadata of the events, such as those of a trace.
+	// Headers are added to the metadata of the events, for example to carry a trace context.
 	Headers map[string]string
-	// CorrelationID names what the request is a part of. Default: the id of the command.
+	// CorrelationID identifies the business transaction to which the request belongs. The default is the command's ID.
 	CorrelationID string
 }
 
@@ -45,43 +46,44 @@ func (c Caller) metadata() eventstore.Metadata {
 
 type callerKey struct{}
 
-// CallerFrom returns who asks, for the functions of an endpoint; nobody outside of a request.
+// CallerFrom returns the caller of the current request, for use in an endpoint's functions. Outside a request it
+// returns the zero Caller.
 func CallerFrom(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
 }
 
-// visit is a request that was let in.
-type visit struct {
+// request is an authenticated HTTP request, together with its admission slot.
+type request struct {
 	api    *API
-	r      *http.Request // with the caller in its context
+	r      *http.Request // its context holds the caller
 	caller Caller
 	class  admission.Class
-	pass   *admission.Pass // nil without a gate, and while it waits for something
-	// odd: how long the request took says nothing about how long requests take.
-	odd bool
+	pass   *admission.Pass // nil without a gate, and while the request waits
+	// unmeasured is true if the request's duration must not count as a latency sample.
+	unmeasured bool
 }
 
-// enter asks who calls, and waits to be let in. Nothing of the body has been read when it returns.
-func (a *API) enter(r *http.Request, class admission.Class, public bool) (*visit, error) {
-	v := &visit{api: a, class: class}
+// begin authenticates a request and waits for admission. It does not read the body.
+func (a *API) begin(r *http.Request, class admission.Class, public bool) (*request, error) {
+	req := &request{api: a, class: class}
 	if !public {
 		caller, err := a.cfg.Caller(r)
 		if err != nil {
-			return nil, refusedCaller(err)
+			return nil, callerProblem(err)
 		}
-		v.caller = caller
+		req.caller = caller
 		if caller.Class != admission.Normal && class != admission.Operator {
-			v.class = caller.Class
+			req.class = caller.Class
 		}
 	}
 	ctx := instrument.ForBus(r.Context(), a.cfg.Bus)
-	ctx = eventstore.WithMetadata(continueTrace(ctx, r.Header), v.caller.metadata())
+	ctx = eventstore.WithMetadata(continueTrace(ctx, r.Header), req.caller.metadata())
 	if a.cfg.Gate != nil {
-		ctx = bus.Admitted(ctx) // a gate of the bus need not ask again
+		ctx = bus.Admitted(ctx) // so that a gate on the bus does not admit the command a second time
 	}
-	v.r = r.WithContext(context.WithValue(ctx, callerKey{}, v.caller))
-	return v, v.admit()
+	req.r = r.WithContext(context.WithValue(ctx, callerKey{}, req.caller))
+	return req, req.admit()
 }
 
 // continueTrace adds the caller's trace context and the configured baggage keys to ctx. Applications that have telemetry
@@ -98,61 +100,60 @@ func continueTrace(ctx context.Context, header http.Header) context.Context {
 	})
 }
 
-func refusedCaller(err error) error {
+func callerProblem(err error) error {
 	var p *Problem
 	switch {
 	case errors.As(err, &p):
 		return p
 	case errors.Is(err, ErrUnauthenticated):
-		return unauthenticated()
+		return unauthenticatedProblem()
 	}
 	return err
 }
 
-func unauthenticated() *Problem {
-	return &Problem{Kind: kindCaller, Header: http.Header{"Www-Authenticate": {"Bearer"}}}
+func unauthenticatedProblem() *Problem {
+	return &Problem{Kind: kindUnauthenticated, Header: http.Header{"Www-Authenticate": {"Bearer"}}}
 }
 
-// admit waits to be let in.
-func (v *visit) admit() error {
-	if v.api.cfg.Gate == nil {
+// admit waits for a slot, if the API has a gate.
+func (req *request) admit() error {
+	if req.api.cfg.Gate == nil {
 		return nil
 	}
-	pass, err := v.api.cfg.Gate.Admit(v.r.Context(), admission.Request{Class: v.class, Tenant: v.caller.Tenant})
-	v.pass = pass
+	pass, err := req.api.cfg.Gate.Admit(req.r.Context(), admission.Request{Class: req.class, Tenant: req.caller.Tenant})
+	req.pass = pass
 	return err
 }
 
-// errOdd says of a request nothing that can be measured.
-var errOdd = errors.Join(errors.New("commandhttp: not measured"), context.Canceled)
+// errUnmeasured makes a gate ignore a request's duration, as it does for a cancelled request.
+var errUnmeasured = errors.Join(errors.New("commandhttp: not measured"), context.Canceled)
 
-// leave gives the place back. It may be called more than once.
-func (v *visit) leave(err error) {
-	if v.pass == nil {
+// release frees the request's slot. It can be called more than once.
+func (req *request) release(err error) {
+	if req.pass == nil {
 		return
 	}
 	var p *Problem
-	if v.odd || errors.As(err, &p) && p.Err == nil {
-		err = errOdd // a request that was not carried out, or was in the hands of its sender
+	if req.unmeasured || errors.As(err, &p) && p.Err == nil {
+		err = errUnmeasured // the request was rejected, or its duration depended on the client
 	}
-	v.pass.Done(err)
-	v.pass = nil
+	req.pass.Done(err)
+	req.pass = nil
 }
 
-// aside does what is only waiting, without a place among those that work, and takes one again. The waiting are counted
-// too: nothing here grows with the number of requests.
-func (v *visit) aside(wait func(ctx context.Context) error) error {
-	v.odd = true
-	v.leave(nil)
-	v.odd = false
-	if err := v.api.apart(v.r.Context(), wait); err != nil {
+// waitWithoutSlot releases the request's slot, calls wait, and acquires a slot again.
+func (req *request) waitWithoutSlot(wait func(ctx context.Context) error) error {
+	req.unmeasured = true
+	req.release(nil)
+	req.unmeasured = false
+	if err := req.api.runWait(req.r.Context(), wait); err != nil {
 		return err
 	}
-	return v.admit()
+	return req.admit()
 }
 
-// apart calls wait, which ends with the API, if not too many wait already.
-func (a *API) apart(ctx context.Context, wait func(ctx context.Context) error) error {
+// runWait calls wait with a context that [API.Close] cancels. It fails if Config.Waiting requests are already waiting.
+func (a *API) runWait(ctx context.Context, wait func(ctx context.Context) error) error {
 	select {
 	case a.waiting <- struct{}{}:
 	default:
@@ -161,11 +162,11 @@ func (a *API) apart(ctx context.Context, wait func(ctx context.Context) error) e
 	defer func() { <-a.waiting }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(a.ending, cancel)()
+	defer context.AfterFunc(a.closing, cancel)()
 	return wait(ctx)
 }
 
-// checkPath refuses values of the path that no stream can be called by.
+// checkPath rejects path values that cannot be part of a stream ID.
 func checkPath(r *http.Request) error {
 	const limit = 400
 	for rest := r.Pattern; ; {
@@ -178,11 +179,11 @@ func checkPath(r *http.Request) error {
 		name = strings.TrimSuffix(name, "...")
 		switch value := r.PathValue(name); {
 		case len(value) > limit:
-			return &Problem{Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "it is longer than any name", Remedy: "shorten it"}
+			return &Problem{Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value is too long", Remedy: "shorten it"}
 		case !safetext.Valid(value):
 			return &Problem{
-				Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "it is not text",
-				Remedy: "encode the name in UTF-8, and that for the path",
+				Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value has a NUL character or is not valid UTF-8",
+				Remedy: "send UTF-8 text, percent-encoded",
 			}
 		}
 	}

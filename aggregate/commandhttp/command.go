@@ -15,18 +15,22 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Precondition says what an endpoint does with If-Match and If-None-Match.
+// Precondition says how a command endpoint treats the headers If-Match and If-None-Match.
+//
+// If-Match: "v7" requires the stream to be at version 7. A list requires one of its versions, and * requires the stream
+// to exist. If-None-Match: * requires that it does not exist. A weak tag never matches. A failed precondition gets 412.
+// A duplicate request gets its first response, without another check.
 type Precondition int
 
 const (
-	// Unversioned: what the endpoint changes has no version of its own, such as when the command changes several streams.
-	// A request with a precondition is refused with 412, since it cannot be heeded.
+	// Unversioned rejects a request that has a precondition with 412, instead of ignoring the precondition. Use it for
+	// commands without a single version, such as those that change several streams.
 	Unversioned Precondition = iota
-	// Optional: a precondition is heeded. Repository.Handle checks it, and so does Transact for the aggregate that the
-	// command is addressed to. Any other handler must compare the Expected of [bus.CommandFrom] itself, and return an
-	// [*aggregate.VersionError].
+	// Optional enforces a precondition if the request has one. Repository.Handle checks it, and so does Transact for
+	// the aggregate to which the command is addressed. Any other handler must compare the Expected field of
+	// [bus.CommandFrom] itself, and return an [*aggregate.VersionError].
 	Optional
-	// Required is Optional, and a request without one is refused with 428.
+	// Required is like Optional, but rejects a request without a precondition with 428.
 	Required
 )
 
@@ -34,55 +38,67 @@ const (
 type KeyRule int
 
 const (
-	// KeyRequired: a request without a key is refused with 400.
+	// KeyRequired rejects a request without a key with 400.
 	KeyRequired KeyRule = iota
-	// KeyOptional: a request without a key is carried out each time it comes.
+	// KeyOptional accepts a request without a key, and executes it every time it is received.
 	KeyOptional
 )
 
-// Endpoint is a command under an address. C is the Go type of the command, which the bus must have a handler for. The
-// zero value reads C from JSON and answers with 200 and what the handler returned, or with 204 when that is nothing.
+// Endpoint configures the route of a command. The bus must have a handler for the command type C. The zero value
+// decodes C from a JSON body, and responds with 200 and the handler's result, or with 204 if there is no result.
 //
-// Its functions are called from many goroutines at once. Whatever error they return is answered as that of a command; a
-// [*Problem] as it says.
+// Its functions must be safe for concurrent use. Their errors become responses in the same way as a command's errors;
+// see [Problems].
 type Endpoint[C any] struct {
-	// Class is how much the requests matter when not all can be served.
+	// Class is the priority of the requests under overload.
 	Class admission.Class
-	// Key says whether they need an Idempotency-Key, IfMatch what happens to preconditions.
-	Key     KeyRule
+	// Key says whether requests need an Idempotency-Key. By default they do.
+	Key KeyRule
+	// IfMatch says whether requests may or must have a precondition. By default they may not.
 	IfMatch Precondition
-	// NoBody: the command has nothing but what Fill says, and a request with a body is refused.
+	// NoBody rejects requests that have a body. Only Fill then sets the command's fields.
 	NoBody bool
-	// Decode reads the command from a body of JSON. It is called only when the body is UTF-8. Default: [DecodeJSON].
+	// Decode parses the command from the JSON body, which is always valid UTF-8. The default is [DecodeJSON].
 	Decode func(body []byte) (C, error)
-	// Fill adds to the command what the body does not have, such as r.PathValue("id"). It must not read the body. What it
-	// sets is a part of the command like any other: stored with it, and compared when a key comes again. The tag
-	// `json:"-"` keeps a field from being set by the body; [bus.TypeOf] refuses it together with [bus.EncodedAs] for JSON,
-	// which would lose the field.
+	// Fill sets the fields that do not come from the body, such as r.PathValue("id"). It must not read the body. These
+	// fields are stored with the command, and are compared when an idempotency key is reused.
+	//
+	// Tag a field `json:"-"` to stop the body from setting it. [bus.TypeOf] rejects that tag if [bus.EncodedAs] selects
+	// JSON, because the encoding would lose the field.
 	Fill func(r *http.Request, c *C) error
 	// To returns the ID of the aggregate, such as r.PathValue("id"); see [bus.To]. Commands registered with daybook.Command
 	// or [bus.HandleAddressed] need it.
 	To func(r *http.Request, c C) string
-	// Status is that of a request that was carried out. Default: 200, or 204 when there is nothing to show.
+	// Status is the status of a successful response. The default is 200, or 204 if the response has no body.
 	Status int
-	// Location is where to find what was made; "" is nowhere. It must say the same of a repeat.
+	// Location returns the Location header, or "" for none. It must return the same value for a duplicate request.
 	Location func(r *http.Request, c C, reply bus.Reply) string
-	// Render makes of the reply what is shown as JSON; nil is nothing. It must say the same of a repeat. Default:
-	// Reply.Result.
+	// Render returns the value to encode as the response body, or nil for no body. It must depend only on the reply, so
+	// that a duplicate request gets the same body. The default returns Reply.Result. GET /operations/{id} does not use
+	// Render: it shows the handler's result.
 	Render func(reply bus.Reply) any
-	// Result makes of the stored result of an operation what the handler returned, for Render. Default: a result in JSON
-	// stays as it is, as a [json.RawMessage], and any other is left out.
+	// Result decodes the stored result of an asynchronous command for Render. By default, Render receives a JSON result
+	// as a [json.RawMessage], and other results are dropped.
 	Result func(contentType string, data []byte) (any, error)
-	// Explain makes a problem of an error, before the registry is asked; nil leaves it to the registry. Of a repeated
-	// refusal it sees an [*aggregate.RefusedError], and it is not asked about operations: what a refusal says everywhere
-	// is up to Config.ExplainRefusal.
+	// Explain converts the command's error to a problem, or returns nil to use the default. It runs before
+	// Config.ExplainRefusal and the registry. For a duplicate of a refused request, err is an
+	// [*aggregate.RefusedError], which has only a code and a text. Explain is not called for asynchronous commands. Use
+	// Config.ExplainRefusal to give a refusal the same response in all these cases.
 	Explain func(err error, c C) *Problem
-	// Within is how long a command of a caller who does not wait may take to begin. Default: for ever.
+	// Within is how long an asynchronous command may wait to start before it expires. The default is no limit.
 	Within time.Duration
 }
 
-// Command adds an endpoint for a command, under a pattern of [http.ServeMux] with a method. It panics on a pattern that
-// is bad or in conflict with another, and runs while a program is set up.
+// Command adds a route that sends a command of type C. The pattern is an [http.ServeMux] pattern with a method. Command
+// panics if the pattern is invalid or conflicts with another.
+//
+// The response to a write has a Consistency-Token. Unless the endpoint is [Unversioned], it also has the ETag of the
+// changed stream.
+//
+// A request with Prefer: respond-async gets 202 and Location: /operations/{id} as soon as its command is queued. If it
+// also prefers wait=N and the command finishes within N seconds, it gets the normal response instead. A duplicate gets
+// the current state of the same operation, without Idempotency-Replayed. The preference is ignored if Config.Operations
+// is nil or If-Match lists several versions. Preference-Applied names the preferences that were honoured.
 func Command[C any](a *API, pattern string, e Endpoint[C]) {
 	if e.Decode == nil {
 		e.Decode = DecodeJSON[C]
@@ -91,124 +107,126 @@ func Command[C any](a *API, pattern string, e Endpoint[C]) {
 		e.Render = func(reply bus.Reply) any { return reply.Result }
 	}
 	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		v, err := a.enter(r, e.Class, false)
+		req, err := a.begin(r, e.Class, false)
 		if err != nil {
 			return err
 		}
-		defer func() { v.leave(err) }()
-		return e.serve(v, w)
+		defer func() { req.release(err) }()
+		return e.serve(req, w)
 	})
 }
 
-// asked is what the headers of a request say.
-type asked struct {
-	key    string
-	claims claims
-	prefer preferences
-	fresh  fresh
-	done   applied
+// commandHeaders holds the parsed headers of a command request, and the preferences honoured so far.
+type commandHeaders struct {
+	key         string
+	versions    expectedVersions
+	prefer      preferences
+	consistency consistency
+	applied     appliedPreferences
 }
 
-func (e Endpoint[C]) headers(v *visit) (q asked, err error) {
-	if q.key, err = keyOf(v.r.Header); err != nil {
-		return q, err
+func (e Endpoint[C]) parseHeaders(req *request) (headers commandHeaders, err error) {
+	if headers.key, err = parseKey(req.r.Header); err != nil {
+		return headers, err
 	}
-	if q.key == "" && e.Key == KeyRequired {
-		return q, &Problem{Kind: kindKeyMissing, Field: KeyHeader}
+	if headers.key == "" && e.Key == KeyRequired {
+		return headers, &Problem{Kind: kindKeyMissing, Field: KeyHeader}
 	}
-	if q.claims, err = claimsOf(v.r.Header, e.IfMatch); err != nil {
-		return q, err
+	if headers.versions, err = parseExpectedVersions(req.r.Header, e.IfMatch); err != nil {
+		return headers, err
 	}
-	q.prefer = preferencesOf(v.r.Header)
-	q.prefer.lenient = false // an older state is no ground to decide on
-	if q.fresh, err = v.api.freshness(v.r, q.prefer); err != nil {
-		return q, err
+	headers.prefer = parsePreferences(req.r.Header)
+	headers.prefer.lenient = false // a command must not be decided on stale data
+	if headers.consistency, err = req.api.parseConsistency(req.r, headers.prefer); err != nil {
+		return headers, err
 	}
-	return q, checkPath(v.r)
+	return headers, checkPath(req.r)
 }
 
-func (e Endpoint[C]) serve(v *visit, w http.ResponseWriter) error {
-	q, err := e.headers(v)
+func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
+	headers, err := e.parseHeaders(req)
 	if err != nil {
 		return err
 	}
-	if wait := v.api.cfg.Wait; wait != nil && !q.fresh.token.IsZero() {
-		var none applied
-		if err := v.aside(func(ctx context.Context) error {
-			_, err := v.api.until(ctx, q.fresh, wait, &none)
+	if wait := req.api.cfg.Wait; wait != nil && !headers.consistency.token.IsZero() {
+		var ignored appliedPreferences
+		if err := req.waitWithoutSlot(func(ctx context.Context) error {
+			_, err := req.api.awaitToken(ctx, headers.consistency, wait, &ignored)
 			return err
 		}); err != nil {
 			return err
 		}
 	}
-	c, err := e.command(v, w)
+	c, err := e.readCommand(req, w)
 	if err != nil {
 		return err
 	}
-	opts := []bus.SendOption{bus.InScope(v.caller.scope()), bus.WithClass(v.class)}
+	opts := []bus.SendOption{bus.InScope(req.caller.scope()), bus.WithClass(req.class)}
 	if e.To != nil {
-		opts = append(opts, bus.To(e.To(v.r, c)))
+		opts = append(opts, bus.To(e.To(req.r, c)))
 	}
-	if q.key != "" {
-		opts = append(opts, bus.WithKey(q.key))
+	if headers.key != "" {
+		opts = append(opts, bus.WithKey(headers.key))
 	}
-	// The claims of a list are tried one by one, which nobody does for a caller who has gone.
-	if q.prefer.respondAsync && v.api.cfg.Operations != nil && len(q.claims) < 2 {
-		return e.apart(v, w, q, c, opts)
+	// A queued command holds only one expected version, so a list of versions is executed synchronously.
+	if headers.prefer.respondAsync && req.api.cfg.Operations != nil && len(headers.versions) < 2 {
+		return e.enqueue(req, w, headers, c, opts)
 	}
-	ctx, cancel := v.api.working(v.r.Context())
+	ctx, cancel := req.api.workContext(req.r.Context())
 	defer cancel()
-	reply, err := v.send(ctx, c, opts, q.claims)
+	reply, err := req.send(ctx, c, opts, headers.versions)
 	if err != nil {
-		return e.refused(w, reply, err, c)
+		return e.classifyError(w, reply, err, c)
 	}
-	return e.show(v, w, c, reply)
+	return e.writeReply(req, w, c, reply)
 }
 
-// command reads the command. The body is the last of the request that is looked at.
-func (e Endpoint[C]) command(v *visit, w http.ResponseWriter) (c C, err error) {
+// readCommand builds the command from the request. Call it after checking the headers, because it reads the body.
+func (e Endpoint[C]) readCommand(req *request, w http.ResponseWriter) (c C, err error) {
 	var body []byte
 	if e.NoBody {
-		err = v.noBody(w)
-	} else if body, err = v.readBody(w); err == nil {
+		err = req.checkNoBody(w)
+	} else if body, err = req.readBody(w); err == nil {
 		c, err = e.Decode(body)
 	}
 	if err == nil && e.Fill != nil {
-		err = e.Fill(v.r, &c)
+		err = e.Fill(req.r, &c)
 	}
 	if err != nil {
 		return c, err
 	}
-	if e.Fill != nil { // only Fill can copy the query or a header
-		if p := cmp.Or(invalidField(v.r.URL.Query()), invalidField(v.r.Header)); p != nil && hasInvalidText(reflect.ValueOf(c), 0) {
+	if e.Fill != nil { // only Fill can copy the query or a header into the command
+		if p := cmp.Or(invalidField(req.r.URL.Query()), invalidField(req.r.Header)); p != nil && hasInvalidText(reflect.ValueOf(c), 0) {
 			return c, p
 		}
 	}
 	return c, checkEscapes(body)
 }
 
-// send has a command carried out, under the claim that is true if there are several.
-func (v *visit) send(ctx context.Context, c any, opts []bus.SendOption, claims claims) (reply bus.Reply, err error) {
-	if len(claims) == 0 {
-		return v.api.cfg.Bus.Send(ctx, c, opts...)
+// send sends a command with the first expected version. On a mismatch, it retries if the stream's actual version is
+// also in the list.
+func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, versions expectedVersions) (reply bus.Reply, err error) {
+	if len(versions) == 0 {
+		return req.api.cfg.Bus.Send(ctx, c, opts...)
 	}
-	for i := range claims { // as often as there are claims, so that a stream that moves on ends it too
-		reply, err = v.api.cfg.Bus.Send(ctx, c, append(opts[:len(opts):len(opts)], bus.IfVersion(claims[i]))...)
-		var other *aggregate.VersionError
-		if !errors.As(err, &other) {
+	for i := range versions { // bounded, in case the stream keeps changing
+		reply, err = req.api.cfg.Bus.Send(ctx, c, append(opts[:len(opts):len(opts)], bus.IfVersion(versions[i]))...)
+		var mismatch *aggregate.VersionError
+		if !errors.As(err, &mismatch) {
 			return reply, err
 		}
-		next := slices.Index(claims, eventstore.Exactly(other.Have))
+		next := slices.Index(versions, eventstore.Exactly(mismatch.Have))
 		if next <= i {
 			return reply, err
 		}
-		claims[i+1], claims[next] = claims[next], claims[i+1]
+		versions[i+1], versions[next] = versions[next], versions[i+1]
 	}
 	return reply, err
 }
 
-// refused is the error of a command that was not carried out. That of a repeat is marked.
-func (e Endpoint[C]) refused(w http.ResponseWriter, reply bus.Reply, err error, c C) error {
+// classifyError prepares the error of a failed command for [API.toProblem]. It sets ReplayedHeader if the failure is a
+// stored outcome.
+func (e Endpoint[C]) classifyError(w http.ResponseWriter, reply bus.Reply, err error, c C) error {
 	if reply.Repeated || errors.Is(err, aggregate.ErrRefused) || errors.Is(err, aggregate.ErrExpired) {
 		w.Header().Set(ReplayedHeader, "true")
 	}
@@ -226,8 +244,8 @@ func (e Endpoint[C]) refused(w http.ResponseWriter, reply bus.Reply, err error, 
 	return err
 }
 
-// show answers with the reply to a command that was carried out.
-func (e Endpoint[C]) show(v *visit, w http.ResponseWriter, c C, reply bus.Reply) error {
+// writeReply writes the response to a successful command.
+func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply bus.Reply) error {
 	var text []byte
 	if body := e.Render(reply); body != nil {
 		var err error
@@ -241,7 +259,7 @@ func (e Endpoint[C]) show(v *visit, w http.ResponseWriter, c C, reply bus.Reply)
 	}
 	h := w.Header()
 	if e.Location != nil {
-		if location := e.Location(v.r, c, reply); location != "" {
+		if location := e.Location(req.r, c, reply); location != "" {
 			h.Set("Location", location)
 		}
 	}
@@ -254,7 +272,7 @@ func (e Endpoint[C]) show(v *visit, w http.ResponseWriter, c C, reply bus.Reply)
 	if reply.Repeated {
 		h.Set(ReplayedHeader, "true")
 	}
-	v.leave(nil) // how long the caller takes to read is the caller's
+	req.release(nil) // a client that reads slowly must not hold a slot
 	writeBody(w, cmp.Or(status, http.StatusOK), text)
 	return nil
 }

@@ -19,63 +19,63 @@ import (
 
 const withdrawals = "/accounts/a/withdrawals"
 
-// same reports what two answers differ in.
-func same(t *testing.T, first, second answer) {
+// wantReplay checks that second is the same response as first, and that only second is marked as replayed.
+func wantReplay(t *testing.T, first, second result) {
 	t.Helper()
 	if first.status != second.status || first.text != second.text {
-		t.Errorf("the repeat is %d %s, the first was %d %s", second.status, second.text, first.status, first.text)
+		t.Errorf("the duplicate got %d %s, want %d %s", second.status, second.text, first.status, first.text)
 	}
 	for _, name := range []string{"Etag", commandhttp.TokenHeader, "Location", "Content-Type"} {
 		if a, b := first.header.Get(name), second.header.Get(name); a != b {
-			t.Errorf("%s of the repeat is %q, that of the first %q", name, b, a)
+			t.Errorf("header %s of the duplicate: got %q, want %q", name, b, a)
 		}
 	}
 	if first.header.Get(commandhttp.ReplayedHeader) != "" || second.header.Get(commandhttp.ReplayedHeader) != "true" {
-		t.Errorf("%v, %v", first.header, second.header)
+		t.Errorf("got headers %v and %v, want Idempotency-Replayed only in the second", first.header, second.header)
 	}
 }
 
-func TestRepeats(t *testing.T) {
+func TestDuplicateGetsFirstResponse(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.rich(t, "a")
-	took := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, `If-Match: "v2"`)
-	took.says(t, http.StatusCreated, map[string]any{"version": float64(3)})
-	if took.header.Get("Etag") != `"v3"` || took.header.Get("Location") != "/accounts/a?at=3" || took.header.Get(commandhttp.TokenHeader) == "" {
-		t.Errorf("%v", took.header)
+	w := newFixture(t, nil)
+	w.openFunded(t, "a")
+	accepted := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, `If-Match: "v2"`)
+	accepted.expect(t, http.StatusCreated, map[string]any{"version": float64(3)})
+	if accepted.header.Get("Etag") != `"v3"` || accepted.header.Get("Location") != "/accounts/a?at=3" || accepted.header.Get(commandhttp.TokenHeader) == "" {
+		t.Errorf("got headers %v, want the ETag and Location of version 3, and a token", accepted.header)
 	}
 	refused := w.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`)
-	refused.says(t, http.StatusUnprocessableEntity, map[string]any{"detail": errFunds.Error(), "rule": "funds"})
+	refused.expect(t, http.StatusUnprocessableEntity, map[string]any{"detail": errFunds.Error(), "rule": "funds"})
 	undeclared := w.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`)
-	undeclared.says(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:rule"})
+	undeclared.expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:rule"})
 
-	// The account moves on, and the rule would say something else by now.
-	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":5000000}`, `Idempotency-Key: "k4"`).says(t, http.StatusCreated, nil)
-	// As a text without quotes, in other white space, and with a precondition that is no longer true.
-	same(t, took, w.send(t, http.MethodPost, withdrawals, ` { "cents" : 30 } `, `Idempotency-Key: k1`, `If-Match: "v2"`))
-	same(t, refused, w.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`))
-	same(t, undeclared, w.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`))
+	// After this deposit, a new decision would accept the first refused withdrawal.
+	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":5000000}`, `Idempotency-Key: "k4"`).expect(t, http.StatusCreated, nil)
+	// The duplicate has an unquoted key, different whitespace, and a precondition that has become false.
+	wantReplay(t, accepted, w.send(t, http.MethodPost, withdrawals, ` { "cents" : 30 } `, `Idempotency-Key: k1`, `If-Match: "v2"`))
+	wantReplay(t, refused, w.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`))
+	wantReplay(t, undeclared, w.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`))
 	if a := w.load(t, "a"); a.Version != 4 || a.State.Balance != 5000070 {
-		t.Errorf("%+v", a)
+		t.Errorf("got account %+v, want version 4 and balance 5000070", a)
 	}
-	// Another caller's key is another key.
+	// Another caller can use the same key.
 	other := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, "X-Actor: bob")
 	if other.status != http.StatusCreated || other.header.Get(commandhttp.ReplayedHeader) != "" {
-		t.Errorf("%d %v", other.status, other.header)
+		t.Errorf("got %d %v, want 201 without Idempotency-Replayed", other.status, other.header)
 	}
-	// The path is a part of the request.
-	w.rich(t, "b")
+	// The same key with another path is a different request.
+	w.openFunded(t, "b")
 	w.send(t, http.MethodPost, "/accounts/b/withdrawals", `{"cents":30}`, `Idempotency-Key: "k1"`).
-		says(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
+		expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
 }
 
 func TestPreconditions(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 1", `If-Match: *`).says(t, http.StatusPreconditionFailed, nil)
-	made := w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 2", `If-None-Match: *`)
-	if made.says(t, http.StatusCreated, nil); made.header.Get("Etag") != `"v1"` || made.header.Get("Location") != "/accounts/a" {
-		t.Errorf("%v", made.header)
+	w := newFixture(t, nil)
+	w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 1", `If-Match: *`).expect(t, http.StatusPreconditionFailed, nil)
+	created := w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 2", `If-None-Match: *`)
+	if created.expect(t, http.StatusCreated, nil); created.header.Get("Etag") != `"v1"` || created.header.Get("Location") != "/accounts/a" {
+		t.Errorf("got headers %v, want ETag v1 and Location /accounts/a", created.header)
 	}
 	for i, c := range []struct {
 		match, none string
@@ -102,119 +102,119 @@ func TestPreconditions(t *testing.T) {
 		}
 		a := w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, append(headers, fmt.Sprint("Idempotency-Key: d", i))...)
 		if a.status != c.status || a.header.Get("Etag") != c.etag {
-			t.Errorf("%s: %d, ETag %s, want %d, %s: %s", c.match, a.status, a.header.Get("Etag"), c.status, c.etag, a.text)
+			t.Errorf("If-Match %s: got %d with ETag %s, want %d with %s: %s", c.match, a.status, a.header.Get("Etag"), c.status, c.etag, a.text)
 		}
 	}
-	// What was refused for its precondition may be sent again under its key: nothing is remembered of it.
-	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, "Idempotency-Key: d1", `If-Match: "v5"`).says(t, http.StatusCreated, nil)
+	// A failed precondition is not stored, so its key can be used again.
+	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, "Idempotency-Key: d1", `If-Match: "v5"`).expect(t, http.StatusCreated, nil)
 	if gone := w.send(t, http.MethodDelete, "/accounts/a", "", `If-Match: "v6"`); gone.status != http.StatusNoContent || gone.header.Get("Etag") != `"v7"` {
-		t.Errorf("%d %v %s", gone.status, gone.header, gone.text)
+		t.Errorf("got %d %v %s, want 204 with ETag v7", gone.status, gone.header, gone.text)
 	}
 }
 
-// Two requests with one key at once: one is carried out, and the other waits for its answer or is told.
-func TestOneKeyAtOnce(t *testing.T) {
+// Of two concurrent requests with the same key, one is executed. The other waits for its response, or gets 409.
+func TestConcurrentDuplicates(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		keys   []bus.IdempotentOption
 		second int
 	}{
-		"waits":   {nil, http.StatusCreated},
-		"is told": {[]bus.IdempotentOption{bus.TellIfRunning()}, http.StatusConflict},
+		"duplicate waits":    {nil, http.StatusCreated},
+		"duplicate gets 409": {[]bus.IdempotentOption{bus.TellIfRunning()}, http.StatusConflict},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, nil, c.keys...)
-			w.rich(t, "a")
-			began, goOn := make(chan struct{}), make(chan struct{})
-			slow := bus.TypeOf[slowly]("test.slowly")
-			bus.Handle(w.bus, slow, func(ctx context.Context, _ slowly) (bus.Reply, error) {
+			w := newFixture(t, nil, c.keys...)
+			w.openFunded(t, "a")
+			began, resume := make(chan struct{}), make(chan struct{})
+			slow := bus.TypeOf[slowCommand]("test.slowly")
+			bus.Handle(w.bus, slow, func(ctx context.Context, _ slowCommand) (bus.Reply, error) {
 				result, err := w.accounts.Handle(ctx, "a", func(account) ([]accountEvent, error) {
 					close(began)
-					<-goOn
+					<-resume
 					return []accountEvent{withdrawn{1}}, nil
 				})
 				return bus.Reply{Version: result.Version, Token: result.Token, Repeated: result.Repeated}, err
 			})
-			commandhttp.Command(w.api, "POST /slowly", commandhttp.Endpoint[slowly]{Status: http.StatusCreated, Render: versionOf})
-			answers := make(chan answer, 2)
-			ask := func() {
-				a, err := w.try(w.request(t, http.MethodPost, "/slowly", `{}`, "Idempotency-Key: k"))
+			commandhttp.Command(w.api, "POST /slowly", commandhttp.Endpoint[slowCommand]{Status: http.StatusCreated, Render: renderVersion})
+			results := make(chan result, 2)
+			post := func() {
+				a, err := w.do(w.request(t, http.MethodPost, "/slowly", `{}`, "Idempotency-Key: k"))
 				if err != nil {
 					t.Error(err)
 				}
-				answers <- a
+				results <- a
 			}
-			go ask()
+			go post()
 			<-began
-			go ask()
+			go post()
 			if c.second == http.StatusConflict {
-				told := <-answers
-				if told.says(t, http.StatusConflict, map[string]any{"type": "urn:bank:in-progress"}); !retry(told) {
-					t.Errorf("%v", told.header)
+				conflict := <-results
+				if conflict.expect(t, http.StatusConflict, map[string]any{"type": "urn:bank:in-progress"}); !hasRetryAfter(conflict) {
+					t.Errorf("got headers %v, want Retry-After", conflict.header)
 				}
-				close(goOn)
-				(<-answers).says(t, http.StatusCreated, nil)
+				close(resume)
+				(<-results).expect(t, http.StatusCreated, nil)
 			} else {
-				close(goOn)
-				first, second := <-answers, <-answers
+				close(resume)
+				first, second := <-results, <-results
 				if first.header.Get(commandhttp.ReplayedHeader) != "" {
 					first, second = second, first
 				}
-				same(t, first, second)
-				first.says(t, http.StatusCreated, nil)
+				wantReplay(t, first, second)
+				first.expect(t, http.StatusCreated, nil)
 			}
 			if a := w.load(t, "a"); a.State.Balance != 99 {
-				t.Errorf("%+v", a)
+				t.Errorf("got account %+v, want balance 99", a)
 			}
 		})
 	}
 }
 
-type slowly struct {
+type slowCommand struct {
 	Any string `json:"any,omitempty"`
 }
 
 func TestRetryStorm(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	w.rich(t, "a")
+	w := newFixture(t, nil)
+	w.openFunded(t, "a")
 	const storm = 200
 	w.server.Client().Transport.(*http.Transport).MaxConnsPerHost = 32
-	answers := make([]answer, storm)
+	results := make([]result, storm)
 	var wait sync.WaitGroup
 	for i := range storm {
 		wait.Go(func() {
-			a, err := w.try(w.request(t, http.MethodPost, withdrawals, `{"cents":7}`, `Idempotency-Key: "k"`))
+			a, err := w.do(w.request(t, http.MethodPost, withdrawals, `{"cents":7}`, `Idempotency-Key: "k"`))
 			if err != nil {
 				t.Error(err)
 			}
-			answers[i] = a
+			results[i] = a
 		})
 	}
 	wait.Wait()
-	firsts := 0
-	for _, a := range answers {
+	executed := 0
+	for _, a := range results {
 		if a.header.Get(commandhttp.ReplayedHeader) == "" {
-			firsts++
+			executed++
 		}
-		if a.status != http.StatusCreated || a.text != answers[0].text || a.header.Get(commandhttp.TokenHeader) != answers[0].header.Get(commandhttp.TokenHeader) {
-			t.Fatalf("%d %v %s", a.status, a.header, a.text)
+		if a.status != http.StatusCreated || a.text != results[0].text || a.header.Get(commandhttp.TokenHeader) != results[0].header.Get(commandhttp.TokenHeader) {
+			t.Fatalf("got %d %v %s, want 201 with the same body and token for every request", a.status, a.header, a.text)
 		}
 	}
-	if a := w.load(t, "a"); firsts != 1 || a.State.Balance != 93 {
-		t.Errorf("%d first answers, %+v", firsts, a)
+	if a := w.load(t, "a"); executed != 1 || a.State.Balance != 93 {
+		t.Errorf("got %d responses that are not replays and account %+v, want 1 and balance 93", executed, a)
 	}
 }
 
-// A caller who goes away does not leave a command half done, and finds its answer under its key.
-func TestCallerGoesAway(t *testing.T) {
+// A client that disconnects does not cancel its running command.
+func TestDisconnectDoesNotCancelCommand(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.Grace = time.Minute })
-	began, goOn, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Minute })
+	began, resume, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		close(began)
-		<-goOn
+		<-resume
 		done <- ctx.Err()
 		return bus.Reply{}, nil
 	}
@@ -222,25 +222,25 @@ func TestCallerGoesAway(t *testing.T) {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		if _, err := w.try(w.request(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").WithContext(ctx)); !errors.Is(err, context.Canceled) {
+		if _, err := w.do(w.request(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").WithContext(ctx)); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	}()
 	<-began
 	cancel()
 	<-gone
-	close(goOn)
+	close(resume)
 	if err := <-done; err != nil {
-		t.Errorf("the command was broken off: %v", err)
+		t.Errorf("the command was cancelled: %v", err)
 	}
 }
 
-// When the grace is over, the command ends too.
-func TestGrace(t *testing.T) {
+// A command is cancelled once the grace period after a disconnect has passed.
+func TestCommandIsCancelledAfterGrace(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.Grace = time.Millisecond })
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Millisecond })
 	began, done := make(chan struct{}), make(chan error, 1)
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		close(began)
 		<-ctx.Done()
 		done <- ctx.Err()
@@ -260,11 +260,11 @@ func TestGrace(t *testing.T) {
 	}
 }
 
-// Neither the log nor an answer has what was sent, whatever goes wrong.
-func TestPanics(t *testing.T) {
+// A panic is logged without its value, which may contain request data. A partial response is aborted.
+func TestPanicIsLoggedWithoutItsValue(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, nil)
-	commandhttp.Command(w.api, "POST /broken", commandhttp.Endpoint[anything]{Render: func(bus.Reply) any { panic("Lunch for 4.00") }})
+	w := newFixture(t, nil)
+	commandhttp.Command(w.api, "POST /broken", commandhttp.Endpoint[scripted]{Render: func(bus.Reply) any { panic("Lunch for 4.00") }})
 	commandhttp.Handle(w.api, "GET /half", commandhttp.Plain{Serve: func(rw http.ResponseWriter, _ *http.Request) error {
 		_, _ = rw.Write([]byte("half"))
 		panic("Lunch")
@@ -273,43 +273,43 @@ func TestPanics(t *testing.T) {
 		_, _ = rw.Write([]byte("half"))
 		return errors.New("too late")
 	}})
-	w.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, nil }
-	w.send(t, http.MethodPost, "/broken", `{"secret":"Lunch"}`, "Idempotency-Key: k").says(t, http.StatusInternalServerError, map[string]any{"type": "urn:bank:fault"})
+	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{}, nil }
+	w.send(t, http.MethodPost, "/broken", `{"secret":"Lunch"}`, "Idempotency-Key: k").expect(t, http.StatusInternalServerError, map[string]any{"type": "urn:bank:fault"})
 	for _, path := range []string{"/half", "/late"} {
-		if a, err := w.try(w.request(t, http.MethodGet, path, "")); err == nil {
-			t.Errorf("%s: half an answer was taken for a whole one: %d %s", path, a.status, a.text)
+		if a, err := w.do(w.request(t, http.MethodGet, path, "")); err == nil {
+			t.Errorf("%s: got the complete response %d %s, want an aborted one", path, a.status, a.text)
 		}
 	}
 	if text := w.log.String(); strings.Contains(text, "Lunch") || strings.Count(text, "request panicked") < 2 || !strings.Contains(text, "command_test.go") {
-		t.Errorf("the log says %s", text)
+		t.Errorf("got log %s, want two panics with their stacks and without their values", text)
 	}
 }
 
-// A body that breaks off, or trickles, has no effect.
-func TestBodies(t *testing.T) {
+// A null, truncated or slow body has no effect.
+func TestBadBodyHasNoEffect(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.BodyTime = 50 * time.Millisecond })
-	w.rich(t, "a")
-	w.send(t, http.MethodPost, withdrawals, " null\n", "Idempotency-Key: null").says(t, http.StatusBadRequest, nil)
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.BodyTime = 50 * time.Millisecond })
+	w.openFunded(t, "a")
+	w.send(t, http.MethodPost, withdrawals, " null\n", "Idempotency-Key: null").expect(t, http.StatusBadRequest, nil)
 	r := w.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
-	r.Body, r.ContentLength = io.NopCloser(io.MultiReader(strings.NewReader(`{"cents"`), cut{})), -1
-	if a, err := w.try(r); err == nil {
-		t.Errorf("answered with %d", a.status)
+	r.Body, r.ContentLength = io.NopCloser(io.MultiReader(strings.NewReader(`{"cents"`), failingReader{})), -1
+	if a, err := w.do(r); err == nil {
+		t.Errorf("got status %d for a truncated body, want a transport error", a.status)
 	}
 	r = w.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
 	hold, free := io.Pipe()
 	r.Body, r.ContentLength = hold, -1
-	a, err := w.try(r)
+	a, err := w.do(r)
 	free.Close()
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.says(t, http.StatusBadRequest, map[string]any{"detail": "took too long"})
+	a.expect(t, http.StatusBadRequest, map[string]any{"detail": "took too long"})
 	if a := w.load(t, "a"); a.Version != 2 {
-		t.Errorf("%+v", a)
+		t.Errorf("got account %+v, want version 2", a)
 	}
-	// The deadline of a body is not that of the command, nor of the next request.
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	// The body's read deadline applies neither to the command nor to the next request.
+	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		timer := time.NewTimer(150 * time.Millisecond)
 		defer timer.Stop()
 		select {
@@ -319,36 +319,36 @@ func TestBodies(t *testing.T) {
 		return bus.Reply{}, ctx.Err()
 	}
 	for _, key := range []string{"x", "y"} {
-		w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: "+key).says(t, http.StatusNoContent, nil)
+		w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: "+key).expect(t, http.StatusNoContent, nil)
 	}
 }
 
-type cut struct{}
+type failingReader struct{}
 
-func (cut) Read([]byte) (int, error) { return 0, errors.New("the cable is cut") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("connection lost") }
 
 func TestExplain(t *testing.T) {
 	t.Parallel()
-	away := errors.New("the database is away")
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) {
+	errUnavailable := errors.New("the database is unavailable")
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Explain = func(err error) *commandhttp.Problem {
-			if errors.Is(err, away) {
+			if errors.Is(err, errUnavailable) {
 				return &commandhttp.Problem{Kind: "unavailable", RetryAfter: time.Second, Err: err}
 			}
 			return nil
 		}
 	})
-	commandhttp.Command(w.api, "POST /explained", commandhttp.Endpoint[anything]{
-		Decode: func(body []byte) (anything, error) { return anything{Secret: string(body)}, nil },
-		Explain: func(err error, c anything) *commandhttp.Problem {
+	commandhttp.Command(w.api, "POST /explained", commandhttp.Endpoint[scripted]{
+		Decode: func(body []byte) (scripted, error) { return scripted{Secret: string(body)}, nil },
+		Explain: func(err error, c scripted) *commandhttp.Problem {
 			if errors.Is(err, eventstore.ErrConflict) {
 				return &commandhttp.Problem{Field: "secret", Value: commandhttp.Shorten(c.Secret)}
 			}
 			return nil
 		},
 	})
-	w.handle = fail(away)
-	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 1").says(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:unavailable"})
-	w.handle = fail(&eventstore.ConflictError{})
-	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 2").says(t, http.StatusUnprocessableEntity, map[string]any{"field": "secret", "value": `"x"`})
+	w.handle = failWith(errUnavailable)
+	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 1").expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:unavailable"})
+	w.handle = failWith(&eventstore.ConflictError{})
+	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 2").expect(t, http.StatusUnprocessableEntity, map[string]any{"field": "secret", "value": `"x"`})
 }

@@ -13,71 +13,78 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// Config of an [API]. Only the Bus is needed.
+// Config configures an [API]. Only Bus is required.
 type Config struct {
-	// Bus carries out the commands. With the middleware [bus.Idempotent] an Idempotency-Key means something; with
-	// [bus.TellIfRunning] a repeat that comes too early is answered with 409 and does not wait.
+	// Bus executes the commands. Idempotency keys need the [bus.Idempotent] middleware, which an App always has. A
+	// duplicate of a running request waits for it and holds a slot of Gate. With [bus.TellIfRunning] it gets 409 instead.
 	Bus *bus.Bus
-	// Gate lets requests in. Default: all are let in at once.
+	// Gate limits how many requests run at once. By default there is no limit.
 	Gate *admission.Gate
-	// Caller says who asks. An error that is [ErrUnauthenticated] is answered with 401, [bus.ErrForbidden] with 403, a
-	// [*Problem] as it says; any other is a fault. It must not read the body. Default: nobody in particular.
+	// Caller authenticates a request. [ErrUnauthenticated] becomes 401, [bus.ErrForbidden] becomes 403, a [*Problem] is
+	// sent as it is, and an unknown error becomes 500. Caller must not read the body. It runs before Gate, so it must be
+	// cheap or limit its own concurrency. By default all requests are anonymous and share one scope.
 	Caller func(*http.Request) (Caller, error)
-	// Operations takes the commands of callers that do not wait (Prefer: respond-async), and is shown at
-	// /operations/{id}. Default: callers wait.
+	// Operations queues the commands of requests with Prefer: respond-async, and backs GET /operations/{id}. By default
+	// all commands run synchronously.
 	Operations bus.Operations
-	// Prefix stands before /problems and /operations, such as "/v1"; the patterns of endpoints have it themselves.
-	// Default: none.
+	// Prefix is prepended to the routes /problems and /operations, for example "/v1". It is not added to the patterns of
+	// your endpoints.
 	Prefix string
-	// Problems is the registry of the answers of 400 and above. Default: that of NewProblems("").
+
+	// Problems is the registry of error responses. The default is NewProblems("").
 	Problems *Problems
-	// ExplainRefusal makes a problem of a refusal by the domain, before the registry is asked; nil leaves it to the
-	// registry. Code and text are all that is known of a refusal that is repeated, and of that of an operation, so that it
-	// is asked about these and about a first refusal alike, and all are answered with the same problem. code is the one of
-	// [aggregate.Refuses]; of a refusal that is stored under no key it is the Code of the registry's type for the error, and
-	// "" when there is none. An Explain of the endpoint is asked before it. Default: the registry says it.
+	// ExplainRefusal converts a refusal by the domain to a problem, or returns nil to use the registry. It runs after
+	// Endpoint.Explain. It receives only the code and the text, because nothing else is stored. A first request, its
+	// duplicates and its operation therefore get the same problem.
+	//
+	// The code comes from [aggregate.Refuses]. For a refusal that is not stored under a key, it is the Code of the
+	// matching [ProblemType], or "" if there is none.
 	ExplainRefusal func(code, text string) *Problem
-	// Explain is asked about errors that the registry does not know, such as a database that is away; nil means that it
-	// does not know either. Default: an error of the network is 503, and what nobody knows is 500.
+	// Explain converts an error that is not in the registry, such as an outage of another database. If it returns nil,
+	// the defaults apply: 503 for network errors, and 500 for unknown errors.
 	Explain func(error) *Problem
-	// Tokens says which tokens are of the store. Default: all are taken.
+
+	// Tokens identifies the store, so that consistency tokens of other stores are rejected. By default all are accepted.
 	Tokens Tokens
-	// Wait waits for the Consistency-Token of a request, before it is carried out. Default: nothing waits.
+	// Wait waits for a request's Consistency-Token before its command or query runs. By default requests do not wait.
 	Wait WaitFunc
-	// Patience is how long a request waits for its token when it does not say, MaxPatience the longest that it, or one
-	// that prefers respond-async, can ask for. Defaults 2 s and 30 s.
+	// Patience is the timeout of Wait for a request that does not specify one. MaxPatience is the longest wait that a
+	// request can ask for, whether for a token or an operation. The defaults are 2 s and 30 s.
 	Patience, MaxPatience time.Duration
-	// WaitParameter is the name of a parameter of the query that says the same as Prefer: wait, also in units, such as
-	// "500ms", and is stronger. Default: there is none.
+	// WaitParameter names a query parameter that overrides Prefer: wait. Its value is a number of seconds, or a duration
+	// such as "500ms". By default there is no such parameter.
 	WaitParameter string
-	// MaxBody is the size of the largest body in bytes. Default 1 MiB.
+
+	// MaxBody is the maximum size of a request body, in bytes. The default is 1 MiB.
 	MaxBody int64
-	// BodyTime is how long a body may take to arrive. Default 10 s.
+	// BodyTime is the timeout for reading a request body. The default is 10 s.
 	BodyTime time.Duration
-	// Time is how long a request may be worked on, waiting for tokens aside. Default 10 s.
+	// Time is the timeout of a command or query. It excludes the wait for a token. The default is 10 s.
 	Time time.Duration
-	// Grace is what is left of that when the caller has gone or the server is ending. Default 700 ms.
+	// Grace is how long a command or query may continue after its request's context ends, for example because the client
+	// disconnected. The default is 700 ms.
 	Grace time.Duration
-	// Waiting is how many requests may wait for tokens and operations at once. Default 1024.
+	// Waiting is the maximum number of requests that wait for a token or an operation. The default is 1024.
 	Waiting int
-	// Streams is how many event streams there may be at once, StreamsEach how many of one scope. Defaults 256 and 16.
+	// Streams is the maximum number of open event streams, and StreamsEach is the maximum per scope. The defaults are 256
+	// and 16. These limits and Waiting also apply to class [admission.Operator].
 	Streams, StreamsEach int
-	// Heartbeat is the time between two signs of life on an event stream, WriteTime how long a client may take to
-	// accept one piece of it. Defaults 15 s and 5 s.
+	// Heartbeat is the interval between keep-alive comments on an event stream. WriteTime is the timeout of each write to
+	// an event stream. The defaults are 15 s and 5 s.
 	Heartbeat, WriteTime time.Duration
-	// Logger gets a line for each fault, which is an answer of 500 and above with a cause, such as a command without a
-	// handler, and never what was sent. Default: slog.Default(), as a fault that nobody reads of is found by nobody;
-	// slog.New(slog.DiscardHandler) is for who wants none.
+
+	// Logger logs the cause of 5xx responses, such as a command without a handler. It never receives request bodies. The
+	// default is slog.Default(); use slog.New(slog.DiscardHandler) to disable logging.
 	Logger *slog.Logger
 }
 
 func (c Config) validate() error {
-	var faults []error
+	var errs []error
 	if c.Bus == nil {
-		faults = append(faults, errors.New("commandhttp: Config.Bus: is nil: pass the bus that has the handlers"))
+		errs = append(errs, errors.New("commandhttp: Config.Bus is nil: pass App.Bus() or another bus with handlers"))
 	}
 	if c.Prefix != "" && (c.Prefix[0] != '/' || strings.HasSuffix(c.Prefix, "/") || strings.ContainsAny(c.Prefix, "{} ")) {
-		faults = append(faults, fmt.Errorf("commandhttp: Config.Prefix: %q is no path: write it as \"/v1\"", c.Prefix))
+		errs = append(errs, fmt.Errorf("commandhttp: Config.Prefix: %q is not a valid prefix: use a path such as \"/v1\"", c.Prefix))
 	}
 	for _, f := range []struct {
 		name  string
@@ -88,10 +95,10 @@ func (c Config) validate() error {
 		{"StreamsEach", int64(c.StreamsEach)}, {"Heartbeat", int64(c.Heartbeat)}, {"WriteTime", int64(c.WriteTime)},
 	} {
 		if f.value < 0 {
-			faults = append(faults, fmt.Errorf("commandhttp: Config.%s: must not be negative; leave it 0 for the default", f.name))
+			errs = append(errs, fmt.Errorf("commandhttp: Config.%s: must not be negative; leave it 0 for the default", f.name))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 func (c Config) withDefaults() Config {

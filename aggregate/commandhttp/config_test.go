@@ -5,14 +5,13 @@ import (
 	"testing"
 )
 
-// Faults are read of by somebody also when nobody thought of a logger.
-func TestFaultsAreLoggedByDefault(t *testing.T) {
+func TestDefaultLogger(t *testing.T) {
 	t.Parallel()
 	if got := (Config{}).withDefaults().Logger; got == nil || got.Handler() != slog.Default().Handler() {
-		t.Error("the default is not that of the program")
+		t.Error("the default logger is not slog.Default()")
 	}
 	own := slog.New(slog.DiscardHandler)
 	if got := (Config{Logger: own}).withDefaults().Logger; got != own {
-		t.Error("another logger than the one that was given")
+		t.Error("the configured logger was replaced")
 	}
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// maxTags is how many entity tags a header may list.
+// maxTags is the maximum number of entity tags in a header.
 const maxTags = 32
 
-// ETag is the strong entity tag of a version of a stream: "v7", with the quotes. That of a stream without events is "".
+// ETag returns the strong entity tag of a stream version, such as "v7", including the quotes. It returns the empty
+// string for a stream without events.
 func ETag(v eventstore.Version) string {
 	if v <= 0 {
 		return ""
@@ -23,27 +24,27 @@ func ETag(v eventstore.Version) string {
 	return `"v` + strconv.FormatInt(int64(v), 10) + `"`
 }
 
-// contentETag is the strong entity tag of a body, for what has no version.
+// contentETag returns a strong entity tag derived from a response body, for resources without a version.
 func contentETag(body []byte) string {
 	sum := sha256.Sum256(body)
 	return `"b` + base64.RawURLEncoding.EncodeToString(sum[:18]) + `"`
 }
 
-// entityTag is one of RFC 9110, section 8.8.3.
+// entityTag is an entity tag as defined in RFC 9110, section 8.8.3.
 type entityTag struct {
 	weak bool
-	text string // with its quotes
+	text string // including the quotes
 }
 
-// version returns the version that the tag stands for when it is one of ours.
+// version returns the stream version of a tag that [ETag] produced. It reports false for any other tag.
 func (t entityTag) version() (eventstore.Version, bool) {
-	digits, ours := strings.CutPrefix(t.text, `"v`)
-	if t.weak || !ours {
+	digits, hasPrefix := strings.CutPrefix(t.text, `"v`)
+	if t.weak || !hasPrefix {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(strings.TrimSuffix(digits, `"`), 10, 64)
 	v := eventstore.Version(n)
-	return v, err == nil && ETag(v) == t.text // no "v007"
+	return v, err == nil && ETag(v) == t.text // rejects other spellings, such as "v007"
 }
 
 // tagList is the value of If-Match or If-None-Match.
@@ -53,17 +54,17 @@ type tagList struct {
 	tags    []entityTag
 }
 
-// matches compares as the header asks: weak tags match only when weakly is true (RFC 9110, section 8.8.3.2). A current tag
-// of "" means that nothing is there.
-func (l tagList) matches(current string, weakly bool) bool {
+// matches reports whether the list contains the current tag. Weak tags match only if allowWeak is true (RFC 9110,
+// section 8.8.3.2). An empty current tag means that the resource does not exist.
+func (l tagList) matches(current string, allowWeak bool) bool {
 	if current == "" {
 		return false
 	}
-	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool { return t.text == current && (weakly || !t.weak) })
+	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool { return t.text == current && (allowWeak || !t.weak) })
 }
 
-// tagsOf reads a header that is "*" or a list of entity tags.
-func tagsOf(h http.Header, name string) (tagList, error) {
+// parseTags parses a header whose value is "*" or a list of entity tags.
+func parseTags(h http.Header, name string) (tagList, error) {
 	values := h.Values(name)
 	if len(values) == 0 {
 		return tagList{}, nil
@@ -73,82 +74,82 @@ func tagsOf(h http.Header, name string) (tagList, error) {
 	invalid := func(detail string) (tagList, error) {
 		return tagList{}, &Problem{
 			Kind: kindSyntax, Field: name, Value: Shorten(s.text), Detail: detail,
-			Remedy: `send an ETag as it came, such as "v7", several of them with commas in between, or * alone`,
+			Remedy: `send an ETag exactly as received, such as "v7", a comma-separated list of ETags, or *`,
 		}
 	}
 	for {
-		s.spaces()
+		s.skipSpaces()
 		switch {
-		case s.end():
+		case s.atEnd():
 			if !l.any && len(l.tags) == 0 {
-				return invalid("it lists no entity tag")
+				return invalid("the header has no entity tag")
 			}
 			return l, nil
-		case s.take(','): // a list may have empty elements
+		case s.consume(','): // a list may have empty elements
 			continue
-		case s.take('*'):
+		case s.consume('*'):
 			if l.any || len(l.tags) > 0 {
-				return invalid("* does not stand alone")
+				return invalid("* cannot be combined with other values")
 			}
 			l.any = true
 		default:
 			tag, ok := readTag(&s)
 			switch {
 			case !ok:
-				return invalid("it is no list of entity tags")
+				return invalid("the header is not a list of entity tags")
 			case l.any:
-				return invalid("* does not stand alone")
+				return invalid("* cannot be combined with other values")
 			case len(l.tags) == maxTags:
-				return invalid("it lists more than " + strconv.Itoa(maxTags) + " entity tags")
+				return invalid("the header has more than " + strconv.Itoa(maxTags) + " entity tags")
 			}
 			l.tags = append(l.tags, tag)
 		}
-		if s.spaces(); !s.end() && !s.take(',') {
-			return invalid("it is no list of entity tags")
+		if s.skipSpaces(); !s.atEnd() && !s.consume(',') {
+			return invalid("the header is not a list of entity tags")
 		}
 	}
 }
 
 func readTag(s *scanner) (t entityTag, ok bool) {
-	if strings.HasPrefix(s.text[s.at:], "W/") {
+	if strings.HasPrefix(s.text[s.pos:], "W/") {
 		t.weak = true
-		s.at += len("W/")
+		s.pos += len("W/")
 	}
-	from := s.at
-	if !s.take('"') {
+	from := s.pos
+	if !s.consume('"') {
 		return t, false
 	}
-	s.while(func(c byte) bool { return c == 0x21 || c >= 0x23 && c != 0x7f })
-	if !s.take('"') {
+	s.readWhile(func(c byte) bool { return c == 0x21 || c >= 0x23 && c != 0x7f })
+	if !s.consume('"') {
 		return t, false
 	}
-	t.text = s.text[from:s.at]
+	t.text = s.text[from:s.pos]
 	return t, true
 }
 
-// noVersion is a claim that no stream meets, so that the answer says what is there.
-const noVersion = eventstore.Version(math.MaxInt64 >> 1)
+// impossibleVersion is a version that no stream reaches. Expecting it makes a command fail with the stream's actual
+// version, which the 412 response then reports.
+const impossibleVersion = eventstore.Version(math.MaxInt64 >> 1)
 
-// claims are the versions that a write is right for: it is tried with the first, and with another one of them when that is
-// the one that is there.
-type claims []eventstore.ExpectedVersion
+// expectedVersions lists the stream versions at which a command may run.
+type expectedVersions []eventstore.ExpectedVersion
 
-// claimsOf reads the preconditions of a write. Those that cannot be heeded are refused: nothing that a caller relies on is
-// passed over.
-func claimsOf(h http.Header, rule Precondition) (claims, error) {
-	match, err := tagsOf(h, "If-Match")
+// parseExpectedVersions parses the preconditions of a command request. It rejects a precondition that it cannot
+// enforce, because the client relies on it.
+func parseExpectedVersions(h http.Header, rule Precondition) (expectedVersions, error) {
+	match, err := parseTags(h, "If-Match")
 	if err != nil {
 		return nil, err
 	}
-	none, err := tagsOf(h, "If-None-Match")
+	noneMatch, err := parseTags(h, "If-None-Match")
 	if err != nil {
 		return nil, err
 	}
-	never := claims{eventstore.Exactly(noVersion)}
+	never := expectedVersions{eventstore.Exactly(impossibleVersion)}
 	switch {
-	case !match.present && !none.present:
+	case !match.present && !noneMatch.present:
 		if rule == Required {
-			return nil, &Problem{Kind: kindNeedsMatch, Field: "If-Match"}
+			return nil, &Problem{Kind: kindPreconditionRequired, Field: "If-Match"}
 		}
 		return nil, nil
 	case rule == Unversioned:
@@ -158,21 +159,21 @@ func claimsOf(h http.Header, rule Precondition) (claims, error) {
 		}
 		return nil, &Problem{
 			Kind: kindPrecondition, Title: "The request cannot be made conditional", Field: field, Value: Shorten(h.Get(field)),
-			Detail: "what it changes has no version of its own", Remedy: "send it without " + field,
+			Detail: "this endpoint does not change a single versioned resource", Remedy: "send it without " + field,
 		}
-	case none.present && !none.any:
+	case noneMatch.present && !noneMatch.any:
 		return nil, &Problem{
 			Kind: kindSyntax, Field: "If-None-Match", Value: Shorten(h.Get("If-None-Match")),
-			Detail: "a write that needs another version than some is not known here", Remedy: "send If-None-Match: * to create, or If-Match with an ETag",
+			Detail: "writes support only the value * in If-None-Match", Remedy: "send If-None-Match: * to create, or If-Match with an ETag",
 		}
-	case none.present && match.present:
-		return never, nil // both cannot be
-	case none.present:
-		return claims{eventstore.NoStream}, nil
+	case noneMatch.present && match.present:
+		return never, nil // the two headers contradict each other
+	case noneMatch.present:
+		return expectedVersions{eventstore.NoStream}, nil
 	case match.any:
-		return claims{eventstore.StreamExists}, nil
+		return expectedVersions{eventstore.StreamExists}, nil
 	}
-	var out claims
+	var out expectedVersions
 	for _, t := range match.tags {
 		if v, ok := t.version(); ok {
 			out = append(out, eventstore.Exactly(v))

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
 
-// The domain: what can happen to a seat, and the one rule.
+// The domain is a seat that can be taken once.
 type (
 	SeatEvent interface{ isSeatEvent() }
 	Taken     struct{ By string }
@@ -46,7 +46,8 @@ var (
 	takeType = bus.TypeOf[Take]("seat.take")
 )
 
-// A command and a read behind HTTP. The client sends its request twice, as it does when the first answer is lost.
+// This example serves a command and a query without an App. The client sends its first request twice, as it would after
+// losing the response.
 func Example() {
 	store := memory.New(memory.Config{})
 	seats := aggregate.NewRepository(store, seatType)
@@ -77,7 +78,7 @@ func Example() {
 
 	server := httptest.NewServer(api)
 	defer server.Close()
-	ask := func(method, path, key, body string) {
+	send := func(method, path, key, body string) {
 		r, _ := http.NewRequest(method, server.URL+path, strings.NewReader(body))
 		r.Header.Set("Content-Type", "application/json")
 		if key != "" {
@@ -92,15 +93,15 @@ func Example() {
 		fmt.Println(strings.Join(strings.Fields(fmt.Sprintln(
 			response.StatusCode, response.Header.Get("Etag"), response.Header.Get("Idempotency-Replayed"), string(text))), " "))
 	}
-	ask("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
-	ask("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
-	ask("GET", "/seats/12A", "", "")
-	ask("PUT", "/seats/12A", "k2", `{"by":"bob"}`)
-	ask("PUT", "/seats/12B", "", `{"by":"bob"}`)
+	send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
+	send("PUT", "/seats/12A", "k1", `{"by":"ada"}`)
+	send("GET", "/seats/12A", "", "")
+	send("PUT", "/seats/12A", "k2", `{"by":"bob"}`)
+	send("PUT", "/seats/12B", "", `{"by":"bob"}`)
 	// Output:
 	// 201 "v1"
 	// 201 "v1" true
 	// 200 "v1" {"by":"ada"}
 	// 409 {"type":"https://api.example.com/problems/taken","title":"The seat is taken","status":409,"detail":"seat: taken","rule":"taken","remedy":"choose another seat"}
-	// 400 {"type":"https://api.example.com/problems/key-missing","title":"The request has no Idempotency-Key","status":400,"field":"Idempotency-Key","remedy":"add a key of its own, such as Idempotency-Key: \"8e03978e-40d5-43dd-bc93-6894a57f9324\", and keep it when you send the request again"}
+	// 400 {"type":"https://api.example.com/problems/key-missing","title":"The request has no Idempotency-Key","status":400,"field":"Idempotency-Key","remedy":"add a unique key, such as Idempotency-Key: \"8e03978e-40d5-43dd-bc93-6894a57f9324\", and reuse it for retries"}
 }

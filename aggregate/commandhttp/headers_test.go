@@ -47,16 +47,16 @@ func TestEntityTags(t *testing.T) {
 		{values: []string{"*", "*"}, bad: true},
 		{values: []string{strings.Repeat(`"a",`, maxTags+1)}, bad: true},
 	} {
-		got, err := tagsOf(header("If-Match", c.values...), "If-Match")
+		got, err := parseTags(header("If-Match", c.values...), "If-Match")
 		var p *Problem
 		if c.bad != errors.As(err, &p) || got.any != c.any || !slices.Equal(got.tags, c.tags) || got.present != (c.values != nil && !c.bad) {
-			t.Errorf("%q is %+v, %v", c.values, got, err)
+			t.Errorf("got %+v, %v, want %+v", got, err, c)
 		}
 	}
 }
 
-// The table of RFC 9110, section 8.8.3.2, and what nothing matches.
-func TestComparison(t *testing.T) {
+// The cases follow the table in RFC 9110, section 8.8.3.2, and add a resource that does not exist.
+func TestEntityTagComparison(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		value, current string
@@ -70,37 +70,37 @@ func TestComparison(t *testing.T) {
 		{`*`, ``, false, false},
 		{`"1"`, ``, false, false},
 	} {
-		l, err := tagsOf(header("If-Match", c.value), "If-Match")
+		l, err := parseTags(header("If-Match", c.value), "If-Match")
 		if err != nil || l.matches(c.current, false) != c.strong || l.matches(c.current, true) != c.weak {
-			t.Errorf("%s and %s: strongly %t, weakly %t, %v", c.value, c.current, !c.strong, !c.weak, err)
+			t.Errorf("comparing %s with %s: want strong match %t and weak match %t (error: %v)", c.value, c.current, c.strong, c.weak, err)
 		}
 	}
 }
 
-func TestClaims(t *testing.T) {
+func TestParseExpectedVersions(t *testing.T) {
 	t.Parallel()
-	never := eventstore.Exactly(noVersion)
+	never := eventstore.Exactly(impossibleVersion)
 	for _, c := range []struct {
 		match, none string
 		rule        Precondition
-		want        claims
-		status      string // the kind of the problem
+		want        expectedVersions
+		kind        string
 	}{
 		{rule: Optional},
 		{rule: Unversioned},
-		{rule: Required, status: kindNeedsMatch},
-		{match: `"v7"`, rule: Required, want: claims{eventstore.Exactly(7)}},
-		{match: `"v7"`, rule: Unversioned, status: kindPrecondition},
-		{none: `*`, rule: Unversioned, status: kindPrecondition},
-		{match: `*`, rule: Optional, want: claims{eventstore.StreamExists}},
-		{none: `*`, rule: Required, want: claims{eventstore.NoStream}},
-		{none: `"v7"`, rule: Optional, status: kindSyntax},
-		{match: `"v7"`, none: `*`, rule: Optional, want: claims{never}},
-		{match: `W/"v7"`, rule: Optional, want: claims{never}},
-		{match: `"v07", "x", "v0", "v-1", "v+1", "v99999999999999999999", "b7"`, rule: Optional, want: claims{never}},
-		{match: `"v3", W/"v4", "v5"`, rule: Optional, want: claims{eventstore.Exactly(3), eventstore.Exactly(5)}},
-		{match: `"`, rule: Optional, status: kindSyntax},
-		{none: `"`, rule: Optional, status: kindSyntax},
+		{rule: Required, kind: kindPreconditionRequired},
+		{match: `"v7"`, rule: Required, want: expectedVersions{eventstore.Exactly(7)}},
+		{match: `"v7"`, rule: Unversioned, kind: kindPrecondition},
+		{none: `*`, rule: Unversioned, kind: kindPrecondition},
+		{match: `*`, rule: Optional, want: expectedVersions{eventstore.StreamExists}},
+		{none: `*`, rule: Required, want: expectedVersions{eventstore.NoStream}},
+		{none: `"v7"`, rule: Optional, kind: kindSyntax},
+		{match: `"v7"`, none: `*`, rule: Optional, want: expectedVersions{never}},
+		{match: `W/"v7"`, rule: Optional, want: expectedVersions{never}},
+		{match: `"v07", "x", "v0", "v-1", "v+1", "v99999999999999999999", "b7"`, rule: Optional, want: expectedVersions{never}},
+		{match: `"v3", W/"v4", "v5"`, rule: Optional, want: expectedVersions{eventstore.Exactly(3), eventstore.Exactly(5)}},
+		{match: `"`, rule: Optional, kind: kindSyntax},
+		{none: `"`, rule: Optional, kind: kindSyntax},
 	} {
 		h := http.Header{}
 		if c.match != "" {
@@ -109,10 +109,10 @@ func TestClaims(t *testing.T) {
 		if c.none != "" {
 			h.Set("If-None-Match", c.none)
 		}
-		got, err := claimsOf(h, c.rule)
+		got, err := parseExpectedVersions(h, c.rule)
 		var p *Problem
-		if errors.As(err, &p); !slices.Equal(got, c.want) || (p != nil) != (c.status != "") || p != nil && p.Kind != c.status {
-			t.Errorf("%+v: %v, %v", c, got, err)
+		if errors.As(err, &p); !slices.Equal(got, c.want) || (p != nil) != (c.kind != "") || p != nil && p.Kind != c.kind {
+			t.Errorf("case %+v: got %v, %v", c, got, err)
 		}
 	}
 }
@@ -125,27 +125,27 @@ func TestPreferences(t *testing.T) {
 	}{
 		{nil, preferences{}},
 		{[]string{"respond-async"}, preferences{respondAsync: true}},
-		{[]string{"Respond-Async, Wait=10"}, preferences{respondAsync: true, wait: 10 * time.Second, waits: true}},
-		{[]string{`respond-async; a="x,y;\"z" ;; b , wait = "3"`}, preferences{respondAsync: true, wait: 3 * time.Second, waits: true}},
-		{[]string{"wait=1", "wait=2, handling=LENIENT; x=1"}, preferences{wait: time.Second, waits: true, lenient: true}},
+		{[]string{"Respond-Async, Wait=10"}, preferences{respondAsync: true, wait: 10 * time.Second, hasWait: true}},
+		{[]string{`respond-async; a="x,y;\"z" ;; b , wait = "3"`}, preferences{respondAsync: true, wait: 3 * time.Second, hasWait: true}},
+		{[]string{"wait=1", "wait=2, handling=LENIENT; x=1"}, preferences{wait: time.Second, hasWait: true, lenient: true}},
 		{[]string{`respond-async=""`}, preferences{respondAsync: true}},
 		{[]string{"respond-async=no, handling=strict"}, preferences{}},
-		{[]string{"wait=-1, wait=5"}, preferences{}}, // the first of a name counts
+		{[]string{"wait=-1, wait=5"}, preferences{}}, // the first occurrence wins, even if it is invalid
 		{[]string{"wait=1s"}, preferences{}},
 		{[]string{"wait=99999999999"}, preferences{}},
 		{[]string{`foo="a, wait=7`}, preferences{}},
-		{[]string{`@ "x,y", wait=7`}, preferences{wait: 7 * time.Second, waits: true}},
+		{[]string{`@ "x,y", wait=7`}, preferences{wait: 7 * time.Second, hasWait: true}},
 		{[]string{",,, ;;, =3, respond-async"}, preferences{respondAsync: true}},
 	} {
-		if got := preferencesOf(header("Prefer", c.values...)); got != c.want {
-			t.Errorf("%q: %+v, want %+v", c.values, got, c.want)
+		if got := parsePreferences(header("Prefer", c.values...)); got != c.want {
+			t.Errorf("%q: got %+v, want %+v", c.values, got, c.want)
 		}
 	}
 }
 
-func TestKeys(t *testing.T) {
+func TestParseKey(t *testing.T) {
 	t.Parallel()
-	long := strings.Repeat("k", maxKey)
+	long := strings.Repeat("k", maxKeyLength)
 	for _, c := range []struct {
 		values []string
 		want   string
@@ -173,9 +173,9 @@ func TestKeys(t *testing.T) {
 		{[]string{`a`, `b`}, "", true},
 		{[]string{`a`, `a`}, "", true},
 	} {
-		got, err := keyOf(header(KeyHeader, c.values...))
+		got, err := parseKey(header(KeyHeader, c.values...))
 		if got != c.want || (err != nil) != c.bad {
-			t.Errorf("%q: %q, %v", c.values, got, err)
+			t.Errorf("%q: got %q, %v, want %q, error %t", c.values, got, err, c.want, c.bad)
 		}
 	}
 }
@@ -189,11 +189,11 @@ func TestAccept(t *testing.T) {
 		{"", "", true},
 		{"*/*", "", true},
 		{"application/json", "", true},
-		{"text/event-stream", streamType, true},
-		{"text/event-stream, application/json;q=0.9", streamType, true},
+		{"text/event-stream", eventStreamType, true},
+		{"text/event-stream, application/json;q=0.9", eventStreamType, true},
 		{"application/json, text/event-stream;q=0.5", "", true},
 		{"text/event-stream;q=0, */*", "", true},
-		{"text/*, application/json;q=0.1", streamType, true},
+		{"text/*, application/json;q=0.1", eventStreamType, true},
 		{"text/html", "", false},
 		{"application/json;q=0", "", false},
 	} {
@@ -201,32 +201,32 @@ func TestAccept(t *testing.T) {
 		if c.value != "" {
 			h.Set("Accept", c.value)
 		}
-		if got, ok := accepts(h); got != c.want || ok != c.ok {
-			t.Errorf("%q: %q, %t", c.value, got, ok)
+		if got, ok := negotiate(h); got != c.want || ok != c.ok {
+			t.Errorf("%q: got %q, %t, want %q, %t", c.value, got, ok, c.want, c.ok)
 		}
 	}
 }
 
-// Whoever sends a key that cannot be read is told what is wrong with it.
+// The problem for a malformed key says what is wrong with the key.
 func TestKeyProblems(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{
-		"lunch 31":               "it needs quotes, as it has spaces or signs that stand in quotes only",
-		"(lunch)":                "it needs quotes, as it has spaces or signs that stand in quotes only",
-		`"lunch`:                 "it is not a text of visible characters in quotes",
-		"é":                      "it is not a text of visible characters in quotes",
-		"a\tb":                   "it is not a text of visible characters in quotes",
-		strings.Repeat("k", 256): "it has more than 255 characters; shorten it, for example to a UUID",
+		"lunch 31":               "the key must be quoted, because it has spaces or special characters",
+		"(lunch)":                "the key must be quoted, because it has spaces or special characters",
+		`"lunch`:                 "the key is not a quoted string of printable ASCII characters",
+		"é":                      "the key is not a quoted string of printable ASCII characters",
+		"a\tb":                   "the key is not a quoted string of printable ASCII characters",
+		strings.Repeat("k", 256): "the key has more than 255 characters; shorten it, for example to a UUID",
 	} {
-		_, err := keyOf(header(KeyHeader, value))
+		_, err := parseKey(header(KeyHeader, value))
 		var p *Problem
 		if !errors.As(err, &p) || p.Field != KeyHeader || !strings.HasPrefix(p.Detail+"; "+p.Remedy, want) {
-			t.Errorf("%q: %+v", value, err)
+			t.Errorf("%q: got %+v, want %q", value, err, want)
 		}
 	}
 }
 
-// What is shown in a problem is escaped once, by its JSON.
+// Shorten leaves quotes and backslashes alone, so that only the JSON encoder escapes them.
 func TestShorten(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -234,18 +234,18 @@ func TestShorten(t *testing.T) {
 		strings.Repeat("é", 40): strings.Repeat("é", 30) + "…", "a" + strings.Repeat("é", 30): "a" + strings.Repeat("é", 29) + "…",
 	} {
 		if got := Shorten(text); got != want {
-			t.Errorf("%q is shown as %q, want %q", text, got, want)
+			t.Errorf("Shorten(%q) = %q, want %q", text, got, want)
 		}
 	}
 }
 
-// FuzzHeaders looks for headers that end the program, or are read in two ways.
+// FuzzHeaders looks for header values that cause a panic or do not survive a round trip.
 func FuzzHeaders(f *testing.F) {
 	for _, seed := range []string{`"v7", W/"v8"`, "*", `respond-async; a="b", wait=3`, `"a\"b";x=1`, "text/event-stream;q=0.3", `"`, "\\", ",;="} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if l, err := tagsOf(header("If-Match", text), "If-Match"); err == nil && !l.any {
+		if l, err := parseTags(header("If-Match", text), "If-Match"); err == nil && !l.any {
 			again := make([]string, len(l.tags))
 			for i, tag := range l.tags {
 				again[i] = tag.text
@@ -253,33 +253,33 @@ func FuzzHeaders(f *testing.F) {
 					again[i] = "W/" + tag.text
 				}
 				if v, ok := tag.version(); ok && ETag(v) != tag.text {
-					t.Errorf("%q is version %d", tag.text, v)
+					t.Errorf("tag %q parsed as version %d, which has another ETag", tag.text, v)
 				}
 			}
-			if second, err := tagsOf(header("If-Match", again...), "If-Match"); err != nil || !slices.Equal(second.tags, l.tags) {
-				t.Errorf("%q: %v, then %v, %v", text, l.tags, second.tags, err)
+			if second, err := parseTags(header("If-Match", again...), "If-Match"); err != nil || !slices.Equal(second.tags, l.tags) {
+				t.Errorf("%q: got tags %v, but %v, %v after a round trip", text, l.tags, second.tags, err)
 			}
 		}
-		key, err := keyOf(header(KeyHeader, text))
+		key, err := parseKey(header(KeyHeader, text))
 		if err == nil {
 			quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(key) + `"`
-			if again, err := keyOf(header(KeyHeader, quoted)); err != nil || again != key {
-				t.Errorf("%q: key %q, then %q, %v", text, key, again, err)
+			if again, err := parseKey(header(KeyHeader, quoted)); err != nil || again != key {
+				t.Errorf("%q: got key %q, but %q, %v after a round trip", text, key, again, err)
 			}
 			claim := eventstore.Claim{Key: key}
 			if err := claim.Validate(); err != nil {
-				t.Errorf("%q: %v", text, err)
+				t.Errorf("%q: the store rejects the key: %v", text, err)
 			}
 		}
-		p := preferencesOf(header("Prefer", text))
-		if p.wait < 0 || p.waits && p.wait > 1<<31*time.Second {
-			t.Errorf("%q: %v", text, p.wait)
+		p := parsePreferences(header("Prefer", text))
+		if p.wait < 0 || p.hasWait && p.wait > 1<<31*time.Second {
+			t.Errorf("%q: wait %v is out of range", text, p.wait)
 		}
-		accepts(header("Accept", text))
+		negotiate(header("Accept", text))
 		if shown := Shorten(text); len(shown) > 4*60+len("…") || strings.ContainsAny(shown, "\n\r\x00") {
-			t.Errorf("%q is shown as %q", text, shown)
+			t.Errorf("Shorten(%q) = %q, which is too long or has control characters", text, shown)
 		}
-		_, _ = claimsOf(header("If-None-Match", text), Optional)
-		_, _ = Tokens{}.tokenOf(header(TokenHeader, text))
+		_, _ = parseExpectedVersions(header("If-None-Match", text), Optional)
+		_, _ = Tokens{}.parse(header(TokenHeader, text))
 	})
 }

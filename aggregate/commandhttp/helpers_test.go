@@ -64,7 +64,7 @@ func (a account) Evolve(e accountEvent) account {
 
 var (
 	errFunds  = errors.New("account: not enough money")
-	errTooBig = errors.New("account: more than anybody may take at once")
+	errTooBig = errors.New("account: amount is above the limit per call")
 )
 
 type open struct {
@@ -85,13 +85,13 @@ type withdraw struct {
 
 type closing struct{ ID string }
 
-// anything is a command whose handler is up to the test.
-type anything struct {
+// scripted is a command whose handler each test sets.
+type scripted struct {
 	Secret string `json:"secret,omitempty"`
 }
 
-// homeless is a command without a handler.
-type homeless struct {
+// unhandled is a command without a handler.
+type unhandled struct {
 	Any string `json:"any,omitempty"`
 }
 
@@ -130,7 +130,7 @@ var (
 	depositType  = bus.TypeOf[deposit]("account.deposit")
 	withdrawType = bus.TypeOf[withdraw]("account.withdraw")
 	closeType    = bus.TypeOf[closing]("account.close")
-	anythingType = bus.TypeOf[anything]("test.anything", bus.WithoutKey())
+	scriptedType = bus.TypeOf[scripted]("test.anything", bus.WithoutKey())
 
 	accountType = aggregate.Define("account", account.Evolve, eventstore.NewCatalog(
 		eventstore.TypeOf[opened]("account.opened"), eventstore.TypeOf[deposited]("account.deposited"),
@@ -142,34 +142,34 @@ var (
 	})
 )
 
-// world is an API on a store, over HTTP.
-type world struct {
+// fixture is an API on an in-memory store, served by a test server.
+type fixture struct {
 	store    *memory.Store
 	bus      *bus.Bus
 	accounts *aggregate.Repository[account, accountEvent]
 	api      *commandhttp.API
 	server   *httptest.Server
 	log      *safeBuffer
-	// handle is the handler of anything, wait the Wait of tests that have one.
-	handle func(ctx context.Context, c anything) (bus.Reply, error)
+	// handle handles the scripted command. wait backs Config.Wait in the tests that use handleWait.
+	handle func(ctx context.Context, c scripted) (bus.Reply, error)
 	wait   commandhttp.WaitFunc
-	// inner is a gate of the bus, if there is one.
-	inner *admission.Gate
+	// busGate, if set, admits commands on the bus.
+	busGate *admission.Gate
 }
 
-// admit is the place of the inner gate.
-func (w *world) admit() bus.Middleware {
+// admit returns middleware that applies busGate if it is set.
+func (w *fixture) admit() bus.Middleware {
 	return func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-			if w.inner == nil {
+			if w.busGate == nil {
 				return next(ctx, c)
 			}
-			return bus.Admit(w.inner)(next)(ctx, c)
+			return bus.Admit(w.busGate)(next)(ctx, c)
 		}
 	}
 }
 
-// caller is who the test's headers say: "X-Tenant", "X-Actor" and "X-Class".
+// caller builds a Caller from the headers X-Tenant, X-Actor and X-Class.
 func caller(r *http.Request) (commandhttp.Caller, error) {
 	switch r.Header.Get("X-Actor") {
 	case "stranger":
@@ -181,31 +181,31 @@ func caller(r *http.Request) (commandhttp.Caller, error) {
 	return commandhttp.Caller{Tenant: r.Header.Get("X-Tenant"), Actor: r.Header.Get("X-Actor"), Class: class}, err
 }
 
-// newWorld makes an API; change may change its config.
-func newWorld(t testing.TB, change func(*world, *commandhttp.Config), keys ...bus.IdempotentOption) *world {
+// newFixture starts an API. configure, if not nil, can modify its config.
+func newFixture(t testing.TB, configure func(*fixture, *commandhttp.Config), keys ...bus.IdempotentOption) *fixture {
 	t.Helper()
 	store := memory.New(memory.Config{})
-	w := &world{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
+	w := &fixture{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
 	logger := slog.New(slog.NewTextHandler(w.log, nil))
 	w.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Validate(), w.admit(), bus.Idempotent(store, keys...))
 	bus.HandleAggregate(w.bus, openType, w.accounts, func(c open) string { return c.ID }, open.Decide)
 	bus.HandleAggregate(w.bus, depositType, w.accounts, func(c deposit) string { return c.ID }, deposit.Decide)
 	bus.HandleAggregate(w.bus, withdrawType, w.accounts, func(c withdraw) string { return c.ID }, withdraw.Decide)
 	bus.HandleAggregate(w.bus, closeType, w.accounts, func(c closing) string { return c.ID }, closing.Decide)
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return w.handle(ctx, c) })
+	bus.Handle(w.bus, scriptedType, func(ctx context.Context, c scripted) (bus.Reply, error) { return w.handle(ctx, c) })
 
 	cfg := commandhttp.Config{
 		Bus: w.bus, Caller: caller, Problems: problems, Logger: logger, WaitParameter: "wait",
 		Tokens: commandhttp.Tokens{Epoch: store.Epoch(), Partitions: store.Partitions()},
 	}
-	if change != nil {
-		change(w, &cfg)
+	if configure != nil {
+		configure(w, &cfg)
 	}
 	var err error
 	if w.api, err = commandhttp.New(cfg); err != nil {
 		t.Fatal(err)
 	}
-	w.endpoints()
+	w.addEndpoints()
 	w.server = httptest.NewServer(w.api)
 	t.Cleanup(func() {
 		w.api.Close()
@@ -220,21 +220,21 @@ type accountView struct {
 	Balance int64  `json:"balance"`
 }
 
-// versionOf is what commands show.
-func versionOf(reply bus.Reply) any { return map[string]any{"version": reply.Version} }
+// renderVersion renders a reply as its stream version.
+func renderVersion(reply bus.Reply) any { return map[string]any{"version": reply.Version} }
 
-func (w *world) endpoints() {
+func (w *fixture) addEndpoints() {
 	commandhttp.Command(w.api, "PUT /accounts/{id}", commandhttp.Endpoint[open]{
-		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: versionOf,
+		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill:     func(r *http.Request, c *open) error { c.ID = r.PathValue("id"); return nil },
 		Location: func(_ *http.Request, c open, _ bus.Reply) string { return "/accounts/" + c.ID },
 	})
 	commandhttp.Command(w.api, "POST /accounts/{id}/deposits", commandhttp.Endpoint[deposit]{
-		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: versionOf,
+		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill: func(r *http.Request, c *deposit) error { c.ID = r.PathValue("id"); return nil },
 	})
 	commandhttp.Command(w.api, "POST /accounts/{id}/withdrawals", commandhttp.Endpoint[withdraw]{
-		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: versionOf,
+		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill: func(r *http.Request, c *withdraw) error { c.ID = r.PathValue("id"); return nil },
 		Location: func(_ *http.Request, c withdraw, reply bus.Reply) string {
 			return fmt.Sprintf("/accounts/%s?at=%d", c.ID, reply.Version)
@@ -244,8 +244,8 @@ func (w *world) endpoints() {
 		NoBody: true, IfMatch: commandhttp.Required, Key: commandhttp.KeyOptional,
 		Fill: func(r *http.Request, c *closing) error { c.ID = r.PathValue("id"); return nil },
 	})
-	commandhttp.Command(w.api, "POST /anything", commandhttp.Endpoint[anything]{Class: admission.Bulk})
-	commandhttp.Command(w.api, "POST /homeless", commandhttp.Endpoint[homeless]{})
+	commandhttp.Command(w.api, "POST /anything", commandhttp.Endpoint[scripted]{Class: admission.Bulk})
+	commandhttp.Command(w.api, "POST /homeless", commandhttp.Endpoint[unhandled]{})
 	commandhttp.Query(w.api, "GET /accounts/{id}", commandhttp.Read[aggregate.Loaded[account]]{
 		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[account], error) {
 			return w.accounts.Load(ctx, r.PathValue("id"))
@@ -267,16 +267,16 @@ func (w *world) endpoints() {
 	})
 }
 
-// answer is what came back.
-type answer struct {
+// result is an HTTP response whose body has been read.
+type result struct {
 	status int
 	header http.Header
 	text   string
 	body   map[string]any
 }
 
-// request makes one; headers are "Name: value", and an Idempotency-Key of "" sends none.
-func (w *world) request(t testing.TB, method, path, body string, headers ...string) *http.Request {
+// request builds a request. Each header has the form "Name: value".
+func (w *fixture) request(t testing.TB, method, path, body string, headers ...string) *http.Request {
 	t.Helper()
 	var reader io.Reader
 	if body != "" {
@@ -299,51 +299,51 @@ func (w *world) request(t testing.TB, method, path, body string, headers ...stri
 	return r
 }
 
-// send makes a request and reads the answer.
-func (w *world) send(t testing.TB, method, path, body string, headers ...string) answer {
+// send sends a request and reads the response.
+func (w *fixture) send(t testing.TB, method, path, body string, headers ...string) result {
 	t.Helper()
-	a, err := w.try(w.request(t, method, path, body, headers...))
+	a, err := w.do(w.request(t, method, path, body, headers...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-func (w *world) try(r *http.Request) (answer, error) {
+func (w *fixture) do(r *http.Request) (result, error) {
 	response, err := w.server.Client().Do(r)
 	if err != nil {
-		return answer{}, err
+		return result{}, err
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
-	a := answer{status: response.StatusCode, header: response.Header, text: string(text)}
+	a := result{status: response.StatusCode, header: response.Header, text: string(text)}
 	if err == nil && r.Method != http.MethodHead && strings.Contains(response.Header.Get("Content-Type"), "json") {
 		err = json.Unmarshal(text, &a.body)
 	}
 	if err == nil && a.status >= 400 && a.header.Get("Content-Type") != "application/problem+json" {
-		err = errors.New("a problem of another form: " + a.text)
+		err = errors.New("the error response is not application/problem+json: " + a.text)
 	}
 	return a, err
 }
 
-// says reports what an answer lacks.
-func (a answer) says(t testing.TB, status int, want map[string]any) {
+// expect checks the status and some fields of the body. A string field only has to contain the wanted text.
+func (a result) expect(t testing.TB, status int, want map[string]any) {
 	t.Helper()
 	if a.status != status {
-		t.Errorf("the status is %d, want %d: %s", a.status, status, a.text)
+		t.Errorf("got status %d, want %d: %s", a.status, status, a.text)
 	}
 	for name, value := range want {
 		if text, ok := a.body[name].(string); ok && value != nil && value != "" && strings.Contains(text, value.(string)) {
 			continue
 		}
 		if a.body[name] != value {
-			t.Errorf("%s is %v, want %v: %s", name, a.body[name], value, a.text)
+			t.Errorf("field %s: got %v, want %v: %s", name, a.body[name], value, a.text)
 		}
 	}
 }
 
-// rich opens an account with 100 cents, at version 2.
-func (w *world) rich(t testing.TB, id string) {
+// openFunded opens an account with 100 cents, which leaves it at version 2.
+func (w *fixture) openFunded(t testing.TB, id string) {
 	t.Helper()
 	for _, decide := range []func(account) ([]accountEvent, error){open{Owner: "ada"}.Decide, deposit{Cents: 100}.Decide} {
 		if _, err := w.accounts.Handle(context.Background(), id, decide); err != nil {
@@ -352,7 +352,7 @@ func (w *world) rich(t testing.TB, id string) {
 	}
 }
 
-func (w *world) load(t testing.TB, id string) aggregate.Loaded[account] {
+func (w *fixture) load(t testing.TB, id string) aggregate.Loaded[account] {
 	t.Helper()
 	loaded, err := w.accounts.Load(context.Background(), id)
 	if err != nil {

@@ -7,73 +7,75 @@ import (
 )
 
 const (
-	// KeyHeader carries the caller's own name for a request, so that the request takes effect once.
+	// KeyHeader carries the idempotency key, a client's unique name for a request. The key may be quoted, and has at
+	// most 255 characters. A duplicate request gets the status, body, ETag, Consistency-Token and Location of the first
+	// response. Each Caller.Scope has its own keys, and the store decides how long they are retained.
 	KeyHeader = "Idempotency-Key"
-	// ReplayedHeader is "true" on the answer to a request whose key is known: the answer is that of the first.
+	// ReplayedHeader is "true" in the response to a duplicate request.
 	ReplayedHeader = "Idempotency-Replayed"
 
-	maxKey = 255
+	maxKeyLength = 255
 )
 
-// keyOf reads the Idempotency-Key: a string of RFC 9651 in quotes, as the draft of the IETF has it, or the same text
-// without quotes. It is "" when there is none.
-func keyOf(h http.Header) (string, error) {
+// parseKey returns the Idempotency-Key, or "" if the header is absent. It accepts an RFC 9651 quoted string, as the
+// IETF draft specifies, and also an unquoted key.
+func parseKey(h http.Header) (string, error) {
 	values := h.Values(KeyHeader)
-	refuse := func(detail, remedy string) (string, error) {
+	reject := func(detail, remedy string) (string, error) {
 		return "", &Problem{Kind: kindSyntax, Field: KeyHeader, Value: Shorten(strings.Join(values, ", ")), Detail: detail, Remedy: remedy}
 	}
 	invalid := func(detail string) (string, error) {
-		return refuse(detail, `send one text of visible characters in quotes, such as "8e03978e-40d5-43dd-bc93-6894a57f9324"`)
+		return reject(detail, `send one quoted string of printable ASCII characters, such as "8e03978e-40d5-43dd-bc93-6894a57f9324"`)
 	}
 	switch len(values) {
 	case 0:
 		return "", nil
 	case 1:
 	default:
-		return invalid("it is there more than once")
+		return invalid("the header appears more than once")
 	}
 	s := scanner{text: values[0]}
-	s.spaces()
+	s.skipSpaces()
 	key, ok := "", true
-	quoted := !s.end() && s.text[s.at] == '"'
+	quoted := !s.atEnd() && s.text[s.pos] == '"'
 	if quoted {
-		if key, ok = structuredString(&s); ok && s.take(';') {
-			s.at = len(s.text) // parameters say nothing that is known here
+		if key, ok = readStructuredString(&s); ok && s.consume(';') {
+			s.pos = len(s.text) // ignore parameters
 		}
 	} else {
-		key = s.while(func(c byte) bool { return isTokenByte(c) || c == ':' || c == '/' || c == '=' || c == '@' })
+		key = s.readWhile(func(c byte) bool { return isTokenByte(c) || c == ':' || c == '/' || c == '=' || c == '@' })
 	}
-	s.spaces()
+	s.skipSpaces()
 	switch {
-	case !quoted && !s.end() && !strings.ContainsFunc(s.text, func(r rune) bool { return r < ' ' || r > '~' }):
-		return invalid("it needs quotes, as it has spaces or signs that stand in quotes only")
-	case !ok || !s.end():
-		return invalid("it is not a text of visible characters in quotes")
+	case !quoted && !s.atEnd() && !strings.ContainsFunc(s.text, func(r rune) bool { return r < ' ' || r > '~' }):
+		return invalid("the key must be quoted, because it has spaces or special characters")
+	case !ok || !s.atEnd():
+		return invalid("the key is not a quoted string of printable ASCII characters")
 	case key == "":
-		return invalid("it is empty")
-	case len(key) > maxKey:
-		return refuse("it has more than "+strconv.Itoa(maxKey)+" characters", "shorten it, for example to a UUID")
+		return invalid("the key is empty")
+	case len(key) > maxKeyLength:
+		return reject("the key has more than "+strconv.Itoa(maxKeyLength)+" characters", "shorten it, for example to a UUID")
 	}
 	return key, nil
 }
 
-// structuredString reads a string of RFC 9651 whose first quote is next: ASCII without control characters, in which only a
-// quote and a backslash follow a backslash.
-func structuredString(s *scanner) (string, bool) {
-	s.at++
+// readStructuredString reads an RFC 9651 string, starting at its opening quote. The string is printable ASCII, and a
+// backslash can escape only a quote or a backslash.
+func readStructuredString(s *scanner) (string, bool) {
+	s.pos++
 	var out strings.Builder
-	for !s.end() {
-		c := s.text[s.at]
-		s.at++
+	for !s.atEnd() {
+		c := s.text[s.pos]
+		s.pos++
 		switch {
 		case c == '"':
 			return out.String(), true
 		case c == '\\':
-			if s.end() || s.text[s.at] != '"' && s.text[s.at] != '\\' {
+			if s.atEnd() || s.text[s.pos] != '"' && s.text[s.pos] != '\\' {
 				return "", false
 			}
-			c = s.text[s.at]
-			s.at++
+			c = s.text[s.pos]
+			s.pos++
 		case c < 0x20 || c > 0x7e:
 			return "", false
 		}

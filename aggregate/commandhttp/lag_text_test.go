@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-// A projection that waits for its switch lacks no events.
+// A projection that is waiting for its switch is stale, although it is not missing any events.
 func TestZeroLagIsNotReportedAsMissingEvents(t *testing.T) {
-	for _, text := range []string{(&StaleError{}).Error(), tooLong(&Lag{Working: true}, false).Detail} {
+	for _, text := range []string{(&StaleError{}).Error(), staleProblem(&Lag{Working: true}, false).Detail} {
 		if strings.Contains(text, "0 events") {
-			t.Error(text)
+			t.Errorf("got %q, want no event count", text)
 		}
 	}
 }

@@ -19,18 +19,18 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 )
 
-// Clients send each withdrawal up to three times at once, and again when they are sent away. However many arrive, each is
-// taken once, and all answers to one key are the same.
-func TestManyClients(t *testing.T) {
+// Clients send up to three concurrent copies of each withdrawal, and retry after rejections. Each withdrawal takes
+// effect once, and all its copies get the same response.
+func TestConcurrentRetriesTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	gate, err := admission.New(admission.Config{MinConcurrency: 2, MaxConcurrency: 2, InitialConcurrency: 2, Queue: 4})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.Gate = gate }, bus.TellIfRunning())
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate }, bus.TellIfRunning())
 	const accounts, clients, each = 3, 16, 12
 	for i := range accounts {
-		w.rich(t, fmt.Sprint(i))
+		w.openFunded(t, fmt.Sprint(i))
 	}
 	w.server.Client().Transport.(*http.Transport).MaxIdleConnsPerHost = 3 * clients
 	var (
@@ -44,23 +44,23 @@ func TestManyClients(t *testing.T) {
 			random := rand.New(rand.NewPCG(7, uint64(client)))
 			for n := range each {
 				account, cents, copies := random.IntN(accounts), 1+random.Int64N(3), 1+random.IntN(3)
-				answers := make([]answer, copies)
+				results := make([]result, copies)
 				var all sync.WaitGroup
 				for i := range copies {
-					all.Go(func() { answers[i] = w.insist(t, account, cents, fmt.Sprintf("%d-%d", client, n)) })
+					all.Go(func() { results[i] = w.withdrawWithRetries(t, account, cents, fmt.Sprintf("%d-%d", client, n)) })
 				}
 				all.Wait()
-				for _, a := range answers {
-					if a.status != answers[0].status || a.text != answers[0].text {
-						t.Errorf("one key is answered with %d %s and %d %s", answers[0].status, answers[0].text, a.status, a.text)
+				for _, a := range results {
+					if a.status != results[0].status || a.text != results[0].text {
+						t.Errorf("one key got two different responses: %d %s and %d %s", results[0].status, results[0].text, a.status, a.text)
 					}
 				}
 				mu.Lock()
 				sent++
-				if answers[0].status == http.StatusCreated {
+				if results[0].status == http.StatusCreated {
 					taken[account] += cents
-				} else if answers[0].status != http.StatusUnprocessableEntity {
-					t.Errorf("%d %s", answers[0].status, answers[0].text)
+				} else if results[0].status != http.StatusUnprocessableEntity {
+					t.Errorf("got %d %s, want 201 or 422", results[0].status, results[0].text)
 				}
 				mu.Unlock()
 			}
@@ -69,30 +69,30 @@ func TestManyClients(t *testing.T) {
 	wait.Wait()
 	for i := range accounts {
 		if a := w.load(t, fmt.Sprint(i)); a.State.Balance != 100-taken[i] || a.State.Balance < 0 {
-			t.Errorf("account %d has %d, of 100 were taken %d", i, a.State.Balance, taken[i])
+			t.Errorf("account %d: got balance %d, want 100 - %d", i, a.State.Balance, taken[i])
 		}
 	}
 	if s := gate.Stats(); sent != clients*each || s.Running != 0 || s.Waiting() != 0 {
-		t.Errorf("%d sent, %+v", sent, s)
+		t.Errorf("got %d withdrawals and stats %+v, want all sent and an empty gate", sent, s)
 	}
 }
 
-// insist sends a withdrawal until it has an answer that is one.
-func (w *world) insist(t *testing.T, account int, cents int64, key string) (a answer) {
+// withdrawWithRetries sends a withdrawal until it gets a final response.
+func (w *fixture) withdrawWithRetries(t *testing.T, account int, cents int64, key string) (a result) {
 	path, body := fmt.Sprintf("/accounts/%d/withdrawals", account), fmt.Sprintf(`{"cents":%d}`, cents)
 	for range 2000 {
 		var err error
-		if a, err = w.try(w.request(t, http.MethodPost, path, body, "Idempotency-Key: "+key)); err != nil {
+		if a, err = w.do(w.request(t, http.MethodPost, path, body, "Idempotency-Key: "+key)); err != nil {
 			t.Error(err)
 			return a
 		}
 		switch a.status {
 		case http.StatusConflict, http.StatusTooManyRequests, http.StatusServiceUnavailable:
-			if !retry(a) {
-				t.Errorf("nobody says when to come back: %d %v", a.status, a.header)
+			if !hasRetryAfter(a) {
+				t.Errorf("got %d %v, want Retry-After", a.status, a.header)
 			}
 			select {
-			case <-time.After(time.Duration(1+rand.IntN(5)) * time.Millisecond): // a second would be too long for a test
+			case <-time.After(time.Duration(1+rand.IntN(5)) * time.Millisecond): // Retry-After would make the test too slow
 			case <-t.Context().Done():
 				return a
 			}
@@ -100,23 +100,23 @@ func (w *world) insist(t *testing.T, account int, cents int64, key string) (a an
 			return a
 		}
 	}
-	t.Error("there is no end to it")
+	t.Error("no final response after 2000 attempts")
 	return a
 }
 
-// A client that asks before it sends the body (Expect: 100-continue) never sends the body of what is sent away.
+// With Expect: 100-continue, the client of a rejected request never has to send the body.
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
-	w, gate, free := full(t, 1)
+	w, gate, release := newSaturatedFixture(t, 1)
 	first := make(chan struct{})
 	go func() {
 		defer close(first)
-		if _, err := w.try(w.request(t, http.MethodGet, "/total", "", "X-Class: critical")); err != nil {
+		if _, err := w.do(w.request(t, http.MethodGet, "/total", "", "X-Class: critical")); err != nil {
 			t.Error(err)
 		}
 	}()
-	waitFor(t, gate, 1)
-	ask := func(key string) (net.Conn, *bufio.Reader, string) {
+	waitForQueue(t, gate, 1)
+	post := func(key string) (net.Conn, *bufio.Reader, string) {
 		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", w.server.Listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -133,32 +133,32 @@ func TestExpectContinue(t *testing.T) {
 		}
 		return conn, reader, line
 	}
-	if _, _, line := ask("a"); !strings.HasPrefix(line, "HTTP/1.1 503") {
-		t.Errorf("the server says %q", line)
+	if _, _, line := post("a"); !strings.HasPrefix(line, "HTTP/1.1 503") {
+		t.Errorf("got status line %q, want 503", line)
 	}
-	free()
+	release()
 	<-first
-	w.handle = fail(nil)
-	conn, reader, line := ask("b")
+	w.handle = failWith(nil)
+	conn, reader, line := post("b")
 	if !strings.HasPrefix(line, "HTTP/1.1 100") {
-		t.Errorf("the server says %q", line)
+		t.Errorf("got status line %q, want 100", line)
 	}
 	if _, err := io.WriteString(conn, "{}"); err != nil {
 		t.Fatal(err)
 	}
 	_, _ = reader.ReadString('\n') // the empty line
 	if line, err := reader.ReadString('\n'); err != nil || !strings.HasPrefix(line, "HTTP/1.1 204") {
-		t.Errorf("the server says %q, %v", line, err)
+		t.Errorf("got status line %q, %v, want 204", line, err)
 	}
 }
 
-// What a command costs on its way through the API, and by the bus alone.
+// BenchmarkCommand compares a command sent through the API with one sent directly to the bus.
 func BenchmarkCommand(b *testing.B) {
-	w := newWorld(b, nil)
-	w.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{Result: 1}, nil }
+	w := newFixture(b, nil)
+	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: 1}, nil }
 	b.Run("bus", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := w.bus.Send(b.Context(), anything{}); err != nil {
+			if _, err := w.bus.Send(b.Context(), scripted{}); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -177,14 +177,14 @@ func BenchmarkCommand(b *testing.B) {
 	})
 }
 
-// A client that does not read its answer has no place among those that work.
-func TestClientThatDoesNotRead(t *testing.T) {
+// A client that does not read its response does not hold a slot.
+func TestSlowReaderHoldsNoSlot(t *testing.T) {
 	t.Parallel()
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.Gate = gate })
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	loaded := make(chan struct{})
 	commandhttp.Query(w.api, "GET /large", commandhttp.Read[string]{
 		Load: func(context.Context, *http.Request) (string, error) {
@@ -209,8 +209,8 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatal("the place is not given back")
+			t.Fatal("the slot was not released")
 		}
 	}
-	w.send(t, http.MethodGet, "/total", "").says(t, http.StatusOK, nil)
+	w.send(t, http.MethodGet, "/total", "").expect(t, http.StatusOK, nil)
 }

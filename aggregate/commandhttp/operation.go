@@ -12,113 +12,115 @@ import (
 )
 
 const (
-	streamType      = "text/event-stream"
-	operationRemedy = "use the Location of the answer that accepted it; what ended long ago is removed"
+	eventStreamType = "text/event-stream"
+	operationRemedy = "use the Location header of the 202 response; finished operations are deleted after some time"
 )
 
 func revisionETag(op bus.Operation) string { return `"r` + strconv.FormatInt(op.Revision, 10) + `"` }
 
-// operation answers GET /operations/{id}: with the operation as it is, after it has ended if the caller waits for that, or
-// with each change as it comes.
-func (a *API) operation(w http.ResponseWriter, r *http.Request) (err error) {
-	v, err := a.enter(r, admission.Normal, false)
+// serveOperation serves GET /operations/{id}. It returns the current state, waits for the operation to finish, or
+// streams its changes, as the client requests.
+func (a *API) serveOperation(w http.ResponseWriter, r *http.Request) (err error) {
+	req, err := a.begin(r, admission.Normal, false)
 	if err != nil {
 		return err
 	}
-	defer func() { v.leave(err) }()
-	match, err := tagsOf(r.Header, "If-Match")
+	defer func() { req.release(err) }()
+	match, err := parseTags(r.Header, "If-Match")
 	if err != nil {
 		return err
 	}
-	none, err := tagsOf(r.Header, "If-None-Match")
+	noneMatch, err := parseTags(r.Header, "If-None-Match")
 	if err != nil {
 		return err
 	}
 	id, err := uuid.Parse(r.PathValue("id"))
 	if err != nil || id.String() != r.PathValue("id") {
-		return &bus.NoOperationError{Scope: v.caller.scope()}
+		return &bus.NoOperationError{Scope: req.caller.scope()}
 	}
-	op, err := a.cfg.Operations.Operation(v.r.Context(), v.caller.scope(), id)
+	op, err := a.cfg.Operations.Operation(req.r.Context(), req.caller.scope(), id)
 	if err != nil {
 		return err
 	}
 	w.Header().Set("Vary", "Accept, Prefer")
-	form, ok := accepts(r.Header)
+	mediaType, ok := negotiate(r.Header)
 	switch {
 	case !ok:
-		return &Problem{Kind: kindAcceptable, Field: "Accept", Value: Shorten(r.Header.Get("Accept")), Remedy: "accept application/json or " + streamType}
-	case form == streamType:
-		v.leave(nil)
-		return a.stream(w, v, op)
+		return &Problem{Kind: kindNotAcceptable, Field: "Accept", Value: Shorten(r.Header.Get("Accept")), Remedy: "accept application/json or " + eventStreamType}
+	case mediaType == eventStreamType:
+		req.release(nil)
+		return a.serveEventStream(w, req, op)
 	}
-	var done applied
-	if prefer := preferencesOf(r.Header); prefer.waits && !op.Finished() {
+	var applied appliedPreferences
+	if prefer := parsePreferences(r.Header); prefer.hasWait && !op.Finished() {
 		wait := min(prefer.wait, a.cfg.MaxPatience)
-		v.odd = true
-		v.leave(nil)
-		done.wait(wait)
-		op = a.watchFor(v.r.Context(), op, wait)
+		req.unmeasured = true
+		req.release(nil)
+		applied.addWait(wait)
+		op = a.awaitOperation(req.r.Context(), op, wait)
 	}
-	done.write(w.Header())
+	applied.write(w.Header())
 	if !op.Token.IsZero() {
 		w.Header().Set(TokenHeader, op.Token.String())
 	}
-	return conditional(w, match, none, revisionETag(op), func() error { return writeJSON(w, http.StatusOK, a.view(op)) })
+	return writeConditional(w, match, noneMatch, revisionETag(op), func() error { return writeJSON(w, http.StatusOK, a.describeOperation(op)) })
 }
 
-// conditional answers a read as its preconditions say (RFC 9110, section 13.2.2).
-func conditional(w http.ResponseWriter, match, none tagList, tag string, show func() error) error {
+// writeConditional evaluates the preconditions of a read (RFC 9110, section 13.2.2), and calls write if they pass.
+func writeConditional(w http.ResponseWriter, match, noneMatch tagList, tag string, write func() error) error {
 	if tag != "" {
 		w.Header().Set("ETag", tag)
 		w.Header().Set("Cache-Control", "private, no-cache")
 	}
 	switch {
 	case match.present && !match.matches(tag, false):
-		return &Problem{Kind: kindPrecondition, Field: "If-Match", Remedy: "read it without If-Match"}
-	case none.present && none.matches(tag, true):
+		return &Problem{Kind: kindPrecondition, Field: "If-Match", Remedy: "send the request without If-Match"}
+	case noneMatch.present && noneMatch.matches(tag, true):
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
-	return show()
+	return write()
 }
 
-// accepts returns the form that the caller likes best, and false when it likes none.
-func accepts(h http.Header) (form string, ok bool) {
+// negotiate chooses a media type from the Accept header: eventStreamType, or "" for JSON. It reports false if the
+// client accepts neither.
+func negotiate(h http.Header) (mediaType string, ok bool) {
 	values := h.Values("Accept")
 	if len(values) == 0 {
 		return "", true
 	}
 	asJSON, asStream := quality(values, "application", "json"), quality(values, "text", "event-stream")
 	switch {
-	case asStream > asJSON, asStream > 0 && asStream == asJSON && names(values, streamType):
-		return streamType, true
+	case asStream > asJSON, asStream > 0 && asStream == asJSON && mentions(values, eventStreamType):
+		return eventStreamType, true
 	}
 	return "", asJSON > 0
 }
 
-// names reports whether a header mentions a type in full.
-func names(values []string, kind string) bool {
+// mentions reports whether the header values name a media type explicitly, without a wildcard.
+func mentions(values []string, kind string) bool {
 	return strings.Contains(strings.ToLower(strings.Join(values, ",")), kind)
 }
 
-// quality is how much a type is liked, from 0 to 1000; the closest range counts.
+// quality returns the q value of a media type in an Accept header, scaled to 0 to 1000. The most specific range
+// applies.
 func quality(values []string, kind, sub string) int {
-	best, closest := 0, 0
+	best, highest := 0, 0
 	for part := range strings.SplitSeq(strings.ToLower(strings.Join(values, ",")), ",") {
 		media, params, _ := strings.Cut(part, ";")
-		how := 0
+		specificity := 0
 		switch strings.TrimSpace(media) {
 		case kind + "/" + sub:
-			how = 3
+			specificity = 3
 		case kind + "/*":
-			how = 2
+			specificity = 2
 		case "*/*":
-			how = 1
+			specificity = 1
 		}
-		if how <= closest {
+		if specificity <= highest {
 			continue
 		}
-		closest, best = how, 1000
+		highest, best = specificity, 1000
 		for p := range strings.SplitSeq(params, ";") {
 			name, text, _ := strings.Cut(p, "=")
 			if q, err := strconv.ParseFloat(strings.TrimSpace(text), 64); err == nil && strings.TrimSpace(name) == "q" && q >= 0 && q <= 1 {

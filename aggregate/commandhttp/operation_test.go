@@ -18,86 +18,86 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const async = "Prefer: respond-async"
+const preferAsync = "Prefer: respond-async"
 
-// newAsync is a world whose operations the test carries out.
-func newAsync(t *testing.T, change func(*commandhttp.Config)) (*world, *queue) {
+// newAsyncFixture returns a fixture with a queue whose operations the test runs by hand.
+func newAsyncFixture(t *testing.T, configure func(*commandhttp.Config)) (*fixture, *fakeQueue) {
 	t.Helper()
-	q := newQueue()
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) {
+	q := newFakeQueue()
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Operations = q
-		if change != nil {
-			change(c)
+		if configure != nil {
+			configure(c)
 		}
 	})
-	w.rich(t, "a")
+	w.openFunded(t, "a")
 	return w, q
 }
 
-// idOf is the operation that an answer names.
-func idOf(t *testing.T, a answer) uuid.UUID {
+// operationID returns the ID in the Location header of a 202 response.
+func operationID(t *testing.T, a result) uuid.UUID {
 	t.Helper()
 	id, err := uuid.Parse(strings.TrimPrefix(a.header.Get("Location"), "/operations/"))
 	if err != nil || a.status != http.StatusAccepted {
-		t.Fatalf("%d %v %s: %v", a.status, a.header, a.text, err)
+		t.Fatalf("got %d %v %s, want 202 with an operation's Location: %v", a.status, a.header, a.text, err)
 	}
 	return id
 }
 
 func TestRespondAsync(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, nil)
-	first := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async)
-	id := idOf(t, first)
-	first.says(t, http.StatusAccepted, map[string]any{"id": id.String(), "state": "accepted", "progress": 0.0})
+	w, q := newAsyncFixture(t, nil)
+	first := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
+	id := operationID(t, first)
+	first.expect(t, http.StatusAccepted, map[string]any{"id": id.String(), "state": "accepted", "progress": 0.0})
 	if first.header.Get("Preference-Applied") != "respond-async" || first.header.Get("Etag") != `"r1"` {
-		t.Errorf("%v", first.header)
+		t.Errorf("got headers %v, want respond-async applied and ETag r1", first.header)
 	}
 	if links, _ := first.body["links"].(map[string]any); links["self"] != first.header.Get("Location") {
-		t.Errorf("%s", first.text)
+		t.Errorf("got %s, want a self link equal to Location", first.text)
 	}
-	again := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async)
-	if idOf(t, again) != id {
-		t.Errorf("%v", again.header)
+	again := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
+	if operationID(t, again) != id {
+		t.Errorf("the duplicate got headers %v, want the same operation", again.header)
 	}
-	w.send(t, http.MethodPost, withdrawals, `{"cents":31}`, "Idempotency-Key: k", async).
-		says(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
+	w.send(t, http.MethodPost, withdrawals, `{"cents":31}`, "Idempotency-Key: k", preferAsync).
+		expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
 
 	path := first.header.Get("Location")
 	q.edit(id, func(op *bus.Operation) { op.State, op.Progress, op.Note = bus.OperationRunning, 0.5, "half" })
-	at := w.send(t, http.MethodGet, path, "")
-	if at.says(t, http.StatusOK, map[string]any{"state": "running", "progress": 0.5, "note": "half"}); at.header.Get("Etag") != `"r2"` {
-		t.Errorf("%v", at.header)
+	polled := w.send(t, http.MethodGet, path, "")
+	if polled.expect(t, http.StatusOK, map[string]any{"state": "running", "progress": 0.5, "note": "half"}); polled.header.Get("Etag") != `"r2"` {
+		t.Errorf("got headers %v, want ETag r2", polled.header)
 	}
-	w.send(t, http.MethodGet, path, "", `If-None-Match: "r2"`).says(t, http.StatusNotModified, nil)
-	w.send(t, http.MethodGet, path, "", "X-Actor: bob").says(t, http.StatusNotFound, nil) // it is not theirs
-	w.send(t, http.MethodGet, path, "", "Accept: text/html").says(t, http.StatusNotAcceptable, nil)
+	w.send(t, http.MethodGet, path, "", `If-None-Match: "r2"`).expect(t, http.StatusNotModified, nil)
+	w.send(t, http.MethodGet, path, "", "X-Actor: bob").expect(t, http.StatusNotFound, nil) // another scope
+	w.send(t, http.MethodGet, path, "", "Accept: text/html").expect(t, http.StatusNotAcceptable, nil)
 	q.run(t.Context(), w.bus, id)
 	done := w.send(t, http.MethodGet, path, "")
-	done.says(t, http.StatusOK, map[string]any{"state": "done", "etag": `"v3"`})
+	done.expect(t, http.StatusOK, map[string]any{"state": "done", "etag": `"v3"`})
 	for _, name := range []string{"accepted", "started", "changed", "finished", "token"} {
 		if text, _ := done.body[name].(string); text == "" {
-			t.Errorf("there is no %s: %s", name, done.text)
+			t.Errorf("field %s is missing: %s", name, done.text)
 		}
 	}
-	// The same request without the preference has the same effect: none any more.
+	// A synchronous request with the same key is a duplicate.
 	sync := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k")
-	if sync.says(t, http.StatusCreated, map[string]any{"version": float64(3)}); sync.header.Get(commandhttp.ReplayedHeader) != "true" ||
+	if sync.expect(t, http.StatusCreated, map[string]any{"version": float64(3)}); sync.header.Get(commandhttp.ReplayedHeader) != "true" ||
 		sync.header.Get(commandhttp.TokenHeader) != done.body["token"] {
-		t.Errorf("%v", sync.header)
+		t.Errorf("got headers %v, want a replay with the operation's token", sync.header)
 	}
 	if a := w.load(t, "a"); a.State.Balance != 70 {
-		t.Errorf("%+v", a)
+		t.Errorf("got account %+v, want balance 70", a)
 	}
 }
 
-// With wait=, the answer is the real one if it comes in time.
-func TestWaitForAnswer(t *testing.T) {
+// With Prefer: wait, a command that finishes in time gets its normal response.
+func TestAsyncWithWait(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, q := newAsync(t, nil)
+	w, q := newAsyncFixture(t, nil)
 	runNext := func(after int) {
-		if err := q.until(t.Context(), func() bool { return q.watched > after }); err != nil {
+		if err := q.waitUntil(t.Context(), func() bool { return q.watchesStarted > after }); err != nil {
 			t.Error(err)
 			return
 		}
@@ -112,43 +112,43 @@ func TestWaitForAnswer(t *testing.T) {
 		q.run(t.Context(), w.bus, next)
 	}
 	go runNext(0)
-	a := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async+", wait=20")
-	if a.says(t, http.StatusCreated, map[string]any{"version": float64(3)}); a.header.Get("Preference-Applied") != "respond-async, wait=20" ||
+	a := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync+", wait=20")
+	if a.expect(t, http.StatusCreated, map[string]any{"version": float64(3)}); a.header.Get("Preference-Applied") != "respond-async, wait=20" ||
 		a.header.Get("Location") != "/accounts/a?at=3" || a.header.Get("Etag") != `"v3"` || a.header.Get(commandhttp.TokenHeader) == "" {
-		t.Errorf("%v", a.header)
+		t.Errorf("got headers %v, want both preferences applied, a token, and the ETag and Location of version 3", a.header)
 	}
 	go runNext(1)
-	refused := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l", async+", wait=20")
+	refused := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l", preferAsync+", wait=20")
 	same := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l")
 	if refused.status != http.StatusUnprocessableEntity || refused.text != same.text {
-		t.Errorf("%d %s, but %s", refused.status, refused.text, same.text)
+		t.Errorf("got %d %s, want 422 %s", refused.status, refused.text, same.text)
 	}
-	// What cannot be right is no operation.
-	w.send(t, http.MethodPost, withdrawals, `{"cents":0}`, "Idempotency-Key: v", async).
-		says(t, http.StatusUnprocessableEntity, map[string]any{"detail": "cents must be positive"})
-	// Nobody carries it out.
-	slow := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", async+", wait=1")
-	if id := idOf(t, slow); slow.header.Get("Preference-Applied") != "respond-async, wait=1" {
-		t.Errorf("%v", slow.header)
+	// An invalid command is rejected before it is queued.
+	w.send(t, http.MethodPost, withdrawals, `{"cents":0}`, "Idempotency-Key: v", preferAsync).
+		expect(t, http.StatusUnprocessableEntity, map[string]any{"detail": "cents must be positive"})
+	// This command is never run, so the wait times out.
+	slow := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=1")
+	if id := operationID(t, slow); slow.header.Get("Preference-Applied") != "respond-async, wait=1" {
+		t.Errorf("got headers %v, want respond-async and wait=1 applied", slow.header)
 	} else {
-		at := w.send(t, http.MethodGet, "/operations/"+id.String(), "", "Prefer: wait=1")
-		if at.says(t, http.StatusOK, map[string]any{"state": "accepted"}); at.header.Get("Preference-Applied") != "wait=1" {
-			t.Errorf("%v", at.header)
+		polled := w.send(t, http.MethodGet, "/operations/"+id.String(), "", "Prefer: wait=1")
+		if polled.expect(t, http.StatusOK, map[string]any{"state": "accepted"}); polled.header.Get("Preference-Applied") != "wait=1" {
+			t.Errorf("got headers %v, want wait=1 applied", polled.header)
 		}
 	}
-	// wait=0 looks once.
-	if a := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", async+", wait=0"); a.status != http.StatusAccepted {
-		t.Errorf("%d %s", a.status, a.text)
+	// wait=0 checks the state once.
+	if a := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=0"); a.status != http.StatusAccepted {
+		t.Errorf("got %d %s, want 202", a.status, a.text)
 	}
 	if began, ended := q.watches(); began != ended {
-		t.Errorf("%d of %d watches have ended", ended, began)
+		t.Errorf("only %d of %d watches have ended", ended, began)
 	}
 }
 
-// What failed is data.
-func TestOperationsThatFailed(t *testing.T) {
+// An unsuccessful operation is served with 200, and has its problem in the body.
+func TestFailedOperationHasProblem(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, nil)
+	w, q := newAsyncFixture(t, nil)
 	for i, c := range []struct {
 		state        bus.OperationState
 		code, reason string
@@ -167,30 +167,30 @@ func TestOperationsThatFailed(t *testing.T) {
 		{bus.OperationFailed, "panic", "secret", "fault", 500},
 	} {
 		key := fmt.Sprint("Idempotency-Key: ", i)
-		id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, async))
+		id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync))
 		q.edit(id, func(op *bus.Operation) {
 			op.State, op.Code, op.Reason, op.FinishedAt = c.state, c.code, c.reason, time.Now()
 		})
 		a := w.send(t, http.MethodGet, "/operations/"+id.String(), "")
-		a.says(t, http.StatusOK, map[string]any{"state": string(c.state)})
+		a.expect(t, http.StatusOK, map[string]any{"state": string(c.state)})
 		p, _ := a.body["problem"].(map[string]any)
 		if p["type"] != "urn:bank:"+c.kind || p["status"] != float64(c.status) || p["title"] == nil || strings.Contains(a.text, "secret") {
-			t.Errorf("%s %s: %s", c.state, c.code, a.text)
+			t.Errorf("%s %s: got %s, want the matching problem without internal text", c.state, c.code, a.text)
 		}
 		if detail, _ := p["detail"].(string); c.kind == "rule" && detail != c.reason {
-			t.Errorf("%s %s: the detail is %q, want %q", c.state, c.code, detail, c.reason)
+			t.Errorf("%s %s: got detail %q, want %q", c.state, c.code, detail, c.reason)
 		}
-		// Who waits for it is answered as if it had been carried out at once.
-		w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, async+", wait=1").says(t, c.status, map[string]any{"type": "urn:bank:" + c.kind})
+		// A request that waits gets the problem as its response.
+		w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync+", wait=1").expect(t, c.status, map[string]any{"type": "urn:bank:" + c.kind})
 	}
 }
 
-func TestResults(t *testing.T) {
+func TestOperationResults(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, nil)
+	w, q := newAsyncFixture(t, nil)
 	type result struct{ Number int }
-	commandhttp.Command(w.api, "POST /raw", commandhttp.Endpoint[anything]{Within: time.Hour})
-	commandhttp.Command(w.api, "POST /typed", commandhttp.Endpoint[anything]{
+	commandhttp.Command(w.api, "POST /raw", commandhttp.Endpoint[scripted]{Within: time.Hour})
+	commandhttp.Command(w.api, "POST /typed", commandhttp.Endpoint[scripted]{
 		Result: func(_ string, data []byte) (any, error) {
 			var r result
 			err := json.Unmarshal(data, &r)
@@ -198,40 +198,40 @@ func TestResults(t *testing.T) {
 		},
 		Render: func(reply bus.Reply) any { return map[string]int{"number": reply.Result.(result).Number} },
 	})
-	w.handle = func(context.Context, anything) (bus.Reply, error) { return bus.Reply{Result: result{7}}, nil }
+	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: result{7}}, nil }
 	for path, want := range map[string]string{"/raw": `{"Number":7}`, "/typed": `{"number":7}`} {
-		first := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, async)
-		id := idOf(t, first)
+		first := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync)
+		id := operationID(t, first)
 		q.run(t.Context(), w.bus, id)
-		if a := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, async+", wait=1"); a.status != http.StatusOK || strings.TrimSpace(a.text) != want {
-			t.Errorf("%s: %d %s", path, a.status, a.text)
+		if a := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync+", wait=1"); a.status != http.StatusOK || strings.TrimSpace(a.text) != want {
+			t.Errorf("%s: got %d %s, want 200 %s", path, a.status, a.text, want)
 		}
-		if at := w.send(t, http.MethodGet, "/operations/"+id.String(), ""); !strings.Contains(at.text, `"result":{"Number":7}`) {
-			t.Errorf("%s: %s", path, at.text)
+		if polled := w.send(t, http.MethodGet, "/operations/"+id.String(), ""); !strings.Contains(polled.text, `"result":{"Number":7}`) {
+			t.Errorf("%s: got operation %s, want the handler's result", path, polled.text)
 		}
 		if path == "/raw" && first.body["deadline"] == nil || path == "/typed" && first.body["deadline"] != nil {
-			t.Errorf("%s: %s", path, first.text)
+			t.Errorf("%s: got %s, want a deadline only for /raw", path, first.text)
 		}
 	}
 	q.err = errors.New("secret")
-	w.send(t, http.MethodPost, "/raw", `{}`, "Idempotency-Key: x", async).says(t, http.StatusInternalServerError, nil)
+	w.send(t, http.MethodPost, "/raw", `{}`, "Idempotency-Key: x", preferAsync).expect(t, http.StatusInternalServerError, nil)
 }
 
-// A precondition travels; a list of them is decided at once, by the one that is true.
+// A single precondition is queued with the command. A list of versions makes the command run synchronously.
 func TestAsyncPreconditions(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, nil)
-	id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 1", async, `If-Match: "v2"`))
+	w, q := newAsyncFixture(t, nil)
+	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 1", preferAsync, `If-Match: "v2"`))
 	if want := q.all[id].command.Expected; want == nil || *want != eventstore.Exactly(2) {
-		t.Errorf("expected is %v", want)
+		t.Errorf("the queued command expects %v, want version 2", want)
 	}
-	list := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 2", async, `If-Match: "v1", "v2"`)
-	if list.says(t, http.StatusCreated, nil); list.header.Get("Preference-Applied") != "" {
-		t.Errorf("%v", list.header)
+	list := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 2", preferAsync, `If-Match: "v1", "v2"`)
+	if list.expect(t, http.StatusCreated, nil); list.header.Get("Preference-Applied") != "" {
+		t.Errorf("got headers %v, want no Preference-Applied", list.header)
 	}
-	q.run(t.Context(), w.bus, id) // which comes too late by now
-	w.send(t, http.MethodGet, "/operations/"+id.String(), "").says(t, http.StatusOK, map[string]any{"state": "refused"})
+	q.run(t.Context(), w.bus, id) // version 2 is outdated by now
+	w.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "refused"})
 	if a := w.load(t, "a"); a.State.Balance != 99 {
-		t.Errorf("%+v", a)
+		t.Errorf("got account %+v, want balance 99", a)
 	}
 }

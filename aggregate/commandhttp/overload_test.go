@@ -19,36 +19,36 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Ten times as many requests as can be served, for a minute at full size, over real HTTP: memory and goroutines stay
-// bounded, what is served is served soon, health is always answered, nothing that was sent away ran, and two seconds
-// after the end everything is as it was before.
+// The server gets ten times its capacity over real HTTP, for a minute at full scale. Memory and goroutines stay
+// bounded, health checks always succeed, and no rejected request runs. Latency is back to normal two seconds after the
+// overload.
 func TestTenfoldOverload(t *testing.T) {
 	testscale.Long(t)
 	const (
-		service  = 10 * time.Millisecond
-		capacity = 100 // a second, one at a time
-		waiting  = 20
-		patience = time.Second
+		serviceTime   = 10 * time.Millisecond
+		capacity      = 100 // requests per second, with one slot
+		waiting       = 20
+		clientTimeout = time.Second
 	)
 	gate, err := admission.New(admission.Config{MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, Queue: waiting})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(_ *world, c *commandhttp.Config) { c.Gate = gate })
+	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	var ran atomic.Int64
-	w.handle = func(ctx context.Context, _ anything) (bus.Reply, error) {
+	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		ran.Add(1)
-		select { // the work that a command is
-		case <-time.After(service):
+		select { // simulate work
+		case <-time.After(serviceTime):
 		case <-ctx.Done():
 		}
 		return bus.Reply{}, nil
 	}
-	commandhttp.Command(w.api, "POST /work", commandhttp.Endpoint[anything]{Key: commandhttp.KeyOptional})
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1000}, Timeout: patience}
+	commandhttp.Command(w.api, "POST /work", commandhttp.Endpoint[scripted]{Key: commandhttp.KeyOptional})
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1000}, Timeout: clientTimeout}
 	defer client.CloseIdleConnections()
 
-	// load offers requests at a rate, whatever becomes of them, and tells how they ended.
+	// load sends requests at a fixed rate, regardless of the responses, and returns their outcomes.
 	load := func(rate int, d time.Duration) (served []time.Duration, shed, late int64) {
 		var mu sync.Mutex
 		var shedding, lost atomic.Int64
@@ -76,7 +76,7 @@ func TestTenfoldOverload(t *testing.T) {
 				switch response.StatusCode {
 				case http.StatusServiceUnavailable, http.StatusTooManyRequests:
 					if response.Header.Get("Retry-After") == "" {
-						t.Error("sent away without Retry-After")
+						t.Error("rejected without Retry-After")
 					}
 					shedding.Add(1)
 				case http.StatusOK, http.StatusNoContent:
@@ -91,9 +91,9 @@ func TestTenfoldOverload(t *testing.T) {
 		group.Wait()
 		return served, shedding.Load(), lost.Load()
 	}
-	middle := func(d []time.Duration) time.Duration {
+	median := func(d []time.Duration) time.Duration {
 		if len(d) == 0 {
-			return patience
+			return clientTimeout
 		}
 		slices.Sort(d)
 		return d[len(d)/2]
@@ -104,17 +104,17 @@ func TestTenfoldOverload(t *testing.T) {
 	var atRest runtime.MemStats
 	runtime.ReadMemStats(&atRest)
 
-	// Meanwhile somebody looks after it.
-	looking, stop := context.WithCancel(t.Context())
-	var look sync.WaitGroup
-	var most atomic.Int64 // goroutines
+	// Monitor health, the gate, memory and goroutines during the overload.
+	monitorCtx, stop := context.WithCancel(t.Context())
+	var monitor sync.WaitGroup
+	var peakGoroutines atomic.Int64
 	var heap atomic.Uint64
-	look.Go(func() {
+	monitor.Go(func() {
 		tick := time.NewTicker(100 * time.Millisecond)
 		defer tick.Stop()
 		for {
 			select {
-			case <-looking.Done():
+			case <-monitorCtx.Done():
 				return
 			case <-tick.C:
 			}
@@ -125,46 +125,46 @@ func TestTenfoldOverload(t *testing.T) {
 			}
 			response.Body.Close()
 			if response.StatusCode != http.StatusOK {
-				t.Errorf("health is answered with %d", response.StatusCode)
+				t.Errorf("got status %d for the health check, want 200", response.StatusCode)
 			}
 			if s := gate.Stats(); s.Waiting() > waiting || s.Running > 1 {
-				t.Errorf("%d wait and %d run", s.Waiting(), s.Running)
+				t.Errorf("got %d waiting and %d running, want at most 20 and 1", s.Waiting(), s.Running)
 			}
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)
 			heap.Store(max(heap.Load(), m.HeapInuse))
-			most.Store(max(most.Load(), int64(runtime.NumGoroutine())))
+			peakGoroutines.Store(max(peakGoroutines.Load(), int64(runtime.NumGoroutine())))
 		}
 	})
 	length := testscale.Duration(time.Minute)
 	ran.Store(0)
 	served, shed, late := load(10*capacity, length)
 	stop()
-	look.Wait()
+	monitor.Wait()
 
 	done := ran.Load()
 	if got := int64(len(served)); got > done || done > got+late {
-		t.Errorf("%d ran, %d were served and %d clients gave up: what was sent away must not run", done, got, late)
+		t.Errorf("%d ran, %d were served and %d clients gave up: rejected requests must not run", done, got, late)
 	}
 	if least := int64(float64(capacity) * length.Seconds() / 4); done < least {
-		t.Errorf("%d of %d were done in %s", done, int64(float64(capacity)*length.Seconds()), length)
+		t.Errorf("%d of a possible %d commands ran in %s, want at least a quarter", done, int64(float64(capacity)*length.Seconds()), length)
 	}
-	// Client and server are in this process: for each request that is under way a few goroutines, and at ten times the
-	// load no more of them than can be under way in the patience of a client.
-	if most.Load() > 4*10*capacity {
-		t.Errorf("%d goroutines", most.Load())
+	// Client and server share this process. Each request in flight needs a few goroutines, and the client's timeout
+	// bounds the number of requests in flight.
+	if peakGoroutines.Load() > 4*10*capacity {
+		t.Errorf("got %d goroutines, want at most 4000", peakGoroutines.Load())
 	}
 	if limit := atRest.HeapInuse + 128<<20; heap.Load() > limit {
-		t.Errorf("%d MiB in use", heap.Load()>>20)
+		t.Errorf("got a heap of %d MiB, want at most 128 MiB of growth", heap.Load()>>20)
 	}
 
-	// Two seconds later it is as if nothing had been.
+	// Two seconds later the server has recovered.
 	pause := time.NewTimer(2 * time.Second)
 	<-pause.C
 	after, shedAfter, lateAfter := load(capacity/5, 2*time.Second)
-	if shedAfter+lateAfter > 0 || middle(after) > 3*middle(before)+20*time.Millisecond {
-		t.Errorf("two seconds later: median %s (before: %s), %d sent away, %d late", middle(after), middle(before), shedAfter, lateAfter)
+	if shedAfter+lateAfter > 0 || median(after) > 3*median(before)+20*time.Millisecond {
+		t.Errorf("not recovered after two seconds: median %s (before: %s), %d rejected, %d late", median(after), median(before), shedAfter, lateAfter)
 	}
-	t.Logf("%d served at a median of %s, %d sent away, %d late; at most %d goroutines, %d MiB; median before %s, after %s",
-		len(served), middle(served), shed, late, most.Load(), heap.Load()>>20, middle(before), middle(after))
+	t.Logf("%d served at a median of %s, %d rejected, %d late; at most %d goroutines, %d MiB; median before %s, after %s",
+		len(served), median(served), shed, late, peakGoroutines.Load(), heap.Load()>>20, median(before), median(after))
 }

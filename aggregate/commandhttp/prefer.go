@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// preferences are those of RFC 7240 that this package knows. A preference that cannot be read counts as not sent.
+// preferences holds the RFC 7240 preferences that this package supports. A malformed preference is ignored.
 type preferences struct {
-	// respondAsync: the caller would rather have 202 than wait.
+	// respondAsync is true if the client prefers a 202 response to waiting.
 	respondAsync bool
-	// wait is how long the caller would wait, if waits.
-	wait  time.Duration
-	waits bool
-	// lenient: the caller would rather have an older answer than none.
+	// wait is how long the client is willing to wait. It is valid only if hasWait is true.
+	wait    time.Duration
+	hasWait bool
+	// lenient is true if the client prefers stale data to an error.
 	lenient bool
 }
 
-// preferencesOf reads the headers Prefer. Of one preference that is there twice the first counts.
-func preferencesOf(h http.Header) preferences {
+// parsePreferences parses the Prefer headers. If a preference appears twice, the first occurrence wins.
+func parsePreferences(h http.Header) preferences {
 	var out preferences
 	seen := make(map[string]bool)
 	s := scanner{text: strings.Join(h.Values("Prefer"), ",")}
-	for !s.end() {
+	for !s.atEnd() {
 		name, value, ok := readPreference(&s)
 		if !ok || seen[name] {
 			continue
@@ -34,7 +34,7 @@ func preferencesOf(h http.Header) preferences {
 			out.respondAsync = value == ""
 		case "wait":
 			if n, err := strconv.ParseUint(value, 10, 31); err == nil {
-				out.wait, out.waits = time.Duration(n)*time.Second, true
+				out.wait, out.hasWait = time.Duration(n)*time.Second, true
 			}
 		case "handling":
 			out.lenient = strings.EqualFold(value, "lenient")
@@ -43,51 +43,51 @@ func preferencesOf(h http.Header) preferences {
 	return out
 }
 
-// readPreference reads one preference with its parameters, which nothing here uses, and the comma behind it.
+// readPreference reads one preference, and skips its parameters and the following comma.
 func readPreference(s *scanner) (name, value string, ok bool) {
-	s.spaces()
+	s.skipSpaces()
 	name, value, ok = readPair(s)
-	for ok && s.take(';') {
-		s.spaces()
-		if s.end() || s.text[s.at] == ';' || s.text[s.at] == ',' {
+	for ok && s.consume(';') {
+		s.skipSpaces()
+		if s.atEnd() || s.text[s.pos] == ';' || s.text[s.pos] == ',' {
 			continue // an empty parameter
 		}
 		_, _, ok = readPair(s)
 	}
-	if ok && (s.end() || s.take(',')) {
+	if ok && (s.atEnd() || s.consume(',')) {
 		return name, value, true
 	}
-	s.past()
+	s.skipElement()
 	return "", "", false
 }
 
-// readPair reads a name, and the value behind a "=" if there is one, and blanks on every side.
+// readPair reads "name" or "name=value", and skips the spaces after each part.
 func readPair(s *scanner) (name, value string, ok bool) {
-	name = strings.ToLower(s.token())
-	s.spaces()
-	if ok = name != ""; !ok || !s.take('=') {
+	name = strings.ToLower(s.readToken())
+	s.skipSpaces()
+	if ok = name != ""; !ok || !s.consume('=') {
 		return name, "", ok
 	}
-	s.spaces()
-	if !s.end() && s.text[s.at] == '"' {
-		value, ok = s.quoted()
+	s.skipSpaces()
+	if !s.atEnd() && s.text[s.pos] == '"' {
+		value, ok = s.readQuoted()
 	} else {
-		value = s.token()
+		value = s.readToken()
 	}
-	s.spaces()
+	s.skipSpaces()
 	return name, value, ok
 }
 
-// applied collects which preferences an answer has followed.
-type applied []string
+// appliedPreferences lists the preferences that a response has honoured.
+type appliedPreferences []string
 
-func (a *applied) wait(d time.Duration) {
+func (a *appliedPreferences) addWait(d time.Duration) {
 	*a = append(*a, "wait="+strconv.FormatInt(int64(d/time.Second), 10))
 }
-func (a *applied) note(preference string) { *a = append(*a, preference) }
+func (a *appliedPreferences) add(preference string) { *a = append(*a, preference) }
 
-// write sets Preference-Applied.
-func (a applied) write(h http.Header) {
+// write sets the Preference-Applied header, unless the list is empty.
+func (a appliedPreferences) write(h http.Header) {
 	if len(a) > 0 {
 		h.Set("Preference-Applied", strings.Join(a, ", "))
 	}

@@ -13,31 +13,33 @@ import (
 	"unicode/utf8"
 )
 
-// Problem is an answer of 400 and above, as RFC 9457 has it. It is an error, so that every function of an endpoint may
-// return one. What is left empty is filled from its Kind, one of the registry's types; see [Problems].
+// Problem is an error response in the format of RFC 9457. It implements error, so handlers and endpoint functions can
+// return it. Empty fields are filled in from the [ProblemType] that Kind names.
 //
-// A Problem is shown to the caller as it is, but for RetryAfter, Header and Err. It must not be changed once returned.
+// The client sees every field except Err. Do not modify a Problem after returning it.
 type Problem struct {
-	// Kind is the name of its type in the registry. Default: "rule".
+	// Kind is the name of a type in the registry. The default is "rule".
 	Kind string
-	// Type is the URI of the type, Title its short text, Status the status of the answer. Default: those of the Kind.
+	// Type is the URI of the problem type, Title is its summary, and Status is the HTTP status. Their defaults come
+	// from Kind.
 	Type, Title string
 	Status      int
-	// Detail says what is wrong this time; Instance is a URI for this occurrence.
+	// Detail describes this occurrence of the problem, and Instance is a URI that identifies it.
 	Detail, Instance string
-	// Field and Value say what was wrong, Rule which rule it broke, Remedy what to do.
+	// Field and Value identify the invalid input. Rule names the rule that it broke. Remedy tells the client how to
+	// proceed.
 	Field, Value, Rule, Remedy string
-	// Extensions are further members of the JSON object. Names that this type has itself are left out.
+	// Extensions are additional members of the JSON object. Names that collide with the standard members are ignored.
 	Extensions map[string]any
-	// RetryAfter becomes the header Retry-After, in whole seconds, rounded up, at least 1. Zero: no header.
+	// RetryAfter, if positive, is sent as the Retry-After header, rounded up to whole seconds.
 	RetryAfter time.Duration
-	// Header holds further headers of the answer.
+	// Header holds additional response headers.
 	Header http.Header
-	// Err is what caused it. It is logged, and never shown.
+	// Err is the cause. It is logged if the status is 5xx, and is never sent to the client.
 	Err error
 }
 
-// Error is the title and the detail.
+// Error returns the title and the detail.
 func (p *Problem) Error() string {
 	text := cmp.Or(p.Title, p.Kind)
 	if p.Detail != "" {
@@ -49,7 +51,7 @@ func (p *Problem) Error() string {
 // Unwrap returns the cause.
 func (p *Problem) Unwrap() error { return p.Err }
 
-// MarshalJSON writes the members in the order of RFC 9457, then the extensions by name.
+// MarshalJSON encodes the standard members in the order of RFC 9457, followed by the extensions sorted by name.
 func (p *Problem) MarshalJSON() ([]byte, error) {
 	out, err := json.Marshal(struct {
 		Type     string `json:"type"`
@@ -65,106 +67,148 @@ func (p *Problem) MarshalJSON() ([]byte, error) {
 	if err != nil || len(p.Extensions) == 0 {
 		return out, err
 	}
-	own := []string{"type", "title", "status", "detail", "instance", "field", "value", "rule", "remedy"}
+	standard := []string{"type", "title", "status", "detail", "instance", "field", "value", "rule", "remedy"}
 	out = out[:len(out)-1]
 	for _, name := range slices.Sorted(maps.Keys(p.Extensions)) {
-		if slices.Contains(own, name) {
+		if slices.Contains(standard, name) {
 			continue
 		}
 		value, err := json.Marshal(map[string]any{name: p.Extensions[name]})
 		if err != nil {
-			return nil, fmt.Errorf("commandhttp: extension %q of a problem: %w", name, err)
+			return nil, fmt.Errorf("commandhttp: encode problem extension %q: %w", name, err)
 		}
 		out = append(append(out, ','), value[1:len(value)-1]...)
 	}
 	return append(out, '}'), nil
 }
 
-// ProblemType is one kind of problem. Programs tell problems apart by the URI of their type, so that names are for ever.
+// ProblemType describes one kind of problem. Clients recognize a type by its URI, so never rename one.
 type ProblemType struct {
-	// Name ends the URI of the type: lower case letters, digits and dashes.
+	// Name is the last part of the type's URI. It consists of lowercase letters, digits and dashes.
 	Name string
-	// Status is the status of the answers, 400 to 599. Default: 422.
+	// Status is the HTTP status, from 400 to 599. The default is 422.
 	Status int
-	// Title says in a few words what the type is about, Remedy what to do.
+	// Title is a short summary of the problem. Remedy tells the client how to proceed.
 	Title, Remedy string
-	// For is the error of the domain that is answered with the type, asked with [errors.Is]. Nil: the type is for
-	// problems that name it as their Kind.
+	// For is the domain error that produces this type, matched with [errors.Is]. If it is nil, the type is selected
+	// only by Code or by Problem.Kind.
 	For error
-	// Code is the one under which [aggregate.Refuses] declares the error. It is shown as the problem's rule, and it is
-	// how the refusal of an operation finds its type. May be empty.
+	// Code is the error's code in [aggregate.Refuses], if it has one. It appears as the problem's rule, and selects
+	// this type for the refusal of an asynchronous command.
 	Code string
 }
 
-// Problems is the one list of the types of problems that an API answers with: those of this package, which are always
-// there, and those of the program. It is immutable and safe for concurrent use. The API shows it at GET /problems.
+// Problems is the registry of an API's problem types: the application's own and the built-in ones. GET /problems lists
+// them. A Problems is immutable and safe for concurrent use.
+//
+// These types are built in:
+//
+//	400  syntax                 malformed header, path, body or cursor, or text that contains NUL
+//	400  key-missing            no Idempotency-Key
+//	401  caller                 not authenticated
+//	403  forbidden              not authorized
+//	404  not-found              no such route, stream, view row or operation
+//	405  method                 wrong method; Allow lists the valid ones
+//	406  not-acceptable         an operation is available only as JSON or as an event stream
+//	409  in-progress            the first request with this key is still running
+//	409  exists                 the aggregate already exists
+//	409  closed                 the stream is closed
+//	409  beyond-log             the token refers to a position that is not in the log
+//	410  other-history          the token was issued before the store was restored
+//	412  precondition           version mismatch; ETag has the current version
+//	413  too-large              the body exceeds Config.MaxBody
+//	415  media-type             the body is not uncompressed JSON in UTF-8
+//	422  rule                   a refusal without its own type, or a failed validation
+//	422  key-used               the key belongs to a different request
+//	428  precondition-required  no If-Match; see [Required]
+//	429  share                  the tenant exceeds its share of the gate's queue
+//	500  fault                  internal error, including a command without a handler
+//	503  overloaded             rejected by the gate, or too many waiting requests
+//	503  busy                   conflicts with concurrent writes
+//	503  timeout                the command or query timed out
+//	503  unconfirmed            the write may or may not be stored
+//	503  unavailable            the database or another dependency is unavailable
+//	503  stale                  the read model has not reached the token
+//	503  stopped                the read model is not running
+//	503  set-aside              a failed event blocks a key of the read model
+//	503  watchers               too many event streams
+//	503  expired                the command missed its deadline, and will never run under this key
+//
+// Every 503 except expired has a Retry-After header. 429 is used only when the client can help by sending less.
+//
+// An error that an aggregate stores under an idempotency key is a refusal, even if it was not declared: the client gets
+// 422 and the error's text. Mark temporary errors with [aggregate.Transient]. Without a key, a custom handler signals a
+// refusal with bus.Reply.Refused, or returns an error that is in the registry. Unknown errors become 500.
 type Problems struct {
 	base  string
 	types []ProblemType
 	index map[string]int
 }
 
-// NewProblems returns the registry. The URI of a type is base followed by its name: a URN such as "urn:bank:problem:", or
-// an address at which the list can be read, such as "https://api.example.com/problems/"; empty is "urn:daybook:problem:".
-// Types are asked in the order given, so that of two sentinels that both match the first counts. A type with the name of
-// one of this package's replaces its texts; its status stays.
+// NewProblems returns a registry of the given types and the built-in ones. A type's URI is base followed by its name.
+// base can be a URN prefix, such as "urn:bank:problem:", or the URL of the list, such as
+// "https://api.example.com/problems/". The default is "urn:daybook:problem:".
 //
-// It panics on a name that is bad or there twice, a status that is none, and a missing title: it runs while package
-// variables are set up.
+// If an error matches several types, the first one wins. A type with a built-in name replaces the built-in title and
+// remedy, but cannot change the status.
+//
+// NewProblems is meant to initialize a package variable. It panics on an invalid or duplicate name, an invalid status
+// or a missing title.
 func NewProblems(base string, types ...ProblemType) *Problems {
 	if base == "" {
 		base = "urn:daybook:problem:"
 	}
 	p := &Problems{base: base, index: make(map[string]int)}
 	given := make(map[string]bool)
-	ours := builtin()
+	builtin := builtinTypes()
 	for _, t := range types {
-		if !isName(t.Name) {
-			panic(fmt.Sprintf("commandhttp: problem type %q: the name must be lower case letters, digits and dashes", t.Name))
+		if !isValidTypeName(t.Name) {
+			panic(fmt.Sprintf("commandhttp: problem type %q: the name must consist of lowercase letters, digits and dashes", t.Name))
 		}
 		if given[t.Name] {
-			panic(fmt.Sprintf("commandhttp: problem type %q is there twice", t.Name))
+			panic(fmt.Sprintf("commandhttp: problem type %q is defined twice", t.Name))
 		}
 		given[t.Name] = true
-		at := slices.IndexFunc(ours, func(o ProblemType) bool { return o.Name == t.Name })
+		at := slices.IndexFunc(builtin, func(o ProblemType) bool { return o.Name == t.Name })
 		switch {
-		case at >= 0 && t.Status != 0 && t.Status != ours[at].Status:
-			panic(fmt.Sprintf("commandhttp: problem type %q has status %d, and cannot have %d: use another name", t.Name, ours[at].Status, t.Status))
+		case at >= 0 && t.Status != 0 && t.Status != builtin[at].Status:
+			panic(fmt.Sprintf("commandhttp: built-in problem type %q has status %d, which cannot be changed to %d: use another name", t.Name, builtin[at].Status, t.Status))
 		case at >= 0:
-			t.Status = ours[at].Status
-			t.Title, t.Remedy = cmp.Or(t.Title, ours[at].Title), cmp.Or(t.Remedy, ours[at].Remedy)
-			ours = slices.Delete(ours, at, at+1)
+			t.Status = builtin[at].Status
+			t.Title, t.Remedy = cmp.Or(t.Title, builtin[at].Title), cmp.Or(t.Remedy, builtin[at].Remedy)
+			builtin = slices.Delete(builtin, at, at+1)
 		case t.Status == 0:
 			t.Status = http.StatusUnprocessableEntity
 		}
 		if t.Status < 400 || t.Status > 599 {
-			panic(fmt.Sprintf("commandhttp: problem type %q: status %d is none of a problem: use 400 to 599", t.Name, t.Status))
+			panic(fmt.Sprintf("commandhttp: problem type %q: status %d is not an error status: use 400 to 599", t.Name, t.Status))
 		}
 		if t.Title == "" {
 			panic(fmt.Sprintf("commandhttp: problem type %q has no title", t.Name))
 		}
 		p.types = append(p.types, t)
 	}
-	p.types = append(p.types, ours...)
+	p.types = append(p.types, builtin...)
 	for i, t := range p.types {
 		p.index[t.Name] = i
 	}
 	return p
 }
 
-// Types returns the list, the program's own first.
+// Types returns all problem types, starting with the application's own.
 func (p *Problems) Types() []ProblemType { return slices.Clone(p.types) }
 
-// URI returns the URI of a type.
+// URI returns the URI of the type with the given name.
 func (p *Problems) URI(name string) string { return p.base + name }
 
-// complete returns the problem with what its kind says where it says nothing itself.
+// complete returns a copy of in whose empty fields are filled in from its type. An unknown kind becomes an internal
+// error.
 func (p *Problems) complete(in *Problem) *Problem {
 	out := *in
 	kind := cmp.Or(out.Kind, kindRule)
 	i, known := p.index[kind]
 	if !known {
-		out = Problem{Err: fmt.Errorf("commandhttp: a problem of kind %q is not in the registry: add it to NewProblems (%w)", kind, in)}
+		out = Problem{Err: fmt.Errorf("commandhttp: problem kind %q is not in the registry: add it to NewProblems (%w)", kind, in)}
 		kind, i = kindFault, p.index[kindFault]
 	}
 	t := p.types[i]
@@ -174,46 +218,46 @@ func (p *Problems) complete(in *Problem) *Problem {
 	return &out
 }
 
-// typeView is a type as GET /problems shows it.
-type typeView struct {
+// problemTypeJSON is the JSON representation of a problem type.
+type problemTypeJSON struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Remedy string `json:"remedy,omitempty"`
 }
 
-func (p *Problems) view(i int) typeView {
+func (p *Problems) describe(i int) problemTypeJSON {
 	t := p.types[i]
-	return typeView{Type: p.URI(t.Name), Title: t.Title, Status: t.Status, Remedy: t.Remedy}
+	return problemTypeJSON{Type: p.URI(t.Name), Title: t.Title, Status: t.Status, Remedy: t.Remedy}
 }
 
-// list answers GET /problems.
-func (p *Problems) list(w http.ResponseWriter, _ *http.Request) error {
+// serveList serves GET /problems.
+func (p *Problems) serveList(w http.ResponseWriter, _ *http.Request) error {
 	out := struct {
-		Problems []typeView `json:"problems"`
-	}{make([]typeView, len(p.types))}
+		Problems []problemTypeJSON `json:"problems"`
+	}{make([]problemTypeJSON, len(p.types))}
 	for i := range p.types {
-		out.Problems[i] = p.view(i)
+		out.Problems[i] = p.describe(i)
 	}
 	return writeJSON(w, http.StatusOK, out)
 }
 
-// one answers GET /problems/{name}.
-func (p *Problems) one(w http.ResponseWriter, r *http.Request) error {
+// serveOne serves GET /problems/{name}.
+func (p *Problems) serveOne(w http.ResponseWriter, r *http.Request) error {
 	i, known := p.index[r.PathValue("name")]
 	if !known {
-		return &Problem{Kind: kindNotFound, Field: "name", Value: Shorten(r.PathValue("name")), Remedy: "use a name of the list"}
+		return &Problem{Kind: kindNotFound, Field: "name", Value: Shorten(r.PathValue("name")), Remedy: "use a name from the list of problem types"}
 	}
-	return writeJSON(w, http.StatusOK, p.view(i))
+	return writeJSON(w, http.StatusOK, p.describe(i))
 }
 
-// Shorten makes a text from outside safe to show: at most 60 bytes of it, with what cannot be printed escaped as in Go.
-// Quotes stay as they are, since the JSON of a problem escapes them itself.
+// Shorten makes untrusted text safe to include in a [Problem]. It truncates the text to 60 bytes, and escapes
+// unprintable characters as Go does. It leaves quotes to the JSON encoder.
 func Shorten(text string) string {
 	const limit = 60
-	more := ""
+	ellipsis := ""
 	if len(text) > limit {
-		text, more = strings.ToValidUTF8(text[:limit], ""), "…"
+		text, ellipsis = strings.ToValidUTF8(text[:limit], ""), "…"
 	}
 	var out strings.Builder
 	for i, r := range text {
@@ -227,9 +271,9 @@ func Shorten(text string) string {
 			out.WriteString(quoted[1 : len(quoted)-1])
 		}
 	}
-	return out.String() + more
+	return out.String() + ellipsis
 }
 
-func isName(name string) bool {
+func isValidTypeName(name string) bool {
 	return name != "" && !strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') })
 }

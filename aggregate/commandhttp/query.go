@@ -11,34 +11,38 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Read is what can be read under an address. T is what is loaded. Only Load is needed. Its functions are called from many
-// goroutines at once, and their errors are answered as those of an [Endpoint] are.
+// Read configures the route of a query that loads a T. Only Load is required. Its functions must be safe for concurrent
+// use, and their errors become responses as those of an [Endpoint] do.
 type Read[T any] struct {
-	// Class is how much the requests matter when not all can be served.
+	// Class is the priority of the requests under overload.
 	Class admission.Class
-	// Load loads what is asked for. Its context goes on for a moment when the caller has gone, and has a bound of its own.
-	// [eventstore.ErrStreamNotFound] and projection.ErrNotFound are answered with 404, and a bad cursor with 400.
+	// Load loads the requested value. Its context is limited by Config.Time and Config.Grace.
+	// [eventstore.ErrStreamNotFound] and projection.ErrNotFound become 404, and an invalid cursor becomes 400.
 	Load func(ctx context.Context, r *http.Request) (T, error)
-	// Version is the version of the stream that was loaded, which makes the ETag that writes take as If-Match. A version
-	// of 0 is answered with 404. Default: the ETag is made of the answer's bytes, and is good for If-None-Match only.
+	// Version returns the version of the loaded stream. It becomes the ETag, which clients can send with a command as
+	// If-Match. Version 0 becomes 404. The ETag does not change when a new release renders the same state differently.
+	//
+	// By default the ETag is a hash of the body, which is useful only for If-None-Match.
 	Version func(T) eventstore.Version
-	// Render makes of it what is shown as JSON. Default: as it is.
+	// Render returns the value to encode as the response body. By default the loaded value is encoded.
 	Render func(T) any
-	// Stale makes of it what is shown to a lenient caller when it is older than the caller's token. Default: Render; the
-	// headers say that it is older.
+	// Stale replaces Render when the value is older than the request's token and the client prefers handling=lenient.
+	// By default Render is used, and only the headers show that the value is stale.
 	Stale func(T, Lag) any
-	// Wait waits for the token of the request. Default: Config.Wait. Loads from the log need no wait: [NoWait].
+	// Wait waits for the request's token. The default is Config.Wait. Use [NoWait] if Load reads the event log.
 	Wait WaitFunc
 }
 
-// NoWait is the Wait of what always shows everything, such as an aggregate that is loaded from its events.
+// NoWait is a [WaitFunc] that returns immediately. Use it for reads that are always current, such as an aggregate
+// loaded from its events.
 func NoWait(context.Context, eventstore.Token) error { return nil }
 
-// Query adds an endpoint that reads, under a pattern of [http.ServeMux] with the method GET. It panics when Load is missing,
-// and on a pattern that is bad or in conflict with another; it runs while a program is set up.
+// Query adds a route that serves a read. The pattern is an [http.ServeMux] pattern with the method GET. The route
+// supports If-Match, If-None-Match and [TokenHeader]. Query panics if Load is nil, or if the pattern is invalid or
+// conflicts with another.
 func Query[T any](a *API, pattern string, q Read[T]) {
 	if q.Load == nil {
-		panic("commandhttp: " + pattern + ": Read.Load is nil: say what to load")
+		panic("commandhttp: " + pattern + ": Read.Load is nil: set it to the function that loads the value")
 	}
 	if q.Render == nil {
 		q.Render = func(found T) any { return found }
@@ -47,45 +51,46 @@ func Query[T any](a *API, pattern string, q Read[T]) {
 		q.Wait = a.cfg.Wait
 	}
 	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		v, err := a.enter(r, q.Class, false)
+		req, err := a.begin(r, q.Class, false)
 		if err != nil {
 			return err
 		}
-		defer func() { v.leave(err) }()
-		return q.serve(v, w)
+		defer func() { req.release(err) }()
+		return q.serve(req, w)
 	})
 }
 
-func (q Read[T]) serve(v *visit, w http.ResponseWriter) error {
-	a, r := v.api, v.r
-	match, err := tagsOf(r.Header, "If-Match")
+func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
+	a, r := req.api, req.r
+	match, err := parseTags(r.Header, "If-Match")
 	if err != nil {
 		return err
 	}
-	none, err := tagsOf(r.Header, "If-None-Match")
+	noneMatch, err := parseTags(r.Header, "If-None-Match")
 	if err != nil {
 		return err
 	}
-	f, err := a.freshness(r, preferencesOf(r.Header))
+	want, err := a.parseConsistency(r, parsePreferences(r.Header))
 	if err != nil {
 		return err
 	}
 	if err := checkPath(r); err != nil {
 		return err
 	}
-	lag, err := q.fresh(v, w, f)
+	lag, err := q.awaitToken(req, w, want)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := a.working(r.Context())
+	ctx, cancel := a.workContext(r.Context())
 	defer cancel()
 	found, err := q.Load(ctx, r)
-	// Load may wait for a token itself. Any other HistoryError is about the store, which the caller cannot help.
+	// Load may wait for the token itself. The reasons of projection.Waiter's token errors start with "the token". Any
+	// other HistoryError concerns the store, and is not the client's fault.
 	if history, ok := errors.AsType[*eventstore.HistoryError](err); ok && strings.HasPrefix(history.Reason, "the token") {
-		return unwaited(err, f.token, a.cfg.Tokens)
+		return waitProblem(err, want.token, a.cfg.Tokens)
 	}
 	if err != nil {
-		if p := invalidField(r.URL.Query()); p != nil && a.problemOf(err).Kind == kindFault { // no view has such a key
+		if p := invalidField(r.URL.Query()); p != nil && a.toProblem(err).Kind == kindFault { // invalid text in a parameter is the likely cause
 			return p
 		}
 		return err
@@ -107,59 +112,62 @@ func (q Read[T]) serve(v *visit, w http.ResponseWriter) error {
 	case err != nil:
 		return err
 	case lag != nil:
-		tag = "" // it is about to change
+		tag = "" // stale data gets no ETag
 	case tag == "":
 		tag = contentETag(text)
 	}
-	return conditional(w, match, none, tag, func() error {
-		v.leave(nil) // how long the caller takes to read is the caller's
+	return writeConditional(w, match, noneMatch, tag, func() error {
+		req.release(nil) // a client that reads slowly must not hold a slot
 		writeBody(w, http.StatusOK, text)
 		return nil
 	})
 }
 
-// fresh waits for the token of the request, and returns how much is missing if the caller takes it all the same.
-func (q Read[T]) fresh(v *visit, w http.ResponseWriter, f fresh) (lag *Lag, err error) {
-	if q.Wait == nil || f.token.IsZero() {
+// awaitToken waits for the request's token and sets the related headers. It returns the lag if the data is stale and
+// the client accepts that.
+func (q Read[T]) awaitToken(req *request, w http.ResponseWriter, want consistency) (lag *Lag, err error) {
+	if q.Wait == nil || want.token.IsZero() {
 		return nil, nil
 	}
-	var done applied
-	err = v.aside(func(ctx context.Context) (err error) {
-		lag, err = v.api.until(ctx, f, q.Wait, &done)
+	var applied appliedPreferences
+	err = req.waitWithoutSlot(func(ctx context.Context) (err error) {
+		lag, err = req.api.awaitToken(ctx, want, q.Wait, &applied)
 		return err
 	})
-	done.write(w.Header())
+	applied.write(w.Header())
 	if lag != nil && lag.Behind >= 0 {
 		w.Header().Set(LagHeader, strconv.FormatInt(lag.Behind, 10))
 	}
 	return lag, err
 }
 
-// Plain is an endpoint that answers by itself: health checks, files, whatever is neither a command nor a read.
+// Plain configures a route that writes its own response, such as a health check or a file.
 type Plain struct {
-	// Class is how much the requests matter; [admission.Operator] is never sent away.
+	// Class is the priority of the requests under overload. The gate never rejects [admission.Operator].
 	Class admission.Class
-	// Public: Config.Caller is not asked.
+	// Public skips Config.Caller, so that the route needs no authentication.
 	Public bool
-	// Serve answers the request, or returns why not before it has written anything; see [Endpoint]. To flush, and for
-	// deadlines, it uses an [http.ResponseController].
+	// Serve writes the response. If it returns an error before writing, the error becomes the response, as for an
+	// [Endpoint]. Use an [http.ResponseController] to flush or to set deadlines.
 	Serve func(w http.ResponseWriter, r *http.Request) error
 }
 
-// Handle adds an endpoint that answers by itself. It panics as [Query] does.
+// Handle adds a route that writes its own response. It panics if Serve is nil, or if the pattern is invalid or
+// conflicts with another.
 func Handle(a *API, pattern string, p Plain) {
 	if p.Serve == nil {
-		panic("commandhttp: " + pattern + ": Plain.Serve is nil: say how to answer")
+		panic("commandhttp: " + pattern + ": Plain.Serve is nil: set it to the function that writes the response")
 	}
 	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		v, err := a.enter(r, p.Class, p.Public)
+		req, err := a.begin(r, p.Class, p.Public)
 		if err != nil {
 			return err
 		}
-		defer func() { v.leave(err) }()
-		return p.Serve(w, v.r)
+		defer func() { req.release(err) }()
+		return p.Serve(w, req.r)
 	})
 }
 
-// WriteJSON answers with a body, or returns an error before anything is written. It is for the functions of a [Plain].
+// WriteJSON writes body as a JSON response, for use in Plain.Serve. If encoding fails, it writes nothing and returns
+// the error.
 func WriteJSON(w http.ResponseWriter, status int, body any) error { return writeJSON(w, status, body) }

@@ -15,29 +15,29 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// queue keeps operations in memory, and carries them out when the test says so.
-type queue struct {
-	mu      sync.Mutex
-	all     map[uuid.UUID]*queued
-	byKey   map[string]uuid.UUID
-	changed chan struct{} // closed with each change
-	err     error
-	watched int // how often Watch was called
-	left    int // and how often it has ended
+// fakeQueue stores operations in memory. The test runs them by hand.
+type fakeQueue struct {
+	mu             sync.Mutex
+	all            map[uuid.UUID]*queuedCommand
+	byKey          map[string]uuid.UUID
+	changed        chan struct{} // closed and replaced on every change
+	err            error
+	watchesStarted int
+	watchesEnded   int
 }
 
-type queued struct {
+type queuedCommand struct {
 	command bus.Command
 	op      bus.Operation
 }
 
-func newQueue() *queue {
-	return &queue{all: make(map[uuid.UUID]*queued), byKey: make(map[string]uuid.UUID), changed: make(chan struct{})}
+func newFakeQueue() *fakeQueue {
+	return &fakeQueue{all: make(map[uuid.UUID]*queuedCommand), byKey: make(map[string]uuid.UUID), changed: make(chan struct{})}
 }
 
-var _ bus.Operations = (*queue)(nil)
+var _ bus.Operations = (*fakeQueue)(nil)
 
-func (q *queue) Enqueue(_ context.Context, c bus.Command) (uuid.UUID, error) {
+func (q *fakeQueue) Enqueue(_ context.Context, c bus.Command) (uuid.UUID, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.err != nil {
@@ -54,15 +54,15 @@ func (q *queue) Enqueue(_ context.Context, c bus.Command) (uuid.UUID, error) {
 		return uuid.Nil, errors.New("not prepared")
 	}
 	now := time.Now()
-	c.ID = uuid.NewSHA1(uuid.NameSpaceOID, []byte(name)) // not that of the call
+	c.ID = uuid.NewSHA1(uuid.NameSpaceOID, []byte(name)) // differs from the ID that the command arrived with
 	q.byKey[name] = c.ID
-	q.all[c.ID] = &queued{command: c, op: bus.Operation{
+	q.all[c.ID] = &queuedCommand{command: c, op: bus.Operation{
 		ID: c.ID, Scope: c.Scope, Type: c.Type, State: bus.OperationAccepted, Revision: 1, AcceptedAt: now, ChangedAt: now, Deadline: c.Deadline,
 	}}
 	return c.ID, nil
 }
 
-func (q *queue) Operation(_ context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
+func (q *fakeQueue) Operation(_ context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	found, ok := q.all[id]
@@ -72,10 +72,10 @@ func (q *queue) Operation(_ context.Context, scope string, id uuid.UUID) (bus.Op
 	return found.op, nil
 }
 
-func (q *queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2[bus.Operation, error] {
+func (q *fakeQueue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2[bus.Operation, error] {
 	return func(yield func(bus.Operation, error) bool) {
-		q.count(&q.watched)
-		defer q.count(&q.left)
+		q.increment(&q.watchesStarted)
+		defer q.increment(&q.watchesEnded)
 		for seen := int64(0); ; {
 			q.mu.Lock()
 			changed := q.changed
@@ -101,17 +101,17 @@ func (q *queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2
 	}
 }
 
-// watches says how often Watch was called, and how often it has ended.
-func (q *queue) watches() (began, ended int) {
+// watches returns how many calls of Watch have started and ended.
+func (q *fakeQueue) watches() (began, ended int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.watched, q.left
+	return q.watchesStarted, q.watchesEnded
 }
 
-// count counts and wakes who waits for it.
-func (q *queue) count(n *int) { q.change(func() { *n++ }) }
+// increment increments a counter and wakes the waiters.
+func (q *fakeQueue) increment(n *int) { q.change(func() { *n++ }) }
 
-func (q *queue) change(f func()) {
+func (q *fakeQueue) change(f func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f()
@@ -119,11 +119,11 @@ func (q *queue) change(f func()) {
 	q.changed = make(chan struct{})
 }
 
-// until waits until something is so.
-func (q *queue) until(ctx context.Context, so func() bool) error {
+// waitUntil waits until cond returns true. It calls cond under the lock.
+func (q *fakeQueue) waitUntil(ctx context.Context, cond func() bool) error {
 	for {
 		q.mu.Lock()
-		done, changed := so(), q.changed
+		done, changed := cond(), q.changed
 		q.mu.Unlock()
 		if done {
 			return nil
@@ -137,7 +137,7 @@ func (q *queue) until(ctx context.Context, so func() bool) error {
 }
 
 // edit changes an operation.
-func (q *queue) edit(id uuid.UUID, f func(*bus.Operation)) {
+func (q *fakeQueue) edit(id uuid.UUID, f func(*bus.Operation)) {
 	q.change(func() {
 		op := &q.all[id].op
 		f(op)
@@ -146,8 +146,8 @@ func (q *queue) edit(id uuid.UUID, f func(*bus.Operation)) {
 	})
 }
 
-// run carries an operation out, as a dispatcher does.
-func (q *queue) run(ctx context.Context, b *bus.Bus, id uuid.UUID) {
+// run executes an operation as a dispatcher would.
+func (q *fakeQueue) run(ctx context.Context, b *bus.Bus, id uuid.UUID) {
 	q.mu.Lock()
 	c := q.all[id].command
 	q.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 
 const second = time.Second
 
-// refusal marks an error as the domain's answer, under the code that was stored with it, if there is one.
+// refusal marks an error as a refusal by the domain. code is the refusal's stored code, if it has one.
 type refusal struct {
 	error
 	code string
@@ -28,14 +28,15 @@ type refusal struct {
 
 func (r refusal) Unwrap() error { return r.error }
 
-// problemOf makes a problem of an error. Texts of the domain are for the caller, those of faults are for the log.
-func (a *API) problemOf(err error) *Problem {
+// toProblem converts an error to a problem, using the first mapping that recognizes it. The text of a refusal goes to
+// the client, and the text of an internal error goes only to the log.
+func (a *API) toProblem(err error) *Problem {
 	var p *Problem
 	if errors.As(err, &p) {
 		return p
 	}
 	for _, find := range []func(error) *Problem{
-		protocol, a.explained, a.cfg.Problems.declared, a.cfg.Explain, known, undeclared, rejected,
+		protocolProblem, a.explainRefusal, a.cfg.Problems.registeredProblem, a.cfg.Explain, resourceProblem, unregisteredRefusalProblem, clientProblem,
 	} {
 		if find == nil {
 			continue
@@ -44,11 +45,12 @@ func (a *API) problemOf(err error) *Problem {
 			return p
 		}
 	}
-	return fault(err)
+	return serverProblem(err)
 }
 
-// protocol is what the request itself brought about, whatever the domain says.
-func protocol(err error) *Problem {
+// protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization and validation. Neither
+// the registry nor the hooks of Config can override these.
+func protocolProblem(err error) *Problem {
 	var (
 		version *aggregate.VersionError
 		over    *admission.OverloadedError
@@ -56,22 +58,22 @@ func protocol(err error) *Problem {
 	)
 	switch {
 	case errors.As(err, &version):
-		p := &Problem{Kind: kindPrecondition, Field: "If-Match", Detail: "it is at version " + strconv.FormatInt(int64(version.Have), 10)}
+		p := &Problem{Kind: kindPrecondition, Field: "If-Match", Detail: "the resource is at version " + strconv.FormatInt(int64(version.Have), 10)}
 		if version.Have == 0 {
-			p.Detail, p.Remedy = "it is not there", "leave out If-Match to create it"
+			p.Detail, p.Remedy = "the resource does not exist", "omit If-Match to create it"
 		} else {
 			p.Header = http.Header{"Etag": {ETag(version.Have)}}
 		}
 		if version.Want == eventstore.NoStream {
-			p.Field, p.Title, p.Remedy = "If-None-Match", "It exists already", "read it, and send its ETag as If-Match to change it"
+			p.Field, p.Title, p.Remedy = "If-None-Match", "The resource already exists", "read the resource, and send its ETag as If-Match to change it"
 		}
 		return p
 	case errors.Is(err, aggregate.ErrVersion):
 		return &Problem{Kind: kindPrecondition, Field: "If-Match"}
 	case errors.As(err, &over):
-		// Over its share, the caller has to slow down; otherwise there is nothing that it could do better.
+		// Use 429 only if the client can help by sending less.
 		if over.Reason == admission.OverShare {
-			return &Problem{Kind: kindShare, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
+			return &Problem{Kind: kindOverShare, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
 		}
 		return &Problem{Kind: kindOverloaded, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
 	case errors.Is(err, admission.ErrOverloaded):
@@ -81,17 +83,18 @@ func protocol(err error) *Problem {
 	case errors.Is(err, eventstore.ErrInProgress):
 		return &Problem{Kind: kindInProgress, Field: KeyHeader, RetryAfter: second}
 	case errors.Is(err, bus.ErrExpired):
-		return &Problem{Kind: kindExpired} // without Retry-After: this key has had its answer
+		return &Problem{Kind: kindExpired} // no Retry-After, because this key's outcome is final
 	case errors.Is(err, bus.ErrForbidden):
 		return &Problem{Kind: kindForbidden}
 	case errors.As(err, &invalid) && invalid.Err != nil:
-		return notValid(invalid.Err.Error())
+		return validationProblem(invalid.Err.Error())
 	}
 	return nil
 }
 
-// explained is what the program says about a refusal, given what is known of it when it is repeated.
-func (a *API) explained(err error) *Problem {
+// explainRefusal calls Config.ExplainRefusal if err is a refusal. It passes the same code and text for a first request
+// as for its duplicates.
+func (a *API) explainRefusal(err error) *Problem {
 	if a.cfg.ExplainRefusal == nil || errors.Is(err, eventstore.ErrStreamClosed) {
 		return nil
 	}
@@ -106,13 +109,13 @@ func (a *API) explained(err error) *Problem {
 	if !errors.As(err, &first) && !declared {
 		return nil
 	}
-	if first.code != "" { // as a repeat will have it
+	if first.code != "" { // a duplicate will have this code too
 		code = first.code
 	}
 	return a.cfg.ExplainRefusal(code, err.Error())
 }
 
-// codeOf is the code of a rule's own error, and whether the registry knows the error.
+// codeOf returns the code of the type that is registered for err, and reports whether there is such a type.
 func (p *Problems) codeOf(err error) (code string, known bool) {
 	for _, t := range p.types {
 		if t.For != nil && errors.Is(err, t.For) {
@@ -122,8 +125,8 @@ func (p *Problems) codeOf(err error) (code string, known bool) {
 	return "", false
 }
 
-// declared is what the registry says about an error of the domain.
-func (p *Problems) declared(err error) *Problem {
+// registeredProblem maps an error that matches a registered type, by its sentinel or by its refusal code.
+func (p *Problems) registeredProblem(err error) *Problem {
 	code := ""
 	var (
 		refused *aggregate.RefusedError
@@ -137,19 +140,19 @@ func (p *Problems) declared(err error) *Problem {
 	}
 	for _, t := range p.types {
 		if t.For != nil && errors.Is(err, t.For) || code != "" && t.Code == code {
-			return t.refuse(err.Error())
+			return t.newProblem(err.Error())
 		}
 	}
 	return nil
 }
 
-// refuse is a problem of the type.
-func (t ProblemType) refuse(text string) *Problem {
+// newProblem returns a problem of type t with the given detail.
+func (t ProblemType) newProblem(text string) *Problem {
 	return &Problem{Kind: t.Name, Detail: text, Rule: t.Code}
 }
 
-// known are errors of the framework that say something to a caller.
-func known(err error) *Problem {
+// resourceProblem maps the errors that say that a resource is missing, is closed or already exists.
+func resourceProblem(err error) *Problem {
 	switch {
 	case errors.Is(err, bus.ErrNoOperation):
 		return &Problem{Kind: kindNotFound, Title: "There is no such operation", Remedy: operationRemedy}
@@ -163,10 +166,10 @@ func known(err error) *Problem {
 	return nil
 }
 
-// undeclared is a refusal that the registry does not know.
-func undeclared(err error) *Problem {
+// unregisteredRefusalProblem maps a refusal that has no type in the registry.
+func unregisteredRefusalProblem(err error) *Problem {
 	var r refusal
-	if errors.Is(err, personal.ErrForgotten) { // its text names internal calls and the subject
+	if errors.Is(err, personal.ErrForgotten) { // its text would reveal internal calls and the subject
 		return &Problem{Kind: kindRule, Detail: "the request has personal data of a person who was erased"}
 	}
 	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) {
@@ -175,8 +178,8 @@ func undeclared(err error) *Problem {
 	return nil
 }
 
-// invalidWrite marks an [*eventstore.InvalidError] about something that a handler built, such as an event that is in no
-// catalog. That is a fault of the program.
+// invalidWrite marks an [*eventstore.InvalidError] about a value that a handler built, such as an event that is not in
+// the catalog. It is a bug in the application, and not the client's fault.
 type invalidWrite struct{ error }
 
 func (e invalidWrite) Unwrap() error { return e.error }
@@ -187,26 +190,26 @@ func isInvalidWrite(err error) bool {
 	return ok && !slices.Contains([]string{"stream id", "PartitionKey", "token", "position", "AtVersion", "AsOf", "After"}, e.Field)
 }
 
-// rejected covers the remaining errors that the request caused. A decision that returns one of them has refused, and its
-// repeat has only a code and a text, so these come after the refusals.
-func rejected(err error) *Problem {
+// clientProblem maps the remaining errors that the request caused. It must run after the mappings of refusals: a
+// decision that returns one of these errors has refused, and a duplicate has only the refusal's code and text.
+func clientProblem(err error) *Problem {
 	if errors.As(err, new(invalidWrite)) {
 		return nil
 	}
 	if e, ok := errors.AsType[*eventstore.InvalidError](err); ok {
-		return &Problem{Kind: kindSyntax, Field: Shorten(e.Field), Value: Shorten(e.Value), Detail: "it " + e.Reason, Remedy: e.Remedy}
+		return &Problem{Kind: kindSyntax, Field: Shorten(e.Field), Value: Shorten(e.Value), Detail: "the value " + e.Reason, Remedy: e.Remedy}
 	}
 	switch {
 	case errors.Is(err, eventstore.ErrInvalid):
 		return &Problem{Kind: kindSyntax}
 	case rejectsText(err):
-		return notText("")
+		return invalidTextProblem("")
 	case errors.Is(err, bus.ErrInvalidCommand):
-		return notValid("")
+		return validationProblem("")
 	case errors.Is(err, ErrUnauthenticated):
-		return unauthenticated()
+		return unauthenticatedProblem()
 	case errors.Is(err, eventstore.ErrReusedID):
-		return &Problem{Kind: kindKeyUsed, Detail: "its event IDs are those of another request"}
+		return &Problem{Kind: kindKeyUsed, Detail: "the event IDs of this request were used by another request"}
 	case isAny(err, sentinel.ErrNoRow, sentinel.ErrNoDeadLetter, sentinel.ErrNoInstance, sentinel.ErrNoSagaPlan):
 		return &Problem{Kind: kindNotFound}
 	case isAny(err, sentinel.ErrProjectionRefused, sentinel.ErrDeadLetterRefused, sentinel.ErrSagaRefused, sentinel.ErrNoGap):
@@ -215,7 +218,7 @@ func rejected(err error) *Problem {
 	return nil
 }
 
-// rejectsText reports that PostgreSQL refused a NUL or invalid UTF-8, in a text or a jsonb value.
+// rejectsText reports whether PostgreSQL rejected a NUL or invalid UTF-8 in a text or jsonb value.
 func rejectsText(err error) bool {
 	var server interface{ SQLState() string }
 	return errors.As(err, &server) && (server.SQLState() == "22021" || server.SQLState() == "22P05")
@@ -225,9 +228,9 @@ func isAny(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// fault is an error that the caller cannot help. Its text stays in the log.
-func fault(err error) *Problem {
-	if p := behind(err); p != nil {
+// serverProblem maps an error that is not the client's fault. The error's text goes only to the log.
+func serverProblem(err error) *Problem {
+	if p := readModelProblem(err); p != nil {
 		return p
 	}
 	var network net.Error
@@ -247,11 +250,11 @@ func fault(err error) *Problem {
 	return &Problem{Kind: kindFault, Err: err}
 }
 
-// behind covers the errors of a read model that cannot show a write yet.
-func behind(err error) *Problem {
-	var readModel interface{ RetryAfter(time.Time) time.Duration } // as in package projection, which needs pgx
+// readModelProblem maps the errors of a read model that does not reflect a write yet.
+func readModelProblem(err error) *Problem {
+	var readModel interface{ RetryAfter(time.Time) time.Duration } // implemented by errors of package projection; importing it would add pgx
 	if stale, ok := errors.AsType[*StaleError](err); ok {
-		return tooLong(&stale.Lag, false)
+		return staleProblem(&stale.Lag, false)
 	} else if stopped, ok := errors.AsType[*StoppedError](err); ok {
 		return stopped.problem()
 	} else if blocked, ok := errors.AsType[*SetAsideError](err); ok {

@@ -2,60 +2,60 @@ package commandhttp
 
 import "strings"
 
-// scanner reads the value of a header from the left.
+// scanner reads a header value from left to right.
 type scanner struct {
 	text string
-	at   int
+	pos  int
 }
 
-func (s *scanner) end() bool { return s.at >= len(s.text) }
+func (s *scanner) atEnd() bool { return s.pos >= len(s.text) }
 
-// spaces skips blanks and tabs.
-func (s *scanner) spaces() {
-	for !s.end() && (s.text[s.at] == ' ' || s.text[s.at] == '\t') {
-		s.at++
+// skipSpaces skips spaces and tabs.
+func (s *scanner) skipSpaces() {
+	for !s.atEnd() && (s.text[s.pos] == ' ' || s.text[s.pos] == '\t') {
+		s.pos++
 	}
 }
 
-// take skips c if it is next.
-func (s *scanner) take(c byte) bool {
-	if s.end() || s.text[s.at] != c {
+// consume skips c if it is the next byte, and reports whether it was.
+func (s *scanner) consume(c byte) bool {
+	if s.atEnd() || s.text[s.pos] != c {
 		return false
 	}
-	s.at++
+	s.pos++
 	return true
 }
 
-// while returns the longest run of bytes that are accepted.
-func (s *scanner) while(accept func(byte) bool) string {
-	from := s.at
-	for !s.end() && accept(s.text[s.at]) {
-		s.at++
+// readWhile reads bytes for as long as accept returns true.
+func (s *scanner) readWhile(accept func(byte) bool) string {
+	from := s.pos
+	for !s.atEnd() && accept(s.text[s.pos]) {
+		s.pos++
 	}
-	return s.text[from:s.at]
+	return s.text[from:s.pos]
 }
 
-// token reads a token of RFC 9110; "" if none is next.
-func (s *scanner) token() string { return s.while(isTokenByte) }
+// readToken reads an RFC 9110 token. It returns "" if there is none at this position.
+func (s *scanner) readToken() string { return s.readWhile(isTokenByte) }
 
-// quoted reads a quoted-string of RFC 9110 whose first quote is next.
-func (s *scanner) quoted() (string, bool) {
-	if !s.take('"') {
+// readQuoted reads an RFC 9110 quoted-string, starting at its opening quote.
+func (s *scanner) readQuoted() (string, bool) {
+	if !s.consume('"') {
 		return "", false
 	}
 	var out strings.Builder
-	for !s.end() {
-		c := s.text[s.at]
-		s.at++
+	for !s.atEnd() {
+		c := s.text[s.pos]
+		s.pos++
 		switch {
 		case c == '"':
 			return out.String(), true
 		case c == '\\':
-			if s.end() {
+			if s.atEnd() {
 				return "", false
 			}
-			c = s.text[s.at]
-			s.at++
+			c = s.text[s.pos]
+			s.pos++
 		}
 		if c < ' ' && c != '\t' || c == 0x7f {
 			return "", false
@@ -65,19 +65,19 @@ func (s *scanner) quoted() (string, bool) {
 	return "", false
 }
 
-// past moves behind the next comma that is not quoted, to go on after what cannot be read.
-func (s *scanner) past() {
-	for !s.end() {
-		switch s.text[s.at] {
+// skipElement skips a malformed list element, up to and including the next unquoted comma.
+func (s *scanner) skipElement() {
+	for !s.atEnd() {
+		switch s.text[s.pos] {
 		case ',':
-			s.at++
+			s.pos++
 			return
 		case '"':
-			if _, ok := s.quoted(); !ok {
-				s.at = len(s.text)
+			if _, ok := s.readQuoted(); !ok {
+				s.pos = len(s.text)
 			}
 		default:
-			s.at++
+			s.pos++
 		}
 	}
 }

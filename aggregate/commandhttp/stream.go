@@ -13,115 +13,115 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// streamCount bounds event streams, in all and for each scope.
-type streamCount struct {
-	mu   sync.Mutex
-	most int
-	each int
-	all  int
-	of   map[string]int // only those that have one
+// streamLimiter limits the number of open event streams, in total and per scope.
+type streamLimiter struct {
+	mu          sync.Mutex
+	maxTotal    int
+	maxPerScope int
+	total       int
+	byScope     map[string]int // holds only scopes with an open stream
 }
 
-func (c *streamCount) take(scope string) bool {
+func (c *streamLimiter) acquire(scope string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.all >= c.most || c.of[scope] >= c.each {
+	if c.total >= c.maxTotal || c.byScope[scope] >= c.maxPerScope {
 		return false
 	}
-	if c.of == nil {
-		c.of = make(map[string]int)
+	if c.byScope == nil {
+		c.byScope = make(map[string]int)
 	}
-	c.all++
-	c.of[scope]++
+	c.total++
+	c.byScope[scope]++
 	return true
 }
 
-func (c *streamCount) give(scope string) {
+func (c *streamLimiter) release(scope string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.all--
-	if c.of[scope]--; c.of[scope] == 0 {
-		delete(c.of, scope)
+	c.total--
+	if c.byScope[scope]--; c.byScope[scope] == 0 {
+		delete(c.byScope, scope)
 	}
 }
 
-// stream sends each change of an operation as a server-sent event until it has ended.
-func (a *API) stream(w http.ResponseWriter, v *visit, op bus.Operation) error {
-	seen, err := strconv.ParseInt(strings.TrimSpace(v.r.Header.Get("Last-Event-ID")), 10, 64)
+// serveEventStream sends each change of an operation as a server-sent event, until the operation finishes.
+func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Operation) error {
+	lastRevision, err := strconv.ParseInt(strings.TrimSpace(req.r.Header.Get("Last-Event-ID")), 10, 64)
 	if err != nil {
-		seen = 0 // an id that is not ours: from here on
+		lastRevision = 0 // a missing or invalid ID starts the stream at the current state
 	}
-	if op.Finished() && seen >= op.Revision {
-		w.WriteHeader(http.StatusNoContent) // by which a browser knows that it need not come again
+	if op.Finished() && lastRevision >= op.Revision {
+		w.WriteHeader(http.StatusNoContent) // tells a browser to stop reconnecting
 		return nil
 	}
-	scope := v.caller.scope()
-	if !a.streams.take(scope) {
+	scope := req.caller.scope()
+	if !a.streams.acquire(scope) {
 		return &Problem{Kind: kindWatchers, RetryAfter: 5 * second}
 	}
-	defer a.streams.give(scope)
-	ctx, cancel := context.WithCancel(v.r.Context())
+	defer a.streams.release(scope)
+	ctx, cancel := context.WithCancel(req.r.Context())
 	defer cancel()
-	defer context.AfterFunc(a.ending, cancel)()
+	defer context.AfterFunc(a.closing, cancel)()
 
 	h := w.Header()
-	h.Set("Content-Type", streamType)
-	h.Set("X-Accel-Buffering", "no") // for proxies that would collect it
-	if v.r.ProtoMajor == 1 {
-		h.Set("Connection", "close") // its deadlines would be those of the next request
+	h.Set("Content-Type", eventStreamType)
+	h.Set("X-Accel-Buffering", "no") // disables buffering in proxies
+	if req.r.ProtoMajor == 1 {
+		h.Set("Connection", "close") // otherwise the stream's deadlines would apply to the next request
 	}
-	out := eventWriter{w: w, control: http.NewResponseController(w), within: a.cfg.WriteTime}
+	out := eventWriter{w: w, control: http.NewResponseController(w), timeout: a.cfg.WriteTime}
 	w.WriteHeader(http.StatusOK)
-	if v.r.Method == http.MethodHead || out.write("retry: 2000\n\n") != nil {
+	if req.r.Method == http.MethodHead || out.write("retry: 2000\n\n") != nil {
 		return nil
 	}
-	changes, failed := a.changes(ctx, cancel, op)
-	heart := time.NewTicker(a.cfg.Heartbeat)
-	defer heart.Stop()
-	defer func() { // nothing is left behind
+	changes, watchErr := a.watch(ctx, cancel, op)
+	heartbeat := time.NewTicker(a.cfg.Heartbeat)
+	defer heartbeat.Stop()
+	defer func() { // stop the watching goroutine and wait for it
 		cancel()
 		for range changes {
 		}
 	}()
 	for {
 		select {
-		case <-heart.C:
-			if out.write(": still here\n\n") != nil {
+		case <-heartbeat.C:
+			if out.write(": keep-alive\n\n") != nil {
 				return nil
 			}
 		case next, more := <-changes:
 			if !more {
-				if err := failed(); err != nil && ctx.Err() == nil {
-					a.cfg.Logger.Error("event stream ended", "route", v.r.Pattern, "error", err.Error())
+				if err := watchErr(); err != nil && ctx.Err() == nil {
+					a.cfg.Logger.Error("watching an operation failed; its event stream was closed", "route", req.r.Pattern, "error", err.Error())
 				}
-				return nil // whoever listens comes again
+				return nil // the client will reconnect
 			}
-			if next.Revision <= seen {
+			if next.Revision <= lastRevision {
 				continue
 			}
-			seen = next.Revision
-			if out.event(seen, string(next.State), a.view(next)) != nil || next.Finished() {
+			lastRevision = next.Revision
+			if out.writeEvent(lastRevision, string(next.State), a.describeOperation(next)) != nil || next.Finished() {
 				return nil
 			}
 		}
 	}
 }
 
-// changes watches an operation in a goroutine of its own, which ends with ctx and has ended when the channel is closed;
-// then failed returns why. A panic ends the stream, not the program.
-func (a *API) changes(ctx context.Context, cancel func(), op bus.Operation) (changes <-chan bus.Operation, failed func() error) {
+// watch sends the changes of an operation from a new goroutine, which stops when ctx ends. After the channel is closed,
+// watchErr returns the error that stopped it, if any. A panic becomes such an error.
+func (a *API) watch(ctx context.Context, cancel func(), op bus.Operation) (changes <-chan bus.Operation, watchErr func() error) {
 	out := make(chan bus.Operation)
-	var fault error
+	var failure error
 	go func() {
 		defer close(out)
 		defer func() {
 			if recover() != nil {
-				fault = errors.New("commandhttp: watching an operation panicked")
+				failure = errors.New("commandhttp: watching an operation panicked")
 			}
 		}()
 		for next, err := range a.cfg.Operations.Watch(ctx, op.Scope, op.ID) {
 			if err != nil {
-				fault = err
+				failure = err
 				return
 			}
 			select {
@@ -131,17 +131,17 @@ func (a *API) changes(ctx context.Context, cancel func(), op bus.Operation) (cha
 			}
 		}
 	}()
-	return out, func() error { return fault }
+	return out, func() error { return failure }
 }
 
-// eventWriter writes to a client that may have gone, or take nothing any more.
+// eventWriter writes server-sent events to a client that may have disconnected or stopped reading.
 type eventWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
-	within  time.Duration
+	timeout time.Duration
 }
 
-func (e eventWriter) event(id int64, name string, body any) error {
+func (e eventWriter) writeEvent(id int64, name string, body any) error {
 	data, err := json.Marshal(body)
 	if err != nil {
 		return err
@@ -149,10 +149,10 @@ func (e eventWriter) event(id int64, name string, body any) error {
 	return e.write("id: " + strconv.FormatInt(id, 10) + "\nevent: " + name + "\ndata: " + string(data) + "\n\n")
 }
 
-// write sends a piece at once. Not every ResponseWriter knows deadlines. That of a piece is over with the piece: HTTP/2 would
-// end the stream at it, also when nothing is being written.
+// write sends and flushes text, with a deadline if the ResponseWriter supports one. It clears the deadline afterwards,
+// because HTTP/2 resets a stream whose deadline passes even while the stream is idle.
 func (e eventWriter) write(text string) error {
-	_ = e.control.SetWriteDeadline(time.Now().Add(e.within))
+	_ = e.control.SetWriteDeadline(time.Now().Add(e.timeout))
 	if _, err := e.w.Write([]byte(text)); err != nil {
 		return err
 	}

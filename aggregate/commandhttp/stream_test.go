@@ -19,19 +19,19 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// event is one server-sent event; comments have only a comment.
+// event is a server-sent event. A heartbeat has only a comment.
 type event struct {
 	id, name, comment string
 	data              map[string]any
 }
 
-// events reads an event stream.
-type events struct {
+// eventReader reads an event stream.
+type eventReader struct {
 	response *http.Response
 	lines    *bufio.Scanner
 }
 
-func (w *world) listen(t *testing.T, id uuid.UUID, headers ...string) *events {
+func (w *fixture) listen(t *testing.T, id uuid.UUID, headers ...string) *eventReader {
 	t.Helper()
 	r := w.request(t, http.MethodGet, "/operations/"+id.String(), "", append(headers, "Accept: text/event-stream")...)
 	response, err := w.server.Client().Do(r)
@@ -39,11 +39,11 @@ func (w *world) listen(t *testing.T, id uuid.UUID, headers ...string) *events {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { response.Body.Close() })
-	return &events{response, bufio.NewScanner(response.Body)}
+	return &eventReader{response, bufio.NewScanner(response.Body)}
 }
 
 // next returns the next event, and false at the end of the stream.
-func (e *events) next(t *testing.T) (found event, ok bool) {
+func (e *eventReader) next(t *testing.T) (found event, ok bool) {
 	t.Helper()
 	for e.lines.Scan() {
 		name, value, _ := strings.Cut(e.lines.Text(), ": ")
@@ -71,23 +71,23 @@ func (e *events) next(t *testing.T) (found event, ok bool) {
 
 func TestEventStream(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, nil)
-	id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async))
+	w, q := newAsyncFixture(t, nil)
+	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
 	stream := w.listen(t, id)
 	if stream.response.StatusCode != http.StatusOK || stream.response.Header.Get("Content-Type") != "text/event-stream" {
-		t.Fatalf("%d %v", stream.response.StatusCode, stream.response.Header)
+		t.Fatalf("got %d %v, want 200 with text/event-stream", stream.response.StatusCode, stream.response.Header)
 	}
 	if e, _ := stream.next(t); e.id != "1" || e.name != "accepted" || e.data["state"] != "accepted" {
-		t.Errorf("%+v", e)
+		t.Errorf("got event %+v, want revision 1 in state accepted", e)
 	}
 	q.edit(id, func(op *bus.Operation) { op.Progress = 0.5 })
 	if e, _ := stream.next(t); e.id != "2" || e.data["progress"] != 0.5 {
-		t.Errorf("%+v", e)
+		t.Errorf("got event %+v, want revision 2 with progress 0.5", e)
 	}
-	// One that comes later gets what is new to it.
+	// A client that resumes gets only the newer events.
 	late := w.listen(t, id, "Last-Event-ID: 2")
 	q.run(t.Context(), w.bus, id)
-	for name, s := range map[string]*events{"first": stream, "late": late} {
+	for name, s := range map[string]*eventReader{"first": stream, "late": late} {
 		var last event
 		for {
 			e, more := s.next(t)
@@ -95,31 +95,31 @@ func TestEventStream(t *testing.T) {
 				break
 			}
 			if e.id <= "2" {
-				t.Errorf("%s: %+v is not new", name, e)
+				t.Errorf("%s: got event %+v, want a revision after 2", name, e)
 			}
 			last = e
 		}
 		if last.id != "4" || last.name != "done" || last.data["etag"] != `"v3"` {
-			t.Errorf("%s: the last is %+v", name, last)
+			t.Errorf("%s: got last event %+v, want revision 4 in state done", name, last)
 		}
 	}
-	// Who has seen the end need not come again.
+	// A client that has seen the final event gets 204, and stops reconnecting.
 	if s := w.listen(t, id, "Last-Event-ID: 4"); s.response.StatusCode != http.StatusNoContent {
-		t.Errorf("%d", s.response.StatusCode)
+		t.Errorf("got status %d, want 204", s.response.StatusCode)
 	}
 	if e, _ := w.listen(t, id, "Last-Event-ID: x").next(t); e.name != "done" {
-		t.Errorf("%+v", e)
+		t.Errorf("got event %+v, want done", e)
 	}
 	if began, ended := q.watches(); began != ended {
-		t.Errorf("%d of %d watches have ended", ended, began)
+		t.Errorf("only %d of %d watches have ended", ended, began)
 	}
 }
 
-// Over HTTP/2 a stream is one of many on its connection, which goes on.
+// Over HTTP/2, an event stream survives idle periods and leaves its connection usable.
 func TestEventStreamHTTP2(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, q := newAsync(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
+	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
 	secure := httptest.NewUnstartedServer(w.api)
 	secure.EnableHTTP2 = true
 	secure.StartTLS()
@@ -127,18 +127,18 @@ func TestEventStreamHTTP2(t *testing.T) {
 	plain := w.server
 	w.server = secure
 	defer func() { w.server = plain }()
-	id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async))
+	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
 	stream := w.listen(t, id)
 	if stream.response.ProtoMajor != 2 {
-		t.Fatalf("%s", stream.response.Proto)
+		t.Fatalf("got protocol %s, want HTTP/2", stream.response.Proto)
 	}
 	if e, _ := stream.next(t); e.name != "accepted" {
-		t.Errorf("%+v", e)
+		t.Errorf("got event %+v, want accepted", e)
 	}
-	// The time for a piece is not that of the stream.
+	// WriteTime limits each write, not the lifetime of the stream.
 	for range 2 {
 		if e, more := stream.next(t); !more || e.comment == "" {
-			t.Fatalf("%t %+v", more, e)
+			t.Fatalf("got %t, %+v, want a heartbeat", more, e)
 		}
 	}
 	q.run(t.Context(), w.bus, id)
@@ -151,21 +151,21 @@ func TestEventStreamHTTP2(t *testing.T) {
 		last = e.name
 	}
 	if last != "done" {
-		t.Errorf("the last is %q", last)
+		t.Errorf("got last event %q, want done", last)
 	}
-	w.send(t, http.MethodGet, "/operations/"+id.String(), "").says(t, http.StatusOK, map[string]any{"state": "done"})
+	w.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "done"})
 }
 
 func TestHeartbeat(t *testing.T) {
 	t.Parallel()
-	w, _ := newAsync(t, func(c *commandhttp.Config) { c.Heartbeat = time.Millisecond })
-	id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async))
+	w, _ := newAsyncFixture(t, func(c *commandhttp.Config) { c.Heartbeat = time.Millisecond })
+	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
 	stream := w.listen(t, id)
 	beats := 0
 	for beats < 3 {
 		e, more := stream.next(t)
 		if !more {
-			t.Fatal("the stream has ended")
+			t.Fatal("the stream ended before three heartbeats")
 		}
 		if e.comment != "" {
 			beats++
@@ -175,46 +175,46 @@ func TestHeartbeat(t *testing.T) {
 
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, func(c *commandhttp.Config) { c.Streams, c.StreamsEach = 3, 2 })
-	mine := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async))
-	w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async, "X-Actor: bob")
-	var his uuid.UUID
+	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.Streams, c.StreamsEach = 3, 2 })
+	mine := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync, "X-Actor: bob")
+	var bobs uuid.UUID
 	for id := range q.all {
 		if id != mine {
-			his = id
+			bobs = id
 		}
 	}
 	one, two := w.listen(t, mine), w.listen(t, mine)
 	if s := w.listen(t, mine); s.response.StatusCode != http.StatusServiceUnavailable || s.response.Header.Get("Retry-After") == "" {
-		t.Errorf("the third of one caller: %d", s.response.StatusCode)
+		t.Errorf("third stream of one caller: got %d, want 503 with Retry-After", s.response.StatusCode)
 	}
-	three := w.listen(t, his, "X-Actor: bob")
-	if s := w.listen(t, his, "X-Actor: bob"); s.response.StatusCode != http.StatusServiceUnavailable {
-		t.Errorf("the fourth: %d", s.response.StatusCode)
+	three := w.listen(t, bobs, "X-Actor: bob")
+	if s := w.listen(t, bobs, "X-Actor: bob"); s.response.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("fourth stream in total: got %d, want 503", s.response.StatusCode)
 	}
-	// Who goes away leaves a place.
+	// A disconnect ends the stream.
 	one.response.Body.Close()
-	if err := q.until(t.Context(), func() bool { return q.left == 1 }); err != nil {
+	if err := q.waitUntil(t.Context(), func() bool { return q.watchesEnded == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	w.api.Close()
-	for _, s := range []*events{two, three} {
+	for _, s := range []*eventReader{two, three} {
 		for {
 			if _, more := s.next(t); !more {
 				break
 			}
 		}
 	}
-	if err := q.until(t.Context(), func() bool { return q.left == 3 }); err != nil {
+	if err := q.waitUntil(t.Context(), func() bool { return q.watchesEnded == 3 }); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// A client that takes nothing any more does not hold its stream.
-func TestDeadClient(t *testing.T) {
+// The stream of a client that stops reading is closed.
+func TestStalledClientLosesStream(t *testing.T) {
 	t.Parallel()
-	w, q := newAsync(t, func(c *commandhttp.Config) { c.WriteTime = 50 * time.Millisecond })
-	id := idOf(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", async))
+	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime = 50 * time.Millisecond })
+	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", w.server.Listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -223,7 +223,7 @@ func TestDeadClient(t *testing.T) {
 	if _, err := io.WriteString(conn, "GET /operations/"+id.String()+" HTTP/1.1\r\nHost: x\r\nAccept: text/event-stream\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
-	if err := q.until(t.Context(), func() bool { return q.watched == 1 }); err != nil {
+	if err := q.waitUntil(t.Context(), func() bool { return q.watchesStarted == 1 }); err != nil {
 		t.Fatal(err)
 	}
 	note := strings.Repeat("x", 1<<20)
@@ -239,7 +239,7 @@ func TestDeadClient(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatal("the stream is held")
+			t.Fatal("the stream is still open")
 		}
 	}
 }

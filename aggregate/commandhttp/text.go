@@ -12,16 +12,17 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// An event can store any string, but a view cannot store NUL or invalid UTF-8. Such text is refused before the append,
-// because afterwards it blocks the view's key.
+// An event can store any string, but a view cannot store NUL or invalid UTF-8. The API rejects such text before the
+// append, because afterwards the event would block the view's key.
 
-func notText(field string) *Problem {
+func invalidTextProblem(field string) *Problem {
 	return &Problem{
-		Kind: kindSyntax, Field: Shorten(field), Detail: "it has a NUL character or is not valid Unicode", Remedy: "remove the character, or encode binary data as base64",
+		Kind: kindSyntax, Field: Shorten(field), Detail: "the text has a NUL character or is not valid Unicode", Remedy: "remove the character, or encode binary data as base64",
 	}
 }
 
-// checkEscapes refuses a JSON body with an escaped NUL, or with half a surrogate pair, which decoders replace with U+FFFD.
+// checkEscapes rejects a JSON body with an escaped NUL, or with half a surrogate pair, which decoders replace with
+// U+FFFD.
 func checkEscapes(body []byte) error {
 	for at := 0; ; {
 		next := bytes.IndexByte(body[min(at, len(body)):], '\\')
@@ -32,7 +33,7 @@ func checkEscapes(body []byte) error {
 		r := escapeAt(body, at)
 		switch {
 		case r == 0, utf16.IsSurrogate(r) && utf16.DecodeRune(r, escapeAt(body, at+6)) == unicode.ReplacementChar:
-			return notText(memberAt(body, at))
+			return invalidTextProblem(memberAt(body, at))
 		case utf16.IsSurrogate(r):
 			at += 12
 		default:
@@ -53,7 +54,7 @@ func escapeAt(body []byte, at int) rune {
 	return rune(unit)
 }
 
-// memberAt names the member of the outermost object that contains an offset. It returns "" if body is no object.
+// memberAt returns the name of the top-level member that contains an offset, or "" if body is not an object.
 func memberAt(body []byte, at int) string {
 	d := json.NewDecoder(bytes.NewReader(body))
 	if first, err := d.Token(); err != nil || first != json.Delim('{') {
@@ -68,17 +69,18 @@ func memberAt(body []byte, at int) string {
 	}
 }
 
-// invalidField reports a query parameter or a header that is not text, or nil.
+// invalidField returns a problem for a query parameter or header that contains NUL or invalid UTF-8, or nil if all are
+// valid.
 func invalidField(fields map[string][]string) *Problem {
 	for name, values := range fields {
 		if !safetext.Valid(name) || slices.ContainsFunc(values, func(v string) bool { return !safetext.Valid(v) }) {
-			return notText(name)
+			return invalidTextProblem(name)
 		}
 	}
 	return nil
 }
 
-// maxDepth ends the search of a value that refers to itself.
+// maxDepth limits the recursion of hasInvalidText, in case a value is cyclic.
 const maxDepth = 12
 
 // hasInvalidText reports whether a string in the exported parts of v cannot be stored as text.

@@ -16,52 +16,56 @@ import (
 )
 
 const (
-	// TokenHeader carries the token of a write, and of a request that must see it.
+	// TokenHeader carries a consistency token. The response to every write has one. A later request can send one or
+	// more tokens, and then waits until the data reflects those writes. It waits for Prefer: wait=N seconds, or for
+	// Config.Patience, and then gets 503. A read with Prefer: handling=lenient gets the stale data instead.
 	TokenHeader = "Consistency-Token"
-	// LagHeader says of an answer that is stale how many events it lacks at most.
+	// LagHeader is set on a stale response to the maximum number of missing events, if that is known.
 	LagHeader = "Consistency-Lag"
 
-	// onceOver is how long to look when nobody wants to wait.
-	onceOver = 50 * time.Millisecond
+	// minWait is the timeout of a wait whose request asks for less, such as wait=0.
+	minWait = 50 * time.Millisecond
 )
 
-// Tokens say which tokens are of this store. The zero value takes all.
+// Tokens describes the consistency tokens that a store can issue. The zero value accepts all tokens.
 type Tokens struct {
-	// Epoch is that of the store, Partitions how many it has; its methods of the same names say.
+	// Epoch and Partitions are the results of the store's methods with the same names.
 	Epoch      uuid.UUID
 	Partitions int
 }
 
-// Lag says how far what is read is behind a token.
+// Lag describes how far a read model is behind a consistency token.
 type Lag struct {
-	// Want is the position waited for, Have the one reached.
+	// Want is the token's position, and Have is the position that the read model has reached.
 	Want eventstore.Position `json:"want"`
 	Have eventstore.Position `json:"have"`
-	// Behind is how many events are missing at most; -1 is not known.
+	// Behind is the maximum number of missing events, or -1 if it is unknown.
 	Behind int64 `json:"behind"`
-	// Working is false when no process keeps what is read.
+	// Working is false if no process is updating the read model.
 	Working bool `json:"working"`
 }
 
-// StaleError is what a Wait returns when the token was not reached in time. A lenient reader is answered all the same.
+// StaleError is returned by a [WaitFunc] if the read model did not reach the token in time. A read with Prefer:
+// handling=lenient is still served.
 type StaleError struct{ Lag }
 
-// Error says how many events are missing at most.
+// Error returns a message with the maximum number of missing events.
 func (e *StaleError) Error() string {
 	if e.Behind == 0 {
 		return "commandhttp: the read model is not ready yet"
 	}
-	return "commandhttp: what is read is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"
+	return "commandhttp: the read model is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"
 }
 
-// StoppedError is what a Wait returns when what is read does not move, so that waiting is in vain.
+// StoppedError is returned by a [WaitFunc] if the read model is not advancing, so that waiting cannot succeed.
 type StoppedError struct {
-	// What stands still, in which State, and Since when. They are shown to the caller; why it does is for the log.
+	// What names the read model, State is its state, such as "paused", and Since is when it stopped. The client sees
+	// all three, so do not include the cause.
 	What, State string
 	Since       time.Time
 }
 
-// Error names what stands still.
+// Error returns a message with the read model's name and state.
 func (e *StoppedError) Error() string { return "commandhttp: " + e.What + " is " + e.State }
 
 func (e *StoppedError) problem() *Problem {
@@ -72,24 +76,25 @@ func (e *StoppedError) problem() *Problem {
 	return &Problem{Kind: kindStopped, Detail: e.What + " is " + e.State, Extensions: members, RetryAfter: 10 * time.Second}
 }
 
-// SetAsideError is what a Wait returns when something that the token may stand for could not be applied and is set aside, so
-// that the rest goes on. A lenient reader is answered all the same.
+// SetAsideError is returned by a [WaitFunc] if the read model has a blocked key. An event that the token may cover has
+// failed, while other keys continue. A read with Prefer: handling=lenient is still served.
 type SetAsideError struct {
 	Lag
-	// What has set it aside, and Since when. They are shown to the caller; what failed, and why, is for the log.
+	// What names the read model, and Since is when the key was blocked. The client sees both, so do not include the key
+	// or the cause.
 	What  string
 	Since time.Time
-	// RetryAfter is when it may help to ask again. Default 60 s.
+	// RetryAfter is the suggested delay before a retry. The default is 60 s.
 	RetryAfter time.Duration
 }
 
-// Error names what has set something aside.
-func (e *SetAsideError) Error() string { return "commandhttp: " + e.What + " has set something aside" }
+// Error returns a message with the read model's name.
+func (e *SetAsideError) Error() string { return "commandhttp: " + e.What + " has a blocked key" }
 
 func (e *SetAsideError) problem() *Problem {
 	p := &Problem{
-		Kind: kindSetAside, RetryAfter: cmp.Or(e.RetryAfter, time.Minute),
-		Detail: e.What + " could not show what was written, and has set it aside; what was written is stored",
+		Kind: kindBlocked, RetryAfter: cmp.Or(e.RetryAfter, time.Minute),
+		Detail: e.What + " could not apply a write, and has blocked the affected data; your write is stored",
 	}
 	if !e.Since.IsZero() {
 		p.Extensions = map[string]any{"since": e.Since.UTC()}
@@ -97,29 +102,29 @@ func (e *SetAsideError) problem() *Problem {
 	return p
 }
 
-// tokenOf reads the headers Consistency-Token, which are all asked for.
-func (t Tokens) tokenOf(h http.Header) (eventstore.Token, error) {
+// parse merges all Consistency-Token headers into one token.
+func (t Tokens) parse(h http.Header) (eventstore.Token, error) {
 	var all eventstore.Token
 	for _, text := range h.Values(TokenHeader) {
 		token, err := eventstore.ParseToken(strings.TrimSpace(text))
-		if err != nil || !t.possible(token) {
+		if err != nil || !t.hasValidPartitions(token) {
 			return all, &Problem{
-				Kind: kindSyntax, Field: TokenHeader, Value: Shorten(text), Detail: "it is not a token",
-				Remedy: "pass on the header of the answer to a write unchanged",
+				Kind: kindSyntax, Field: TokenHeader, Value: Shorten(text), Detail: "the value is not a valid token",
+				Remedy: "copy the header unchanged from the response to a write",
 			}
 		}
 		if t.Epoch != uuid.Nil && !token.IsZero() && token.Epoch() != t.Epoch {
-			return all, otherHistory()
+			return all, otherHistoryProblem()
 		}
 		if all, err = all.Merge(token); err != nil {
-			return all, otherHistory()
+			return all, otherHistoryProblem()
 		}
 	}
 	return all, nil
 }
 
-// possible reports whether a store with so many partitions can have made the token.
-func (t Tokens) possible(token eventstore.Token) bool {
+// hasValidPartitions reports whether the store has every partition that the token names.
+func (t Tokens) hasValidPartitions(token eventstore.Token) bool {
 	for _, mark := range token.Marks() {
 		if t.Partitions > 0 && mark.Partition >= t.Partitions {
 			return false
@@ -128,54 +133,56 @@ func (t Tokens) possible(token eventstore.Token) bool {
 	return true
 }
 
-func otherHistory() *Problem {
+func otherHistoryProblem() *Problem {
 	return &Problem{
 		Kind: kindOtherHistory, Field: TokenHeader,
-		Detail: "the token is of another epoch of the store than the present one: the store was restored or replaced since",
+		Detail: "the database was restored or replaced after the token was issued",
 	}
 }
 
-// WaitFunc returns nil when what is read shows the token, a [*StaleError] or the error of ctx when ctx has ended before, and
-// a [*StoppedError] or a [*SetAsideError] when waiting is in vain. A [*eventstore.HistoryError] says that the log never had the token.
+// WaitFunc waits until a read model reflects the writes of a token, and then returns nil. If ctx ends first, it returns
+// a [*StaleError] or the context's error. If waiting cannot succeed, it returns a [*StoppedError] or a
+// [*SetAsideError]. It returns an [*eventstore.HistoryError] if the token is not in the log.
 //
-// For a request that does not want to wait, ctx ends after 50 ms, but projection.Waiter has Config.Time for its first query.
+// If the request asks not to wait, ctx ends after 50 ms. The first query of a projection.Waiter can still take up to
+// Config.Time.
 type WaitFunc func(ctx context.Context, token eventstore.Token) error
 
-// fresh is how fresh a caller wants an answer, and what the caller would rather have than none.
-type fresh struct {
-	token   eventstore.Token
-	wait    time.Duration
-	prefers bool // the wait is a preference of the caller
-	lenient bool
+// consistency holds the token of a request, and says how to wait for it.
+type consistency struct {
+	token      eventstore.Token
+	timeout    time.Duration
+	fromPrefer bool // timeout comes from Prefer: wait
+	lenient    bool
 }
 
-// freshness reads what a request says of it.
-func (a *API) freshness(r *http.Request, prefer preferences) (fresh, error) {
-	f := fresh{wait: a.cfg.Patience, lenient: prefer.lenient}
+// parseConsistency reads the token and the timeout of a request.
+func (a *API) parseConsistency(r *http.Request, prefer preferences) (consistency, error) {
+	want := consistency{timeout: a.cfg.Patience, lenient: prefer.lenient}
 	var err error
-	if f.token, err = a.cfg.Tokens.tokenOf(r.Header); err != nil {
-		return f, err
+	if want.token, err = a.cfg.Tokens.parse(r.Header); err != nil {
+		return want, err
 	}
-	if prefer.waits {
-		f.wait, f.prefers = min(prefer.wait, a.cfg.MaxPatience), true
+	if prefer.hasWait {
+		want.timeout, want.fromPrefer = min(prefer.wait, a.cfg.MaxPatience), true
 	}
 	name := a.cfg.WaitParameter
 	if query := r.URL.Query(); name != "" && query.Has(name) {
-		wait, ok := seconds(query.Get(name))
+		wait, ok := parseWait(query.Get(name))
 		if !ok || wait < 0 || wait > a.cfg.MaxPatience {
-			return f, &Problem{
+			return want, &Problem{
 				Kind: kindSyntax, Field: name, Value: Shorten(query.Get(name)),
-				Detail: "it is no time from 0 to " + strconv.Itoa(int(a.cfg.MaxPatience/time.Second)) + " seconds",
-				Remedy: "write seconds, such as " + name + "=2, or " + name + "=500ms",
+				Detail: "the value is not a duration from 0 to " + strconv.Itoa(int(a.cfg.MaxPatience/time.Second)) + " seconds",
+				Remedy: "send seconds, such as " + name + "=2, or a duration, such as " + name + "=500ms",
 			}
 		}
-		f.wait, f.prefers = wait, false
+		want.timeout, want.fromPrefer = wait, false
 	}
-	return f, nil
+	return want, nil
 }
 
-// seconds reads a number of seconds, or a duration with a unit.
-func seconds(text string) (time.Duration, bool) {
+// parseWait parses a number of seconds, or a duration with a unit.
+func parseWait(text string) (time.Duration, bool) {
 	if n, err := strconv.ParseUint(text, 10, 31); err == nil {
 		return time.Duration(n) * time.Second, true
 	}
@@ -183,77 +190,78 @@ func seconds(text string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// until waits for the token of a request. It returns how much is missing when that takes too long and the caller is
-// lenient, and a problem when the caller is not.
-func (a *API) until(ctx context.Context, f fresh, wait WaitFunc, done *applied) (*Lag, error) {
-	if wait == nil || f.token.IsZero() {
+// awaitToken waits for the token of a request. If the data remains stale, it returns the lag for a lenient request, and
+// a problem for any other.
+func (a *API) awaitToken(ctx context.Context, want consistency, wait WaitFunc, applied *appliedPreferences) (*Lag, error) {
+	if wait == nil || want.token.IsZero() {
 		return nil, nil
 	}
-	if f.prefers {
-		done.wait(f.wait)
+	if want.fromPrefer {
+		applied.addWait(want.timeout)
 	}
-	limit, withTimeout := f.wait, context.WithTimeout
-	if f.wait <= onceOver { // the first answer of a slow database takes longer, and may be that nothing is missing
+	limit, withTimeout := want.timeout, context.WithTimeout
+	if want.timeout <= minWait { // let a slow first query finish: it may find that the data is current
 		limit, withTimeout = a.cfg.Time, backoff.WithSoftTimeout
 	}
-	limited, release := context.WithTimeout(ctx, max(limit, onceOver))
+	limited, release := context.WithTimeout(ctx, max(limit, minWait))
 	defer release()
-	patient, cancel := withTimeout(limited, max(f.wait, onceOver))
+	waitCtx, cancel := withTimeout(limited, max(want.timeout, minWait))
 	defer cancel()
-	err := wait(patient, f.token)
+	err := wait(waitCtx, want.token)
 	var stale *StaleError
-	var aside *SetAsideError
+	var blocked *SetAsideError
 	switch {
 	case err == nil:
 		return nil, nil
-	case errors.As(err, &aside) && f.lenient:
-		done.note("handling=lenient")
-		return &aside.Lag, nil
-	case errors.As(err, &aside):
-		return nil, aside.problem()
-	case errors.As(err, &stale), patient.Err() != nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
+	case errors.As(err, &blocked) && want.lenient:
+		applied.add("handling=lenient")
+		return &blocked.Lag, nil
+	case errors.As(err, &blocked):
+		return nil, blocked.problem()
+	case errors.As(err, &stale), waitCtx.Err() != nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
 		lag := Lag{Behind: -1, Working: true}
 		if stale != nil {
 			lag = stale.Lag
 		}
-		if f.lenient {
-			done.note("handling=lenient")
+		if want.lenient {
+			applied.add("handling=lenient")
 			return &lag, nil
 		}
-		return nil, tooLong(&lag, ctx.Err() != nil)
+		return nil, staleProblem(&lag, ctx.Err() != nil)
 	}
-	return nil, unwaited(err, f.token, a.cfg.Tokens)
+	return nil, waitProblem(err, want.token, a.cfg.Tokens)
 }
 
-// unwaited is the problem of a wait that ended otherwise.
-func unwaited(err error, token eventstore.Token, ours Tokens) error {
+// waitProblem converts the error of a stopped read model or an unknown token to a problem. It returns other errors
+// unchanged.
+func waitProblem(err error, token eventstore.Token, tokens Tokens) error {
 	var stopped *StoppedError
 	var history *eventstore.HistoryError
 	switch {
 	case errors.As(err, &stopped):
 		return stopped.problem()
 	case errors.As(err, &history):
-		if ours.Epoch != uuid.Nil && token.Epoch() == ours.Epoch {
+		if tokens.Epoch != uuid.Nil && token.Epoch() == tokens.Epoch {
 			return &Problem{Kind: kindBeyondLog, Field: TokenHeader, Detail: history.Reason, Remedy: history.Remedy}
 		}
-		return otherHistory()
+		return otherHistoryProblem()
 	}
 	return err
 }
 
-func tooLong(lag *Lag, interrupted bool) *Problem {
-	p := &Problem{Kind: kindStale, Detail: "what is read is behind; what was written is stored", RetryAfter: time.Second}
+func staleProblem(lag *Lag, interrupted bool) *Problem {
+	p := &Problem{Kind: kindStale, Detail: "the data is out of date; your write is stored", RetryAfter: time.Second}
 	if lag.Behind > 0 {
-		p.Detail = "what is read is at most " + strconv.FormatInt(lag.Behind, 10) + " events behind; what was written is stored"
+		p.Detail = "the data is at most " + strconv.FormatInt(lag.Behind, 10) + " events behind; your write is stored"
 	}
 	if lag.Behind >= 0 {
 		p.Extensions = map[string]any{"want": lag.Want, "have": lag.Have, "behind": lag.Behind, "working": lag.Working}
 	}
 	switch {
 	case interrupted:
-		p.Detail += "; the server is ending"
+		p.Detail += "; the server is shutting down"
 	case !lag.Working:
-		p.Detail += "; no process works on it"
+		p.Detail += "; no process is updating the data"
 		p.RetryAfter = 5 * time.Second
 	}
 	return p

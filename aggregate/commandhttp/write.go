@@ -22,7 +22,7 @@ func encode(body any) ([]byte, error) {
 	return append(text, '\n'), err
 }
 
-// writeBody answers with JSON; a body of none is none.
+// writeBody writes a response with a JSON body, or without a body if text is empty.
 func writeBody(w http.ResponseWriter, status int, text []byte) {
 	if len(text) == 0 {
 		w.WriteHeader(status)
@@ -30,11 +30,11 @@ func writeBody(w http.ResponseWriter, status int, text []byte) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_, _ = w.Write(text) // whoever asked has gone
+	_, _ = w.Write(text) // an error means that the client disconnected
 }
 
-// retryAfter sets the header, in whole seconds, rounded up.
-func retryAfter(h http.Header, d time.Duration) {
+// setRetryAfter sets the Retry-After header to d, rounded up to whole seconds. It does nothing if d is not positive.
+func setRetryAfter(h http.Header, d time.Duration) {
 	if d > 0 {
 		h.Set("Retry-After", strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10))
 	}

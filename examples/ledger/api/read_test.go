@@ -67,7 +67,7 @@ func TestStaleReads(t *testing.T) {
 	// The lag is exact only if the database answers within the wait; otherwise it is an upper bound.
 	a := w.send(t, http.MethodGet, cashPath+"?wait=2s", "", tokenHeader(second))
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{
-		"type": "stale", "detail": "no process works on it", "working": false, "remedy": "do not post again", "behind": float64(3),
+		"type": "stale", "detail": "no process is updating the data", "working": false, "remedy": "do not post again", "behind": float64(3),
 	})
 	if a.header.Get("Retry-After") == "" || a.took < 2*time.Second || a.body["want"] == a.body["have"] {
 		t.Errorf("after %s: got %v %s, want a 2 s wait, Retry-After and a lag", a.took, a.header, a.text)
