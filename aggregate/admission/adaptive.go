@@ -29,15 +29,11 @@ func newAdaptiveLimiter(c Config) limiter {
 		WithLimits(uint(c.MinConcurrency), uint(c.MaxConcurrency), uint(c.InitialConcurrency)).
 		WithRecentWindow(windowMin, windowMax, windowSamples).
 		WithMaxLimitStabilizationWindow(peakWindow).
-		// The cap never falls below the initial limit. Otherwise the first burst after a quiet period would be
-		// rejected.
+		// Never cap below the initial limit, or the first burst after a quiet period would be rejected.
 		WithMaxLimitFunc(func(inflight int) float64 { return float64(max(c.InitialConcurrency, headroom*inflight)) }).
 		Build()}
 }
 
-func (a *adaptiveLimiter) tryAcquire() (permit, bool) {
-	p, ok := a.inner.TryAcquirePermit()
-	return p, ok
-}
+func (a *adaptiveLimiter) tryAcquire() (permit, bool) { return a.inner.TryAcquirePermit() }
 
 func (a *adaptiveLimiter) limit() int { return a.inner.Limit() }

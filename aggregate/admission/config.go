@@ -59,30 +59,24 @@ func (c Config) validate() error {
 	if c.Queue < 0 || c.Queue > maxQueueLimit {
 		invalid("Config.Queue: %d: must be between 1 and %d, or 0 for %d", c.Queue, maxQueueLimit, defaultQueue)
 	}
-	for _, w := range []struct {
-		name       string
-		value, def time.Duration
-	}{
-		{"Critical", c.MaxWaitCritical, defaultCriticalWait},
-		{"Normal", c.MaxWaitNormal, defaultNormalWait},
-		{"Bulk", c.MaxWaitBulk, defaultBulkWait},
-	} {
-		if w.value < 0 {
-			invalid("Config.MaxWait%s: %v: must be positive, or 0 for %v", w.name, w.value, w.def)
+	checkWait := func(class string, value, def time.Duration) {
+		if value < 0 {
+			invalid("Config.MaxWait%s: %v: must be positive, or 0 for %v", class, value, def)
 		}
 	}
+	checkWait("Critical", c.MaxWaitCritical, defaultCriticalWait)
+	checkWait("Normal", c.MaxWaitNormal, defaultNormalWait)
+	checkWait("Bulk", c.MaxWaitBulk, defaultBulkWait)
 	outOfRange := false
-	for _, l := range []struct {
-		name       string
-		value, def int
-	}{
-		{"Min", c.MinConcurrency, defaultMin}, {"Max", c.MaxConcurrency, defaultMax}, {"Initial", c.InitialConcurrency, defaultInitial},
-	} {
-		if l.value < 0 || l.value > maxConcurrencyLimit {
+	checkConcurrency := func(prefix string, value, def int) {
+		if value < 0 || value > maxConcurrencyLimit {
 			outOfRange = true
-			invalid("Config.%sConcurrency: %d: must be between 1 and %d, or 0 for %d", l.name, l.value, maxConcurrencyLimit, l.def)
+			invalid("Config.%sConcurrency: %d: must be between 1 and %d, or 0 for %d", prefix, value, maxConcurrencyLimit, def)
 		}
 	}
+	checkConcurrency("Min", c.MinConcurrency, defaultMin)
+	checkConcurrency("Max", c.MaxConcurrency, defaultMax)
+	checkConcurrency("Initial", c.InitialConcurrency, defaultInitial)
 	if d := c.withDefaults(); !outOfRange && d.MinConcurrency > d.MaxConcurrency {
 		invalid("Config.MinConcurrency: %d: must not be above MaxConcurrency, which is %d", d.MinConcurrency, d.MaxConcurrency)
 	} else if !outOfRange && (d.InitialConcurrency < d.MinConcurrency || d.InitialConcurrency > d.MaxConcurrency) {
@@ -99,9 +93,7 @@ func (c Config) withDefaults() Config {
 	c.MaxWaitBulk = cmp.Or(c.MaxWaitBulk, defaultBulkWait)
 	c.MaxConcurrency = cmp.Or(c.MaxConcurrency, max(defaultMax, c.MinConcurrency, c.InitialConcurrency))
 	c.MinConcurrency = cmp.Or(c.MinConcurrency, min(defaultMin, c.MaxConcurrency))
-	if c.InitialConcurrency == 0 {
-		c.InitialConcurrency = max(c.MinConcurrency, min(defaultInitial, c.MaxConcurrency))
-	}
+	c.InitialConcurrency = cmp.Or(c.InitialConcurrency, max(c.MinConcurrency, min(defaultInitial, c.MaxConcurrency)))
 	if c.Measures == nil {
 		c.Measures = defaultMeasures
 	}

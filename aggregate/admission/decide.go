@@ -11,8 +11,7 @@ func (g *Gate) dispatch(now time.Time) {
 		q := &g.queues[rank]
 		for w := q.next(); w != nil; w = q.next() {
 			if reason := g.expiryReason(now, w); reason != "" {
-				g.remove(w)
-				g.notify(w, now, g.reject(now, reason))
+				g.evict(now, w, reason)
 				continue
 			}
 			permit, ok := g.limiter.tryAcquire()
@@ -42,6 +41,7 @@ func (g *Gate) makeRoom(now time.Time, r Request) Reason {
 		g.evict(now, t.newest(), OverShare)
 		return ""
 	}
+	// The tenant is over its share if it has more waiters than the average tenant.
 	if queued*len(own.tenants) > own.count {
 		return OverShare
 	}

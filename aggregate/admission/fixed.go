@@ -1,26 +1,16 @@
 package admission
 
-import "sync/atomic"
+// fixedLimiter has a constant limit, and serves as its own permit. The gate's lock guards it.
+type fixedLimiter struct{ max, used int }
 
-// fixedLimiter has a constant limit. It serves as its own permit.
-type fixedLimiter struct {
-	max  int
-	used atomic.Int64
-}
-
-// tryAcquire runs under the gate's lock, so no other acquisition can happen between its check and its increment.
 func (f *fixedLimiter) tryAcquire() (permit, bool) {
-	if f.used.Load() >= int64(f.max) {
+	if f.used >= f.max {
 		return nil, false
 	}
-	f.used.Add(1)
+	f.used++
 	return f, true
 }
 
 func (f *fixedLimiter) limit() int { return f.max }
-
-// Record releases a permit.
-func (f *fixedLimiter) Record() { f.used.Add(-1) }
-
-// Drop releases a permit.
-func (f *fixedLimiter) Drop() { f.used.Add(-1) }
+func (f *fixedLimiter) Record()    { f.used-- }
+func (f *fixedLimiter) Drop()      { f.used-- }

@@ -3,8 +3,7 @@ package admission
 import "time"
 
 const (
-	// smoothing is the weight of a new sample. The estimate follows changes quickly, but one slow request barely moves
-	// it.
+	// smoothing is the weight of a new sample. It is small, so that one slow request barely moves the estimate.
 	smoothing = 1.0 / 16
 
 	minRetryAfter = 100 * time.Millisecond
@@ -56,7 +55,10 @@ func (e *estimator) pace(limit int) time.Duration {
 // serve the queued requests and those rejected earlier.
 func (e *estimator) recordRejection(now time.Time, waiting, limit int) time.Duration {
 	pace := e.pace(limit)
-	e.backlog = e.remainingBacklog(now, pace) + 1
+	if pace > 0 { // subtract the earlier rejections that have been served since, assuming that they retried on time
+		e.backlog = max(0, e.backlog-float64(now.Sub(e.backlogAt))/float64(pace))
+	}
+	e.backlog++
 	e.backlogAt = now
 	if pace <= 0 {
 		return 2 * minRetryAfter
@@ -64,14 +66,6 @@ func (e *estimator) recordRejection(now time.Time, waiting, limit int) time.Dura
 	e.backlog = min(e.backlog, float64(maxRetryAfter)/float64(pace))
 	drain := time.Duration((float64(waiting) + e.backlog) * float64(pace))
 	return min(max(drain, 2*minRetryAfter), maxRetryAfter*2/3) // leaves room for jitter in both directions
-}
-
-// remainingBacklog estimates how many rejected requests are still unserved, assuming that they retry on time.
-func (e *estimator) remainingBacklog(now time.Time, pace time.Duration) float64 {
-	if pace <= 0 {
-		return e.backlog
-	}
-	return max(0, e.backlog-float64(now.Sub(e.backlogAt))/float64(pace))
 }
 
 // jitter multiplies d by a factor between 0.5 and 1.5, and clamps the result to the bounds of a retry delay.
