@@ -58,13 +58,13 @@ func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers comman
 	}
 	h.Set("Location", req.api.operationPath(id.String()))
 	h.Set("ETag", revisionETag(op))
-	return writeJSON(w, http.StatusAccepted, req.api.describeOperation(op))
+	return WriteJSON(w, http.StatusAccepted, req.api.describeOperation(op))
 }
 
 // validate calls the command's Validate method, if its type or pointer type has one, as [bus.Validate] does.
 func validate[C any](c *C) error {
-	if req, ok := any(c).(interface{ Validate() error }); ok {
-		return req.Validate()
+	if v, ok := any(c).(interface{ Validate() error }); ok {
+		return v.Validate()
 	}
 	return nil
 }
@@ -99,9 +99,8 @@ func (a *API) awaitOperation(ctx context.Context, op bus.Operation, timeout time
 			if err != nil {
 				return err
 			}
-			op = latest
-			if op.Finished() {
-				return nil
+			if op = latest; op.Finished() {
+				break
 			}
 		}
 		return nil
@@ -116,12 +115,12 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 	case bus.OperationExpired:
 		return &Problem{Kind: kindExpired}
 	case bus.OperationRefused:
-		switch {
-		case op.Code == "version":
+		switch op.Code {
+		case "version":
 			return &Problem{Kind: kindPrecondition, Field: "If-Match"}
-		case op.Code == "forbidden":
+		case "forbidden":
 			return &Problem{Kind: kindForbidden}
-		case op.Code == "stream_closed":
+		case "stream_closed":
 			return &Problem{Kind: kindClosed}
 		}
 		if a.cfg.ExplainRefusal != nil {
@@ -129,7 +128,7 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 				return p
 			}
 		}
-		if t, ok := a.cfg.Problems.byCode(op.Code); ok {
+		if t, ok := a.cfg.Problems.find(nil, op.Code); ok {
 			return t.newProblem(op.Reason)
 		}
 		return &Problem{Kind: kindRule, Detail: op.Reason}
@@ -153,19 +152,9 @@ func validationProblem(reason string) *Problem {
 	return p
 }
 
-// byCode returns the problem type that is registered for a refusal code.
-func (p *Problems) byCode(code string) (ProblemType, bool) {
-	for _, t := range p.types {
-		if code != "" && t.Code == code {
-			return t, true
-		}
-	}
-	return ProblemType{}, false
-}
-
 func isJSON(op bus.Operation) bool {
-	kind, _, err := mime.ParseMediaType(op.ContentType)
-	return err == nil && kind == "application/json" && json.Valid(op.Result)
+	mediaType, _, err := mime.ParseMediaType(op.ContentType)
+	return err == nil && mediaType == "application/json" && json.Valid(op.Result)
 }
 
 // operationJSON is the JSON representation of an operation.

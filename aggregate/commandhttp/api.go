@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -51,11 +52,11 @@ func New(cfg Config) (*API, error) {
 	cfg = cfg.withDefaults()
 	a := &API{cfg: cfg, mux: http.NewServeMux(), waiting: make(chan struct{}, cfg.Waiting)}
 	a.closing, a.cancel = context.WithCancel(context.Background())
-	a.streams.maxTotal, a.streams.maxPerScope = cfg.Streams, cfg.StreamsEach
+	a.streams = streamLimiter{maxTotal: cfg.Streams, maxPerScope: cfg.StreamsEach, byScope: make(map[string]int)}
 	a.handle("GET "+cfg.Prefix+"/problems", cfg.Problems.serveList)
 	a.handle("GET "+cfg.Prefix+"/problems/{name}", cfg.Problems.serveOne)
 	if cfg.Operations != nil {
-		a.handle("GET "+a.operationPath("{id}"), a.serveOperation)
+		a.handleAdmitted("GET "+a.operationPath("{id}"), admission.Normal, false, a.serveOperation)
 	}
 	return a, nil
 }
@@ -75,6 +76,19 @@ type handler func(http.ResponseWriter, *http.Request) error
 
 // handle registers a route. Like [http.ServeMux.Handle], it panics if the pattern is invalid or conflicts with another.
 func (a *API) handle(pattern string, h handler) { a.mux.Handle(pattern, a.adapt(h)) }
+
+// handleAdmitted registers a route whose requests hold an admission slot while serve runs. Unless public is true, they
+// are authenticated first.
+func (a *API) handleAdmitted(pattern string, class admission.Class, public bool, serve func(*request, http.ResponseWriter) error) {
+	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
+		req, err := a.begin(r, class, public)
+		if err != nil {
+			return err
+		}
+		defer func() { req.release(err) }()
+		return serve(req, w)
+	})
+}
 
 // ServeHTTP serves a request. It logs a panic and responds with 500, or aborts the response if writing has begun.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -125,7 +139,7 @@ func (a *API) adapt(h handler) http.HandlerFunc {
 
 // serveUnmatched handles a request that matches no route: 405 if the path has other methods, and 404 otherwise.
 func (a *API) serveUnmatched(w http.ResponseWriter, r *http.Request) error {
-	recorder := recorder{header: make(http.Header)}
+	recorder := statusRecorder{header: make(http.Header)}
 	h, _ := a.mux.Handler(r)
 	h.ServeHTTP(&recorder, r)
 	if allow := recorder.header.Get("Allow"); recorder.status == http.StatusMethodNotAllowed {
@@ -138,14 +152,14 @@ func (a *API) serveUnmatched(w http.ResponseWriter, r *http.Request) error {
 }
 
 // statusRecorder captures the status and headers of a response, and discards its body.
-type recorder struct {
+type statusRecorder struct {
 	header http.Header
 	status int
 }
 
-func (p *recorder) Header() http.Header         { return p.header }
-func (p *recorder) Write(b []byte) (int, error) { return len(b), nil }
-func (p *recorder) WriteHeader(status int)      { p.status = status }
+func (r *statusRecorder) Header() http.Header         { return r.header }
+func (r *statusRecorder) Write(b []byte) (int, error) { return len(b), nil }
+func (r *statusRecorder) WriteHeader(status int)      { r.status = status }
 
 // trackingWriter records whether the response has started.
 type trackingWriter struct {

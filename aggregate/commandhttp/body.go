@@ -24,11 +24,11 @@ const slowBodyThreshold = 100 * time.Millisecond
 func (req *request) readBody(w http.ResponseWriter) ([]byte, error) {
 	r, cfg := req.r, req.api.cfg
 	// Join repeated headers, so that they are rejected. A proxy might have honoured a different one.
-	sent := strings.Join(r.Header.Values("Content-Type"), ", ")
-	kind, params, err := mime.ParseMediaType(sent)
+	contentType := strings.Join(r.Header.Values("Content-Type"), ", ")
+	mediaType, params, err := mime.ParseMediaType(contentType)
 	charset := params["charset"]
-	if err != nil || kind != "application/json" || charset != "" && !strings.EqualFold(charset, "utf-8") {
-		return nil, &Problem{Kind: kindMediaType, Field: "Content-Type", Value: Shorten(sent)}
+	if err != nil || mediaType != "application/json" || charset != "" && !strings.EqualFold(charset, "utf-8") {
+		return nil, &Problem{Kind: kindMediaType, Field: "Content-Type", Value: Shorten(contentType)}
 	}
 	if coding := strings.Join(r.Header.Values("Content-Encoding"), ", "); coding != "" && !strings.EqualFold(coding, "identity") {
 		return nil, &Problem{Kind: kindMediaType, Field: "Content-Encoding", Value: Shorten(coding)}
@@ -43,9 +43,8 @@ func (req *request) readBody(w http.ResponseWriter) ([]byte, error) {
 	_ = control.SetReadDeadline(began.Add(cfg.BodyTime))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, cfg.MaxBody))
 	req.unmeasured = req.unmeasured || time.Since(began) > slowBodyThreshold
-	var large *http.MaxBytesError
 	switch {
-	case errors.As(err, &large):
+	case errors.As(err, new(*http.MaxBytesError)):
 		return nil, tooLarge
 	case err != nil:
 		return nil, &Problem{Kind: kindSyntax, Detail: "the body was incomplete, or took too long to arrive", Remedy: "send the complete body"}
@@ -70,7 +69,8 @@ func (req *request) checkNoBody(w http.ResponseWriter) error {
 }
 
 // DecodeJSON decodes a body that holds exactly one JSON value. It rejects null and unknown fields. Its error is a
-// [*Problem] with status 400 that describes the mistake. A Problem from an UnmarshalJSON method is returned unchanged.
+// [*Problem] that describes the mistake and becomes a 400 response. A Problem from an UnmarshalJSON method is returned
+// unchanged.
 func DecodeJSON[C any](body []byte) (C, error) {
 	var out C
 	if string(bytes.TrimSpace(body)) == "null" { // null would decode to the zero command
@@ -131,15 +131,14 @@ func describeJSONType(t reflect.Type) string {
 // decodeProblem converts an error of encoding/json to a problem.
 func decodeProblem(err error) error {
 	var problem *Problem
-	var kind *json.UnmarshalTypeError
-	var syntaxErr *json.SyntaxError
+	var typeErr *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &problem): // from an UnmarshalJSON method
 		return problem
-	case errors.As(err, &kind):
-		typeName, literal, _ := strings.Cut(kind.Value, " ")
+	case errors.As(err, &typeErr):
+		typeName, literal, _ := strings.Cut(typeErr.Value, " ")
 		p := &Problem{
-			Kind: kindSyntax, Field: Shorten(kind.Field), Detail: withArticle(typeName) + " is not valid here", Remedy: "write " + describeJSONType(kind.Type),
+			Kind: kindSyntax, Field: Shorten(typeErr.Field), Detail: withArticle(typeName) + " is not valid here", Remedy: "write " + describeJSONType(typeErr.Type),
 		}
 		if literal != "" {
 			p.Detail = "the number " + Shorten(literal) + " does not fit"
@@ -147,7 +146,7 @@ func decodeProblem(err error) error {
 		return p
 	case errors.Is(err, io.EOF):
 		return &Problem{Kind: kindSyntax, Detail: "the body is empty", Remedy: "send JSON"}
-	case errors.As(err, &syntaxErr), errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.As(err, new(*json.SyntaxError)), errors.Is(err, io.ErrUnexpectedEOF):
 		return &Problem{Kind: kindSyntax, Detail: "the body is not valid JSON: " + err.Error(), Remedy: "send JSON"}
 	}
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
@@ -100,12 +101,12 @@ func continueTrace(ctx context.Context, header http.Header) context.Context {
 	})
 }
 
+// callerProblem converts an error of Config.Caller. A [*Problem] takes precedence over ErrUnauthenticated.
 func callerProblem(err error) error {
-	var p *Problem
-	switch {
-	case errors.As(err, &p):
+	if p, ok := errors.AsType[*Problem](err); ok {
 		return p
-	case errors.Is(err, ErrUnauthenticated):
+	}
+	if errors.Is(err, ErrUnauthenticated) {
 		return unauthenticatedProblem()
 	}
 	return err
@@ -141,23 +142,12 @@ func (req *request) release(err error) {
 	req.pass = nil
 }
 
-// waitWithoutSlot releases the request's slot, calls wait, and acquires a slot again.
-func (req *request) waitWithoutSlot(wait func(ctx context.Context) error) error {
-	req.unmeasured = true
-	req.release(nil)
-	req.unmeasured = false
-	if err := req.api.runWait(req.r.Context(), wait); err != nil {
-		return err
-	}
-	return req.admit()
-}
-
 // runWait calls wait with a context that [API.Close] cancels. It fails if Config.Waiting requests are already waiting.
 func (a *API) runWait(ctx context.Context, wait func(ctx context.Context) error) error {
 	select {
 	case a.waiting <- struct{}{}:
 	default:
-		return &Problem{Kind: kindOverloaded, Detail: "too many requests are waiting", RetryAfter: second}
+		return &Problem{Kind: kindOverloaded, Detail: "too many requests are waiting", RetryAfter: time.Second}
 	}
 	defer func() { <-a.waiting }()
 	ctx, cancel := context.WithCancel(ctx)

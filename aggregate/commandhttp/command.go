@@ -106,14 +106,7 @@ func Command[C any](a *API, pattern string, e Endpoint[C]) {
 	if e.Render == nil {
 		e.Render = func(reply bus.Reply) any { return reply.Result }
 	}
-	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		req, err := a.begin(r, e.Class, false)
-		if err != nil {
-			return err
-		}
-		defer func() { req.release(err) }()
-		return e.serve(req, w)
-	})
+	a.handleAdmitted(pattern, e.Class, false, e.serve)
 }
 
 // commandHeaders holds the parsed headers of a command request, and the preferences honoured so far.
@@ -148,14 +141,8 @@ func (e Endpoint[C]) serve(req *request, w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
-	if wait := req.api.cfg.Wait; wait != nil && !headers.consistency.token.IsZero() {
-		var ignored appliedPreferences
-		if err := req.waitWithoutSlot(func(ctx context.Context) error {
-			_, err := req.api.awaitToken(ctx, headers.consistency, wait, &ignored)
-			return err
-		}); err != nil {
-			return err
-		}
+	if _, err := req.awaitToken(headers.consistency, req.api.cfg.Wait, new(appliedPreferences)); err != nil {
+		return err
 	}
 	c, err := e.readCommand(req, w)
 	if err != nil {
@@ -210,9 +197,9 @@ func (req *request) send(ctx context.Context, c any, opts []bus.SendOption, vers
 		return req.api.cfg.Bus.Send(ctx, c, opts...)
 	}
 	for i := range versions { // bounded, in case the stream keeps changing
-		reply, err = req.api.cfg.Bus.Send(ctx, c, append(opts[:len(opts):len(opts)], bus.IfVersion(versions[i]))...)
-		var mismatch *aggregate.VersionError
-		if !errors.As(err, &mismatch) {
+		reply, err = req.api.cfg.Bus.Send(ctx, c, append(slices.Clip(opts), bus.IfVersion(versions[i]))...)
+		mismatch, ok := errors.AsType[*aggregate.VersionError](err)
+		if !ok {
 			return reply, err
 		}
 		next := slices.Index(versions, eventstore.Exactly(mismatch.Have))

@@ -63,6 +63,14 @@ func (l tagList) matches(current string, allowWeak bool) bool {
 	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool { return t.text == current && (allowWeak || !t.weak) })
 }
 
+// parseConditions parses the headers If-Match and If-None-Match.
+func parseConditions(h http.Header) (match, noneMatch tagList, err error) {
+	if match, err = parseTags(h, "If-Match"); err == nil {
+		noneMatch, err = parseTags(h, "If-None-Match")
+	}
+	return match, noneMatch, err
+}
+
 // parseTags parses a header whose value is "*" or a list of entity tags.
 func parseTags(h http.Header, name string) (tagList, error) {
 	values := h.Values(name)
@@ -137,11 +145,7 @@ type expectedVersions []eventstore.ExpectedVersion
 // parseExpectedVersions parses the preconditions of a command request. It rejects a precondition that it cannot
 // enforce, because the client relies on it.
 func parseExpectedVersions(h http.Header, rule Precondition) (expectedVersions, error) {
-	match, err := parseTags(h, "If-Match")
-	if err != nil {
-		return nil, err
-	}
-	noneMatch, err := parseTags(h, "If-None-Match")
+	match, noneMatch, err := parseConditions(h)
 	if err != nil {
 		return nil, err
 	}

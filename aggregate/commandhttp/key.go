@@ -27,11 +27,10 @@ func parseKey(h http.Header) (string, error) {
 	invalid := func(detail string) (string, error) {
 		return reject(detail, `send one quoted string of printable ASCII characters, such as "8e03978e-40d5-43dd-bc93-6894a57f9324"`)
 	}
-	switch len(values) {
-	case 0:
+	if len(values) == 0 {
 		return "", nil
-	case 1:
-	default:
+	}
+	if len(values) > 1 {
 		return invalid("the header appears more than once")
 	}
 	s := scanner{text: values[0]}

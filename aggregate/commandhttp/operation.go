@@ -7,30 +7,18 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-const (
-	eventStreamType = "text/event-stream"
-	operationRemedy = "use the Location header of the 202 response; finished operations are deleted after some time"
-)
+const eventStreamType = "text/event-stream"
 
 func revisionETag(op bus.Operation) string { return `"r` + strconv.FormatInt(op.Revision, 10) + `"` }
 
 // serveOperation serves GET /operations/{id}. It returns the current state, waits for the operation to finish, or
 // streams its changes, as the client requests.
-func (a *API) serveOperation(w http.ResponseWriter, r *http.Request) (err error) {
-	req, err := a.begin(r, admission.Normal, false)
-	if err != nil {
-		return err
-	}
-	defer func() { req.release(err) }()
-	match, err := parseTags(r.Header, "If-Match")
-	if err != nil {
-		return err
-	}
-	noneMatch, err := parseTags(r.Header, "If-None-Match")
+func (a *API) serveOperation(req *request, w http.ResponseWriter) error {
+	r := req.r
+	match, noneMatch, err := parseConditions(r.Header)
 	if err != nil {
 		return err
 	}
@@ -38,7 +26,7 @@ func (a *API) serveOperation(w http.ResponseWriter, r *http.Request) (err error)
 	if err != nil || id.String() != r.PathValue("id") {
 		return &bus.NoOperationError{Scope: req.caller.scope()}
 	}
-	op, err := a.cfg.Operations.Operation(req.r.Context(), req.caller.scope(), id)
+	op, err := a.cfg.Operations.Operation(r.Context(), req.caller.scope(), id)
 	if err != nil {
 		return err
 	}
@@ -54,16 +42,15 @@ func (a *API) serveOperation(w http.ResponseWriter, r *http.Request) (err error)
 	var applied appliedPreferences
 	if prefer := parsePreferences(r.Header); prefer.hasWait && !op.Finished() {
 		wait := min(prefer.wait, a.cfg.MaxPatience)
-		req.unmeasured = true
-		req.release(nil)
+		req.release(errUnmeasured)
 		applied.addWait(wait)
-		op = a.awaitOperation(req.r.Context(), op, wait)
+		op = a.awaitOperation(r.Context(), op, wait)
 	}
 	applied.write(w.Header())
 	if !op.Token.IsZero() {
 		w.Header().Set(TokenHeader, op.Token.String())
 	}
-	return writeConditional(w, match, noneMatch, revisionETag(op), func() error { return writeJSON(w, http.StatusOK, a.describeOperation(op)) })
+	return writeConditional(w, match, noneMatch, revisionETag(op), func() error { return WriteJSON(w, http.StatusOK, a.describeOperation(op)) })
 }
 
 // writeConditional evaluates the preconditions of a read (RFC 9110, section 13.2.2), and calls write if they pass.
@@ -89,30 +76,25 @@ func negotiate(h http.Header) (mediaType string, ok bool) {
 	if len(values) == 0 {
 		return "", true
 	}
-	asJSON, asStream := quality(values, "application", "json"), quality(values, "text", "event-stream")
-	switch {
-	case asStream > asJSON, asStream > 0 && asStream == asJSON && mentions(values, eventStreamType):
+	accept := strings.ToLower(strings.Join(values, ","))
+	asJSON, asStream := quality(accept, "application", "json"), quality(accept, "text", "event-stream")
+	// In a tie, the event stream wins only if the client named it without a wildcard.
+	if asStream > asJSON || asStream > 0 && asStream == asJSON && strings.Contains(accept, eventStreamType) {
 		return eventStreamType, true
 	}
 	return "", asJSON > 0
 }
 
-// mentions reports whether the header values name a media type explicitly, without a wildcard.
-func mentions(values []string, kind string) bool {
-	return strings.Contains(strings.ToLower(strings.Join(values, ",")), kind)
-}
-
-// quality returns the q value of a media type in an Accept header, scaled to 0 to 1000. The most specific range
-// applies.
-func quality(values []string, kind, sub string) int {
+// quality returns the q value of a media type in a lowercase Accept header, in thousandths. The most specific range wins.
+func quality(accept, mainType, subtype string) int {
 	best, highest := 0, 0
-	for part := range strings.SplitSeq(strings.ToLower(strings.Join(values, ",")), ",") {
+	for part := range strings.SplitSeq(accept, ",") {
 		media, params, _ := strings.Cut(part, ";")
 		specificity := 0
 		switch strings.TrimSpace(media) {
-		case kind + "/" + sub:
+		case mainType + "/" + subtype:
 			specificity = 3
-		case kind + "/*":
+		case mainType + "/*":
 			specificity = 2
 		case "*/*":
 			specificity = 1

@@ -81,10 +81,11 @@ func readPair(s *scanner) (name, value string, ok bool) {
 // appliedPreferences lists the preferences that a response has honoured.
 type appliedPreferences []string
 
-func (a *appliedPreferences) addWait(d time.Duration) {
-	*a = append(*a, "wait="+strconv.FormatInt(int64(d/time.Second), 10))
-}
 func (a *appliedPreferences) add(preference string) { *a = append(*a, preference) }
+
+func (a *appliedPreferences) addWait(d time.Duration) {
+	a.add("wait=" + strconv.Itoa(int(d/time.Second)))
+}
 
 // write sets the Preference-Applied header, unless the list is empty.
 func (a appliedPreferences) write(h http.Header) {

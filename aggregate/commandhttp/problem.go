@@ -3,6 +3,7 @@ package commandhttp
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -120,7 +121,7 @@ type ProblemType struct {
 //	415  media-type             the body is not uncompressed JSON in UTF-8
 //	422  rule                   a refusal without its own type, or a failed validation
 //	422  key-used               the key belongs to a different request
-//	428  precondition-required  no If-Match; see [Required]
+//	428  precondition-required  the endpoint requires If-Match
 //	429  share                  the tenant exceeds its share of the gate's queue
 //	500  fault                  internal error, including a command without a handler
 //	503  overloaded             rejected by the gate, or too many waiting requests
@@ -155,10 +156,7 @@ type Problems struct {
 // NewProblems is meant to initialize a package variable. It panics on an invalid or duplicate name, an invalid status
 // or a missing title.
 func NewProblems(base string, types ...ProblemType) *Problems {
-	if base == "" {
-		base = "urn:daybook:problem:"
-	}
-	p := &Problems{base: base, index: make(map[string]int)}
+	p := &Problems{base: cmp.Or(base, "urn:daybook:problem:"), index: make(map[string]int)}
 	given := make(map[string]bool)
 	builtin := builtinTypes()
 	for _, t := range types {
@@ -201,8 +199,19 @@ func (p *Problems) Types() []ProblemType { return slices.Clone(p.types) }
 // URI returns the URI of the type with the given name.
 func (p *Problems) URI(name string) string { return p.base + name }
 
-// complete returns a copy of in whose empty fields are filled in from its type. An unknown kind becomes an internal
-// error.
+// find returns the first type whose sentinel matches err or whose code equals code. A nil err and an empty code match
+// nothing.
+func (p *Problems) find(err error, code string) (ProblemType, bool) {
+	for _, t := range p.types {
+		if t.For != nil && errors.Is(err, t.For) || code != "" && t.Code == code {
+			return t, true
+		}
+	}
+	return ProblemType{}, false
+}
+
+// complete returns a copy of a problem, with its empty fields filled in from its type. An unknown kind becomes an
+// internal error.
 func (p *Problems) complete(in *Problem) *Problem {
 	out := *in
 	kind := cmp.Or(out.Kind, kindRule)
@@ -233,13 +242,11 @@ func (p *Problems) describe(i int) problemTypeJSON {
 
 // serveList serves GET /problems.
 func (p *Problems) serveList(w http.ResponseWriter, _ *http.Request) error {
-	out := struct {
-		Problems []problemTypeJSON `json:"problems"`
-	}{make([]problemTypeJSON, len(p.types))}
-	for i := range p.types {
-		out.Problems[i] = p.describe(i)
+	list := make([]problemTypeJSON, len(p.types))
+	for i := range list {
+		list[i] = p.describe(i)
 	}
-	return writeJSON(w, http.StatusOK, out)
+	return WriteJSON(w, http.StatusOK, map[string]any{"problems": list})
 }
 
 // serveOne serves GET /problems/{name}.
@@ -248,7 +255,7 @@ func (p *Problems) serveOne(w http.ResponseWriter, r *http.Request) error {
 	if !known {
 		return &Problem{Kind: kindNotFound, Field: "name", Value: Shorten(r.PathValue("name")), Remedy: "use a name from the list of problem types"}
 	}
-	return writeJSON(w, http.StatusOK, p.describe(i))
+	return WriteJSON(w, http.StatusOK, p.describe(i))
 }
 
 // Shorten makes untrusted text safe to include in a [Problem]. It truncates the text to 60 bytes, and escapes

@@ -50,23 +50,12 @@ func Query[T any](a *API, pattern string, q Read[T]) {
 	if q.Wait == nil {
 		q.Wait = a.cfg.Wait
 	}
-	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		req, err := a.begin(r, q.Class, false)
-		if err != nil {
-			return err
-		}
-		defer func() { req.release(err) }()
-		return q.serve(req, w)
-	})
+	a.handleAdmitted(pattern, q.Class, false, q.serve)
 }
 
 func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	a, r := req.api, req.r
-	match, err := parseTags(r.Header, "If-Match")
-	if err != nil {
-		return err
-	}
-	noneMatch, err := parseTags(r.Header, "If-None-Match")
+	match, noneMatch, err := parseConditions(r.Header)
 	if err != nil {
 		return err
 	}
@@ -77,7 +66,12 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	if err := checkPath(r); err != nil {
 		return err
 	}
-	lag, err := q.awaitToken(req, w, want)
+	var applied appliedPreferences
+	lag, err := req.awaitToken(want, q.Wait, &applied)
+	applied.write(w.Header())
+	if lag != nil && lag.Behind >= 0 {
+		w.Header().Set(LagHeader, strconv.FormatInt(lag.Behind, 10))
+	}
 	if err != nil {
 		return err
 	}
@@ -123,24 +117,6 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 	})
 }
 
-// awaitToken waits for the request's token and sets the related headers. It returns the lag if the data is stale and
-// the client accepts that.
-func (q Read[T]) awaitToken(req *request, w http.ResponseWriter, want consistency) (lag *Lag, err error) {
-	if q.Wait == nil || want.token.IsZero() {
-		return nil, nil
-	}
-	var applied appliedPreferences
-	err = req.waitWithoutSlot(func(ctx context.Context) (err error) {
-		lag, err = req.api.awaitToken(ctx, want, q.Wait, &applied)
-		return err
-	})
-	applied.write(w.Header())
-	if lag != nil && lag.Behind >= 0 {
-		w.Header().Set(LagHeader, strconv.FormatInt(lag.Behind, 10))
-	}
-	return lag, err
-}
-
 // Plain configures a route that writes its own response, such as a health check or a file.
 type Plain struct {
 	// Class is the priority of the requests under overload. The gate never rejects [admission.Operator].
@@ -158,16 +134,5 @@ func Handle(a *API, pattern string, p Plain) {
 	if p.Serve == nil {
 		panic("commandhttp: " + pattern + ": Plain.Serve is nil: set it to the function that writes the response")
 	}
-	a.handle(pattern, func(w http.ResponseWriter, r *http.Request) (err error) {
-		req, err := a.begin(r, p.Class, p.Public)
-		if err != nil {
-			return err
-		}
-		defer func() { req.release(err) }()
-		return p.Serve(w, req.r)
-	})
+	a.handleAdmitted(pattern, p.Class, p.Public, func(req *request, w http.ResponseWriter) error { return p.Serve(w, req.r) })
 }
-
-// WriteJSON writes body as a JSON response, for use in Plain.Serve. If encoding fails, it writes nothing and returns
-// the error.
-func WriteJSON(w http.ResponseWriter, status int, body any) error { return writeJSON(w, status, body) }

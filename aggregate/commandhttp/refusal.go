@@ -1,6 +1,7 @@
 package commandhttp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -18,8 +19,6 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-const second = time.Second
-
 // refusal marks an error as a refusal by the domain. code is the refusal's stored code, if it has one.
 type refusal struct {
 	error
@@ -31,8 +30,7 @@ func (r refusal) Unwrap() error { return r.error }
 // toProblem converts an error to a problem, using the first mapping that recognizes it. The text of a refusal goes to
 // the client, and the text of an internal error goes only to the log.
 func (a *API) toProblem(err error) *Problem {
-	var p *Problem
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*Problem](err); ok {
 		return p
 	}
 	for _, find := range []func(error) *Problem{
@@ -77,11 +75,11 @@ func protocolProblem(err error) *Problem {
 		}
 		return &Problem{Kind: kindOverloaded, Detail: string(over.Reason), RetryAfter: max(over.RetryAfter, 1)}
 	case errors.Is(err, admission.ErrOverloaded):
-		return &Problem{Kind: kindOverloaded, RetryAfter: second}
+		return &Problem{Kind: kindOverloaded, RetryAfter: time.Second}
 	case errors.Is(err, eventstore.ErrReusedKey):
 		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
 	case errors.Is(err, eventstore.ErrInProgress):
-		return &Problem{Kind: kindInProgress, Field: KeyHeader, RetryAfter: second}
+		return &Problem{Kind: kindInProgress, Field: KeyHeader, RetryAfter: time.Second}
 	case errors.Is(err, bus.ErrExpired):
 		return &Problem{Kind: kindExpired} // no Retry-After, because this key's outcome is final
 	case errors.Is(err, bus.ErrForbidden):
@@ -98,64 +96,41 @@ func (a *API) explainRefusal(err error) *Problem {
 	if a.cfg.ExplainRefusal == nil || errors.Is(err, eventstore.ErrStreamClosed) {
 		return nil
 	}
-	var (
-		repeated *aggregate.RefusedError
-		first    refusal
-	)
-	if errors.As(err, &repeated) {
-		return a.cfg.ExplainRefusal(repeated.Code, repeated.Text)
+	if stored, ok := errors.AsType[*aggregate.RefusedError](err); ok {
+		return a.cfg.ExplainRefusal(stored.Code, stored.Text)
 	}
-	code, declared := a.cfg.Problems.codeOf(err)
-	if !errors.As(err, &first) && !declared {
+	t, registered := a.cfg.Problems.find(err, "")
+	r, refused := errors.AsType[refusal](err)
+	if !refused && !registered {
 		return nil
 	}
-	if first.code != "" { // a duplicate will have this code too
-		code = first.code
-	}
-	return a.cfg.ExplainRefusal(code, err.Error())
-}
-
-// codeOf returns the code of the type that is registered for err, and reports whether there is such a type.
-func (p *Problems) codeOf(err error) (code string, known bool) {
-	for _, t := range p.types {
-		if t.For != nil && errors.Is(err, t.For) {
-			return t.Code, true
-		}
-	}
-	return "", false
+	return a.cfg.ExplainRefusal(cmp.Or(r.code, t.Code), err.Error()) // a duplicate will have r.code
 }
 
 // registeredProblem maps an error that matches a registered type, by its sentinel or by its refusal code.
 func (p *Problems) registeredProblem(err error) *Problem {
 	code := ""
-	var (
-		refused *aggregate.RefusedError
-		first   refusal
-	)
-	switch {
-	case errors.As(err, &refused):
-		code = refused.Code
-	case errors.As(err, &first):
-		code = first.code
+	if stored, ok := errors.AsType[*aggregate.RefusedError](err); ok {
+		code = stored.Code
+	} else if r, ok := errors.AsType[refusal](err); ok {
+		code = r.code
 	}
-	for _, t := range p.types {
-		if t.For != nil && errors.Is(err, t.For) || code != "" && t.Code == code {
-			return t.newProblem(err.Error())
-		}
+	if t, ok := p.find(err, code); ok {
+		return t.newProblem(err.Error())
 	}
 	return nil
 }
 
-// newProblem returns a problem of type t with the given detail.
-func (t ProblemType) newProblem(text string) *Problem {
-	return &Problem{Kind: t.Name, Detail: text, Rule: t.Code}
+func (t ProblemType) newProblem(detail string) *Problem {
+	return &Problem{Kind: t.Name, Detail: detail, Rule: t.Code}
 }
 
 // resourceProblem maps the errors that say that a resource is missing, is closed or already exists.
 func resourceProblem(err error) *Problem {
 	switch {
 	case errors.Is(err, bus.ErrNoOperation):
-		return &Problem{Kind: kindNotFound, Title: "There is no such operation", Remedy: operationRemedy}
+		const remedy = "use the Location header of the 202 response; finished operations are deleted after some time"
+		return &Problem{Kind: kindNotFound, Title: "There is no such operation", Remedy: remedy}
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return &Problem{Kind: kindNotFound}
 	case errors.Is(err, eventstore.ErrStreamClosed):
@@ -168,11 +143,10 @@ func resourceProblem(err error) *Problem {
 
 // unregisteredRefusalProblem maps a refusal that has no type in the registry.
 func unregisteredRefusalProblem(err error) *Problem {
-	var r refusal
 	if errors.Is(err, personal.ErrForgotten) { // its text would reveal internal calls and the subject
 		return &Problem{Kind: kindRule, Detail: "the request has personal data of a person who was erased"}
 	}
-	if errors.As(err, &r) || errors.Is(err, aggregate.ErrRefused) {
+	if errors.As(err, new(refusal)) || errors.Is(err, aggregate.ErrRefused) {
 		return &Problem{Kind: kindRule, Detail: err.Error()}
 	}
 	return nil
@@ -233,19 +207,18 @@ func serverProblem(err error) *Problem {
 	if p := readModelProblem(err); p != nil {
 		return p
 	}
-	var network net.Error
 	switch {
 	case errors.Is(err, eventstore.ErrUnconfirmed):
-		return &Problem{Kind: kindUnconfirmed, RetryAfter: second, Err: err}
+		return &Problem{Kind: kindUnconfirmed, RetryAfter: time.Second, Err: err}
 	case errors.Is(err, eventstore.ErrNewerVersion):
-		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: second, Err: err}
+		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: time.Second, Err: err}
 	case eventstore.IsRetryable(err):
-		return &Problem{Kind: kindBusy, RetryAfter: second, Err: err}
+		return &Problem{Kind: kindBusy, RetryAfter: time.Second, Err: err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return &Problem{Kind: kindTimeout, RetryAfter: second, Err: err}
-	case errors.As(err, &network), outage.Suspected(err), aggregate.IsTransient(err) && !errors.Is(err, eventstore.ErrUnknownType),
+		return &Problem{Kind: kindTimeout, RetryAfter: time.Second, Err: err}
+	case errors.As(err, new(net.Error)), outage.Suspected(err), aggregate.IsTransient(err) && !errors.Is(err, eventstore.ErrUnknownType),
 		isAny(err, sentinel.ErrNoRange, sentinel.ErrStandby, sentinel.ErrParked, sentinel.ErrErasurePending, eventstore.ErrHistory):
-		return &Problem{Kind: kindUnavailable, RetryAfter: 2 * second, Err: err}
+		return &Problem{Kind: kindUnavailable, RetryAfter: 2 * time.Second, Err: err}
 	}
 	return &Problem{Kind: kindFault, Err: err}
 }

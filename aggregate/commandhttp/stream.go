@@ -22,26 +22,23 @@ type streamLimiter struct {
 	byScope     map[string]int // holds only scopes with an open stream
 }
 
-func (c *streamLimiter) acquire(scope string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.total >= c.maxTotal || c.byScope[scope] >= c.maxPerScope {
+func (l *streamLimiter) acquire(scope string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total >= l.maxTotal || l.byScope[scope] >= l.maxPerScope {
 		return false
 	}
-	if c.byScope == nil {
-		c.byScope = make(map[string]int)
-	}
-	c.total++
-	c.byScope[scope]++
+	l.total++
+	l.byScope[scope]++
 	return true
 }
 
-func (c *streamLimiter) release(scope string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.total--
-	if c.byScope[scope]--; c.byScope[scope] == 0 {
-		delete(c.byScope, scope)
+func (l *streamLimiter) release(scope string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.total--
+	if l.byScope[scope]--; l.byScope[scope] == 0 {
+		delete(l.byScope, scope)
 	}
 }
 
@@ -57,7 +54,7 @@ func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Opera
 	}
 	scope := req.caller.scope()
 	if !a.streams.acquire(scope) {
-		return &Problem{Kind: kindWatchers, RetryAfter: 5 * second}
+		return &Problem{Kind: kindWatchers, RetryAfter: 5 * time.Second}
 	}
 	defer a.streams.release(scope)
 	ctx, cancel := context.WithCancel(req.r.Context())
@@ -75,7 +72,7 @@ func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Opera
 	if req.r.Method == http.MethodHead || out.write("retry: 2000\n\n") != nil {
 		return nil
 	}
-	changes, watchErr := a.watch(ctx, cancel, op)
+	changes, watchErr := a.watch(ctx, op)
 	heartbeat := time.NewTicker(a.cfg.Heartbeat)
 	defer heartbeat.Stop()
 	defer func() { // stop the watching goroutine and wait for it
@@ -109,7 +106,7 @@ func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Opera
 
 // watch sends the changes of an operation from a new goroutine, which stops when ctx ends. After the channel is closed,
 // watchErr returns the error that stopped it, if any. A panic becomes such an error.
-func (a *API) watch(ctx context.Context, cancel func(), op bus.Operation) (changes <-chan bus.Operation, watchErr func() error) {
+func (a *API) watch(ctx context.Context, op bus.Operation) (changes <-chan bus.Operation, watchErr func() error) {
 	out := make(chan bus.Operation)
 	var failure error
 	go func() {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -125,19 +126,11 @@ func (t Tokens) parse(h http.Header) (eventstore.Token, error) {
 
 // hasValidPartitions reports whether the store has every partition that the token names.
 func (t Tokens) hasValidPartitions(token eventstore.Token) bool {
-	for _, mark := range token.Marks() {
-		if t.Partitions > 0 && mark.Partition >= t.Partitions {
-			return false
-		}
-	}
-	return true
+	return t.Partitions <= 0 || !slices.ContainsFunc(token.Marks(), func(m eventstore.Mark) bool { return m.Partition >= t.Partitions })
 }
 
 func otherHistoryProblem() *Problem {
-	return &Problem{
-		Kind: kindOtherHistory, Field: TokenHeader,
-		Detail: "the database was restored or replaced after the token was issued",
-	}
+	return &Problem{Kind: kindOtherHistory, Field: TokenHeader, Detail: "the database was restored or replaced after the token was issued"}
 }
 
 // WaitFunc waits until a read model reflects the writes of a token, and then returns nil. If ctx ends first, it returns
@@ -190,12 +183,26 @@ func parseWait(text string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// awaitToken waits for the token of a request. If the data remains stale, it returns the lag for a lenient request, and
-// a problem for any other.
-func (a *API) awaitToken(ctx context.Context, want consistency, wait WaitFunc, applied *appliedPreferences) (*Lag, error) {
+// awaitToken waits for the request's token, if it has one and wait is not nil. The request gives up its admission slot
+// during the wait. The results are those of [API.callWait].
+func (req *request) awaitToken(want consistency, wait WaitFunc, applied *appliedPreferences) (lag *Lag, err error) {
 	if wait == nil || want.token.IsZero() {
 		return nil, nil
 	}
+	req.release(errUnmeasured)
+	err = req.api.runWait(req.r.Context(), func(ctx context.Context) (err error) {
+		lag, err = req.api.callWait(ctx, want, wait, applied)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return lag, req.admit()
+}
+
+// callWait calls wait with the request's timeout. If the data remains stale, it returns the lag for a lenient request,
+// and a problem for any other.
+func (a *API) callWait(ctx context.Context, want consistency, wait WaitFunc, applied *appliedPreferences) (*Lag, error) {
 	if want.fromPrefer {
 		applied.addWait(want.timeout)
 	}

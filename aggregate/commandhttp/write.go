@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// writeJSON answers with a body, or returns an error before anything is written.
-func writeJSON(w http.ResponseWriter, status int, body any) error {
+// WriteJSON writes body as a JSON response, for use in Plain.Serve. If encoding fails, it writes nothing and returns
+// the error.
+func WriteJSON(w http.ResponseWriter, status int, body any) error {
 	text, err := encode(body)
 	if err != nil {
 		return err
