@@ -2,7 +2,6 @@ package commandhttp
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"time"
@@ -151,37 +150,6 @@ func (a *API) serveUnmatched(w http.ResponseWriter, r *http.Request) error {
 	return &Problem{Kind: kindNotFound}
 }
 
-// statusRecorder captures the status and headers of a response, and discards its body.
-type statusRecorder struct {
-	header http.Header
-	status int
-}
-
-func (r *statusRecorder) Header() http.Header         { return r.header }
-func (r *statusRecorder) Write(b []byte) (int, error) { return len(b), nil }
-func (r *statusRecorder) WriteHeader(status int)      { r.status = status }
-
-// trackingWriter records whether the response has started.
-type trackingWriter struct {
-	http.ResponseWriter
-	wrote bool
-}
-
-// Write marks the response as started.
-func (t *trackingWriter) Write(b []byte) (int, error) {
-	t.wrote = true
-	return t.ResponseWriter.Write(b)
-}
-
-// WriteHeader marks the response as started, unless the status is informational.
-func (t *trackingWriter) WriteHeader(status int) {
-	t.wrote = t.wrote || status >= http.StatusOK
-	t.ResponseWriter.WriteHeader(status)
-}
-
-// Unwrap gives [http.ResponseController] access to the underlying writer.
-func (t *trackingWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
-
 // workContext returns the context in which a command or query runs. It ends after Config.Time, or Config.Grace after
 // ctx ends. The grace period keeps a command's outcome from depending on the moment at which its client disconnects.
 func (a *API) workContext(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -194,23 +162,4 @@ func (a *API) workContext(ctx context.Context) (context.Context, context.CancelF
 		stop()
 		cancel()
 	}
-}
-
-// writeProblem fills in the defaults of p and writes it as the response.
-func (a *API) writeProblem(w http.ResponseWriter, p *Problem) {
-	p = a.cfg.Problems.complete(p)
-	body, err := json.Marshal(p)
-	if err != nil { // an extension cannot be encoded as JSON
-		a.cfg.Logger.Error("encoding a problem failed; check its Extensions", "problem", p.Kind, "error", err.Error())
-		p = a.cfg.Problems.complete(&Problem{Kind: kindFault})
-		body, _ = json.Marshal(p) // cannot fail without extensions
-	}
-	h := w.Header()
-	for name, values := range p.Header {
-		h[http.CanonicalHeaderKey(name)] = values
-	}
-	h.Set("Content-Type", "application/problem+json")
-	setRetryAfter(h, p.RetryAfter)
-	w.WriteHeader(p.Status)
-	_, _ = w.Write(append(body, '\n')) // an error means that the client disconnected
 }

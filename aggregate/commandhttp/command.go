@@ -3,6 +3,7 @@ package commandhttp
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"reflect"
@@ -262,4 +263,78 @@ func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply 
 	req.release(nil) // a client that reads slowly must not hold a slot
 	writeBody(w, cmp.Or(status, http.StatusOK), text)
 	return nil
+}
+
+// enqueue queues the command and responds with 202 and the URL of its operation. If the client asked to wait and the
+// command finishes in time, it responds with the command's result instead.
+func (e Endpoint[C]) enqueue(req *request, w http.ResponseWriter, headers commandHeaders, c C, opts []bus.SendOption) error {
+	// Reject an invalid command now, as a synchronous request would.
+	if err := validate(&c); err != nil {
+		return &bus.InvalidCommandError{Err: err}
+	}
+	if len(headers.versions) == 1 {
+		opts = append(opts, bus.IfVersion(headers.versions[0]))
+	}
+	if e.Within > 0 {
+		opts = append(opts, bus.WithDeadline(time.Now().Add(e.Within)))
+	}
+	// The command may wait in the queue, so it must not inherit the request's deadline.
+	prepared, err := req.api.cfg.Bus.Prepare(context.WithoutCancel(req.r.Context()), c, opts...)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := req.api.workContext(req.r.Context())
+	defer cancel()
+	id, err := req.api.cfg.Operations.Enqueue(ctx, prepared)
+	if err != nil {
+		return err
+	}
+	op, err := req.api.cfg.Operations.Operation(ctx, req.caller.scope(), id)
+	if err != nil {
+		return err
+	}
+	req.release(nil) // the rest is waiting, which needs no slot
+	headers.applied.add("respond-async")
+	if headers.prefer.hasWait {
+		headers.applied.addWait(headers.consistency.timeout)
+		if headers.consistency.timeout > 0 && !op.Finished() {
+			op = req.api.awaitOperation(req.r.Context(), op, headers.consistency.timeout)
+		}
+	}
+	h := w.Header()
+	headers.applied.write(h)
+	if headers.prefer.hasWait && op.Finished() {
+		return e.writeOperationResult(req, w, c, op)
+	}
+	h.Set("Location", req.api.operationPath(id.String()))
+	h.Set("ETag", revisionETag(op))
+	return WriteJSON(w, http.StatusAccepted, req.api.describeOperation(op))
+}
+
+// validate calls the command's Validate method, if its type or pointer type has one, as [bus.Validate] does.
+func validate[C any](c *C) error {
+	if v, ok := any(c).(interface{ Validate() error }); ok {
+		return v.Validate()
+	}
+	return nil
+}
+
+// writeOperationResult responds as if the command of a finished operation had run synchronously.
+func (e Endpoint[C]) writeOperationResult(req *request, w http.ResponseWriter, c C, op bus.Operation) error {
+	if op.State != bus.OperationDone {
+		return req.api.operationProblem(op)
+	}
+	reply := bus.Reply{Stream: op.Stream, Version: op.Version, Token: op.Token}
+	switch {
+	case len(op.Result) == 0:
+	case e.Result != nil:
+		result, err := e.Result(op.ContentType, op.Result)
+		if err != nil {
+			return err
+		}
+		reply.Result = result
+	case isJSON(op):
+		reply.Result = json.RawMessage(op.Result)
+	}
+	return e.writeReply(req, w, c, reply)
 }

@@ -188,3 +188,19 @@ func parseExpectedVersions(h http.Header, rule Precondition) (expectedVersions, 
 	}
 	return out, nil
 }
+
+// writeConditional evaluates the preconditions of a read (RFC 9110, section 13.2.2), and calls write if they pass.
+func writeConditional(w http.ResponseWriter, match, noneMatch tagList, tag string, write func() error) error {
+	if tag != "" {
+		w.Header().Set("ETag", tag)
+		w.Header().Set("Cache-Control", "private, no-cache")
+	}
+	switch {
+	case match.present && !match.matches(tag, false):
+		return &Problem{Kind: kindPrecondition, Field: "If-Match", Remedy: "send the request without If-Match"}
+	case noneMatch.present && noneMatch.matches(tag, true):
+		w.WriteHeader(http.StatusNotModified)
+		return nil
+	}
+	return write()
+}

@@ -1,9 +1,13 @@
 package commandhttp
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
+	"mime"
 	"net/http"
 	"strconv"
-	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -53,62 +57,101 @@ func (a *API) serveOperation(req *request, w http.ResponseWriter) error {
 	return writeConditional(w, match, noneMatch, revisionETag(op), func() error { return WriteJSON(w, http.StatusOK, a.describeOperation(op)) })
 }
 
-// writeConditional evaluates the preconditions of a read (RFC 9110, section 13.2.2), and calls write if they pass.
-func writeConditional(w http.ResponseWriter, match, noneMatch tagList, tag string, write func() error) error {
-	if tag != "" {
-		w.Header().Set("ETag", tag)
-		w.Header().Set("Cache-Control", "private, no-cache")
-	}
-	switch {
-	case match.present && !match.matches(tag, false):
-		return &Problem{Kind: kindPrecondition, Field: "If-Match", Remedy: "send the request without If-Match"}
-	case noneMatch.present && noneMatch.matches(tag, true):
-		w.WriteHeader(http.StatusNotModified)
-		return nil
-	}
-	return write()
-}
-
-// negotiate chooses a media type from the Accept header: eventStreamType, or "" for JSON. It reports false if the
-// client accepts neither.
-func negotiate(h http.Header) (mediaType string, ok bool) {
-	values := h.Values("Accept")
-	if len(values) == 0 {
-		return "", true
-	}
-	accept := strings.ToLower(strings.Join(values, ","))
-	asJSON, asStream := quality(accept, "application", "json"), quality(accept, "text", "event-stream")
-	// In a tie, the event stream wins only if the client named it without a wildcard.
-	if asStream > asJSON || asStream > 0 && asStream == asJSON && strings.Contains(accept, eventStreamType) {
-		return eventStreamType, true
-	}
-	return "", asJSON > 0
-}
-
-// quality returns the q value of a media type in a lowercase Accept header, in thousandths. The most specific range wins.
-func quality(accept, mainType, subtype string) int {
-	best, highest := 0, 0
-	for part := range strings.SplitSeq(accept, ",") {
-		media, params, _ := strings.Cut(part, ";")
-		specificity := 0
-		switch strings.TrimSpace(media) {
-		case mainType + "/" + subtype:
-			specificity = 3
-		case mainType + "/*":
-			specificity = 2
-		case "*/*":
-			specificity = 1
-		}
-		if specificity <= highest {
-			continue
-		}
-		highest, best = specificity, 1000
-		for p := range strings.SplitSeq(params, ";") {
-			name, text, _ := strings.Cut(p, "=")
-			if q, err := strconv.ParseFloat(strings.TrimSpace(text), 64); err == nil && strings.TrimSpace(name) == "q" && q >= 0 && q <= 1 {
-				best = int(q * 1000)
+// awaitOperation waits until op finishes or the timeout passes, and returns its latest known state. It ignores errors,
+// because the client can poll again.
+func (a *API) awaitOperation(ctx context.Context, op bus.Operation, timeout time.Duration) bus.Operation {
+	_ = a.runWait(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		for latest, err := range a.cfg.Operations.Watch(ctx, op.Scope, op.ID) {
+			if err != nil {
+				return err
+			}
+			if op = latest; op.Finished() {
+				break
 			}
 		}
-	}
-	return best
+		return nil
+	})
+	return op
 }
+
+// operationProblem returns the problem of an operation that did not succeed. It matches the problem that a synchronous
+// request would have received.
+func (a *API) operationProblem(op bus.Operation) *Problem {
+	switch op.State {
+	case bus.OperationExpired:
+		return &Problem{Kind: kindExpired}
+	case bus.OperationRefused:
+		switch op.Code {
+		case "version":
+			return &Problem{Kind: kindPrecondition, Field: "If-Match"}
+		case "forbidden":
+			return &Problem{Kind: kindForbidden}
+		case "stream_closed":
+			return &Problem{Kind: kindClosed}
+		}
+		if a.cfg.ExplainRefusal != nil {
+			if p := a.cfg.ExplainRefusal(op.Code, op.Reason); p != nil {
+				return p
+			}
+		}
+		if t, ok := a.cfg.Problems.find(nil, op.Code); ok {
+			return t.newProblem(op.Reason)
+		}
+		return &Problem{Kind: kindRule, Detail: op.Reason}
+	}
+	switch op.Code {
+	case "reused_key":
+		return &Problem{Kind: kindKeyUsed, Field: KeyHeader}
+	case "invalid":
+		return validationProblem(op.Reason)
+	}
+	// Omit op.Reason: it is the text of an internal error, which the dispatcher has logged.
+	return &Problem{Kind: kindFault, Err: errors.New("commandhttp: operation " + op.ID.String() + " failed: " + op.Code)}
+}
+
+func isJSON(op bus.Operation) bool {
+	mediaType, _, err := mime.ParseMediaType(op.ContentType)
+	return err == nil && mediaType == "application/json" && json.Valid(op.Result)
+}
+
+// operationJSON is the JSON representation of an operation.
+type operationJSON struct {
+	ID       uuid.UUID          `json:"id"`
+	State    bus.OperationState `json:"state"`
+	Progress float64            `json:"progress"`
+	Note     string             `json:"note,omitempty"`
+	Result   json.RawMessage    `json:"result,omitempty"`
+	Problem  *Problem           `json:"problem,omitempty"`
+	Token    string             `json:"token,omitempty"`
+	ETag     string             `json:"etag,omitempty"`
+	Accepted time.Time          `json:"accepted"`
+	Started  time.Time          `json:"started,omitzero"`
+	Changed  time.Time          `json:"changed,omitzero"`
+	Finished time.Time          `json:"finished,omitzero"`
+	Deadline time.Time          `json:"deadline,omitzero"`
+	Links    operationLinks     `json:"links"`
+}
+
+type operationLinks struct {
+	Self string `json:"self"`
+}
+
+func (a *API) describeOperation(op bus.Operation) operationJSON {
+	out := operationJSON{
+		ID: op.ID, State: op.State, Progress: min(max(op.Progress, 0), 1), Note: op.Note, Token: op.Token.String(), ETag: ETag(op.Version),
+		Accepted: op.AcceptedAt.UTC(), Started: op.StartedAt.UTC(), Changed: op.ChangedAt.UTC(), Finished: op.FinishedAt.UTC(),
+		Deadline: op.Deadline.UTC(), Links: operationLinks{Self: a.operationPath(op.ID.String())},
+	}
+	switch {
+	case !op.Finished():
+	case op.State != bus.OperationDone:
+		out.Problem = a.cfg.Problems.complete(a.operationProblem(op))
+	case isJSON(op):
+		out.Result = op.Result
+	}
+	return out
+}
+
+func (a *API) operationPath(id string) string { return a.cfg.Prefix + "/operations/" + id }

@@ -116,23 +116,3 @@ func (q Read[T]) serve(req *request, w http.ResponseWriter) error {
 		return nil
 	})
 }
-
-// Plain configures a route that writes its own response, such as a health check or a file.
-type Plain struct {
-	// Class is the priority of the requests under overload. The gate never rejects [admission.Operator].
-	Class admission.Class
-	// Public skips Config.Caller, so that the route needs no authentication.
-	Public bool
-	// Serve writes the response. If it returns an error before writing, the error becomes the response, as for an
-	// [Endpoint]. Use an [http.ResponseController] to flush or to set deadlines.
-	Serve func(w http.ResponseWriter, r *http.Request) error
-}
-
-// Handle adds a route that writes its own response. It panics if Serve is nil, or if the pattern is invalid or
-// conflicts with another.
-func Handle(a *API, pattern string, p Plain) {
-	if p.Serve == nil {
-		panic("commandhttp: " + pattern + ": Plain.Serve is nil: set it to the function that writes the response")
-	}
-	a.handleAdmitted(pattern, p.Class, p.Public, func(req *request, w http.ResponseWriter) error { return p.Serve(w, req.r) })
-}

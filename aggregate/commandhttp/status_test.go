@@ -201,7 +201,7 @@ func TestProblemList(t *testing.T) {
 	if len(list) != len(problems.Types()) || len(list) < 25 {
 		t.Errorf("got %d listed types, want %d", len(list), len(problems.Types()))
 	}
-	table, err := os.ReadFile("problem.go")
+	table, err := os.ReadFile("registry.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -240,3 +240,12 @@ func readModelProblem(err error) *Problem {
 		RetryAfter: readModel.RetryAfter(time.Now()), Err: err,
 	}
 }
+
+// validationProblem returns the problem of a command whose Validate method failed. The client sees the reason.
+func validationProblem(reason string) *Problem {
+	p := &Problem{Kind: kindRule, Title: "The request is not valid", Detail: reason, Remedy: "see detail"}
+	if reason == "" {
+		p.Remedy = "check the fields of the request"
+	}
+	return p
+}

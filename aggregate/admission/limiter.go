@@ -6,6 +6,41 @@ import (
 	"github.com/failsafe-go/failsafe-go/adaptivelimiter"
 )
 
+// limiter limits how many requests run at once. The gate holds its lock while it acquires or releases a permit.
+type limiter interface {
+	tryAcquire() (permit, bool)
+	limit() int
+}
+
+// permit allows one request to run. Exactly one of its methods must be called to release it: Record counts the
+// request's duration as a latency sample, and Drop does not.
+type permit interface {
+	Record()
+	Drop()
+}
+
+func newLimiter(c Config) limiter {
+	if c.MinConcurrency == c.MaxConcurrency {
+		return &fixedLimiter{max: c.MaxConcurrency}
+	}
+	return newAdaptiveLimiter(c)
+}
+
+// fixedLimiter has a constant limit, and serves as its own permit. The gate's lock guards it.
+type fixedLimiter struct{ max, used int }
+
+func (f *fixedLimiter) tryAcquire() (permit, bool) {
+	if f.used >= f.max {
+		return nil, false
+	}
+	f.used++
+	return f, true
+}
+
+func (f *fixedLimiter) limit() int { return f.max }
+func (f *fixedLimiter) Record()    { f.used-- }
+func (f *fixedLimiter) Drop()      { f.used-- }
+
 const (
 	// The limit is recomputed once per window. A window lasts between windowMin and windowMax, and needs windowSamples
 	// measurements.

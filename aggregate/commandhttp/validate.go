@@ -3,9 +3,11 @@ package commandhttp
 import (
 	"bytes"
 	"encoding/json"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode"
 	"unicode/utf16"
 
@@ -107,4 +109,27 @@ func hasInvalidText(v reflect.Value, depth int) bool {
 		}
 	}
 	return false
+}
+
+// checkPath rejects path values that cannot be part of a stream ID.
+func checkPath(r *http.Request) error {
+	const limit = 400
+	for rest := r.Pattern; ; {
+		_, after, found := strings.Cut(rest, "{")
+		if !found {
+			return nil
+		}
+		name, after, _ := strings.Cut(after, "}")
+		rest = after
+		name = strings.TrimSuffix(name, "...")
+		switch value := r.PathValue(name); {
+		case len(value) > limit:
+			return &Problem{Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value is too long", Remedy: "shorten it"}
+		case !safetext.Valid(value):
+			return &Problem{
+				Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value has a NUL character or is not valid UTF-8",
+				Remedy: "send UTF-8 text, percent-encoded",
+			}
+		}
+	}
 }

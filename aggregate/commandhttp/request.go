@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // ErrUnauthenticated produces a 401 response. Config.Caller returns or wraps it if a request has no valid credentials.
@@ -154,27 +153,4 @@ func (a *API) runWait(ctx context.Context, wait func(ctx context.Context) error)
 	defer cancel()
 	defer context.AfterFunc(a.closing, cancel)()
 	return wait(ctx)
-}
-
-// checkPath rejects path values that cannot be part of a stream ID.
-func checkPath(r *http.Request) error {
-	const limit = 400
-	for rest := r.Pattern; ; {
-		_, after, found := strings.Cut(rest, "{")
-		if !found {
-			return nil
-		}
-		name, after, _ := strings.Cut(after, "}")
-		rest = after
-		name = strings.TrimSuffix(name, "...")
-		switch value := r.PathValue(name); {
-		case len(value) > limit:
-			return &Problem{Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value is too long", Remedy: "shorten it"}
-		case !safetext.Valid(value):
-			return &Problem{
-				Kind: kindSyntax, Field: name, Value: Shorten(value), Detail: "the value has a NUL character or is not valid UTF-8",
-				Remedy: "send UTF-8 text, percent-encoded",
-			}
-		}
-	}
 }
