@@ -28,12 +28,12 @@ func BenchmarkReject(b *testing.B) {
 	}
 	waiting := make(chan *admission.Pass)
 	go func() {
-		p, _ := g.Admit(b.Context(), match(admission.Critical))
+		p, _ := g.Admit(b.Context(), withClass(admission.Critical))
 		waiting <- p
 	}()
 	b.ReportAllocs()
 	for b.Loop() {
-		if p, err := g.Admit(b.Context(), match(admission.Bulk)); err == nil {
+		if p, err := g.Admit(b.Context(), withClass(admission.Bulk)); err == nil {
 			p.Done(nil)
 		}
 	}

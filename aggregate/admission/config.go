@@ -30,6 +30,10 @@ const (
 type Config struct {
 	// Queue is the maximum number of waiting requests, across all classes. It determines the worst latency of an
 	// admitted request: Queue times the interval between completions. The default is 20.
+	//
+	// When the queue is full, a new request evicts a queued one from the lowest class below its own, or else from a
+	// tenant of its own class that has at least two more requests queued. The victim is the newest request of the tenant
+	// with the most. If there is no victim, the new request is rejected.
 	Queue int
 	// MaxWaitCritical, MaxWaitNormal and MaxWaitBulk limit how long a request of each class stays in the queue. The
 	// defaults are 2 s, 1 s and 500 ms.

@@ -25,17 +25,17 @@ func TestEvictionOrder(t *testing.T) {
 		}
 		a1, a2, b1, n1 := bulk("a"), bulk("a"), bulk("b"), startAdmit(t, g, normal(""), 0)
 		bulk("a").wantRejected(t, admission.OverShare)
-		c1 := startAdmit(t, g, match(admission.Critical), 0)
+		c1 := startAdmit(t, g, withClass(admission.Critical), 0)
 		a2.wantRejected(t, admission.Displaced)
-		c2 := startAdmit(t, g, match(admission.Critical), 0)
+		c2 := startAdmit(t, g, withClass(admission.Critical), 0)
 		b1.wantRejected(t, admission.Displaced) // a and b have one waiter each, and b is served last
-		c3 := startAdmit(t, g, match(admission.Critical), 0)
+		c3 := startAdmit(t, g, withClass(admission.Critical), 0)
 		a1.wantRejected(t, admission.Displaced)
-		startAdmit(t, g, match(admission.Bulk), 0).wantRejected(t, admission.QueueFull)
+		startAdmit(t, g, withClass(admission.Bulk), 0).wantRejected(t, admission.QueueFull)
 		startAdmit(t, g, normal(""), 0).wantRejected(t, admission.QueueFull)
-		c4 := startAdmit(t, g, match(admission.Critical), 0)
+		c4 := startAdmit(t, g, withClass(admission.Critical), 0)
 		n1.wantRejected(t, admission.Displaced)
-		startAdmit(t, g, match(admission.Critical), 0).wantRejected(t, admission.QueueFull) // the queue bound also applies to Critical
+		startAdmit(t, g, withClass(admission.Critical), 0).wantRejected(t, admission.QueueFull) // the queue bound also applies to Critical
 		if s := g.Stats(); s.Critical != 4 || s.Normal != 0 || s.Bulk != 0 || s.Shed.Displaced != 4 || s.Shed.QueueFull != 3 || s.Shed.OverShare != 1 {
 			t.Errorf("got %+v, want 4 critical waiters, and 4 Displaced, 3 QueueFull and 1 OverShare rejections", s)
 		}
@@ -53,7 +53,7 @@ func TestHigherClassIsAdmittedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate(t, singleSlot(admission.Config{}))
 		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
-		b, n, c := startAdmit(t, g, match(admission.Bulk), 0), startAdmit(t, g, match(admission.Normal), 0), startAdmit(t, g, match(admission.Critical), 0)
+		b, n, c := startAdmit(t, g, withClass(admission.Bulk), 0), startAdmit(t, g, withClass(admission.Normal), 0), startAdmit(t, g, withClass(admission.Critical), 0)
 		for _, q := range []*admitCall{c, n, b} {
 			q.wantQueued(t)
 			running.Done(nil)
@@ -95,7 +95,7 @@ func TestMaxWaitPerClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate(t, singleSlot(admission.Config{}))
 		running := startAdmit(t, g, normal(""), 0).wantAdmitted(t)
-		c, n, b := startAdmit(t, g, match(admission.Critical), 0), startAdmit(t, g, match(admission.Normal), 0), startAdmit(t, g, match(admission.Bulk), 0)
+		c, n, b := startAdmit(t, g, withClass(admission.Critical), 0), startAdmit(t, g, withClass(admission.Normal), 0), startAdmit(t, g, withClass(admission.Bulk), 0)
 		elapse(3 * time.Second)
 		for q, want := range map[*admitCall]time.Duration{c: 2 * time.Second, n: time.Second, b: 500 * time.Millisecond} {
 			q.wantRejected(t, admission.WaitedTooLong)
@@ -167,7 +167,7 @@ func TestEndedContextIsNotAdmitted(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, class := range []admission.Class{admission.Normal, admission.Operator} {
-			if pass, err := g.Admit(ctx, match(class)); pass != nil || !errors.Is(err, context.Canceled) || errors.Is(err, admission.ErrOverloaded) {
+			if pass, err := g.Admit(ctx, withClass(class)); pass != nil || !errors.Is(err, context.Canceled) || errors.Is(err, admission.ErrOverloaded) {
 				t.Errorf("%v: got pass %v and error %v, want only context.Canceled", class, pass, err)
 			}
 		}
@@ -215,10 +215,10 @@ func TestCancellationDuringAdmissionReleasesSlot(t *testing.T) {
 func TestOperatorIsAlwaysAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate(t, singleSlot(admission.Config{Queue: 1}))
-		running, waiting := startAdmit(t, g, normal(""), 0).wantAdmitted(t), startAdmit(t, g, match(admission.Critical), 0)
+		running, waiting := startAdmit(t, g, normal(""), 0).wantAdmitted(t), startAdmit(t, g, withClass(admission.Critical), 0)
 		var passes []*admission.Pass
 		for range 100 {
-			passes = append(passes, startAdmit(t, g, match(admission.Operator), time.Nanosecond).wantAdmitted(t))
+			passes = append(passes, startAdmit(t, g, withClass(admission.Operator), time.Nanosecond).wantAdmitted(t))
 		}
 		if s := g.Stats(); s.Operators != 100 || s.Running != 1 {
 			t.Errorf("got %+v, want 100 operators and 1 running", s)
@@ -258,29 +258,29 @@ type recordingObserver struct {
 	panic bool
 }
 
-func (w *recordingObserver) ObserveAdmission(o eventstore.AdmissionObservation) {
-	if w.panic {
+func (observer *recordingObserver) ObserveAdmission(o eventstore.AdmissionObservation) {
+	if observer.panic {
 		panic("observer")
 	}
-	w.gate().Stats() // deadlocks if the gate holds its lock
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.seen = append(w.seen, o)
+	observer.gate().Stats() // deadlocks if the gate holds its lock
+	observer.mu.Lock()
+	defer observer.mu.Unlock()
+	observer.seen = append(observer.seen, o)
 }
 
 func TestObserver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g *admission.Gate
-		w := &recordingObserver{gate: func() *admission.Gate { return g }}
-		g = newGate(t, singleSlot(admission.Config{Queue: 1, Observer: w}))
+		observer := &recordingObserver{gate: func() *admission.Gate { return g }}
+		g = newGate(t, singleSlot(admission.Config{Queue: 1, Observer: observer}))
 		running, waiting := startAdmit(t, g, normal("a"), 0).wantAdmitted(t), startAdmit(t, g, normal("b"), 0)
 		startAdmit(t, g, normal("c"), 0).wantRejected(t, admission.QueueFull)
 		elapse(serviceTime)
 		running.Done(nil)
 		waiting.wantAdmitted(t).Done(nil)
-		startAdmit(t, g, match(admission.Operator), 0).wantAdmitted(t).Done(nil)
+		startAdmit(t, g, withClass(admission.Operator), 0).wantAdmitted(t).Done(nil)
 		var got []string
-		for _, o := range w.seen {
+		for _, o := range observer.seen {
 			got = append(got, o.Class+" "+o.Tenant)
 			if o.Limit != 1 || (o.Err != nil) != (o.Tenant == "c") || (o.Waited == serviceTime) != (o.Tenant == "b") {
 				t.Errorf("got %+v, want limit 1, an error only for tenant c and a wait only for tenant b", o)
@@ -290,7 +290,7 @@ func TestObserver(t *testing.T) {
 			t.Errorf("got observations %q, want %q", got, want)
 		}
 		// A panic in the observer must not leak the slot.
-		w.panic = true
+		observer.panic = true
 		func() {
 			defer func() { _ = recover() }()
 			_, _ = g.Admit(t.Context(), normal(""))
@@ -303,7 +303,7 @@ func TestObserver(t *testing.T) {
 func TestUnknownClass(t *testing.T) {
 	g := newGate(t, admission.Config{})
 	for _, c := range []admission.Class{-1, 4} {
-		if pass, err := g.Admit(t.Context(), match(c)); pass != nil || !errors.Is(err, eventstore.ErrInvalid) {
+		if pass, err := g.Admit(t.Context(), withClass(c)); pass != nil || !errors.Is(err, eventstore.ErrInvalid) {
 			t.Errorf("%v: got pass %v and error %v, want ErrInvalid", c, pass, err)
 		}
 	}

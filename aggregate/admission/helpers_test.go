@@ -183,7 +183,7 @@ func startAdmit(t *testing.T, g *admission.Gate, r admission.Request, timeout ti
 
 func normal(tenant string) admission.Request { return admission.Request{Tenant: tenant} }
 
-func match(class admission.Class) admission.Request { return admission.Request{Class: class} }
+func withClass(class admission.Class) admission.Request { return admission.Request{Class: class} }
 
 // wantRejected checks that the request was rejected for the given reason.
 func (q *admitCall) wantRejected(t *testing.T, reason admission.Reason) *admission.OverloadedError {

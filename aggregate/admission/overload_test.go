@@ -21,21 +21,21 @@ const (
 // moderate load depends only on the seed.
 func runOverloadThenCalm(t *testing.T, seed uint64, overloadFor time.Duration) (later, during []result, inFlight int64, tenants int) {
 	synctest.Test(t, func(t *testing.T) {
-		w, n := newSimulation(newGate(t, singleSlot(admission.Config{}))), 0
+		sim, n := newSimulation(newGate(t, singleSlot(admission.Config{}))), 0
 		request := func() admission.Request {
 			n++
-			s := w.gate.Stats()
+			s := sim.gate.Stats()
 			tenants = max(tenants, s.Tenants)
 			if s.Waiting() > 20 || s.Running > 1 {
 				t.Fatalf("got %+v, want at most 20 waiting and 1 running", s)
 			}
 			return admission.Request{Class: admission.Class(n % 3), Tenant: fmt.Sprint(n)}
 		}
-		w.poisson(rand.New(rand.NewPCG(seed, 1)), 1000, overloadFor, request)
-		elapse(time.Until(w.begin.Add(overloadFor)))
+		sim.poisson(rand.New(rand.NewPCG(seed, 1)), 1000, overloadFor, request)
+		elapse(time.Until(sim.begin.Add(overloadFor)))
 		n = 0
-		w.poisson(rand.New(rand.NewPCG(seed, 2)), 70, calmDuration, request)
-		for _, a := range w.finish(t) {
+		sim.poisson(rand.New(rand.NewPCG(seed, 2)), 70, calmDuration, request)
+		for _, a := range sim.finish(t) {
 			switch {
 			case a.arrived < overloadFor:
 				during = append(during, a)
@@ -43,7 +43,7 @@ func runOverloadThenCalm(t *testing.T, seed uint64, overloadFor time.Duration) (
 				later = append(later, a)
 			}
 		}
-		inFlight = w.peak.Load()
+		inFlight = sim.peak.Load()
 	})
 	return later, during, inFlight, tenants
 }
@@ -119,8 +119,8 @@ func TestRetryAfter(t *testing.T) {
 			t.Errorf("after 4000 more rejections: got %v to %v, want 10s to 30s", least, most)
 		}
 		running.Done(nil)
-		for _, w := range waiting {
-			w.wantAdmitted(t).Done(nil)
+		for _, sim := range waiting {
+			sim.wantAdmitted(t).Done(nil)
 		}
 		wantEmpty(t, g)
 	})
@@ -129,15 +129,15 @@ func TestRetryAfter(t *testing.T) {
 // Clients that honour RetryAfter are all served eventually, without a retry storm.
 func TestRetryingClientsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newSimulation(newGate(t, singleSlot(admission.Config{})))
+		sim := newSimulation(newGate(t, singleSlot(admission.Config{})))
 		attempts, late := 0, 0
 		for range 2000 {
-			w.clients.Go(func() {
+			sim.clients.Go(func() {
 				for {
-					w.mu.Lock()
+					sim.mu.Lock()
 					attempts++
-					w.mu.Unlock()
-					pass, err := w.gate.Admit(t.Context(), normal(""))
+					sim.mu.Unlock()
+					pass, err := sim.gate.Admit(t.Context(), normal(""))
 					if err == nil {
 						_ = work(t.Context())
 						pass.Done(nil)
@@ -145,15 +145,15 @@ func TestRetryingClientsAreServed(t *testing.T) {
 					}
 					elapse(retryAfter(t, err))
 				}
-				if time.Since(w.begin) > time.Minute {
-					w.mu.Lock()
+				if time.Since(sim.begin) > time.Minute {
+					sim.mu.Lock()
 					late++
-					w.mu.Unlock()
+					sim.mu.Unlock()
 				}
 			})
 		}
-		w.finish(t)
-		t.Logf("%d attempts for 2000 requests, done after %v", attempts, time.Since(w.begin))
+		sim.finish(t)
+		t.Logf("%d attempts for 2000 requests, done after %v", attempts, time.Since(sim.begin))
 		// At full capacity, the 2000 requests take 20 s.
 		if attempts > 20000 || late > 0 {
 			t.Errorf("got %d attempts and %d requests served after more than a minute, want at most 20000 and 0", attempts, late)

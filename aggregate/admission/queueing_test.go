@@ -82,11 +82,11 @@ func TestCriticalRequestsSurviveOverload(t *testing.T) {
 			sim.poisson(r, offeredRate, minute, func() admission.Request {
 				switch p := r.Float64(); {
 				case p < 0.2:
-					return match(admission.Critical)
+					return withClass(admission.Critical)
 				case p < 0.8:
-					return match(admission.Normal)
+					return withClass(admission.Normal)
 				}
-				return match(admission.Bulk)
+				return withClass(admission.Bulk)
 			})
 			results := sim.finish(t)
 			times := servedLatencies(results, nil)

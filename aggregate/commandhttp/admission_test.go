@@ -28,7 +28,7 @@ func (u forbiddenBody) Read([]byte) (int, error) {
 func (forbiddenBody) Close() error { return nil }
 
 // newSaturatedFixture returns a fixture whose gate has one slot, which stays in use until the test calls release.
-func newSaturatedFixture(t *testing.T, queue int) (w *fixture, gate *admission.Gate, release func()) {
+func newSaturatedFixture(t *testing.T, queue int) (f *fixture, gate *admission.Gate, release func()) {
 	t.Helper()
 	gate, err := admission.New(admission.Config{
 		MinConcurrency: 1, MaxConcurrency: 1, InitialConcurrency: 1, Queue: queue,
@@ -37,12 +37,12 @@ func newSaturatedFixture(t *testing.T, queue int) (w *fixture, gate *admission.G
 	if err != nil {
 		t.Fatal(err)
 	}
-	w = newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+	f = newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	pass, err := gate.Admit(t.Context(), admission.Request{Tenant: "first"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return w, gate, func() { pass.Done(nil) }
+	return f, gate, func() { pass.Done(nil) }
 }
 
 // waitForQueue waits until the given number of requests are queued.
@@ -62,17 +62,17 @@ func waitForQueue(t *testing.T, gate *admission.Gate, waiting int) {
 // A rejected request is not executed, and its body is not read. Requests of class Operator are still served.
 func TestRejectedRequestIsNotExecuted(t *testing.T) {
 	t.Parallel()
-	w, gate, release := newSaturatedFixture(t, 3)
+	f, gate, release := newSaturatedFixture(t, 3)
 	var ran atomic.Int32
-	w.handle = func(context.Context, scripted) (bus.Reply, error) {
+	f.handle = func(context.Context, scripted) (bus.Reply, error) {
 		ran.Add(1)
 		return bus.Reply{}, nil
 	}
-	commandhttp.Command(w.api, "POST /normal", commandhttp.Endpoint[scripted]{})
+	commandhttp.Command(f.api, "POST /normal", commandhttp.Endpoint[scripted]{})
 	waiting := make(chan result, 3)
 	for i, tenant := range []string{"greedy", "greedy", "modest"} {
 		go func() {
-			a, err := w.do(w.request(t, http.MethodGet, "/total", "", "X-Tenant: "+tenant))
+			a, err := f.do(f.request(t, http.MethodGet, "/total", "", "X-Tenant: "+tenant))
 			if err != nil {
 				t.Error(err)
 			}
@@ -92,7 +92,7 @@ func TestRejectedRequestIsNotExecuted(t *testing.T) {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, c.path, forbiddenBody{t})
 		r.Header.Set("X-Tenant", c.tenant) // no Idempotency-Key: headers are checked only after admission
 		recorder := httptest.NewRecorder()
-		w.api.ServeHTTP(recorder, r)
+		f.api.ServeHTTP(recorder, r)
 		seconds, err := strconv.Atoi(recorder.Header().Get("Retry-After"))
 		if recorder.Code != c.status || !strings.Contains(recorder.Body.String(), "urn:bank:"+c.kind) || err != nil || seconds < 1 {
 			t.Errorf("tenant %s: got %d %v %s, want a rejection with Retry-After", c.tenant, recorder.Code, recorder.Header(), recorder.Body)
@@ -101,13 +101,13 @@ func TestRejectedRequestIsNotExecuted(t *testing.T) {
 	if ran.Load() != 0 {
 		t.Error("a rejected request was executed")
 	}
-	w.send(t, http.MethodGet, "/healthz", "", "X-Actor: stranger").expect(t, http.StatusOK, nil)
-	w.send(t, http.MethodGet, "/problems", "").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/healthz", "", "X-Actor: stranger").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/problems", "").expect(t, http.StatusOK, nil)
 	release()
 	for range 3 {
 		(<-waiting).expect(t, http.StatusOK, nil)
 	}
-	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").expect(t, http.StatusNoContent, nil)
+	f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").expect(t, http.StatusNoContent, nil)
 	if s := gate.Stats(); s.Running != 0 || s.Waiting() != 0 {
 		t.Errorf("slots were leaked: %+v", s)
 	}
@@ -116,10 +116,10 @@ func TestRejectedRequestIsNotExecuted(t *testing.T) {
 // A request from a critical caller evicts a normal request from the queue.
 func TestCallerClassSetsPriority(t *testing.T) {
 	t.Parallel()
-	w, gate, release := newSaturatedFixture(t, 1)
+	f, gate, release := newSaturatedFixture(t, 1)
 	normal, critical := make(chan result, 1), make(chan result, 1)
 	get := func(out chan result, headers ...string) {
-		a, err := w.do(w.request(t, http.MethodGet, "/total", "", headers...))
+		a, err := f.do(f.request(t, http.MethodGet, "/total", "", headers...))
 		if err != nil {
 			t.Error(err)
 		}
@@ -141,7 +141,7 @@ func TestTokenWaitHoldsNoSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	waits, resume := make(chan struct{}), make(chan struct{})
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Gate, c.Waiting = gate, 1
 		c.Wait = func(ctx context.Context, _ eventstore.Token) error {
 			waits <- struct{}{}
@@ -155,16 +155,16 @@ func TestTokenWaitHoldsNoSlot(t *testing.T) {
 	})
 	waited := make(chan result, 1)
 	go func() {
-		a, err := w.do(w.request(t, http.MethodGet, "/total", "", "Consistency-Token: "+w.token(), "Prefer: wait=20"))
+		a, err := f.do(f.request(t, http.MethodGet, "/total", "", "Consistency-Token: "+f.token(), "Prefer: wait=20"))
 		if err != nil {
 			t.Error(err)
 		}
 		waited <- a
 	}()
 	<-waits
-	w.send(t, http.MethodGet, "/total", "").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/total", "").expect(t, http.StatusOK, nil)
 	// Config.Waiting limits the number of waiting requests.
-	a := w.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+w.token())
+	a := f.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+f.token())
 	if a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:overloaded"}); !hasRetryAfter(a) {
 		t.Errorf("got headers %v, want Retry-After", a.header)
 	}
@@ -181,7 +181,7 @@ func TestTokenWaitHoldsNoSlot(t *testing.T) {
 func TestCloseInterruptsWaits(t *testing.T) {
 	t.Parallel()
 	waits := make(chan struct{})
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(ctx context.Context, _ eventstore.Token) error {
 			close(waits)
 			<-ctx.Done()
@@ -190,16 +190,16 @@ func TestCloseInterruptsWaits(t *testing.T) {
 	})
 	got := make(chan result, 1)
 	go func() {
-		a, err := w.do(w.request(t, http.MethodGet, "/total", "", "Consistency-Token: "+w.token(), "Prefer: wait=30"))
+		a, err := f.do(f.request(t, http.MethodGet, "/total", "", "Consistency-Token: "+f.token(), "Prefer: wait=30"))
 		if err != nil {
 			t.Error(err)
 		}
 		got <- a
 	}()
 	<-waits
-	w.api.Close()
+	f.api.Close()
 	(<-got).expect(t, http.StatusServiceUnavailable, map[string]any{"detail": "the server is shutting down"})
-	w.send(t, http.MethodGet, "/healthz", "").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/healthz", "").expect(t, http.StatusOK, nil)
 }
 
 // A gate on the bus admits a command only if the API has no gate of its own.
@@ -214,10 +214,10 @@ func TestCommandIsAdmittedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for gate, want := range map[*admission.Gate]uint64{outer: 0, nil: 1} {
-		w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
-		w.busGate, w.handle = inner, failWith(nil)
+		f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+		f.busGate, f.handle = inner, failWith(nil)
 		before := inner.Stats().Admitted
-		w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").expect(t, http.StatusNoContent, nil)
+		f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").expect(t, http.StatusNoContent, nil)
 		if got := inner.Stats().Admitted - before; got != want {
 			t.Errorf("the bus's gate admitted %d commands, want %d", got, want)
 		}
@@ -227,15 +227,15 @@ func TestCommandIsAdmittedOnce(t *testing.T) {
 // The caller reaches the endpoint's functions, the command and the event metadata.
 func TestCallerIsPropagated(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
+	f := newFixture(t, nil)
 	var seen commandhttp.Caller
 	var metadata eventstore.Metadata
 	var command bus.Command
-	commandhttp.Command(w.api, "POST /whoami", commandhttp.Endpoint[scripted]{
+	commandhttp.Command(f.api, "POST /whoami", commandhttp.Endpoint[scripted]{
 		NoBody: true, Class: admission.Critical,
 		Fill: func(r *http.Request, _ *scripted) error { seen = commandhttp.CallerFrom(r.Context()); return nil },
 	})
-	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		metadata = eventstore.MetadataFrom(ctx)
 		command, _ = bus.CommandFrom(ctx)
 		return bus.Reply{}, nil
@@ -243,7 +243,7 @@ func TestCallerIsPropagated(t *testing.T) {
 	for _, c := range []struct{ actor, scope string }{
 		{"ada/../b", "north/ada%2F..%2Fb"}, {strings.Repeat("a", 300), "sha256:"},
 	} {
-		w.send(t, http.MethodPost, "/whoami", "", "Idempotency-Key: k", "X-Tenant: north", "X-Actor: "+c.actor, "X-Class: bulk").
+		f.send(t, http.MethodPost, "/whoami", "", "Idempotency-Key: k", "X-Tenant: north", "X-Actor: "+c.actor, "X-Class: bulk").
 			expect(t, http.StatusNoContent, nil)
 		if seen.Actor != c.actor || metadata.Tenant != "north" || metadata.Actor != c.actor || !strings.HasPrefix(command.Scope, c.scope) ||
 			len(command.Scope) > 200 || command.Key != "k" || command.Class != admission.Bulk || command.Deadline.IsZero() {

@@ -37,43 +37,43 @@ func wantReplay(t *testing.T, first, second result) {
 
 func TestDuplicateGetsFirstResponse(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.openFunded(t, "a")
-	accepted := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, `If-Match: "v2"`)
+	f := newFixture(t, nil)
+	f.openFunded(t, "a")
+	accepted := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, `If-Match: "v2"`)
 	accepted.expect(t, http.StatusCreated, map[string]any{"version": float64(3)})
 	if accepted.header.Get("Etag") != `"v3"` || accepted.header.Get("Location") != "/accounts/a?at=3" || accepted.header.Get(commandhttp.TokenHeader) == "" {
 		t.Errorf("got headers %v, want the ETag and Location of version 3, and a token", accepted.header)
 	}
-	refused := w.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`)
+	refused := f.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`)
 	refused.expect(t, http.StatusUnprocessableEntity, map[string]any{"detail": errFunds.Error(), "rule": "funds"})
-	undeclared := w.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`)
+	undeclared := f.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`)
 	undeclared.expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:rule"})
 
 	// After this deposit, a new decision would accept the first refused withdrawal.
-	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":5000000}`, `Idempotency-Key: "k4"`).expect(t, http.StatusCreated, nil)
+	f.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":5000000}`, `Idempotency-Key: "k4"`).expect(t, http.StatusCreated, nil)
 	// The duplicate has an unquoted key, different whitespace, and a precondition that has become false.
-	wantReplay(t, accepted, w.send(t, http.MethodPost, withdrawals, ` { "cents" : 30 } `, `Idempotency-Key: k1`, `If-Match: "v2"`))
-	wantReplay(t, refused, w.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`))
-	wantReplay(t, undeclared, w.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`))
-	if a := w.load(t, "a"); a.Version != 4 || a.State.Balance != 5000070 {
+	wantReplay(t, accepted, f.send(t, http.MethodPost, withdrawals, ` { "cents" : 30 } `, `Idempotency-Key: k1`, `If-Match: "v2"`))
+	wantReplay(t, refused, f.send(t, http.MethodPost, withdrawals, `{"cents":1000}`, `Idempotency-Key: "k2"`))
+	wantReplay(t, undeclared, f.send(t, http.MethodPost, withdrawals, `{"cents":1000001}`, `Idempotency-Key: "k3"`))
+	if a := f.load(t, "a"); a.Version != 4 || a.State.Balance != 5000070 {
 		t.Errorf("got account %+v, want version 4 and balance 5000070", a)
 	}
 	// Another caller can use the same key.
-	other := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, "X-Actor: bob")
+	other := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, `Idempotency-Key: "k1"`, "X-Actor: bob")
 	if other.status != http.StatusCreated || other.header.Get(commandhttp.ReplayedHeader) != "" {
 		t.Errorf("got %d %v, want 201 without Idempotency-Replayed", other.status, other.header)
 	}
 	// The same key with another path is a different request.
-	w.openFunded(t, "b")
-	w.send(t, http.MethodPost, "/accounts/b/withdrawals", `{"cents":30}`, `Idempotency-Key: "k1"`).
+	f.openFunded(t, "b")
+	f.send(t, http.MethodPost, "/accounts/b/withdrawals", `{"cents":30}`, `Idempotency-Key: "k1"`).
 		expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
 }
 
 func TestPreconditions(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 1", `If-Match: *`).expect(t, http.StatusPreconditionFailed, nil)
-	created := w.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 2", `If-None-Match: *`)
+	f := newFixture(t, nil)
+	f.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 1", `If-Match: *`).expect(t, http.StatusPreconditionFailed, nil)
+	created := f.send(t, http.MethodPut, "/accounts/a", `{"owner":"ada"}`, "Idempotency-Key: 2", `If-None-Match: *`)
 	if created.expect(t, http.StatusCreated, nil); created.header.Get("Etag") != `"v1"` || created.header.Get("Location") != "/accounts/a" {
 		t.Errorf("got headers %v, want ETag v1 and Location /accounts/a", created.header)
 	}
@@ -100,14 +100,14 @@ func TestPreconditions(t *testing.T) {
 		if c.none != "" {
 			headers = append(headers, "If-None-Match: "+c.none)
 		}
-		a := w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, append(headers, fmt.Sprint("Idempotency-Key: d", i))...)
+		a := f.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, append(headers, fmt.Sprint("Idempotency-Key: d", i))...)
 		if a.status != c.status || a.header.Get("Etag") != c.etag {
 			t.Errorf("If-Match %s: got %d with ETag %s, want %d with %s: %s", c.match, a.status, a.header.Get("Etag"), c.status, c.etag, a.text)
 		}
 	}
 	// A failed precondition is not stored, so its key can be used again.
-	w.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, "Idempotency-Key: d1", `If-Match: "v5"`).expect(t, http.StatusCreated, nil)
-	if gone := w.send(t, http.MethodDelete, "/accounts/a", "", `If-Match: "v6"`); gone.status != http.StatusNoContent || gone.header.Get("Etag") != `"v7"` {
+	f.send(t, http.MethodPost, "/accounts/a/deposits", `{"cents":1}`, "Idempotency-Key: d1", `If-Match: "v5"`).expect(t, http.StatusCreated, nil)
+	if gone := f.send(t, http.MethodDelete, "/accounts/a", "", `If-Match: "v6"`); gone.status != http.StatusNoContent || gone.header.Get("Etag") != `"v7"` {
 		t.Errorf("got %d %v %s, want 204 with ETag v7", gone.status, gone.header, gone.text)
 	}
 }
@@ -124,22 +124,22 @@ func TestConcurrentDuplicates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newFixture(t, nil, c.keys...)
-			w.openFunded(t, "a")
+			f := newFixture(t, nil, c.keys...)
+			f.openFunded(t, "a")
 			began, resume := make(chan struct{}), make(chan struct{})
 			slow := bus.TypeOf[slowCommand]("test.slowly")
-			bus.Handle(w.bus, slow, func(ctx context.Context, _ slowCommand) (bus.Reply, error) {
-				result, err := w.accounts.Handle(ctx, "a", func(account) ([]accountEvent, error) {
+			bus.Handle(f.bus, slow, func(ctx context.Context, _ slowCommand) (bus.Reply, error) {
+				result, err := f.accounts.Handle(ctx, "a", func(account) ([]accountEvent, error) {
 					close(began)
 					<-resume
 					return []accountEvent{withdrawn{1}}, nil
 				})
 				return bus.Reply{Version: result.Version, Token: result.Token, Repeated: result.Repeated}, err
 			})
-			commandhttp.Command(w.api, "POST /slowly", commandhttp.Endpoint[slowCommand]{Status: http.StatusCreated, Render: renderVersion})
+			commandhttp.Command(f.api, "POST /slowly", commandhttp.Endpoint[slowCommand]{Status: http.StatusCreated, Render: renderVersion})
 			results := make(chan result, 2)
 			post := func() {
-				a, err := w.do(w.request(t, http.MethodPost, "/slowly", `{}`, "Idempotency-Key: k"))
+				a, err := f.do(f.request(t, http.MethodPost, "/slowly", `{}`, "Idempotency-Key: k"))
 				if err != nil {
 					t.Error(err)
 				}
@@ -164,7 +164,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 				wantReplay(t, first, second)
 				first.expect(t, http.StatusCreated, nil)
 			}
-			if a := w.load(t, "a"); a.State.Balance != 99 {
+			if a := f.load(t, "a"); a.State.Balance != 99 {
 				t.Errorf("got account %+v, want balance 99", a)
 			}
 		})
@@ -177,15 +177,15 @@ type slowCommand struct {
 
 func TestRetryStorm(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.openFunded(t, "a")
+	f := newFixture(t, nil)
+	f.openFunded(t, "a")
 	const storm = 200
-	w.server.Client().Transport.(*http.Transport).MaxConnsPerHost = 32
+	f.server.Client().Transport.(*http.Transport).MaxConnsPerHost = 32
 	results := make([]result, storm)
 	var wait sync.WaitGroup
 	for i := range storm {
 		wait.Go(func() {
-			a, err := w.do(w.request(t, http.MethodPost, withdrawals, `{"cents":7}`, `Idempotency-Key: "k"`))
+			a, err := f.do(f.request(t, http.MethodPost, withdrawals, `{"cents":7}`, `Idempotency-Key: "k"`))
 			if err != nil {
 				t.Error(err)
 			}
@@ -202,7 +202,7 @@ func TestRetryStorm(t *testing.T) {
 			t.Fatalf("got %d %v %s, want 201 with the same body and token for every request", a.status, a.header, a.text)
 		}
 	}
-	if a := w.load(t, "a"); executed != 1 || a.State.Balance != 93 {
+	if a := f.load(t, "a"); executed != 1 || a.State.Balance != 93 {
 		t.Errorf("got %d responses that are not replays and account %+v, want 1 and balance 93", executed, a)
 	}
 }
@@ -210,9 +210,9 @@ func TestRetryStorm(t *testing.T) {
 // A client that disconnects does not cancel its running command.
 func TestDisconnectDoesNotCancelCommand(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Minute })
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Minute })
 	began, resume, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		close(began)
 		<-resume
 		done <- ctx.Err()
@@ -222,7 +222,7 @@ func TestDisconnectDoesNotCancelCommand(t *testing.T) {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		if _, err := w.do(w.request(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").WithContext(ctx)); !errors.Is(err, context.Canceled) {
+		if _, err := f.do(f.request(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k").WithContext(ctx)); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 	}()
@@ -238,9 +238,9 @@ func TestDisconnectDoesNotCancelCommand(t *testing.T) {
 // A command is cancelled once the grace period after a disconnect has passed.
 func TestCommandIsCancelledAfterGrace(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Millisecond })
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Grace = time.Millisecond })
 	began, done := make(chan struct{}), make(chan error, 1)
-	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		close(began)
 		<-ctx.Done()
 		done <- ctx.Err()
@@ -254,7 +254,7 @@ func TestCommandIsCancelledAfterGrace(t *testing.T) {
 		<-began
 		cancel()
 	}()
-	w.api.ServeHTTP(httptest.NewRecorder(), r)
+	f.api.ServeHTTP(httptest.NewRecorder(), r)
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
@@ -263,24 +263,24 @@ func TestCommandIsCancelledAfterGrace(t *testing.T) {
 // A panic is logged without its value, which may contain request data. A partial response is aborted.
 func TestPanicIsLoggedWithoutItsValue(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	commandhttp.Command(w.api, "POST /broken", commandhttp.Endpoint[scripted]{Render: func(bus.Reply) any { panic("Lunch for 4.00") }})
-	commandhttp.Handle(w.api, "GET /half", commandhttp.Plain{Serve: func(rw http.ResponseWriter, _ *http.Request) error {
+	f := newFixture(t, nil)
+	commandhttp.Command(f.api, "POST /broken", commandhttp.Endpoint[scripted]{Render: func(bus.Reply) any { panic("Lunch for 4.00") }})
+	commandhttp.Handle(f.api, "GET /half", commandhttp.Plain{Serve: func(rw http.ResponseWriter, _ *http.Request) error {
 		_, _ = rw.Write([]byte("half"))
 		panic("Lunch")
 	}})
-	commandhttp.Handle(w.api, "GET /late", commandhttp.Plain{Serve: func(rw http.ResponseWriter, _ *http.Request) error {
+	commandhttp.Handle(f.api, "GET /late", commandhttp.Plain{Serve: func(rw http.ResponseWriter, _ *http.Request) error {
 		_, _ = rw.Write([]byte("half"))
 		return errors.New("too late")
 	}})
-	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{}, nil }
-	w.send(t, http.MethodPost, "/broken", `{"secret":"Lunch"}`, "Idempotency-Key: k").expect(t, http.StatusInternalServerError, map[string]any{"type": "urn:bank:fault"})
+	f.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{}, nil }
+	f.send(t, http.MethodPost, "/broken", `{"secret":"Lunch"}`, "Idempotency-Key: k").expect(t, http.StatusInternalServerError, map[string]any{"type": "urn:bank:fault"})
 	for _, path := range []string{"/half", "/late"} {
-		if a, err := w.do(w.request(t, http.MethodGet, path, "")); err == nil {
+		if a, err := f.do(f.request(t, http.MethodGet, path, "")); err == nil {
 			t.Errorf("%s: got the complete response %d %s, want an aborted one", path, a.status, a.text)
 		}
 	}
-	if text := w.log.String(); strings.Contains(text, "Lunch") || strings.Count(text, "request panicked") < 2 || !strings.Contains(text, "command_test.go") {
+	if text := f.log.String(); strings.Contains(text, "Lunch") || strings.Count(text, "request panicked") < 2 || !strings.Contains(text, "command_test.go") {
 		t.Errorf("got log %s, want two panics with their stacks and without their values", text)
 	}
 }
@@ -288,28 +288,28 @@ func TestPanicIsLoggedWithoutItsValue(t *testing.T) {
 // A null, truncated or slow body has no effect.
 func TestBadBodyHasNoEffect(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.BodyTime = 50 * time.Millisecond })
-	w.openFunded(t, "a")
-	w.send(t, http.MethodPost, withdrawals, " null\n", "Idempotency-Key: null").expect(t, http.StatusBadRequest, nil)
-	r := w.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.BodyTime = 50 * time.Millisecond })
+	f.openFunded(t, "a")
+	f.send(t, http.MethodPost, withdrawals, " null\n", "Idempotency-Key: null").expect(t, http.StatusBadRequest, nil)
+	r := f.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
 	r.Body, r.ContentLength = io.NopCloser(io.MultiReader(strings.NewReader(`{"cents"`), failingReader{})), -1
-	if a, err := w.do(r); err == nil {
+	if a, err := f.do(r); err == nil {
 		t.Errorf("got status %d for a truncated body, want a transport error", a.status)
 	}
-	r = w.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
+	r = f.request(t, http.MethodPost, withdrawals, `{}`, "Idempotency-Key: k")
 	hold, free := io.Pipe()
 	r.Body, r.ContentLength = hold, -1
-	a, err := w.do(r)
+	a, err := f.do(r)
 	free.Close()
 	if err != nil {
 		t.Fatal(err)
 	}
 	a.expect(t, http.StatusBadRequest, map[string]any{"detail": "took too long"})
-	if a := w.load(t, "a"); a.Version != 2 {
+	if a := f.load(t, "a"); a.Version != 2 {
 		t.Errorf("got account %+v, want version 2", a)
 	}
 	// The body's read deadline applies neither to the command nor to the next request.
-	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		timer := time.NewTimer(150 * time.Millisecond)
 		defer timer.Stop()
 		select {
@@ -319,7 +319,7 @@ func TestBadBodyHasNoEffect(t *testing.T) {
 		return bus.Reply{}, ctx.Err()
 	}
 	for _, key := range []string{"x", "y"} {
-		w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: "+key).expect(t, http.StatusNoContent, nil)
+		f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: "+key).expect(t, http.StatusNoContent, nil)
 	}
 }
 
@@ -330,7 +330,7 @@ func (failingReader) Read([]byte) (int, error) { return 0, errors.New("connectio
 func TestExplain(t *testing.T) {
 	t.Parallel()
 	errUnavailable := errors.New("the database is unavailable")
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Explain = func(err error) *commandhttp.Problem {
 			if errors.Is(err, errUnavailable) {
 				return &commandhttp.Problem{Kind: "unavailable", RetryAfter: time.Second, Err: err}
@@ -338,7 +338,7 @@ func TestExplain(t *testing.T) {
 			return nil
 		}
 	})
-	commandhttp.Command(w.api, "POST /explained", commandhttp.Endpoint[scripted]{
+	commandhttp.Command(f.api, "POST /explained", commandhttp.Endpoint[scripted]{
 		Decode: func(body []byte) (scripted, error) { return scripted{Secret: string(body)}, nil },
 		Explain: func(err error, c scripted) *commandhttp.Problem {
 			if errors.Is(err, eventstore.ErrConflict) {
@@ -347,8 +347,8 @@ func TestExplain(t *testing.T) {
 			return nil
 		},
 	})
-	w.handle = failWith(errUnavailable)
-	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 1").expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:unavailable"})
-	w.handle = failWith(&eventstore.ConflictError{})
-	w.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 2").expect(t, http.StatusUnprocessableEntity, map[string]any{"field": "secret", "value": `"x"`})
+	f.handle = failWith(errUnavailable)
+	f.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 1").expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:unavailable"})
+	f.handle = failWith(&eventstore.ConflictError{})
+	f.send(t, http.MethodPost, "/explained", `"x"`, "Idempotency-Key: 2").expect(t, http.StatusUnprocessableEntity, map[string]any{"field": "secret", "value": `"x"`})
 }

@@ -36,7 +36,7 @@
 //
 // # Guarantees
 //
-//   - A command takes effect once per idempotency key. After a 500 or 503, the client can safely resend the request.
+//   - A command takes effect once per idempotency key. After a 500 or 503, the client can safely retry with the same key.
 //   - A request that gets a 4xx has no effect, except that a refusal by the domain is stored under its key.
 //   - A request that Config.Gate rejects does no work, and its body is not read.
 //   - A running command gets Config.Grace to finish after its client disconnects.

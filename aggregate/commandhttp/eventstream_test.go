@@ -31,10 +31,10 @@ type eventReader struct {
 	lines    *bufio.Scanner
 }
 
-func (w *fixture) listen(t *testing.T, id uuid.UUID, headers ...string) *eventReader {
+func (f *fixture) listen(t *testing.T, id uuid.UUID, headers ...string) *eventReader {
 	t.Helper()
-	r := w.request(t, http.MethodGet, "/operations/"+id.String(), "", append(headers, "Accept: text/event-stream")...)
-	response, err := w.server.Client().Do(r)
+	r := f.request(t, http.MethodGet, "/operations/"+id.String(), "", append(headers, "Accept: text/event-stream")...)
+	response, err := f.server.Client().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,9 +71,9 @@ func (e *eventReader) next(t *testing.T) (found event, ok bool) {
 
 func TestEventStream(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
-	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
-	stream := w.listen(t, id)
+	f, q := newAsyncFixture(t, nil)
+	id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	stream := f.listen(t, id)
 	if stream.response.StatusCode != http.StatusOK || stream.response.Header.Get("Content-Type") != "text/event-stream" {
 		t.Fatalf("got %d %v, want 200 with text/event-stream", stream.response.StatusCode, stream.response.Header)
 	}
@@ -85,8 +85,8 @@ func TestEventStream(t *testing.T) {
 		t.Errorf("got event %+v, want revision 2 with progress 0.5", e)
 	}
 	// A client that resumes gets only the newer events.
-	late := w.listen(t, id, "Last-Event-ID: 2")
-	q.run(t.Context(), w.bus, id)
+	late := f.listen(t, id, "Last-Event-ID: 2")
+	q.run(t.Context(), f.bus, id)
 	for name, s := range map[string]*eventReader{"first": stream, "late": late} {
 		var last event
 		for {
@@ -104,10 +104,10 @@ func TestEventStream(t *testing.T) {
 		}
 	}
 	// A client that has seen the final event gets 204, and stops reconnecting.
-	if s := w.listen(t, id, "Last-Event-ID: 4"); s.response.StatusCode != http.StatusNoContent {
+	if s := f.listen(t, id, "Last-Event-ID: 4"); s.response.StatusCode != http.StatusNoContent {
 		t.Errorf("got status %d, want 204", s.response.StatusCode)
 	}
-	if e, _ := w.listen(t, id, "Last-Event-ID: x").next(t); e.name != "done" {
+	if e, _ := f.listen(t, id, "Last-Event-ID: x").next(t); e.name != "done" {
 		t.Errorf("got event %+v, want done", e)
 	}
 	if began, ended := q.watches(); began != ended {
@@ -119,16 +119,16 @@ func TestEventStream(t *testing.T) {
 func TestEventStreamHTTP2(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
-	secure := httptest.NewUnstartedServer(w.api)
+	f, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime, c.Heartbeat = time.Second, 1500*time.Millisecond })
+	secure := httptest.NewUnstartedServer(f.api)
 	secure.EnableHTTP2 = true
 	secure.StartTLS()
 	defer secure.Close()
-	plain := w.server
-	w.server = secure
-	defer func() { w.server = plain }()
-	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
-	stream := w.listen(t, id)
+	plain := f.server
+	f.server = secure
+	defer func() { f.server = plain }()
+	id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	stream := f.listen(t, id)
 	if stream.response.ProtoMajor != 2 {
 		t.Fatalf("got protocol %s, want HTTP/2", stream.response.Proto)
 	}
@@ -141,7 +141,7 @@ func TestEventStreamHTTP2(t *testing.T) {
 			t.Fatalf("got %t, %+v, want a heartbeat", more, e)
 		}
 	}
-	q.run(t.Context(), w.bus, id)
+	q.run(t.Context(), f.bus, id)
 	last := ""
 	for {
 		e, more := stream.next(t)
@@ -153,14 +153,14 @@ func TestEventStreamHTTP2(t *testing.T) {
 	if last != "done" {
 		t.Errorf("got last event %q, want done", last)
 	}
-	w.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "done"})
+	f.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "done"})
 }
 
 func TestHeartbeat(t *testing.T) {
 	t.Parallel()
-	w, _ := newAsyncFixture(t, func(c *commandhttp.Config) { c.Heartbeat = time.Millisecond })
-	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
-	stream := w.listen(t, id)
+	f, _ := newAsyncFixture(t, func(c *commandhttp.Config) { c.Heartbeat = time.Millisecond })
+	id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	stream := f.listen(t, id)
 	beats := 0
 	for beats < 3 {
 		e, more := stream.next(t)
@@ -175,21 +175,21 @@ func TestHeartbeat(t *testing.T) {
 
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.Streams, c.StreamsEach = 3, 2 })
-	mine := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
-	w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync, "X-Actor: bob")
+	f, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.Streams, c.StreamsEach = 3, 2 })
+	mine := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync, "X-Actor: bob")
 	var bobs uuid.UUID
 	for id := range q.all {
 		if id != mine {
 			bobs = id
 		}
 	}
-	one, two := w.listen(t, mine), w.listen(t, mine)
-	if s := w.listen(t, mine); s.response.StatusCode != http.StatusServiceUnavailable || s.response.Header.Get("Retry-After") == "" {
+	one, two := f.listen(t, mine), f.listen(t, mine)
+	if s := f.listen(t, mine); s.response.StatusCode != http.StatusServiceUnavailable || s.response.Header.Get("Retry-After") == "" {
 		t.Errorf("third stream of one caller: got %d, want 503 with Retry-After", s.response.StatusCode)
 	}
-	three := w.listen(t, bobs, "X-Actor: bob")
-	if s := w.listen(t, bobs, "X-Actor: bob"); s.response.StatusCode != http.StatusServiceUnavailable {
+	three := f.listen(t, bobs, "X-Actor: bob")
+	if s := f.listen(t, bobs, "X-Actor: bob"); s.response.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("fourth stream in total: got %d, want 503", s.response.StatusCode)
 	}
 	// A disconnect ends the stream.
@@ -197,7 +197,7 @@ func TestStreamsAreBounded(t *testing.T) {
 	if err := q.waitUntil(t.Context(), func() bool { return q.watchesEnded == 1 }); err != nil {
 		t.Fatal(err)
 	}
-	w.api.Close()
+	f.api.Close()
 	for _, s := range []*eventReader{two, three} {
 		for {
 			if _, more := s.next(t); !more {
@@ -213,9 +213,9 @@ func TestStreamsAreBounded(t *testing.T) {
 // The stream of a client that stops reading is closed.
 func TestStalledClientLosesStream(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime = 50 * time.Millisecond })
-	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
-	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", w.server.Listener.Addr().String())
+	f, q := newAsyncFixture(t, func(c *commandhttp.Config) { c.WriteTime = 50 * time.Millisecond })
+	id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync))
+	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", f.server.Listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 func TestExplainRefusal(t *testing.T) {
 	t.Parallel()
 	var unknown []string
-	w, q := newAsyncFixture(t, func(c *commandhttp.Config) {
+	f, q := newAsyncFixture(t, func(c *commandhttp.Config) {
 		c.ExplainRefusal = func(code, text string) *commandhttp.Problem {
 			detail, found := strings.CutPrefix(text, "account: ")
 			if !found {
@@ -45,24 +45,24 @@ func TestExplainRefusal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			key := "Idempotency-Key: " + name
-			first := w.send(t, http.MethodPost, withdrawals, c.body, key)
+			first := f.send(t, http.MethodPost, withdrawals, c.body, key)
 			first.expect(t, http.StatusUnprocessableEntity, c.want)
-			again := w.send(t, http.MethodPost, withdrawals, c.body, key)
+			again := f.send(t, http.MethodPost, withdrawals, c.body, key)
 			if again.text != first.text || again.header.Get(commandhttp.ReplayedHeader) != "true" {
 				t.Errorf("the duplicate got %v %s, want a replay of %s", again.header, again.text, first.text)
 			}
-			id := operationID(t, w.send(t, http.MethodPost, withdrawals, c.body, key, preferAsync))
-			q.run(t.Context(), w.bus, id)
-			op := w.send(t, http.MethodGet, "/operations/"+id.String(), "")
+			id := operationID(t, f.send(t, http.MethodPost, withdrawals, c.body, key, preferAsync))
+			q.run(t.Context(), f.bus, id)
+			op := f.send(t, http.MethodGet, "/operations/"+id.String(), "")
 			op.expect(t, http.StatusOK, map[string]any{"state": "refused"})
 			if p, _ := op.body["problem"].(map[string]any); !maps.Equal(p, first.body) {
 				t.Errorf("got problem %v in the operation, want %v", p, first.body)
 			}
-			pushed, _ := w.listen(t, id).next(t)
+			pushed, _ := f.listen(t, id).next(t)
 			if p, _ := pushed.data["problem"].(map[string]any); !maps.Equal(p, first.body) {
 				t.Errorf("got problem %v in the event, want %v", p, first.body)
 			}
-			if waited := w.send(t, http.MethodPost, withdrawals, c.body, key, preferAsync+", wait=1"); waited.status != first.status || waited.text != first.text {
+			if waited := f.send(t, http.MethodPost, withdrawals, c.body, key, preferAsync+", wait=1"); waited.status != first.status || waited.text != first.text {
 				t.Errorf("async with wait: got %d %s, want %s", waited.status, waited.text, first.text)
 			}
 		})
@@ -76,7 +76,7 @@ func TestExplainRefusal(t *testing.T) {
 func TestExplainRefusalFallsBackToRegistry(t *testing.T) {
 	t.Parallel()
 	var calls []string
-	w, q := newAsyncFixture(t, func(c *commandhttp.Config) {
+	f, q := newAsyncFixture(t, func(c *commandhttp.Config) {
 		c.ExplainRefusal = func(code, text string) *commandhttp.Problem {
 			calls = append(calls, code+"|"+text)
 			return nil
@@ -92,9 +92,9 @@ func TestExplainRefusalFallsBackToRegistry(t *testing.T) {
 		{"version", 412, "precondition", ""}, {"forbidden", 403, "forbidden", ""}, {"stream_closed", 409, "closed", ""},
 	} {
 		calls = nil
-		id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: "+c.code, preferAsync))
+		id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: "+c.code, preferAsync))
 		q.edit(id, func(op *bus.Operation) { op.State, op.Code, op.Reason = bus.OperationRefused, c.code, "why" })
-		p, _ := w.send(t, http.MethodGet, "/operations/"+id.String(), "").body["problem"].(map[string]any)
+		p, _ := f.send(t, http.MethodGet, "/operations/"+id.String(), "").body["problem"].(map[string]any)
 		if p["type"] != "urn:bank:"+c.kind || p["status"] != c.status || strings.Join(calls, " ") != c.calls {
 			t.Errorf("code %s: unexpected problem %v or ExplainRefusal calls %q", c.code, p, calls)
 		}
@@ -116,8 +116,8 @@ func TestExplainRefusalFallsBackToRegistry(t *testing.T) {
 		{bus.Reply{}, &eventstore.ClosedError{}, 409, "closed", ""},
 	} {
 		calls = nil
-		w.handle = func(context.Context, scripted) (bus.Reply, error) { return c.reply, c.err }
-		a := w.send(t, http.MethodPost, "/anything", `{}`, fmt.Sprint("Idempotency-Key: a", i))
+		f.handle = func(context.Context, scripted) (bus.Reply, error) { return c.reply, c.err }
+		a := f.send(t, http.MethodPost, "/anything", `{}`, fmt.Sprint("Idempotency-Key: a", i))
 		a.expect(t, c.status, map[string]any{"type": "urn:bank:" + c.kind})
 		if strings.Join(calls, " ") != c.calls {
 			t.Errorf("%v: got ExplainRefusal calls %q, want %q", c.err, calls, c.calls)
@@ -127,11 +127,11 @@ func TestExplainRefusalFallsBackToRegistry(t *testing.T) {
 
 func TestErasedSubjectIsRefusedWithoutInternalDetails(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.handle = func(context.Context, scripted) (bus.Reply, error) {
+	f := newFixture(t, nil)
+	f.handle = func(context.Context, scripted) (bus.Reply, error) {
 		return bus.Reply{}, fmt.Errorf("postgres: append: %w", privacy.ErrForgotten)
 	}
-	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: a").
+	f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: a").
 		expect(t, http.StatusUnprocessableEntity, map[string]any{"detail": "the request has personal data of a person who was erased"})
 }
 
@@ -139,16 +139,16 @@ func TestErasedSubjectIsRefusedWithoutInternalDetails(t *testing.T) {
 func TestProblemTypeMatchesByCode(t *testing.T) {
 	t.Parallel()
 	var calls []string
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Problems = commandhttp.NewProblems("urn:bank:", commandhttp.ProblemType{Name: "no-funds", Title: "Not enough money", Code: "funds"})
 		c.ExplainRefusal = func(code, _ string) *commandhttp.Problem {
 			calls = append(calls, code)
 			return nil
 		}
 	})
-	first := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: a")
+	first := f.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: a")
 	first.expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:no-funds", "rule": "funds"})
-	if again := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: a"); again.text != first.text {
+	if again := f.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: a"); again.text != first.text {
 		t.Errorf("the duplicate got %s, want %s", again.text, first.text)
 	}
 	if fmt.Sprint(calls) != "[funds funds]" {

@@ -158,13 +158,13 @@ type fixture struct {
 }
 
 // admit returns middleware that applies busGate if it is set.
-func (w *fixture) admit() bus.Middleware {
+func (f *fixture) admit() bus.Middleware {
 	return func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-			if w.busGate == nil {
+			if f.busGate == nil {
 				return next(ctx, c)
 			}
-			return bus.Admit(w.busGate)(next)(ctx, c)
+			return bus.Admit(f.busGate)(next)(ctx, c)
 		}
 	}
 }
@@ -185,34 +185,34 @@ func caller(r *http.Request) (commandhttp.Caller, error) {
 func newFixture(t testing.TB, configure func(*fixture, *commandhttp.Config), keys ...bus.IdempotentOption) *fixture {
 	t.Helper()
 	store := memory.New(memory.Config{})
-	w := &fixture{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
-	logger := slog.New(slog.NewTextHandler(w.log, nil))
-	w.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Validate(), w.admit(), bus.Idempotent(store, keys...))
-	bus.HandleAggregate(w.bus, openType, w.accounts, func(c open) string { return c.ID }, open.Decide)
-	bus.HandleAggregate(w.bus, depositType, w.accounts, func(c deposit) string { return c.ID }, deposit.Decide)
-	bus.HandleAggregate(w.bus, withdrawType, w.accounts, func(c withdraw) string { return c.ID }, withdraw.Decide)
-	bus.HandleAggregate(w.bus, closeType, w.accounts, func(c closing) string { return c.ID }, closing.Decide)
-	bus.Handle(w.bus, scriptedType, func(ctx context.Context, c scripted) (bus.Reply, error) { return w.handle(ctx, c) })
+	f := &fixture{store: store, accounts: aggregate.NewRepository(store, accountType), log: new(safeBuffer)}
+	logger := slog.New(slog.NewTextHandler(f.log, nil))
+	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Validate(), f.admit(), bus.Idempotent(store, keys...))
+	bus.HandleAggregate(f.bus, openType, f.accounts, func(c open) string { return c.ID }, open.Decide)
+	bus.HandleAggregate(f.bus, depositType, f.accounts, func(c deposit) string { return c.ID }, deposit.Decide)
+	bus.HandleAggregate(f.bus, withdrawType, f.accounts, func(c withdraw) string { return c.ID }, withdraw.Decide)
+	bus.HandleAggregate(f.bus, closeType, f.accounts, func(c closing) string { return c.ID }, closing.Decide)
+	bus.Handle(f.bus, scriptedType, func(ctx context.Context, c scripted) (bus.Reply, error) { return f.handle(ctx, c) })
 
 	cfg := commandhttp.Config{
-		Bus: w.bus, Caller: caller, Problems: problems, Logger: logger, WaitParameter: "wait",
+		Bus: f.bus, Caller: caller, Problems: problems, Logger: logger, WaitParameter: "wait",
 		Tokens: commandhttp.Tokens{Epoch: store.Epoch(), Partitions: store.Partitions()},
 	}
 	if configure != nil {
-		configure(w, &cfg)
+		configure(f, &cfg)
 	}
 	var err error
-	if w.api, err = commandhttp.New(cfg); err != nil {
+	if f.api, err = commandhttp.New(cfg); err != nil {
 		t.Fatal(err)
 	}
-	w.addEndpoints()
-	w.server = httptest.NewServer(w.api)
+	f.addEndpoints()
+	f.server = httptest.NewServer(f.api)
 	t.Cleanup(func() {
-		w.api.Close()
-		w.server.Client().CloseIdleConnections()
-		w.server.Close()
+		f.api.Close()
+		f.server.Client().CloseIdleConnections()
+		f.server.Close()
 	})
-	return w
+	return f
 }
 
 type accountView struct {
@@ -223,32 +223,32 @@ type accountView struct {
 // renderVersion renders a reply as its stream version.
 func renderVersion(reply bus.Reply) any { return map[string]any{"version": reply.Version} }
 
-func (w *fixture) addEndpoints() {
-	commandhttp.Command(w.api, "PUT /accounts/{id}", commandhttp.Endpoint[open]{
+func (f *fixture) addEndpoints() {
+	commandhttp.Command(f.api, "PUT /accounts/{id}", commandhttp.Endpoint[open]{
 		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill:     func(r *http.Request, c *open) error { c.ID = r.PathValue("id"); return nil },
 		Location: func(_ *http.Request, c open, _ bus.Reply) string { return "/accounts/" + c.ID },
 	})
-	commandhttp.Command(w.api, "POST /accounts/{id}/deposits", commandhttp.Endpoint[deposit]{
+	commandhttp.Command(f.api, "POST /accounts/{id}/deposits", commandhttp.Endpoint[deposit]{
 		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill: func(r *http.Request, c *deposit) error { c.ID = r.PathValue("id"); return nil },
 	})
-	commandhttp.Command(w.api, "POST /accounts/{id}/withdrawals", commandhttp.Endpoint[withdraw]{
+	commandhttp.Command(f.api, "POST /accounts/{id}/withdrawals", commandhttp.Endpoint[withdraw]{
 		IfMatch: commandhttp.Optional, Status: http.StatusCreated, Render: renderVersion,
 		Fill: func(r *http.Request, c *withdraw) error { c.ID = r.PathValue("id"); return nil },
 		Location: func(_ *http.Request, c withdraw, reply bus.Reply) string {
 			return fmt.Sprintf("/accounts/%s?at=%d", c.ID, reply.Version)
 		},
 	})
-	commandhttp.Command(w.api, "DELETE /accounts/{id}", commandhttp.Endpoint[closing]{
+	commandhttp.Command(f.api, "DELETE /accounts/{id}", commandhttp.Endpoint[closing]{
 		NoBody: true, IfMatch: commandhttp.Required, Key: commandhttp.KeyOptional,
 		Fill: func(r *http.Request, c *closing) error { c.ID = r.PathValue("id"); return nil },
 	})
-	commandhttp.Command(w.api, "POST /anything", commandhttp.Endpoint[scripted]{Class: admission.Bulk})
-	commandhttp.Command(w.api, "POST /homeless", commandhttp.Endpoint[unhandled]{})
-	commandhttp.Query(w.api, "GET /accounts/{id}", commandhttp.Read[aggregate.Loaded[account]]{
+	commandhttp.Command(f.api, "POST /anything", commandhttp.Endpoint[scripted]{Class: admission.Bulk})
+	commandhttp.Command(f.api, "POST /homeless", commandhttp.Endpoint[unhandled]{})
+	commandhttp.Query(f.api, "GET /accounts/{id}", commandhttp.Read[aggregate.Loaded[account]]{
 		Load: func(ctx context.Context, r *http.Request) (aggregate.Loaded[account], error) {
-			return w.accounts.Load(ctx, r.PathValue("id"))
+			return f.accounts.Load(ctx, r.PathValue("id"))
 		},
 		Version: func(a aggregate.Loaded[account]) eventstore.Version { return a.Version },
 		Render:  func(a aggregate.Loaded[account]) any { return accountView{a.State.Owner, a.State.Balance} },
@@ -256,10 +256,10 @@ func (w *fixture) addEndpoints() {
 			return map[string]any{"balance": a.State.Balance, "stale": lag}
 		},
 	})
-	commandhttp.Query(w.api, "GET /total", commandhttp.Read[map[string]int]{
+	commandhttp.Query(f.api, "GET /total", commandhttp.Read[map[string]int]{
 		Load: func(context.Context, *http.Request) (map[string]int, error) { return map[string]int{"total": 1}, nil },
 	})
-	commandhttp.Handle(w.api, "GET /healthz", commandhttp.Plain{
+	commandhttp.Handle(f.api, "GET /healthz", commandhttp.Plain{
 		Class: admission.Operator, Public: true,
 		Serve: func(w http.ResponseWriter, _ *http.Request) error {
 			return commandhttp.WriteJSON(w, http.StatusOK, map[string]string{"state": "alive"})
@@ -276,13 +276,13 @@ type result struct {
 }
 
 // request builds a request. Each header has the form "Name: value".
-func (w *fixture) request(t testing.TB, method, path, body string, headers ...string) *http.Request {
+func (f *fixture) request(t testing.TB, method, path, body string, headers ...string) *http.Request {
 	t.Helper()
 	var reader io.Reader
 	if body != "" {
 		reader = strings.NewReader(body)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), method, w.server.URL+path, reader)
+	r, err := http.NewRequestWithContext(t.Context(), method, f.server.URL+path, reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -300,17 +300,17 @@ func (w *fixture) request(t testing.TB, method, path, body string, headers ...st
 }
 
 // send sends a request and reads the response.
-func (w *fixture) send(t testing.TB, method, path, body string, headers ...string) result {
+func (f *fixture) send(t testing.TB, method, path, body string, headers ...string) result {
 	t.Helper()
-	a, err := w.do(w.request(t, method, path, body, headers...))
+	a, err := f.do(f.request(t, method, path, body, headers...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-func (w *fixture) do(r *http.Request) (result, error) {
-	response, err := w.server.Client().Do(r)
+func (f *fixture) do(r *http.Request) (result, error) {
+	response, err := f.server.Client().Do(r)
 	if err != nil {
 		return result{}, err
 	}
@@ -343,18 +343,18 @@ func (a result) expect(t testing.TB, status int, want map[string]any) {
 }
 
 // openFunded opens an account with 100 cents, which leaves it at version 2.
-func (w *fixture) openFunded(t testing.TB, id string) {
+func (f *fixture) openFunded(t testing.TB, id string) {
 	t.Helper()
 	for _, decide := range []func(account) ([]accountEvent, error){open{Owner: "ada"}.Decide, deposit{Cents: 100}.Decide} {
-		if _, err := w.accounts.Handle(context.Background(), id, decide); err != nil {
+		if _, err := f.accounts.Handle(context.Background(), id, decide); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-func (w *fixture) load(t testing.TB, id string) aggregate.Loaded[account] {
+func (f *fixture) load(t testing.TB, id string) aggregate.Loaded[account] {
 	t.Helper()
-	loaded, err := w.accounts.Load(context.Background(), id)
+	loaded, err := f.accounts.Load(context.Background(), id)
 	if err != nil {
 		t.Fatal(err)
 	}

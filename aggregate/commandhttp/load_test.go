@@ -27,12 +27,12 @@ func TestConcurrentRetriesTakeEffectOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate }, bus.TellIfRunning())
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate }, bus.TellIfRunning())
 	const accounts, clients, each = 3, 16, 12
 	for i := range accounts {
-		w.openFunded(t, fmt.Sprint(i))
+		f.openFunded(t, fmt.Sprint(i))
 	}
-	w.server.Client().Transport.(*http.Transport).MaxIdleConnsPerHost = 3 * clients
+	f.server.Client().Transport.(*http.Transport).MaxIdleConnsPerHost = 3 * clients
 	var (
 		mu    sync.Mutex
 		taken [accounts]int64
@@ -47,7 +47,7 @@ func TestConcurrentRetriesTakeEffectOnce(t *testing.T) {
 				results := make([]result, copies)
 				var all sync.WaitGroup
 				for i := range copies {
-					all.Go(func() { results[i] = w.withdrawWithRetries(t, account, cents, fmt.Sprintf("%d-%d", client, n)) })
+					all.Go(func() { results[i] = f.withdrawWithRetries(t, account, cents, fmt.Sprintf("%d-%d", client, n)) })
 				}
 				all.Wait()
 				for _, a := range results {
@@ -68,7 +68,7 @@ func TestConcurrentRetriesTakeEffectOnce(t *testing.T) {
 	}
 	wait.Wait()
 	for i := range accounts {
-		if a := w.load(t, fmt.Sprint(i)); a.State.Balance != 100-taken[i] || a.State.Balance < 0 {
+		if a := f.load(t, fmt.Sprint(i)); a.State.Balance != 100-taken[i] || a.State.Balance < 0 {
 			t.Errorf("account %d: got balance %d, want 100 - %d", i, a.State.Balance, taken[i])
 		}
 	}
@@ -78,11 +78,11 @@ func TestConcurrentRetriesTakeEffectOnce(t *testing.T) {
 }
 
 // withdrawWithRetries sends a withdrawal until it gets a final response.
-func (w *fixture) withdrawWithRetries(t *testing.T, account int, cents int64, key string) (a result) {
+func (f *fixture) withdrawWithRetries(t *testing.T, account int, cents int64, key string) (a result) {
 	path, body := fmt.Sprintf("/accounts/%d/withdrawals", account), fmt.Sprintf(`{"cents":%d}`, cents)
 	for range 2000 {
 		var err error
-		if a, err = w.do(w.request(t, http.MethodPost, path, body, "Idempotency-Key: "+key)); err != nil {
+		if a, err = f.do(f.request(t, http.MethodPost, path, body, "Idempotency-Key: "+key)); err != nil {
 			t.Error(err)
 			return a
 		}
@@ -107,17 +107,17 @@ func (w *fixture) withdrawWithRetries(t *testing.T, account int, cents int64, ke
 // With Expect: 100-continue, the client of a rejected request never has to send the body.
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
-	w, gate, release := newSaturatedFixture(t, 1)
+	f, gate, release := newSaturatedFixture(t, 1)
 	first := make(chan struct{})
 	go func() {
 		defer close(first)
-		if _, err := w.do(w.request(t, http.MethodGet, "/total", "", "X-Class: critical")); err != nil {
+		if _, err := f.do(f.request(t, http.MethodGet, "/total", "", "X-Class: critical")); err != nil {
 			t.Error(err)
 		}
 	}()
 	waitForQueue(t, gate, 1)
 	post := func(key string) (net.Conn, *bufio.Reader, string) {
-		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", w.server.Listener.Addr().String())
+		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", f.server.Listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func TestExpectContinue(t *testing.T) {
 	}
 	release()
 	<-first
-	w.handle = failWith(nil)
+	f.handle = failWith(nil)
 	conn, reader, line := post("b")
 	if !strings.HasPrefix(line, "HTTP/1.1 100") {
 		t.Errorf("got status line %q, want 100", line)
@@ -154,11 +154,11 @@ func TestExpectContinue(t *testing.T) {
 
 // BenchmarkCommand compares a command sent through the API with one sent directly to the bus.
 func BenchmarkCommand(b *testing.B) {
-	w := newFixture(b, nil)
-	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: 1}, nil }
+	f := newFixture(b, nil)
+	f.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: 1}, nil }
 	b.Run("bus", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := w.bus.Send(b.Context(), scripted{}); err != nil {
+			if _, err := f.bus.Send(b.Context(), scripted{}); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -170,7 +170,7 @@ func BenchmarkCommand(b *testing.B) {
 			r.Header.Set("Content-Type", "application/json")
 			r.Header.Set(commandhttp.KeyHeader, `"k"`)
 			recorder := httptest.NewRecorder()
-			if w.api.ServeHTTP(recorder, r); recorder.Code != http.StatusOK {
+			if f.api.ServeHTTP(recorder, r); recorder.Code != http.StatusOK {
 				b.Fatal(recorder.Body)
 			}
 		}
@@ -184,15 +184,15 @@ func TestSlowReaderHoldsNoSlot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	loaded := make(chan struct{})
-	commandhttp.Query(w.api, "GET /large", commandhttp.Read[string]{
+	commandhttp.Query(f.api, "GET /large", commandhttp.Read[string]{
 		Load: func(context.Context, *http.Request) (string, error) {
 			close(loaded)
 			return strings.Repeat("x", 16<<20), nil
 		},
 	})
-	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", w.server.Listener.Addr().String())
+	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", f.server.Listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,5 +212,5 @@ func TestSlowReaderHoldsNoSlot(t *testing.T) {
 			t.Fatal("the slot was not released")
 		}
 	}
-	w.send(t, http.MethodGet, "/total", "").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/total", "").expect(t, http.StatusOK, nil)
 }

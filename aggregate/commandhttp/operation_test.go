@@ -24,14 +24,14 @@ const preferAsync = "Prefer: respond-async"
 func newAsyncFixture(t *testing.T, configure func(*commandhttp.Config)) (*fixture, *fakeQueue) {
 	t.Helper()
 	q := newFakeQueue()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Operations = q
 		if configure != nil {
 			configure(c)
 		}
 	})
-	w.openFunded(t, "a")
-	return w, q
+	f.openFunded(t, "a")
+	return f, q
 }
 
 // operationID returns the ID in the Location header of a 202 response.
@@ -46,8 +46,8 @@ func operationID(t *testing.T, a result) uuid.UUID {
 
 func TestRespondAsync(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
-	first := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
+	f, q := newAsyncFixture(t, nil)
+	first := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
 	id := operationID(t, first)
 	first.expect(t, http.StatusAccepted, map[string]any{"id": id.String(), "state": "accepted", "progress": 0.0})
 	if first.header.Get("Preference-Applied") != "respond-async" || first.header.Get("Etag") != `"r1"` {
@@ -56,24 +56,24 @@ func TestRespondAsync(t *testing.T) {
 	if links, _ := first.body["links"].(map[string]any); links["self"] != first.header.Get("Location") {
 		t.Errorf("got %s, want a self link equal to Location", first.text)
 	}
-	again := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
+	again := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync)
 	if operationID(t, again) != id {
 		t.Errorf("the duplicate got headers %v, want the same operation", again.header)
 	}
-	w.send(t, http.MethodPost, withdrawals, `{"cents":31}`, "Idempotency-Key: k", preferAsync).
+	f.send(t, http.MethodPost, withdrawals, `{"cents":31}`, "Idempotency-Key: k", preferAsync).
 		expect(t, http.StatusUnprocessableEntity, map[string]any{"type": "urn:bank:key-used"})
 
 	path := first.header.Get("Location")
 	q.edit(id, func(op *bus.Operation) { op.State, op.Progress, op.Note = bus.OperationRunning, 0.5, "half" })
-	polled := w.send(t, http.MethodGet, path, "")
+	polled := f.send(t, http.MethodGet, path, "")
 	if polled.expect(t, http.StatusOK, map[string]any{"state": "running", "progress": 0.5, "note": "half"}); polled.header.Get("Etag") != `"r2"` {
 		t.Errorf("got headers %v, want ETag r2", polled.header)
 	}
-	w.send(t, http.MethodGet, path, "", `If-None-Match: "r2"`).expect(t, http.StatusNotModified, nil)
-	w.send(t, http.MethodGet, path, "", "X-Actor: bob").expect(t, http.StatusNotFound, nil) // another scope
-	w.send(t, http.MethodGet, path, "", "Accept: text/html").expect(t, http.StatusNotAcceptable, nil)
-	q.run(t.Context(), w.bus, id)
-	done := w.send(t, http.MethodGet, path, "")
+	f.send(t, http.MethodGet, path, "", `If-None-Match: "r2"`).expect(t, http.StatusNotModified, nil)
+	f.send(t, http.MethodGet, path, "", "X-Actor: bob").expect(t, http.StatusNotFound, nil) // another scope
+	f.send(t, http.MethodGet, path, "", "Accept: text/html").expect(t, http.StatusNotAcceptable, nil)
+	q.run(t.Context(), f.bus, id)
+	done := f.send(t, http.MethodGet, path, "")
 	done.expect(t, http.StatusOK, map[string]any{"state": "done", "etag": `"v3"`})
 	for _, name := range []string{"accepted", "started", "changed", "finished", "token"} {
 		if text, _ := done.body[name].(string); text == "" {
@@ -81,12 +81,12 @@ func TestRespondAsync(t *testing.T) {
 		}
 	}
 	// A synchronous request with the same key is a duplicate.
-	sync := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k")
+	sync := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k")
 	if sync.expect(t, http.StatusCreated, map[string]any{"version": float64(3)}); sync.header.Get(commandhttp.ReplayedHeader) != "true" ||
 		sync.header.Get(commandhttp.TokenHeader) != done.body["token"] {
 		t.Errorf("got headers %v, want a replay with the operation's token", sync.header)
 	}
-	if a := w.load(t, "a"); a.State.Balance != 70 {
+	if a := f.load(t, "a"); a.State.Balance != 70 {
 		t.Errorf("got account %+v, want balance 70", a)
 	}
 }
@@ -95,7 +95,7 @@ func TestRespondAsync(t *testing.T) {
 func TestAsyncWithWait(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
+	f, q := newAsyncFixture(t, nil)
 	runNext := func(after int) {
 		if err := q.waitUntil(t.Context(), func() bool { return q.watchesStarted > after }); err != nil {
 			t.Error(err)
@@ -109,35 +109,35 @@ func TestAsyncWithWait(t *testing.T) {
 			}
 		}
 		q.mu.Unlock()
-		q.run(t.Context(), w.bus, next)
+		q.run(t.Context(), f.bus, next)
 	}
 	go runNext(0)
-	a := w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync+", wait=20")
+	a := f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: k", preferAsync+", wait=20")
 	if a.expect(t, http.StatusCreated, map[string]any{"version": float64(3)}); a.header.Get("Preference-Applied") != "respond-async, wait=20" ||
 		a.header.Get("Location") != "/accounts/a?at=3" || a.header.Get("Etag") != `"v3"` || a.header.Get(commandhttp.TokenHeader) == "" {
 		t.Errorf("got headers %v, want both preferences applied, a token, and the ETag and Location of version 3", a.header)
 	}
 	go runNext(1)
-	refused := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l", preferAsync+", wait=20")
-	same := w.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l")
+	refused := f.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l", preferAsync+", wait=20")
+	same := f.send(t, http.MethodPost, withdrawals, `{"cents":3000}`, "Idempotency-Key: l")
 	if refused.status != http.StatusUnprocessableEntity || refused.text != same.text {
 		t.Errorf("got %d %s, want 422 %s", refused.status, refused.text, same.text)
 	}
 	// An invalid command is rejected before it is queued.
-	w.send(t, http.MethodPost, withdrawals, `{"cents":0}`, "Idempotency-Key: v", preferAsync).
+	f.send(t, http.MethodPost, withdrawals, `{"cents":0}`, "Idempotency-Key: v", preferAsync).
 		expect(t, http.StatusUnprocessableEntity, map[string]any{"detail": "cents must be positive"})
 	// This command is never run, so the wait times out.
-	slow := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=1")
+	slow := f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=1")
 	if id := operationID(t, slow); slow.header.Get("Preference-Applied") != "respond-async, wait=1" {
 		t.Errorf("got headers %v, want respond-async and wait=1 applied", slow.header)
 	} else {
-		polled := w.send(t, http.MethodGet, "/operations/"+id.String(), "", "Prefer: wait=1")
+		polled := f.send(t, http.MethodGet, "/operations/"+id.String(), "", "Prefer: wait=1")
 		if polled.expect(t, http.StatusOK, map[string]any{"state": "accepted"}); polled.header.Get("Preference-Applied") != "wait=1" {
 			t.Errorf("got headers %v, want wait=1 applied", polled.header)
 		}
 	}
 	// wait=0 checks the state once.
-	if a := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=0"); a.status != http.StatusAccepted {
+	if a := f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: m", preferAsync+", wait=0"); a.status != http.StatusAccepted {
 		t.Errorf("got %d %s, want 202", a.status, a.text)
 	}
 	if began, ended := q.watches(); began != ended {
@@ -148,7 +148,7 @@ func TestAsyncWithWait(t *testing.T) {
 // An unsuccessful operation is served with 200, and has its problem in the body.
 func TestFailedOperationHasProblem(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
+	f, q := newAsyncFixture(t, nil)
 	for i, c := range []struct {
 		state        bus.OperationState
 		code, reason string
@@ -167,11 +167,11 @@ func TestFailedOperationHasProblem(t *testing.T) {
 		{bus.OperationFailed, "panic", "secret", "fault", 500},
 	} {
 		key := fmt.Sprint("Idempotency-Key: ", i)
-		id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync))
+		id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync))
 		q.edit(id, func(op *bus.Operation) {
 			op.State, op.Code, op.Reason, op.FinishedAt = c.state, c.code, c.reason, time.Now()
 		})
-		a := w.send(t, http.MethodGet, "/operations/"+id.String(), "")
+		a := f.send(t, http.MethodGet, "/operations/"+id.String(), "")
 		a.expect(t, http.StatusOK, map[string]any{"state": string(c.state)})
 		p, _ := a.body["problem"].(map[string]any)
 		if p["type"] != "urn:bank:"+c.kind || p["status"] != float64(c.status) || p["title"] == nil || strings.Contains(a.text, "secret") {
@@ -181,16 +181,16 @@ func TestFailedOperationHasProblem(t *testing.T) {
 			t.Errorf("%s %s: got detail %q, want %q", c.state, c.code, detail, c.reason)
 		}
 		// A request that waits gets the problem as its response.
-		w.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync+", wait=1").expect(t, c.status, map[string]any{"type": "urn:bank:" + c.kind})
+		f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, key, preferAsync+", wait=1").expect(t, c.status, map[string]any{"type": "urn:bank:" + c.kind})
 	}
 }
 
 func TestOperationResults(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
+	f, q := newAsyncFixture(t, nil)
 	type result struct{ Number int }
-	commandhttp.Command(w.api, "POST /raw", commandhttp.Endpoint[scripted]{Within: time.Hour})
-	commandhttp.Command(w.api, "POST /typed", commandhttp.Endpoint[scripted]{
+	commandhttp.Command(f.api, "POST /raw", commandhttp.Endpoint[scripted]{Within: time.Hour})
+	commandhttp.Command(f.api, "POST /typed", commandhttp.Endpoint[scripted]{
 		Result: func(_ string, data []byte) (any, error) {
 			var r result
 			err := json.Unmarshal(data, &r)
@@ -198,15 +198,15 @@ func TestOperationResults(t *testing.T) {
 		},
 		Render: func(reply bus.Reply) any { return map[string]int{"number": reply.Result.(result).Number} },
 	})
-	w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: result{7}}, nil }
+	f.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{Result: result{7}}, nil }
 	for path, want := range map[string]string{"/raw": `{"Number":7}`, "/typed": `{"number":7}`} {
-		first := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync)
+		first := f.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync)
 		id := operationID(t, first)
-		q.run(t.Context(), w.bus, id)
-		if a := w.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync+", wait=1"); a.status != http.StatusOK || strings.TrimSpace(a.text) != want {
+		q.run(t.Context(), f.bus, id)
+		if a := f.send(t, http.MethodPost, path, `{}`, "Idempotency-Key: "+path, preferAsync+", wait=1"); a.status != http.StatusOK || strings.TrimSpace(a.text) != want {
 			t.Errorf("%s: got %d %s, want 200 %s", path, a.status, a.text, want)
 		}
-		if polled := w.send(t, http.MethodGet, "/operations/"+id.String(), ""); !strings.Contains(polled.text, `"result":{"Number":7}`) {
+		if polled := f.send(t, http.MethodGet, "/operations/"+id.String(), ""); !strings.Contains(polled.text, `"result":{"Number":7}`) {
 			t.Errorf("%s: got operation %s, want the handler's result", path, polled.text)
 		}
 		if path == "/raw" && first.body["deadline"] == nil || path == "/typed" && first.body["deadline"] != nil {
@@ -214,24 +214,24 @@ func TestOperationResults(t *testing.T) {
 		}
 	}
 	q.err = errors.New("secret")
-	w.send(t, http.MethodPost, "/raw", `{}`, "Idempotency-Key: x", preferAsync).expect(t, http.StatusInternalServerError, nil)
+	f.send(t, http.MethodPost, "/raw", `{}`, "Idempotency-Key: x", preferAsync).expect(t, http.StatusInternalServerError, nil)
 }
 
 // A single precondition is queued with the command. A list of versions makes the command run synchronously.
 func TestAsyncPreconditions(t *testing.T) {
 	t.Parallel()
-	w, q := newAsyncFixture(t, nil)
-	id := operationID(t, w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 1", preferAsync, `If-Match: "v2"`))
+	f, q := newAsyncFixture(t, nil)
+	id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 1", preferAsync, `If-Match: "v2"`))
 	if want := q.all[id].command.Expected; want == nil || *want != eventstore.Exactly(2) {
 		t.Errorf("the queued command expects %v, want version 2", want)
 	}
-	list := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 2", preferAsync, `If-Match: "v1", "v2"`)
+	list := f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: 2", preferAsync, `If-Match: "v1", "v2"`)
 	if list.expect(t, http.StatusCreated, nil); list.header.Get("Preference-Applied") != "" {
 		t.Errorf("got headers %v, want no Preference-Applied", list.header)
 	}
-	q.run(t.Context(), w.bus, id) // version 2 is outdated by now
-	w.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "refused"})
-	if a := w.load(t, "a"); a.State.Balance != 99 {
+	q.run(t.Context(), f.bus, id) // version 2 is outdated by now
+	f.send(t, http.MethodGet, "/operations/"+id.String(), "").expect(t, http.StatusOK, map[string]any{"state": "refused"})
+	if a := f.load(t, "a"); a.State.Balance != 99 {
 		t.Errorf("got account %+v, want balance 99", a)
 	}
 }

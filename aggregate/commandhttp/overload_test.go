@@ -34,9 +34,9 @@ func TestTenfoldOverload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Gate = gate })
 	var ran atomic.Int64
-	w.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
+	f.handle = func(ctx context.Context, _ scripted) (bus.Reply, error) {
 		ran.Add(1)
 		select { // simulate work
 		case <-time.After(serviceTime):
@@ -44,7 +44,7 @@ func TestTenfoldOverload(t *testing.T) {
 		}
 		return bus.Reply{}, nil
 	}
-	commandhttp.Command(w.api, "POST /work", commandhttp.Endpoint[scripted]{Key: commandhttp.KeyOptional})
+	commandhttp.Command(f.api, "POST /work", commandhttp.Endpoint[scripted]{Key: commandhttp.KeyOptional})
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1000}, Timeout: clientTimeout}
 	defer client.CloseIdleConnections()
 
@@ -59,7 +59,7 @@ func TestTenfoldOverload(t *testing.T) {
 			<-tick.C
 			group.Go(func() {
 				start := time.Now()
-				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, w.server.URL+"/work", strings.NewReader(`{}`))
+				r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, f.server.URL+"/work", strings.NewReader(`{}`))
 				if err != nil {
 					t.Error(err)
 					return
@@ -118,7 +118,7 @@ func TestTenfoldOverload(t *testing.T) {
 				return
 			case <-tick.C:
 			}
-			response, err := w.server.Client().Get(w.server.URL + "/healthz")
+			response, err := f.server.Client().Get(f.server.URL + "/healthz")
 			if err != nil {
 				t.Error(err)
 				return

@@ -197,7 +197,7 @@ func builtinTypes() []ProblemType {
 		{Name: kindBusy, Status: http.StatusServiceUnavailable, Title: "The resource is busy with other requests", Remedy: sameKey},
 		{Name: kindTimeout, Status: http.StatusServiceUnavailable, Title: "The request timed out", Remedy: sameKey},
 		{Name: kindUnconfirmed, Status: http.StatusServiceUnavailable, Title: "The write may or may not have been stored", Remedy: sameKey},
-		{
+		{ // not 504, because no gateway timed out
 			Name: kindExpired, Status: http.StatusServiceUnavailable, Title: "The request expired before it could be executed",
 			Remedy: "the request will never be executed with this key; send it with a new Idempotency-Key",
 		},

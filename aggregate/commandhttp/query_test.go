@@ -13,9 +13,9 @@ import (
 
 func TestReads(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.openFunded(t, "a")
-	a := w.send(t, http.MethodGet, "/accounts/a", "")
+	f := newFixture(t, nil)
+	f.openFunded(t, "a")
+	a := f.send(t, http.MethodGet, "/accounts/a", "")
 	if a.expect(t, http.StatusOK, map[string]any{"owner": "ada", "balance": float64(100)}); a.header.Get("Etag") != `"v2"` ||
 		a.header.Get("Cache-Control") != "private, no-cache" || a.header.Get("X-Content-Type-Options") != "nosniff" {
 		t.Errorf("got headers %v, want ETag v2, private caching and nosniff", a.header)
@@ -23,22 +23,22 @@ func TestReads(t *testing.T) {
 	for value, status := range map[string]int{
 		`"v2"`: 304, `W/"v2"`: 304, `"v1", "v2"`: 304, `*`: 304, `"v1"`: 200, `"v02"`: 200, `v2`: 400,
 	} {
-		if a := w.send(t, http.MethodGet, "/accounts/a", "", "If-None-Match: "+value); a.status != status {
+		if a := f.send(t, http.MethodGet, "/accounts/a", "", "If-None-Match: "+value); a.status != status {
 			t.Errorf("If-None-Match: %s: got %d, want %d", value, a.status, status)
 		}
 	}
 	for value, status := range map[string]int{`"v2"`: 200, `*`: 200, `W/"v2"`: 412, `"v1"`: 412} {
-		if a := w.send(t, http.MethodGet, "/accounts/a", "", "If-Match: "+value); a.status != status {
+		if a := f.send(t, http.MethodGet, "/accounts/a", "", "If-Match: "+value); a.status != status {
 			t.Errorf("If-Match: %s: got %d, want %d", value, a.status, status)
 		}
 	}
-	if head := w.send(t, http.MethodHead, "/accounts/none", ""); head.status != http.StatusNotFound {
+	if head := f.send(t, http.MethodHead, "/accounts/none", ""); head.status != http.StatusNotFound {
 		t.Errorf("HEAD: got %d, want 404", head.status)
 	}
 	// A resource without a version gets an ETag from its content.
-	total := w.send(t, http.MethodGet, "/total", "")
+	total := f.send(t, http.MethodGet, "/total", "")
 	tag := total.header.Get("Etag")
-	if !strings.HasPrefix(tag, `"b`) || w.send(t, http.MethodGet, "/total", "", "If-None-Match: "+tag).status != http.StatusNotModified {
+	if !strings.HasPrefix(tag, `"b`) || f.send(t, http.MethodGet, "/total", "", "If-None-Match: "+tag).status != http.StatusNotModified {
 		t.Errorf("got headers %v, want a content ETag that works with If-None-Match", total.header)
 	}
 }
@@ -47,15 +47,15 @@ func TestStaleReads(t *testing.T) {
 	t.Parallel()
 	lag := commandhttp.Lag{Want: eventstore.PositionAt(9), Have: eventstore.PositionAt(6), Behind: 3}
 	timeouts := make(chan time.Duration, 1)
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(ctx context.Context, _ eventstore.Token) error {
 			until, _ := ctx.Deadline()
 			timeouts <- time.Until(until)
 			return &commandhttp.StaleError{Lag: lag}
 		}
 	})
-	w.openFunded(t, "a")
-	token := "Consistency-Token: " + w.token()
+	f.openFunded(t, "a")
+	token := "Consistency-Token: " + f.token()
 	for _, c := range []struct {
 		query, prefer string
 		least, most   time.Duration
@@ -68,60 +68,60 @@ func TestStaleReads(t *testing.T) {
 		{"", "wait=x", time.Second, 2 * time.Second, ""},
 		{"", "", time.Second, 2 * time.Second, ""},
 	} {
-		a := w.send(t, http.MethodGet, "/accounts/a"+c.query, "", token, "Prefer: "+c.prefer)
+		a := f.send(t, http.MethodGet, "/accounts/a"+c.query, "", token, "Prefer: "+c.prefer)
 		a.expect(t, http.StatusServiceUnavailable, map[string]any{"behind": float64(3), "working": false, "want": "9", "detail": "no process is updating the data"})
 		if took := <-timeouts; took < c.least || took > c.most || a.header.Get("Preference-Applied") != c.applied {
 			t.Errorf("%q, %q: unexpected timeout %s or headers %v", c.query, c.prefer, took, a.header)
 		}
 	}
-	a := w.send(t, http.MethodGet, "/accounts/a", "", token, "Prefer: foo; bar, handling=lenient, wait=1")
+	a := f.send(t, http.MethodGet, "/accounts/a", "", token, "Prefer: foo; bar, handling=lenient, wait=1")
 	<-timeouts
 	if a.expect(t, http.StatusOK, map[string]any{"balance": float64(100)}); a.header.Get("Preference-Applied") != "wait=1, handling=lenient" ||
 		a.header.Get(commandhttp.LagHeader) != "3" || a.header.Get("Etag") != "" || !strings.Contains(a.text, `"stale":{"want":`) {
 		t.Errorf("got %v %s, want a stale body with a lag of 3 and no ETag", a.header, a.text)
 	}
 	for _, wait := range []string{"31", "-1", "-1s", "31s", "soon", "", "1e3", "99999999999999999999"} {
-		w.send(t, http.MethodGet, "/accounts/a?wait="+wait, "", token).expect(t, http.StatusBadRequest, map[string]any{"field": "wait", "remedy": "wait=2"})
+		f.send(t, http.MethodGet, "/accounts/a?wait="+wait, "", token).expect(t, http.StatusBadRequest, map[string]any{"field": "wait", "remedy": "wait=2"})
 	}
 	// A request with an empty token does not wait.
-	w.send(t, http.MethodGet, "/accounts/a", "", "Consistency-Token: ").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/accounts/a", "", "Consistency-Token: ").expect(t, http.StatusOK, nil)
 }
 
 func TestInvalidTokensAreRejected(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(context.Context, eventstore.Token) error { return nil }
 	})
-	badPartition := eventstore.MakeToken(w.store.Epoch(), eventstore.Mark{Partition: w.store.Partitions(), Position: eventstore.PositionAt(1)})
+	badPartition := eventstore.MakeToken(f.store.Epoch(), eventstore.Mark{Partition: f.store.Partitions(), Position: eventstore.PositionAt(1)})
 	for name, token := range map[string]string{
-		"malformed": "hello", "truncated": w.token()[:20], "long": strings.Repeat("A", 10_000), "no partition": badPartition.String(),
+		"malformed": "hello", "truncated": f.token()[:20], "long": strings.Repeat("A", 10_000), "no partition": badPartition.String(),
 	} {
-		a := w.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+token)
+		a := f.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+token)
 		if a.expect(t, http.StatusBadRequest, map[string]any{"field": commandhttp.TokenHeader}); a.status == http.StatusOK {
 			t.Errorf("token %q was accepted", name)
 		}
 	}
 	// Every token of a request is checked.
-	w.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+w.token(), "Consistency-Token: x").expect(t, http.StatusBadRequest, nil)
-	w.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+w.token(), "Consistency-Token: "+w.token()).expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+f.token(), "Consistency-Token: x").expect(t, http.StatusBadRequest, nil)
+	f.send(t, http.MethodGet, "/total", "", "Consistency-Token: "+f.token(), "Consistency-Token: "+f.token()).expect(t, http.StatusOK, nil)
 }
 
 // A request waits for the token that an earlier write returned.
 func TestReadYourWrites(t *testing.T) {
 	t.Parallel()
 	waited := make(chan eventstore.Token, 2)
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(_ context.Context, token eventstore.Token) error {
 			waited <- token
 			return nil
 		}
 	})
-	w.openFunded(t, "a")
-	wrote := w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: k")
+	f.openFunded(t, "a")
+	wrote := f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: k")
 	token := wrote.header.Get(commandhttp.TokenHeader)
-	w.send(t, http.MethodGet, "/accounts/a", "", "Consistency-Token: "+token).expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/accounts/a", "", "Consistency-Token: "+token).expect(t, http.StatusOK, nil)
 	// Commands also wait for tokens.
-	w.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: l", "Consistency-Token: "+token).expect(t, http.StatusCreated, nil)
+	f.send(t, http.MethodPost, withdrawals, `{"cents":1}`, "Idempotency-Key: l", "Consistency-Token: "+token).expect(t, http.StatusCreated, nil)
 	for range 2 {
 		if got := <-waited; got.String() != token || token == "" {
 			t.Errorf("waited for token %q, want %q", got, token)
@@ -132,8 +132,8 @@ func TestReadYourWrites(t *testing.T) {
 // Overlapping patterns are allowed, and a GET route also serves HEAD.
 func TestMethodsAndPaths(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	commandhttp.Handle(w.api, "GET /accounts/new", commandhttp.Plain{Serve: func(w http.ResponseWriter, _ *http.Request) error {
+	f := newFixture(t, nil)
+	commandhttp.Handle(f.api, "GET /accounts/new", commandhttp.Plain{Serve: func(w http.ResponseWriter, _ *http.Request) error {
 		return commandhttp.WriteJSON(w, http.StatusOK, nil)
 	}})
 	for _, c := range []struct {
@@ -150,7 +150,7 @@ func TestMethodsAndPaths(t *testing.T) {
 		{"POST", "/operations/x", 404, ""}, // Config.Operations is not set
 		{"DELETE", "/problems", 405, "GET, HEAD"},
 	} {
-		a := w.send(t, c.method, c.path, "")
+		a := f.send(t, c.method, c.path, "")
 		if a.expect(t, c.status, nil); a.header.Get("Allow") != c.allow {
 			t.Errorf("%s %s: got Allow %q, want %q", c.method, c.path, a.header.Get("Allow"), c.allow)
 		}
@@ -160,19 +160,19 @@ func TestMethodsAndPaths(t *testing.T) {
 // A read behind a blocked key gets 503. A lenient read gets the stale data and its lag.
 func TestReadBehindBlockedKey(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(context.Context, eventstore.Token) error {
 			return &commandhttp.SetAsideError{Lag: commandhttp.Lag{Behind: -1, Working: true}, What: "balances", Since: time.Now()}
 		}
 	})
-	w.openFunded(t, "a")
-	token := "Consistency-Token: " + w.token()
-	a := w.send(t, http.MethodGet, "/accounts/a", "", token)
+	f.openFunded(t, "a")
+	token := "Consistency-Token: " + f.token()
+	a := f.send(t, http.MethodGet, "/accounts/a", "", token)
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:set-aside", "detail": "balances"})
 	if a.header.Get("Retry-After") != "60" || a.body["since"] == nil {
 		t.Errorf("got %v %s, want Retry-After 60 and the field since", a.header, a.text)
 	}
-	a = w.send(t, http.MethodGet, "/accounts/a", "", token, "Prefer: handling=lenient")
+	a = f.send(t, http.MethodGet, "/accounts/a", "", token, "Prefer: handling=lenient")
 	if a.expect(t, http.StatusOK, nil); a.header.Get("Preference-Applied") != "handling=lenient" || a.header.Get("Etag") != "" ||
 		!strings.Contains(a.text, `"stale":{"want":`) {
 		t.Errorf("got %v %s, want a stale body without an ETag", a.header, a.text)
@@ -182,35 +182,35 @@ func TestReadBehindBlockedKey(t *testing.T) {
 // A WaitFunc may return the context's error instead of a StaleError.
 func TestUnknownLag(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) {
 		c.Wait = func(ctx context.Context, _ eventstore.Token) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}
 	})
-	w.openFunded(t, "a")
-	token := "Consistency-Token: " + w.token()
-	a := w.send(t, http.MethodGet, "/accounts/a?wait=0", "", token)
+	f.openFunded(t, "a")
+	token := "Consistency-Token: " + f.token()
+	a := f.send(t, http.MethodGet, "/accounts/a?wait=0", "", token)
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "urn:bank:stale", "behind": nil})
-	a = w.send(t, http.MethodGet, "/accounts/a?wait=0", "", token, "Prefer: handling=lenient")
+	a = f.send(t, http.MethodGet, "/accounts/a?wait=0", "", token, "Prefer: handling=lenient")
 	if a.expect(t, http.StatusOK, nil); a.header.Get("Preference-Applied") != "handling=lenient" || a.header.Get(commandhttp.LagHeader) != "" {
 		t.Errorf("got headers %v, want handling=lenient applied and no lag", a.header)
 	}
 	// NoWait overrides Config.Wait.
-	commandhttp.Query(w.api, "GET /log", commandhttp.Read[accountView]{
+	commandhttp.Query(f.api, "GET /log", commandhttp.Read[accountView]{
 		Load: func(context.Context, *http.Request) (accountView, error) { return accountView{}, nil }, Wait: commandhttp.NoWait,
 	})
-	w.send(t, http.MethodGet, "/log", "", token).expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/log", "", token).expect(t, http.StatusOK, nil)
 }
 
 func TestPrefix(t *testing.T) {
 	t.Parallel()
 	q := newFakeQueue()
-	w := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Operations, c.Prefix = q, "/v1" })
-	a := w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k", preferAsync)
-	if path := a.header.Get("Location"); !strings.HasPrefix(path, "/v1/operations/") || w.send(t, http.MethodGet, path, "").status != http.StatusOK {
+	f := newFixture(t, func(_ *fixture, c *commandhttp.Config) { c.Operations, c.Prefix = q, "/v1" })
+	a := f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: k", preferAsync)
+	if path := a.header.Get("Location"); !strings.HasPrefix(path, "/v1/operations/") || f.send(t, http.MethodGet, path, "").status != http.StatusOK {
 		t.Errorf("got Location %q, want a readable operation under /v1", path)
 	}
-	w.send(t, http.MethodGet, "/v1/problems", "").expect(t, http.StatusOK, nil)
-	w.send(t, http.MethodGet, "/problems", "").expect(t, http.StatusNotFound, nil)
+	f.send(t, http.MethodGet, "/v1/problems", "").expect(t, http.StatusOK, nil)
+	f.send(t, http.MethodGet, "/problems", "").expect(t, http.StatusNotFound, nil)
 }

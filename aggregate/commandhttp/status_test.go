@@ -24,8 +24,8 @@ import (
 )
 
 // token returns a consistency token for the fixture's store, or for the given epoch.
-func (w *fixture) token(epoch ...uuid.UUID) string {
-	tokenEpoch := w.store.Epoch()
+func (f *fixture) token(epoch ...uuid.UUID) string {
+	tokenEpoch := f.store.Epoch()
 	if len(epoch) > 0 {
 		tokenEpoch = epoch[0]
 	}
@@ -36,15 +36,15 @@ func (w *fixture) token(epoch ...uuid.UUID) string {
 func TestStatuses(t *testing.T) {
 	t.Parallel()
 	operations := newFakeQueue()
-	w := newFixture(t, func(w *fixture, c *commandhttp.Config) {
+	f := newFixture(t, func(f *fixture, c *commandhttp.Config) {
 		c.Operations = operations
 		c.MaxBody = 1000
-		c.Wait = func(ctx context.Context, token eventstore.Token) error { return w.handleWait(ctx, token) }
+		c.Wait = func(ctx context.Context, token eventstore.Token) error { return f.handleWait(ctx, token) }
 	})
-	w.openFunded(t, "rich")
-	fails := func(err error) func() { return func() { w.handle = failWith(err) } }
+	f.openFunded(t, "rich")
+	fails := func(err error) func() { return func() { f.handle = failWith(err) } }
 	waits := func(err error) func() {
-		return func() { w.wait = func(context.Context, eventstore.Token) error { return err } }
+		return func() { f.wait = func(context.Context, eventstore.Token) error { return err } }
 	}
 	const (
 		post         = "POST /accounts/rich/withdrawals"
@@ -52,8 +52,8 @@ func TestStatuses(t *testing.T) {
 		get          = "GET /accounts/rich"
 		one          = `{"cents":1}`
 	)
-	tokenHeader := "Consistency-Token: " + w.token()
-	operation := w.send(t, http.MethodPost, "/accounts/rich/deposits", one, "Idempotency-Key: op", preferAsync).header.Get("Location")
+	tokenHeader := "Consistency-Token: " + f.token()
+	operation := f.send(t, http.MethodPost, "/accounts/rich/deposits", one, "Idempotency-Key: op", preferAsync).header.Get("Location")
 	seen := map[string]bool{}
 	for i, c := range []struct {
 		kind    string // the problem type, or "" for a success
@@ -69,7 +69,7 @@ func TestStatuses(t *testing.T) {
 		{"", 200, nil, "GET /healthz", "", []string{"X-Actor: stranger"}, nil},
 		{"", 201, nil, post, one, nil, func(a result) bool { return a.header.Get("Location") == "/accounts/rich?at=3" }},
 		{"", 202, nil, post, one, []string{"Prefer: respond-async"}, func(a result) bool { return a.header.Get("Location") != "" }},
-		{"", 204, func() { w.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{}, nil } }, postScripted, `{}`, nil, nil},
+		{"", 204, func() { f.handle = func(context.Context, scripted) (bus.Reply, error) { return bus.Reply{}, nil } }, postScripted, `{}`, nil, nil},
 		{"", 304, nil, get, "", []string{`If-None-Match: W/"v3"`}, func(a result) bool { return a.header.Get("ETag") == `"v3"` && a.text == "" }},
 
 		{"key-missing", 400, nil, post, one, []string{"Idempotency-Key: -"}, nil},
@@ -100,7 +100,7 @@ func TestStatuses(t *testing.T) {
 		{"exists", 409, nil, "PUT /accounts/rich", `{"owner":"bob"}`, nil, nil},
 		{"closed", 409, fails(&eventstore.ClosedError{}), postScripted, `{}`, nil, nil},
 		{"beyond-log", 409, waits(&eventstore.HistoryError{Reason: "beyond the log"}), get, "", []string{tokenHeader}, nil},
-		{"other-history", 410, nil, get, "", []string{"Consistency-Token: " + w.token(uuid.New())}, nil},
+		{"other-history", 410, nil, get, "", []string{"Consistency-Token: " + f.token(uuid.New())}, nil},
 		{"precondition", 412, nil, post, one, []string{`If-Match: "v1"`}, func(a result) bool { return a.header.Get("ETag") == `"v3"` }},
 		{"precondition", 412, nil, "PUT /accounts/rich", `{"owner":"bob"}`, []string{"If-None-Match: *"}, nil},
 		{"precondition", 412, nil, postScripted, `{}`, []string{`If-Match: "v1"`}, nil},
@@ -118,7 +118,7 @@ func TestStatuses(t *testing.T) {
 
 		{"fault", 500, fails(errors.New("secret")), postScripted, `{}`, nil, nil},
 		{"fault", 500, fails(&eventstore.InvalidError{Field: "secret"}), postScripted, `{}`, nil, nil},
-		{"fault", 500, func() { w.handle = func(context.Context, scripted) (bus.Reply, error) { panic("secret") } }, postScripted, `{}`, nil, nil},
+		{"fault", 500, func() { f.handle = func(context.Context, scripted) (bus.Reply, error) { panic("secret") } }, postScripted, `{}`, nil, nil},
 		{"fault", 500, nil, "POST /homeless", `{}`, nil, nil},
 		{"overloaded", 503, fails(&admission.OverloadedError{Reason: admission.QueueFull}), postScripted, `{}`, nil, hasRetryAfter},
 		{"busy", 503, fails(&eventstore.ConflictError{}), postScripted, `{}`, nil, hasRetryAfter},
@@ -149,7 +149,7 @@ func TestStatuses(t *testing.T) {
 		case !slices.ContainsFunc(headers, func(h string) bool { return strings.HasPrefix(h, "Idempotency-Key") }):
 			headers = append(headers, fmt.Sprint("Idempotency-Key: key-", i))
 		}
-		a := w.send(t, method, path, c.body, headers...)
+		a := f.send(t, method, path, c.body, headers...)
 		want := map[string]any{}
 		if c.kind != "" {
 			want = map[string]any{"type": "urn:bank:" + c.kind, "status": float64(c.status)}
@@ -170,17 +170,17 @@ func TestStatuses(t *testing.T) {
 			t.Errorf("no case produces problem type %s", kind.Name)
 		}
 	}
-	if lines := strings.Count(w.log.String(), "level=ERROR"); lines != 9 {
-		t.Errorf("got %d logged errors, want 9:\n%s", lines, w.log)
+	if lines := strings.Count(f.log.String(), "level=ERROR"); lines != 9 {
+		t.Errorf("got %d logged errors, want 9:\n%s", lines, f.log)
 	}
 }
 
 // handleWait calls the wait function of the current test case, if it has one.
-func (w *fixture) handleWait(ctx context.Context, token eventstore.Token) error {
-	if w.wait == nil {
+func (f *fixture) handleWait(ctx context.Context, token eventstore.Token) error {
+	if f.wait == nil {
 		return nil
 	}
-	return w.wait(ctx, token)
+	return f.wait(ctx, token)
 }
 
 func failWith(err error) func(context.Context, scripted) (bus.Reply, error) {
@@ -195,8 +195,8 @@ func hasRetryAfter(a result) bool {
 // GET /problems lists every type, and the documentation of Problems has the status of every built-in type.
 func TestProblemList(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	a := w.send(t, http.MethodGet, "/problems", "")
+	f := newFixture(t, nil)
+	a := f.send(t, http.MethodGet, "/problems", "")
 	list, _ := a.body["problems"].([]any)
 	if len(list) != len(problems.Types()) || len(list) < 25 {
 		t.Errorf("got %d listed types, want %d", len(list), len(problems.Types()))
@@ -210,7 +210,7 @@ func TestProblemList(t *testing.T) {
 		if kind.For == nil && !row.Match(table) {
 			t.Errorf("the documentation does not say that %s is %d", kind.Name, kind.Status)
 		}
-		one := w.send(t, http.MethodGet, "/problems/"+kind.Name, "")
+		one := f.send(t, http.MethodGet, "/problems/"+kind.Name, "")
 		one.expect(t, http.StatusOK, map[string]any{"type": problems.URI(kind.Name), "title": kind.Title, "status": float64(kind.Status)})
 	}
 }
@@ -260,20 +260,20 @@ func TestConfig(t *testing.T) {
 // A Problem from a handler keeps its fields and headers, and gets its defaults from the registry.
 func TestCustomProblem(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t, nil)
-	w.handle = failWith(&commandhttp.Problem{
+	f := newFixture(t, nil)
+	f.handle = failWith(&commandhttp.Problem{
 		Kind: "funds", Field: "cents", Value: "9", Detail: "there are 3", Extensions: map[string]any{"balance": 3, "title": "no"},
 		RetryAfter: 1500 * time.Millisecond, Header: http.Header{"X-More": {"yes"}},
 	})
-	a := w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: a")
+	a := f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: a")
 	const want = `{"type":"urn:bank:funds","title":"Not enough money","status":422,"detail":"there are 3","field":"cents","value":"9","remedy":"take less","balance":3}` + "\n"
 	if a.text != want || a.header.Get("Retry-After") != "2" || a.header.Get("X-More") != "yes" {
 		t.Errorf("got %v %s, want Retry-After, X-More and %s", a.header, a.text, want)
 	}
-	w.handle = failWith(&commandhttp.Problem{Kind: "unheard-of"})
-	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: b").expect(t, http.StatusInternalServerError, nil)
-	w.handle = failWith(&commandhttp.Problem{Extensions: map[string]any{"bad": func() {}}})
-	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: c").expect(t, http.StatusInternalServerError, nil)
-	w.handle = failWith(&aggregate.ExistsError{})
-	w.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: d").expect(t, http.StatusConflict, nil)
+	f.handle = failWith(&commandhttp.Problem{Kind: "unheard-of"})
+	f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: b").expect(t, http.StatusInternalServerError, nil)
+	f.handle = failWith(&commandhttp.Problem{Extensions: map[string]any{"bad": func() {}}})
+	f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: c").expect(t, http.StatusInternalServerError, nil)
+	f.handle = failWith(&aggregate.ExistsError{})
+	f.send(t, http.MethodPost, "/anything", `{}`, "Idempotency-Key: d").expect(t, http.StatusConflict, nil)
 }
