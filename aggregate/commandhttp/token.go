@@ -50,9 +50,9 @@ type Lag struct {
 // handling=lenient is still served.
 type StaleError struct{ Lag }
 
-// Error returns a message with the maximum number of missing events.
+// Error returns a message with the maximum number of missing events, if it is known.
 func (e *StaleError) Error() string {
-	if e.Behind == 0 {
+	if e.Behind <= 0 {
 		return "commandhttp: the read model is not ready yet"
 	}
 	return "commandhttp: the read model is at most " + strconv.FormatInt(e.Behind, 10) + " events behind"

@@ -13,3 +13,9 @@ func TestZeroLagIsNotReportedAsMissingEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownLagIsNotReportedAsMissingEvents(t *testing.T) {
+	if text := (&StaleError{Lag{Behind: -1}}).Error(); strings.Contains(text, "events") {
+		t.Errorf("got %q, want no event count", text)
+	}
+}
