@@ -5,42 +5,51 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/projection"
-	"github.com/daybook-go/daybook/saga"
 )
 
+// This file has the order aggregate that several examples share.
+
+// The events of an order.
 type (
-	Event   interface{ orderEvent() }
-	Placed  struct{ Cents int64 }
-	Paid    struct{}
-	Shipped struct{}
+	OrderEvent interface{ orderEvent() }
+
+	Placed   struct{ Cents int64 }
+	Paid     struct{}
+	Shipped  struct{}
+	Canceled struct{}
 )
 
-func (Placed) orderEvent()  {}
-func (Paid) orderEvent()    {}
-func (Shipped) orderEvent() {}
+func (Placed) orderEvent()   {}
+func (Paid) orderEvent()     {}
+func (Shipped) orderEvent()  {}
+func (Canceled) orderEvent() {}
 
+// Order is the state of the aggregate.
 type Order struct {
 	Cents  int64
 	Status string
 }
 
-func (o Order) Evolve(e Event) Order {
+func (o Order) Evolve(e OrderEvent) Order {
 	switch e := e.(type) {
 	case Placed:
-		o = Order{e.Cents, "placed"}
+		o = Order{Cents: e.Cents, Status: "placed"}
 	case Paid:
 		o.Status = "paid"
 	case Shipped:
 		o.Status = "shipped"
+	case Canceled:
+		o.Status = "canceled"
 	}
 	return o
 }
 
+// The commands of an order.
 type (
-	Place struct{ Cents int64 }
-	Pay   struct{}
-	Ship  struct{}
+	Place  struct{ Cents int64 }
+	Pay    struct{}
+	Ship   struct{}
+	Cancel struct{}
 )
 
 func (c Place) Validate() error {
@@ -50,36 +59,17 @@ func (c Place) Validate() error {
 	return nil
 }
 
-func (c Place) Decide(Order) ([]Event, error) { return []Event{Placed(c)}, nil }
-func (Pay) Decide(Order) ([]Event, error)     { return []Event{Paid{}}, nil }
-func (Ship) Decide(Order) ([]Event, error)    { return []Event{Shipped{}}, nil }
+func (c Place) Decide(Order) ([]OrderEvent, error) { return []OrderEvent{Placed(c)}, nil }
+func (Pay) Decide(Order) ([]OrderEvent, error)     { return []OrderEvent{Paid{}}, nil }
+func (Ship) Decide(Order) ([]OrderEvent, error)    { return []OrderEvent{Shipped{}}, nil }
+func (Cancel) Decide(Order) ([]OrderEvent, error)  { return []OrderEvent{Canceled{}}, nil }
 
 var (
-	Events = eventstore.NewCatalog(
-		eventstore.TypeOf[Placed]("order.placed"), eventstore.TypeOf[Paid]("order.paid"), eventstore.TypeOf[Shipped]("order.shipped"))
-	OrderType   = aggregate.Define("order", Order.Evolve, Events)
-	OrderStatus = StatusView("order_status")
-	Checkout    = CheckoutSaga("checkout", 1)
+	OrderEvents = eventstore.NewCatalog(
+		eventstore.TypeOf[Placed]("order.placed"),
+		eventstore.TypeOf[Paid]("order.paid"),
+		eventstore.TypeOf[Shipped]("order.shipped"),
+		eventstore.TypeOf[Canceled]("order.canceled"),
+	)
+	OrderType = aggregate.Define("order", Order.Evolve, OrderEvents)
 )
-
-func Fold[E Event](o Order, e projection.Event[E]) Order { return o.Evolve(e.Payload) }
-
-func StatusView(name string) projection.View[string, Order] {
-	return projection.View[string, Order]{Name: name, Version: 1, Events: Events, Folds: []projection.Fold[string, Order]{
-		projection.On(projection.ByStream, Fold[Placed]),
-		projection.On(projection.ByStream, Fold[Paid]),
-		projection.On(projection.ByStream, Fold[Shipped]),
-	}}
-}
-
-func CheckoutSaga(name string, version int) saga.Definition {
-	type state struct{ Order string }
-	return saga.Define(saga.Process[state]{
-		Name: name, Version: version, Events: Events,
-		Start: saga.StartOn(func(e saga.Event[Placed]) state { return state{e.Stream.ID} }),
-		Steps: []saga.Step[state]{
-			{Name: "pay", Send: saga.Send(func(s state) (string, Pay) { return s.Order, Pay{} }), NothingToUndo: "test"},
-			{Name: "ship", Send: saga.Send(func(s state) (string, Ship) { return s.Order, Ship{} }), NothingToUndo: "test"},
-		},
-	})
-}
