@@ -30,7 +30,7 @@ type App struct {
 	// hooks and collect are nil without Config.Telemetry.
 	hooks   *instrument.Hooks
 	collect func(context.Context, *pgxpool.Pool) error
-	// identity tells the App from the other Apps of the process.
+	// identity distinguishes this App from others in the process, for telemetry.
 	identity instrument.App
 
 	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
@@ -39,17 +39,17 @@ type App struct {
 	phase  phase
 	stop   func() // ends Run and waits for it; nil unless Run was called
 
-	loggedFindings sync.Map // by ID
+	loggedFindings sync.Map // the IDs of the findings that were logged
 	viewAudits     viewcheck.Audits
 
-	latency pgsql.Latency // of all its connections
+	latency pgsql.Latency // measured on all of the App's connections
 
 	checkWiring func() error
-	opening     chan struct{} // a lock that a context can give up on
+	opening     chan struct{} // held while opening; a channel, so that a context can cancel the wait
 	opened      atomic.Pointer[runtime]
 }
 
-// phase is a step in the life of an App, and its state in a health report.
+// phase is a stage of an App's lifecycle. Health reports it as the state.
 type phase string
 
 const (
@@ -69,7 +69,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.register(a.attachTelemetry)
 
 	busConfig := bus.Config{StrictFields: true, RetryableTimeouts: true, Logger: cfg.Logger} // deadlines use real time
-	a.bus = bus.New(busConfig)                                                               // lets registration go on if the middleware is invalid
+	a.bus = bus.New(busConfig)                                                               // a fallback, in case the middleware is invalid
 	a.register(func(*wiring) (err error) {
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
 		a.bus = bus.New(busConfig, slices.Concat(a.cfg.Middleware, builtIn)...)
@@ -83,7 +83,7 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 // Bus returns the command bus, for commandhttp and for handlers registered with package bus.
 func (a *App) Bus() *bus.Bus { return a.bus }
 
-// Queue returns the queue of asynchronous commands, which reports their results. It uses the pool passed to [New].
+// Queue returns the queue of asynchronous commands, which also reports their results. It uses the pool passed to [New].
 func (a *App) Queue() *commands.Queue { return a.queue }
 
 // Store returns the store of the App's repositories, as [aggregate.Transact] needs it. It connects on first use, so it
@@ -102,7 +102,7 @@ func (a *App) currentPhase() phase {
 	return a.phase
 }
 
-func (a *App) enter(p phase) {
+func (a *App) setPhase(p phase) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.phase = p

@@ -60,7 +60,7 @@ func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
 	ctx, key := t.Context(), bus.WithKey("request-1")
 	if _, err := app.Send(ctx, "1", apptest.Place{-1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
-		t.Fatalf("invalid command: %v", err)
+		t.Fatalf("got %v, want ErrInvalidCommand", err)
 	}
 	for _, repeated := range []bool{false, true} {
 		if reply, err := app.Send(ctx, "1", apptest.Place{500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
@@ -70,7 +70,7 @@ func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 	for id, command := range map[string]apptest.Place{"1": {501}, "2": {500}} {
 		_, err := app.Send(ctx, id, command, key)
 		if _, ok := errors.AsType[*eventstore.ReusedKeyError](err); !ok {
-			t.Errorf("key reused for %v to %q: %v", command, id, err)
+			t.Errorf("key reused for %v to %q: got %v, want a ReusedKeyError", command, id, err)
 		}
 	}
 }
@@ -149,7 +149,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "shipped")
 	livetest.Eventually(t, "the job runs", func() bool { return fired.Load() == 1 })
 
-	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout) // a real deadline, in the past of the clock
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout) // a real deadline, which is in the past by the fake clock
 	defer cancel()
 	_, err = app.Send(ctx, "2", apptest.Place{500})
 	livetest.Check(t, err)
@@ -193,7 +193,7 @@ func TestCommandsOverHTTP(t *testing.T) {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/orders/"+c.id, strings.NewReader(`{"Cents": 5}`))
 		r.Header = http.Header{"Content-Type": {"application/json"}, "Idempotency-Key": {c.key}, "Prefer": {c.prefer}}
 		if api.ServeHTTP(w, r); w.Code != c.status {
-			t.Errorf("%+v: status %d: %s", c, w.Code, w.Body)
+			t.Errorf("%+v: got status %d: %s", c, w.Code, w.Body)
 		}
 	}
 	app.Settle(t)

@@ -33,6 +33,7 @@ func (a *App) findAggregate(category string) (appview.Aggregate, bool) {
 	return appview.Aggregate{}, false
 }
 
+// aggregateView returns the untyped form of typ, with which the console folds a stream.
 func aggregateView[S, E any](typ *aggregate.Type[S, E]) appview.Aggregate {
 	return appview.Aggregate{Events: typ.Catalog(), NewState: func() (any, func(any)) {
 		var state S

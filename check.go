@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// seal ends registration and returns every mistake that shows without a database.
+// seal ends registration and returns all mistakes that can be detected without a database.
 func (a *App) seal() error {
 	a.mu.Lock()
 	a.sealed = true
@@ -82,8 +82,9 @@ func (a *App) checkInstalled(ctx context.Context, pool *pgxpool.Pool, store *pos
 	return listMistakes(errs...)
 }
 
-// appendFindings reports the consumers that are fed during an append, and so can never catch up on this App's events.
-// They may be retired, newer or another application's, so they do not prevent the start.
+// appendFindings reports a relay or inline projection that is installed but not registered. Both get their input during
+// an append, so they can never catch up on this App's events. They do not prevent the start, because they may be
+// retired, or belong to a newer release or another application.
 func (a *App) appendFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	consumers, err := registry.FedByAppends(ctx, pool, a.cfg.Schema)
 	for _, c := range consumers {

@@ -54,7 +54,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 			`StoreSchema: "other"`, "unversioned", "Bad Name", "Ship", "definition 2 is nil", `"daily"`, "the broker is nil",
 			"reserved", "second broker", "two routes", `"odrers"`, "inbox", `"unsent"`)
 		if _, ok := errors.AsType[*saga.DefinitionError](err); !ok {
-			t.Error("the list hides the types of its errors")
+			t.Error("the error does not wrap a saga.DefinitionError")
 		}
 	}
 	if livetest.QueryValue[bool](t, pool, "SELECT to_regnamespace('daybook') IS NOT NULL") {

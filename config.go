@@ -25,7 +25,7 @@ import (
 
 const (
 	defaultMaxConns = 16
-	// minConns is one connection to listen, two for the store, and the workers' minimum.
+	// minConns counts one connection for LISTEN, two for the store, and the workers' minimum.
 	minConns = 1 + 2 + service.MinConns
 	// defaultCommandWorkers leaves workers free while some handlers wait for other services.
 	defaultCommandWorkers = 64
@@ -33,7 +33,8 @@ const (
 	defaultWaitForHandler = 2 * time.Minute
 )
 
-// Role is a share of an application's work. Every process registers everything; its roles select what it runs.
+// Role selects a part of an application's work. Every process registers everything, but runs only the workers of its
+// roles.
 type Role string
 
 const (
@@ -62,25 +63,29 @@ type Config struct {
 	Logger *slog.Logger
 	// Observer receives measurements from all components. Default none.
 	Observer eventstore.Observer
-	// Telemetry turns on OpenTelemetry traces and metrics, beside any Observer; see package telemetry. Default off.
+	// Telemetry turns on OpenTelemetry traces and metrics, in addition to any Observer; see package telemetry. Default
+	// off.
 	Telemetry Telemetry
-	// Lease is how long the work of a crashed process waits for another one. Default 10 s, and 30 s for scheduled jobs.
+	// Lease is how long it takes until another process takes over the work of a crashed one. Default 10 s, and 30 s for
+	// scheduled jobs.
 	Lease time.Duration
 	// DrainPeriod is how long [Serve] accepts requests after the context of Run has ended, while readiness answers 503.
 	// Default 5 s if [os/signal.NotifyContext] ended it on SIGTERM, otherwise 1 s. A negative value turns it off.
 	DrainPeriod time.Duration
-	// Clock replaces the time of events, timers and schedules in tests. Default: real time.
+	// Clock is the time source of events, timers and schedules. Set it in tests. Default: real time.
 	Clock func() time.Time
-	// Strict makes every [Finding] of the start checks an error of Migrate and Run. Use it in new applications.
+	// Strict makes Migrate and Run fail if a start-up check reports a [Finding]. Use it in new applications.
 	Strict bool
 	// Accept lists the findings whose risk you accept, each as "code" or "code:subject". They are not logged, and do not
 	// stop a Strict start.
 	Accept []string
-	// AllowDataLoss names the events, commands and saga states, as the error of [CheckShapes] quotes them, whose
-	// incompatible changes are logged and do not prevent the start. It is for stored data that no upcaster can read.
+	// AllowDataLoss lists the events, commands and saga states whose incompatible changes are only logged, and do not
+	// prevent the start. Spell each name as the error of [CheckShapes] quotes it. Use it for stored data that no
+	// upcaster can read.
 	AllowDataLoss []string
 
-	// Privacy configures the keys of personal fields; see package privacy. With a KMS, they take two of MaxConns.
+	// Privacy configures the keys of personal fields; see package privacy. With a KMS, key storage uses two of
+	// MaxConns.
 	Privacy privacy.Config
 
 	// Middleware wraps every command, outermost first. Validation, retries and idempotency always follow it.
@@ -99,12 +104,14 @@ type Config struct {
 	DeadLetters deadletter.Config
 }
 
-// has reports whether the process has a role.
-func (c *Config) has(role Role) bool {
+// hasRole reports whether the process has a role.
+func (c *Config) hasRole(role Role) bool {
 	return slices.Contains(c.Roles, role) || role != API && slices.Contains(c.Roles, Workers)
 }
 
-func (c *Config) hasWorkers() bool { return c.has(Projections) || c.has(Sagas) || c.has(Messaging) }
+func (c *Config) hasWorkers() bool {
+	return c.hasRole(Projections) || c.hasRole(Sagas) || c.hasRole(Messaging)
+}
 
 func (c *Config) keyConns() int32 {
 	if c.Privacy.KMS == nil {
@@ -113,7 +120,8 @@ func (c *Config) keyConns() int32 {
 	return keyring.Conns
 }
 
-// gaugeConns is 0 with workers, whose background connection reads the gauges.
+// gaugeConns returns the number of connections reserved for telemetry gauges. A process with workers needs none,
+// because it reads the gauges on the workers' background connection.
 func (c *Config) gaugeConns() int32 {
 	if c.Telemetry == nil || c.hasWorkers() {
 		return 0
@@ -121,7 +129,8 @@ func (c *Config) gaugeConns() int32 {
 	return 1
 }
 
-// sharedConns is the part of MaxConns for the store and the workers: all but those for LISTEN, keys and gauges.
+// sharedConns returns the part of MaxConns that the store and the workers share. The rest is for LISTEN, keys and
+// gauges.
 func (c *Config) sharedConns() int32 { return c.MaxConns - 1 - c.keyConns() - c.gaugeConns() }
 
 func (c *Config) workerConns() int32 { return c.sharedConns() - c.Store.MaxConns }
@@ -185,13 +194,13 @@ func (c *Config) validate() error {
 		errs = append(errs, fmt.Errorf("Config.Store.MaxConns: %d does not fit MaxConns %d: use 2 to %d", n, c.MaxConns, storeLimit))
 	}
 	return errors.Join(append(errs,
-		c.sameSchema("Config.Store.Schema", c.Store.Schema),
-		c.sameSchema("Config.Privacy.Schema", c.Privacy.Schema),
-		c.sameSchema("Config.Schedules.Schema", c.Schedules.Schema),
-		c.sameSchema("Config.DeadLetters.Schema", c.DeadLetters.Schema))...)
+		c.checkSameSchema("Config.Store.Schema", c.Store.Schema),
+		c.checkSameSchema("Config.Privacy.Schema", c.Privacy.Schema),
+		c.checkSameSchema("Config.Schedules.Schema", c.Schedules.Schema),
+		c.checkSameSchema("Config.DeadLetters.Schema", c.DeadLetters.Schema))...)
 }
 
-func (c *Config) sameSchema(field, schema string) error {
+func (c *Config) checkSameSchema(field, schema string) error {
 	if schema == c.Schema {
 		return nil
 	}

@@ -27,7 +27,8 @@ func (a *App) historyFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	return found, err
 }
 
-// unsafeLogSQL checks the conditions of the safe head: positions are drawn in order, and every writer registers first.
+// unsafeLogSQL checks the two conditions that the safe head relies on: the sequence hands out positions in order, and a
+// trigger registers every writer before it inserts.
 const unsafeLogSQL = `
 SELECT 'log_position', format('the sequence log_position caches %s values', seqcache), 'run ALTER SEQUENCE {schema}.log_position CACHE 1'
   FROM pg_sequence WHERE seqrelid = '{schema}.log_position'::regclass AND seqcache <> 1
@@ -38,7 +39,7 @@ SELECT log, format('the trigger register on %s does not fire', log),
  WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('{schema}.' || log) AND tgname = 'register'
                       AND tgenabled::text IN ('A', CASE current_setting('session_replication_role') WHEN 'replica' THEN 'R' ELSE 'O' END))`
 
-// restoreFindings reports a service whose restores start no PostgreSQL timeline that the store could see.
+// restoreFindings reports a database service that hides its timeline, so that the store cannot detect a restore.
 func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	const sql = `SELECT {schema}.wal_timeline() = 0 OR coalesce(current_setting('neon.timeline_id', true), '') <> ''`
 	var hidden bool
@@ -51,7 +52,7 @@ func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	}}, nil
 }
 
-// accessFindings reports the relations of projections that show SQL readers other rows than intended.
+// accessFindings reports the tables and SQL views of projections that show readers the wrong rows, or deny them access.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	var names []string
 	for _, p := range a.wiring.projections() {
@@ -74,11 +75,11 @@ func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []F
 				"move its conditions into a policy, because the readers can then query the table", e.Relation, e.Table)
 		case versions.Denied:
 			f.Code, f.Subject = "sql-view-denied", e.Relation+":"+e.Role
-			f.Cause = fmt.Sprintf("%s may read only some columns of the SQL view %s, which refuses it because %s has row-level security", e.Role, e.Relation, e.Table)
+			f.Cause = fmt.Sprintf("%s may read only some columns of the SQL view %s, and is denied access because %s has row-level security", e.Role, e.Relation, e.Table)
 			f.Remedy = fmt.Sprintf("run GRANT SELECT (%[1]s) ON %[2]s TO %[3]s, give the role a view WITH (security_invoker) AS SELECT %[1]s FROM %[2]s, "+
 				"and run REVOKE SELECT ON %[4]s FROM %[3]s", e.Columns, e.Table, e.Role, e.Relation)
 		case versions.Unprotected:
-			f.Code, f.Remedy = "row-security-missing", "enable it there with the same policies, or drop the inactive version"
+			f.Code, f.Remedy = "row-security-missing", "enable row-level security on that table with the same policies, or drop the inactive version"
 			f.Cause = fmt.Sprintf("%s has row-level security, and its other version %s has none", e.Table, e.Relation)
 		case versions.Stale:
 			f.Code, f.Remedy = "sql-view-stale", "move its readers to the active version, and drop the SQL view"

@@ -5,29 +5,66 @@
 //	                              ├─────────► saga ──► further commands
 //	                              └─────────► outbox ──► relay ──► broker
 //
-// # Define an aggregate
+// # A first program
 //
-// An aggregate is a state, a function that applies an event to it, and decisions that return new events. A catalog gives
-// each event type its stored name. Domain code compiles without a database driver.
+// An aggregate is a state, a function that applies an event to it, and commands that decide on new events. A catalog
+// gives each event type its stored name.
 //
-//	var Events = eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited"))
-//	var AccountType = aggregate.Define("account", Account.Evolve, Events)
+//	type (
+//		Account   struct{ Balance int64 } // the state
+//		Deposit   struct{ Cents int64 }   // a command
+//		Deposited struct{ Cents int64 }   // an event
+//	)
 //
-// # Wire an App
+//	func (a Account) Evolve(e Deposited) Account          { return Account{a.Balance + e.Cents} }
+//	func (c Deposit) Decide(Account) ([]Deposited, error) { return []Deposited{{c.Cents}}, nil }
 //
-// Register everything first. [App.Migrate] reports all wiring mistakes together, then creates the tables. Error
-// handling is omitted here; examples/quickstart is a complete program.
+//	var AccountType = aggregate.Define("account", Account.Evolve,
+//		eventstore.NewCatalog(eventstore.TypeOf[Deposited]("account.deposited")))
 //
-//	app := daybook.New(pool, daybook.Config{Strict: true})
-//	accounts := daybook.Aggregate(app, AccountType)
-//	daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
-//	app.Project(Balances)
-//	err := app.Migrate(ctx)
+//	func main() {
+//		ctx := context.Background()
+//		pool, err := pgxpool.New(ctx, os.Getenv("DAYBOOK_DATABASE_URL"))
+//		if err != nil {
+//			log.Fatal(err)
+//		}
+//		defer pool.Close()
 //
-// [App.Sagas] adds processes with compensation, and [App.Schedule] adds cron jobs. Both need only PostgreSQL.
-// [App.Publish] and [App.Inbox] connect services through a broker.
+//		app := daybook.New(pool, daybook.Config{Strict: true})
+//		defer app.Close()
+//		accounts := daybook.Aggregate(app, AccountType)
+//		daybook.Command(app, "account.deposit", accounts, Deposit.Decide)
+//		if err := app.Migrate(ctx); err != nil { // reports all wiring mistakes, then creates the tables
+//			log.Fatal(err)
+//		}
 //
-// # Run it
+//		reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
+//		if err != nil {
+//			log.Fatal(err)
+//		}
+//		fmt.Println(reply.Stream, "is at version", reply.Version)
+//	}
+//
+// [App.Send] loads the state, calls the decision and appends its events. It retries after a concurrent write. The package
+// example adds a read model to this program, and the example of [App] shows the whole pipeline.
+//
+// # Features
+//
+// Each of these symbols has a runnable example.
+//
+//   - [App.Send]: idempotency keys and refusals.
+//   - [App.Project]: reading your own write from a view, rebuilding a view as a new version, and redriving a dead letter.
+//   - [App.Sagas]: a process with compensation, and a delayed command.
+//   - [App.Publish]: publishing events to a broker.
+//   - [App.Bus]: serving commands over HTTP.
+//   - [Aggregate]: changing an event type with an upcaster.
+//   - [App.Forget]: encrypting personal fields, and erasing them.
+//   - [App.Findings]: the checks that find risks of wrong or lost data.
+//
+// [App.Enqueue] queues asynchronous commands, [App.Schedule] adds cron jobs, and [App.Inbox] consumes the events of other
+// services. Only publishing and consuming need a broker.
+//
+// # Running a service
 //
 // [App.Run] starts the workers and your tasks, and stops them in order when ctx ends. Run any number of processes.
 // [Config] selects their roles and limits their connections.
@@ -36,50 +73,27 @@
 //	mux.Handle("GET /readyz", app.Readiness())
 //	err := app.Run(ctx, daybook.Serve(server))
 //
-// # Send a command and read your write
-//
-// [App.Send] loads the state, calls the decision and appends its events. It retries after a concurrent write. A view is
-// eventually consistent, so a read can wait for the command's token.
-//
-//	reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
-//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token))
-//
-// # Change a read model
-//
-// Raise its Version and deploy. The new version is built from the log beside the old one, and readers switch to it when
-// it has caught up.
-//
-// # Change an event
-//
-// Declare an upcaster in the catalog. An App refuses to start if an undeclared change would lose stored data.
-//
-//	eventstore.TypeOf[Deposited]("account.deposited", eventstore.RenameField(1, "Amount", "Cents"))
-//
-// # Erase a person
-//
-// Fields tagged privacy:"personal" are encrypted with a key per person. [App.Forget] destroys that key and rebuilds
-// the affected read models.
-//
-// # Operate it
-//
 // [github.com/daybook-go/daybook/telemetry] exports OpenTelemetry traces and metrics.
 // [github.com/daybook-go/daybook/console] serves a web console, where operators find and retry stuck work.
 //
-//	app := daybook.New(pool, daybook.Config{Telemetry: telemetry.New(telemetry.Config{})})
-//	ui, err := console.New(app, console.Config{Authorize: authorize})
-//	mux.Handle("/ops/", ui)
-//
-// # Test it
+// # Testing
 //
 // [github.com/daybook-go/daybook/daybooktest] runs the same wiring on a throw-away database.
 //
 //	app := daybooktest.Start(t, daybook.Config{}, register)
 //	_, err := app.Send(t.Context(), "ada", Deposit{Cents: 100})
-//	app.Settle(t) // projections and sagas are now idle
+//	app.Settle(t) // waits until projections and sagas are idle
+//
+// # Guarantees
+//
+//   - An append is atomic across streams, and stored events never change.
+//   - Log readers see every event once, in order, even when transactions commit out of order.
+//   - A projection's writes commit with its checkpoint, so each event takes effect once.
+//   - Messages are published at least once, in order per partition key.
 //
 // # Packages
 //
-// Each also works without App.
+// Each package also works without App.
 //
 //   - [github.com/daybook-go/daybook/eventstore]: events, streams, catalogs and tokens.
 //   - [github.com/daybook-go/daybook/eventstore/postgres]: the event store.
@@ -106,13 +120,6 @@
 //     sagas, dead letters and erasure.
 //
 // Further test helpers are in aggregatetest, projectiontest, sagatest and postgrestest.
-//
-// # Guarantees
-//
-//   - An append is atomic across streams, and stored events never change.
-//   - Log readers see every event once, in order, even when transactions commit out of order.
-//   - A projection's writes commit with its checkpoint, so each event takes effect once.
-//   - Messages are published at least once, in order per partition key.
 //
 // The manual starts at docs/README.md in the repository. It lists the tests behind each guarantee, and the limits.
 package daybook

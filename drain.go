@@ -19,14 +19,14 @@ const (
 	requestDrainTime = 10 * time.Second
 )
 
-// drainCause ends the context of the tasks, and tells Serve its drain period.
+// drainCause is the cancellation cause of the tasks' context. It passes the drain period to Serve.
 type drainCause struct{ period time.Duration }
 
 func (drainCause) Error() string { return context.Canceled.Error() }
 func (drainCause) Unwrap() error { return context.Canceled }
 
-// stopCause returns the cause with which Run stops its tasks. ctx is the context of the caller. If it is still alive, a
-// failure or Close stops the App, and nobody expects a drain period.
+// stopCause returns the cause with which Run cancels its tasks. ctx is the context of Run's caller. If ctx has not
+// ended, a failure or Close is stopping the App, and there is no drain period.
 func (a *App) stopCause(ctx context.Context) error {
 	switch {
 	case ctx.Err() == nil:

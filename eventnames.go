@@ -9,7 +9,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// checkEventNames reports names in projections and sagas that would silently miss the aggregates' events.
+// checkEventNames reports projections and sagas that use another name for an event than its aggregate does. They would
+// silently miss that event.
 func (w *wiring) checkEventNames() error {
 	if len(w.aggregates) == 0 {
 		return nil
@@ -31,7 +32,7 @@ func (w *wiring) checkEventNames() error {
 	return errors.Join(errs...)
 }
 
-// checkCatalog reports the Go types that aggregates store only under other names.
+// checkCatalog reports the Go types in events that the aggregates store only under other names.
 func (w *wiring) checkCatalog(kind, consumer string, events *eventstore.Catalog) (errs []error) {
 	for _, name := range events.Types() {
 		goType, _ := events.GoType(name)
@@ -57,7 +58,8 @@ func (w *wiring) checkRoutes() error {
 	return errors.Join(errs...)
 }
 
-// checkRoute reports patterns outside Patterns, and the categories, types and patterns that select no aggregate's events.
+// checkRoute reports wildcards outside Route.Patterns. It also reports categories, types and patterns that match no
+// event of a registered aggregate.
 func (w *wiring) checkRoute(route eventstore.Route) (errs []error) {
 	var categories, types, storedTypes []string
 	for _, a := range w.aggregates {

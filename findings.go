@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// reviewInterval is the longest time between two searches for findings in a running App.
+	// reviewInterval is the longest time between two runs of the checks in a running App.
 	reviewInterval = time.Hour
-	// remedyPoll is how often an App looks whether a view with a finding has been rebuilt.
-	remedyPoll = 2 * time.Second
+	// rebuildPoll is how often an App checks whether a view with a finding has been rebuilt.
+	rebuildPoll = 2 * time.Second
 )
 
 // Finding is a risk of wrong or lost data, with a Code, a Subject, a Cause and a Remedy. An App logs its findings at
@@ -31,15 +31,15 @@ type Finding = finding.Finding
 // ErrFinding matches the error of [App.Migrate] and [App.Run] if Config.Strict refuses a [Finding].
 var ErrFinding = errors.New("Config.Strict refuses a finding")
 
-// check returns all current findings of its kind. The pool may have one connection, which health checks share: hold
-// one at a time, and briefly.
+// check returns the current findings of one topic. The pool may have a single connection, which health checks share, so
+// a check must hold only one connection at a time, and briefly.
 type check func(context.Context, *pgxpool.Pool) ([]Finding, error)
 
 func (a *App) checks(kind findingstore.Kind) []check {
 	switch kind {
-	case findingstore.Start: // cheap, and also run before the projections and sagas are installed
+	case findingstore.Start: // cheap; they also run before the projections and sagas are installed
 		return []check{a.shapeFindings, a.sagaFindings, a.appendFindings, a.renameFindings, a.stepFindings, a.historyFindings, a.lostTagFindings, a.viewFindings}
-	case findingstore.Audit: // never stop a start, because their remedies need running workers
+	case findingstore.Audit: // they never prevent a start, because their remedies need running workers
 		return []check{a.auditSnapshots, a.auditNames, a.auditShapes, a.accessFindings, a.restoreFindings, a.erasureFindings, a.auditKeys, a.auditViews}
 	case snapshotKind:
 		return []check{a.staleFindings}
@@ -50,7 +50,7 @@ func (a *App) checks(kind findingstore.Kind) []check {
 
 // auditKinds lists the audits that the roles of this process allow.
 func (a *App) auditKinds() []findingstore.Kind {
-	if a.cfg.has(Messaging) {
+	if a.cfg.hasRole(Messaging) {
 		return []findingstore.Kind{findingstore.Audit, snapshotKind, findingstore.Broker}
 	}
 	return []findingstore.Kind{findingstore.Audit, snapshotKind}
@@ -62,18 +62,19 @@ func (a *App) Findings(ctx context.Context) ([]Finding, error) {
 	if _, err := a.open(ctx); err != nil {
 		return nil, err
 	}
-	return a.review(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
+	return a.refreshFindings(ctx, a.pool, append([]findingstore.Kind{findingstore.Start}, a.auditKinds()...)...)
 }
 
-// admitFindings reports the findings of the start checks, or refuses them in strict mode.
-func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
+// checkFindings runs the start-up checks, and logs and stores their findings. With Config.Strict, it fails on any
+// finding that is neither accepted nor explained by a rollback.
+func (a *App) checkFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	if !a.cfg.Strict {
-		if _, err := a.review(ctx, pool, findingstore.Start); err != nil && ctx.Err() == nil {
-			a.cfg.Logger.Warn("daybook: the search for findings failed", "error", explainDenied(err).Error())
+		if _, err := a.refreshFindings(ctx, pool, findingstore.Start); err != nil && ctx.Err() == nil {
+			a.cfg.Logger.Warn("daybook: checking for findings failed", "error", explainDenied(err).Error())
 		}
 		return ctx.Err()
 	}
-	found, err := a.find(ctx, pool, a.checks(findingstore.Start))
+	found, err := a.runChecks(ctx, pool, a.checks(findingstore.Start))
 	if err != nil {
 		return err
 	}
@@ -96,31 +97,31 @@ func (a *App) admitFindings(ctx context.Context, pool *pgxpool.Pool) error {
 	return a.storeFindings(ctx, pool, findingstore.Start, found)
 }
 
-// watchFindings keeps the stored findings current until ctx ends. Only a process with workers audits.
+// watchFindings keeps the stored findings current until ctx ends. Only a process with workers runs the audits.
 func (a *App) watchFindings(ctx context.Context) error {
 	pool := a.pool
 	var audits []findingstore.Kind
 	if workers := a.opened.Load().pool; workers != nil {
 		pool, audits = workers.Background, a.auditKinds()
 	}
-	views, _ := inspect(a.wiring.projections()) // the start has checked the definitions
-	for kinds := audits; ctx.Err() == nil; {    // the start checks have just run
-		if _, err := a.review(ctx, pool, kinds...); err != nil && ctx.Err() == nil {
-			a.cfg.Logger.Warn("daybook: the search for findings failed", "error", err.Error())
+	views, _ := inspectAll(a.wiring.projections()) // the definitions were validated at start
+	for kinds := audits; ctx.Err() == nil; {       // the start-up checks have just run
+		if _, err := a.refreshFindings(ctx, pool, kinds...); err != nil && ctx.Err() == nil {
+			a.cfg.Logger.Warn("daybook: checking for findings failed", "error", err.Error())
 		}
 		kinds = append([]findingstore.Kind{findingstore.Start}, audits...)
-		// A rebuild ends the wait, so that status does not warn of a view that has been corrected.
+		// Stop waiting after a rebuild, so that `daybook status` does not warn about a view that has been corrected.
 		due := time.Now().Add(backoff.Jitter(reviewInterval))
-		for backoff.Sleep(ctx, remedyPoll) && time.Now().Before(due) && !a.viewAudits.Rebuilt(ctx, pool, views) {
+		for backoff.Sleep(ctx, rebuildPoll) && time.Now().Before(due) && !a.viewAudits.Rebuilt(ctx, pool, views) {
 		}
 	}
 	return nil
 }
 
-// review runs checks, and logs and stores their findings.
-func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {
+// refreshFindings runs checks, and logs and stores their findings.
+func (a *App) refreshFindings(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {
 	for _, kind := range kinds {
-		found, err := a.find(ctx, pool, a.checks(kind))
+		found, err := a.runChecks(ctx, pool, a.checks(kind))
 		if a.logFindings(found); err == nil {
 			err = a.storeFindings(ctx, pool, kind, found)
 		} else if len(found) > 0 {
@@ -131,8 +132,8 @@ func (a *App) review(ctx context.Context, pool *pgxpool.Pool, kinds ...findingst
 	return all, errs
 }
 
-// find runs every check, even if one fails.
-func (a *App) find(ctx context.Context, pool *pgxpool.Pool, checks []check) (all []Finding, err error) {
+// runChecks runs every check, even if one fails.
+func (a *App) runChecks(ctx context.Context, pool *pgxpool.Pool, checks []check) (all []Finding, err error) {
 	for _, c := range checks {
 		found, checkErr := c(ctx, pool)
 		all, err = append(all, found...), errors.Join(err, checkErr)
@@ -150,7 +151,7 @@ func (a *App) logFindings(found []Finding) {
 	}
 }
 
-// storeFindings does nothing for a role that may only read. Its findings are still logged.
+// storeFindings replaces the stored findings of a kind. It does nothing if the database role may only read.
 func (a *App) storeFindings(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind, found []Finding) error {
 	err := a.findingStore(pool).Replace(ctx, kind, found)
 	if pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) {
@@ -159,7 +160,8 @@ func (a *App) storeFindings(ctx context.Context, pool *pgxpool.Pool, kind findin
 	return err
 }
 
-// addFindings keeps the stored findings too, because a check that has failed cannot tell that a risk is gone.
+// addFindings stores found in addition to the stored findings. It is used after a check has failed, when a missing
+// finding does not prove that its risk is gone.
 func (a *App) addFindings(ctx context.Context, pool *pgxpool.Pool, kind findingstore.Kind, found []Finding) error {
 	stored, err := a.findingStore(pool).Current(ctx, kind)
 	if err != nil {

@@ -12,12 +12,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
-// Forget erases the personal fields of a data subject, and records who asked and why. It cannot be undone.
-// It waits for the workers, in whichever process they run. They also finish an erasure that was interrupted.
-// Calling it again repeats an erasure that is outdated. See [erasure.Erasures.Forget].
+// Forget erases the personal fields of a data subject, and records the actor and the reason. It cannot be undone.
 //
-// Values that remain, and places that could not be checked, are named in the status and logged as findings. With
-// Config.Strict, the error then matches [ErrFinding], unless Config.Accept lists them.
+// Forget waits until the workers have completed the erasure, in whichever process they run. The workers also finish an
+// erasure that was interrupted. Calling Forget again repeats an outdated erasure; see [erasure.Erasures.Forget].
+//
+// The status lists any values that remain and any places that could not be checked. Both are also logged as findings.
+// With Config.Strict, they cause an error that matches [ErrFinding], unless Config.Accept lists them.
 func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasure.Status, error) {
 	status, err := a.Erasures().Forget(ctx, erasure.Request{Subject: subject, Actor: actor, Reason: reason})
 	if err != nil {
@@ -34,10 +35,10 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	return status, err
 }
 
-// Erasures starts, lists, exports and imports erasures. It uses the pool passed to [New].
+// Erasures returns the API that starts, lists, exports and imports erasures. It uses the pool passed to [New].
 func (a *App) Erasures() *erasure.Erasures { return erasure.New(a.pool, a.cfg.Schema) }
 
-// finishErasures waits for the unfinished erasures. It returns "" if there were none.
+// finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
 func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 	for status, err := range a.Erasures().All(ctx) {
 		if err == nil && !status.Complete() {
@@ -51,8 +52,9 @@ func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 	return work, nil
 }
 
-// NotePersonalLoad is called by Load for an aggregate with personal fields. The loads of a command do not count, because
-// a rebuild executes no commands.
+// NotePersonalLoad records that a projection's handler loaded an aggregate with personal fields, so that an erasure
+// rebuilds the projection. Repository.Load calls it. Loads inside a command are ignored, because a rebuild executes no
+// commands.
 func (lazyStore) NotePersonalLoad(ctx context.Context) {
 	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
 		handlertx.NoteRead(ctx, versions.Aggregates)

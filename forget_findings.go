@@ -21,7 +21,8 @@ func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	return a.storedShapes().checker(pool, nil).LostTags(ctx, scopes...)
 }
 
-// erasureFindings reports the copies that erasures have left, and the keys that forgotten subjects share.
+// erasureFindings reports personal data that remains after an erasure, and read models in which all forgotten subjects
+// share one key.
 func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	if !a.wiring.needsKeys {
 		return nil, nil
@@ -33,7 +34,7 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	type key struct {
 		Projection, Table, Column string
 		ByHandlers                bool
-		Forgotten                 int // the erasures that have cleaned the projection
+		Forgotten                 int // the number of completed erasures that affected the projection
 	}
 	rows, _ := pool.Query(ctx, pgsql.Expand(textKeysSQL, a.cfg.Schema))
 	keys, err := pgx.CollectRows(rows, pgx.RowToStructByPos[key])
@@ -42,7 +43,7 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 		if k.Projection != reported {
 			err = pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+k.Table+" WHERE "+pgsql.Quote(k.Column)+" = $1)", privacy.Erased).Scan(&shared)
 		}
-		if shared && k.ByHandlers { // one that inserts has a row per subject, with a suffix where they have collided
+		if shared && k.ByHandlers { // not shared if the handlers insert a row per subject, adding a suffix on a collision
 			err = pool.QueryRow(ctx, fmt.Sprintf("SELECT count(*) < $2 AND bool_and(%[2]s::text = $1) IS TRUE FROM %[1]s WHERE starts_with(%[2]s::text, $1)",
 				k.Table, pgsql.Quote(k.Column)), privacy.Erased, k.Forgotten).Scan(&shared)
 		}
@@ -57,7 +58,8 @@ func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 	return found, err
 }
 
-// textKeysSQL lists the unique indexes of active read models that have exactly one text column, once a subject is forgotten.
+// textKeysSQL lists the unique indexes of active read models that have exactly one text column. It returns no rows
+// until a subject has been forgotten.
 const textKeysSQL = `
 SELECT v.consumer, c.oid::regclass::text, min(a.attname::text),
        bool_and(coalesce(v.fields, '{}') = '{}' AND c.relname::text COLLATE "C" <> v.consumer || '_v' || v.version),

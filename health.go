@@ -12,12 +12,14 @@ import (
 // readinessTimeout limits the database queries of one readiness request.
 const readinessTimeout = 3 * time.Second
 
-// Health reports on the App, with one part per component. It queries the database.
+// Health returns the App's status, with one part per component. It queries the database.
 //
 // The App is ready while it runs and its store accepts commands. Without the [API] role, its workers must be ready too.
-// It is also unready while a projection cannot be read until its running rebuild has finished.
+// The App is not ready while a projection is unreadable because its rebuild has not finished.
+//
 // Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
-// Those affect all replicas alike, so failing readiness would turn them into an outage. Alert on State != "running".
+// Such problems affect all replicas alike, so failing readiness would turn them into an outage. Alert on State !=
+// "running".
 func (a *App) Health(ctx context.Context) eventstore.Health {
 	now := a.currentPhase()
 	h := eventstore.Health{Component: "app", State: string(now)}
@@ -46,7 +48,7 @@ func (a *App) Health(ctx context.Context) eventstore.Health {
 		include(part, true)
 	}
 	for _, c := range r.components {
-		include(c.Health(ctx), !a.cfg.has(API))
+		include(c.Health(ctx), !a.cfg.hasRole(API))
 	}
 	if r.letters != nil {
 		include(r.letters.Health(ctx), false)
@@ -67,7 +69,8 @@ func firstProblem(h eventstore.Health) (eventstore.Health, bool) {
 	return h, false
 }
 
-// Liveness answers 200 until the App has stopped, then 503. It ignores the database, which a restart would not repair.
+// Liveness returns a handler for liveness probes. It answers 200 until the App has stopped, and then 503. It ignores
+// the database, which a restart would not repair.
 func (a *App) Liveness() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		now := a.currentPhase()
@@ -75,8 +78,8 @@ func (a *App) Liveness() http.Handler {
 	})
 }
 
-// Readiness answers 200 if [App.Health] is ready, else 503. The JSON body has the state of each component. It omits
-// reasons, because they can quote keys and database addresses.
+// Readiness returns a handler for readiness probes. It answers 200 if [App.Health] is ready, and otherwise 503. The
+// JSON body has the state of each component. It omits reasons, because they can quote keys and database addresses.
 func (a *App) Readiness() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.latency.WithTimeout(r.Context(), readinessTimeout)

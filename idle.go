@@ -20,12 +20,14 @@ import (
 )
 
 // WaitIdle waits until the registered projections and sagas, asynchronous commands and the relay have nothing left to
-// do, in whichever process they run. It is meant for tests and batch jobs; under steady traffic, wait for a token.
+// do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
+// token instead.
 //
-// It waits for rebuilds and their switch, unless that is manual, and fails if one is blocked. It waits for erasures as
-// [App.Forget] does.
-// It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. It fails if a
-// consumer has stopped or has a parked dead letter. If ctx ends first, the error names the pending work.
+// It also waits for erasures, for rebuilds, and for the switch to a rebuilt version unless that switch is manual. It
+// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox.
+//
+// WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
+// the error names the pending work.
 func (a *App) WaitIdle(ctx context.Context) error {
 	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
 	last := "the database has not answered"
@@ -57,7 +59,7 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// These two register themselves when they first run.
+	// The dispatcher and the relay appear in the status only after their first run.
 	unseen := map[string]bool{"dispatcher": r.dispatcher != nil, "relay": a.wiring.publishes}
 	var pending string
 	for _, c := range status.Consumers {
@@ -67,7 +69,7 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 			if err != nil {
 				return "", err
 			}
-			if work != "" && (pending == "" || c.Reason == registry.NeedsNewerCode) { // that also holds up other segments
+			if work != "" && (pending == "" || c.Reason == registry.NeedsNewerCode) { // report this cause first: it also delays other segments
 				pending = work
 			}
 		}
@@ -90,7 +92,7 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	if pending != "" || err != nil {
 		return pending, err
 	}
-	// Work passes from one consumer to the next through the log, so any that the queries above missed has moved its head.
+	// Work passes between consumers through the log. If the queries above missed any, the head of the log has moved.
 	after, err := r.store.Status(ctx)
 	switch {
 	case err != nil:
@@ -103,7 +105,7 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// hasConsumer excludes old versions and the consumers of other applications.
+// hasConsumer reports whether c belongs to this App, and not to an old version or another application.
 func (a *App) hasConsumer(r *runtime, c postgres.ConsumerStatus) bool {
 	switch c.Kind {
 	case "dispatcher":
@@ -148,6 +150,7 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
 }
 
+// blockedWork describes a consumer's first dead letter. It returns an error if the dead letter needs an operator.
 func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {
 	letters, err := deadletter.New(a.pool, a.cfg.DeadLetters)
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 
 var _ keydetail.Reporter = lazyStore{}
 
-// ReportUncheckedDuplicate logs a finding. No start check can see it, because the key is an argument of a call.
+// ReportUncheckedDuplicate logs a finding for an idempotency key that was repeated without a request to compare. A
+// start-up check cannot detect this, because the key is passed at run time.
 func (l lazyStore) ReportUncheckedDuplicate(operation string) {
 	found := []Finding{{
 		Code: "key-without-request", Subject: operation,

@@ -115,6 +115,6 @@ func (l lazyStore) DeleteCategory(ctx context.Context, category string) (int64, 
 	return s.Snapshots().DeleteCategory(ctx, category)
 }
 
-// KeyedByEventShapes makes repositories add their event types to the snapshot fingerprint. Otherwise a release would
-// trust snapshots from an older one that ignored an added event field.
+// KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.
+// Otherwise a release would trust the snapshots of an older release, which ignored a newly added event field.
 func (lazyStore) KeyedByEventShapes() {}

@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// checkStored compares the names and types of the code with the store, and records neither. Calling record stores both.
+// checkStored compares the code's names and types with the stored ones. The returned function records them.
 func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
 	recordShapes, shapesErr := a.storedShapes().check(ctx, pool, budget)
 	if shapesErr != nil && !errors.Is(shapesErr, ErrIncompatibleChange) {
@@ -30,7 +30,8 @@ func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapec
 	}
 	recordNames, namesErr := checker.Check(ctx)
 	return func() error {
-		// Recorded shapes make a name look established, which would hide its rename from a concurrent start.
+		// Record the names first. A name with recorded shapes looks established, which would hide its rename from a
+		// process that starts at the same time.
 		if err := recordNames(); err != nil {
 			return err
 		}
@@ -38,7 +39,7 @@ func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapec
 	}, errors.Join(namesErr, shapesErr)
 }
 
-// renameFindings reports the renames that checkStored is not sure of, or that were accepted.
+// renameFindings reports suspected renames that checkStored does not refuse, and renames that were accepted.
 func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	checker, err := a.nameChecker(ctx, pool)
 	if err != nil {
@@ -47,7 +48,8 @@ func (a *App) renameFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding
 	return checker.Renames(ctx)
 }
 
-// auditNames reports the stored names that no code claims. Every removal has some for a while, so this is no start check.
+// auditNames reports stored names that no code registers. It is an audit, not a start-up check, because every removal
+// leaves such names for a while.
 func (a *App) auditNames(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
 	checker, err := a.nameChecker(ctx, pool)
 	if err != nil {
@@ -65,7 +67,8 @@ func (a *App) nameChecker(ctx context.Context, pool *pgxpool.Pool) (names.Checke
 	return checker, err
 }
 
-// mainPackage returns "" for a program that was built from a list of files, because all of those have the same path.
+// mainPackage returns the import path of the program. It returns "" for a program that was built from a list of files,
+// because all such programs have the same path.
 func mainPackage() string {
 	if build, ok := debug.ReadBuildInfo(); ok && build.Path != "command-line-arguments" {
 		return build.Path

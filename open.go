@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// idleConnTime is how long the store keeps the connections of a burst. Its periodic checks keep one in use.
+	// idleConnTime is how long idle connections stay open after a burst. The store's periodic checks keep one in use.
 	idleConnTime = 15 * time.Second
 	// snapshotDrainTime limits the wait for pending snapshots at shutdown. Dropped ones are taken again later.
 	snapshotDrainTime = time.Second
@@ -29,7 +29,7 @@ const (
 
 var errStopped = errors.New("daybook: the App has stopped: pass work that needs it to Run, or create a new App")
 
-// runtime holds what exists while the App is connected.
+// runtime holds the resources of a connected App.
 type runtime struct {
 	workers
 	store *postgres.Store
@@ -70,7 +70,7 @@ func (a *App) migrate(ctx context.Context) error {
 	errs := []error{shapesErr, installSagas(true)}
 	for _, p := range a.wiring.projections() {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
-			break // until a rename is declared, the event's projections seem to need a new version
+			break // until an event's rename is declared, its projections would wrongly seem to need a new version
 		}
 		if changed, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, pool, p)); ok {
 			errs = append(errs, changed)
@@ -79,7 +79,7 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := listMistakes(errs...); err != nil {
 		return err
 	}
-	if err := a.admitFindings(ctx, pool); err != nil {
+	if err := a.checkFindings(ctx, pool); err != nil {
 		return err
 	}
 	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {
@@ -144,7 +144,7 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 	return r, nil
 }
 
-// assemble fills r. The caller closes r after an error.
+// assemble connects, runs the start-up checks and creates the components in r. The caller closes r after an error.
 func (a *App) assemble(ctx context.Context, r *runtime) error {
 	pool, pooler, err := a.connect(ctx)
 	if err != nil {
@@ -172,7 +172,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if err != nil {
 		return listMistakes(err)
 	}
-	if err := a.admitFindings(ctx, pool); err != nil {
+	if err := a.checkFindings(ctx, pool); err != nil {
 		return err
 	}
 	if err := listMistakes(recordShapes()); err != nil {
@@ -226,7 +226,7 @@ func (a *App) Close() {
 // release stores pending snapshots and disconnects.
 func (a *App) release() {
 	a.opening <- struct{}{}
-	a.enter(stopped)
+	a.setPhase(stopped)
 	a.identity.Unregister()
 	<-a.opening
 	if a.opened.Load() == nil {

@@ -76,8 +76,8 @@ func (a *App) checkPersonal() error {
 	return errors.Join(errs...)
 }
 
-// openExistingKeys lets Migrate build inline views from encrypted events. It returns nil if no keys exist or none are
-// configured: most migrations decrypt nothing.
+// openExistingKeys opens the privacy keys, so that Migrate can build inline views from encrypted events. It returns nil
+// if no keys exist or none are configured, because most migrations decrypt nothing.
 func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
 	if len(a.wiring.inline) == 0 {
 		return nil, nil
@@ -92,7 +92,7 @@ func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privac
 	return keys, err
 }
 
-// openKeys returns nil if keys are neither needed nor configured.
+// openKeys opens the privacy keys. It returns nil if they are neither needed nor configured.
 func (a *App) openKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
 	if !a.wiring.needsKeys && a.cfg.Privacy.KMS == nil {
 		return nil, nil

@@ -11,7 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// builds lists the stored versions of the registered projections. Without workers, it uses the pool that readers use.
+// builds lists the stored versions of the registered projections. A process without workers queries the application's
+// pool.
 func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
 	var names []string
 	for _, p := range a.wiring.projections() {
@@ -27,7 +28,7 @@ func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) 
 	return versions.List(ctx, db, a.cfg.Schema, names...)
 }
 
-// rebuildHealth has one entry per projection that is being rebuilt or cannot be read, in whichever process it runs.
+// rebuildHealth returns one entry per projection that is unreadable or is being rebuilt by any process.
 func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore.Health) {
 	ctx, cancel := a.latency.WithTimeout(ctx, time.Second) // a busy pool must not use up the probe's time
 	defer cancel()
@@ -45,7 +46,8 @@ func (a *App) rebuildHealth(ctx context.Context, r *runtime) (parts []eventstore
 	return parts
 }
 
-// retrySwitches keeps WaitIdle from reporting an earlier failure before a starting runner has tried again.
+// retrySwitches clears the stored error of each failed version switch. Otherwise WaitIdle could report an old failure
+// before a starting runner has retried it.
 func (a *App) retrySwitches(ctx context.Context) error {
 	r, err := a.open(ctx)
 	if err != nil {
@@ -58,7 +60,7 @@ func (a *App) retrySwitches(ctx context.Context) error {
 	return err
 }
 
-// rebuildWork describes one build that will finish without a command, or returns "". A failed build is an error.
+// rebuildWork describes one build that will finish without an operator, or returns "". A blocked build is an error.
 func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err error) {
 	builds, err := a.builds(ctx, r)
 	if err != nil {

@@ -23,18 +23,18 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// wiring is everything that was registered.
+// wiring holds an App's registrations.
 type wiring struct {
 	aggregates    []registeredAggregate
 	async, inline []projection.Definition
 	sagas         []saga.Definition
 	jobs          []schedule.Job
 	routes        []eventstore.Route
-	publishes     bool // also if the broker is nil in this process
+	publishes     bool // true even if this process has a nil broker
 	needsKeys     bool // a registered type has personal fields
 	broker        message.Publisher
 	inboxes       map[string]*inbox.Inbox
-	inboxConfigs  []inbox.Config // also without the Messaging role
+	inboxConfigs  []inbox.Config // filled even without the Messaging role
 	// eventTopic and commandTopic are nil when consumers read PostgreSQL directly.
 	eventTopic, commandTopic *subscription
 	mistakes                 []error
@@ -63,7 +63,7 @@ func (s *subscription) stats() outbox.Stats {
 	return outbox.Stats{}
 }
 
-// register applies change and keeps its error for the start.
+// register applies change to the wiring. An error is saved, and reported by Migrate or Run.
 func (a *App) register(change func(*wiring) error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -73,7 +73,8 @@ func (a *App) register(change func(*wiring) error) {
 	a.wiring.mistakes = append(a.wiring.mistakes, catch(func() error { return change(&a.wiring) }))
 }
 
-// catch converts the text that a constructor panics with into an error. Other panics pass through.
+// catch calls f and converts a panic with a string, which constructors use for invalid arguments, into an error. Other
+// panics pass through.
 func catch(f func() error) (err error) {
 	defer func() {
 		switch p := recover().(type) {
@@ -92,7 +93,7 @@ func catch(f func() error) (err error) {
 func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.Option) *aggregate.Repository[S, E] {
 	var repository *aggregate.Repository[S, E]
 	app.register(func(w *wiring) error {
-		repository = aggregate.NewRepository(app.Store(), typ) // stays usable for registration if an option is invalid
+		repository = aggregate.NewRepository(app.Store(), typ) // a fallback, in case an option is invalid
 		err := catch(func() error {
 			observer := []aggregate.Option{aggregate.WithObserver(app.cfg.Observer)}
 			repository = aggregate.NewRepository(app.Store(), typ, append(observer, opts...)...)
@@ -107,7 +108,7 @@ func Aggregate[S, E any](app *App, typ *aggregate.Type[S, E], opts ...aggregate.
 	return repository
 }
 
-// Snapshots is an option for [Aggregate] that keeps snapshots in the App's store.
+// Snapshots returns an option for [Aggregate] that saves snapshots in the App's store.
 func (a *App) Snapshots(policy snapshot.Policy) aggregate.Option {
 	inherit(a.cfg.Logger, &policy.Logger)
 	if policy.Clock == nil {
@@ -123,7 +124,8 @@ func Command[C, S, E any](app *App, name string, repository *aggregate.Repositor
 	CommandWith(app, name, repository, decide, nil, opts...)
 }
 
-// CommandWith is [Command] with an option for the command's type, usually [bus.Upcasters]. It may be nil.
+// CommandWith is like [Command], but takes an option for the command's type, usually [bus.Upcasters]. The option may be
+// nil.
 func CommandWith[C, S, E any](app *App, name string, repository *aggregate.Repository[S, E],
 	decide func(C, S) ([]E, error), option bus.TypeOption, opts ...aggregate.HandleOption) {
 	if option == nil {
@@ -155,7 +157,7 @@ func Handle[C any](app *App, name string, handler func(ctx context.Context, id s
 	})
 }
 
-// Project registers views and handler projections. Inline ones run in every process that appends.
+// Project registers views and handler projections. Inline projections run in every process that appends.
 func (a *App) Project(projections ...projection.Definition) {
 	for i, p := range projections {
 		a.register(func(w *wiring) error {
@@ -163,7 +165,7 @@ func (a *App) Project(projections ...projection.Definition) {
 				return fmt.Errorf("App.Project: argument %d is nil: pass a View or a Projection", i+1)
 			}
 			ref := p.ConsumerRef()
-			if err := a.cfg.sameSchema(fmt.Sprintf("projection %q: StoreSchema", ref.Name), ref.Store); err != nil {
+			if err := a.cfg.checkSameSchema(fmt.Sprintf("projection %q: StoreSchema", ref.Name), ref.Store); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(w.projections(), func(other projection.Definition) bool { return other.ConsumerRef() == ref }) {
@@ -181,8 +183,8 @@ func (a *App) Project(projections ...projection.Definition) {
 
 func (w *wiring) projections() []projection.Definition { return slices.Concat(w.inline, w.async) }
 
-// Sagas registers sagas and reactors. If the log already has events that would start a new one, [App.Migrate] requires
-// a choice: wrap it in [saga.FromNow] or [saga.FromBeginning].
+// Sagas registers sagas and reactors. If the log already has events that would start a new saga, [App.Migrate] requires
+// a start position: wrap the saga in [saga.FromNow] or [saga.FromBeginning].
 func (a *App) Sagas(definitions ...saga.Definition) {
 	a.register(func(w *wiring) error {
 		w.sagas = append(w.sagas, definitions...)
@@ -218,7 +220,7 @@ func (a *App) PublishRoute(route eventstore.Route, broker message.Publisher) {
 	})
 }
 
-// Relay sends the messages of [outbox.Enqueue] to broker, without publishing events. [App.Publish] includes it.
+// Relay sends the messages of [outbox.Enqueue] to broker, without publishing events. [App.Publish] also does this.
 func (a *App) Relay(broker message.Publisher) {
 	a.register(func(*wiring) error { return a.setBroker("App.Relay", broker) })
 }
@@ -227,7 +229,7 @@ func (a *App) setBroker(caller string, broker message.Publisher) error {
 	w := &a.wiring
 	w.publishes = true
 	switch {
-	case isNil(broker) && a.cfg.has(Messaging):
+	case isNil(broker) && a.cfg.hasRole(Messaging):
 		return fmt.Errorf("%s: the broker is nil: pass one, or run without the Messaging role", caller)
 	case isNil(broker):
 	case w.broker != nil && reflect.ValueOf(broker).Comparable() && w.broker != broker:
@@ -239,9 +241,10 @@ func (a *App) setBroker(caller string, broker message.Publisher) error {
 }
 
 // Subscribe makes projections and sagas consume cfg.Topic from broker instead of reading the log. Most applications do
-// not need it. The topic must come from [App.Publish]; with [commands.Topic], asynchronous commands use the broker.
+// not need it. The topic must be one passed to [App.Publish]. If it is [commands.Topic] instead, asynchronous commands
+// travel through the broker.
 //
-// stats returns the subscription's counters in this process, also after Run.
+// The returned function reports the subscription's counters in this process, even after Run has returned.
 func (a *App) Subscribe(broker message.Subscriber, cfg outbox.SubscriptionConfig) (stats func() outbox.Stats) {
 	inherit(a.cfg.Logger, &cfg.Logger)
 	inherit("app", &cfg.Group)
@@ -271,7 +274,7 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 	inherit(a.cfg.Lease, &cfg.Lease)
 	name := fmt.Sprintf("inbox %q version %d", cfg.Name, max(cfg.Version, 1))
 	a.register(func(w *wiring) (err error) {
-		if w.inboxConfigs = append(w.inboxConfigs, cfg); !a.cfg.has(Messaging) {
+		if w.inboxConfigs = append(w.inboxConfigs, cfg); !a.cfg.hasRole(Messaging) {
 			return nil
 		}
 		if _, taken := w.inboxes[name]; taken {
@@ -279,12 +282,12 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 		}
 		in, err = inbox.New(a.pool, broker, cfg, handler)
 		w.inboxes[name] = in
-		return errors.Join(err, a.cfg.sameSchema(name+": Schema", cfg.Schema))
+		return errors.Join(err, a.cfg.checkSameSchema(name+": Schema", cfg.Schema))
 	})
 	return in
 }
 
-// isNil also detects a nil pointer inside an interface.
+// isNil reports whether v is nil or holds a nil pointer.
 func isNil(v any) bool {
 	value := reflect.ValueOf(v)
 	return !value.IsValid() || value.Kind() == reflect.Pointer && value.IsNil()

@@ -14,16 +14,16 @@ import (
 // Task is the application's own work, such as a server or an import. It must return when ctx ends.
 type Task = func(ctx context.Context) error
 
-// Run starts the workers of the App's roles, and then the tasks. It runs until ctx ends, a task or worker fails, or all
-// of one or more tasks have returned. It fails at once on a wiring mistake, a missing migration or an unreachable
-// database; later outages are waited out.
+// Run starts the workers of the App's roles, and then the tasks. It runs until ctx ends, a task or worker fails, or the
+// last task returns. It fails at once on a wiring mistake, a missing migration or an unreachable database. It waits out
+// later outages.
 //
 // Shutdown is ordered. Readiness fails and the tasks stop first, so the requests that [Serve] drains can still send
 // commands and wait for views. Inboxes, scheduled jobs, sagas, asynchronous commands, projections and the relay follow,
 // each within two seconds. Unprocessed events wait for the next process; call [App.WaitIdle] in a task to finish them.
 //
-// Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only reports
-// the end of ctx, so an interrupted import does not look complete.
+// Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only
+// reports the end of ctx, so an interrupted import does not look complete.
 func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	if i := slices.IndexFunc(tasks, func(t Task) bool { return t == nil }); i >= 0 {
 		return fmt.Errorf("daybook: run: task %d is nil: pass a function", i+1)
@@ -63,17 +63,18 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 			s.start(workerCtx, c.Run)
 		}
 	}
-	a.enter(running)
+	a.setPhase(running)
 	taskCtx, stopTasks := context.WithCancelCause(context.WithoutCancel(ctx))
 	if len(tasks) > 0 {
 		s.start(ctx, func(context.Context) error { return runTasks(taskCtx, tasks) })
 	}
 	<-ctx.Done()
-	a.enter(stopping)
+	a.setPhase(stopping)
 	stopTasks(a.stopCause(caller))
 	return s.stop()
 }
 
+// claimRun saves stop for Close. It returns false if Run was already called.
 func (a *App) claimRun(stop func()) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -49,13 +49,13 @@ func TestRolesSplitTheWork(t *testing.T) {
 	pool, broker := postgrestest.New(t), apptest.NewRecorder()
 	api := apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.API))
 	if h := api.Health(t.Context()); len(h.Parts) != 1 || !h.Ready {
-		t.Fatalf("an API process runs more than a ready store: %+v", h)
+		t.Fatalf("got health %+v, want a ready store as the only part", h)
 	}
 	token := apptest.PlaceOrder(t, api, "1").Token
 
 	apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.Projections))
 	if row, err := apptest.OrderStatus.Get(t.Context(), pool, "1", projection.AtLeast(token)); err != nil || row.Status != "placed" {
-		t.Fatalf("without sagas: %+v, %v", row, err)
+		t.Fatalf("without the Sagas role: got %+v, %v; want status placed", row, err)
 	}
 	apptest.Start(t, apptest.New(t, pool, publishingTo(broker), daybook.Sagas, daybook.Messaging))
 	livetest.Check(t, apptest.WaitIdle(t, api))

@@ -11,9 +11,10 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// sagaFindings reports the sagas that this App will not advance. They are no error, because a rollback must start.
+// sagaFindings reports the sagas that this App will not advance. They are not errors, because a rolled-back release
+// must be able to start.
 func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	if !a.cfg.has(Sagas) && len(a.wiring.sagas) == 0 {
+	if !a.cfg.hasRole(Sagas) && len(a.wiring.sagas) == 0 {
 		return nil, nil
 	}
 	installed, err := admin.ListInstalled(ctx, pool, admin.InSchema(a.cfg.Schema))
@@ -27,7 +28,7 @@ func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 		case !registered && s.Unfinished:
 			found = append(found, Finding{
 				Code: "saga-unregistered", Subject: s.Name, AfterRollback: true,
-				Cause:  fmt.Sprintf("a saga with unfinished work is not registered: the work of %q waits", s.Name),
+				Cause:  fmt.Sprintf("a saga with unfinished work is not registered: %q cannot advance", s.Name),
 				Remedy: "pass it to App.Sagas until its instances have finished",
 			})
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// stepFindings reports the processes whose steps were added, removed, renamed or reordered under unfinished instances.
+// stepFindings reports sagas whose steps were added, removed, renamed or reordered while instances were unfinished.
 func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	for _, d := range a.wiring.sagas {
-		parts, _ := d.Parts() // checked with the wiring
+		parts, _ := d.Parts() // validated with the wiring
 		process, ok := parts.Machine.(interface{ StepNames() []string })
 		if !ok {
 			continue

@@ -10,11 +10,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// Send executes a registered command on the aggregate id, in this process. The command may be a value or a pointer. The
-// reply has the read-your-writes token.
+// Send executes a registered command on the aggregate with the given id, in this process. The command may be a value or
+// a pointer. The reply has a consistency token for reading your own write.
 //
-// With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id is an
-// [*eventstore.ReusedKeyError]. Inside a command handler, which may run again, a key or [bus.WithID] is required.
+// With [bus.WithKey], a repeated request returns its first result. The same key with a different command or id causes
+// an [*eventstore.ReusedKeyError]. A command handler may run more than once, so a command that it sends needs a key or
+// [bus.WithID].
 //
 // A deadline of ctx limits this call, not the command: after a timeout, retry with the same key.
 func (a *App) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
@@ -41,7 +42,7 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	return a.queue.Enqueue(ctx, prepared)
 }
 
-// checkSend opens the App, and refuses a command that a retry of the surrounding handler would execute again.
+// checkSend opens the App. It rejects a nested command without a key, which a retry of the outer handler would repeat.
 func (a *App) checkSend(ctx context.Context, command any, opts []bus.SendOption) error {
 	if outer, nested := bus.CommandFrom(ctx); nested {
 		var inner bus.Command

@@ -73,7 +73,8 @@ func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
 		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, "order.pay")
 	})
 	apptest.WantPending(t, old, "order.pay")
-	// The dispatcher yields its lease once. If nobody takes it, it takes it back and the command still waits.
+	// The dispatcher releases its lease once. No other process takes it, so it acquires the lease again and the command
+	// still waits.
 	livetest.Until(t, pool, "the dispatcher has its lease again", "SELECT owner <> '' AND epoch > 1 FROM daybook.segments WHERE consumer = 'commands'")
 	apptest.WantPending(t, old, "order.pay")
 	if log := warnings(); !strings.Contains(log, "order.pay") {

@@ -26,7 +26,7 @@ import (
 )
 
 // ErrIncompatibleChange matches the error of [App.Migrate], [App.Run] and [CheckShapes] if the code would lose or
-// misread stored data. The error's text has the declaration that resolves each change.
+// misread stored data. The error's text shows the declaration that resolves each change.
 var ErrIncompatibleChange = shape.ErrIncompatible
 
 // Shapes lists the parts of an application that read stored data, for [CheckShapes].
@@ -46,17 +46,25 @@ type Shapes struct {
 	Accept        []string
 }
 
-// CheckShapes is the start-up check of [App] for applications without one. Call it after [postgres.Migrate], and before
-// installing or serving anything. It fails with [ErrIncompatibleChange] if a stored event, the state of an unfinished
-// saga or a queued command has a field that was renamed, dropped or retyped without a declaration, or if an aggregate
-// lacks a stored event type or version. It also refuses a new category with the events of a stored one that is missing,
-// and an unmarshal method that rejects a stored value. While any worker runs, it refuses to rename an event field that is
-// not stored yet. Otherwise it records the shapes of the types.
+// CheckShapes checks that the code can read all stored data, and records the shapes of its types: their field names and
+// types. An [App] does this at start. Without an App, call CheckShapes after [postgres.Migrate], and before installing
+// or serving anything.
 //
-// The first call reads all stored payloads. Later ones read at most 1,000 events per aggregate, unless they find an
-// undeclared change. If events have fields with your own unmarshal method, it also reads a sample and the events since the
-// last call. Code that has passed before can start again after a later release has added fields, types, versions or values.
-// The check cannot see a change of meaning, or into your own codecs.
+// It fails with [ErrIncompatibleChange] in these cases:
+//
+//   - A field of a stored event, an unfinished saga's state or a queued command was renamed, dropped or retyped without
+//     a declaration.
+//   - An aggregate lacks a stored event type or version.
+//   - A new category has the events of a stored category that is no longer registered.
+//   - An unmarshal method rejects a stored value.
+//   - An event field is renamed while a worker runs, and no stored event has that field yet.
+//
+// The first call reads all stored payloads. Later calls read at most 1,000 events per aggregate, unless they find an
+// undeclared change. If events have fields with your own unmarshal method, a call also reads a sample and the events
+// since the last call.
+//
+// Code that has passed before can start again after a later release has added fields, types, versions or values. The
+// check cannot detect a change of meaning, and does not inspect custom codecs.
 func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	if pool == nil {
 		return errors.New("daybook: check shapes: the pool is nil: pass the pool of the store's database")
@@ -67,7 +75,7 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	shapes.Logger = cmp.Or(shapes.Logger, slog.Default())
 	record, err := shapes.check(ctx, pool, shapecheck.Budget{})
 	if err == nil {
-		// Without an App, the other names are unknown, so none are recorded.
+		// Without an App, only the aggregates' names are known, so no names are recorded.
 		_, err = names.Checker{Shapes: shapes.checker(pool, nil), Claims: shapes.aggregateClaims(), Accept: shapes.Accept}.Check(ctx)
 	}
 	if err == nil {
@@ -76,7 +84,7 @@ func CheckShapes(ctx context.Context, pool *pgxpool.Pool, shapes Shapes) error {
 	if err != nil {
 		return explainDenied(listMistakes(err))
 	}
-	scopes, _ := shapes.scopes() // check has reported its error
+	scopes, _ := shapes.scopes() // check has already returned any error
 	found, err := shapes.checker(pool, nil).LostTags(ctx, scopes...)
 	if err != nil {
 		return explainDenied(err)
@@ -121,28 +129,29 @@ func (a *App) checkImports(ctx context.Context) error {
 	if imported, err := shapecheck.HasImports(ctx, pool, a.cfg.Schema); err != nil || !imported {
 		return err
 	}
-	return a.storedShapes().admit(ctx, pool)
+	return a.storedShapes().checkAndRecord(ctx, pool)
 }
 
-// admit checks and records the shapes of a process that is about to serve.
-func (s Shapes) admit(ctx context.Context, pool *pgxpool.Pool) error {
-	accept, err := s.check(ctx, pool, shapecheck.StartBudget())
+// checkAndRecord checks and records the shapes before a process starts to serve.
+func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
+	record, err := s.check(ctx, pool, shapecheck.StartBudget())
 	if err != nil {
 		return listMistakes(err)
 	}
-	return listMistakes(accept())
+	return listMistakes(record())
 }
 
-// check writes only the progress of a long read. Calling accept records the shapes.
-func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (accept func() error, err error) {
+// check compares the shapes with the stored data. It writes nothing but the progress of a long scan. The returned
+// function records the shapes.
+func (s Shapes) check(ctx context.Context, pool *pgxpool.Pool, budget shapecheck.Budget) (record func() error, err error) {
 	scopes, err := s.scopes()
 	if err != nil {
 		return nil, err
 	}
 	safeHead := sync.OnceValues(func() (int64, error) {
-		// Migrate has no store. These settings work with and without a pooler.
+		// Migrate has no open store, so open a temporary one. These settings work with and without a pooler.
 		store, err := postgres.New(ctx, pool, postgres.Config{Schema: s.Schema, Logger: s.Logger, TransactionPooler: true})
-		if errors.Is(err, eventstore.ErrHistory) { // a restored database can be migrated before its epoch is settled
+		if errors.Is(err, eventstore.ErrHistory) { // a restored database may be migrated before an operator sets its epoch
 			return 0, nil
 		} else if err != nil {
 			return 0, err
@@ -163,6 +172,8 @@ func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shap
 	return shapecheck.Checker{DB: pool, Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
 }
 
+// scopes returns the groups of types to check: one for each aggregate, consumer and saga state, and one for all
+// commands.
 func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
 		if s.Aggregates[category] == nil || (eventstore.StreamID{Category: category, ID: "1"}).Validate() != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// auditShapes reports the stored events that this release cannot read in full. The start tolerates them after a rollback.
+// auditShapes reports the stored events that this release cannot read in full. The start-up check tolerates them after
+// a rollback.
 func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	store, err := a.Open(ctx)
 	if err != nil {
@@ -31,7 +32,7 @@ func (a *App) auditShapes(ctx context.Context, pool *pgxpool.Pool) (found []Find
 	problems, err := a.storedShapes().checker(pool, safeHead).Audit(ctx, scopes...)
 	for _, p := range problems {
 		if !slices.ContainsFunc(found, func(f Finding) bool { return f.Subject == p.Name }) {
-			cause, _ := p.Explain() // the remedy would discard a later release's data
+			cause, _ := p.Explain() // ignore its remedy, which would discard a later release's data
 			found = append(found, Finding{
 				Code: "unreadable-events", Subject: p.Name, Cause: cause, AfterRollback: true,
 				Remedy: "deploy a release that reads them, then rebuild the projections that have processed them",
@@ -47,7 +48,8 @@ func (a *App) shapeFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
 
 func (s Shapes) tagFindings() []Finding { return append(s.jsonTagFindings(), s.stateTagFindings()...) }
 
-// stateTagFindings reports the fields that a saga's state loses. Package saga refuses all but embedded, unexported structs.
+// stateTagFindings reports saga states with an embedded, unexported struct that is tagged "-" and so is not stored.
+// Package saga rejects all other fields with that tag.
 func (s Shapes) stateTagFindings() (found []Finding) {
 	for _, d := range s.Sagas {
 		parts, err := d.Parts()
@@ -65,7 +67,8 @@ func (s Shapes) stateTagFindings() (found []Finding) {
 	return found
 }
 
-// jsonTagFindings reports the event fields that are stored although a json tag hides them. It logs ignored json names.
+// jsonTagFindings reports the event fields that are stored although they are tagged json:"-". It also logs the events
+// whose json field names the codec ignores.
 func (s Shapes) jsonTagFindings() (found []Finding) {
 	type detector interface {
 		IgnoredJSONTags(reflect.Type) (hidden, renamed []string)

@@ -21,33 +21,37 @@ const (
 	snapshotAuditTime = time.Minute
 	// staleReportTime limits how long a load waits for its finding to be stored.
 	staleReportTime = 2 * time.Second
-	// maxStaleBuilds bounds the builds that are recorded for one category.
+	// maxStaleBuilds limits the number of program builds that are recorded for one category.
 	maxStaleBuilds = 10
-	// snapshotKind is stored apart from the audits, so that one in progress cannot overwrite the finding of a load.
+	// snapshotKind separates stale-snapshot findings from those of audits, so that a running audit cannot overwrite a
+	// finding that a load has just stored.
 	snapshotKind findingstore.Kind = "snapshots"
 )
 
-// Build makes repositories mark their snapshots, and check those of other builds against a replay.
+// Build returns the program's build ID. Repositories store it with each snapshot, and verify the snapshots of other
+// builds against a replay.
 func (lazyStore) Build() string { return buildid.Current() }
 
-// ReportStale stores the finding of a load, which may be in a process that never audits.
+// ReportStale stores a finding when a load has discarded stale snapshots. The load may run in a process that has no
+// audits.
 func (l lazyStore) ReportStale(ctx context.Context, category string) {
 	a := l.app
 	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), staleReportTime)
 	defer cancel()
 	if err := a.reportStale(ctx, a.pool, category); err != nil {
-		a.cfg.Logger.Warn("daybook: the finding stale-snapshots could not be stored", "category", category, "error", err.Error())
+		a.cfg.Logger.Warn("daybook: storing the finding stale-snapshots failed", "category", category, "error", err.Error())
 	}
 }
 
 func (a *App) reportStale(ctx context.Context, pool *pgxpool.Pool, category string) error {
 	a.logFindings(a.staleFinding(category))
-	_, err := a.review(ctx, pool, snapshotKind)
+	_, err := a.refreshFindings(ctx, pool, snapshotKind)
 	return err
 }
 
-// staleFindings reports the categories in which any process of this build has discarded snapshots. The evidence is gone
-// with them, so it also records the discoveries of this process.
+// staleFindings reports the categories in which any process of this build has discarded snapshots. The discarded
+// snapshots were the only evidence, so it also records the categories that this process has found. It starts again if
+// another process has changed that record meanwhile.
 func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	shapes := a.storedShapes().checker(pool, nil)
 	builds := map[string][]string{} // by category
@@ -82,8 +86,8 @@ func (a *App) staleFinding(category string) []Finding {
 	return found
 }
 
-// auditSnapshots compares a few snapshots of each aggregate type with a replay, and discards all of a type if one differs.
-// staleFindings returns the result.
+// auditSnapshots compares a few snapshots of each aggregate type with a replay. If one differs, it discards all
+// snapshots of that type. It returns no findings, because staleFindings reports them.
 func (a *App) auditSnapshots(ctx context.Context, pool *pgxpool.Pool) (_ []Finding, errs error) {
 	for _, r := range a.wiring.aggregates {
 		stale, err := a.auditSnapshotsOf(ctx, pool, r)

@@ -36,11 +36,12 @@ func (a *App) attachTelemetry(*wiring) error {
 	return nil
 }
 
-// identifyTelemetry lets token waits, gates and other code without an App find the App's telemetry. An App with
-// telemetry is registered at once. Others are registered when they open, so that their calls count for no other App.
+// identifyTelemetry registers the App's telemetry for code that has no reference to the App, such as token waits and
+// admission gates. An App with telemetry is registered at once. An App without it is registered when it opens, so that
+// its calls are not attributed to another App.
 func (a *App) identifyTelemetry() {
 	a.identity = instrument.App{Hooks: a.hooks, Bus: a.bus, Pool: a.pool}
-	if a.pool == nil { // reported at the start
+	if a.pool == nil { // Migrate and Run report the nil pool
 		return
 	}
 	a.identity.Store = service.LocateStore(a.pool, a.cfg.Schema)
@@ -54,7 +55,8 @@ func (c *Config) observers() []*eventstore.Observer {
 	return []*eventstore.Observer{&c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer}
 }
 
-// openGaugePool keeps the gauges readable while the application's pool is exhausted. It returns nil if none is needed.
+// openGaugePool opens a separate pool for gauges, so that they stay readable while the application's pool is exhausted.
+// It returns nil if none is needed.
 func (a *App) openGaugePool(cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	if cfg.MaxConns = a.cfg.gaugeConns(); cfg.MaxConns == 0 {
 		return nil, nil
@@ -74,5 +76,5 @@ func (a *App) startTelemetry(ctx context.Context, s *supervisor, r *runtime) {
 	s.start(ctx, func(ctx context.Context) error { return a.collect(ctx, db) })
 }
 
-// TelemetryHooks instruments every repository on the App's store, whatever observer it has.
+// TelemetryHooks returns the hooks that instrument every repository on the App's store, regardless of its observer.
 func (l lazyStore) TelemetryHooks() *instrument.Hooks { return l.app.hooks }

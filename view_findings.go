@@ -14,7 +14,7 @@ import (
 
 // viewFindings reports the risks in the definitions of views, windows and saga keys.
 func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspect(a.wiring.projections())
+	subjects, err := inspectAll(a.wiring.projections())
 	found := a.mergedAggregates(subjects, a.declaredSources())
 	for _, s := range subjects {
 		found = append(found, s.Findings...)
@@ -22,9 +22,9 @@ func (a *App) viewFindings(context.Context, *pgxpool.Pool) ([]Finding, error) {
 	return found, err
 }
 
-// auditKeys finds the merged aggregates that only the log shows.
+// auditKeys reports keys that merge different aggregates, in the cases that only the stored events reveal.
 func (a *App) auditKeys(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	subjects, err := inspect(a.wiring.projections())
+	subjects, err := inspectAll(a.wiring.projections())
 	if err != nil || len(subjects)+len(a.wiring.sagas) == 0 {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	if a.consumesWholeLog() {
 		projections = a.wiring.projections()
 	}
-	subjects, err := inspect(projections)
+	subjects, err := inspectAll(projections)
 	r := a.opened.Load()
 	if err != nil || r == nil {
 		return nil, err
@@ -52,7 +52,7 @@ func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	return a.viewAudits.Run(ctx, viewcheck.Log{Pool: pool, SafeHead: r.store.SafeHead}, subjects)
 }
 
-// consumesWholeLog reports whether asynchronous projections get the events of the log, all and unchanged.
+// consumesWholeLog reports whether asynchronous projections receive every event of the log, unchanged.
 func (a *App) consumesWholeLog() bool {
 	s := a.wiring.eventTopic
 	return s == nil || slices.ContainsFunc(a.wiring.routes, func(r eventstore.Route) bool {
@@ -60,7 +60,7 @@ func (a *App) consumesWholeLog() bool {
 	})
 }
 
-func inspect(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
+func inspectAll(projections []projection.Definition) (subjects []viewcheck.Subject, err error) {
 	for _, p := range projections {
 		s, err := projection.Inspect(p)
 		if err != nil {
@@ -71,8 +71,8 @@ func inspect(projections []projection.Definition) (subjects []viewcheck.Subject,
 	return subjects, nil
 }
 
-// declaredSources lists the event types of the aggregates. A shared catalog of several types does not tell which
-// aggregate has which.
+// declaredSources maps each event type to the categories that declare it. It skips a catalog of several types that
+// aggregates share, because that does not show which aggregate appends which type.
 func (a *App) declaredSources() viewcheck.Sources {
 	sources := viewcheck.Sources{}
 	for _, r := range a.wiring.aggregates {
@@ -90,6 +90,7 @@ func (a *App) declaredSources() viewcheck.Sources {
 	return sources
 }
 
+// mergedAggregates reports projections and sagas that are keyed by stream ID but read several categories.
 func (a *App) mergedAggregates(subjects []viewcheck.Subject, sources viewcheck.Sources) (found []Finding) {
 	report := func(kind, name string, keys viewcheck.Keys, remedy string) {
 		if categories := keys.Merged(sources); len(categories) > 0 {

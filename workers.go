@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// component is a part that the App supervises.
+// component is a background worker that the App runs.
 type component interface {
 	Run(context.Context) error
 	Health(context.Context) eventstore.Health
@@ -25,7 +25,8 @@ type component interface {
 type workers struct {
 	// components are in shutdown order: each stops before those that consume its output.
 	components []component
-	// sagas and dispatcher are set for every role, because WaitIdle asks them. Each is nil if it has nothing registered.
+	// sagas and dispatcher are set for every role, because WaitIdle queries them. Each is nil if nothing is registered
+	// for it.
 	sagas      *saga.Manager
 	dispatcher *commands.Dispatcher
 }
@@ -43,21 +44,21 @@ func isInternalTopic(topic string) bool {
 	return reply || topic == commands.Topic
 }
 
-// newWorkers constructs the components of all roles, so that every process reports the same mistakes, and keeps those
-// of this process. It does no I/O.
+// newWorkers constructs the components of all roles, so that every process reports the same mistakes. It keeps only
+// those that this process runs. It does no I/O.
 func (a *App) newWorkers(from sources) (workers, error) {
 	w, cfg := &a.wiring, a.cfg
 	var all workers
 	var errs []error
 	add := func(role Role, c component, err error) {
-		if errs = append(errs, err); cfg.has(role) {
+		if errs = append(errs, err); cfg.hasRole(role) {
 			all.components = append(all.components, c)
 		}
 	}
 	cfg.Sagas.Wake, cfg.Commands.Wake = a.wake, a.wake
 
 	events, queued := from.log, commands.Local(from.outbox())
-	if s := w.eventTopic; s != nil && (cfg.has(Projections) || cfg.has(Sagas)) {
+	if s := w.eventTopic; s != nil && (cfg.hasRole(Projections) || cfg.hasRole(Sagas)) {
 		config := s.cfg
 		config.CatchUp = from.log()
 		topic, err := outbox.NewSubscription(from.outbox(), s.broker, config)
@@ -69,7 +70,7 @@ func (a *App) newWorkers(from sources) (workers, error) {
 	cfg.Relay.LocalTopics = append([]string{replyTopics}, cfg.Relay.LocalTopics...)
 	if s := w.commandTopic; s == nil {
 		cfg.Relay.LocalTopics = append(cfg.Relay.LocalTopics, commands.Topic)
-	} else if cfg.has(Sagas) {
+	} else if cfg.hasRole(Sagas) {
 		topic, err := outbox.NewSubscription(from.outbox(), s.broker, s.cfg)
 		if errs = append(errs, err); err == nil {
 			s.active.Store(topic)

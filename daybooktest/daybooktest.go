@@ -26,14 +26,14 @@ import (
 
 const (
 	settleTimeout = time.Minute
-	// quick replaces polling intervals that would make tests wait for seconds.
-	quick = 20 * time.Millisecond
+	// quickPoll replaces polling intervals that would make tests wait for seconds.
+	quickPoll = 20 * time.Millisecond
 )
 
 // App is a running application under test.
 type App struct {
 	*daybook.App
-	// Pool connects to its database, for reading views.
+	// Pool is a pool on the test's database, for reading views.
 	Pool *pgxpool.Pool
 }
 
@@ -41,8 +41,8 @@ type App struct {
 // or an unclean shutdown fails the test. Unless cfg says otherwise, warnings go to the test's output, and retries and
 // timers wait milliseconds instead of seconds.
 //
-// Without Config.Privacy.KMS, personal fields are encrypted under a temporary keyset, whose connections are added to a
-// Config.MaxConns that is set.
+// If Config.Privacy.KMS is nil, personal fields are encrypted under a temporary keyset. A nonzero Config.MaxConns is
+// then raised by the connections that the keys need.
 func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	t.Helper()
 	if cfg.Logger == nil {
@@ -50,8 +50,8 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	}
 	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
 	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
-	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quick)
-	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quick)
+	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quickPoll)
+	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quickPoll)
 	if cfg.Privacy.KMS == nil {
 		keyset := filepath.Join(t.TempDir(), "keyset.json")
 		if err := privacy.AddLocalKey(keyset); err != nil {
@@ -91,8 +91,8 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	return &App{app, pool}
 }
 
-// Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test with the cause if a handler fails for
-// good, or if work is still pending after a minute.
+// Settle waits until the App is idle; see [daybook.App.WaitIdle]. It fails the test, naming the cause, if a handler
+// fails permanently or work is still pending after a minute.
 func (a *App) Settle(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), settleTimeout)

@@ -14,12 +14,12 @@ import (
 //
 //	daybooktest.CheckShapes(t, "testdata/shapes.json", daybook.Config{}, register)
 //
-// The test fails, with the declaration that fixes it, if the code would lose data of any recorded version. It also
-// fails if the file is missing or lacks a new field or type. Run it with DAYBOOK_UPDATE_SHAPES=1 to write the file, and
-// commit that. An update retains earlier versions and never accepts an incompatible change.
+// The test fails if the code would lose data of any recorded version, and shows the declaration that fixes it. It also
+// fails if the file is missing or lacks a new field or type. Run the test with DAYBOOK_UPDATE_SHAPES=1 to write the
+// file, and commit the file. An update retains earlier versions and never accepts an incompatible change.
 //
-// The check assumes that data of every recorded shape exists. Delete an entry from the file when that is not so: the
-// type was never deployed, the command is never queued, or all instances of a saga version have finished.
+// The check assumes that stored data exists for every recorded shape. Delete an entry from the file if there is none:
+// the type was never deployed, the command is never queued, or all instances of a saga version have finished.
 func CheckShapes(t testing.TB, path string, cfg daybook.Config, register func(*daybook.App)) {
 	t.Helper()
 	pool, err := pgxpool.New(t.Context(), "host=unused.invalid") // registration needs a pool, but does not connect
