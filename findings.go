@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -201,4 +204,31 @@ func (a *App) wiringHash() string {
 	}
 	slices.Sort(names)
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%q", names)))
+}
+
+// brokerFindings reports the broker settings under which an inbox can lose messages. It is an audit, so that a process
+// starts while its broker is unavailable.
+func (a *App) brokerFindings(ctx context.Context, _ *pgxpool.Pool) (all []Finding, err error) {
+	for _, name := range slices.Sorted(maps.Keys(a.wiring.inboxes)) {
+		found, inboxErr := a.wiring.inboxes[name].Findings(ctx)
+		err = errors.Join(err, inboxErr)
+		for _, f := range found { // inboxes on one topic share a finding
+			all = broker.Merge(all, f)
+		}
+	}
+	return all, err
+}
+
+var _ keydetail.Reporter = lazyStore{}
+
+// ReportUncheckedDuplicate logs a finding for an idempotency key that was repeated without a request to compare. A
+// start-up check cannot detect this, because the key is passed at run time.
+func (l lazyStore) ReportUncheckedDuplicate(operation string) {
+	found := []Finding{{
+		Code: "key-without-request", Subject: operation,
+		Cause:  "a call was answered as a duplicate by its idempotency key alone, so a different command under that key would be lost",
+		Remedy: "pass aggregate.ForRequest with the request's bytes, or use App.Send with bus.WithKey",
+	}}
+	finding.Accept(found, l.app.cfg.Accept)
+	l.app.logFindings(found)
 }
