@@ -186,7 +186,7 @@ func (a *App) findingStore(pool *pgxpool.Pool) findingstore.Store {
 
 // wiringHash identifies a release by the stored names that it registers. All roles of a release have the same hash.
 func (a *App) wiringHash() string {
-	names := slices.Clone(a.bus.Types())
+	names := a.bus.Types()
 	for _, r := range a.wiring.aggregates {
 		names = append(names, "aggregate "+r.category)
 	}

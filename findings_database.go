@@ -54,10 +54,7 @@ func (a *App) restoreFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 
 // accessFindings reports the tables and SQL views of projections that show readers the wrong rows, or deny them access.
 func (a *App) accessFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
-	var names []string
-	for _, p := range a.wiring.projections() {
-		names = append(names, p.ConsumerRef().Name)
-	}
+	names := a.projectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}

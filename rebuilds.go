@@ -14,10 +14,7 @@ import (
 // builds lists the stored versions of the registered projections. A process without workers queries the application's
 // pool.
 func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
-	var names []string
-	for _, p := range a.wiring.projections() {
-		names = append(names, p.ConsumerRef().Name)
-	}
+	names := a.projectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}

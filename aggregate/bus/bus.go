@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,20 +55,18 @@ type routes struct {
 // New returns a bus without handlers. The first middleware is the outermost; the package documentation gives the
 // recommended order. New panics if a middleware is nil or returns a nil handler.
 func New(config Config, middleware ...Middleware) *Bus {
-	b := &Bus{logger: config.Logger, clock: config.Clock, strict: config.StrictFields, retryableTimeouts: config.RetryableTimeouts}
-	if b.logger == nil {
-		b.logger = slog.Default()
-	}
+	logger := cmp.Or(config.Logger, slog.Default())
+	b := &Bus{logger: logger, clock: config.Clock, strict: config.StrictFields, retryableTimeouts: config.RetryableTimeouts}
 	if b.clock == nil {
 		b.clock = time.Now
 	}
 	b.routes.Store(&routes{byName: map[string]*route{}, byType: map[reflect.Type]*route{}})
 	b.chain = b.execute
-	for i := len(middleware) - 1; i >= 0; i-- {
-		if middleware[i] == nil {
+	for i, wrap := range slices.Backward(middleware) {
+		if wrap == nil {
 			panic(fmt.Sprintf("bus: new: middleware %d is nil: remove it", i+1))
 		}
-		if b.chain = middleware[i](b.chain); b.chain == nil {
+		if b.chain = wrap(b.chain); b.chain == nil {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
 		b.chain = b.withRecovery(b.chain)

@@ -211,7 +211,7 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		if errors.Is(err, aggregate.ErrRefused) {
 			reply.Refused, reply.Repeated = true, true
 		}
-		if refused := new(aggregate.RefusedError); errors.As(err, &refused) {
+		if refused, ok := errors.AsType[*aggregate.RefusedError](err); ok {
 			reply.Code, reply.Stored = refused.Code, true
 		} else if code, stored := aggregate.KeyRefusal(handlerCtx); err != nil && stored && !errors.As(err, new(*PanicError)) {
 			reply.Refused, reply.Code, reply.Stored = true, code, true // the same values that a repeat gets

@@ -76,6 +76,7 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	if state.ending {
 		return Reply{Settled: true}, nil
 	}
+	// The key has an earlier outcome. Run the handler without the deadline, so that it returns that outcome.
 	state.settled = true
 	repeatCtx, cancel := withCancelOf(ctx, state.base)
 	defer cancel()

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -22,9 +23,7 @@ import (
 //
 // A nil logger means [slog.Default].
 func Log(logger *slog.Logger, refusals ...error) Middleware {
-	if logger == nil {
-		logger = slog.Default()
-	}
+	logger = cmp.Or(logger, slog.Default())
 	for _, err := range refusals {
 		requireArg(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
 	}
