@@ -39,7 +39,7 @@ type dispatchState struct {
 }
 
 // Send executes a command in this process and returns its result. The Go type of payload selects the handler. Send has
-// the same effect and errors as [Bus.Prepare] followed by [Bus.Dispatch], but the payload is not decoded from bytes.
+// the same effect as [Bus.Prepare] followed by [Bus.Dispatch], which describes the errors.
 //
 // A deadline of ctx becomes the command's deadline, unless [Config.RetryableTimeouts] is set.
 func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply Reply, err error) {
@@ -175,7 +175,7 @@ func (r *route) encodePayload(c *Command) error {
 
 // runChain passes a complete command through the middleware to its handler.
 func (b *Bus) runChain(ctx context.Context, c *Command, r *route) (Reply, error) {
-	if replay.Active(ctx) {
+	if replay.Active(ctx) { // a projection that replays the log must not send its commands again
 		return Reply{Repeated: true}, nil
 	}
 	c.To = "" // the address is in Target from here on

@@ -53,7 +53,7 @@ func TestLogClassifiesOutcomes(t *testing.T) {
 		{bus.Reply{}, aggregate.ErrMisuse, "failed", "ERROR", bus.OperationFailed},
 		{bus.Reply{}, &bus.KeyUnusedError{}, "failed", "ERROR", bus.OperationFailed},
 		{bus.Reply{}, errStranger, "failed", "ERROR", bus.OperationFailed},
-		{bus.Reply{}, fmt.Errorf("no: %w", errDeclined), "refused", "INFO", bus.OperationFailed}, // only Log was told that this is a refusal
+		{bus.Reply{}, fmt.Errorf("no: %w", errDeclined), "refused", "INFO", bus.OperationFailed}, // declared as a refusal only to Log
 		{bus.Reply{}, &bus.PanicError{}, "panicked", "ERROR", bus.OperationFailed},
 	} {
 		t.Run(fmt.Sprintf("%s %v", tc.outcome, tc.err), func(t *testing.T) {
