@@ -9,9 +9,9 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// These are aliases of types in package [admin].
+// This type is an alias of the one in package [admin].
 //
-// Deprecated: Use the same names in package saga/admin.
+// Deprecated: Use the same name in package saga/admin.
 type (
 	ActionInfo      = admin.ActionInfo
 	CommandInfo     = admin.CommandInfo

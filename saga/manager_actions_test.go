@@ -80,7 +80,7 @@ func TestManagerExecutesPlans(t *testing.T) {
 	w.start(m)
 	w.awaitValue("the instances", "3", "SELECT count(*)::text FROM daybook.sagas")
 	got := w.awaitPlan(w.plan(flow.ActionRetry, "send two", "", "c", "a", "gone"))
-	if want := "2 done, 1 refused: c done ; a done ; gone refused it is not there any more"; got != want {
+	if want := "2 done, 1 refused: c done ; a done ; gone refused it no longer exists"; got != want {
 		t.Errorf("plan result: got %s\nwant %s", got, want)
 	}
 	if got := w.inputs("c", 1); got != "opened; action retry send two" {

@@ -51,7 +51,7 @@ func TestUnwritableActionIsRefused(t *testing.T) {
 	before := w.column("a", 1, "revision || ' ' || entries")
 	for _, unfit := range []string{"unfit", "nul"} {
 		got := w.awaitPlan(w.plan(flow.ActionCancel, "close one, send "+unfit, "", "a"))
-		if !strings.HasPrefix(got, "0 done, 1 refused: a refused what follows cannot be written: ") {
+		if !strings.HasPrefix(got, "0 done, 1 refused: a refused its effects cannot be written: ") {
 			t.Errorf("got plan result %s, want a refusal because the write failed", got)
 		}
 	}
@@ -127,7 +127,7 @@ func TestBufferedEventOfUnreadTypeIsSkipped(t *testing.T) {
 	stop()
 	w.start(w.manager(fastConfig(), one))
 	w.awaitInputs("x", 1, "opened; answered one")
-	if got := w.queryText("SELECT text FROM daybook.saga_history WHERE kind = 'ignored' AND event IS NOT NULL ORDER BY entry LIMIT 1"); got != "script.poked, which version 1 does not read, was kept for it" {
+	if got := w.queryText("SELECT text FROM daybook.saga_history WHERE kind = 'ignored' AND event IS NOT NULL ORDER BY entry LIMIT 1"); got != "script.poked was buffered, but version 1 does not read it" {
 		t.Errorf("got history text %q, want a note that the event was skipped", got)
 	}
 	if got := w.column("x", 1, "stuck || held"); got != "0" {

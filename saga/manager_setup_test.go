@@ -141,7 +141,7 @@ func TestManagerHealth(t *testing.T) {
 	w.start(other)
 	livetest.Eventually(t, "the timers are overdue", func() bool {
 		h := other.Health(t.Context())
-		return !h.Ready && h.State == "overdue" && strings.Contains(h.Reason, "saga script timers overdue: timers are overdue since ")
+		return !h.Ready && h.State == "overdue" && strings.Contains(h.Reason, "saga script timers overdue: timers have been overdue since ")
 	})
 	if err := lock.Rollback(t.Context()); err != nil {
 		t.Fatal(err)

@@ -54,13 +54,13 @@ func TestOperatorSkipsFailingInput(t *testing.T) {
 		if got := w.column(c.action, 1, "stuck || held"); got != "0" {
 			t.Errorf("got stuck reason and buffered count %s, want none and 0", got)
 		}
-		if got := w.queryText("SELECT text || actor || reason FROM daybook.saga_history WHERE key = $1 AND kind = 'ignored' AND actor <> ''", c.action); got != "script.poked, which was kept for it and could not be taken, is passed byadabecause" {
+		if got := w.queryText("SELECT text || actor || reason FROM daybook.saga_history WHERE key = $1 AND kind = 'ignored' AND actor <> ''", c.action); got != "script.poked was skipped because processing it failedadabecause" {
 			t.Errorf("got history text %q, want a note of the skip with actor and reason", got)
 		}
 		if got := w.column(c.action, 1, "entries"); got != w.queryText("SELECT count(*)::text FROM daybook.saga_history WHERE key = $1", c.action) {
 			t.Errorf("the instance counts %s history entries, which differs from the table", got)
 		}
-		if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", c.action)); !strings.Contains(got, "nothing that was kept for it fails") {
+		if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", c.action)); !strings.Contains(got, "no buffered input is failing") {
 			t.Errorf("got plan result %s, want a refusal because no input fails", got)
 		}
 	}
@@ -191,7 +191,7 @@ func TestTimersCannotBeSkipped(t *testing.T) {
 	broken.Store(true)
 	w.start(w.manager(fastConfig(), pay(1), pay(2)))
 	w.awaitValue("the stuck reason", "dead_letter", "SELECT stuck FROM daybook.sagas")
-	if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", "x")); !strings.Contains(got, "what fails is timer pay/deadline") {
+	if got := w.awaitPlan(w.plan(flow.ActionSkip, "", "", "x")); !strings.Contains(got, "the failing input is timer pay/deadline") {
 		t.Errorf("got plan result %s, want a refusal that names the timer", got)
 	}
 	if got := w.column("x", 1, "stuck || held"); got != "dead_letter1" {

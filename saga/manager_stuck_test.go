@@ -27,7 +27,7 @@ func TestStuckInstancesAreReported(t *testing.T) {
 	livetest.Eventually(t, "x is counted", func() bool { return m.Stats()[0].Stuck == 1 })
 	livetest.Eventually(t, "Health reports the stuck instance", func() bool {
 		h := m.Health(t.Context())
-		return h.Ready && h.State == "degraded" && h.Reason == "saga script manager: 1 instance is stuck and waits for people: List with Stuck has it" && !h.Since.IsZero()
+		return h.Ready && h.State == "degraded" && h.Reason == "saga script manager: 1 instance is stuck and needs an operator: see `daybook saga list NAME --stuck`" && !h.Since.IsZero()
 	}, func() string { return m.Health(t.Context()).Reason })
 	w.poke("x") // it stays stuck
 	w.awaitInputs("x", 1, "opened; poked")

@@ -168,7 +168,7 @@ func TestTimersWaitForOpenAppends(t *testing.T) {
 				if n := m.Stats()[0].TimersFired; n != 0 {
 					t.Fatalf("got %d fired timers, want 0; inputs: %s", n, w.inputs("x", 1))
 				}
-				return strings.Contains(lines.String(), "timers that are due wait") && strings.Contains(lines.String(), "has not ended")
+				return strings.Contains(lines.String(), "due timers are waiting") && strings.Contains(lines.String(), "has not ended")
 			})
 			if err := tx.Commit(t.Context()); err != nil {
 				t.Fatal(err)
@@ -246,7 +246,7 @@ func TestWaitingTimersBecomeOverdue(t *testing.T) {
 			w.exec(`ALTER TABLE daybook.events DISABLE TRIGGER refuse_change;
 				UPDATE daybook.events SET recorded_at = recorded_at - interval '10 minutes'`)
 			return func() { w.abandonLease("saga-script", "-1 second") }
-		}, "has not taken"},
+		}, "has not processed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

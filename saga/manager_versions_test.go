@@ -131,7 +131,7 @@ func TestWithdrawnVersions(t *testing.T) {
 		saga   string
 		newest int
 		want   string
-	}{{"script", 1, "the newest version of \"script\" is 1"}, {"other", 1, "no saga \"other\" is installed"}, {"script", 0, "is no version"}, {"No", 1, "is no name"}} {
+	}{{"script", 1, "the newest version of \"script\" is 1"}, {"other", 1, "no saga \"other\" is installed"}, {"script", 0, "is not a version"}, {"No", 1, "is not a saga name"}} {
 		var refused *admin.OperatorError
 		if err := o.Withdraw(t.Context(), c.saga, c.newest); err == nil || !strings.Contains(err.Error(), c.want) || strings.HasPrefix(c.want, "is ") == errors.As(err, &refused) {
 			t.Errorf("want an error with %q, got %v", c.want, err)
@@ -220,7 +220,7 @@ func TestCrashingNewestVersionIsReported(t *testing.T) {
 		w.exec(`UPDATE daybook.segments SET owner = 'dead', epoch = epoch + 1, expires_at = clock_timestamp() + interval '200 ms'
 WHERE consumer = 'saga-script' AND expires_at < clock_timestamp()`)
 		h := m.Health(t.Context())
-		return !h.Ready && h.State == "outdated" && strings.Contains(h.Reason, "none takes them")
+		return !h.Ready && h.State == "outdated" && strings.Contains(h.Reason, "none is processing them")
 	})
 	w.start(w.manager(fastConfig(), script(1), script(2)))
 	w.awaitInputs("x", 1, "opened")

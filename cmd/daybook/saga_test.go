@@ -89,7 +89,7 @@ func TestSagaWhy(t *testing.T) {
 		t.Errorf("got %v and %+v, want a failed compensation and the mark command", err, e)
 	}
 	wantContains(t, d.run("why", "checkout", "4"), `checkout "4" was completed at `)
-	d.wantError(exitRefused, `no instance "5" of "checkout": near it are "3", "4"`, "why", "checkout", "5")
+	d.wantError(exitRefused, `no instance "5" of "checkout": the nearest keys are "3", "4"`, "why", "checkout", "5")
 	d.wantError(exitRefused, "no run 2", "why", "checkout", "1", "--run", "2")
 	wantContains(t, d.run("history", "checkout", "1"), "TIME ", "started", "2026-01-02T12:00:01Z", "action", "a�b", "ann", "because")
 	var lines []admin.Entry
