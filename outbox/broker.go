@@ -6,10 +6,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Broker is a client of a message broker. The packages jetstream, kafka, rabbitmq, redisstream and sqlqueue below this
-// one each construct it with New. One Broker serves all relays, subscriptions and inboxes of a process, concurrently.
+// Broker is a client of a message broker. The subpackages jetstream, kafka, rabbitmq, redisstream and sqlqueue each
+// have a function New that returns a Broker. It is safe for concurrent use, so one Broker can serve all relays,
+// subscriptions and inboxes of a process.
 //
-// It connects on first use and reconnects after an outage. An outage may close the channel of a subscriber;
+// A Broker connects on first use and reconnects after an outage. An outage may close the channel of a subscriber;
 // subscriptions and inboxes then subscribe again. Close the Broker after its users have stopped.
 type Broker interface {
 	// Publish creates the topic if it is missing, and returns when the broker has confirmed the messages.

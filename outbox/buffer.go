@@ -9,39 +9,38 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// errBufferClosed ends those who wait at a buffer.
+// errBufferClosed is returned to the writers and readers of a closed buffer.
 var errBufferClosed = errors.New("outbox: buffer closed")
 
-// buffer stands between one receiver and many readers and holds at most credit entries or
-// [pagesize.BufferBytes]. Entries are numbered as they
-// arrive, every reader gets all of them in that order, and what each reader has had goes.
+// buffer is a ring buffer that delivers every entry, in order, to each of its readers. Its size is limited by its
+// capacity and by [pagesize.BufferBytes]. An entry is released when all readers have read it.
 //
-// A buffer that is full holds the receiver back, which is how a broker learns to wait. It does so for the sake of the
-// fastest reader only: when one has read everything, entries that slower readers have not seen make room. Those learn
-// of it (see [reader.look]) and get what they missed elsewhere. So one slow reader never holds the others.
+// A full buffer blocks the writer, which applies backpressure to the broker. It does so only until the fastest reader
+// has read everything. The buffer then evicts entries that slower readers have not read, so that a slow reader never
+// delays the others. [reader.poll] reports the overrun to those readers.
 //
-// All methods are safe for concurrent use. A buffer starts no goroutine and polls nothing.
+// All methods are safe for concurrent use.
 type buffer[T any] struct {
 	mu      sync.Mutex
-	ring    []T    // entry n is at n % len(ring); what is not held is zero
-	first   uint64 // number of the oldest entry held
-	next    uint64 // number of the entry that arrives next
+	ring    []T    // entry n is at n % len(ring); unused slots are zero
+	first   uint64 // number of the oldest entry
+	next    uint64 // number of the next entry to arrive
 	readers []*reader[T]
-	room    chan struct{} // holds a token when it may be worth trying to put again
+	room    chan struct{} // signaled when a blocked put should try again
 	done    chan struct{} // closed by close
 	closed  bool
 	size    func(*T) int
-	bytes   int // of the entries held
+	bytes   int // total size of the entries
 }
 
-// newBuffer returns a buffer of at most credit entries; fewer than one count as one.
-func newBuffer[T any](credit int) *buffer[T] {
-	return &buffer[T]{ring: make([]T, max(credit, 1)), room: make(chan struct{}, 1), done: make(chan struct{}), size: func(*T) int { return 0 }}
+// newBuffer returns a buffer for capacity entries. The minimum capacity is 1.
+func newBuffer[T any](capacity int) *buffer[T] {
+	return &buffer[T]{ring: make([]T, max(capacity, 1)), room: make(chan struct{}, 1), done: make(chan struct{}), size: func(*T) int { return 0 }}
 }
 
-// newItemBuffer returns a buffer for messages, which counts their bytes.
-func newItemBuffer(credit int) *buffer[item] {
-	b := newBuffer[item](credit)
+// newItemBuffer returns a buffer of messages that also limits their total size.
+func newItemBuffer(capacity int) *buffer[item] {
+	b := newBuffer[item](capacity)
 	b.size = func(it *item) int { return pagesize.Of(&it.RecordedEvent) }
 	return b
 }
@@ -49,8 +48,8 @@ func newItemBuffer(credit int) *buffer[item] {
 // at returns the slot of entry n.
 func (b *buffer[T]) at(n uint64) *T { return &b.ring[n%uint64(len(b.ring))] }
 
-// put adds an entry. While the buffer is full it waits for room, until ctx ends or the buffer is closed; then the entry
-// has not been added.
+// put adds an entry, waiting while the buffer is full. If ctx ends or the buffer is closed first, it returns an error
+// and the entry is not added.
 func (b *buffer[T]) put(ctx context.Context, entry T) error {
 	for {
 		if ok, err := b.add(entry); ok || err != nil {
@@ -65,7 +64,7 @@ func (b *buffer[T]) put(ctx context.Context, entry T) error {
 	}
 }
 
-// tryPut adds an entry unless that would have to wait, or the buffer is closed. It reports whether it did.
+// tryPut adds an entry unless the buffer is full or closed, and reports whether it did.
 func (b *buffer[T]) tryPut(entry T) bool {
 	ok, _ := b.add(entry)
 	return ok
@@ -86,10 +85,10 @@ func (b *buffer[T]) add(entry T) (bool, error) {
 	b.bytes += b.size(b.at(b.next))
 	b.next++
 	for _, r := range b.readers {
-		signal(r.more)
+		signal(r.ready)
 	}
 	if !b.full() {
-		signal(b.room) // another one may wait to put, whose token this was
+		signal(b.room) // pass the signal on to another blocked put
 	}
 	return true, nil
 }
@@ -98,8 +97,9 @@ func (b *buffer[T]) full() bool {
 	return b.next-b.first == uint64(len(b.ring)) || b.bytes >= pagesize.BufferBytes
 }
 
-// makeRoom lets the oldest entries of a full buffer go, if nobody reads or some reader has read everything. For a reader
-// a quarter goes at once: one by one, the reader that keeps up would get its entries one by one as well.
+// makeRoom evicts the oldest entries if the buffer has no readers or one reader has read everything. It reports whether
+// it did. With readers it evicts a quarter of the entries, so that the fastest reader still receives batches instead of
+// single entries.
 func (b *buffer[T]) makeRoom() bool {
 	if len(b.readers) == 0 {
 		b.release(b.first + 1)
@@ -112,7 +112,7 @@ func (b *buffer[T]) makeRoom() bool {
 	return true
 }
 
-// release lets go of the entries before number n, so that nothing keeps them in memory.
+// release removes the entries before number n and zeroes their slots for the garbage collector.
 func (b *buffer[T]) release(n uint64) {
 	var none T
 	for ; b.first < n; b.first++ {
@@ -121,8 +121,8 @@ func (b *buffer[T]) release(n uint64) {
 	}
 }
 
-// settle releases what every reader has had. Without any reader nothing counts as read.
-func (b *buffer[T]) settle() {
+// releaseRead releases the entries that all readers have read. Without readers it releases none.
+func (b *buffer[T]) releaseRead() {
 	if len(b.readers) > 0 {
 		slowest := b.next
 		for _, r := range b.readers {
@@ -130,10 +130,10 @@ func (b *buffer[T]) settle() {
 		}
 		b.release(slowest)
 	}
-	signal(b.room) // also for a reader that has now read everything, or is gone
+	signal(b.room) // makeRoom may succeed now, even if nothing was released
 }
 
-// close ends every put that waits. Readers still get what is held, and then [errBufferClosed].
+// close makes every put fail, including blocked ones. Readers receive the remaining entries and then [errBufferClosed].
 func (b *buffer[T]) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,33 +143,33 @@ func (b *buffer[T]) close() {
 	}
 }
 
-// reader is one reader's place in a buffer. It is for one goroutine.
+// reader is a cursor in a buffer. It is not safe for concurrent use.
 type reader[T any] struct {
 	buffer *buffer[T]
-	cursor uint64        // number of the entry it gets next
-	more   chan struct{} // holds a token when something arrived
-	gone   bool
+	cursor uint64        // number of the next entry to read
+	ready  chan struct{} // signaled when an entry arrives
+	closed bool
 }
 
-// reader returns a new reader that begins with the oldest entry held. It must leave when it is done, or it holds the
-// others back.
+// reader returns a new reader that starts at the oldest entry. The caller must close it, or the buffer retains entries
+// for it.
 func (b *buffer[T]) reader() *reader[T] {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := &reader[T]{buffer: b, cursor: b.first, more: make(chan struct{}, 1)}
+	r := &reader[T]{buffer: b, cursor: b.first, ready: make(chan struct{}, 1)}
 	b.readers = append(b.readers, r)
 	signal(b.room)
 	return r
 }
 
-// look moves the next entries into batch, up to its length or [pagesize.Bytes], and returns how many; it does not wait. overrun
-// reports that entries between the last batch and this one went to make room: what follows begins at the oldest held.
-// end reports that nothing more will come.
-func (r *reader[T]) look(batch []T) (n int, overrun, end bool) {
+// poll copies the next entries into batch without waiting, up to len(batch) entries or [pagesize.Bytes], and returns
+// their number. overrun reports that unread entries were evicted since the last call. end reports that no more entries
+// will arrive.
+func (r *reader[T]) poll(batch []T) (n int, overrun, end bool) {
 	b := r.buffer
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.gone {
+	if r.closed {
 		return 0, false, true
 	}
 	if overrun = r.cursor < b.first; overrun {
@@ -181,15 +181,15 @@ func (r *reader[T]) look(batch []T) (n int, overrun, end bool) {
 		r.cursor++
 	}
 	if n > 0 || overrun {
-		b.settle()
+		b.releaseRead()
 	}
 	return n, overrun, b.closed && r.cursor == b.next
 }
 
-// next is look that waits for an entry, until ctx ends or the buffer is closed and read to its end.
+// next is like poll but waits for an entry. It fails when ctx ends or when a closed buffer has been read to its end.
 func (r *reader[T]) next(ctx context.Context, batch []T) (n int, overrun bool, err error) {
 	for {
-		n, overrun, end := r.look(batch)
+		n, overrun, end := r.poll(batch)
 		if n > 0 || len(batch) == 0 {
 			return n, overrun, nil
 		}
@@ -197,7 +197,7 @@ func (r *reader[T]) next(ctx context.Context, batch []T) (n int, overrun bool, e
 			return 0, overrun, errBufferClosed
 		}
 		select {
-		case <-r.more:
+		case <-r.ready:
 		case <-r.buffer.done:
 		case <-ctx.Done():
 			return 0, overrun, ctx.Err()
@@ -205,20 +205,20 @@ func (r *reader[T]) next(ctx context.Context, batch []T) (n int, overrun bool, e
 	}
 }
 
-// leave ends the reader: it gets nothing more and holds nobody. Leaving twice is leaving once.
-func (r *reader[T]) leave() {
+// close removes the reader from its buffer. It is idempotent.
+func (r *reader[T]) close() {
 	b := r.buffer
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.gone {
+	if r.closed {
 		return
 	}
-	r.gone = true
+	r.closed = true
 	b.readers = slices.DeleteFunc(b.readers, func(o *reader[T]) bool { return o == r })
-	b.settle()
+	b.releaseRead()
 }
 
-// signal puts a token where there is none.
+// signal sends on c unless a signal is already pending.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -154,8 +154,8 @@ func TestBufferReadersComeAndGo(t *testing.T) {
 	if b.held() != 4 {
 		t.Errorf("%d held, while the second reader has seen none", b.held())
 	}
-	second.leave()
-	second.leave()
+	second.close()
+	second.close()
 	if n, _ := second.take(batch); b.held() != 0 || n != 0 {
 		t.Errorf("%d held, %d read after the second reader left", b.held(), n)
 	}
@@ -165,7 +165,7 @@ func TestBufferReadersComeAndGo(t *testing.T) {
 	if b.tryPut(4) {
 		t.Error("a full buffer took an entry")
 	}
-	first.leave()
+	first.close()
 	if !b.tryPut(4) || b.held() != 4 {
 		t.Error("the last reader left, and the buffer still waits for it")
 	}
@@ -175,7 +175,7 @@ func TestBufferReadersComeAndGo(t *testing.T) {
 func TestBufferWakesTheReceiver(t *testing.T) {
 	t.Parallel()
 	for name, act := range map[string]func(b *buffer[int], slow *reader[int]){
-		"the reader leaves":  func(_ *buffer[int], slow *reader[int]) { slow.leave() },
+		"the reader leaves":  func(_ *buffer[int], slow *reader[int]) { slow.close() },
 		"it reads":           func(_ *buffer[int], slow *reader[int]) { slow.take(make([]int, 1)) },
 		"another reads all":  func(b *buffer[int], _ *reader[int]) { b.reader().take(make([]int, 9)) },
 		"the buffer closes":  func(b *buffer[int], _ *reader[int]) { b.close() },
@@ -227,7 +227,7 @@ func TestBufferClose(t *testing.T) {
 			t.Errorf("then: %v", err)
 		}
 		r = newBuffer[int](2).reader()
-		r.leave()
+		r.close()
 		if _, _, err := r.next(t.Context(), batch); !errors.Is(err, errBufferClosed) {
 			t.Errorf("a reader that left: %v", err)
 		}
@@ -312,7 +312,7 @@ func TestBufferProperty(t *testing.T) {
 					return
 				}
 				p := choose()
-				p.leave()
+				p.close()
 				readers = slices.DeleteFunc(readers, func(o *place) bool { return o == p })
 			},
 			"take": func(t *rapid.T) {
@@ -372,11 +372,11 @@ func TestBufferConcurrent(t *testing.T) {
 					if !errors.Is(err, errBufferClosed) {
 						t.Error(err)
 					}
-					r.leave()
+					r.close()
 					return
 				}
 				if size > 2 && random.IntN(50) == 0 {
-					r.leave()
+					r.close()
 					r = b.reader()
 				}
 			}
@@ -411,6 +411,6 @@ func (b *buffer[T]) held() int {
 }
 
 func (r *reader[T]) take(batch []T) (n int, overrun bool) {
-	n, overrun, _ = r.look(batch)
+	n, overrun, _ = r.poll(batch)
 	return n, overrun
 }

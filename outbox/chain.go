@@ -2,30 +2,33 @@ package outbox
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// verdict is what the chain says about a message.
+// verdict is the result of checkChain.
 type verdict int
 
 const (
-	// drop: the message, or what stands in its place, has taken effect already.
+	// drop means that the message is a duplicate: its position has already been applied.
 	drop verdict = iota
-	// apply: nothing lies between what was applied and the message.
+	// apply means that no message is missing before this one.
 	apply
-	// hole: messages are missing. What lies in (applied, previous] of this topic and partition is read from the outbox
-	// and applied first; the message is then judged again.
-	hole
+	// gap means that messages are missing in (applied, previous]. The consumer reads them from the outbox, applies
+	// them, and checks the message again.
+	gap
 )
 
-// judge is the chain rule for one topic and partition. Each message carries its position and the position of the message
-// before it: facts of the log, so whoever publishes it again sends the same pair. Whatever a broker loses, repeats or
-// shuffles shows in them; whatever a relay does not send shows in the next message, heads included.
+// checkChain decides what a consumer does with a message, given the last position that it applied in the message's
+// topic and partition.
 //
-// A head message obeys the same rule, has no effect and is nobody's previous.
-func judge(applied, previous, position eventstore.Position) verdict {
+// The messages of one topic and partition form a chain: each carries its own position and that of its predecessor. Both
+// come from the log, so a republished message carries the same pair. The pair reveals lost, duplicated and reordered
+// messages.
+//
+// A head message is checked in the same way, but has no effect and is never a predecessor.
+func checkChain(applied, previous, position eventstore.Position) verdict {
 	switch {
 	case !position.After(applied):
 		return drop
 	case previous.After(applied):
-		return hole
+		return gap
 	default:
 		return apply
 	}

@@ -16,16 +16,16 @@ func TestJudge(t *testing.T) {
 		why                         string
 	}{
 		{0, 0, 5, apply, "the first message of a chain"},
-		{0, 3, 5, hole, "a first message that is not the first of its chain"},
+		{0, 3, 5, gap, "a first message that is not the first of its chain"},
 		{5, 0, 5, drop, "a repeat of the last one"},
 		{9, 3, 5, drop, "an old one"},
 		{3, 3, 5, apply, "the next one"},
 		{4, 3, 5, apply, "applied was moved by a head between the two"},
-		{2, 3, 5, hole, "the one before is missing"},
+		{2, 3, 5, gap, "the one before is missing"},
 		{5, 6, 5, drop, "a position that is applied is dropped whatever else it says"},
-		{3, 5, 5, hole, "no message is its own previous: never applied unasked"},
+		{3, 5, 5, gap, "no message is its own previous: never applied unasked"},
 	} {
-		got := judge(eventstore.PositionAt(c.applied), eventstore.PositionAt(c.previous), eventstore.PositionAt(c.position))
+		got := checkChain(eventstore.PositionAt(c.applied), eventstore.PositionAt(c.previous), eventstore.PositionAt(c.position))
 		if got != c.want {
 			t.Errorf("%s: judge(%d, %d, %d) = %v, want %v", c.why, c.applied, c.previous, c.position, got, c.want)
 		}
@@ -47,11 +47,11 @@ func TestJudgeAppliesEachOnce(t *testing.T) {
 		applied, got := int64(0), []int64(nil)
 		for _, i := range append(arrivals, len(chain)-1) {
 			position, previous := chain[i], chain[i-1]
-			verdict := judge(eventstore.PositionAt(applied), eventstore.PositionAt(previous), eventstore.PositionAt(position))
+			verdict := checkChain(eventstore.PositionAt(applied), eventstore.PositionAt(previous), eventstore.PositionAt(position))
 			switch verdict {
 			case drop:
 				continue
-			case hole:
+			case gap:
 				for _, p := range chain {
 					if p > applied && p <= previous {
 						got, applied = append(got, p), p

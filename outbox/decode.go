@@ -14,21 +14,21 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// needs is the position up to which everything must have taken effect before this can. Consumers with the store read what
-// stands behind a marker: to them it is a hole that ends with its own position. So is what is redriven, if it tells them
-// anything new: then its marker has not come either.
-func (r *Received) needs() eventstore.Position {
+// prerequisite returns the position up to which a consumer must have applied the partition before it can apply r. That
+// is normally the predecessor. For a skip marker it is r's own position, so that a subscription sees a gap and reads
+// the skipped message from the outbox. The same holds for a redriven message, which is new only if its marker was lost.
+func (r *Received) prerequisite() eventstore.Position {
 	if r.Kind == KindSkip || r.Redriven {
 		return r.Position
 	}
 	return r.Previous
 }
 
-// HeaderError says which header of a message keeps it from being read. It matches [eventstore.ErrInvalid].
+// HeaderError reports a missing or invalid header in a received message. It matches [eventstore.ErrInvalid].
 type HeaderError struct {
-	// Message is the message's UUID, as the broker gave it.
+	// Message is the UUID of the message, as the broker delivered it.
 	Message string
-	// Header and Value are the header as it came; Value is shortened and quoted in the text.
+	// Header and Value are the name and value of the header as received. Error truncates Value.
 	Header, Value  string
 	Reason, Remedy string
 }
@@ -46,13 +46,14 @@ func (e *HeaderError) Error() string {
 func (e *HeaderError) Is(target error) bool { return target == eventstore.ErrInvalid }
 
 const (
-	foreign = "only messages of an outbox.Relay can be read here: give other publishers a topic of their own"
-	changed = "let nothing between the relay and here change the headers that begin with ce_ and " + HeaderPrefix
+	remedyForeign  = "only messages of an outbox.Relay can be read here: give other publishers a topic of their own"
+	remedyModified = "do not let middleware modify headers that begin with ce_ or " + HeaderPrefix
 )
 
-// Decode reads a message as a broker delivered it, for consumers that cannot read the outbox. Check the epoch, and whether
-// Topic is the one that was followed, before believing what it says. The payload is shared. The error is a [*HeaderError]. It
-// is safe for concurrent use.
+// Decode parses a message that a [Relay] published. It is meant for consumers without access to the store. Before
+// trusting the result, check that its Epoch and Topic are the expected ones.
+//
+// The result shares its payload with msg. The error is a [*HeaderError]. Decode is safe for concurrent use.
 func Decode(msg *message.Message) (Received, error) {
 	d := decoder{msg: msg}
 	topicHeader, contentTypeHeader := HeaderTopic, HeaderDataContentType
@@ -60,7 +61,7 @@ func Decode(msg *message.Message) (Received, error) {
 		topicHeader, contentTypeHeader = headerKafkaTopic, HeaderContentType
 	}
 	if v := d.required(HeaderSpecVersion); v != specVersion {
-		d.refuse(HeaderSpecVersion, "is not the version of CloudEvents that is known here, "+specVersion, "deploy the release of the relay here too")
+		d.fail(HeaderSpecVersion, "is not the supported CloudEvents version "+specVersion, "upgrade this consumer to the relay's release")
 	}
 	r := Received{Kind: Kind(d.required(HeaderKind)), Epoch: d.uuid(HeaderEpoch)}
 	r.Topic = d.required(topicHeader)
@@ -68,11 +69,11 @@ func Decode(msg *message.Message) (Received, error) {
 	r.Position = eventstore.PositionAt(d.number(HeaderPosition, 1, 1<<63-1))
 	r.Previous = eventstore.PositionAt(d.number(HeaderPrevious, 0, 1<<63-1))
 	if d.err == nil && !r.Previous.Before(r.Position) {
-		d.refuse(HeaderPrevious, "is not before the position, "+r.Position.String(), changed)
+		d.fail(HeaderPrevious, "is not before the position, "+r.Position.String(), remedyModified)
 	}
 	if value := d.msg.Metadata[HeaderRedriven]; value != "" {
-		if r.Redriven = value == redriven; !r.Redriven || r.Kind == KindHead {
-			d.refuse(HeaderRedriven, "is not 1, or on a head, which never has it", changed)
+		if r.Redriven = value == redrivenValue; !r.Redriven || r.Kind == KindHead {
+			d.fail(HeaderRedriven, "is not 1, or is set on a head message", remedyModified)
 		}
 	}
 	e := &r.RecordedEvent
@@ -87,7 +88,7 @@ func Decode(msg *message.Message) (Received, error) {
 		e.Version = eventstore.Version(d.number(HeaderStreamVersion, 1, 1<<63-1))
 	case KindMessage:
 	default:
-		d.refuse(HeaderKind, "is not known here", "deploy the release of the relay here too")
+		d.fail(HeaderKind, "is not known here", "upgrade this consumer to the relay's release")
 	}
 	e.ID = d.uuid(HeaderID)
 	e.RecordedAt = d.time(HeaderTime)
@@ -105,7 +106,7 @@ func Decode(msg *message.Message) (Received, error) {
 	return d.result(r)
 }
 
-// decoder reads headers until one cannot be read.
+// decoder parses the headers of a message and records the first error.
 type decoder struct {
 	msg      *message.Message
 	err      error
@@ -119,7 +120,7 @@ func (d *decoder) result(r Received) (Received, error) {
 	return r, nil
 }
 
-func (d *decoder) refuse(header, reason, remedy string) {
+func (d *decoder) fail(header, reason, remedy string) {
 	if d.err == nil {
 		d.err = &HeaderError{Message: d.msg.UUID, Header: header, Value: d.msg.Metadata[header], Reason: reason, Remedy: remedy}
 	}
@@ -135,14 +136,14 @@ func (d *decoder) text(header string) string {
 func (d *decoder) unescape(header, value string) string {
 	text, ok := unescape(value)
 	if !ok {
-		d.refuse(header, "has a percent sign without two hexadecimal digits", changed)
+		d.fail(header, "has a percent sign without two hexadecimal digits", remedyModified)
 	}
 	return d.validText(header, text)
 }
 
 func (d *decoder) validText(header, text string) string {
 	if !safetext.Valid(text) {
-		d.refuse(header, "is not UTF-8 text without zero bytes", changed)
+		d.fail(header, "is not UTF-8 text without zero bytes", remedyModified)
 	}
 	return text
 }
@@ -150,39 +151,39 @@ func (d *decoder) validText(header, text string) string {
 func (d *decoder) required(header string) string {
 	text := d.text(header)
 	if text == "" {
-		d.refuse(header, "is missing", foreign)
+		d.fail(header, "is missing", remedyForeign)
 	}
 	return text
 }
 
-// number reads a header in the form in which encode writes it, and no other.
-func (d *decoder) number(header string, least, most int64) int64 {
+// number parses an integer from lo to hi. It accepts only the canonical form that encode writes.
+func (d *decoder) number(header string, lo, hi int64) int64 {
 	value := d.msg.Metadata[header]
 	if value == "" {
-		d.refuse(header, "is missing", foreign)
+		d.fail(header, "is missing", remedyForeign)
 		return 0
 	}
 	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || n < least || n > most || value[0] == '+' || len(value) > 1 && (value[0] == '0' || value[:2] == "-0") {
-		d.refuse(header, fmt.Sprintf("is not a number from %d to %d", least, most), changed)
+	if err != nil || n < lo || n > hi || value[0] == '+' || len(value) > 1 && (value[0] == '0' || value[:2] == "-0") {
+		d.fail(header, fmt.Sprintf("is not a number from %d to %d", lo, hi), remedyModified)
 		return 0
 	}
 	return n
 }
 
-// optional is number for a header that may be left out, which stands for 0.
-func (d *decoder) optional(header string, least, most int64) int64 {
+// optional is like number, but returns 0 if the header is missing.
+func (d *decoder) optional(header string, lo, hi int64) int64 {
 	if d.msg.Metadata[header] == "" {
 		return 0
 	}
-	return d.number(header, least, most)
+	return d.number(header, lo, hi)
 }
 
 func (d *decoder) uuid(header string) uuid.UUID {
 	value := d.required(header)
 	id, err := uuid.Parse(value)
 	if (err != nil || len(value) != len("00000000-0000-0000-0000-000000000000")) && d.err == nil {
-		d.refuse(header, "is not a UUID", changed)
+		d.fail(header, "is not a UUID", remedyModified)
 	}
 	return id
 }
@@ -190,7 +191,7 @@ func (d *decoder) uuid(header string) uuid.UUID {
 func (d *decoder) time(header string) time.Time {
 	at, err := time.Parse(time.RFC3339Nano, d.required(header))
 	if err != nil {
-		d.refuse(header, "is not a time as RFC 3339 writes it", changed)
+		d.fail(header, "is not a time in RFC 3339 format", remedyModified)
 	}
 	return at.UTC()
 }
@@ -198,12 +199,12 @@ func (d *decoder) time(header string) time.Time {
 func (d *decoder) stream(header string) eventstore.StreamID {
 	s, err := eventstore.ParseStreamID(d.required(header))
 	if err != nil {
-		d.refuse(header, "is not a stream: "+err.Error(), changed)
+		d.fail(header, "is not a stream: "+err.Error(), remedyModified)
 	}
 	return s
 }
 
-// headers returns those that the event carries, nil when it carries none.
+// headers returns the event's metadata headers, or nil if it has none.
 func (d *decoder) headers() map[string]string {
 	var headers map[string]string
 	add := func(name, value string) {
@@ -219,12 +220,12 @@ func (d *decoder) headers() map[string]string {
 		}
 		name = d.unescape(header, name)
 		if _, twice := headers[name]; twice {
-			d.refuse(header, "is there twice, written in two ways", changed)
+			d.fail(header, "is there twice, written in two ways", remedyModified)
 		}
 		add(name, d.text(header))
 	}
 	for _, name := range [...]string{eventstore.HeaderTraceparent, eventstore.HeaderTracestate} {
-		if value := d.msg.Metadata[name]; bare(name, value) {
+		if value := d.msg.Metadata[name]; isTraceHeader(name, value) {
 			if _, recorded := headers[name]; !recorded {
 				add(name, value)
 			}

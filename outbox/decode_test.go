@@ -17,7 +17,7 @@ func TestDecodeRefuses(t *testing.T) {
 	good := newEncoder(testEpoch, "daybook").encode(ordinary(), at(1200))
 	for _, c := range []struct{ header, value, reason string }{
 		{HeaderSpecVersion, absent, "is missing"},
-		{HeaderSpecVersion, "2.0", "is not the version"},
+		{HeaderSpecVersion, "2.0", "is not the supported"},
 		{HeaderKind, absent, "is missing"},
 		{HeaderKind, "marker", "is not known here"},
 		{HeaderEpoch, absent, "is missing"},

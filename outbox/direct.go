@@ -11,18 +11,20 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
-// Direct is a topic as a consumer reads it from the outbox itself, without a broker: the same messages in the same order
-// as a [Subscription] of the topic, which a consumer may change to and from without losing or repeating anything. It
-// needs no relay, but while nobody publishes the outbox, what others have written to it stays there.
+// Direct reads a topic from the outbox, without a broker. It delivers the same messages in the same order as a
+// [Subscription], so a consumer can switch between the two without losing or repeating a message.
+//
+// A Direct needs no relay. Without a relay, however, published events and enqueued messages are never removed from the
+// outbox.
 //
 // A Direct is safe for concurrent use.
 type Direct struct {
 	sub    *Subscription
-	reader atomic.Pointer[string] // who began to read it last
+	reader atomic.Pointer[string] // name of the consumer that called Begin last
 }
 
-// NewDirect checks its configuration; it touches no database. Buffer, Silence and Logger of cfg are not used. The errors of
-// all faults are joined.
+// NewDirect returns a Direct for cfg.Topic. It validates cfg and reports all problems together, without accessing the
+// database. It ignores cfg.Buffer, cfg.Silence and cfg.Logger.
 func NewDirect(rows Rows, cfg SubscriptionConfig) (*Direct, error) {
 	sub, err := newSubscription(rows, cfg)
 	if err != nil {
@@ -31,16 +33,16 @@ func NewDirect(rows Rows, cfg SubscriptionConfig) (*Direct, error) {
 	return &Direct{sub: sub}, nil
 }
 
-// Carries implements the source of a consumer; see [Subscription.Carries].
+// Carries describes the messages that the source delivers. See [Subscription.Carries].
 func (d *Direct) Carries() string { return d.sub.Carries() }
 
-// StartsAt is SubscriptionConfig.StartAt.
+// StartsAt returns [SubscriptionConfig.StartAt].
 func (d *Direct) StartsAt() Start { return d.sub.StartsAt() }
 
-// Schema is the PostgreSQL schema of the store.
+// Schema returns the PostgreSQL schema of the store.
 func (d *Direct) Schema() string { return d.sub.Schema() }
 
-// ReadPage is [Subscription.ReadPage].
+// ReadPage reads a page of the topic. See [Subscription.ReadPage].
 func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	page, err := d.sub.ReadPage(ctx, after, f, limit)
 	var lost *LostError
@@ -50,12 +52,12 @@ func (d *Direct) ReadPage(ctx context.Context, after eventstore.Position, f even
 	return page, err
 }
 
-// Wait is [Subscription.Wait].
+// Wait blocks until there may be new messages. See [Subscription.Wait].
 func (d *Direct) Wait(ctx context.Context, after eventstore.Position) error {
 	return d.sub.Wait(ctx, after)
 }
 
-// Begin is [Subscription.Begin].
+// Begin registers a consumer and returns its start position. See [Subscription.Begin].
 func (d *Direct) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	d.reader.Store(&ref.Name)
 	return d.sub.Begin(ctx, db, ref)

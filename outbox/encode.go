@@ -12,22 +12,21 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// encoder makes the published form of one store's messages. It is safe for concurrent use. Encoding the same message
-// again gives the same bytes, id and headers.
+// encoder converts a store's outbox messages to Watermill messages. Encoding is deterministic: the same message always
+// gets the same ID, headers and payload. An encoder is safe for concurrent use.
 type encoder struct {
 	epoch     uuid.UUID
 	epochText string
 	source    string
 }
 
-// newEncoder returns the encoder of the store in a schema, at an epoch.
 func newEncoder(epoch uuid.UUID, schema string) *encoder {
 	text := epoch.String()
 	return &encoder{epoch: epoch, epochText: text, source: escape("urn:daybook:" + text + "/" + url.PathEscape(schema))}
 }
 
-// encode gives the published form of m, whose predecessor on its topic and partition is at previous. The payload is
-// shared with m.
+// encode returns the wire form of m, which shares its payload with m. previous is the position of m's predecessor in
+// its topic and partition.
 func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Position) *message.Message {
 	h := make(message.Metadata, 20+len(m.Metadata.Headers))
 	id := m.ID.String()
@@ -42,13 +41,13 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 		set(HeaderSubject, m.Stream.String())
 		h[HeaderStreamVersion] = strconv.FormatInt(int64(m.Version), 10)
 	}
-	e.chain(h, m.Topic, m.Partition, m.Position, previous)
+	e.setChainHeaders(h, m.Topic, m.Partition, m.Position, previous)
 	h[HeaderID] = id
 	h[HeaderTime] = m.RecordedAt.UTC().Format(timeLayout)
 	set(HeaderType, m.Type)
 	set(HeaderDataContentType, m.ContentType)
 	set(HeaderPartitionKey, m.PartitionKey)
-	if plain(m.ContentType) {
+	if isPlainASCII(m.ContentType) {
 		h[HeaderContentType] = m.ContentType
 	}
 	if m.SchemaVersion != 0 {
@@ -62,13 +61,13 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 	set(HeaderCausationID, m.Metadata.CausationID)
 	set(HeaderActor, m.Metadata.Actor)
 	for name, value := range m.Metadata.Headers {
-		if bare(name, value) {
+		if isTraceHeader(name, value) {
 			h[name] = value
 		} else {
-			h[HeaderPrefix+escapeName(name)] = escape(value) // also when it is empty: it was given
+			h[HeaderPrefix+escapeName(name)] = escape(value) // an empty value is sent too
 		}
 	}
-	if baggage := m.Metadata.Headers[instrument.HeaderBaggage]; plain(baggage) { // a copy for W3C propagators
+	if baggage := m.Metadata.Headers[instrument.HeaderBaggage]; isPlainASCII(baggage) { // a copy for W3C propagators
 		h[instrument.HeaderBaggage] = baggage
 	}
 	msg := message.NewMessage(id, m.Data)
@@ -76,54 +75,52 @@ func (e *encoder) encode(m eventstore.OutboxMessage, previous eventstore.Positio
 	return msg
 }
 
-// encodeRedriven gives the published form of m as it comes later than in its place: the same, and a word of that.
+// encodeRedriven is like encode, but flags m as published out of order.
 func (e *encoder) encodeRedriven(m eventstore.OutboxMessage, previous eventstore.Position) *message.Message {
 	msg := e.encode(m, previous)
-	msg.Metadata[HeaderRedriven] = redriven
+	msg.Metadata[HeaderRedriven] = redrivenValue
 	return msg
 }
 
-// encodeSkip gives the marker that stands in the place of m. Its id is made of the rest, so that sending it again sends
-// the same.
+// encodeSkip returns the skip marker that takes m's place in the chain.
 func (e *encoder) encodeSkip(m eventstore.OutboxMessage, previous eventstore.Position) *message.Message {
-	return e.marker(m, previous, "skip")
+	return e.encodeMarker(m, previous, "skip")
 }
 
-// encodeDiscarded gives the marker that says: m, in whose place a marker stands, never comes.
+// encodeDiscarded returns the marker which announces that the skipped message m will never be published.
 func (e *encoder) encodeDiscarded(m eventstore.OutboxMessage, previous eventstore.Position) *message.Message {
-	msg := e.marker(m, previous, "discarded")
-	msg.Metadata[HeaderRedriven] = redriven
+	msg := e.encodeMarker(m, previous, "discarded")
+	msg.Metadata[HeaderRedriven] = redrivenValue
 	return msg
 }
 
-func (e *encoder) marker(m eventstore.OutboxMessage, previous eventstore.Position, what string) *message.Message {
+func (e *encoder) encodeMarker(m eventstore.OutboxMessage, previous eventstore.Position, label string) *message.Message {
 	h := make(message.Metadata, 12)
 	h[HeaderKind] = string(KindSkip)
-	e.chain(h, m.Topic, m.Partition, m.Position, previous)
-	id := e.id(h, m.Topic, what)
+	e.setChainHeaders(h, m.Topic, m.Partition, m.Position, previous)
+	id := e.deriveID(h, m.Topic, label)
 	h[HeaderID] = id
 	h[HeaderType] = skipType
-	h[HeaderPartitionKey] = escape(sequenceOf(m))
+	h[HeaderPartitionKey] = escape(partitionKeyOf(m))
 	msg := message.NewMessage(id, nil)
 	msg.Metadata = h
 	return msg
 }
 
-// sequenceOf is what must be kept in one order with m.
-func sequenceOf(m eventstore.OutboxMessage) string {
+// partitionKeyOf returns m's partition key, which for an event defaults to its stream ID.
+func partitionKeyOf(m eventstore.OutboxMessage) string {
 	if m.PartitionKey == "" && m.IsEvent() {
 		return m.Stream.String()
 	}
 	return m.PartitionKey
 }
 
-// encodeHead gives the message that says: on this topic and partition nothing lies between previous, the last message,
-// and position. Its id is made of the rest, so that sending it again sends the same.
+// encodeHead returns a head message, which states that the topic and partition have no message in (previous, position].
 func (e *encoder) encodeHead(topic string, partition int, position, previous eventstore.Position) *message.Message {
 	h := make(message.Metadata, 10)
 	h[HeaderKind] = string(KindHead)
-	e.chain(h, topic, partition, position, previous)
-	id := e.id(h, topic)
+	e.setChainHeaders(h, topic, partition, position, previous)
+	id := e.deriveID(h, topic)
 	h[HeaderID] = id
 	h[HeaderType] = headType
 	msg := message.NewMessage(id, nil)
@@ -131,14 +128,14 @@ func (e *encoder) encodeHead(topic string, partition int, position, previous eve
 	return msg
 }
 
-// id of what is no message.
-func (e *encoder) id(h message.Metadata, topic string, what ...string) string {
-	name := strings.Join(append([]string{topic, h[HeaderPartition], h[HeaderPosition]}, what...), "\x00")
+// deriveID returns the ID of a head or marker. The ID is a hash, so it is the same when the message is sent again.
+func (e *encoder) deriveID(h message.Metadata, topic string, label ...string) string {
+	name := strings.Join(append([]string{topic, h[HeaderPartition], h[HeaderPosition]}, label...), "\x00")
 	return uuid.NewSHA1(e.epoch, []byte(name)).String()
 }
 
-// chain sets what every message has.
-func (e *encoder) chain(h message.Metadata, topic string, partition int, position, previous eventstore.Position) {
+// setChainHeaders sets the headers that all kinds of messages have.
+func (e *encoder) setChainHeaders(h message.Metadata, topic string, partition int, position, previous eventstore.Position) {
 	h[HeaderSpecVersion] = specVersion
 	h[HeaderSource] = e.source
 	h[HeaderEpoch] = e.epochText

@@ -11,13 +11,13 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
-// PublishError names a message that the broker did not take, and why. It is what a relay waits out: the reason in
-// Health, and what the observer is told. It unwraps its cause. The payload is never part of the text.
+// PublishError reports that the broker did not accept a message. The relay keeps retrying, and reports the error
+// through [Relay.Health] and to [Config.Observer]. The text never includes the payload.
 type PublishError struct {
 	Topic     string
 	Partition int
 	Position  eventstore.Position
-	// ID of the message; zero for a head message, which says only how far a partition is complete.
+	// ID identifies the message. It is zero for a head message or a skip marker.
 	ID uuid.UUID
 	// Attempt counts from 1.
 	Attempt int
@@ -26,44 +26,46 @@ type PublishError struct {
 
 // Error names the message and the cause.
 func (e *PublishError) Error() string {
-	what := "message " + e.ID.String()
+	subject := "message " + e.ID.String()
 	if e.ID == uuid.Nil {
-		what = "head"
+		subject = "head"
 	}
 	return fmt.Sprintf("outbox: publish %s on topic %q at position %s (partition %d, attempt %d): %v",
-		what, e.Topic, e.Position, e.Partition, e.Attempt, e.Err)
+		subject, e.Topic, e.Position, e.Partition, e.Attempt, e.Err)
 }
 
 // Unwrap returns the cause.
 func (e *PublishError) Unwrap() error { return e.Err }
 
-// ShutdownError says that a publisher ignored the end of its messages' context and did not return in time. Its goroutine
-// is still there; what it has in hand may still reach the broker, but the relay's cursor can no longer move through it,
-// and the lease runs out. Its only field is
+// ShutdownError reports that a publisher ignored the cancellation of its message's context and did not return in time.
+// Give the publisher a timeout.
+//
+// The publisher's goroutine is still running, and its message may still reach the broker. The relay's checkpoint no
+// longer advances, and its lease expires. The only field is
 //
 //	Consumers []string // "outbox-relay"
 type ShutdownError = consumer.ShutdownError
 
-// lateError is a ShutdownError in the words of a relay.
+// lateError words a ShutdownError for a relay.
 type lateError struct{ *consumer.ShutdownError }
 
 func (e *lateError) Error() string {
-	return fmt.Sprintf("outbox: run: shut down: the publisher of %s has not returned, and what it has in hand may still arrive: "+
-		"give it a time-out, or let it watch the context of messages, and end the process", strings.Join(e.Consumers, ", "))
+	return fmt.Sprintf("outbox: run: shut down: the publisher of %s has not returned, and its messages may still arrive: "+
+		"end the process, and give the publisher a timeout or make it honor the message's context", strings.Join(e.Consumers, ", "))
 }
 
 func (e *lateError) Unwrap() error { return e.ShutdownError }
 
-// shutDown returns what Run of a relay says when its workers have ended.
-func shutDown(err error) error {
-	var late *consumer.ShutdownError
-	if errors.As(err, &late) {
-		return &lateError{late}
+// wrapShutdown wraps a ShutdownError in a lateError. It returns other errors unchanged.
+func wrapShutdown(err error) error {
+	var shutdown *consumer.ShutdownError
+	if errors.As(err, &shutdown) {
+		return &lateError{shutdown}
 	}
 	return err
 }
 
-// enqueueError is an InvalidError in the words of Enqueue.
+// enqueueError gives an InvalidError the prefix of Enqueue instead of that of the event store.
 type enqueueError struct{ *eventstore.InvalidError }
 
 func (e *enqueueError) Error() string {
@@ -72,8 +74,8 @@ func (e *enqueueError) Error() string {
 
 func (e *enqueueError) Unwrap() error { return e.InvalidError }
 
-// inEnqueue says that an error is one of Enqueue.
-func inEnqueue(err error) error {
+// wrapEnqueue adds the prefix of Enqueue to err.
+func wrapEnqueue(err error) error {
 	var invalid *eventstore.InvalidError
 	if errors.As(err, &invalid) {
 		return &enqueueError{invalid}
@@ -81,16 +83,16 @@ func inEnqueue(err error) error {
 	return fmt.Errorf("outbox: enqueue: %w", err)
 }
 
-// NotInstalledError says that tables of the outbox are not there.
+// NotInstalledError reports that the outbox tables are missing. Migrate the store.
 type NotInstalledError struct {
-	// Schema is where they were looked for.
+	// Schema is the PostgreSQL schema that was searched.
 	Schema string
-	// Missing names the first that was not found.
+	// Missing names the first missing table.
 	Missing string
 }
 
-// Error names what is missing and the remedy.
+// Error names the missing table and the remedy.
 func (e *NotInstalledError) Error() string {
-	return fmt.Sprintf("outbox: the store in schema %q is not ready (%s is not there): call postgres.Migrate or run `daybook migrate` first",
+	return fmt.Sprintf("outbox: the store in schema %q is not ready (%s is missing): call postgres.Migrate or run `daybook migrate` first",
 		e.Schema, e.Missing)
 }

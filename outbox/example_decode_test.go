@@ -8,7 +8,8 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// A consumer without the store reads what its broker has brought: here the marker of a message that the relay has set aside.
+// A consumer without access to the store decodes the messages of its broker. This one is a skip marker, which replaces
+// a message whose partition key is blocked.
 func ExampleDecode() {
 	msg := message.NewMessage("e27ef774-420f-5fe4-8fee-54be8aa788f9", nil)
 	msg.Metadata = message.Metadata{

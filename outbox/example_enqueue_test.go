@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// A row of the application's own and the mail that tells of it: both are there, or none.
+// The invitation row and its email are committed together or not at all.
 func ExampleEnqueue() {
 	invite := func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, address string) error {
 		err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -20,7 +20,7 @@ func ExampleEnqueue() {
 			return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: address, Type: "mail.invite", Data: []byte(address)})
 		})
 		if err == nil {
-			store.Wake() // published at once, not at the relay's next look
+			store.Wake() // publish now instead of at the relay's next poll
 		}
 		return err
 	}

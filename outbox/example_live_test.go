@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// published is a message as a relay publishes it.
+// published returns a message with the headers that a relay sets.
 func published(kind, payload, position, previous string) *message.Message {
 	msg := message.NewMessage(uuid.NewString(), []byte(payload))
 	msg.Metadata = message.Metadata{
@@ -23,7 +23,7 @@ func published(kind, payload, position, previous string) *message.Message {
 	return msg
 }
 
-// A page shows orders as they come. What comes while nobody looks is not shown later.
+// A web page shows orders as they arrive. Orders published while no listener runs are not delivered later.
 func ExampleLive() {
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 	defer channel.Close()
@@ -36,7 +36,7 @@ func ExampleLive() {
 	defer cancel()
 	err := outbox.Live(ctx, channel, "orders", func(_ context.Context, m outbox.Received) error {
 		fmt.Println(m.Stream, m.Type, string(m.Data))
-		cancel() // one is enough here
+		cancel() // stop after the first message
 		return nil
 	})
 	fmt.Println("ended:", err)
@@ -45,7 +45,7 @@ func ExampleLive() {
 	// ended: <nil>
 }
 
-// Kafka's and other marshalers of Watermill ask for the key of a message. This function is the answer.
+// Pass PartitionKey to a Watermill marshaler that needs a message key, such as Kafka's.
 func ExamplePartitionKey() {
 	key, err := outbox.PartitionKey("orders", published("event", `{}`, "9", "4"))
 	fmt.Println(key, err)

@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Every process that appends has the routes. The relay may run in each of them, or in one of its own.
+// Every process that appends must configure the same routes. The relay can run in each of them, or in a separate
+// process.
 func ExampleRelay() {
 	publish := func(ctx context.Context, pool *pgxpool.Pool, broker message.Publisher) error {
 		store, err := postgres.New(ctx, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "orders"}}})

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Three topics of one store: every event as it is, a selection, and what other teams may know.
+// One store publishes three topics: all events unchanged, a filtered selection, and a mapped public contract.
 func Example_routes() {
 	routes := []eventstore.Route{
 		{Topic: "everything"},
@@ -17,7 +17,7 @@ func Example_routes() {
 			return len(e.Data) > 20
 		}},
 		{Topic: "public", Types: []string{"order.placed"}, Map: func(stream eventstore.StreamID, _ eventstore.EventData) (eventstore.EventData, error) {
-			data, err := json.Marshal(map[string]string{"order": stream.ID}) // and not what was paid
+			data, err := json.Marshal(map[string]string{"order": stream.ID}) // omit the amount paid
 			return eventstore.EventData{Type: "public.order-placed", ContentType: "application/json", Data: data}, err
 		}},
 	}

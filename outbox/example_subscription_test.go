@@ -12,10 +12,10 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Placed says that a customer has placed an order.
+// Placed records that a customer has placed an order.
 type Placed struct{ Customer string }
 
-// Orders is a row: how many orders a customer has placed.
+// Orders counts the orders of one customer.
 type Orders struct{ Placed int64 }
 
 func customer(e projection.Event[Placed]) string { return e.Payload.Customer }
@@ -28,7 +28,7 @@ var Customers = projection.View[string, Orders]{
 	Folds: []projection.Fold[string, Orders]{projection.On(customer, Orders.placed)},
 }
 
-// A view that follows a topic instead of the log. The topic carries every event unchanged, so CatchUp may be set.
+// A view consumes a topic instead of the log. The topic carries every event unchanged, so CatchUp may be set.
 func ExampleNewSubscription() {
 	follow := func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, broker message.Subscriber) error {
 		stream, err := outbox.NewSubscription(store.Outbox(), broker, outbox.SubscriptionConfig{
@@ -46,7 +46,7 @@ func ExampleNewSubscription() {
 	_ = follow
 }
 
-// A consumer of a topic that does not carry all of the log, and that wants only what comes from now on.
+// This subscription consumes a filtered topic, and its new consumers skip the existing messages.
 func ExampleNewSubscription_selection() {
 	follow := func(store *postgres.Store, broker message.Subscriber) (*outbox.Subscription, error) {
 		return outbox.NewSubscription(store.Outbox(), broker, outbox.SubscriptionConfig{

@@ -7,11 +7,11 @@ type Verdict = verdict
 
 // The verdicts.
 const (
-	ChainDrop, ChainApply, ChainHole = drop, apply, hole
+	ChainDrop, ChainApply, ChainGap = drop, apply, gap
 )
 
 // JudgeChain is the rule of the chain.
-var JudgeChain = judge
+var JudgeChain = checkChain
 
 // String names the verdict, for logs and tests.
 func (v verdict) String() string {
@@ -20,7 +20,7 @@ func (v verdict) String() string {
 		return "drop"
 	case apply:
 		return "apply"
-	case hole:
+	case gap:
 		return "hole"
 	}
 	return "verdict(?)"

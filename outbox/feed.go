@@ -14,161 +14,167 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// feed is one consumer's view of a subscription. It is in one of three moods: it reads the topic like a log while it is
-// far behind, it fills a hole in one partition, or it takes what the broker brings. A message that came before its
-// predecessor is held for a moment first: brokers that shuffle bring that one soon.
+// feed delivers a subscription's messages to one consumer, in order. It has three modes:
+//
+//   - While the consumer is far behind, it catches up by reading the topic from the store.
+//   - When a partition has a gap, it reads the missing messages from the outbox.
+//   - Otherwise it delivers the messages that the broker sends.
+//
+// A message that arrives before its predecessor first waits in a reorder buffer, because a broker that reorders
+// messages usually delivers the predecessor soon.
 type feed struct {
-	sub    *Subscription
-	f      consumer.Follower
-	reader *reader[item]
+	sub      *Subscription
+	follower consumer.Follower
+	reader   *reader[item]
 
-	read    []eventstore.Position // of each partition: everything up to here was handed out
-	pending []item                // taken from the buffer, not looked at
-	held    held                  // came before their predecessors
-	end     eventstore.Position   // the log reached this far when pending was looked at
-	space   []item                // what pending is cut from
-	marks   marker
+	read    []eventstore.Position // by partition: everything up to here was delivered
+	pending []item                // taken from the buffer but not processed yet
+	early   reorderBuffer         // messages that arrived before their predecessors
+	logEnd  eventstore.Position   // the end of the log when pending was checked
+	scratch []item                // backing array of pending
+	marks   markTracker
 
-	log     *consumer.LogFeed // while far behind, or nil
-	until   eventstore.Position
-	missing *missing
+	catchUpFeed *consumer.LogFeed // nil unless catching up
+	catchUpTo   eventstore.Position
+	gap         *gapRange
 
-	lowest eventstore.Position // of read, when it was last seen to move
-	moved  time.Time
+	lastMinRead eventstore.Position // the lowest position in read, as of advancedAt
+	advancedAt  time.Time
 }
 
-// missing is a hole: messages of one partition that the broker has not brought.
-type missing struct {
+// gapRange describes the messages of one partition that the broker has not delivered.
+type gapRange struct {
 	partition int
-	upTo      eventstore.Position // the last of them
-	found     eventstore.Position // the last that was read
+	upTo      eventstore.Position // the last missing message
+	found     eventstore.Position // the last message read from the outbox so far
 }
 
-func (s *Subscription) follow(ctx context.Context, f consumer.Follower) *feed {
+func (s *Subscription) follow(ctx context.Context, follower consumer.Follower) *feed {
 	partitions := s.rows.Partitions()
-	d := &feed{
-		sub: s, f: f, reader: s.attach(), read: make([]eventstore.Position, partitions),
-		space: make([]item, f.Limit),
+	f := &feed{
+		sub: s, follower: follower, reader: s.attach(), read: make([]eventstore.Position, partitions),
+		scratch: make([]item, follower.Limit),
 	}
-	for p := range d.read {
-		d.read[p] = f.Applied.At(p)
+	for p := range f.read {
+		f.read[p] = follower.Applied.At(p)
 	}
-	d.marks = newMarker(d.read)
-	return d
+	f.marks = newMarkTracker(f.read)
+	return f
 }
 
 // Close implements [consumer.Feed].
-func (d *feed) Close() {
-	if d.log != nil {
-		d.log.Close()
+func (f *feed) Close() {
+	if f.catchUpFeed != nil {
+		f.catchUpFeed.Close()
 	}
-	d.sub.detach(d.reader)
+	f.sub.detach(f.reader)
 }
 
 // Next implements [consumer.Feed].
-func (d *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
-	if d.moved.IsZero() { // set out behind what was applied
-		if err := d.ask(ctx); err != nil {
+func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
+	if f.advancedAt.IsZero() { // first call: catch up from the consumer's checkpoint
+		if err := f.pollStore(ctx); err != nil {
 			return consumer.Batch{}, err
 		}
 	}
 	for {
 		switch {
-		case d.log != nil:
-			return d.catchUp(ctx, until)
-		case d.missing != nil:
-			return d.fill(ctx)
-		case len(d.pending) > 0 && d.pending[0].err != nil:
-			return consumer.Batch{}, d.pending[0].err
-		case len(d.pending) > 0:
-			if err := d.checkEnd(ctx); err != nil {
+		case f.catchUpFeed != nil:
+			return f.catchUp(ctx, until)
+		case f.gap != nil:
+			return f.fillGap(ctx)
+		case len(f.pending) > 0 && f.pending[0].err != nil:
+			return consumer.Batch{}, f.pending[0].err
+		case len(f.pending) > 0:
+			if err := f.checkEnd(ctx); err != nil {
 				return consumer.Batch{}, err
 			}
-			if batch := d.take(); len(batch.Events) > 0 || len(batch.Marks) > 0 {
+			if batch := f.processPending(); len(batch.Events) > 0 || len(batch.Marks) > 0 {
 				return batch, nil
 			}
-		case d.held.due(time.Now(), len(d.space)):
-			if batch := d.settle(); len(batch.Events) > 0 || len(batch.Marks) > 0 {
+		case f.early.due(time.Now(), len(f.scratch)):
+			if batch := f.releaseAllEarly(); len(batch.Events) > 0 || len(batch.Marks) > 0 {
 				return batch, nil
 			}
-			if len(d.held.items) > 0 {
-				d.missing = d.held.hole()
+			if len(f.early.items) > 0 {
+				f.gap = f.early.oldestGap()
 			}
-		case d.marks.overdue(time.Now()):
-			if batch := d.marked(consumer.Batch{}); len(batch.Marks) > 0 {
+		case f.marks.overdue(time.Now()):
+			if batch := f.withMarks(consumer.Batch{}); len(batch.Marks) > 0 {
 				return batch, nil
 			}
 		default:
-			if err := d.receive(ctx, until); err != nil {
+			if err := f.receive(ctx, until); err != nil {
 				return consumer.Batch{}, err
 			}
-			if len(d.pending) == 0 && !until.IsZero() && !time.Now().Before(until) {
+			if len(f.pending) == 0 && !until.IsZero() && !time.Now().Before(until) {
 				return consumer.Batch{}, nil
 			}
 		}
 	}
 }
 
-// goBack reads the topic like a log until the head.
-func (d *feed) goBack(head eventstore.Position) {
-	d.moved, d.lowest = time.Now(), d.floor()
-	if !head.After(d.lowest) {
+// startCatchUp starts reading the topic from the store, unless all partitions have reached head.
+func (f *feed) startCatchUp(head eventstore.Position) {
+	f.advancedAt, f.lastMinRead = time.Now(), f.lowest()
+	if !head.After(f.lastMinRead) {
 		return
 	}
-	marks := make([]eventstore.Mark, len(d.read))
-	for p, at := range d.read {
+	marks := make([]eventstore.Mark, len(f.read))
+	for p, at := range f.read {
 		marks[p] = eventstore.Mark{Partition: p, Position: at}
 	}
-	behind := d.f
-	behind.Applied = lease.ProgressAt(d.lowest).Raise(len(d.read), d.lowest, marks)
+	behind := f.follower
+	behind.Applied = lease.ProgressAt(f.lastMinRead).Raise(len(f.read), f.lastMinRead, marks)
 	// The feed's goroutine ends with Close, not with the context of one call.
-	d.log, d.until = consumer.FollowLog(context.Background(), d.sub, behind), head
+	f.catchUpFeed, f.catchUpTo = consumer.FollowLog(context.Background(), f.sub, behind), head
 }
 
-func (d *feed) catchUp(ctx context.Context, until time.Time) (consumer.Batch, error) {
-	batch, err := d.log.Next(ctx, until)
+func (f *feed) catchUp(ctx context.Context, until time.Time) (consumer.Batch, error) {
+	batch, err := f.catchUpFeed.Next(ctx, until)
 	if err != nil {
-		return batch, d.explain(err)
+		return batch, f.stopIfLost(err)
 	}
-	d.raise(batch.Floor)
-	d.held.drop(d.read)
-	if batch.More = true; !batch.Floor.Before(d.until) {
-		d.log.Close()
-		d.log, batch.More = nil, false
+	f.advanceAll(batch.Floor)
+	f.early.dropRead(f.read)
+	if batch.More = true; !batch.Floor.Before(f.catchUpTo) {
+		f.catchUpFeed.Close()
+		f.catchUpFeed, batch.More = nil, false
 	}
 	return batch, nil
 }
 
-func (d *feed) raise(floor eventstore.Position) {
-	for p, at := range d.read {
-		if floor.After(at) {
-			d.read[p], d.marks.reported[p] = floor, floor
+func (f *feed) advanceAll(checkpoint eventstore.Position) {
+	for p, at := range f.read {
+		if checkpoint.After(at) {
+			f.read[p], f.marks.reported[p] = checkpoint, checkpoint
 		}
 	}
-	d.lowest, d.moved = d.floor(), time.Now()
+	f.lastMinRead, f.advancedAt = f.lowest(), time.Now()
 }
 
-func (d *feed) floor() eventstore.Position {
-	return slices.MinFunc(d.read, eventstore.Position.Compare)
+func (f *feed) lowest() eventstore.Position {
+	return slices.MinFunc(f.read, eventstore.Position.Compare)
 }
 
-// receive waits for the broker. When some partition has not moved for too long it asks the store.
-func (d *feed) receive(ctx context.Context, until time.Time) error {
+// receive waits for messages from the broker. If the slowest partition has not advanced for SubscriptionConfig.Silence,
+// it polls the store instead.
+func (f *feed) receive(ctx context.Context, until time.Time) error {
 	now := time.Now()
-	if floor := d.floor(); floor.After(d.lowest) {
-		d.lowest, d.moved = floor, now
+	if lowest := f.lowest(); lowest.After(f.lastMinRead) {
+		f.lastMinRead, f.advancedAt = lowest, now
 	}
-	due := d.moved.Add(d.sub.cfg.Silence)
+	due := f.advancedAt.Add(f.sub.cfg.Silence)
 	if !due.After(now) {
-		return d.ask(ctx)
+		return f.pollStore(ctx)
 	}
-	due = backoff.Earliest(due, backoff.Earliest(until, d.held.until()))
-	waiting, cancel := context.WithDeadline(ctx, backoff.Earliest(due, d.marks.deadline))
+	due = backoff.Earliest(due, backoff.Earliest(until, f.early.deadline()))
+	waiting, cancel := context.WithDeadline(ctx, backoff.Earliest(due, f.marks.deadline))
 	defer cancel()
-	n, overrun, err := d.reader.next(waiting, d.space)
-	d.pending = d.space[:n]
+	n, overrun, err := f.reader.next(waiting, f.scratch)
+	f.pending = f.scratch[:n]
 	if overrun {
-		d.sub.counts.overruns.Add(1)
+		f.sub.counts.overruns.Add(1)
 	}
 	switch {
 	case err == nil || ctx.Err() != nil:
@@ -179,161 +185,168 @@ func (d *feed) receive(ctx context.Context, until time.Time) error {
 	return err
 }
 
-// ask looks whether the silence has a reason.
-func (d *feed) ask(ctx context.Context) error {
-	head, err := d.sub.rows.SafeHead(ctx)
+// pollStore reads the safe head and starts catching up if the feed is behind it.
+func (f *feed) pollStore(ctx context.Context) error {
+	head, err := f.sub.rows.SafeHead(ctx)
 	if err != nil {
 		return err
 	}
-	if head.After(d.floor()) && !d.moved.IsZero() {
-		d.sub.counts.silences.Add(1)
+	if head.After(f.lowest()) && !f.advancedAt.IsZero() {
+		f.sub.counts.silences.Add(1)
 	}
-	d.goBack(head)
+	f.startCatchUp(head)
 	return nil
 }
 
-// checkEnd refuses what lies beyond the end of the log, behind everything that came before it: it is forged, or of a history
-// that a restore took back. What is published is committed, so that a message is never ahead of a reading that began when
-// it had come.
-func (d *feed) checkEnd(ctx context.Context) error {
-	// What was published before a failover may have been lost in it. The rest of it is read from the outbox.
-	start := timelineStart(d.sub.rows)
-	d.pending = slices.DeleteFunc(d.pending, func(it item) bool { return it.err == nil && !it.notice && !it.Position.After(start) })
-	beyond := func(it item) bool { return it.err == nil && it.Position.After(d.end) }
-	if d.end = d.sub.rows.Highest(); !slices.ContainsFunc(d.pending, beyond) {
+// checkEnd returns a HistoryError if the next pending message is beyond the end of the log. Such a message is forged,
+// or belongs to a history that a restore undid. A genuine message is committed before it is published, so it is never
+// beyond a head that was read after its arrival.
+func (f *feed) checkEnd(ctx context.Context) error {
+	// A failover may have lost commits that were already published. Messages from before it are read from the outbox
+	// instead.
+	start := timelineStart(f.sub.rows)
+	f.pending = slices.DeleteFunc(f.pending, func(it item) bool { return it.err == nil && !it.wakeUp && !it.Position.After(start) })
+	beyond := func(it item) bool { return it.err == nil && it.Position.After(f.logEnd) }
+	if f.logEnd = f.sub.rows.Highest(); !slices.ContainsFunc(f.pending, beyond) {
 		return nil
 	}
-	if _, err := d.sub.rows.SafeHead(ctx); err != nil {
+	if _, err := f.sub.rows.SafeHead(ctx); err != nil {
 		return err
 	}
-	if d.end = d.sub.rows.Highest(); !beyond(d.pending[0]) {
+	if f.logEnd = f.sub.rows.Highest(); !beyond(f.pending[0]) {
 		return nil
 	}
 	return &eventstore.HistoryError{
-		Reason: fmt.Sprintf("a message on topic %q says that it is at position %s, and the log ends at %s", d.sub.cfg.Topic, d.pending[0].Position, d.end),
-		Remedy: "find out whether the database was restored without `daybook epoch new`, or who else publishes on this topic",
+		Reason: fmt.Sprintf("a message on topic %q claims position %s, but the log ends at %s", f.sub.cfg.Topic, f.pending[0].Position, f.logEnd),
+		Remedy: "find out whether the database was restored without `daybook epoch new`, or whether another program publishes on this topic",
 	}
 }
 
-// take judges what has come. What a message was waited for by comes right behind it.
-func (d *feed) take() consumer.Batch {
+// processPending builds a batch from the pending messages. Each message is followed by the early messages that were
+// waiting for it.
+func (f *feed) processPending() consumer.Batch {
 	var batch consumer.Batch
-	for len(d.pending) > 0 && d.pending[0].err == nil && len(batch.Events) < d.f.Limit && !d.pending[0].Position.After(d.end) {
-		it := d.pending[0]
-		d.pending[0] = item{} // space must not retain the payload
-		d.pending = d.pending[1:]
-		if it.notice {
+	for len(f.pending) > 0 && f.pending[0].err == nil && len(batch.Events) < f.follower.Limit && !f.pending[0].Position.After(f.logEnd) {
+		it := f.pending[0]
+		f.pending[0] = item{} // scratch must not retain the payload
+		f.pending = f.pending[1:]
+		if it.wakeUp {
 			continue
 		}
-		d.judge(it, &batch)
-		d.resume(it.Partition, &batch)
+		f.process(it, &batch)
+		f.releaseEarly(it.Partition, &batch)
 	}
-	return d.marked(batch)
+	return f.withMarks(batch)
 }
 
-// resume judges what one partition has held, as far as nothing is missing any more and the batch has room.
-func (d *feed) resume(partition int, batch *consumer.Batch) {
-	for len(batch.Events) < d.f.Limit {
-		next, ok := d.held.after(partition, d.read[partition])
+// releaseEarly processes the early messages of a partition until it meets a gap or the batch is full.
+func (f *feed) releaseEarly(partition int, batch *consumer.Batch) {
+	for len(batch.Events) < f.follower.Limit {
+		next, ok := f.early.popReady(partition, f.read[partition])
 		if !ok {
 			return
 		}
-		d.judge(next, batch)
+		f.process(next, batch)
 	}
 }
 
-// settle does so in all partitions: catching up, or a full batch, may have left something.
-func (d *feed) settle() consumer.Batch {
+// releaseAllEarly calls releaseEarly for every partition. Catching up, or a full batch, can leave messages behind that
+// are ready.
+func (f *feed) releaseAllEarly() consumer.Batch {
 	var batch consumer.Batch
-	for partition := range d.read {
-		d.resume(partition, &batch)
+	for partition := range f.read {
+		f.releaseEarly(partition, &batch)
 	}
-	return d.marked(batch)
+	return f.withMarks(batch)
 }
 
-func (d *feed) judge(it item, batch *consumer.Batch) {
+// process adds a message to batch, drops it as a duplicate, or moves it to the reorder buffer.
+func (f *feed) process(it item, batch *consumer.Batch) {
 	p := it.Partition
-	switch judge(d.read[p], it.needs(), it.Position) {
-	case hole:
+	switch checkChain(f.read[p], it.prerequisite(), it.Position) {
+	case gap:
 		since := time.Now()
-		if it.needs() == it.Position && !it.Previous.After(d.read[p]) {
-			since = since.Add(-holdFor) // what it stands for is not on its way
+		if it.prerequisite() == it.Position && !it.Previous.After(f.read[p]) {
+			since = since.Add(-reorderWait) // the skipped message is not in transit, so do not wait for it
 		}
-		d.held.add(it, since)
+		f.early.add(it, since)
 	case drop:
-		d.sub.counts.repeated.Add(1)
+		f.sub.counts.repeated.Add(1)
 	case apply:
-		if it.Kind != KindHead && wanted(&it.RecordedEvent, d.f.Filter) {
+		if it.Kind != KindHead && matchesFilter(&it.RecordedEvent, f.follower.Filter) {
 			batch.Events = append(batch.Events, it.RecordedEvent)
 		}
-		d.read[p], d.marks.active[p] = it.Position, true
+		f.read[p], f.marks.active[p] = it.Position, true
 	}
 }
 
-// marked advances the partitions that have received all that the relay published, and adds what has moved to a batch.
-func (d *feed) marked(batch consumer.Batch) consumer.Batch {
-	for p, relay := range d.sub.relayProgress() {
-		if judge(d.read[p], relay.tail, relay.through) == apply {
-			d.read[p] = relay.through
+// withMarks advances the partitions that have received everything the relay published, and adds the progress of all
+// partitions to batch.
+func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
+	for p, relay := range f.sub.relayProgress() {
+		if checkChain(f.read[p], relay.tail, relay.through) == apply {
+			f.read[p] = relay.through
 		}
 	}
-	batch.Marks = d.marks.next(d.read, time.Now())
-	batch.More = len(d.pending) > 0 || d.missing != nil
+	batch.Marks = f.marks.next(f.read, time.Now())
+	batch.More = len(f.pending) > 0 || f.gap != nil
 	return batch
 }
 
-// fill reads the next missing messages of a partition.
-func (d *feed) fill(ctx context.Context) (consumer.Batch, error) {
-	m := d.missing
-	after := d.read[m.partition]
-	page, err := d.sub.rows.ReadPage(ctx, eventstore.OutboxQuery{
-		Topic: d.sub.cfg.Topic, Partition: m.partition, After: after, UpTo: m.upTo, Limit: d.f.Limit, PageBytes: pagesize.Bytes,
+// fillGap reads the next page of the current gap from the outbox.
+func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
+	m := f.gap
+	after := f.read[m.partition]
+	page, err := f.sub.rows.ReadPage(ctx, eventstore.OutboxQuery{
+		Topic: f.sub.cfg.Topic, Partition: m.partition, After: after, UpTo: m.upTo, Limit: f.follower.Limit, PageBytes: pagesize.Bytes,
 	})
 	if err != nil {
 		return consumer.Batch{}, err
 	}
 	if page.Cleaned.After(after) {
-		return consumer.Batch{}, d.tooLate(ctx, after, page.Cleaned)
+		return consumer.Batch{}, f.handleCleanedGap(ctx, after, page.Cleaned)
 	}
-	d.sub.counts.filled.Add(int64(len(page.Messages)))
+	f.sub.counts.filled.Add(int64(len(page.Messages)))
 	if n := len(page.Messages); n > 0 {
 		m.found = page.Messages[n-1].Position
 	}
 	if !page.Through.After(after) {
-		// What is missing was published, so it is there, but this process does not know yet that it may be read: a writer has
-		// just registered below it.
-		return consumer.Batch{}, d.sub.rows.Wait(ctx, after)
+		// The missing messages were published, so they are committed. But a writer has just registered below them, and
+		// this process's safe head has not reached them yet.
+		return consumer.Batch{}, f.sub.rows.Wait(ctx, after)
 	}
-	d.read[m.partition], d.marks.active[m.partition] = page.Through, true
+	f.read[m.partition], f.marks.active[m.partition] = page.Through, true
 	if !page.Through.Before(m.upTo) {
-		if m.found != m.upTo && m.upTo.After(timelineStart(d.sub.rows)) {
+		if m.found != m.upTo && m.upTo.After(timelineStart(f.sub.rows)) {
 			return consumer.Batch{}, consumer.Stop(fmt.Errorf("outbox: %s: the message at position %s of partition %d of topic %q was published, "+
-				"and its row is gone from the outbox: rows were removed by hand; find out which, then let the consumer begin anew",
-				d.f.Ref, m.upTo, m.partition, d.sub.cfg.Topic))
+				"but is missing from the outbox: find out which rows were removed by hand, then rebuild the consumer",
+				f.follower.Ref, m.upTo, m.partition, f.sub.cfg.Topic))
 		}
-		d.missing = nil
+		f.gap = nil
 	}
-	batch := consumer.Batch{Events: selected(page.Messages, d.f.Filter)}
-	if d.missing == nil {
-		d.resume(m.partition, &batch)
+	batch := consumer.Batch{Events: filterEvents(page.Messages, f.follower.Filter)}
+	if f.gap == nil {
+		f.releaseEarly(m.partition, &batch)
 	}
-	return d.marked(batch), nil
+	return f.withMarks(batch), nil
 }
 
-// tooLate: what is missing has been cleaned away meanwhile.
-func (d *feed) tooLate(ctx context.Context, after, cleaned eventstore.Position) error {
-	if d.sub.cfg.CatchUp == nil {
-		return d.explain(d.sub.lost(after, cleaned))
+// handleCleanedGap handles a gap whose messages cleanup has removed. The feed catches up from the log if it can, and
+// fails otherwise.
+func (f *feed) handleCleanedGap(ctx context.Context, after, cleaned eventstore.Position) error {
+	if f.sub.cfg.CatchUp == nil {
+		return f.stopIfLost(f.sub.lostError(after, cleaned))
 	}
-	d.missing = nil // what showed it is held, and judged again behind what the log has
-	return d.ask(ctx)
+	f.gap = nil // the message that revealed the gap stays in the reorder buffer
+	return f.pollStore(ctx)
 }
 
-// explain names the consumer that has lost its messages, and ends it.
-func (d *feed) explain(err error) error {
+// stopIfLost adds the consumer's name to a LostError and makes the error stop the consumer. It returns other errors
+// unchanged.
+func (f *feed) stopIfLost(err error) error {
 	var lost *LostError
 	if errors.As(err, &lost) {
-		lost.Consumer = d.f.Name
+		lost.Consumer = f.follower.Name
 		return consumer.Stop(lost)
 	}
 	return err

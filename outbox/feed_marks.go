@@ -10,10 +10,10 @@ import (
 // idleMarkDelay is how long the progress of an idle partition waits for the slowest partition.
 const idleMarkDelay = 100 * time.Millisecond
 
-// marker selects the progress that a feed reports. A consumer stores one checkpoint for all partitions, plus a row for
-// each partition that is ahead of it. Idle partitions therefore advance with the slowest one, which needs no rows. They
-// overtake it after idleMarkDelay, so that a blocked partition does not block the tokens of the others.
-type marker struct {
+// markTracker selects the progress that a feed reports. A consumer stores one checkpoint for all partitions, plus a row
+// for each partition that is ahead of it. Idle partitions therefore advance with the slowest one, which needs no rows.
+// They overtake it after idleMarkDelay, so that a stalled partition does not delay consistency tokens in the others.
+type markTracker struct {
 	reported []eventstore.Position // by partition
 	active   []bool                // partitions that received a message since the last batch
 
@@ -21,14 +21,16 @@ type marker struct {
 	deadline time.Time           // zero if everything is reported
 }
 
-func newMarker(applied []eventstore.Position) marker {
-	return marker{reported: slices.Clone(applied), active: make([]bool, len(applied))}
+func newMarkTracker(applied []eventstore.Position) markTracker {
+	return markTracker{reported: slices.Clone(applied), active: make([]bool, len(applied))}
 }
 
-func (m *marker) overdue(now time.Time) bool { return !m.deadline.IsZero() && !now.Before(m.deadline) }
+func (m *markTracker) overdue(now time.Time) bool {
+	return !m.deadline.IsZero() && !now.Before(m.deadline)
+}
 
 // next returns the marks of the next batch, given how far each partition was read.
-func (m *marker) next(read []eventstore.Position, now time.Time) (marks []eventstore.Mark) {
+func (m *markTracker) next(read []eventstore.Position, now time.Time) (marks []eventstore.Mark) {
 	slowest := slices.MinFunc(read, eventstore.Position.Compare)
 	if !slowest.Before(m.withheld) {
 		m.deadline = time.Time{}

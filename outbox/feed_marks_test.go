@@ -15,7 +15,7 @@ func TestOnlyActivePartitionsNeedCheckpointRows(t *testing.T) {
 	const partitions = 64
 	random, now := rand.New(rand.NewPCG(1, 1)), time.Now()
 	read := make([]eventstore.Position, partitions)
-	m := newMarker(read)
+	m := newMarkTracker(read)
 	var applied consumer.Progress
 	for round := int64(1); round <= 100; round++ {
 		for p := range read { // four relay segments at different checkpoints
@@ -48,7 +48,7 @@ func TestIdlePartitionsOvertakeABlockedOne(t *testing.T) {
 		s.mu.Lock()
 		s.receiver.relay = relayProgress{{through: at(2)}, {tail: at(5), through: at(9)}, {through: at(9)}}
 		s.mu.Unlock()
-		s.receiver.buffer.tryPut(item{notice: true})
+		s.receiver.buffer.tryPut(item{wakeUp: true})
 		batch, err := feed.Next(t.Context(), start.Add(time.Minute))
 		if err != nil {
 			t.Fatal(err)

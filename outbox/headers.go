@@ -1,73 +1,75 @@
 package outbox
 
-// Headers of a published message, in Watermill's Metadata. The names with the prefix ce_ are the attributes of
-// CloudEvents 1.0 (Cloud Native Computing Foundation) in the form that its Kafka protocol binding gives them; the first
-// group is defined there, partitionkey by its Partitioning extension, and the rest are extension attributes of ours.
+// These are the headers of a published message, as keys of Watermill's Metadata. They are CloudEvents 1.0 attributes,
+// with the prefix ce_ of the Kafka protocol binding. CloudEvents defines the first group, partitionkey in its
+// Partitioning extension. The second group are Daybook's extension attributes.
 //
-// Values are percent-encoded as the HTTP protocol binding says (§3.1.3.2): a space, a double quote, a percent sign and
-// every byte outside printable ASCII become %XX. So no broker's rules for headers can split or lose them. A header whose
-// value would be empty is left out. The Kafka binding itself has no percent-encoding: see [KafkaBinding].
+// Values are percent-encoded as in the HTTP protocol binding (§3.1.3.2), so that they survive the header rules of any
+// broker: a space, a double quote, a percent sign and every byte outside printable ASCII become %XX. A header with an
+// empty value is omitted. For values without percent-encoding, see [KafkaBinding].
 const (
 	HeaderSpecVersion     = "ce_specversion"     // "1.0"
-	HeaderID              = "ce_id"              // the event's id, also the UUID of the message
+	HeaderID              = "ce_id"              // the event ID, which is also the UUID of the message
 	HeaderSource          = "ce_source"          // urn:daybook:<epoch>/<schema>
 	HeaderType            = "ce_type"            // the event's type; "daybook.head" for a head, "daybook.skip" for a skip marker
-	HeaderTime            = "ce_time"            // when it was recorded: RFC 3339, UTC, microseconds
-	HeaderSubject         = "ce_subject"         // the stream, "account-42"; events only
+	HeaderTime            = "ce_time"            // when the event was recorded: RFC 3339, UTC, microseconds
+	HeaderSubject         = "ce_subject"         // the stream ID, such as "account-42"; events only
 	HeaderDataContentType = "ce_datacontenttype" // the media type of the payload
-	HeaderPartitionKey    = "ce_partitionkey"    // what is kept in one order; see PartitionKey for what brokers take
+	HeaderPartitionKey    = "ce_partitionkey"    // the unit of ordering; brokers partition by PartitionKey instead
 
-	HeaderKind          = "ce_kind"          // a Kind: "event", "message" (has no stream), "head" or "skip" (have no payload)
+	HeaderKind          = "ce_kind"          // a Kind: "event", "message", "head" or "skip"
 	HeaderEpoch         = "ce_epoch"         // the epoch of the store
-	HeaderTopic         = "ce_topic"         // the topic it was published on
+	HeaderTopic         = "ce_topic"         // the topic of the message
 	HeaderPartition     = "ce_partition"     // the store's partition, from 0
-	HeaderPosition      = "ce_position"      // its place in the log
-	HeaderPrevious      = "ce_previous"      // the position of the message before it on this topic and partition, or "0"
-	HeaderStreamVersion = "ce_streamversion" // its place in the stream; events only
-	HeaderSchemaVersion = "ce_schemaversion" // the version of the payload's shape
+	HeaderPosition      = "ce_position"      // the position in the log
+	HeaderPrevious      = "ce_previous"      // the position of the previous message of this topic and partition, or "0"
+	HeaderStreamVersion = "ce_streamversion" // the event's version in its stream; events only
+	HeaderSchemaVersion = "ce_schemaversion" // the schema version of the payload
 	HeaderTenant        = "ce_tenant"        // Metadata.Tenant
 	HeaderCorrelationID = "ce_correlationid" // Metadata.CorrelationID
 	HeaderCausationID   = "ce_causationid"   // Metadata.CausationID
 	HeaderActor         = "ce_actor"         // Metadata.Actor
-	HeaderFlags         = "ce_flags"         // the event's flags, when there are any
-	HeaderRedriven      = "ce_redriven"      // "1" on what comes later than in its place, because it was set aside
+	HeaderFlags         = "ce_flags"         // the event's flags, unless they are zero
+	HeaderRedriven      = "ce_redriven"      // "1" on a message that is published late because its key was blocked
 )
 
 const (
-	// HeaderContentType repeats [HeaderDataContentType] for brokers and tools that know no CloudEvents, as it is; it is
-	// left out when its value is not printable ASCII. With [KafkaBinding] it is the only content type.
+	// HeaderContentType repeats [HeaderDataContentType], without percent-encoding, for tools that do not know
+	// CloudEvents. It is omitted unless its value is printable ASCII. With [KafkaBinding] it is the only content type.
 	HeaderContentType = "content-type"
-	// HeaderPrefix precedes the name of every other header of the event's metadata. In the name what is no token
-	// character of RFC 9110 (§5.6.2) is percent-encoded too. The headers traceparent and tracestate stand without prefix
-	// and as they are, where W3C Trace Context looks for them, unless their value is not printable ASCII. The header
-	// baggage is sent both with and without the prefix.
+	// HeaderPrefix precedes the name of each header in the event's metadata. Bytes of the name that are not token
+	// characters (RFC 9110, §5.6.2) are percent-encoded.
+	//
+	// The W3C Trace Context headers traceparent and tracestate are sent without prefix or encoding if their value is
+	// printable ASCII. The header baggage is sent both with and without the prefix.
 	HeaderPrefix = "header_"
 )
 
 const (
-	specVersion = "1.0"
-	redriven    = "1"
-	headType    = "daybook.head"
-	skipType    = "daybook.skip"
-	// timeLayout always has six digits, so that texts of one length come out.
+	specVersion   = "1.0"
+	redrivenValue = "1"
+	headType      = "daybook.head"
+	skipType      = "daybook.skip"
+	// timeLayout always has six fractional digits, so that all timestamps have the same length.
 	timeLayout = "2006-01-02T15:04:05.000000Z"
 )
 
-// Kind of a published message.
+// Kind distinguishes events and enqueued messages from the relay's control messages.
 type Kind string
 
 const (
-	// KindEvent is an event as it stands in the log.
+	// KindEvent is an event, exactly as it is stored in the log.
 	KindEvent Kind = "event"
-	// KindMessage has bytes of its own, and no stream: what was enqueued, or mapped.
+	// KindMessage is a message without a stream. It comes from [Enqueue] or from a route's Map function.
 	KindMessage Kind = "message"
-	// KindHead says that nothing else lies on its topic and partition up to its position. It is nobody's previous.
+	// KindHead is a head message. It has no payload, and states that its topic and partition have been published up to
+	// its position. It is never the predecessor of another message.
 	KindHead Kind = "head"
-	// KindSkip stands in the place of a message that its relay has set aside, because the broker refused it or one before it
-	// of its partition key. That message comes later with HeaderRedriven. A marker with HeaderRedriven says that it never
-	// comes: somebody has discarded it.
+	// KindSkip is a skip marker. It has no payload, and takes the place of a message whose partition key is blocked
+	// because the broker rejected that message or an earlier one. The message follows later with [HeaderRedriven]. If
+	// the marker itself has HeaderRedriven, an operator has discarded the message.
 	KindSkip Kind = "skip"
 )
 
-// IsMessage reports whether there is something to take effect: heads and markers have nothing.
+// IsMessage reports whether k is [KindEvent] or [KindMessage], the kinds that a consumer handles.
 func (k Kind) IsMessage() bool { return k == KindEvent || k == KindMessage }

@@ -172,7 +172,7 @@ func TestEncodeDecodeIsTheIdentity(t *testing.T) {
 		e := newEncoder(testEpoch, "daybook")
 		msg := e.encode(m, previous)
 		for name, value := range msg.Metadata {
-			if strings.ContainsFunc(name, func(r rune) bool { return r >= 128 || notToken(byte(r)) && r != '%' }) {
+			if strings.ContainsFunc(name, func(r rune) bool { return r >= 128 || needsNameEscape(byte(r)) && r != '%' }) {
 				t.Fatalf("header name %q", name)
 			}
 			raw := name == HeaderContentType || name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,42 +9,40 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// holdFor is how long a message is held for its predecessor before that is read from the outbox.
-const holdFor = 20 * time.Millisecond
+// reorderWait is how long a message waits for its predecessor before the feed reads the predecessor from the outbox.
+const reorderWait = 20 * time.Millisecond
 
-// held are messages that came before their predecessors, by partition and position. The zero value is empty.
-type held struct {
-	items []heldItem
+// reorderBuffer holds messages that arrived before their predecessors, sorted by partition and position. The zero value
+// is empty.
+type reorderBuffer struct {
+	items []earlyItem
 }
 
-type heldItem struct {
+type earlyItem struct {
 	item
 	since time.Time
 }
 
-func compareHeld(a, b heldItem) int {
-	if a.Partition != b.Partition {
-		return a.Partition - b.Partition
-	}
-	return a.Position.Compare(b.Position)
+func compareEarly(a, b earlyItem) int {
+	return cmp.Or(cmp.Compare(a.Partition, b.Partition), a.Position.Compare(b.Position))
 }
 
-// add keeps a message. Of two that are the same, one is enough.
-func (h *held) add(it item, now time.Time) {
-	entry := heldItem{it, now}
-	at, found := slices.BinarySearchFunc(h.items, entry, compareHeld)
+// add inserts a message, unless the buffer already has it.
+func (h *reorderBuffer) add(it item, now time.Time) {
+	entry := earlyItem{it, now}
+	at, found := slices.BinarySearchFunc(h.items, entry, compareEarly)
 	if !found {
 		h.items = slices.Insert(h.items, at, entry)
 	}
 }
 
-// after returns the first message of a partition if nothing lies any more between it and what was read, and forgets it.
-func (h *held) after(partition int, read eventstore.Position) (item, bool) {
-	at, _ := slices.BinarySearchFunc(h.items, partition, func(it heldItem, p int) int { return it.Partition - p })
+// popReady removes and returns the first message of a partition, unless a gap separates it from the position read.
+func (h *reorderBuffer) popReady(partition int, read eventstore.Position) (item, bool) {
+	at, _ := slices.BinarySearchFunc(h.items, partition, func(it earlyItem, p int) int { return it.Partition - p })
 	if at == len(h.items) || h.items[at].Partition != partition {
 		return item{}, false
 	}
-	if it := &h.items[at]; it.needs().After(read) && it.Position.After(read) {
+	if it := &h.items[at]; it.prerequisite().After(read) && it.Position.After(read) {
 		return item{}, false
 	}
 	first := h.items[at].item
@@ -51,45 +50,44 @@ func (h *held) after(partition int, read eventstore.Position) (item, bool) {
 	return first, true
 }
 
-// drop forgets what lies at or below what was read.
-func (h *held) drop(read []eventstore.Position) {
-	h.items = slices.DeleteFunc(h.items, func(it heldItem) bool { return !it.Position.After(read[it.Partition]) })
+// dropRead removes the messages at or below the read position of their partition.
+func (h *reorderBuffer) dropRead(read []eventstore.Position) {
+	h.items = slices.DeleteFunc(h.items, func(it earlyItem) bool { return !it.Position.After(read[it.Partition]) })
 }
 
-// until is when the longest held has been held long enough; zero when nothing is held.
-func (h *held) until() time.Time {
+// deadline returns when the wait of the oldest message ends, or zero if the buffer is empty.
+func (h *reorderBuffer) deadline() time.Time {
 	if len(h.items) == 0 {
 		return time.Time{}
 	}
-	return h.oldest().since.Add(holdFor)
+	return h.oldest().since.Add(reorderWait)
 }
 
-// due reports whether something has been held for long enough, or the messages fill a batch by count or by bytes.
-func (h *held) due(now time.Time, limit int) bool {
+// due reports whether the deadline has passed, or the messages fill a batch by count or by bytes.
+func (h *reorderBuffer) due(now time.Time, limit int) bool {
 	size := 0
 	for i := range h.items {
 		size += pagesize.Of(&h.items[i].RecordedEvent)
 	}
-	return len(h.items) > 0 && (len(h.items) >= limit || size >= pagesize.Bytes || !now.Before(h.until()))
+	return len(h.items) > 0 && (len(h.items) >= limit || size >= pagesize.Bytes || !now.Before(h.deadline()))
 }
 
-func (h *held) oldest() heldItem {
-	return slices.MinFunc(h.items, func(a, b heldItem) int { return a.since.Compare(b.since) })
+func (h *reorderBuffer) oldest() earlyItem {
+	return slices.MinFunc(h.items, func(a, b earlyItem) int { return a.since.Compare(b.since) })
 }
 
-// hole is what the longest held message waits for: everything up to the predecessor of the first of its partition. When that
-// is a skip marker, what it stands for is missing, and that of the markers that follow in the same chain with it: each by
-// itself would be a query.
-func (h *held) hole() *missing {
+// oldestGap returns the gap before the first message in the partition that has waited longest. The gap is extended over
+// the skip markers that follow in the same chain, so that one query reads all the skipped messages.
+func (h *reorderBuffer) oldestGap() *gapRange {
 	oldest := h.oldest()
-	at := slices.IndexFunc(h.items, func(it heldItem) bool { return it.Partition == oldest.Partition })
-	m := &missing{partition: oldest.Partition, upTo: h.items[at].needs()}
+	at := slices.IndexFunc(h.items, func(it earlyItem) bool { return it.Partition == oldest.Partition })
+	m := &gapRange{partition: oldest.Partition, upTo: h.items[at].prerequisite()}
 	reached := m.upTo
 	for _, it := range h.items[at:] {
 		if it.Partition != m.partition || it.Previous.After(reached) {
 			break
 		}
-		if reached = it.Position; it.needs() == it.Position {
+		if reached = it.Position; it.prerequisite() == it.Position {
 			m.upTo = reached
 		}
 	}

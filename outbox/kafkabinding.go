@@ -6,8 +6,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// headerKafkaTopic replaces HeaderTopic and marks a message whose header values are not percent-encoded. A consumer that
-// does not know this form misses HeaderTopic, so it refuses the message instead of misreading its values.
+// headerKafkaTopic replaces HeaderTopic and marks a message whose header values are not percent-encoded. An older
+// consumer finds no HeaderTopic, so it rejects the message instead of misreading its values.
 const headerKafkaTopic = "ce_daybooktopic"
 
 // KafkaBinding wraps the Kafka publisher of a [Relay] so that messages follow the binary mode of the CloudEvents Kafka

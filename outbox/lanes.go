@@ -13,196 +13,198 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// job is a message to publish, or a head when there is none.
+// job is one call of Publish. A job without a message publishes a head.
 type job struct {
 	message            *eventstore.OutboxMessage
 	topic              string
 	partition          int
 	position, previous eventstore.Position
 	as                 form
-	done               bool // published out of turn, or given up
+	done               bool // published out of turn, or abandoned
 }
 
-// form is what is published of a message.
+// form selects how a job's message is published.
 type form uint8
 
 const (
-	asItself    form = iota
-	asSkip           // a marker stands in its place
-	asRedriven       // later than in its place
-	asDiscarded      // a marker says that it never comes
+	asOriginal  form = iota
+	asSkip           // a skip marker instead of the message
+	asRedriven       // the message, flagged as out of order
+	asDiscarded      // a marker which announces that the message was discarded
 )
 
-// isMessage reports whether something comes that takes effect.
-func (j job) isMessage() bool { return j.message != nil && (j.as == asItself || j.as == asRedriven) }
+// isMessage reports whether j publishes the message itself, rather than a head or a marker.
+func (j job) isMessage() bool { return j.message != nil && (j.as == asOriginal || j.as == asRedriven) }
 
-// lane is what is published one after the other: all that a page has of some partitions. A message that the broker does
-// not take stays the next one.
-type lane struct {
+// publishQueue holds a page's jobs for some of the partitions, and publishes them one at a time. A job that fails stays
+// at the front.
+type publishQueue struct {
 	jobs            []job
 	next            int
-	tries           int           // of the next message
-	messages, heads int           // taken by the broker in this round; markers count as heads
-	topics          []takenOn     // on which it took something in this round
+	tries           int           // attempts of the next job
+	messages, heads int           // accepted in this round; markers count as heads
+	accepted        []topicAccept // topics on which the broker accepted a job in this round
 	err             *PublishError // why the round ended early
 
-	mu   sync.Mutex
-	call call // what the publisher has in hand; others look at it
+	mu       sync.Mutex
+	inFlight publishCall // guarded by mu, because the watchdog reads it
 }
 
-// call is a message or head that Publish has not returned for yet.
-type call struct {
+// publishCall describes a call of Publish that has not returned yet.
+type publishCall struct {
 	topic    string
 	position eventstore.Position
-	began    time.Time // zero: none
+	began    time.Time // zero if there is no call
 }
 
-// begin and end keep the call up to date.
-func (at *lane) begin(j job) {
-	at.mu.Lock()
-	at.call = call{j.topic, j.position, time.Now()}
-	at.mu.Unlock()
+func (q *publishQueue) beginCall(j job) {
+	q.mu.Lock()
+	q.inFlight = publishCall{j.topic, j.position, time.Now()}
+	q.mu.Unlock()
 }
 
-func (at *lane) end() {
-	at.mu.Lock()
-	at.call = call{}
-	at.mu.Unlock()
+func (q *publishQueue) endCall() {
+	q.mu.Lock()
+	q.inFlight = publishCall{}
+	q.mu.Unlock()
 }
 
-// lanes publish a page, each partition in order, several partitions at once. One goroutine uses them.
-type lanes struct {
+// queueSet publishes a page through several queues in parallel. Each partition maps to one queue, which keeps it in
+// order. Only oldestCall is safe for concurrent use.
+type queueSet struct {
 	encoder   *encoder
 	publisher message.Publisher
-	all       []*lane
-	ctx       context.Context // of the round; written while no lane works
-	busy      sync.WaitGroup  // lanes at work in this round
-	watch     *watch          // is told of rounds; may be nil
+	all       []*publishQueue
+	ctx       context.Context // of the current round; written only between rounds
+	busy      sync.WaitGroup  // queues running in this round
+	watchdog  *watchdog       // may be nil
 }
 
-func newLanes(n int, e *encoder, publisher message.Publisher) *lanes {
-	l := &lanes{encoder: e, publisher: publisher}
+func newQueueSet(n int, e *encoder, publisher message.Publisher) *queueSet {
+	s := &queueSet{encoder: e, publisher: publisher}
 	for range n {
-		l.all = append(l.all, &lane{})
+		s.all = append(s.all, &publishQueue{})
 	}
-	return l
+	return s
 }
 
-// of is the lane of a partition.
-func (l *lanes) of(partition int) *lane { return l.all[uint(partition)%uint(len(l.all))] }
-
-// add queues a job behind those of its partition.
-func (l *lanes) add(j job) {
-	at := l.of(j.partition)
-	at.jobs = append(at.jobs, j)
+// forPartition returns the queue of a partition.
+func (s *queueSet) forPartition(partition int) *publishQueue {
+	return s.all[uint(partition)%uint(len(s.all))]
 }
 
-// oldest is the call that the publisher has not returned from for the longest time. Any goroutine may ask.
-func (l *lanes) oldest() (oldest call, some bool) {
-	for _, at := range l.all {
-		at.mu.Lock()
-		c := at.call
-		at.mu.Unlock()
-		if !c.began.IsZero() && (!some || c.began.Before(oldest.began)) {
-			oldest, some = c, true
+// add appends a job to the queue of its partition.
+func (s *queueSet) add(j job) {
+	q := s.forPartition(j.partition)
+	q.jobs = append(q.jobs, j)
+}
+
+// oldestCall returns the longest-running call of Publish, if there is one.
+func (s *queueSet) oldestCall() (oldest publishCall, ok bool) {
+	for _, q := range s.all {
+		q.mu.Lock()
+		c := q.inFlight
+		q.mu.Unlock()
+		if !c.began.IsZero() && (!ok || c.began.Before(oldest.began)) {
+			oldest, ok = c, true
 		}
 	}
-	return oldest, some
+	return oldest, ok
 }
 
-// clear forgets what was published.
-func (l *lanes) clear() {
-	for _, at := range l.all {
-		clear(at.jobs) // lets go of the messages
-		at.jobs, at.next, at.tries, at.err = at.jobs[:0], 0, 0, nil
+// clear empties all queues.
+func (s *queueSet) clear() {
+	for _, q := range s.all {
+		clear(q.jobs) // release the messages
+		q.jobs, q.next, q.tries, q.err = q.jobs[:0], 0, 0, nil
 	}
 }
 
-// round publishes what is left in each lane, up to the first message that the broker does not take, and reports what it
-// took and the first such error in the order of the log. All lanes have ended when it returns. The last lane with work
-// is this goroutine's, so that a page of one lane starts none.
-func (l *lanes) round(ctx context.Context) (messages, heads int, err *PublishError) {
-	l.ctx = ctx
-	l.watch.begin()
-	defer l.watch.end()
-	var mine *lane
-	for _, at := range l.all {
-		at.messages, at.heads, at.err, at.topics = 0, 0, nil, at.topics[:0]
-		if at.next == len(at.jobs) {
+// publishRound runs every queue until it is empty or a job fails. It returns the number of accepted messages and heads,
+// and the error with the lowest position. The last non-empty queue runs on the calling goroutine, so a page that uses
+// one queue starts no goroutine.
+func (s *queueSet) publishRound(ctx context.Context) (messages, heads int, err *PublishError) {
+	s.ctx = ctx
+	s.watchdog.begin()
+	defer s.watchdog.end()
+	var last *publishQueue
+	for _, q := range s.all {
+		q.messages, q.heads, q.err, q.accepted = 0, 0, nil, q.accepted[:0]
+		if q.next == len(q.jobs) {
 			continue
 		}
-		if other := mine; other != nil {
-			l.busy.Go(func() { l.work(other) })
+		if other := last; other != nil {
+			s.busy.Go(func() { s.drain(other) })
 		}
-		mine = at
+		last = q
 	}
-	if mine != nil {
-		l.work(mine)
+	if last != nil {
+		s.drain(last)
 	}
-	l.busy.Wait()
-	for _, at := range l.all {
-		messages, heads = messages+at.messages, heads+at.heads
-		if at.err != nil && (err == nil || at.err.Position.Before(err.Position)) {
-			err = at.err
+	s.busy.Wait()
+	for _, q := range s.all {
+		messages, heads = messages+q.messages, heads+q.heads
+		if q.err != nil && (err == nil || q.err.Position.Before(err.Position)) {
+			err = q.err
 		}
 	}
 	return messages, heads, err
 }
 
-func (l *lanes) work(at *lane) {
-	for at.err = nil; at.next < len(at.jobs) && at.err == nil; {
-		if at.jobs[at.next].done {
-			at.next++
+func (s *queueSet) drain(q *publishQueue) {
+	for q.err = nil; q.next < len(q.jobs) && q.err == nil; {
+		if q.jobs[q.next].done {
+			q.next++
 			continue
 		}
-		at.err = l.try(at)
+		q.err = s.publishNext(q)
 	}
 }
 
-// try publishes the next job of a lane, which is not at work or is this goroutine's.
-func (l *lanes) try(at *lane) *PublishError {
-	j := at.jobs[at.next]
-	err := l.ctx.Err()
+// publishNext publishes the next job of q. No other goroutine may be running q.
+func (s *queueSet) publishNext(q *publishQueue) *PublishError {
+	j := q.jobs[q.next]
+	err := s.ctx.Err()
 	if err == nil {
-		at.tries++
-		err = l.send(at, j)
+		q.tries++
+		err = s.send(q, j)
 	}
 	if err != nil {
-		refused := &PublishError{Topic: j.topic, Partition: j.partition, Position: j.position, Attempt: at.tries, Err: err}
+		refused := &PublishError{Topic: j.topic, Partition: j.partition, Position: j.position, Attempt: q.tries, Err: err}
 		if j.isMessage() {
 			refused.ID = j.message.ID
 		}
 		return refused
 	}
-	at.tries = 0
-	at.next++
+	q.tries = 0
+	q.next++
 	return nil
 }
 
-// send publishes something in the lane's name, out of turn or not.
-func (l *lanes) send(at *lane, j job) error {
-	at.begin(j)
-	err := l.publish(j)
-	at.end()
+// send publishes j, which need not be the next job, and counts it in q.
+func (s *queueSet) send(q *publishQueue, j job) error {
+	q.beginCall(j)
+	err := s.publish(j)
+	q.endCall()
 	if err != nil {
 		return err
 	}
 	if j.isMessage() {
-		at.messages++
+		q.messages++
 	} else {
-		at.heads++
+		q.heads++
 	}
-	i := slices.IndexFunc(at.topics, func(t takenOn) bool { return t.topic == j.topic })
+	i := slices.IndexFunc(q.accepted, func(t topicAccept) bool { return t.topic == j.topic })
 	if i < 0 {
-		i, at.topics = len(at.topics), append(at.topics, takenOn{topic: j.topic})
+		i, q.accepted = len(q.accepted), append(q.accepted, topicAccept{topic: j.topic})
 	}
-	at.topics[i].at = time.Now()
+	q.accepted[i].at = time.Now()
 	return nil
 }
 
-// publish makes the message anew each time: a publisher may have changed the one of the last attempt.
-func (l *lanes) publish(j job) (err error) {
-	ctx, span := l.ctx, instrument.Span{}
+// publish encodes j and calls the publisher. It encodes on every attempt, because a publisher may modify the message.
+func (s *queueSet) publish(j job) (err error) {
+	ctx, span := s.ctx, instrument.Span{}
 	if j.isMessage() {
 		ctx, span = instrument.From(ctx).StartSend(ctx, j.message)
 	}
@@ -214,17 +216,17 @@ func (l *lanes) publish(j job) (err error) {
 	}()
 	var msg *message.Message
 	switch {
-	case j.message != nil && j.as == asItself:
-		msg = l.encoder.encode(*j.message, j.previous)
+	case j.message != nil && j.as == asOriginal:
+		msg = s.encoder.encode(*j.message, j.previous)
 	case j.as == asSkip:
-		msg = l.encoder.encodeSkip(*j.message, j.previous)
+		msg = s.encoder.encodeSkip(*j.message, j.previous)
 	case j.as == asRedriven:
-		msg = l.encoder.encodeRedriven(*j.message, j.previous)
+		msg = s.encoder.encodeRedriven(*j.message, j.previous)
 	case j.as == asDiscarded:
-		msg = l.encoder.encodeDiscarded(*j.message, j.previous)
+		msg = s.encoder.encodeDiscarded(*j.message, j.previous)
 	default:
-		msg = l.encoder.encodeHead(j.topic, j.partition, j.position, j.previous)
+		msg = s.encoder.encodeHead(j.topic, j.partition, j.position, j.previous)
 	}
 	msg.SetContext(ctx)
-	return l.publisher.Publish(j.topic, msg)
+	return s.publisher.Publish(j.topic, msg)
 }

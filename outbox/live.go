@@ -11,37 +11,36 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Received is a message as a broker delivered it.
+// Received is a decoded message from a broker.
 type Received struct {
-	// OutboxMessage is what was published: an event as it stands in the log, or a message of its own.
+	// OutboxMessage is the published event or message.
 	eventstore.OutboxMessage
-	// Kind says what it is. Heads and skip markers have nothing to take effect; [Live] hands out none.
+	// Kind distinguishes events and messages from heads and skip markers. [Live] delivers only events and messages.
 	Kind Kind
-	// Epoch is that of the store that it came from.
+	// Epoch is the epoch of the store that published the message.
 	Epoch uuid.UUID
-	// Previous is the position of the message before it on its topic and partition; zero for the first. A listener that
-	// has not seen that one has missed something.
+	// Previous is the position of the previous message of the same topic and partition, or zero for the first. A
+	// consumer that has not seen that position has missed a message.
 	Previous eventstore.Position
-	// Redriven: it comes later than in its place, behind messages with higher positions, because the broker had refused it or
-	// one before it of its partition key.
+	// Redriven is true if the message was published late, after messages with higher positions. That happens when the
+	// broker rejected it or an earlier message of its partition key.
 	Redriven bool
 }
 
-// ErrSubscriberClosed: the subscriber ended the subscription by itself.
+// ErrSubscriberClosed is returned by [Live] when the subscriber closes its channel. Subscribe again to continue.
 var ErrSubscriberClosed = errors.New("outbox: the subscriber closed the subscription")
 
-// Live calls handle with every message that is published on topic while it runs, one at a time: for pushing to browsers,
-// dropping cache entries, watching. Any number of listeners may run; each gets every message, provided that the broker
-// does so for subscriber (a queue that listeners share hands each message to one of them).
+// Live calls handle for each message that is published on topic while Live runs, one message at a time. Use it to push
+// updates to browsers or to invalidate caches. Each listener receives every message, unless the listeners share a queue
+// at the broker.
 //
-// Live is lossy on purpose. It keeps no progress and asks no store: what is published while nobody listens, while the
-// broker is away or after a crash is not delivered later; a message may come twice, and brokers that reorder reorder. What
-// must not miss anything uses a subscription with a store instead.
+// Live is lossy by design: it stores no checkpoint and never reads the store. Messages published before it starts or
+// during a broker outage are not delivered later. Messages may also be duplicated or reordered. Use a [Subscription] if
+// every message matters.
 //
-// Every message is acknowledged when handle returns, with an error too: it does not come again. Live ends with the first
-// error, of handle or of a message that cannot be read ([*HeaderError]), and returns it wrapped; a handler that wants to
-// go on returns nil. It returns nil when ctx ends, and [ErrSubscriberClosed] when the subscriber is closed. The subscriber
-// stays open; it is the caller's.
+// A message is acknowledged when handle returns, even with an error. Live returns the first error of handle, or a
+// [*HeaderError] for a message that it cannot decode, wrapped in both cases. It returns nil when ctx ends, and
+// [ErrSubscriberClosed] when the subscriber is closed. Live does not close the subscriber.
 func Live(ctx context.Context, subscriber message.Subscriber, topic string, handle func(context.Context, Received) error) error {
 	if subscriber == nil || handle == nil {
 		return errors.New("outbox: listen: subscriber or handle is nil: pass both")
@@ -63,9 +62,9 @@ func Live(ctx context.Context, subscriber message.Subscriber, topic string, hand
 			case !open:
 				return fmt.Errorf("%w (topic %q)", ErrSubscriberClosed, topic)
 			}
-			if err := handOver(ctx, msg, handle); err != nil {
+			if err := handleLive(ctx, msg, handle); err != nil {
 				if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-					return nil // the handler was asked to end
+					return nil // the handler was canceled
 				}
 				return fmt.Errorf("outbox: listen to topic %q: %w", topic, err)
 			}
@@ -73,7 +72,7 @@ func Live(ctx context.Context, subscriber message.Subscriber, topic string, hand
 	}
 }
 
-func handOver(ctx context.Context, msg *message.Message, handle func(context.Context, Received) error) error {
+func handleLive(ctx context.Context, msg *message.Message, handle func(context.Context, Received) error) error {
 	defer msg.Ack()
 	r, err := Decode(msg)
 	if err != nil || !r.Kind.IsMessage() {

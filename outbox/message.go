@@ -20,19 +20,18 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Message is what [Enqueue] publishes: something that is no event, such as a command or a notification. Topic, Key and
-// Type are needed; what else is empty is completed as it is for an event.
+// Message is a message for [Enqueue] that is not an event, such as a command or a notification. Topic, Key and Type are
+// required. The other fields have the same defaults as those of an event.
 type Message struct {
-	// Topic is where it is published: 1 to 200 bytes of UTF-8 without control characters.
+	// Topic is the destination: 1 to 200 bytes of UTF-8 without control characters.
 	Topic string
-	// Key is what must be kept in one order: messages and events of one key are published in the order of their
-	// positions. 1 to 512 bytes. Give the text of a stream to keep a message behind the events of that stream that were
-	// stored before it.
+	// Key is the partition key, 1 to 512 bytes. Messages and events with the same key are published in position order.
+	// Use a stream ID to publish the message after that stream's earlier events.
 	Key string
-	// ID identifies the message for ever: who receives two of one ID may take the second for a repeat. Default: a UUID of
-	// version 7 (RFC 9562).
+	// ID must be unique, because receivers may treat two messages with the same ID as duplicates. Default: a version 7
+	// UUID (RFC 9562).
 	ID uuid.UUID
-	// Type is the wire name, "mail.send".
+	// Type is the wire name, such as "mail.send".
 	Type string
 	// SchemaVersion is the version of the payload's shape, from 1. Default: 1.
 	SchemaVersion int
@@ -40,35 +39,36 @@ type Message struct {
 	ContentType string
 	// Data is the payload, at most 64 MiB; it may be empty.
 	Data []byte
-	// Metadata is joined with that of the context ([eventstore.WithMetadata]); what is set here wins.
+	// Metadata is merged with the metadata of the context ([eventstore.WithMetadata]). Values set here take precedence.
 	Metadata eventstore.Metadata
 	// Flags are stored as they are; see [eventstore.Flags].
 	Flags eventstore.Flags
 }
 
-// DefaultSchema is where a store is installed that was given no other schema.
+// DefaultSchema is the PostgreSQL schema of a store that configures none.
 const DefaultSchema Schema = "daybook"
 
-// Schema names the PostgreSQL schema of a store; the zero value stands for [DefaultSchema].
+// Schema names the PostgreSQL schema of a store. The zero value means [DefaultSchema].
 type Schema string
 
-// Enqueue is [Schema.Enqueue] for [DefaultSchema].
+// Enqueue writes messages to the outbox in [DefaultSchema] as part of tx. See [Schema.Enqueue].
 func Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) error {
 	return DefaultSchema.Enqueue(ctx, tx, messages...)
 }
 
-// Enqueue writes messages into the outbox of the store in this schema, in one round trip and in their order. The caller
-// commits: the messages are published if and only if tx is, and a savepoint that is rolled back takes back what was
-// enqueued within it.
+// Enqueue writes messages to the outbox in schema s as part of tx, in order and in one round trip. The messages are
+// published if and only if the caller commits tx. Rolling back to a savepoint discards the messages enqueued after it.
+// Without messages, Enqueue does nothing.
 //
-// Enqueue as the last thing before the commit: like an append it holds the head of the log back from here on. The relay
-// publishes the messages within its polling interval; call Wake of the store after the commit and it does so at once.
-// Settings of tx stay as they are, except that its commit waits for the disk even where synchronous_commit is off: a
-// message that is published must not be lost by the database afterwards.
+// Call Enqueue just before the commit: like an append, it holds back the safe head of the log until tx ends. The relay
+// finds the messages at its next poll, within a second. To publish them at once, call the store's Wake method after the
+// commit.
 //
-// The error is an [*eventstore.InvalidError] for input that cannot be stored; then nothing was sent to the database, and tx
-// goes on as before. Otherwise tx is broken, as it is after any error of PostgreSQL: [eventstore.ErrBusy] means that the
-// whole transaction may be run again. A tx is for one goroutine; without messages nothing happens.
+// If synchronous_commit is off, Enqueue turns it on for tx, so that the database cannot lose a published message. It
+// changes no other setting.
+//
+// Invalid input returns an [*eventstore.InvalidError] before any statement is sent, and tx remains usable. After any
+// other error tx is aborted. If that error is [eventstore.ErrBusy], the whole transaction may be retried.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) error {
 	if len(messages) == 0 {
 		return nil
@@ -80,7 +80,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 	}
 	cols, err := prepare(service.TelemetryOf(ctx, tx, string(s)).Inject(ctx), messages)
 	if err != nil {
-		return inEnqueue(err)
+		return wrapEnqueue(err)
 	}
 	if s == "" {
 		s = DefaultSchema
@@ -100,12 +100,12 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
 		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes)
 	if err != nil {
-		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), explain(err))
+		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), addRemedy(err))
 	}
 	return nil
 }
 
-// columns are messages, one array each field.
+// columns holds the arguments of enqueueSQL: one array for each field of the messages.
 type columns struct {
 	topics, keys, types, contentTypes, tenants, correlations, causations, actors []string
 	// ids and keyHashes are text, which every mode of the driver can send.
@@ -127,10 +127,10 @@ func (c columns) envelopes() (payloads []personal.Payload) {
 const (
 	maxKey      = 512
 	maxMessages = 10_000
-	maxTotal    = 512 << 20 // bytes of one call: PostgreSQL takes no message of a gigabyte
+	maxTotal    = 512 << 20 // payload bytes of one call; PostgreSQL limits a protocol message to 1 GB
 )
 
-// prepare completes and checks messages. What they share with events is checked by the rules for events.
+// prepare applies defaults to messages, validates them and converts them to columns.
 func prepare(ctx context.Context, messages []Message) (columns, error) {
 	if len(messages) > maxMessages {
 		return columns{}, &eventstore.InvalidError{
@@ -147,7 +147,7 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		}
 		e, err := m.complete(ctx)
 		if err != nil {
-			return columns{}, inMessage(i, err)
+			return columns{}, asMessageError(i, err)
 		}
 		headers, err := eventstore.EncodeHeaders(e.Metadata.Headers)
 		if err != nil {
@@ -159,7 +159,7 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		r.schemaVersions, r.flags = append(r.schemaVersions, int32(e.SchemaVersion)), append(r.flags, int32(e.Flags))
 		r.tenants, r.actors = append(r.tenants, e.Metadata.Tenant), append(r.actors, e.Metadata.Actor)
 		r.correlations, r.causations = append(r.correlations, e.Metadata.CorrelationID), append(r.causations, e.Metadata.CausationID)
-		// Without data a row would be one of events.
+		// data must not be NULL, which marks a row that refers to events.
 		r.headers, r.data = append(r.headers, pgsql.NotNull(headers)), append(r.data, pgsql.NotNull(e.Data))
 	}
 	return r, nil
@@ -173,7 +173,7 @@ func keyHash(key string) string {
 	return strconv.FormatUint(h.Sum64(), 10)
 }
 
-// complete returns the message as the event that it is stored like.
+// complete validates m and returns it as an event with defaults applied.
 func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 	if err := (eventstore.Route{Topic: m.Topic}).Validate(); err != nil {
 		return eventstore.EventData{}, err
@@ -181,14 +181,14 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 	switch {
 	case m.Key == "":
 		return eventstore.EventData{}, &eventstore.InvalidError{
-			Field: "Key", Reason: "is empty", Remedy: "name what must be kept in one order, for example the stream or the receiver",
+			Field: "Key", Reason: "is empty", Remedy: "set a partition key, such as a stream ID or the recipient",
 		}
 	case len(m.Key) > maxKey:
 		return eventstore.EventData{}, &eventstore.InvalidError{
 			Field: "Key", Value: m.Key, Reason: fmt.Sprintf("has %d bytes, more than %d", len(m.Key), maxKey), Remedy: "use a hash of the long key",
 		}
 	}
-	// Any stream will do; the key is checked as that of a write.
+	// A placeholder stream lets the event store validate the message and its key as it would a write.
 	w := eventstore.To(eventstore.NewStreamID("outbox", "message"), eventstore.AnyVersion, eventstore.EventData{
 		ID: m.ID, Type: m.Type, SchemaVersion: m.SchemaVersion, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata, Flags: m.Flags,
 	})
@@ -200,8 +200,8 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 	return prepared[0].Events[0], nil
 }
 
-// inMessage says a fault in the words of Message: which one, and the field by its name there.
-func inMessage(i int, err error) error {
+// asMessageError rewrites a validation error of the event store to name message i and the field of Message.
+func asMessageError(i int, err error) error {
 	var invalid *eventstore.InvalidError
 	if !errors.As(err, &invalid) || strings.HasPrefix(invalid.Field, "context") {
 		return err
@@ -220,21 +220,21 @@ func inMessage(i int, err error) error {
 	return &fault
 }
 
-// explain adds what to do to errors that say it badly.
-func explain(err error) error {
+// addRemedy explains the PostgreSQL errors whose own text does not help the caller.
+func addRemedy(err error) error {
 	switch pg, _ := errors.AsType[*pgconn.PgError](err); {
 	case pgsql.IsContention(err):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	case pgsql.IsMissing(err):
 		return fmt.Errorf("no store here: migrate it, or name its schema with outbox.Schema: %w", err)
-	case pgsql.Is(err, "23514") && pg.ConstraintName == "": // no range of the outbox takes the position
+	case pgsql.Is(err, "23514") && pg.ConstraintName == "": // no table partition covers the position
 		return fmt.Errorf("no range for the next position: keep Run of a store running, and run the transaction again: %w", err)
 	}
 	return err
 }
 
-// The settings come first: the row of the outbox must be as safe as an event. They are part of the statement, so that one
-// message costs one round trip. nextval is drawn row by row in the order of the arrays.
+// enqueueSQL first makes the commit synchronous, so that a message is as durable as an event. Doing that in the same
+// statement saves a round trip. nextval is called row by row, in array order.
 const enqueueSQL = `
 WITH safe AS MATERIALIZED (
   SELECT set_config('synchronous_commit',

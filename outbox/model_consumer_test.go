@@ -122,7 +122,7 @@ func (c *modelConsumer) process(e modelEnvelope) {
 		*applied, c.begun[e.partition] = max(*applied, e.previous), true
 	}
 	verdict := c.judge(e)
-	if verdict == outbox.ChainHole && !c.run.rules.holesDropped {
+	if verdict == outbox.ChainGap && !c.run.rules.holesDropped {
 		c.run.fills++
 		c.fill(e.partition, c.needs(e))
 		verdict = c.judge(e)
@@ -141,7 +141,7 @@ func (c *modelConsumer) judge(e modelEnvelope) outbox.Verdict {
 	applied, rules := c.applied[e.partition], c.run.rules
 	v := outbox.JudgeChain(eventstore.PositionAt(applied), eventstore.PositionAt(c.needs(e)), eventstore.PositionAt(e.position))
 	switch {
-	case v == outbox.ChainHole && rules.holesIgnored, v == outbox.ChainDrop && rules.nothingDropped:
+	case v == outbox.ChainGap && rules.holesIgnored, v == outbox.ChainDrop && rules.nothingDropped:
 		return outbox.ChainApply
 	case v == outbox.ChainApply && e.previous != applied && rules.onlyExact:
 		return outbox.ChainDrop

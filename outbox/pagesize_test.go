@@ -39,7 +39,7 @@ func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 		t.Error("the slow reader was not told of dropped messages")
 	}
 
-	var early held
+	var early reorderBuffer
 	now := time.Now()
 	for i, want := range []bool{false, true} {
 		half.Position = eventstore.PositionAt(int64(i + 1))

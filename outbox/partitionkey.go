@@ -2,14 +2,14 @@ package outbox
 
 import "github.com/ThreeDotsLabs/watermill/message"
 
-// PartitionKey returns what a broker must keep in one order: the partition of the store that the message belongs to.
-// Give it to the broker's Watermill marshaler where that asks how to make a partition key, a message group or the like.
+// PartitionKey returns the key by which a broker must order msg: the number of its partition in the store. Pass the
+// function to a Watermill marshaler that needs a partition key or a message group. It ignores the topic.
 //
-// It is the partition and not the stream, because messages of one partition form the chain in which a consumer sees
-// that nothing is missing; the chain must arrive at one consumer. A broker's partitions may be fewer than the store's,
-// never finer. The topic plays no part.
+// The key is the partition rather than the stream because consumers detect gaps per partition. All messages of a
+// partition must therefore reach the same consumer. A broker may combine the store's partitions, but must not split
+// them.
 //
-// The error is a [*HeaderError]: the message is not one of a relay's. PartitionKey is safe for concurrent use.
+// If msg was not published by a [Relay], the error is a [*HeaderError]. PartitionKey is safe for concurrent use.
 func PartitionKey(_ string, msg *message.Message) (string, error) {
 	d := decoder{msg: msg}
 	d.number(HeaderPartition, 0, 1<<31-1)

@@ -9,23 +9,23 @@ import (
 
 const upperHex = "0123456789ABCDEF"
 
-// escape percent-encodes a header value. What needs it is rare, so the text itself comes back as a rule.
+// escape percent-encodes a header value. Most values need no encoding and are returned without allocating.
 func escape(text string) string {
-	for i := range len(text) { // opaque is inlined here, but not in escapeWhere
-		if opaque(text[i]) {
-			return escapeWhere(text, opaque)
+	for i := range len(text) { // needsEscape is inlined here, but not in escapeWhere
+		if needsEscape(text[i]) {
+			return escapeWhere(text, needsEscape)
 		}
 	}
 	return text
 }
 
 // escapeName percent-encodes a header name.
-func escapeName(name string) string { return escapeWhere(name, notToken) }
+func escapeName(name string) string { return escapeWhere(name, needsNameEscape) }
 
-func escapeWhere(text string, where func(byte) bool) string {
+func escapeWhere(text string, mustEscape func(byte) bool) string {
 	n := 0
 	for i := range len(text) {
-		if where(text[i]) {
+		if mustEscape(text[i]) {
 			n++
 		}
 	}
@@ -35,7 +35,7 @@ func escapeWhere(text string, where func(byte) bool) string {
 	var b strings.Builder
 	b.Grow(len(text) + 2*n)
 	for i := range len(text) {
-		if c := text[i]; where(c) {
+		if c := text[i]; mustEscape(c) {
 			b.WriteByte('%')
 			b.WriteByte(upperHex[c>>4])
 			b.WriteByte(upperHex[c&15])
@@ -46,11 +46,12 @@ func escapeWhere(text string, where func(byte) bool) string {
 	return b.String()
 }
 
-// opaque bytes cannot stand in a header value (CloudEvents HTTP protocol binding 1.0, §3.1.3.2).
-func opaque(c byte) bool { return c <= ' ' || c == '"' || c == '%' || c > '~' }
+// needsEscape reports whether c must be encoded in a header value (CloudEvents HTTP protocol binding 1.0, §3.1.3.2).
+func needsEscape(c byte) bool { return c <= ' ' || c == '"' || c == '%' || c > '~' }
 
-// notToken bytes cannot stand in a header name (RFC 9110, §5.6.2), and the percent sign stands for itself nowhere.
-func notToken(c byte) bool {
+// needsNameEscape reports whether c must be encoded in a header name: it is a percent sign or not a token character
+// (RFC 9110, §5.6.2).
+func needsNameEscape(c byte) bool {
 	switch {
 	case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9':
 		return false
@@ -58,7 +59,8 @@ func notToken(c byte) bool {
 	return strings.IndexByte("!#$&'*+-.^_`|~", c) < 0
 }
 
-// unescape undoes escape and escapeName, in one pass. A percent sign without two digits is refused.
+// unescape reverses escape and escapeName. It reports false if a percent sign is not followed by two hexadecimal
+// digits.
 func unescape(text string) (string, bool) {
 	if !strings.Contains(text, "%") {
 		return text, true
@@ -67,8 +69,9 @@ func unescape(text string) (string, bool) {
 	return text, err == nil
 }
 
-// plain texts may stand in a header as they are: printable ASCII without spaces at the ends, which brokers trim.
-func plain(text string) bool {
+// isPlainASCII reports whether text can be a header value without encoding. It must be non-empty printable ASCII,
+// without leading or trailing spaces, which brokers trim.
+func isPlainASCII(text string) bool {
 	for i := range len(text) {
 		if text[i] < ' ' || text[i] > '~' {
 			return false
@@ -77,7 +80,8 @@ func plain(text string) bool {
 	return text != "" && text[0] != ' ' && text[len(text)-1] != ' '
 }
 
-// bare reports whether a header of the event keeps its name and value: those that tracing looks for.
-func bare(name, value string) bool {
-	return (name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate) && plain(value)
+// isTraceHeader reports whether a metadata header is a W3C Trace Context header that is sent without prefix or
+// encoding.
+func isTraceHeader(name, value string) bool {
+	return (name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate) && isPlainASCII(value)
 }

@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// heldBack is how long a full buffer holds the broker back. After that messages pass by the buffer until there is
-	// room again: consumers find them missing and read them from the outbox, while a broker that is held by one consumer
-	// would hold everybody.
-	heldBack = time.Second
-	// complainEvery is the shortest time between two lines about messages that are refused.
-	complainEvery = time.Minute
+	// backpressureLimit is how long a full buffer blocks the broker. After that, messages are dropped until there is
+	// room again, and consumers read them from the outbox. Otherwise one slow process could stall the broker for all
+	// subscribers.
+	backpressureLimit = time.Second
+	// warnEvery is the minimum interval between warnings about rejected messages.
+	warnEvery = time.Minute
 )
 
-// item is what waits in the buffer: a message, a notice, or the error that ends everybody who follows.
+// item is an entry of the buffer: a message, a wake-up, or an error that stops all consumers.
 type item struct {
 	Received
 	err    error
-	notice bool // no message: the relay's progress has changed
+	wakeUp bool // the relay's progress has changed; there is no message
 }
 
-// receiver moves messages from the broker into the buffer while somebody follows.
+// receiver moves messages from the broker into the buffer while a subscription has consumers.
 type receiver struct {
 	sub        *Subscription
 	buffer     *buffer[item]
@@ -37,11 +37,11 @@ type receiver struct {
 	relay      relayProgress // guarded by sub.mu
 
 	overflowing bool
-	complained  time.Time
-	earlier     []uuid.UUID // epochs that ended
+	warnedAt    time.Time
+	endedEpochs []uuid.UUID
 }
 
-// attach returns a reader of the buffer, and begins to receive with the first.
+// attach returns a new reader of the buffer. The first reader starts the receiver.
 func (s *Subscription) attach() *reader[item] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,9 +57,9 @@ func (s *Subscription) attach() *reader[item] {
 	return s.receiver.buffer.reader()
 }
 
-// detach ends a reader, and with the last the receiving.
+// detach closes a reader. The last reader stops the receiver.
 func (s *Subscription) detach(reader *reader[item]) {
-	reader.leave()
+	reader.close()
 	s.mu.Lock()
 	r := s.receiver
 	s.followers--
@@ -78,7 +78,7 @@ func (s *Subscription) detach(reader *reader[item]) {
 	idle := s.followers == 0
 	s.mu.Unlock()
 	if idle {
-		s.become(true, "standby", "nobody follows")
+		s.setState(true, "standby", "no consumer is running")
 	}
 }
 
@@ -86,85 +86,87 @@ func (r *receiver) run(ctx context.Context) {
 	subscribe.Run(ctx, r.sub.subscriber, r.sub.cfg.Topic, func(msg *message.Message) {
 		r.sub.counts.received.Add(1)
 		if it, ok := r.accept(ctx, msg); ok && !r.put(ctx, it) {
-			msg.Nack() // shutting down: the broker may give it to somebody else
+			msg.Nack() // shutting down; the broker may redeliver it to another process
 			return
 		}
 		msg.Ack()
 	}, func(opened int, failure string) {
 		if opened > 0 {
-			r.sub.become(true, "following", "")
+			r.sub.setState(true, "following", "")
 		} else if failure != "" {
-			r.sub.become(false, "waiting", failure)
+			r.sub.setState(false, "waiting", failure)
 		}
 	})
 }
 
-// accept decodes a message. It is not ok when the message is to be passed by.
+// accept decodes and validates a message. It reports false if the message must be skipped.
 func (r *receiver) accept(ctx context.Context, msg *message.Message) (item, bool) {
 	got, err := Decode(msg)
 	switch {
 	case err != nil:
-		r.refuse("is not ours", err)
+		r.reject("cannot be decoded", err)
 		return item{}, false
 	case got.Topic != r.sub.cfg.Topic:
-		r.refuse("is of another topic", fmt.Errorf("it says %q", got.Topic))
+		r.reject("belongs to another topic", fmt.Errorf("its topic header is %q", got.Topic))
 		return item{}, false
 	case got.Epoch != r.sub.rows.Epoch():
-		return r.foreign(ctx, got.Epoch)
+		return r.checkEpoch(ctx, got.Epoch)
 	case got.Partition < 0 || got.Partition >= r.sub.rows.Partitions():
-		r.refuse("is of no partition", fmt.Errorf("partition %d of %d", got.Partition, r.sub.rows.Partitions()))
+		r.reject("has an invalid partition", fmt.Errorf("partition %d of %d", got.Partition, r.sub.rows.Partitions()))
 		return item{}, false
 	}
 	return item{Received: got}, true
 }
 
-// foreign judges a message of another epoch. One that ended is history that was taken back; one that is not known means
-// that this program works on what it should not.
-func (r *receiver) foreign(ctx context.Context, epoch uuid.UUID) (item, bool) {
-	if slices.Contains(r.earlier, epoch) {
-		r.refuse("is of an earlier epoch", fmt.Errorf("epoch %s", epoch))
+// checkEpoch handles a message whose epoch is not the one the store was opened with. A message of an ended epoch is
+// skipped, because a restore undid that history. An unknown epoch, or a change of the store's epoch, yields an item
+// that stops all consumers.
+func (r *receiver) checkEpoch(ctx context.Context, epoch uuid.UUID) (item, bool) {
+	if slices.Contains(r.endedEpochs, epoch) {
+		r.reject("belongs to an earlier epoch", fmt.Errorf("epoch %s", epoch))
 		return item{}, false
 	}
 	current, earlier, err := r.sub.rows.Epochs(ctx)
-	if err != nil { // nothing is lost by passing it by
-		r.refuse("is of another epoch", err)
+	if err != nil { // skipping is safe: gaps are filled from the outbox
+		r.reject("belongs to another epoch", err)
 		return item{}, false
 	}
-	r.earlier = earlier
+	r.endedEpochs = earlier
 	switch {
 	case current != r.sub.rows.Epoch():
 		return item{err: &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the store's epoch has changed from %s to %s", r.sub.rows.Epoch(), current),
-			Remedy: "restart the program, and rebuild what was ahead",
+			Remedy: "restart the program, and rebuild the consumers that are ahead of the log",
 		}}, true
-	case slices.Contains(r.earlier, epoch):
-		r.refuse("is of an earlier epoch", fmt.Errorf("epoch %s", epoch))
+	case slices.Contains(r.endedEpochs, epoch):
+		r.reject("belongs to an earlier epoch", fmt.Errorf("epoch %s", epoch))
 		return item{}, false
 	}
 	return item{err: &eventstore.HistoryError{
-		Reason: fmt.Sprintf("topic %q carries a message of epoch %s, and the store's is %s", r.sub.cfg.Topic, epoch, current),
+		Reason: fmt.Sprintf("topic %q carries a message of epoch %s, but the store's epoch is %s", r.sub.cfg.Topic, epoch, current),
 		Remedy: "find out which store publishes on this topic, or whether this database was restored without " +
-			"`daybook epoch new`, before going on",
+			"`daybook epoch new`",
 	}}, true
 }
 
-func (r *receiver) refuse(why string, err error) {
+func (r *receiver) reject(problem string, err error) {
 	r.sub.counts.refused.Add(1)
-	if time.Since(r.complained) > complainEvery {
-		r.complained = time.Now()
-		r.sub.log.Warn("a message "+why+" and is passed by", "error", err.Error(), "refused", r.sub.counts.refused.Load())
+	if time.Since(r.warnedAt) > warnEvery {
+		r.warnedAt = time.Now()
+		r.sub.log.Warn("skipped a message that "+problem, "error", err.Error(), "refused", r.sub.counts.refused.Load())
 	}
 }
 
-// put reports false when ctx has ended.
+// put adds an item to the buffer, or drops it if the buffer stays full for backpressureLimit. It reports false only if
+// ctx has ended.
 func (r *receiver) put(ctx context.Context, it item) bool {
 	if full := !r.buffer.tryPut(it); !full || r.overflowing {
 		r.overflowing = full
 		return true
 	}
-	patient, cancel := context.WithTimeout(ctx, heldBack)
+	waiting, cancel := context.WithTimeout(ctx, backpressureLimit)
 	defer cancel()
-	err := r.buffer.put(patient, it)
+	err := r.buffer.put(waiting, it)
 	r.overflowing = err != nil
 	return err == nil || ctx.Err() == nil
 }

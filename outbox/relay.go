@@ -20,36 +20,63 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// The relay's rows in the store. The functions that clean the outbox know them.
+// The relay's name and version in the table consumers. The SQL functions that clean the outbox depend on them.
 const (
 	relayName    = "outbox-relay"
 	relayVersion = 2
 )
 
-// segments is into how many ranges of partitions the relays of a store divide them; a store of fewer partitions has fewer.
-const segments = 4
+// segmentCount is the number of segments into which relays divide the partitions, unless the store has fewer
+// partitions.
+const segmentCount = 4
 
-// Relay publishes the outbox of a store: every message, in the order of the log within each partition and topic, at
-// least once. Run it in as many processes as you like: they share the partitions, in four ranges, so that up to four
-// publish and the others wait to take over. Who joins or leaves is noticed within a third of the lease; who dies, when
-// its lease has run out.
+// Relay publishes the outbox of a store to a broker. It publishes every message at least once, in log order within each
+// topic and partition. It never holds a transaction open while it calls the broker.
 //
-// What it waits for, it waits for without end: a broker that is away holds everything, and Health says so; nobody's
-// attempts are used up. A message that was refused is tried again before the next of its partition. One that is refused for
-// its own sake (see Config.Classify) is set aside, and with it what follows of its topic and partition key; everything else
-// goes on. It is tried again after a pause and, after Config.Attempts, when an operator says so; it, and what is queued
-// behind it, is then published in order. In their places skip markers keep the chain whole ([KindSkip]). No transaction is
-// open while the broker is spoken to.
+// Run a Relay in any number of processes. They share the partitions in four segments, each owned by one relay under a
+// lease. So up to four relays publish, and the others stand by. Segments are rebalanced within a third of the lease
+// when a relay starts or stops, and after the lease expires when a relay crashes.
 //
-// When a relay dies, or stands still for longer than its lease, another publishes again what may not have arrived: the
-// same ids, headers and bytes, so that consumers can tell. Before each page a relay makes sure that its lease holds; nothing
-// can stop a frozen one from publishing what it had in hand: a [Subscription] drops it, a plain subscriber may see an old
+// # Broker failures
+//
+// During a broker outage the relay waits indefinitely and reports it in [Relay.Health]. An outage uses up no attempts.
+// A failed message is retried before the next message of its partition.
+//
+// If the broker rejects a particular message (see [Config.Classify]), the relay blocks that message's topic and
+// partition key, and other keys continue. It publishes a skip marker ([KindSkip]) in place of each blocked message. The
+// rejected message is retried with backoff. After [Config.Attempts] the key is parked until an operator redrives or
+// discards the dead letter. The key's messages are then published in order.
+//
+// A [Subscription] does not wait for blocked messages, but reads them from the outbox. A plain Watermill subscriber
+// receives them late, with [HeaderRedriven], and never receives a discarded message.
+//
+// # Duplicates
+//
+// When a relay crashes or is frozen for longer than its lease, its successor republishes the messages after the
+// checkpoint. They have the same IDs, headers and payloads, so consumers can detect duplicates.
+//
+// A relay checks its lease before each page, and a replaced relay cannot move the checkpoint. A frozen relay can still
+// publish its current page when it resumes. A Subscription drops those messages, but a plain subscriber may see an old
 // message late.
 //
-// A message counts as sent when Publish returns nil. What a publisher that does not confirm loses, a [Subscription]
-// notices and reads from the outbox; others never get it. See the package's documentation.
+// # Other Watermill publishers
 //
-// A Relay is safe for concurrent use, but Run only once at a time.
+// A message counts as sent when Publish returns nil. If the broker loses it afterwards, only a Subscription recovers
+// it. A [Broker] waits for confirmation. Configure other publishers as follows (as of Watermill 1.5):
+//
+//   - Kafka: set Producer.RequiredAcks to sarama.WaitForAll; the default waits for one broker. Set Producer.Idempotent,
+//     and Net.MaxOpenRequests to 1, so that retries keep their order.
+//   - AMQP: set Publish.ConfirmDelivery, which is off by default.
+//   - NATS: use JetStream, because core NATS never confirms. An event has the same UUID on every topic, so with
+//     TrackMsgId two topics must not share a stream.
+//   - Go channel: set BlockPublishUntilSubscriberAck, which also keeps the order. A slow subscriber, such as a handler
+//     of [Live], then delays the relay.
+//
+// Pass [PartitionKey] to the marshaler so that the broker keeps each partition in order. Give the publisher a timeout,
+// or make it honor the message's context. A call of Publish that never returns stops publishing and prevents a clean
+// shutdown.
+//
+// A Relay is safe for concurrent use, but only one call of Run may be active at a time.
 type Relay struct {
 	pool      *pgxpool.Pool
 	rows      Rows
@@ -58,28 +85,30 @@ type Relay struct {
 	ref       registry.Ref
 	member    *lease.Member
 	segments  []*segment
-	workers   []*lease.Worker // of the segments
+	workers   []*lease.Worker // one per segment
 	log       *slog.Logger
 	life      service.Lifecycle
-	tail      *tail // of this Run
-	took      takenTopics
+	shared    *sharedReader // set by Run
+	accepted  acceptTimes
 }
 
-// segment is a range of partitions, as the process works on it while it owns it.
+// segment is a range of partitions that the relay publishes while it holds the segment's lease.
 type segment struct {
 	*Relay
-	number int
-	worker *lease.Worker
-	watch  *watch // of the publisher
+	number   int
+	worker   *lease.Worker
+	watchdog *watchdog
 
-	mu      sync.Mutex
-	trouble *PublishError // what the broker did not take; nil when all is well
-	since   time.Time     // when that began
+	mu          sync.Mutex
+	outageErr   *PublishError // the latest error of the current outage, or nil
+	outageSince time.Time
 }
 
-// NewRelay checks the configuration; it touches neither database nor broker. Running components made from pool share
-// a bounded set of connections with its settings. The publisher stays the caller's, who closes it after Run has returned. The
-// errors of all faults are joined.
+// NewRelay returns a relay that publishes rows, usually store.Outbox(), through publisher. It validates its arguments
+// and reports all problems together, without accessing the database or the broker.
+//
+// Running components created from pool share a bounded set of connections with its settings. The caller closes the
+// publisher after Run has returned.
 func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Config) (*Relay, error) {
 	f := &service.ConfigErrors{Prefix: "outbox: new relay: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
@@ -96,13 +125,13 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	}
 	cfg = cfg.withDefaults()
 	r := &Relay{
-		pool: pool, rows: rows, cfg: cfg, publisher: slots{publisher, make(chan struct{}, cfg.Lanes)},
+		pool: pool, rows: rows, cfg: cfg, publisher: limitedPublisher{publisher, make(chan struct{}, cfg.Lanes)},
 		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
 	}
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
 	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
-	for number := range min(segments, rows.Partitions()) {
-		s := &segment{Relay: r, number: number, watch: &watch{log: r.log, limit: r.cfg.late}}
+	for number := range min(segmentCount, rows.Partitions()) {
+		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCall}}
 		s.worker = lease.NewWorker(lease.Spec{Ref: r.ref, Segment: number, Run: s.publishOutbox}, shared)
 		r.segments, r.workers = append(r.segments, s), append(r.workers, s.worker)
 	}
@@ -110,47 +139,48 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	return r, nil
 }
 
-// slots bounds how many messages of a process are on their way to the broker at once.
-type slots struct {
+// limitedPublisher limits the number of concurrent calls of Publish across all segments.
+type limitedPublisher struct {
 	message.Publisher
-	free chan struct{}
+	slots chan struct{}
 }
 
-// Publish waits for a slot, as long as the message's context lasts.
-func (s slots) Publish(topic string, messages ...*message.Message) error {
+// Publish waits for a free slot, or until the message's context ends.
+func (p limitedPublisher) Publish(topic string, messages ...*message.Message) error {
 	ctx := messages[0].Context()
 	select {
-	case s.free <- struct{}{}:
+	case p.slots <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-s.free }()
-	return s.Publisher.Publish(topic, messages...)
+	defer func() { <-p.slots }()
+	return p.Publisher.Publish(topic, messages...)
 }
 
-// Run publishes until ctx ends, and then returns nil within two seconds: a page in hand may finish for one second. The
-// context of messages ends with it. Run returns at once with a [*NotInstalledError] when the store lacks the outbox's
-// tables, and with a [*ShutdownError] when the publisher does not return in time. A database or broker that is away is
-// waited for. When the log is not the one that was published before, the relay stops, leaves its partitions to others,
-// and Health says what to do.
+// Run publishes until ctx ends, and then returns nil within two seconds. The current page gets one second to finish
+// before the context of its messages is canceled. Run waits out outages of the database and the broker.
+//
+// Run returns a [*NotInstalledError] at once if the outbox tables are missing, and a [*ShutdownError] if the publisher
+// does not return in time. If the log's history has changed, for example by a restore, the relay stops publishing and
+// releases its segments. [Relay.Health] then gives the remedy.
 func (r *Relay) Run(ctx context.Context) error {
 	return r.life.Run(ctx, "outbox: run: the relay", r.pool, r.register, func(pool *service.Pool) error {
-		r.tail = newTail(ctx, r.rows, r.cfg.BatchSize)
-		defer r.tail.close()
-		return shutDown(consumer.NewShutdownError(lease.Run(ctx, pool, r.workers...)))
+		r.shared = newSharedReader(ctx, r.rows, r.cfg.BatchSize)
+		defer r.shared.close()
+		return wrapShutdown(consumer.NewShutdownError(lease.Run(ctx, pool, r.workers...)))
 	})
 }
 
-// forget ends what troubled the segment, without claiming that the broker is well again.
-func (s *segment) forget() {
+// clearOutage resets the outage state without logging a recovery.
+func (s *segment) clearOutage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trouble = nil
+	s.outageErr = nil
 }
 
-// register makes the relay's rows, which the first relay of a store does.
+// register creates the relay's consumer and segment rows if they do not exist.
 func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
-	if err := r.installed(ctx, db); err != nil {
+	if err := r.checkInstalled(ctx, db); err != nil {
 		return err
 	}
 	stored, err := registry.Lookup(ctx, db, r.ref)
@@ -163,7 +193,7 @@ func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 			if err := tx.QueryRow(ctx, r.sql(`SELECT outbox_cleaned FROM {schema}.store`)).Scan(&cleaned); err != nil {
 				return err
 			}
-			return registry.Register(ctx, tx, r.ref, registry.Spec{Kind: "relay", Segments: segments, Start: eventstore.PositionAt(cleaned)})
+			return registry.Register(ctx, tx, r.ref, registry.Spec{Kind: "relay", Segments: segmentCount, Start: eventstore.PositionAt(cleaned)})
 		})
 	}
 	if err != nil {
@@ -180,18 +210,18 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 	defer background.Wait()
 	ctx, stop := context.WithCancel(t.Held)
 	defer stop()
-	l, err := s.begin(ctx, t)
+	l, err := s.newPublishLoop(ctx, t)
 	if err != nil {
 		return err
 	}
-	defer s.forget() // whoever publishes next has troubles of its own
-	defer l.end()
-	if s.number == 0 { // one process at a time cleans
+	defer s.clearOutage() // the outage state belongs to this lease term
+	defer l.close()
+	if s.number == 0 { // only the owner of segment 0 runs cleanup
 		background.Go(func() { s.clean(ctx) })
 	}
 	for {
 		err := l.step(ctx)
-		if ctx.Err() != nil { // what is published and not saved need not be repeated by the next
+		if ctx.Err() != nil { // commit, so that the next owner does not republish
 			return errors.Join(ctx.Err(), l.commit())
 		}
 		if err != nil {
@@ -200,5 +230,6 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 	}
 }
 
-// The cleaning of a store without a relay holds the same lock: the first relay begins behind what is gone.
+// lockRelaySQL takes the lock that cleanup holds in a store without a relay. The first relay therefore starts after the
+// removed messages.
 const lockRelaySQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook relay ' || '{schema}.outbox_tails'::regclass::oid, 0))`

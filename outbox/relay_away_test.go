@@ -78,7 +78,7 @@ func (c *countedRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (e
 // manyMessages are far more than may be in memory: a hundred pages.
 func manyMessages() int {
 	if testscale.Factor() < 1 {
-		return 100 * defaultPage
+		return 100 * defaultBatchSize
 	}
 	return testscale.N(1_000_000)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// clean works beside the publishing until ctx ends, from the beginning on: a relay that never runs for long cleans too.
-// What it cannot do now it does the next time.
+// clean runs outbox cleanup periodically until ctx ends. The first run is immediate, so that a short-lived relay cleans
+// too.
 func (r *Relay) clean(ctx context.Context) {
 	service.Periodic{
 		Every: r.cfg.CleanEvery, Logger: r.log, Do: r.cleanOnce,
@@ -15,11 +15,11 @@ func (r *Relay) clean(ctx context.Context) {
 	}.Run(ctx)
 }
 
-// cleanOnce names in the log whom the cleaning has declared lost.
+// cleanOnce runs cleanup and logs each subscriber that it declared lost.
 func (r *Relay) cleanOnce(ctx context.Context) error {
 	report, err := r.rows.Clean(ctx, r.cfg.Retention)
 	for _, l := range report.Lost {
-		r.log.Warn("a subscriber was behind for longer than the retention and is lost: the outbox no longer waits for it",
+		r.log.Warn("subscriber is lost: it was behind for longer than the retention, so the outbox no longer retains its messages",
 			"topic", l.Topic, "group", l.Group, "consumer", l.Consumer, "version", l.Version, "floor", l.Floor, "oldest", l.Oldest)
 	}
 	return err

@@ -197,7 +197,7 @@ func TestRelayEndsWhileTheBrokerRefuses(t *testing.T) {
 		}
 		return errors.New("the broker is full")
 	}
-	r := w.relay(b, Config{quiet: time.Hour})
+	r := w.relay(b, Config{commitEvery: time.Hour})
 	w.send(1, "t", 1)
 	stop := w.start(r)
 	livetest.Eventually(t, "the broker refuses", func() bool { return more.Load() > 2 && r.Health(t.Context()).State == "waiting" })

@@ -13,35 +13,37 @@ import (
 )
 
 const (
-	defaultLanes     = 8
-	maxLanes         = 1024
-	defaultPage      = 500
-	defaultRetention = 7 * 24 * time.Hour
-	defaultClean     = time.Minute
-	defaultParked    = 10_000
+	defaultLanes      = 8
+	maxLanes          = 1024
+	defaultBatchSize  = 500
+	defaultRetention  = 7 * 24 * time.Hour
+	defaultCleanEvery = time.Minute
+	defaultMaxParked  = 10_000
 
-	// idleQuiets is how much rarer the cursor moves while nothing of its own was published: no crash repeats anything then.
-	idleQuiets = 5
+	// idleCommitFactor multiplies the commit interval of a segment that has published nothing since its last commit. A
+	// crash would repeat no message then.
+	idleCommitFactor = 5
 
-	// defaultQuiet bounds what a crash repeats of what was published while the relay kept up.
-	defaultQuiet = 10 * time.Millisecond
+	// defaultCommitEvery limits how much a crash republishes when the relay is caught up.
+	defaultCommitEvery = 10 * time.Millisecond
 
-	// longestCall is how long a publisher may take for one message before Health says that it does not return.
-	longestCall = 5 * time.Second
+	// defaultSlowCall is how long a call of Publish may take before Health reports it.
+	defaultSlowCall = 5 * time.Second
 )
 
-// Config of a [Relay]. The zero value works.
+// Config configures a [Relay]. The zero value is valid.
 type Config struct {
-	// Lease is how long a relay that fell silent keeps the others from taking over. Default 10 s.
+	// Lease is how long an unresponsive relay keeps its segments before another relay takes over. Default 10 s.
 	Lease time.Duration
-	// BatchSize is how many messages of one of the four ranges are read and published before its cursor moves: what is
-	// published again when a relay dies. Two such pages of each range are in memory. Default 500.
+	// BatchSize is the number of messages in a page. Each of the four segments commits its checkpoint after a full
+	// page, so a crash republishes about that many messages per segment. A segment keeps two pages in memory. Default
+	// 500.
 	BatchSize int
-	// Lanes is how many messages of this process may be on their way to the broker at once, never two of one partition.
-	// Default 8.
+	// Lanes is the maximum number of messages that this process publishes concurrently. Two messages of one partition
+	// are never published concurrently. Default 8.
 	Lanes int
-	// HeadTopics get head messages although no subscription of this store follows them: topics that inboxes follow. Topics
-	// that a subscription follows get them in any case.
+	// HeadTopics lists additional topics that get head messages ([KindHead]). List the topics that inboxes consume.
+	// Topics with a [Subscription] of this store always get them, even if they are no longer written.
 	HeadTopics []string
 	// LocalTopics are never sent to the broker: their consumers read the outbox, as [Direct] does. An entry may contain one
 	// "*", which matches any text. Give every relay of a store the same list.
@@ -52,47 +54,56 @@ type Config struct {
 	// By default rounds are one to five minutes apart while the log moves. In addition, a partition gets one head
 	// after its last message when its topic has been quiet for a second, so that an inbox detects the loss of that message.
 	HeadEvery time.Duration
-	// Retention is how long a subscriber may stay behind before it is declared lost, by name in the log, and the outbox
-	// no longer keeps messages for it. Default 7 days.
+	// Retention is how long a subscriber may stay behind. After that it is logged as lost, and the outbox stops
+	// retaining messages for it unless it catches up. Default 7 days.
+	//
+	// A message of a topic without subscribers is removed after an hour, or after Retention if that is shorter.
 	Retention time.Duration
-	// CleanEvery is how often messages that are sent, and passed by every subscriber, are removed. Default 1 min.
+	// CleanEvery is the interval at which the relay removes messages that it has published and that every subscriber
+	// has processed. Default 1 min.
+	//
+	// If no relay has ever run, only commands that their dispatcher has executed are removed.
 	CleanEvery time.Duration
-	// Logger gets a line per change of state and per lost subscriber, never one per message. Default: none.
-	// Besides there are one for each sequence that is parked, or released after that:
-	// at most ten of a kind in a second, and one that counts what was left out.
+	// Logger receives a line for each change of state, lost subscriber, and parked or released partition key, but never
+	// one per message. Lines about keys are limited to ten of a kind per second, followed by a count of the suppressed
+	// lines. Default: no logging.
 	Logger *slog.Logger
-	// Observer is told of each attempt to publish a page. Default: none.
+	// Observer is notified of each attempt to publish a page. Default: none.
 	Observer eventstore.Observer
 
-	// Classify judges what Publish returned. [eventstore.Environment]: the relay waits, and tries this message alone.
-	// [eventstore.Permanent]: the message's sequence, its topic and partition key, is parked, and everything else goes on.
-	// [eventstore.Transient]: the same, and it is tried again after a pause.
+	// Classify decides how the relay handles an error of Publish:
 	//
-	// Default: the publisher's Classify method, which a [Broker] has.
-	// Without one: by trial. A message is to blame, for the time being, when the broker takes something harmless on the same topic
-	// and partition and then refuses the message again; a topic, when the broker takes nothing on it and something on another.
-	// Otherwise it is environment.
+	//   - [eventstore.Environment]: the broker is unavailable. The relay waits, and retries only this message.
+	//   - [eventstore.Transient]: the message's topic and partition key are blocked, and the message is retried with
+	//     backoff.
+	//   - [eventstore.Permanent]: the key is parked at once, until an operator acts.
+	//
+	// The default is the publisher's Classify method, which every [Broker] has. Without either, the relay probes the
+	// broker with a head message or skip marker. The error is transient if the broker accepts the probe but rejects the
+	// message again, or if it accepts messages only on other topics. Otherwise the broker counts as unavailable. A
+	// flapping broker can therefore block a key until the next retry.
 	Classify eventstore.Classifier
-	// Attempts is how often a message is tried before its sequence is parked. Default 5.
+	// Attempts is the number of attempts to publish a message before its partition key is parked. Default 5.
 	Attempts int
-	// RetryBase and RetryCap bound the pauses between attempts at a message that is set aside: random, and doubled each time.
-	// Default 1 s and 60 s.
+	// RetryBase and RetryCap are the initial and maximum backoff between attempts to publish a rejected message. The
+	// backoff is randomized and doubles each time. Defaults 1 s and 60 s.
 	RetryBase, RetryCap time.Duration
-	// MaxParked is how many sequences may be set aside in each of the four ranges. When so many are, the relay waits for the
-	// broker instead: it is its set-up, and not the messages. Default 10,000.
+	// MaxParked is the maximum number of blocked partition keys in each of the four segments. At the limit the relay
+	// treats further rejections as an outage and waits, because the broker's configuration is the likely cause. Default
+	// 10,000.
 	MaxParked int
-	// Clock says when messages that are set aside are due. Default [time.Now].
+	// Clock returns the time by which retries are scheduled. Default [time.Now].
 	Clock func() time.Time
 
-	probe func(place string)
-	late  time.Duration // how long Publish may take before Health says so
-	quiet time.Duration // the shortest time between two moves of the cursor while the relay keeps up
+	probe       func(point string)
+	slowCall    time.Duration // how long Publish may take before Health reports it
+	commitEvery time.Duration // minimum interval between checkpoints while the relay is caught up
 }
 
-// The places that Config.probe is told, besides those of the consumer.
+// The points at which the relay calls Config.probe, in addition to those of the lease worker.
 const (
-	probePublished = "published" // the broker has the page, the cursor has not moved
-	probeCommitted = "committed" // the cursor has moved
+	probePublished = "published" // the broker has the page, but the checkpoint has not moved
+	probeCommitted = "committed" // the checkpoint has moved
 )
 
 func (c Config) leaseConfig() lease.Config {
@@ -115,22 +126,22 @@ func (c Config) validate(f *service.ConfigErrors) {
 	}
 	service.NonNegative(f, "Config.HeadEvery", c.HeadEvery, busyRoundEvery)
 	service.NonNegative(f, "Config.Retention", c.Retention, defaultRetention)
-	service.NonNegative(f, "Config.CleanEvery", c.CleanEvery, defaultClean)
+	service.NonNegative(f, "Config.CleanEvery", c.CleanEvery, defaultCleanEvery)
 }
 
 func (c Config) withDefaults() Config {
 	c.HeadTopics = slices.Clone(c.HeadTopics)
 	c.LocalTopics = slices.Clone(c.LocalTopics)
-	c.BatchSize = cmp.Or(c.BatchSize, defaultPage)
+	c.BatchSize = cmp.Or(c.BatchSize, defaultBatchSize)
 	c.Lanes = cmp.Or(c.Lanes, defaultLanes)
-	c.MaxParked = cmp.Or(c.MaxParked, defaultParked)
+	c.MaxParked = cmp.Or(c.MaxParked, defaultMaxParked)
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
-	c.CleanEvery = cmp.Or(c.CleanEvery, defaultClean)
-	c.quiet = cmp.Or(c.quiet, defaultQuiet)
+	c.CleanEvery = cmp.Or(c.CleanEvery, defaultCleanEvery)
+	c.commitEvery = cmp.Or(c.commitEvery, defaultCommitEvery)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.late = cmp.Or(c.late, longestCall)
+	c.slowCall = cmp.Or(c.slowCall, defaultSlowCall)
 	if c.Observer == nil {
 		c.Observer = eventstore.NopObserver{}
 	}

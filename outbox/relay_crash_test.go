@@ -60,7 +60,7 @@ func TestRelayKilledAtEveryPlace(t *testing.T) {
 			case atBroker, probePublished:
 				least, most = 1, math.MaxInt
 			case probeCommitted: // of the segment that died there nothing, of the others a page each
-				most = rounds * (segments - 1) * page
+				most = rounds * (segmentCount - 1) * page
 			}
 			if repeated := tapes.messages() - w.stored(); repeated < least || repeated > most {
 				t.Errorf("%d messages were repeated, want %d to %d", repeated, least, most)
@@ -113,7 +113,7 @@ func TestRelayFrozen(t *testing.T) {
 	w.append("routed", "s", 20)
 	// One segment has all messages, so it is the one that freezes.
 	partition := relayAsk[int](w, "SELECT partition::int FROM daybook.outbox")
-	segment := partition * segments / w.store.Outbox().Partitions()
+	segment := partition * segmentCount / w.store.Outbox().Partitions()
 	w.send(30, "t", partition)
 	frozen := w.spawnRelay(t, late, atBroker+":15:stop", lease.String()+" 100")
 	frozen.WaitForLine("at " + atBroker)
@@ -156,8 +156,8 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	w.balanced(1)
 	w.send(30, "t", 1)
 	frozen.WaitForLine("at " + atBroker)
-	if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = 'outbox-relay'"); n != segments {
-		t.Fatalf("%d leases ran out, want %d", n, segments)
+	if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = 'outbox-relay'"); n != segmentCount {
+		t.Fatalf("%d leases ran out, want %d", n, segmentCount)
 	}
 	w.exec("DELETE FROM daybook.members")
 	w.start(w.relay(b, Config{}))

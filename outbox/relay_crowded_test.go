@@ -130,18 +130,18 @@ func TestHeadsThatWereRefusedComeLater(t *testing.T) {
 // What was taken before is no proof that the broker is there now, whenever that is noted.
 func TestWhatWasTakenBeforeProvesNothing(t *testing.T) {
 	t.Parallel()
-	l := newLanes(1, newEncoder(uuid.New(), "daybook"), &tape{})
-	var took takenTopics
+	l := newQueueSet(1, newEncoder(uuid.New(), "daybook"), &tape{})
+	var took acceptTimes
 	l.add(job{topic: "other", position: eventstore.PositionAt(7)})
-	if _, _, err := l.round(t.Context()); err != nil {
+	if _, _, err := l.publishRound(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	took.note(l)
-	if took.since("refused", began) {
+	took.record(l)
+	if took.otherTopicSince("refused", began) {
 		t.Error("it counts as taken since")
 	}
-	if !took.since("refused", began.Add(-time.Minute)) || took.since("other", began.Add(-time.Minute)) {
+	if !took.otherTopicSince("refused", began.Add(-time.Minute)) || took.otherTopicSince("other", began.Add(-time.Minute)) {
 		t.Error("it does not count as taken on another topic")
 	}
 }

@@ -20,7 +20,7 @@ const (
 )
 
 // Drain implements [parking.Deliverer]. It publishes each queued message as redriven.
-func (l *publishing) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Failure, error) {
+func (l *publishLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Failure, error) {
 	previous, err := l.publishDiscards(key)
 	if errors.Is(err, parking.ErrPostpone) {
 		return nil, nil, nil
@@ -39,7 +39,7 @@ func (l *publishing) Drain(key parking.BlockedKey) (*parking.Changes, *parking.F
 		return nil, nil, lease.Stop(fmt.Errorf("outbox: key %q on topic %q is blocked from position %s, but the outbox is cleaned up to %s: "+
 			"rows were removed by hand; find out which, and delete the key from the table parked", key.PartitionKey, key.Topic, key.First, page.Cleaned))
 	}
-	c := l.change()
+	c := l.pendingChanges()
 	for i := range page.Messages {
 		m := &page.Messages[i]
 		switch f, err := l.republish(m, previous, 1); {
@@ -64,10 +64,10 @@ func (l *publishing) Drain(key parking.BlockedKey) (*parking.Changes, *parking.F
 	return nil, nil, l.commit()
 }
 
-// publishDiscards announces each discarded dead letter before a key's queue, because a subscriber that holds a
-// placeholder for it would wait forever. It returns the position of the last message that the key is done with. If the
-// broker rejects an announcement, the error is [parking.ErrPostpone], and the key must not drain yet.
-func (l *publishing) publishDiscards(key parking.BlockedKey) (previous eventstore.Position, err error) {
+// publishDiscards publishes a marker for each of the key's discarded dead letters, because a subscriber that holds a
+// placeholder for one would wait forever. It returns the position of the key's last published or discarded message. If
+// the broker rejects a marker, the error is [parking.ErrPostpone], and the key must not drain yet.
+func (l *publishLoop) publishDiscards(key parking.BlockedKey) (previous eventstore.Position, err error) {
 	previous = key.Previous
 	if l.cfg.isLocal(key.Topic) {
 		return previous, nil
@@ -86,7 +86,7 @@ func (l *publishing) publishDiscards(key parking.BlockedKey) (previous eventstor
 			return previous, err
 		}
 		refused := l.publishAfterMarker(job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: previous}, asDiscarded)
-		l.lanes.clear()
+		l.queues.clear()
 		if err := l.term.Work.Err(); err != nil {
 			return previous, err
 		}
@@ -94,18 +94,18 @@ func (l *publishing) publishDiscards(key parking.BlockedKey) (previous eventstor
 			l.term.Blocked.Postpone(key.Key, l.term.Retrier.Now().Add(parking.PollInterval))
 			return previous, l.backOff(refused)
 		}
-		l.well()
+		l.endOutage()
 		previous = m.Position
 	}
 	if len(positions) > 0 {
-		l.change().SetPrevious(key.Key, previous)
+		l.pendingChanges().SetPrevious(key.Key, previous)
 	}
 	return previous, nil
 }
 
 // predecessor returns the position of the message before m in its topic and partition. after is an earlier message of
 // both. No query is needed if its position is adjacent to m's.
-func (l *publishing) predecessor(m *eventstore.OutboxMessage, after eventstore.Position) (eventstore.Position, error) {
+func (l *publishLoop) predecessor(m *eventstore.OutboxMessage, after eventstore.Position) (eventstore.Position, error) {
 	last := eventstore.PositionAt(m.Position.Ordinal() - 1)
 	for span := int64(firstLookback); after.Before(last); span *= 8 {
 		from := eventstore.PositionAt(max(last.Ordinal()-span, after.Ordinal()))
@@ -121,7 +121,7 @@ func (l *publishing) predecessor(m *eventstore.OutboxMessage, after eventstore.P
 }
 
 // lastIn returns the position of the last message of m's topic and partition in (after, upTo], or zero.
-func (l *publishing) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore.Position) (last eventstore.Position, err error) {
+func (l *publishLoop) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore.Position) (last eventstore.Position, err error) {
 	for after.Before(upTo) {
 		page, err := l.rows.ReadPage(l.term.Work, eventstore.OutboxQuery{
 			Topic: m.Topic, Partition: m.Partition, After: after, UpTo: upTo, Limit: l.cfg.BatchSize, PageBytes: pagesize.Bytes,

@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	// topicQuiet is how long a topic has had no message before the last message of each partition gets a head.
+	// topicQuiet is how long a topic must be idle before a head follows the last message of each partition.
 	topicQuiet = time.Second
 	// busyRoundEvery is the default interval between rounds once the log has advanced by one position per partition.
 	// A round then costs at most one head per position. slowRoundEvery applies to a log that advances less.
 	busyRoundEvery, slowRoundEvery = time.Minute, 5 * time.Minute
 )
 
-// headSchedule decides when a segment publishes head messages. Consumers without access to the store need them to detect
-// that the last message of a partition was lost. One head follows that message when the topic becomes quiet. Rare rounds
-// over all partitions cover a topic that never does, and a head that was lost too.
+// headSchedule decides when a segment publishes head messages. Consumers without access to the store need them to
+// detect that the last message of a partition was lost. One head follows that message when the topic becomes idle.
+// Infrequent rounds over all partitions cover topics that are never idle, and heads that were lost.
 type headSchedule struct {
 	chains     *chains
 	every      time.Duration // Config.HeadEvery; 0 for the default
@@ -25,7 +25,7 @@ type headSchedule struct {
 
 	lastRound    time.Time
 	roundThrough eventstore.Position
-	active       map[string]time.Time // by followed topic: its last message or refused head
+	active       map[string]time.Time // by followed topic: the time of its last message or rejected head
 }
 
 func newHeadSchedule(now time.Time, c *chains, cfg Config, partitions int, through eventstore.Position) *headSchedule {
@@ -65,14 +65,15 @@ func (h *headSchedule) touch(now time.Time, topic string) {
 	}
 }
 
-// refused schedules another head in place of one that the broker refused.
+// refused schedules a replacement for a head that the broker rejected.
 func (h *headSchedule) refused(now time.Time, topic string, partition int) {
 	s := h.chains.at(topic, partition)
 	s.announced, s.needsHead = s.tail, true
 	h.touch(now, topic)
 }
 
-// queue passes the heads that are due to add and returns their number. All messages up to through are queued before them.
+// queue calls add for each head that is due, and returns their number. The caller must already have queued all messages
+// up to through.
 func (h *headSchedule) queue(now time.Time, through eventstore.Position, add func(job)) (n int) {
 	due := func(at time.Time) bool { return !at.IsZero() && !now.Before(at) }
 	round := due(h.roundAt(through))
@@ -116,7 +117,7 @@ func (h *headSchedule) roundAt(through eventstore.Position) time.Time {
 	return h.lastRound.Add(slowRoundEvery)
 }
 
-// quietAt returns when the partitions of a topic that need a head get it, or zero if none does.
+// quietAt returns when the heads that follow a topic's last messages are due, or zero if no partition needs one.
 func (h *headSchedule) quietAt(topic string, through eventstore.Position) time.Time {
 	for s := range h.chains.behind(topic, through) {
 		if s.needsHead {

@@ -14,12 +14,14 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Health says how the relay is doing, as this process knows it; it touches neither database nor broker. It is the worst of
-// its segments, whose own healths are the parts. It is not ready while it waits for something that is away, such as a
-// broker that does not take a message or a publisher that has not returned for five seconds, when it has stopped, and when
-// a segment of the store has had no owner for longer than a lease. A relay that waits while other processes publish is
-// ready in state "standby"; one that has set aside what the broker refused is ready in state "degraded", and the reason
-// counts it. How long messages wait is what [Relay.Lag] tells, and the health of the store.
+// Health reports the state of the relay in this process, without accessing the database or the broker. The result is
+// the health of the worst segment, and Parts lists all segments.
+//
+// The relay is not ready if it has stopped, if it is waiting for the database or the broker, if a call of Publish has
+// run for five seconds, or if a segment has had no owner for longer than a lease. It is ready in state "standby" while
+// other processes publish, and in state "degraded" while partition keys are blocked.
+//
+// To see how long messages wait, use [Relay.Lag] or the health of the store.
 func (r *Relay) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "relay"}
 	if !r.life.Running() {
@@ -27,23 +29,23 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 		return h
 	}
 	parts := make([]eventstore.Health, len(r.segments))
-	var aside parking.Counts
+	var blocked parking.Counts
 	for i, s := range r.segments {
 		parts[i] = s.health()
 		if parts[i].State == parking.Degraded {
-			aside = aside.Add(s.worker.Status().Parked)
+			blocked = blocked.Add(s.worker.Status().Parked)
 		}
 	}
 	h = worst(parts)
-	if h.Ready && aside.Summary() != "" {
-		h.State, h.Reason, h.Since = parking.Degraded, aside.Summary(), aside.Oldest
+	if h.Ready && blocked.Summary() != "" {
+		h.State, h.Reason, h.Since = parking.Degraded, blocked.Summary(), blocked.Oldest
 	}
 	h.Component, h.Parts = "relay", parts
 	if h.Ready && h.State != string(lease.Paused) {
 		for _, m := range r.member.Unowned() {
 			if time.Since(m.Since) > r.member.Lease()+time.Second {
 				h.Ready, h.State, h.Since = false, string(lease.Waiting), m.Since
-				h.Reason = fmt.Sprintf("no relay has published segment %d since %s, although one lives that should: look at `daybook status` and at the log of that process",
+				h.Reason = fmt.Sprintf("segment %d has had no owner since %s, although it is assigned to a running relay: check `daybook status` and that relay's log",
 					m.Segment, m.Since.UTC().Format(time.RFC3339))
 				break
 			}
@@ -52,8 +54,8 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 	return h
 }
 
-// worst is the health that matters most: of those that are not ready one that has stopped, or the oldest; then one that
-// works.
+// worst returns the part that represents the relay: stopped comes first, then not ready, running, paused and standby.
+// Among equals it returns the oldest.
 func worst(parts []eventstore.Health) eventstore.Health {
 	rank := func(h eventstore.Health) int {
 		switch {
@@ -75,30 +77,30 @@ func worst(parts []eventstore.Health) eventstore.Health {
 
 func (s *segment) health() eventstore.Health {
 	status := s.worker.Status()
-	c, late := s.watch.late()
+	c, late := s.watchdog.slowCall()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case status.State != lease.Running:
 	case late:
-		status.State, status.Reason, status.Since = lease.Waiting, c.text(), c.began
-	case s.trouble != nil:
-		status.State, status.Reason, status.Since = lease.Waiting, s.trouble.Error(), s.since
+		status.State, status.Reason, status.Since = lease.Waiting, c.describe(), c.began
+	case s.outageErr != nil:
+		status.State, status.Reason, status.Since = lease.Waiting, s.outageErr.Error(), s.outageSince
 	}
 	return status.Health(fmt.Sprintf("relay segment %d", s.number))
 }
 
-// troubled notes what the broker did not take, with a line in the log when that begins.
-func (r *segment) troubled(err *PublishError) {
-	r.mu.Lock()
-	first := r.trouble == nil
-	r.trouble = err
+// recordOutage records a publish error for Health, and logs the first error of an outage.
+func (s *segment) recordOutage(err *PublishError) {
+	s.mu.Lock()
+	first := s.outageErr == nil
+	s.outageErr = err
 	if first {
-		r.since = time.Now()
+		s.outageSince = time.Now()
 	}
-	r.mu.Unlock()
+	s.mu.Unlock()
 	if first {
-		log := r.log
+		log := s.log
 		if p := parking.PanicOf(err); p != nil {
 			log = log.With("stack", p.Stack)
 		}
@@ -106,98 +108,98 @@ func (r *segment) troubled(err *PublishError) {
 	}
 }
 
-func (r *segment) recovered() {
-	r.mu.Lock()
-	was, since := r.trouble, r.since
-	r.trouble = nil
-	r.mu.Unlock()
+func (s *segment) recordRecovery() {
+	s.mu.Lock()
+	was, since := s.outageErr, s.outageSince
+	s.outageErr = nil
+	s.mu.Unlock()
 	if was != nil {
-		r.log.Info("relay no longer waits for the broker", "attempts", was.Attempt, "waited", time.Since(since))
+		s.log.Info("relay no longer waits for the broker", "attempts", was.Attempt, "waited", time.Since(since))
 	}
 }
 
-// watch notices a publisher that does not return, with a line in the log when that begins and when it is over. Nothing can
-// be done about it from here. Its methods may be called on nil, which does not watch.
-type watch struct {
-	limit time.Duration // of one call
+// watchdog detects a call of Publish that does not return. It cannot interrupt the call, so it only logs when the call
+// becomes slow and when it ends. begin and end may be called on a nil watchdog.
+type watchdog struct {
+	limit time.Duration // for one call
 
-	mu    sync.Mutex
-	log   *slog.Logger
-	lanes *lanes      // whose calls they are
-	timer *time.Timer // of the round; nil before the first one
-	round bool        // one is under way
-	said  call        // in the log, of this round
+	mu      sync.Mutex
+	log     *slog.Logger
+	queues  *queueSet
+	timer   *time.Timer // nil before the first round
+	inRound bool
+	logged  publishCall // the slow call that was logged in this round
 }
 
-// watches makes lanes tell of what they do.
-func (r *segment) watches(l *lanes) {
-	w := r.watch
+// watchQueues attaches the segment's watchdog to the queues of a new lease term.
+func (s *segment) watchQueues(l *queueSet) {
+	w := s.watchdog
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lanes, l.watch = l, w
+	w.queues, l.watchdog = l, w
 }
 
-// late returns a call that has lasted too long.
-func (w *watch) late() (call, bool) {
+// slowCall returns the longest-running call and reports whether it has exceeded the limit.
+func (w *watchdog) slowCall() (publishCall, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.lanes == nil {
-		return call{}, false
+	if w.queues == nil {
+		return publishCall{}, false
 	}
-	c, some := w.lanes.oldest()
-	return c, some && time.Since(c.began) >= w.limit
+	c, ok := w.queues.oldestCall()
+	return c, ok && time.Since(c.began) >= w.limit
 }
 
-// begin and end are called around each round of the lanes.
-func (w *watch) begin() {
+// begin and end enclose each publishing round.
+func (w *watchdog) begin() {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.round = true
+	w.inRound = true
 	if w.timer == nil {
-		w.timer = time.AfterFunc(w.limit, w.look)
+		w.timer = time.AfterFunc(w.limit, w.check)
 	} else {
 		w.timer.Reset(w.limit)
 	}
 }
 
-func (w *watch) end() {
+func (w *watchdog) end() {
 	if w == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.round = false
+	w.inRound = false
 	w.timer.Stop()
-	if was := w.said; !was.began.IsZero() {
-		w.said = call{}
+	if was := w.logged; !was.began.IsZero() {
+		w.logged = publishCall{}
 		w.log.Info("relay no longer waits for the publisher", "topic", was.topic, "position", was.position, "waited", time.Since(was.began))
 	}
 }
 
-// look is called by the timer while a round lasts, until there is something to say.
-func (w *watch) look() {
+// check runs when the timer fires. It logs a slow call, or else resets the timer.
+func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.round {
+	if !w.inRound {
 		return
 	}
-	c, some := w.lanes.oldest()
+	c, ok := w.queues.oldestCall()
 	rest := w.limit
-	if some {
+	if ok {
 		rest -= time.Since(c.began)
 	}
 	if rest > 0 {
 		w.timer.Reset(rest)
 		return
 	}
-	w.said = c
-	w.log.Warn("relay waits for the publisher", "reason", c.text())
+	w.logged = c
+	w.log.Warn("relay waits for the publisher", "reason", c.describe())
 }
 
-func (c call) text() string {
-	return fmt.Sprintf("publishing position %s on topic %q has not returned for %v: give the publisher a time-out",
+func (c publishCall) describe() string {
+	return fmt.Sprintf("publishing position %s on topic %q has not returned for %v: give the publisher a timeout",
 		c.position, c.topic, time.Since(c.began).Round(time.Millisecond))
 }

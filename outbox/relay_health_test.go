@@ -29,7 +29,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 		return nil
 	}}
 	var lines relayLines
-	r := w.relay(b, Config{Logger: lines.logger(), late: 50 * time.Millisecond})
+	r := w.relay(b, Config{Logger: lines.logger(), slowCall: 50 * time.Millisecond})
 	w.send(1, "o", 1)
 	w.start(r)
 	w.sent()
@@ -43,7 +43,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 		<-entered
 		livetest.Eventually(t, "it is not ready", func() bool { return !r.Health(t.Context()).Ready })
 		h := r.Health(t.Context())
-		if h.State != "waiting" || !strings.Contains(h.Reason, `on topic "o" has not returned for `) || !strings.Contains(h.Reason, "give the publisher a time-out") ||
+		if h.State != "waiting" || !strings.Contains(h.Reason, `on topic "o" has not returned for `) || !strings.Contains(h.Reason, "give the publisher a timeout") ||
 			h.Since.Before(began) || time.Since(h.Since) < 50*time.Millisecond {
 			t.Errorf("%+v", h)
 		}
@@ -62,7 +62,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 
 func TestRelayWatchesByDefault(t *testing.T) {
 	t.Parallel()
-	if limit := (Config{}).withDefaults().late; limit != 5*time.Second {
+	if limit := (Config{}).withDefaults().slowCall; limit != 5*time.Second {
 		t.Errorf("the limit is %v", limit)
 	}
 }
@@ -104,17 +104,17 @@ func TestRelayLagWithoutTables(t *testing.T) {
 
 func TestShutdownErrorOfARelay(t *testing.T) {
 	t.Parallel()
-	err := shutDown(&consumer.ShutdownError{Consumers: []string{`"outbox-relay"`}})
+	err := wrapShutdown(&consumer.ShutdownError{Consumers: []string{`"outbox-relay"`}})
 	var late *ShutdownError
 	if !errors.As(err, &late) || len(late.Consumers) != 1 {
 		t.Errorf("%v is no ShutdownError", err)
 	}
-	for _, want := range []string{"outbox: run: ", `the publisher of "outbox-relay" has not returned`, "time-out"} {
+	for _, want := range []string{"outbox: run: ", `the publisher of "outbox-relay" has not returned`, "timeout"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not say %q", err, want)
 		}
 	}
-	if err := shutDown(nil); err != nil {
+	if err := wrapShutdown(nil); err != nil {
 		t.Error(err)
 	}
 }

@@ -14,21 +14,20 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Lag says how far the publishing is behind the log.
+// Lag describes how far publishing is behind the log.
 type Lag struct {
-	// State is the state kept in the database: "running", "paused" or "stopped", or "not started" before the first relay of
-	// the store has run; Reason says why it does not run.
+	// State is the stored state: "running", "paused", "stopped", or "not started" if no relay has ever run. Reason
+	// explains a state other than "running".
 	State, Reason string
-	// Owner names the processes that publish, in order and with ", " between them; it is empty when there is none.
+	// Owner lists the publishing processes, sorted and separated by ", ". It is empty if there are none.
 	Owner string
-	// Cursor is the position up to which everything is published, Head the safe head: what is published next lies between.
+	// Cursor is the checkpoint: everything up to it is published. Head is the safe head of the log.
 	Cursor, Head eventstore.Position
-	// Behind is the distance between them: at most so many messages are still to come.
+	// Behind is the distance from Cursor to Head, an upper bound on the unpublished positions.
 	Behind int64
-	// Age is how long the first message that is not published has been stored; zero when there is none.
+	// Age is the age of the oldest unpublished message, or zero if there is none.
 	Age time.Duration
-	// Segments are the ranges of partitions that relays share, each with a cursor of its own. Cursor is the lowest of them,
-	// Behind and Age are the greatest.
+	// Segments has the lag of each segment. Cursor is the minimum over the segments; Behind and Age are the maximums.
 	Segments []SegmentLag
 }
 
@@ -37,15 +36,15 @@ type SegmentLag struct {
 	Segment int
 	// FirstPartition and LastPartition are inclusive.
 	FirstPartition, LastPartition int
-	// Owner is the process that publishes the range; empty when there is none.
+	// Owner is the process that publishes the segment, or empty.
 	Owner  string
 	Cursor eventstore.Position
 	Behind int64
 	Age    time.Duration
 }
 
-// Lag reads from the database how far the publishing is, whichever processes do it. The error is a [*NotInstalledError]
-// when the store lacks the tables.
+// Lag reads the progress of all relays of the store from the database. It returns a [*NotInstalledError] if the outbox
+// tables are missing.
 func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 	var l Lag
 	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(lagSQL), pgx.QueryExecModeExec, r.ref.Name, r.ref.Version)
@@ -53,15 +52,15 @@ func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 		err = l.collect(rows)
 	}
 	if l.State == notStarted || pgsql.IsMissing(err) {
-		if missing := r.installed(ctx, r.life.DB(r.pool)); missing != nil {
+		if missing := r.checkInstalled(ctx, r.life.DB(r.pool)); missing != nil {
 			return Lag{}, missing
 		}
 	}
 	if err != nil {
-		return Lag{}, fmt.Errorf("outbox: lag of the relay: %w", err)
+		return Lag{}, fmt.Errorf("outbox: read relay lag: %w", err)
 	}
 	if l.Head, err = r.rows.SafeHead(ctx); err != nil {
-		return Lag{}, fmt.Errorf("outbox: lag of the relay: %w", err)
+		return Lag{}, fmt.Errorf("outbox: read relay lag: %w", err)
 	}
 	l.Behind = max(l.Head.Ordinal()-l.Cursor.Ordinal(), 0)
 	for i := range l.Segments {
@@ -71,7 +70,7 @@ func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 	return l, nil
 }
 
-// collect reads a row for each segment, or one when there is none yet.
+// collect scans the result of lagSQL: one row per segment, or a single row if no relay has registered.
 func (l *Lag) collect(rows pgx.Rows) error {
 	var (
 		s           SegmentLag
@@ -104,20 +103,21 @@ func (l *Lag) collect(rows pgx.Rows) error {
 
 const notStarted = "not started"
 
-// installed returns a [*NotInstalledError] when a table is not there.
-func (r *Relay) installed(ctx context.Context, db *pgxpool.Pool) error {
+// checkInstalled returns a [*NotInstalledError] if an outbox table is missing.
+func (r *Relay) checkInstalled(ctx context.Context, db *pgxpool.Pool) error {
 	switch missing, err := pgsql.MissingTable(ctx, db, r.ref.Store, "consumers", "outbox_tails", "subscribers"); {
 	case err != nil:
-		return fmt.Errorf("outbox: look for the tables: %w", err)
+		return fmt.Errorf("outbox: check the tables: %w", err)
 	case missing != "":
 		return &NotInstalledError{Schema: r.ref.Store, Missing: "table " + missing}
 	}
 	return nil
 }
 
-// lagSQL looks for the first message of each partition by itself, by the index on partitions and from the block of
-// positions on that the cursor is in: a row never crosses the border of one. It is planned each time, with its values.
-// BETWEEN keeps the planner off the primary key, which it would scan in full for each empty partition.
+// lagSQL finds the first unpublished message of each partition through the partition index. It starts at the block of
+// 4,096 positions that contains the checkpoint, because a row never spans two blocks. The query is planned on every
+// call, with its values. BETWEEN keeps the planner off the primary key, which it would scan in full for each empty
+// partition.
 const lagSQL = `
 SELECT coalesce(c.state, 'not started'), coalesce(c.reason, ''), s.segment, f.lo, f.hi,
        CASE WHEN s.expires_at > clock_timestamp() THEN s.owner ELSE '' END, f.floor,

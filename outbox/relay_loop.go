@@ -16,52 +16,51 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-const (
-	// lookEvery is how often the relay looks for topics that somebody has begun to follow.
-	lookEvery = time.Second
-)
+// refreshEvery is how often the relay checks for newly subscribed topics.
+const refreshEvery = time.Second
 
-// publishing is the work of a relay during one tenure. One goroutine runs it; another reads the next page meanwhile.
-type publishing struct {
+// publishLoop publishes one segment for one lease term. It runs on one goroutine, while another prefetches the next
+// page.
+type publishLoop struct {
 	*segment
-	first, last int // its partitions
+	first, last int // the segment's partitions
 	term        *lease.Term
 	epoch       uuid.UUID
 	chains      *chains
 	heads       *headSchedule
-	lanes       *lanes
-	putAside
+	queues      *queueSet
+	failureState
 
-	timeline eventstore.Position // timelineStart when the chains were read
+	timeline eventstore.Position // timelineStart when the chains were loaded
 
-	through eventstore.Position // everything up to here is published
-	read    eventstore.Position // and read
-	atEnd   bool                // the last page was not full
-	moved   time.Time           // of the cursor
-	unsaved bool                // messages were published since
-	broken  bool                // chains hold what was not published
-	looked  time.Time           // for topics
+	through     eventstore.Position // everything up to here is published
+	read        eventstore.Position // everything up to here has been read
+	atEnd       bool                // the last page was not full
+	committedAt time.Time           // when the checkpoint last moved
+	uncommitted bool                // messages were published since committedAt
+	broken      bool                // chains includes unpublished messages and must not be committed
+	refreshedAt time.Time           // when the topics were last refreshed
 
-	rest    eventstore.OutboxPage // what is left of the page in hand
-	ahead   chan pageRead         // a page that is being read, or nil
-	readers sync.WaitGroup
-	stop    context.CancelFunc
-	ctx     context.Context
+	remainder eventstore.OutboxPage // the part of a page that limitPage cut off
+	prefetch  chan pageResult       // delivers the next page; nil if no prefetch is running
+	readers   sync.WaitGroup
+	stop      context.CancelFunc
+	ctx       context.Context
 }
 
-// begin learns what was published before this tenure.
-func (r *segment) begin(ctx context.Context, t *lease.Term) (*publishing, error) {
+// newPublishLoop loads the chain tails that earlier lease terms committed.
+func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLoop, error) {
 	first, last, checkpoint := t.First, t.Last, t.Applied().Floor()
-	l := &publishing{
-		segment: r, term: t, epoch: r.rows.Epoch(), chains: newChains(first, last), through: checkpoint, read: checkpoint,
+	l := &publishLoop{
+		segment: s, term: t, epoch: s.rows.Epoch(), chains: newChains(first, last), through: checkpoint, read: checkpoint,
 		first: first, last: last,
 	}
-	l.heads = newHeadSchedule(time.Now(), l.chains, r.cfg, r.rows.Partitions(), checkpoint)
-	if last == r.rows.Partitions()-1 {
-		l.last = math.MaxInt32 // a row made by hand must not be passed by in silence
+	l.heads = newHeadSchedule(time.Now(), l.chains, s.cfg, s.rows.Partitions(), checkpoint)
+	if last == s.rows.Partitions()-1 {
+		l.last = math.MaxInt32 // also publish manually inserted rows with an invalid partition
 	}
-	l.timeline = timelineStart(r.rows)
-	rows, _ := t.Pool.Work.Query(ctx, r.sql(tailsSQL), r.ref.Name, r.ref.Version, l.first, l.last)
+	l.timeline = timelineStart(s.rows)
+	rows, _ := t.Pool.Work.Query(ctx, s.sql(tailsSQL), s.ref.Name, s.ref.Version, l.first, l.last)
 	var (
 		topic     string
 		partition int
@@ -72,32 +71,32 @@ func (r *segment) begin(ctx context.Context, t *lease.Term) (*publishing, error)
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("outbox: read the last messages sent: %w", err)
+		return nil, fmt.Errorf("outbox: read the last published positions: %w", err)
 	}
-	if err := l.look(ctx); err != nil {
+	if err := l.refreshTopics(ctx); err != nil {
 		return nil, err
 	}
-	l.lanes = newLanes(r.cfg.Lanes, newEncoder(l.epoch, r.ref.Store), r.publisher)
-	r.watches(l.lanes)
+	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher)
+	s.watchQueues(l.queues)
 	l.ctx, l.stop = context.WithCancel(ctx)
-	l.tail.enter()
+	l.shared.enter()
 	return l, nil
 }
 
-func (l *publishing) end() {
-	l.tail.leave()
+func (l *publishLoop) close() {
+	l.shared.leave()
 	l.stop()
 	l.readers.Wait()
 }
 
-// look finds topics that somebody follows, and a history that is no longer the one that this process knows.
-func (l *publishing) look(ctx context.Context) error {
+// refreshTopics reloads the topics that get heads. It stops the relay if the store's epoch has changed.
+func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	var (
 		epoch  string
 		topics []string
 	)
-	if err := l.term.Poll(ctx, l.sql(lookSQL), &epoch, &topics); err != nil {
-		return fmt.Errorf("outbox: look for topics: %w", err)
+	if err := l.term.Poll(ctx, l.sql(refreshSQL), &epoch, &topics); err != nil {
+		return fmt.Errorf("outbox: read the subscribed topics: %w", err)
 	}
 	if epoch != l.epoch.String() {
 		return lease.Stop(&eventstore.HistoryError{
@@ -108,21 +107,22 @@ func (l *publishing) look(ctx context.Context) error {
 	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
 	l.heads.follow(time.Now(), slices.Compact(topics))
-	l.looked = time.Now()
+	l.refreshedAt = time.Now()
 	return nil
 }
 
-// step publishes one page, and heads when they are due.
-func (l *publishing) step(ctx context.Context) error {
-	if progress, err := l.retryBlocked(); err != nil || progress && l.full() {
+// step publishes one page and any heads that are due.
+func (l *publishLoop) step(ctx context.Context) error {
+	if progress, err := l.retryBlocked(); err != nil || progress && l.atKeyLimit() {
 		return err // retries go first, because the next page may have to wait for room
 	}
-	page, err := l.next(ctx)
+	page, err := l.nextPage(ctx)
 	if err != nil {
+		err = fmt.Errorf("outbox: read after position %s: %w", l.read, err)
 		if errors.Is(err, eventstore.ErrHistory) && ctx.Err() == nil {
-			return lease.Stop(fmt.Errorf("outbox: read after position %s: %w", l.read, err))
+			return lease.Stop(err)
 		}
-		return fmt.Errorf("outbox: read after position %s: %w", l.read, err)
+		return err
 	}
 	if timelineStart(l.rows) != l.timeline {
 		return errFailover
@@ -130,19 +130,19 @@ func (l *publishing) step(ctx context.Context) error {
 	if err := l.term.Check(); err != nil {
 		return err
 	}
-	if time.Since(l.looked) >= lookEvery {
-		if err := l.look(ctx); err != nil {
+	if time.Since(l.refreshedAt) >= refreshEvery {
+		if err := l.refreshTopics(ctx); err != nil {
 			return err
 		}
 	}
-	page = l.cut(page)
+	page = l.limitPage(page)
 	l.heads.observe(time.Now(), page.Messages)
 	for i := range page.Messages {
-		l.queue(&page.Messages[i])
+		l.enqueue(&page.Messages[i])
 	}
 	l.term.Config.Budget.First(l.term.Retrier.Now(), len(page.Messages))
-	l.heads.queue(time.Now(), page.Through, l.lanes.add)
-	if slices.ContainsFunc(l.lanes.all, func(at *lane) bool { return len(at.jobs) > 0 }) {
+	l.heads.queue(time.Now(), page.Through, l.queues.add)
+	if slices.ContainsFunc(l.queues.all, func(q *publishQueue) bool { return len(q.jobs) > 0 }) {
 		if err := l.publish(ctx, page.Through); err != nil {
 			l.broken = true
 			return err
@@ -152,45 +152,45 @@ func (l *publishing) step(ctx context.Context) error {
 	if len(page.Messages) > 0 {
 		l.cfg.probe(probePublished)
 	}
-	l.unsaved = l.unsaved || len(page.Messages) > 0
-	if l.atEnd && time.Since(l.moved) < l.rests() && l.changes == nil {
+	l.uncommitted = l.uncommitted || len(page.Messages) > 0
+	if l.atEnd && time.Since(l.committedAt) < l.commitInterval() && l.changes == nil {
 		return nil
 	}
 	return l.commit()
 }
 
-// publish returns when the broker has taken all that is in the lanes, or what stands in its place. It waits for the broker
-// without end, and sets aside what is refused for its own sake.
-func (l *publishing) publish(ctx context.Context, through eventstore.Position) error {
-	defer l.lanes.clear()
-	l.reach = through
+// publish returns when the broker has accepted every queued job or its skip marker. It waits out broker outages, and
+// blocks the keys of rejected messages.
+func (l *publishLoop) publish(ctx context.Context, through eventstore.Position) error {
+	defer l.queues.clear()
+	l.queuedThrough = through
 	for {
 		began := time.Now()
-		messages, heads, refused := l.lanes.round(l.term.Work)
-		l.took.note(l.lanes)
-		seen := eventstore.PublishObservation{Messages: messages, Heads: heads, Through: through, Duration: time.Since(began)}
+		messages, heads, refused := l.queues.publishRound(l.term.Work)
+		l.accepted.record(l.queues)
+		observation := eventstore.PublishObservation{Messages: messages, Heads: heads, Through: through, Duration: time.Since(began)}
 		if refused == nil {
-			l.cfg.Observer.ObservePublish(seen)
-			l.well()
+			l.cfg.Observer.ObservePublish(observation)
+			l.endOutage()
 			return nil
 		}
-		seen.Err = refused
-		l.cfg.Observer.ObservePublish(seen)
+		observation.Err = refused
+		l.cfg.Observer.ObservePublish(observation)
 		if err := l.term.Work.Err(); err != nil {
 			return err
 		}
-		if err := l.refused(ctx, through); err != nil {
+		if err := l.handleFailures(ctx, through); err != nil {
 			return err
 		}
 	}
 }
 
-// commit moves the cursor, together with the last messages of chains and what is set aside, behind what is published.
-func (l *publishing) commit() error {
+// commit stores the checkpoint, the chain tails and the changes to blocked keys in one transaction.
+func (l *publishLoop) commit() error {
 	if l.broken || !l.term.Applied().Floor().Before(l.through) && l.changes == nil {
 		return nil
 	}
-	t := l.chains.movedTails()
+	t := l.chains.dirtyTails()
 	err := l.term.Commit(lease.ProgressAt(l.through), l.changes, func(b *pgx.Batch) {
 		// The commit need not be durable: if a server crash undoes it, the messages are published again.
 		b.Queue("SELECT set_config('synchronous_commit', 'off', true), set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)")
@@ -201,14 +201,14 @@ func (l *publishing) commit() error {
 	if err != nil {
 		return err
 	}
-	l.chains.committed()
+	l.chains.markCommitted()
 	for _, f := range l.failed {
 		l.term.ReportFailure(f, 1)
 	}
 	l.changes, l.failed = nil, nil
-	l.moved = time.Now()
-	if l.unsaved {
-		l.unsaved = false
+	l.committedAt = time.Now()
+	if l.uncommitted {
+		l.uncommitted = false
 		l.cfg.probe(probeCommitted)
 	}
 	return nil
@@ -216,7 +216,7 @@ func (l *publishing) commit() error {
 
 const tailsSQL = `SELECT topic, partition, position FROM {schema}.outbox_tails WHERE consumer = $1 AND version = $2 AND partition BETWEEN $3 AND $4`
 
-const lookSQL = `
+const refreshSQL = `
 SELECT s.epoch::text, ARRAY(SELECT DISTINCT u.topic FROM {schema}.subscribers u WHERE u.state = 'following' ORDER BY u.topic) FROM {schema}.store s`
 
 const moveTailsSQL = `

@@ -55,7 +55,7 @@ func TestRelaysJoinAndLeave(t *testing.T) {
 			soon("a departure", lease/2, func() { w.balanced(n - 1) })
 			join()
 			soon("another", 2*lease/3+time.Second, func() { w.balanced(n) })
-			if now := w.owners(); n < segments && slices.Equal(owners, now) {
+			if now := w.owners(); n < segmentCount && slices.Equal(owners, now) {
 				t.Errorf("the owners are still %q", now)
 			}
 			w.sent()

@@ -11,47 +11,49 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-type pageRead struct {
+type pageResult struct {
 	page eventstore.OutboxPage
 	err  error
 }
 
-// next returns the next page. A relay that stood still may read behind what has been cleaned meanwhile: what is left
-// there would make a chain of it that nobody sent, so it must not be published. At the end of the outbox it waits, and returns an empty page when something is due.
-func (l *publishing) next(ctx context.Context) (eventstore.OutboxPage, error) {
-	if len(l.rest.Messages) > 0 {
-		page := l.rest
-		l.rest = eventstore.OutboxPage{}
+// nextPage returns the next page to publish. At the end of the outbox it waits for new messages, and returns an empty
+// page if other work becomes due first.
+//
+// It fails if cleanup has passed the read position, which can happen to a relay that was frozen. Publishing the
+// remaining rows would produce wrong predecessors.
+func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, error) {
+	if len(l.remainder.Messages) > 0 {
+		page := l.remainder
+		l.remainder = eventstore.OutboxPage{}
 		return page, nil
 	}
-	if l.ahead == nil && l.atEnd {
+	if l.prefetch == nil && l.atEnd {
 		if due, err := l.wait(ctx); err != nil || due {
 			return eventstore.OutboxPage{Through: l.through}, err
 		}
 	}
-	var r pageRead
-	full := false
+	var r pageResult
 	switch {
-	case l.ahead != nil:
+	case l.prefetch != nil:
 		select {
-		case r = <-l.ahead:
+		case r = <-l.prefetch:
 		case <-ctx.Done():
 			return eventstore.OutboxPage{}, ctx.Err()
 		}
-		l.ahead = nil
-		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
+		l.prefetch = nil
 	case l.atEnd:
-		r = l.tail.read(ctx, l.read)
-		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
-		l.heads.observe(time.Now(), r.page.Messages) // includes the messages of other segments
-		r.page.Messages = l.own(r.page.Messages)
+		r = l.shared.read(ctx, l.read)
 	default:
 		r = l.readPage(l.read)
-		full = pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
+	}
+	full := pagesize.FullOutbox(r.page.Messages, l.cfg.BatchSize)
+	if l.atEnd { // a shared page includes the messages of other segments
+		l.heads.observe(time.Now(), r.page.Messages)
+		r.page.Messages = l.ownMessages(r.page.Messages)
 	}
 	if r.err == nil && r.page.Cleaned.After(l.read) {
-		r.err = fmt.Errorf("the outbox is cleaned up to %s, which only follows a cursor: another relay has gone on from here, "+
-			"or the rows of %q were removed from the store by hand: give its segment the floor that the cleaning has", r.page.Cleaned, relayName)
+		r.err = fmt.Errorf("cleanup has passed this relay and reached position %s: either another relay took over, "+
+			"or the rows of %q were removed by hand: in that case set segments.floor to that position", r.page.Cleaned, relayName)
 	}
 	if r.err != nil {
 		return eventstore.OutboxPage{}, r.err
@@ -59,19 +61,19 @@ func (l *publishing) next(ctx context.Context) (eventstore.OutboxPage, error) {
 	l.read = r.page.Through
 	l.atEnd = !full
 	if !l.atEnd {
-		ahead, from := make(chan pageRead, 1), l.read
-		l.ahead = ahead
+		ahead, from := make(chan pageResult, 1), l.read
+		l.prefetch = ahead
 		l.readers.Go(func() { ahead <- l.readPage(from) })
 	}
 	return r.page, nil
 }
 
-// cut ends a page where all of it could be set aside and no more: what is set aside is written when a page is published, and
-// the relay waits with the next one when there is no room any more. What is left comes next. The messages of one position stay
-// together, and may take more room than there is.
-func (l *publishing) cut(page eventstore.OutboxPage) eventstore.OutboxPage {
-	l.beyond = 0
-	room := l.room()
+// limitPage shortens a page so that blocking all of its messages would not exceed Config.MaxParked. The rest becomes
+// the next page. Blocked keys are committed only after a page, so the relay must reach the limit between pages.
+// Messages with the same position stay together, even if they exceed the limit.
+func (l *publishLoop) limitPage(page eventstore.OutboxPage) eventstore.OutboxPage {
+	l.extraKeys = 0
+	room := l.keysLeft()
 	if room <= 0 || len(page.Messages) <= room {
 		return page
 	}
@@ -81,38 +83,39 @@ func (l *publishing) cut(page eventstore.OutboxPage) eventstore.OutboxPage {
 	}
 	if n == 0 {
 		for n = room; n < len(page.Messages) && page.Messages[n].Position == page.Messages[0].Position; n++ {
-			l.beyond++
+			l.extraKeys++
 		}
 	}
 	if n == len(page.Messages) {
 		return page
 	}
-	l.rest = page
-	l.rest.Messages = page.Messages[n:]
+	l.remainder = page
+	l.remainder.Messages = page.Messages[n:]
 	page.Messages, page.Through = page.Messages[:n:n], page.Messages[n-1].Position
 	return page
 }
 
-// readPage reads what the segment has after a position.
-func (l *publishing) readPage(after eventstore.Position) pageRead {
+// readPage reads the segment's messages after a position.
+func (l *publishLoop) readPage(after eventstore.Position) pageResult {
 	q := eventstore.OutboxQuery{Partition: l.first, LastPartition: l.last, After: after, Limit: l.cfg.BatchSize}
-	if l.first == 0 && l.last == math.MaxInt32 { // all of it
+	if l.first == 0 && l.last == math.MaxInt32 { // the only segment
 		q.Partition, q.LastPartition = eventstore.AllPartitions, 0
 	}
 	return readPage(l.ctx, l.rows, q)
 }
 
-func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageRead {
+func readPage(ctx context.Context, rows Rows, q eventstore.OutboxQuery) pageResult {
 	q.PageBytes = pagesize.Bytes
 	page, err := rows.ReadPage(ctx, q)
 	if err == nil && page.Through.Before(q.After) {
 		page.Through = q.After
 	}
-	return pageRead{page, err}
+	return pageResult{page, err}
 }
 
-// own are the messages of the segment; all is shared with others.
-func (l *publishing) own(all []eventstore.OutboxMessage) []eventstore.OutboxMessage {
+// ownMessages returns a copy of the messages that belong to the segment. It does not modify all, which other segments
+// share.
+func (l *publishLoop) ownMessages(all []eventstore.OutboxMessage) []eventstore.OutboxMessage {
 	mine := func(m *eventstore.OutboxMessage) bool { return m.Partition >= l.first && m.Partition <= l.last }
 	n := 0
 	for i := range all {
@@ -132,20 +135,21 @@ func (l *publishing) own(all []eventstore.OutboxMessage) []eventstore.OutboxMess
 	return own
 }
 
-// wait blocks at the end of the outbox. It reports true when heads or a move of the cursor that were put off are due.
-func (l *publishing) wait(ctx context.Context) (due bool, err error) {
+// wait blocks until there may be new messages. It reports true if a head, a retry or a deferred commit becomes due
+// first.
+func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 	if l.retrying() && time.Since(l.readAt) >= readWhileRetrying {
 		l.readAt = time.Now()
 		return false, nil
 	}
-	until := l.due()
+	until := l.nextDeadline()
 	waiting := ctx
 	if !until.IsZero() {
 		var cancel context.CancelFunc
 		waiting, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
 	}
-	err = l.tail.wait(waiting, l.read)
+	err = l.shared.wait(waiting, l.read)
 	switch {
 	case err == nil:
 		return false, nil
@@ -157,18 +161,18 @@ func (l *publishing) wait(ctx context.Context) (due bool, err error) {
 	return false, err
 }
 
-// due is when something that was put off must be done; zero when there is nothing.
-func (l *publishing) due() (at time.Time) {
+// nextDeadline returns when the next commit, head or retry is due, or zero if none is pending.
+func (l *publishLoop) nextDeadline() (at time.Time) {
 	if l.term.Applied().Floor().Before(l.through) {
-		at = l.moved.Add(l.rests())
+		at = l.committedAt.Add(l.commitInterval())
 	}
 	return backoff.Earliest(at, backoff.Earliest(l.heads.dueAt(l.through), l.nextRetry()))
 }
 
-// rests is the shortest time between two moves of the cursor while the segment keeps up.
-func (l *publishing) rests() time.Duration {
-	if l.unsaved {
-		return l.cfg.quiet
+// commitInterval returns the minimum interval between checkpoints while the segment is caught up.
+func (l *publishLoop) commitInterval() time.Duration {
+	if l.uncommitted {
+		return l.cfg.commitEvery
 	}
-	return idleQuiets * l.cfg.quiet
+	return idleCommitFactor * l.cfg.commitEvery
 }

@@ -10,44 +10,43 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// putAside is what a relay does about messages that the broker refuses.
-type putAside struct {
-	changes   *parking.Changes  // of the next commit; nil for none
-	failed    []parking.Failure // reported after that commit
-	outage    backoff.Exponential
-	reach     eventstore.Position // all that lies at or below it is published, or in the lanes
-	beyond    int                 // so many more sequences than may be: those of one position are set aside together
-	redriving bool                // the last task was a redrive item
-	readAt    time.Time           // of the last read that readWhileRetrying caused
+// failureState is the part of a publishLoop that tracks outages and blocked keys.
+type failureState struct {
+	changes       *parking.Changes  // for the next commit, or nil
+	failed        []parking.Failure // reported after that commit
+	outage        backoff.Exponential
+	queuedThrough eventstore.Position // everything up to here is published or queued
+	extraKeys     int                 // keys allowed beyond MaxParked, because the messages of one position stay together
+	redriving     bool                // the last task was a redrive item
+	readAt        time.Time           // of the last read that readWhileRetrying caused
 }
 
-// refused deals with every lane that has stopped. It returns when all of them can go on.
-func (l *publishing) refused(ctx context.Context, through eventstore.Position) error {
-	for _, at := range l.lanes.all {
-		for at.err != nil {
-			who, kind := l.judge(at)
-			switch who {
-			case blameNobody:
-				at.err = nil
-			case blameBroker:
-				if err := l.hold(ctx, at, through); err != nil {
+// handleFailures handles the error of each stopped queue. It returns nil when all queues can continue.
+func (l *publishLoop) handleFailures(ctx context.Context, through eventstore.Position) error {
+	for _, q := range l.queues.all {
+		for q.err != nil {
+			cause, kind := l.diagnose(q)
+			switch cause {
+			case faultNone:
+				q.err = nil
+			case faultBroker:
+				if err := l.awaitBroker(ctx, q, through); err != nil {
 					return err
 				}
 			default:
 				l.outage.Reset()
-				l.setAside(at, who, kind)
-				at.err = nil
+				l.blockKey(q, cause, kind)
+				q.err = nil
 			}
 		}
 	}
 	return nil
 }
 
-// hold waits for the broker: after each pause the message that was refused is the one probe. It returns when that was taken,
-// or when there is something else to say about it, which is in the lane.
-func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Position) error {
-	l.troubled(at.err)
-	if err := l.noticed(); err != nil {
+// awaitBroker backs off and then retries the failed job of q once. It leaves the result in q.err.
+func (l *publishLoop) awaitBroker(ctx context.Context, q *publishQueue, through eventstore.Position) error {
+	l.recordOutage(q.err)
+	if err := l.yieldToRedrive(); err != nil {
 		return err
 	}
 	if !l.outage.Sleep(ctx) {
@@ -56,55 +55,55 @@ func (l *publishing) hold(ctx context.Context, at *lane, through eventstore.Posi
 	if err := l.term.Check(); err != nil {
 		return err
 	}
-	began, messages, heads := time.Now(), at.messages, at.heads
-	at.err = l.lanes.try(at)
-	seen := eventstore.PublishObservation{Messages: at.messages - messages, Heads: at.heads - heads, Through: through, Duration: time.Since(began)}
-	if at.err != nil {
-		seen.Err = at.err
+	began, messages, heads := time.Now(), q.messages, q.heads
+	q.err = l.queues.publishNext(q)
+	observation := eventstore.PublishObservation{Messages: q.messages - messages, Heads: q.heads - heads, Through: through, Duration: time.Since(began)}
+	if q.err != nil {
+		observation.Err = q.err
 	} else {
 		l.outage.Reset()
-		l.took.note(l.lanes)
+		l.accepted.record(l.queues)
 	}
-	l.cfg.Observer.ObservePublish(seen)
+	l.cfg.Observer.ObservePublish(observation)
 	return l.term.Work.Err()
 }
 
-// noticed ends the tenure when an operator has made room, or wants something tried again, while so much is set aside that
-// the relay waits for the broker: it could not learn of it, or do it, with a page in hand.
-func (l *publishing) noticed() error {
-	if !l.full() {
+// yieldToRedrive ends the lease term if the segment is at its limit of blocked keys and an operator has redriven or
+// discarded a dead letter. The relay cannot process that request in the middle of a page.
+func (l *publishLoop) yieldToRedrive() error {
+	if !l.atKeyLimit() {
 		return nil
 	}
 	if due, err := l.term.Retrier.RedriveDue(l.term.Work); !due {
 		return err
 	}
-	return errors.New("outbox: as many sequences are set aside as Config.MaxParked allows: those that are to be tried again go first")
+	return errors.New("outbox: blocked partition keys have reached Config.MaxParked: restarting the segment to run redrives first")
 }
 
-// well notes that the broker is there.
-func (l *publishing) well() {
+// endOutage records that the broker is available.
+func (l *publishLoop) endOutage() {
 	l.outage.Reset()
-	l.recovered()
+	l.recordRecovery()
 }
 
-// crowded reports whether a job that is refused cannot be set aside, because so much is. What is set aside already takes no
-// more room.
-func (l *publishing) crowded(j *job) bool {
-	if !l.full() {
+// cannotBlock reports whether the limit of blocked keys prevents blocking a rejected job. A key that is already blocked
+// does not count again.
+func (l *publishLoop) cannotBlock(j *job) bool {
+	if !l.atKeyLimit() {
 		return false
 	}
 	if !j.isMessage() {
 		return true
 	}
-	_, aside := l.term.Blocked.Get(keyOf(j.message))
-	return !aside
+	_, blocked := l.term.Blocked.Get(keyOf(j.message))
+	return !blocked
 }
 
-// full reports whether so much is set aside that it must be the broker, or its set-up, and not the messages.
-func (l *publishing) full() bool { return l.room()+l.beyond <= 0 }
+// atKeyLimit reports whether the segment has reached Config.MaxParked.
+func (l *publishLoop) atKeyLimit() bool { return l.keysLeft()+l.extraKeys <= 0 }
 
-// room is how many sequences more may be set aside.
-func (l *publishing) room() int {
+// keysLeft returns how many more partition keys may be blocked.
+func (l *publishLoop) keysLeft() int {
 	n := l.term.Blocked.Len()
 	if l.changes != nil {
 		n += l.changes.Added()
@@ -112,67 +111,68 @@ func (l *publishing) room() int {
 	return l.cfg.MaxParked - n
 }
 
-// setAside begins with the sequence of a lane's next job, or gives up what stands in a place only.
-func (l *publishing) setAside(at *lane, who blame, kind eventstore.FailureKind) {
-	j := &at.jobs[at.next]
-	refused := at.err
-	at.tries = 0
+// blockKey blocks the partition key of q's next job, and turns the key's queued jobs into skip markers. If the job is a
+// head or a marker, it is abandoned instead.
+func (l *publishLoop) blockKey(q *publishQueue, cause fault, kind eventstore.FailureKind) {
+	j := &q.jobs[q.next]
+	refused := q.err
+	q.tries = 0
 	if !j.isMessage() {
-		j.done = true // the next one says more
+		j.done = true // the next message of the chain reveals the same progress
 		if j.message == nil {
 			l.heads.refused(time.Now(), j.topic, j.partition)
 		}
 		return
 	}
-	f := l.failure(j, kind, refused.Err, 1)
+	f := l.newFailure(j, kind, refused.Err, 1)
 	if l.term.Blocked.Len() == 0 {
 		l.log.Warn("relay blocked a partition key; other keys continue", "topic", j.topic, "key", f.Message.PartitionKey, "reason", parking.ReasonOf(refused))
 	}
-	c := l.change()
+	c := l.pendingChanges()
 	c.Park(f)
 	l.failed = append(l.failed, f)
-	j.as, j.done = asSkip, who == blameTopic
+	j.as, j.done = asSkip, cause == faultTopic
 	key := parking.Key{Topic: j.topic, PartitionKey: f.Message.PartitionKey}
-	for i := at.next + 1; i < len(at.jobs); i++ {
-		if o := &at.jobs[i]; !o.done && o.message != nil && keyOf(o.message) == key {
+	for i := q.next + 1; i < len(q.jobs); i++ {
+		if o := &q.jobs[i]; !o.done && o.message != nil && keyOf(o.message) == key {
 			o.as = asSkip
 			c.Skip(key, o.position)
 		}
 	}
 }
 
-// failure is what is written down of a refusal.
-func (l *publishing) failure(j *job, kind eventstore.FailureKind, err error, round int) parking.Failure {
+// newFailure returns the record of a rejected message, with its next retry scheduled.
+func (l *publishLoop) newFailure(j *job, kind eventstore.FailureKind, err error, round int) parking.Failure {
 	m := j.message.RecordedEvent
-	m.PartitionKey = sequenceOf(*j.message)
+	m.PartitionKey = partitionKeyOf(*j.message)
 	return l.term.Retrier.Schedule(parking.Failure{
 		Topic: j.topic, Message: m, Previous: j.previous, Kind: kind, Err: err, Handler: "publish " + j.topic + " " + m.Type,
 	}, round)
 }
 
 func keyOf(m *eventstore.OutboxMessage) parking.Key {
-	return parking.Key{Topic: m.Topic, PartitionKey: sequenceOf(*m)}
+	return parking.Key{Topic: m.Topic, PartitionKey: partitionKeyOf(*m)}
 }
 
-// change is what the next commit does to what is set aside.
-func (l *publishing) change() *parking.Changes {
+// pendingChanges returns the changes to blocked keys that the next commit stores.
+func (l *publishLoop) pendingChanges() *parking.Changes {
 	if l.changes == nil {
 		l.changes = l.term.Blocked.Change()
 	}
 	return l.changes
 }
 
-// queue adds a message of a page to its lane, or, when its sequence is set aside, the marker that stands in its place.
-func (l *publishing) queue(m *eventstore.OutboxMessage) {
+// enqueue adds m to the queue of its partition, as a skip marker if its partition key is blocked.
+func (l *publishLoop) enqueue(m *eventstore.OutboxMessage) {
 	j := job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: l.chains.link(m)}
 	if l.term.Blocked.Len() > 0 {
-		// From its first message on: one before that is not of those that wait.
-		if seq, aside := l.term.Blocked.Get(keyOf(m)); aside && !m.Position.Before(seq.First) {
+		// Messages before key.First are not in the blocked key's queue.
+		if key, blocked := l.term.Blocked.Get(keyOf(m)); blocked && !m.Position.Before(key.First) {
 			j.as = asSkip
-			l.change().Skip(seq.Key, m.Position)
+			l.pendingChanges().Skip(key.Key, m.Position)
 		}
 	}
-	if !l.cfg.isLocal(m.Topic) { // a local topic keeps its chain, or subscriptions would take it for empty
-		l.lanes.add(j)
+	if !l.cfg.isLocal(m.Topic) { // a local topic is still chained, or subscriptions would consider it empty
+		l.queues.add(j)
 	}
 }

@@ -8,33 +8,33 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// blame is who a refusal is put down to.
-type blame uint8
+// fault is the diagnosed cause of a publish error.
+type fault uint8
 
 const (
-	blameNobody blame = iota // it was taken after all
-	blameBroker              // environment: everything waits
-	blameTopic               // the broker takes others, and nothing on this topic
-	blameMessage
+	faultNone   fault = iota // a retry succeeded
+	faultBroker              // the broker is unavailable, so the segment waits
+	faultTopic               // the broker rejects everything on this topic
+	faultMessage
 )
 
-// takenOn is when the broker has last taken something on a topic.
-type takenOn struct {
+// topicAccept records when the broker last accepted a job on a topic.
+type topicAccept struct {
 	topic string
 	at    time.Time
 }
 
-// takenTopics is when the broker last took something on each topic, in all segments of the process.
-type takenTopics struct {
+// acceptTimes records when the broker last accepted a job on each topic, across all segments of a relay.
+type acceptTimes struct {
 	mu sync.Mutex
 	at map[string]time.Time
 }
 
-func (t *takenTopics) note(l *lanes) {
+func (t *acceptTimes) record(l *queueSet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, at := range l.all {
-		for _, on := range at.topics {
+	for _, q := range l.all {
+		for _, on := range q.accepted {
 			if t.at == nil {
 				t.at = map[string]time.Time{}
 			}
@@ -45,69 +45,70 @@ func (t *takenTopics) note(l *lanes) {
 	}
 }
 
-// since reports whether something was taken on another topic since a time.
-func (t *takenTopics) since(other string, at time.Time) bool {
+// otherTopicSince reports whether the broker accepted a job after at, on any topic but except.
+func (t *acceptTimes) otherTopicSince(except string, at time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for topic, when := range t.at {
-		if topic != other && when.After(at) {
+		if topic != except && when.After(at) {
 			return true
 		}
 	}
 	return false
 }
 
-// others are topics on which something was taken, or may be.
-func (t *takenTopics) others(topic string) []string {
+// otherTopics returns up to maxProbeTopics other topics on which the broker has accepted a job.
+func (t *acceptTimes) otherTopics(topic string) []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var all []string
 	for o := range t.at {
-		if o != topic && len(all) < mostOthers {
+		if o != topic && len(all) < maxProbeTopics {
 			all = append(all, o)
 		}
 	}
 	return all
 }
 
-// mostOthers bounds how many topics are asked for one refusal.
-const mostOthers = 3
+// maxProbeTopics limits the probes of other topics that one diagnosis sends.
+const maxProbeTopics = 3
 
-// judge finds out who is to blame for the refusal of a lane's next job.
-func (l *publishing) judge(at *lane) (blame, eventstore.FailureKind) {
-	j := at.jobs[at.next]
+// diagnose finds the cause of the failure of q's next job. It asks Config.Classify if that is set, and probes the
+// broker otherwise.
+func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) {
+	j := q.jobs[q.next]
 	if l.cfg.Classify != nil {
-		kind := l.classify(at.err.Err)
+		kind := l.classify(q.err.Err)
 		switch {
-		case kind == eventstore.Environment || l.crowded(&j):
-			return blameBroker, eventstore.Environment
-		case !j.isMessage(): // what says nothing of its own is not worth a wait
-			return blameTopic, kind
+		case kind == eventstore.Environment || l.cannotBlock(&j):
+			return faultBroker, eventstore.Environment
+		case !j.isMessage(): // a head or marker is not worth waiting for
+			return faultTopic, kind
 		}
-		return blameMessage, kind
+		return faultMessage, kind
 	}
 	began := time.Now()
-	if at.tries == 1 { // a connection that broke while it rested, say
-		if at.err = l.lanes.try(at); at.err == nil {
-			return blameNobody, eventstore.Transient
+	if q.tries == 1 { // retry once, in case an idle connection was broken
+		if q.err = l.queues.publishNext(q); q.err == nil {
+			return faultNone, eventstore.Transient
 		}
 	}
 	switch {
-	case l.crowded(&j):
-	case j.isMessage() && l.probe(at, j):
-		// The broker is well now. Was it so when it refused?
-		if at.err = l.lanes.try(at); at.err == nil {
-			return blameNobody, eventstore.Transient
+	case l.cannotBlock(&j):
+	case j.isMessage() && l.probe(q, j):
+		// The broker accepted the probe, but it may have only just recovered.
+		if q.err = l.queues.publishNext(q); q.err == nil {
+			return faultNone, eventstore.Transient
 		}
-		return blameMessage, eventstore.Transient
-	case l.takesOthers(at, j, began):
-		return blameTopic, eventstore.Transient
+		return faultMessage, eventstore.Transient
+	case l.acceptsOtherTopics(q, j, began):
+		return faultTopic, eventstore.Transient
 	}
-	return blameBroker, eventstore.Environment
+	return faultBroker, eventstore.Environment
 }
 
-// classify takes a panic of the user's for a word about the environment: nothing is set aside for it.
-func (l *publishing) classify(err error) (kind eventstore.FailureKind) {
+// classify calls Config.Classify. A panic counts as an outage, so that it blocks no key.
+func (l *publishLoop) classify(err error) (kind eventstore.FailureKind) {
 	defer func() {
 		if p := recover(); p != nil {
 			l.log.Error("Config.Classify panicked: the relay waits instead", "panic", fmt.Sprint(p))
@@ -117,73 +118,75 @@ func (l *publishing) classify(err error) (kind eventstore.FailureKind) {
 	return l.cfg.Classify(err)
 }
 
-// probe publishes something that does no harm on the topic and partition of a message that was refused: how far its chain
-// reaches, or, where its predecessor is right before it, the marker that would stand in its place.
-func (l *publishing) probe(at *lane, j job) bool {
+// probe publishes a harmless message on the topic and partition of the rejected job j, and reports whether the broker
+// accepted it. The probe is a head just before j. If j's predecessor has that position, the probe is j's skip marker.
+func (l *publishLoop) probe(q *publishQueue, j job) bool {
 	p := job{message: j.message, topic: j.topic, partition: j.partition, position: j.position, previous: j.previous, as: asSkip}
 	if before := eventstore.PositionAt(j.position.Ordinal() - 1); j.previous.Before(before) {
 		p = job{topic: j.topic, partition: j.partition, position: before, previous: j.previous}
 	}
-	return l.lanes.send(at, p) == nil
+	return l.queues.send(q, p) == nil
 }
 
-// takesOthers finds out whether the broker takes something on another topic: what comes next there, or how far another
-// chain reaches.
-func (l *publishing) takesOthers(at *lane, j job, began time.Time) bool {
-	if l.took.since(j.topic, began) {
+// acceptsOtherTopics reports whether the broker accepts messages on a topic other than j's. Unless it has done so since
+// began, the method publishes a queued job of another topic out of turn, or else a head.
+func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time) bool {
+	if l.accepted.otherTopicSince(j.topic, began) {
 		return true
 	}
 	asked := 0
-	for i := at.next + 1; i < len(at.jobs) && asked < mostOthers; i++ {
-		other := &at.jobs[i]
-		if other.done || other.topic == j.topic || !l.firstOfChain(at, i) {
+	for i := q.next + 1; i < len(q.jobs) && asked < maxProbeTopics; i++ {
+		other := &q.jobs[i]
+		if other.done || other.topic == j.topic || !l.firstOfChain(q, i) {
 			continue
 		}
 		asked++
-		if l.lanes.send(at, *other) == nil {
+		if l.queues.send(q, *other) == nil {
 			other.done = true
 			return true
 		}
 	}
-	for _, topic := range l.took.others(j.topic) {
-		if head, some := l.headFor(topic, j.partition); some && l.lanes.send(at, head) == nil {
+	for _, topic := range l.accepted.otherTopics(j.topic) {
+		if head, ok := l.probeHead(topic, j.partition); ok && l.queues.send(q, head) == nil {
 			return true
 		}
 	}
 	return false
 }
 
-// headFor is a head of a topic that does no harm: of a partition, or, where that ends with a message, of another one.
-func (l *publishing) headFor(topic string, partition int) (head job, some bool) {
+// probeHead returns a head that can be published on topic as a probe. It tries the given partition first and then the
+// others of the segment, because a head needs a position after the chain's last message.
+func (l *publishLoop) probeHead(topic string, partition int) (head job, ok bool) {
 	for p := l.first - 1; p <= min(l.last, l.rows.Partitions()-1); p++ {
 		head = job{topic: topic, partition: p}
 		if p < l.first {
 			head.partition = partition
 		}
-		if head.position, head.previous = l.headOf(topic, head.partition); head.previous.Before(head.position) {
+		if head.position, head.previous = l.chainExtent(topic, head.partition); head.previous.Before(head.position) {
 			return head, true
 		}
 	}
 	return head, false
 }
 
-// firstOfChain reports whether nothing of its topic and partition that is not published lies before a job.
-func (l *publishing) firstOfChain(at *lane, i int) bool {
-	for _, o := range at.jobs[at.next:i] {
-		if !o.done && o.topic == at.jobs[i].topic && o.partition == at.jobs[i].partition {
+// firstOfChain reports whether job i is the first unpublished job of its topic and partition.
+func (l *publishLoop) firstOfChain(q *publishQueue, i int) bool {
+	for _, o := range q.jobs[q.next:i] {
+		if !o.done && o.topic == q.jobs[i].topic && o.partition == q.jobs[i].partition {
 			return false
 		}
 	}
 	return true
 }
 
-// headOf says how far a chain is complete, while a page is in the lanes, which rest, and its last message.
-func (l *publishing) headOf(topic string, partition int) (position, previous eventstore.Position) {
-	at := l.lanes.of(partition)
-	for _, o := range at.jobs[at.next:] {
+// chainExtent returns the position up to which a chain is published, and the position of its last published message. No
+// queue may be running.
+func (l *publishLoop) chainExtent(topic string, partition int) (position, previous eventstore.Position) {
+	q := l.queues.forPartition(partition)
+	for _, o := range q.jobs[q.next:] {
 		if !o.done && o.topic == topic && o.partition == partition {
 			return eventstore.PositionAt(o.position.Ordinal() - 1), o.previous
 		}
 	}
-	return l.reach, l.chains.at(topic, partition).tail
+	return l.queuedThrough, l.chains.at(topic, partition).tail
 }

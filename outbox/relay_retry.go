@@ -11,10 +11,10 @@ import (
 const readWhileRetrying = 50 * time.Millisecond
 
 // retrying reports whether a key is blocked or more redrive items may be due.
-func (l *publishing) retrying() bool { return l.term.Blocked.Len() > 0 || l.redriving }
+func (l *publishLoop) retrying() bool { return l.term.Blocked.Len() > 0 || l.redriving }
 
 // nextRetry returns when to call retryBlocked again, or zero if there is nothing to wait for.
-func (l *publishing) nextRetry() time.Time {
+func (l *publishLoop) nextRetry() time.Time {
 	if !l.retrying() {
 		return time.Time{}
 	}
@@ -23,7 +23,7 @@ func (l *publishing) nextRetry() time.Time {
 
 // retryBlocked runs one retry, redrive or drain, if one is due. It reports whether that made progress, which it does not
 // while the broker is unavailable.
-func (l *publishing) retryBlocked() (progress bool, err error) {
+func (l *publishLoop) retryBlocked() (progress bool, err error) {
 	if !l.retrying() {
 		return false, nil
 	}
@@ -41,7 +41,7 @@ func (l *publishing) retryBlocked() (progress bool, err error) {
 }
 
 // Deliver implements [parking.Deliverer].
-func (l *publishing) Deliver(a *parking.Attempt) (*parking.Failure, error) {
+func (l *publishLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	m := &eventstore.OutboxMessage{RecordedEvent: a.DeadLetter.Message, Topic: a.Key.Topic}
 	// After an operator's action, Key.Previous may be earlier than the predecessor.
 	if f, err := l.republish(m, a.Key.Previous, a.Round); f != nil || err != nil {
@@ -55,16 +55,16 @@ func (l *publishing) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 }
 
 // CommitChanges implements [parking.Deliverer].
-func (l *publishing) CommitChanges(c *parking.Changes) error {
+func (l *publishLoop) CommitChanges(c *parking.Changes) error {
 	l.changes = c
 	return l.commit()
 }
 
 // ReportFailure implements [parking.Deliverer].
-func (l *publishing) ReportFailure(f parking.Failure, attempt int) { l.term.ReportFailure(f, attempt) }
+func (l *publishLoop) ReportFailure(f parking.Failure, attempt int) { l.term.ReportFailure(f, attempt) }
 
 // logRelease logs the release of a key if it is the last blocked one.
-func (l *publishing) logRelease(key parking.BlockedKey) {
+func (l *publishLoop) logRelease(key parking.BlockedKey) {
 	if l.term.Blocked.Len() == 1 {
 		l.log.Info("relay released its last blocked partition key", "topic", key.Topic, "key", key.PartitionKey)
 	}
@@ -75,54 +75,54 @@ func (l *publishing) logRelease(key parking.BlockedKey) {
 //
 // If the broker rejects the message, republish returns the failure. If the broker is unavailable, it backs off and
 // returns [parking.ErrPostpone].
-func (l *publishing) republish(m *eventstore.OutboxMessage, after eventstore.Position, round int) (*parking.Failure, error) {
+func (l *publishLoop) republish(m *eventstore.OutboxMessage, after eventstore.Position, round int) (*parking.Failure, error) {
 	previous, err := l.predecessor(m, after)
 	if err != nil || l.cfg.isLocal(m.Topic) { // a local topic was blocked before it became local
 		return nil, err
 	}
-	defer l.lanes.clear()
-	l.reach = l.through
+	defer l.queues.clear()
+	l.queuedThrough = l.through
 	j := job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: previous}
 	refused := l.publishAfterMarker(j, asRedriven)
-	l.took.note(l.lanes)
+	l.accepted.record(l.queues)
 	if err := l.term.Work.Err(); err != nil || refused == nil {
-		l.well()
+		l.endOutage()
 		return nil, err
 	}
-	at := l.lanes.of(j.partition)
-	if at.next == 0 { // the marker was rejected, but only the answer to the message counts
-		at.next, at.tries = 1, 0
-		if at.err = l.lanes.try(at); at.err == nil {
-			l.well()
+	q := l.queues.forPartition(j.partition)
+	if q.next == 0 { // the marker was rejected, but only the answer to the message counts
+		q.next, q.tries = 1, 0
+		if q.err = l.queues.publishNext(q); q.err == nil {
+			l.endOutage()
 			return nil, nil
 		}
 	}
-	who, kind := l.judge(at)
+	cause, kind := l.diagnose(q)
 	switch {
 	case l.term.Work.Err() != nil:
 		return nil, l.term.Work.Err()
-	case who == blameNobody:
-		l.well()
+	case cause == faultNone:
+		l.endOutage()
 		return nil, nil
-	case who == blameBroker:
+	case cause == faultBroker:
 		return nil, l.backOff(refused)
 	}
 	l.outage.Reset()
-	return new(l.failure(&j, kind, refused.Err, round)), nil
+	return new(l.newFailure(&j, kind, refused.Err, round)), nil
 }
 
-// publishAfterMarker publishes the skip marker of j, and then j in another form. The caller clears the lanes.
-func (l *publishing) publishAfterMarker(j job, as form) *PublishError {
+// publishAfterMarker publishes the skip marker of j, and then j in another form. The caller clears the queues.
+func (l *publishLoop) publishAfterMarker(j job, as form) *PublishError {
 	for _, j.as = range []form{asSkip, as} {
-		l.lanes.add(j)
+		l.queues.add(j)
 	}
-	_, _, refused := l.lanes.round(l.term.Work)
+	_, _, refused := l.queues.publishRound(l.term.Work)
 	return refused
 }
 
 // backOff records that the broker is unavailable and sleeps. It returns [parking.ErrPostpone] unless the term ends.
-func (l *publishing) backOff(refused *PublishError) error {
-	l.troubled(refused)
+func (l *publishLoop) backOff(refused *PublishError) error {
+	l.recordOutage(refused)
 	if !l.outage.Sleep(l.ctx) {
 		return l.ctx.Err()
 	}

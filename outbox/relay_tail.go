@@ -7,10 +7,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// tail is the end of the outbox as the segments of one process share it: those that have read the same wait together, and
-// one reads for all, so that an append is looked for once and not once for each segment. Who has a backlog reads its own
-// partitions by itself.
-type tail struct {
+// sharedReader lets the caught-up segments of one relay share their reads of the outbox. Segments at the same position
+// wait together and receive the same page, so an append costs one query instead of one per segment. A segment with a
+// backlog reads its own partitions instead.
+type sharedReader struct {
 	rows  Rows
 	limit int
 	ctx   context.Context // of Run
@@ -18,62 +18,62 @@ type tail struct {
 	busy  sync.WaitGroup
 
 	mu       sync.Mutex
-	segments int // at work
-	waits    map[eventstore.Position]*tailWait
-	reads    map[eventstore.Position]*tailRead
+	segments int // number of segments that are publishing
+	waits    map[eventstore.Position]*sharedWait
+	reads    map[eventstore.Position]*sharedRead
 }
 
-// tailWait is one call of Wait.
-type tailWait struct {
+// sharedWait is one call of Rows.Wait.
+type sharedWait struct {
 	users int
 	stop  context.CancelFunc
 	done  chan struct{}
 	err   error
 }
 
-// tailRead is a page of all partitions. It is kept until every segment has had it, or another was read since.
-type tailRead struct {
-	taken int
-	over  bool
-	done  chan struct{}
-	pageRead
+// sharedRead is a page of all partitions. It is cached until every segment has received it or another read finishes.
+type sharedRead struct {
+	users    int
+	finished bool
+	done     chan struct{}
+	pageResult
 }
 
-func newTail(ctx context.Context, rows Rows, limit int) *tail {
-	t := &tail{rows: rows, limit: limit, waits: map[eventstore.Position]*tailWait{}, reads: map[eventstore.Position]*tailRead{}}
+func newSharedReader(ctx context.Context, rows Rows, limit int) *sharedReader {
+	t := &sharedReader{rows: rows, limit: limit, waits: map[eventstore.Position]*sharedWait{}, reads: map[eventstore.Position]*sharedRead{}}
 	t.ctx, t.stop = context.WithCancel(ctx)
 	return t
 }
 
-// close ends what is under way.
-func (t *tail) close() {
+// close cancels all running reads and waits, and blocks until they return.
+func (t *sharedReader) close() {
 	t.stop()
 	t.busy.Wait()
 }
 
-// enter and leave count the segments at work.
-func (t *tail) enter() {
+// enter and leave count the segments that are publishing.
+func (t *sharedReader) enter() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.segments++
 	clear(t.reads) // a page read before this lease may have been lost in a failover
 }
 
-func (t *tail) leave() {
+func (t *sharedReader) leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.segments--
 	for after, r := range t.reads {
-		t.drop(after, r)
+		t.evict(after, r)
 	}
 }
 
-// wait is Rows.Wait.
-func (t *tail) wait(ctx context.Context, after eventstore.Position) error {
+// wait calls Rows.Wait, sharing one call among the segments that wait at the same position.
+func (t *sharedReader) wait(ctx context.Context, after eventstore.Position) error {
 	t.mu.Lock()
 	w := t.waits[after]
 	if w == nil {
-		w = &tailWait{done: make(chan struct{})}
+		w = &sharedWait{done: make(chan struct{})}
 		var waiting context.Context
 		waiting, w.stop = context.WithCancel(t.ctx)
 		t.waits[after] = w
@@ -100,7 +100,7 @@ func (t *tail) wait(ctx context.Context, after eventstore.Position) error {
 	defer t.mu.Unlock()
 	if w.users--; w.users == 0 {
 		w.stop()
-		if t.waits[after] == w { // who comes later must not get the end of this one
+		if t.waits[after] == w { // a later caller must not join a canceled wait
 			delete(t.waits, after)
 		}
 	}
@@ -108,43 +108,43 @@ func (t *tail) wait(ctx context.Context, after eventstore.Position) error {
 }
 
 // read returns the page of all partitions after a position.
-func (t *tail) read(ctx context.Context, after eventstore.Position) pageRead {
+func (t *sharedReader) read(ctx context.Context, after eventstore.Position) pageResult {
 	t.mu.Lock()
 	r := t.reads[after]
 	if r == nil {
-		r = &tailRead{done: make(chan struct{})}
+		r = &sharedRead{done: make(chan struct{})}
 		t.reads[after] = r
 		t.busy.Go(func() {
 			page := readPage(t.ctx, t.rows, eventstore.OutboxQuery{Partition: eventstore.AllPartitions, After: after, Limit: t.limit})
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			r.pageRead, r.over = page, true
+			r.pageResult, r.finished = page, true
 			for at, other := range t.reads {
-				if other != r && other.over {
+				if other != r && other.finished {
 					delete(t.reads, at)
 				}
 			}
-			t.drop(after, r)
+			t.evict(after, r)
 			close(r.done)
 		})
 	}
-	r.taken++
+	r.users++
 	t.mu.Unlock()
 	select {
 	case <-r.done:
 	case <-ctx.Done():
-		return pageRead{err: ctx.Err()}
+		return pageResult{err: ctx.Err()}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.drop(after, r)
-	return r.pageRead
+	t.evict(after, r)
+	return r.pageResult
 }
 
-// drop forgets a page that everybody has had, and one that leads nowhere: the next look must find what came since. The
-// lock is held.
-func (t *tail) drop(after eventstore.Position, r *tailRead) {
-	if r.over && t.reads[after] == r && (r.taken >= t.segments || r.err != nil || !r.page.Through.After(after)) {
+// evict removes a page that every segment has received. It also removes a failed or empty read, so that the next read
+// sees new messages. The caller must hold t.mu.
+func (t *sharedReader) evict(after eventstore.Position, r *sharedRead) {
+	if r.finished && t.reads[after] == r && (r.users >= t.segments || r.err != nil || !r.page.Through.After(after)) {
 		delete(t.reads, after)
 	}
 }

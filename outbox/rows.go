@@ -9,31 +9,32 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Rows is the outbox of a store as relays and subscriptions read it: what the append wrote there, and [Enqueue]. It is
-// satisfied by *postgres.Outbox; give each relay and each subscription one of its own (store.Outbox()).
+// Rows gives relays and subscriptions access to the outbox of a store. *postgres.Outbox implements it. Call
+// store.Outbox() once for each relay and each subscription.
 //
 // Its methods are safe for concurrent use.
 type Rows interface {
-	// ReadPage returns the messages that q selects, and how far the page is complete. A page may be empty although more
-	// follows: go on from its Through until that does not move. A position beyond the end of the log is an error that
-	// matches [eventstore.ErrHistory].
+	// ReadPage returns the messages that q selects, and the position up to which the page is complete. A page may be
+	// empty although more messages follow, so continue from its Through until that stops advancing. A position beyond
+	// the end of the log yields an error that matches [eventstore.ErrHistory].
 	ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error)
-	// Wait returns nil when there may be something after a position, or when it is time to look; and the error of ctx
-	// when that ends first.
+	// Wait returns nil when there may be messages after a position, or when it is time to poll. It returns the error of
+	// ctx if ctx ends first.
 	Wait(ctx context.Context, after eventstore.Position) error
-	// SafeHead is the position at or below which nothing can still appear.
+	// SafeHead returns the position at or below which no more messages can appear.
 	SafeHead(ctx context.Context) (eventstore.Position, error)
-	// Clean removes what the relay has sent and everybody who follows has passed; subscribers that are behind by more than
-	// retention are declared lost first. It may be called from several processes at once.
+	// Clean removes the messages that the relay has published and all subscribers have processed. It first declares
+	// lost the subscribers that are behind by more than retention. Several processes may call it at once.
 	Clean(ctx context.Context, retention time.Duration) (eventstore.CleanReport, error)
-	// Highest is the greatest position that this process knows to be committed, without asking; SafeHead brings it up to date.
+	// Highest returns the highest position that this process knows to be committed, without a query. SafeHead refreshes
+	// it.
 	Highest() eventstore.Position
-	// Epoch is the history that the store was opened with.
+	// Epoch returns the epoch that the store had when it was opened.
 	Epoch() uuid.UUID
-	// Epochs asks the database which history it has now, and which it had before.
+	// Epochs reads the store's current and earlier epochs from the database.
 	Epochs(ctx context.Context) (current uuid.UUID, earlier []uuid.UUID, err error)
-	// Partitions is how many partitions the store has; they are numbered from 0.
+	// Partitions returns the number of partitions, which are numbered from 0.
 	Partitions() int
-	// Schema is the PostgreSQL schema of the store.
+	// Schema returns the PostgreSQL schema of the store.
 	Schema() string
 }

@@ -90,7 +90,7 @@ func TestStreamMemoryIsFlat(t *testing.T) {
 	drain(t, f, n, func() {
 		most = max(most, heap()-base)
 		s.mu.Lock()
-		held = max(held, s.receiver.buffer.held(), len(f.held.items))
+		held = max(held, s.receiver.buffer.held(), len(f.early.items))
 		s.mu.Unlock()
 	})
 	t.Logf("%d messages: at most %d MiB beyond the %d MiB before, %d in the buffer, %+v", n, most, base, held, s.Stats())
@@ -131,10 +131,10 @@ func TestStreamConsumerThatStandsStill(t *testing.T) {
 	drain(t, feeds["quick"], n, func() {})
 	took := time.Since(began)
 	t.Logf("the other took %v; the longest that a message was held is %v", took, time.Duration(p.longest.Load()))
-	if took < heldBack {
+	if took < backpressureLimit {
 		t.Errorf("the broker was not held back: %v", took)
 	}
-	if took > heldBack+15*time.Second || time.Duration(p.longest.Load()) > 2*heldBack {
+	if took > backpressureLimit+15*time.Second || time.Duration(p.longest.Load()) > 2*backpressureLimit {
 		t.Errorf("the other took %v, and a message was held for %v", took, time.Duration(p.longest.Load()))
 	}
 	if stats := feeds["quick"].sub.Stats(); stats.Filled > 0 {

@@ -23,58 +23,62 @@ import (
 )
 
 const (
-	defaultBuffer = 1000
-	maxBuffer     = 1_000_000
-	defaultSilent = time.Second
+	defaultBuffer  = 1000
+	maxBuffer      = 1_000_000
+	defaultSilence = time.Second
 )
 
-// Start says where a consumer begins that has never applied anything.
+// Start selects where a new consumer starts reading a topic.
 type Start int
 
 const (
-	// AtBeginning: with the first message of the topic. When something of the topic has been cleaned away before, and there
-	// is no CatchUp, a new consumer has lost that: it stops with a [*LostError].
+	// AtBeginning starts at the first message of the topic. If cleanup has already removed messages and
+	// [SubscriptionConfig.CatchUp] is nil, the consumer stops with a [*LostError].
 	AtBeginning Start = iota
-	// AtHead: with what is committed after the consumer has first begun. What came before is never applied.
+	// AtHead starts with the messages committed after the consumer first runs. Earlier messages are never applied.
 	AtHead
 )
 
-// SubscriptionConfig sets up a [Subscription]. Topic and Group are needed.
+// SubscriptionConfig configures a [Subscription] or a [Direct]. Topic and Group are required.
 type SubscriptionConfig struct {
-	// Topic is the route that is followed.
+	// Topic is the topic to consume.
 	Topic string
-	// Group names those who follow together, for operators and for the cleaning of the outbox: a message stays until
-	// every consumer of every group of its topic has passed it.
+	// Group names the subscription's consumers for operators and for cleanup. The outbox retains a message until every
+	// consumer in every group of its topic has processed it.
 	Group string
-	// CatchUp, usually store.Log(), says that the topic carries every event of the log unchanged: its route has no
-	// filter and no mapping, and every process that appends has it. Then a consumer reads there what it is far behind
-	// with, also after its group was declared lost, and may change between the log and the topic. Default nil: all is
-	// read from the outbox.
+	// CatchUp, usually store.Log(), is the source from which a consumer reads when it is far behind, even after its
+	// group was declared lost. It also lets a consumer switch between the log and the topic. If it is nil, consumers
+	// catch up from the outbox.
+	//
+	// Set it only if the topic carries every event of the log unchanged: the route has no filter and no mapping, and
+	// every process that appends has the route.
 	CatchUp consumer.Source
-	// StartAt says where a consumer begins that has never applied anything. Default [AtBeginning].
+	// StartAt selects where a new consumer starts. Default [AtBeginning].
 	StartAt Start
-	// Buffer is how many messages wait in memory for the consumers of this process. Default 1,000.
+	// Buffer is the maximum number of messages held in memory for the consumers of this process. Default 1,000.
 	Buffer int
-	// Silence is how long nothing may come of some partition before the store is asked whether something was lost: a
-	// broker that is away costs that much latency, and nothing else. Default 1 s.
+	// Silence is how long a partition may make no progress before the subscription checks the store for missed
+	// messages. A broker outage adds this much latency, but loses nothing. Default 1 s.
 	Silence time.Duration
-	// Logger gets a line per change of state, never one per message. Default: none.
+	// Logger receives a line for each change of state, never one per message. Default: no logging.
 	Logger *slog.Logger
 }
 
-// Subscription is the published stream as consumers follow it, over any Watermill subscriber: pass it to a projection
-// runner where store.Log() would stand. It hands out every message of its topic once and in order per partition key,
-// whatever the broker loses, repeats or shuffles: each message says which one comes before it, and what is missing is
-// read from the outbox. Partitions without messages advance with the relay's checkpoint, which it reads from the store.
+// Subscription feeds consumers from a topic of any Watermill subscriber. Pass it to a projection runner in place of
+// store.Log().
 //
-// It subscribes while a consumer follows it, and only then, so that processes that stand by take no messages away.
-// A message is acknowledged when it has reached the buffer: what is lost from there is found missing like any other.
-// Consumers of one process share a subscription and its buffer; a slow one does not hold the others, but reads from the
-// outbox what it has missed. Between processes, each runner that follows should get all messages: give each a consumer
-// group, queue or durable of its own at the broker. Where members share one, a runner finds what went to the other in
-// the outbox, after Silence.
+// It delivers every message of the topic once, in order per partition key, even if the broker loses, duplicates or
+// reorders messages. Each message names its predecessor, and the subscription reads missing messages from the outbox.
+// Partitions without messages advance with the relay's checkpoint, which it reads from the store.
 //
-// Whoever may publish on the topic can change what consumers believe: grant that to the relay alone.
+// It subscribes at the broker only while a consumer is running, so that standby processes take no messages. A message
+// is acknowledged as soon as it is buffered, because the outbox can replace it. The consumers of one process share the
+// buffer. A slow consumer does not delay the others, but reads the messages it missed from the outbox.
+//
+// Give each process its own consumer group, queue or durable name at the broker. If processes share one, each finds the
+// messages that went to the others in the outbox, after [SubscriptionConfig.Silence].
+//
+// Consumers trust the messages on the topic, so allow only the relay to publish there.
 //
 // A Subscription is safe for concurrent use.
 type Subscription struct {
@@ -91,27 +95,28 @@ type Subscription struct {
 	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
 }
 
-// counts are what [Stats] shows.
+// counts holds the counters behind [Stats].
 type counts struct{ received, repeated, filled, overruns, refused, silences atomic.Int64 }
 
-// Stats are totals since the Subscription was made, over all consumers of this process.
+// Stats holds the counters of a [Subscription] since its creation, summed over its consumers.
 type Stats struct {
-	// Received messages, heads included.
+	// Received counts the messages from the broker, including heads.
 	Received int64
-	// Repeated messages were dropped: they, or what stands in their place, had been applied.
+	// Repeated counts the messages that were dropped as duplicates.
 	Repeated int64
-	// Filled messages had not come when they were due, and were read from the outbox.
+	// Filled counts the missing messages that were read from the outbox.
 	Filled int64
-	// Overruns: a consumer was so slow that the buffer went on without it.
+	// Overruns counts how often the buffer evicted messages that a slow consumer had not read.
 	Overruns int64
-	// Refused messages were not ours, or of an earlier epoch.
+	// Refused counts the messages that were skipped because they were invalid or belonged to another topic or epoch.
 	Refused int64
-	// Silences: nothing came for SubscriptionConfig.Silence although there was something.
+	// Silences counts how often a consumer made no progress for [SubscriptionConfig.Silence] although the log was
+	// ahead.
 	Silences int64
 }
 
-// NewSubscription checks its configuration; it touches neither database nor broker. The subscriber stays the caller's,
-// who closes it. The errors of all faults are joined.
+// NewSubscription returns a subscription to cfg.Topic. rows is usually store.Outbox(). It validates its arguments and
+// reports all problems together, without accessing the database or the broker. The caller closes the subscriber.
 func NewSubscription(rows Rows, subscriber message.Subscriber, cfg SubscriptionConfig) (*Subscription, error) {
 	s, err := newSubscription(rows, cfg)
 	if subscriber == nil {
@@ -131,24 +136,25 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	subscribe.CheckName(f, "SubscriptionConfig.Group", cfg.Group)
 	f.Require(cfg.StartAt == AtBeginning || cfg.StartAt == AtHead, "SubscriptionConfig.StartAt: %d: use AtBeginning or AtHead", cfg.StartAt)
 	service.InRange(f, "SubscriptionConfig.Buffer", cfg.Buffer, 1, maxBuffer, defaultBuffer)
-	service.NonNegative(f, "SubscriptionConfig.Silence", cfg.Silence, defaultSilent)
+	service.NonNegative(f, "SubscriptionConfig.Silence", cfg.Silence, defaultSilence)
 	f.Require(rows != nil, "rows is nil: pass store.Outbox()")
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
 	cfg.Buffer = cmp.Or(cfg.Buffer, defaultBuffer)
-	cfg.Silence = cmp.Or(cfg.Silence, defaultSilent)
+	cfg.Silence = cmp.Or(cfg.Silence, defaultSilence)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	component := fmt.Sprintf("subscription %s of %s", cfg.Group, cfg.Topic)
-	s.state = eventstore.Health{Component: component, Ready: true, State: "standby", Reason: "nobody follows", Since: time.Now()}
+	s.state = eventstore.Health{Component: component, Ready: true, State: "standby", Reason: "no consumer is running", Since: time.Now()}
 	return s, nil
 }
 
-// Carries implements the source of a consumer: empty for a topic that carries all of the log.
+// Carries describes the messages that the subscription delivers, as "topic NAME". It returns "" if the topic carries
+// the whole log. Runners call it.
 func (s *Subscription) Carries() string {
 	if s.cfg.CatchUp != nil {
 		return ""
@@ -156,14 +162,14 @@ func (s *Subscription) Carries() string {
 	return "topic " + s.cfg.Topic
 }
 
-// StartsAt is SubscriptionConfig.StartAt.
+// StartsAt returns [SubscriptionConfig.StartAt].
 func (s *Subscription) StartsAt() Start { return s.cfg.StartAt }
 
-// Schema is the PostgreSQL schema of the store.
+// Schema returns the PostgreSQL schema of the store.
 func (s *Subscription) Schema() string { return s.rows.Schema() }
 
-// ReadPage reads the topic like a log, without the broker: from SubscriptionConfig.CatchUp if that is set, else from the
-// outbox. It is an [*LostError] when the outbox no longer has what lies after a position.
+// ReadPage reads a page of the topic without the broker: from [SubscriptionConfig.CatchUp] if that is set, and
+// otherwise from the outbox. It returns a [*LostError] if cleanup has removed messages after the given position.
 func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	if s.cfg.CatchUp != nil {
 		return s.cfg.CatchUp.ReadPage(ctx, after, f, limit)
@@ -175,12 +181,12 @@ func (s *Subscription) ReadPage(ctx context.Context, after eventstore.Position, 
 	case err != nil:
 		return eventstore.Page{}, err
 	case page.Cleaned.After(after):
-		return eventstore.Page{}, consumer.Stop(s.lost(after, page.Cleaned))
+		return eventstore.Page{}, consumer.Stop(s.lostError(after, page.Cleaned))
 	}
-	return eventstore.Page{Events: selected(page.Messages, f), Through: page.Through}, nil
+	return eventstore.Page{Events: filterEvents(page.Messages, f), Through: page.Through}, nil
 }
 
-// Wait returns when there may be something after a position, or when ctx ends.
+// Wait blocks until there may be messages after a position, or until ctx ends.
 func (s *Subscription) Wait(ctx context.Context, after eventstore.Position) error {
 	if s.cfg.CatchUp != nil {
 		return s.cfg.CatchUp.Wait(ctx, after)
@@ -188,7 +194,7 @@ func (s *Subscription) Wait(ctx context.Context, after eventstore.Position) erro
 	return s.rows.Wait(ctx, after)
 }
 
-// Stats returns the totals.
+// Stats returns the subscription's counters.
 func (s *Subscription) Stats() Stats {
 	c := &s.counts
 	return Stats{
@@ -196,15 +202,15 @@ func (s *Subscription) Stats() Stats {
 	}
 }
 
-// Health says whether messages can come, as this process knows it. A subscription that the broker refuses is not ready;
-// its consumers go on by asking the store.
+// Health reports the state of the subscription in this process. It is not ready while subscribing at the broker fails.
+// Its consumers then continue by polling the store.
 func (s *Subscription) Health(context.Context) eventstore.Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state
 }
 
-func (s *Subscription) become(ready bool, state, reason string) {
+func (s *Subscription) setState(ready bool, state, reason string) {
 	s.mu.Lock()
 	changed := s.state.State != state
 	if changed {
@@ -222,8 +228,8 @@ func (s *Subscription) become(ready bool, state, reason string) {
 	s.log.Log(context.Background(), level, "subscription "+state, "reason", reason)
 }
 
-// Begin implements the source of a consumer: it makes the outbox wait for it, and says where it starts if it has never
-// applied anything.
+// Begin registers a consumer, so that cleanup retains its messages, and returns the position at which it starts if it
+// is new. Runners call it.
 func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	var head eventstore.Position
 	if s.cfg.StartAt == AtHead && !consumer.StartOf(ctx).Fixed {
@@ -262,29 +268,29 @@ SELECT CASE WHEN $3::int < 0 OR EXISTS (SELECT FROM {schema}.segments WHERE cons
 	return eventstore.PositionAt(start), err
 }
 
-// Follow implements the source of a consumer; runners call it.
+// Follow returns a feed of the topic for one consumer. Runners call it.
 func (s *Subscription) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed, error) {
 	return s.follow(ctx, f), nil
 }
 
-// selected are the events of messages that a consumer wants. What is not an event has no category.
-func selected(messages []eventstore.OutboxMessage, f eventstore.Filter) []eventstore.RecordedEvent {
+// filterEvents returns the messages that match f, as events. A message without a stream matches no category.
+func filterEvents(messages []eventstore.OutboxMessage, f eventstore.Filter) []eventstore.RecordedEvent {
 	var events []eventstore.RecordedEvent
 	for i := range messages {
-		if wanted(&messages[i].RecordedEvent, f) {
+		if matchesFilter(&messages[i].RecordedEvent, f) {
 			events = append(events, messages[i].RecordedEvent)
 		}
 	}
 	return events
 }
 
-func wanted(e *eventstore.RecordedEvent, f eventstore.Filter) bool {
+func matchesFilter(e *eventstore.RecordedEvent, f eventstore.Filter) bool {
 	return upcast.Selects(f.Types, e.Type, e.Metadata.Headers) &&
 		(len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category))
 }
 
-// registerSQL keeps where a consumer started first. One that has lost messages, and cannot get them from the log, holds
-// nothing back any more: it stays lost.
+// registerSQL records a subscriber and returns the start position of its first registration. A subscriber whose
+// messages were removed, and that cannot read them from the log, stays lost and does not hold back cleanup.
 const registerSQL = `
 INSERT INTO {schema}.subscribers AS s (topic, group_name, consumer, version, start_position, state)
 SELECT $1, $2, $3::text, $4::int, $5::bigint, CASE WHEN $6::boolean OR greatest(f.floor, $5::bigint) >= f.cleaned THEN 'following' ELSE 'lost' END

@@ -24,7 +24,7 @@ func withKeys(random *rand.Rand, messages []eventstore.OutboxMessage, keys int) 
 	return messages
 }
 
-// setAside is what relays send of messages when the broker refuses one and takes it later: markers from there on, the
+// blockKey is what relays send of messages when the broker refuses one and takes it later: markers from there on, the
 // redriven ones, the key as before; and what a relay sends that had stood still since before that.
 func setAside(random *rand.Rand, rows *fakeRows, messages []eventstore.OutboxMessage) []*message.Message {
 	type place struct {

@@ -42,8 +42,9 @@ func (s *Subscription) relayProgress() relayProgress {
 	return s.receiver.relay
 }
 
-// watchRelay reads the relay's progress whenever the log is ahead of it, until ctx ends. One query replaces a head message
-// for every partition. It only retries after a failure: feeds ask the store after Silence, and report its errors.
+// watchRelay reads the relay's progress whenever the log is ahead of it, until ctx ends. One query replaces a head
+// message for every partition. Failures are retried but not reported, because feeds poll the store after Silence and
+// report its errors.
 func (r *receiver) watchRelay(ctx context.Context) {
 	var (
 		known            relayProgress
@@ -65,7 +66,7 @@ func (r *receiver) watchRelay(ctx context.Context) {
 			r.sub.mu.Lock()
 			r.relay = progress
 			r.sub.mu.Unlock()
-			r.buffer.tryPut(item{notice: true}) // if the buffer is full, no feed is waiting
+			r.buffer.tryPut(item{wakeUp: true}) // if the buffer is full, no feed is waiting
 		}
 	}
 }
@@ -83,8 +84,8 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 	return after
 }
 
-// readRelayProgress uses the pool of any consumer: that of a stopped runner is closed. It returns nil if none answers, or
-// if no relay has run in this epoch.
+// readRelayProgress tries the pool of each consumer, because the pool of a stopped runner is closed. It returns nil if
+// all queries fail, or if no relay has run in this epoch.
 func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 	s.mu.Lock()
 	pools := slices.Collect(maps.Values(s.pools))

@@ -6,7 +6,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// errFailover ends a relay's lease. The chains in its memory may end in messages that were lost.
+// errFailover ends a relay's lease term, because its chains in memory may end in messages that the failover lost.
 var errFailover = errors.New("outbox: the database failed over: the relay resumes from its stored checkpoint")
 
 // timelineStart returns where the log resumed after its latest failover, or zero if rows does not report it. Up to that
