@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// Inspect describes a definition for the findings of an App. Its result has an internal type.
+// Inspect describes a definition so that an App can check it for findings. The result has an internal type;
+// applications do not need this function.
 func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	all, err := define([]Definition{p})
 	if err != nil {
@@ -26,6 +27,7 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 	return s, nil
 }
 
+// subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled[K, S]) subject() viewcheck.Subject {
 	s := viewcheck.Subject{Table: c.table.Quoted, Keys: viewcheck.Keys{}, NewSample: func() viewcheck.Sample {
 		same := c.table.Values.Same
@@ -42,6 +44,8 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 	return s
 }
 
+// sampleKeys selects the rows to compare with a replay: those of the first events, and those with the lowest and
+// highest keys.
 func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error) {
 	early, err := c.plan(first)
 	if err != nil {
@@ -63,6 +67,7 @@ func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []even
 	return keys, nil
 }
 
+// readRows adds the stored rows of keys to into.
 func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) (err error) {
 	p, b := &viewPlan[K, S]{c: c, keys: keys, rows: make([]row[S], len(keys))}, &pgx.Batch{}
 	if p.args, _, err = c.table.Keys.Args(len(keys), p.keyAt); err != nil {

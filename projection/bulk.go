@@ -14,67 +14,68 @@ import (
 )
 
 const (
-	// bulkMemory bounds the rows that the segments of one view hold together between two commits.
+	// bulkMemory limits the bytes of rows that all segments of one view buffer between two commits.
 	bulkMemory = 32 << 20
-	// flushRows and flushBytes bound one statement of a flush.
+	// flushRows and flushBytes limit the size of one statement of a flush.
 	flushRows, flushBytes = 10_000, 4 << 20
 )
 
 // bulkFold folds many pages in memory and writes each row once. It implements [consumer.Bulk] for one commit, and is
 // unusable after an error.
 type bulkFold[K comparable, S any] struct {
-	held  viewPlan[K, S] // keys and rows only
-	sizes []int          // by row
-	size  int
-	empty *bool // whether the table had no rows at the start
+	buffer viewPlan[K, S] // only the keys and rows are used
+	sizes  []int          // estimated bytes, by row
+	size   int            // sum of sizes
+	empty  *bool          // whether the table had no rows at the start
 }
 
 func (c *compiled[K, S]) newBulk() *bulkFold[K, S] {
-	return &bulkFold[K, S]{held: viewPlan[K, S]{c: c, index: map[K]int{}}}
+	return &bulkFold[K, S]{buffer: viewPlan[K, S]{c: c, index: map[K]int{}}}
 }
 
-// Add folds events, and reports whether it is time to flush.
+// Add folds events into the buffered rows and reports whether the buffer is full.
 func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (full bool, err error) {
-	held := &b.held
-	p, err := held.c.checkedPlan(ctx, events)
+	buffer := &b.buffer
+	p, err := buffer.c.checkedPlan(ctx, events)
 	if err != nil {
 		return false, err
 	}
-	first := len(held.keys)
-	places := make([]int, len(p.keys))
+	first := len(buffer.keys)
+	indexes := make([]int, len(p.keys))
 	for i, key := range p.keys {
-		at, ok := held.index[key]
+		at, ok := buffer.index[key]
 		if !ok {
-			at = len(held.keys)
-			held.index[key] = at
-			held.keys, held.rows, b.sizes = append(held.keys, key), append(held.rows, row[S]{}), append(b.sizes, 0)
+			at = len(buffer.keys)
+			buffer.index[key] = at
+			buffer.keys, buffer.rows, b.sizes = append(buffer.keys, key), append(buffer.rows, row[S]{}), append(b.sizes, 0)
 		}
-		places[i] = at
+		indexes[i] = at
 	}
-	if err := b.load(ctx, db, b.part(first, len(held.keys))); err != nil {
+	if err := b.load(ctx, db, b.part(first, len(buffer.keys))); err != nil {
 		return false, err
 	}
-	for i, at := range places { // the page sees its rows as if the previous one had been committed
-		r := &held.rows[at]
+	for i, at := range indexes { // each page sees the rows as if the previous page had been committed
+		r := &buffer.rows[at]
 		p.rows[i] = row[S]{state: r.state, stored: !r.gone && (r.stored || at < first)}
 	}
 	if err := p.fold(); err != nil {
 		return false, err
 	}
-	fixed := int(3*reflect.TypeFor[K]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
-	for i, at := range places {
-		held.rows[at].state, held.rows[at].gone = p.rows[i].state, p.rows[i].gone
-		size := fixed + wire.HeapSize(p.keyAt(i)) + wire.HeapSize(p.stateAt(i))
+	rowOverhead := int(3*reflect.TypeFor[K]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
+	for i, at := range indexes {
+		buffer.rows[at].state, buffer.rows[at].gone = p.rows[i].state, p.rows[i].gone
+		size := rowOverhead + wire.HeapSize(p.keyAt(i)) + wire.HeapSize(p.stateAt(i))
 		b.size, b.sizes[at] = b.size+size-b.sizes[at], size
 	}
-	return b.size >= bulkMemory/max(held.c.build.Segments, 1), nil
+	return b.size >= bulkMemory/max(buffer.c.build.Segments, 1), nil
 }
 
-// part returns a plan that shares a range of the held rows.
+// part returns a plan that shares a range of the buffered rows.
 func (b *bulkFold[K, S]) part(from, to int) *viewPlan[K, S] {
-	return &viewPlan[K, S]{c: b.held.c, keys: b.held.keys[from:to], rows: b.held.rows[from:to]}
+	return &viewPlan[K, S]{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to]}
 }
 
+// load reads the stored rows of p, unless the table was empty at the start.
 func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S]) (err error) {
 	if b.empty == nil {
 		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.Quoted+")").Scan(&b.empty); err != nil {
@@ -93,25 +94,26 @@ func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S
 	return db.SendBatch(ctx, batch).Close()
 }
 
-// Flush copies new rows into the table. Stored rows are updated in place, as foreign keys and triggers on it expect.
+// Flush writes the buffered rows. It inserts new rows with COPY and updates stored rows in place, as the table's
+// foreign keys and triggers expect.
 func (b *bulkFold[K, S]) Flush(ctx context.Context, tx pgx.Tx) (err error) {
-	defer recovered("encoding a row of view "+b.held.c.view.Name, &err)
+	defer recovered("encoding a row of view "+b.buffer.c.view.Name, &err)
 	for from, to := 0, 0; from < len(b.sizes); from = to {
 		for size := 0; to < len(b.sizes) && to-from < flushRows && size < flushBytes; to++ {
 			size += b.sizes[to]
 		}
 		p := b.part(from, to)
-		kept, gone := p.changes()
-		fresh := slices.DeleteFunc(slices.Clone(kept), func(i int) bool { return p.rows[i].stored })
+		upserts, gone := p.changes()
+		inserts := slices.DeleteFunc(slices.Clone(upserts), func(i int) bool { return p.rows[i].stored })
 		batch := &pgx.Batch{}
 		batch.Queue(guardSQL)
-		if err := p.write(batch, slices.DeleteFunc(kept, func(i int) bool { return !p.rows[i].stored }), gone); err != nil {
+		if err := p.write(batch, slices.DeleteFunc(upserts, func(i int) bool { return !p.rows[i].stored }), gone); err != nil {
 			return err
 		}
 		if err := tx.SendBatch(ctx, batch).Close(); err != nil {
 			return err
 		}
-		if err := p.copyRows(ctx, tx, fresh); err != nil {
+		if err := p.copyRows(ctx, tx, inserts); err != nil {
 			return err
 		}
 	}

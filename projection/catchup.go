@@ -10,16 +10,17 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// CatchUp applies the log up to the last event of a token and nothing beyond it, and returns. It is for programs that
-// build a read model and end, and for tests that look at one at a certain moment; services call [Runner.Run]. What has
-// been applied before stays. When another process works on a projection, CatchUp waits for that one.
+// CatchUp applies the log up to the last event of token, but no further, and returns. Use it in programs that build a
+// read model and exit, and in tests that inspect a read model at a known point. Services call [Runner.Run] instead.
+// Events that were applied earlier stay applied, and the zero token returns immediately. If another process runs a
+// projection, CatchUp waits for that process.
 //
-// A version that is being built counts as complete at the token. If it has reached the active version, it becomes active
-// before CatchUp returns, unless it has ManualSwitch. An inactive handler version cannot pass the active one.
+// A version that is being built counts as complete at the token. If it has reached the active version, it becomes
+// active before CatchUp returns, unless it has ManualSwitch. An inactive handler version cannot pass the active one.
 //
-// The errors are those of [Runner.Run] and [Waiter.WaitFor]. An event that fails is tried again as the configuration says:
-// CatchUp waits for that, and ends with a [*ParkedError] when the event waits for people. Sequences that the token does not
-// concern may be left set aside; the next runner goes on with them. The zero token is met at once.
+// CatchUp returns the errors of [Runner.Run] and [Waiter.WaitFor]. It waits for the retries of a failed event, and
+// returns a [*ParkedError] if the event is parked. Partition keys that do not affect the token may remain blocked, and
+// are left to the next runner.
 func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	if token.IsZero() || len(r.defined) == 0 {
 		return nil
@@ -30,7 +31,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 			until = m.Position
 		}
 	}
-	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), inner: r.inner, defined: r.defined, bounded: true}
+	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), cfg: r.cfg, defined: r.defined, bounded: true}
 	refs := make([]Named, len(r.defined))
 	for i, d := range r.defined {
 		refs[i] = named(d.ref)
@@ -38,26 +39,26 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	waiting, giveUp := context.WithCancel(ctx)
-	ended := make(chan error, 1)
+	waiting, stopWaiting := context.WithCancel(ctx)
+	runErr := make(chan error, 1)
 	go func() {
-		ended <- bounded.Run(running)
-		giveUp() // also when the runner could not begin: then there is nothing to wait for
+		runErr <- bounded.Run(running)
+		stopWaiting() // ends the wait if the runner failed to start
 	}()
 	waiter := NewWaiter(r.pool, WaiterConfig{})
-	waiter.patient = true // this is who tries again
-	reached := waiter.WaitFor(waiting, token, refs...)
-	if reached == nil {
-		reached = bounded.endAt(waiting, until)
+	waiter.catchingUp = true // the runner above performs the retries
+	waitErr := waiter.WaitFor(waiting, token, refs...)
+	if waitErr == nil {
+		waitErr = bounded.endAt(waiting, until)
 	}
 	stop()
-	if err := <-ended; err != nil {
+	if err := <-runErr; err != nil {
 		return err
 	}
-	return reached
+	return waitErr
 }
 
-// endAt waits for the other segments and for any switch that is due, and makes the result readable.
+// endAt waits for the other segments and for any due switch, and makes the result readable.
 func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
 	for delay := (backoff.Exponential{Min: time.Millisecond, Max: fastPoll}); ; delay.Sleep(ctx) {
 		if s := r.supervisor.Load(); s != nil { // the heartbeat is stored
@@ -71,6 +72,7 @@ func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
 	}
 }
 
+// named implements [Named] for a bare reference.
 type named consumer.Ref
 
 func (n named) ConsumerRef() consumer.Ref { return consumer.Ref(n) }

@@ -12,11 +12,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// decoder reads the events of one projection.
+// decoder decodes the events of one projection.
 type decoder struct {
 	catalog *eventstore.Catalog
-	handled []string // current names that have a fold or handler
-	names   []string // sorted stored names that can decode to them
+	handled []string // current type names that have a fold or handler
+	names   []string // stored type names that can decode to a handled type, sorted
 }
 
 func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (decoder, error) {
@@ -25,7 +25,7 @@ func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, f
 	}
 	var f service.ConfigErrors
 	var handled []string
-	f.Require(len(byType) > 0, "field %s: is empty: nothing would ever happen", field)
+	f.Require(len(byType) > 0, "field %s: is empty: add at least one", field)
 	for _, t := range slices.SortedFunc(maps.Keys(byType), func(a, b reflect.Type) int { return cmp.Compare(a.String(), b.String()) }) {
 		name, ok := catalog.TypeName(t)
 		f.Require(ok, "field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t)
@@ -41,7 +41,7 @@ type decoded struct {
 	payload any
 }
 
-// decode appends the parts of events[i] to dst. It survives a panic of an unmarshaller or upcaster.
+// decode appends the parts of events[i] to dst. A panic in an unmarshaller or upcaster becomes an error.
 func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int) (_ []decoded, err error) {
 	defer recovered("decoding the event", &err)
 	e := &events[i]

@@ -22,35 +22,35 @@ import (
 
 const defaultSchema = mapping.DefaultSchema
 
-// The kinds of rows in the store's table of consumers.
+// Values of the column consumers.kind.
 const (
 	kindProjection = versions.KindAsync
 	kindInline     = versions.KindInline
 )
 
-// Named is what a [Waiter] can wait for: a [View] or a [Projection].
+// Named identifies a projection that a [Waiter] can wait for. [View] and [Projection] implement it.
 type Named interface {
-	// ConsumerRef says under which name, version and store the projection keeps its place. The struct has the fields
-	// Store (the schema of the store), Name and Version.
+	// ConsumerRef returns the identity under which the projection's checkpoint is stored. The result has the fields
+	// Store (the event store's schema), Name and Version.
 	ConsumerRef() consumer.Ref
 }
 
-// Definition is what can be installed and run: a [View], a [Projection] or a View of package window.
+// Definition is a projection that can be installed and run: a [View], a [Projection] or a View of package window.
 type Definition interface {
 	Named
-	// IsInline reports whether it belongs in the [Inline] hook instead of a [Runner].
+	// IsInline reports whether the projection runs in the [Inline] hook instead of a [Runner].
 	IsInline() bool
-	// Catalog returns its Events field.
+	// Catalog returns the projection's Events field.
 	Catalog() *eventstore.Catalog
 	define() (*definition, error)
 }
 
-// definition is a checked View or Projection without its type parameters.
+// definition is a validated View or Projection without its type parameters.
 type definition struct {
 	ref         consumer.Ref
 	inline      bool
-	types       []string // stored names, sorted
-	handled     []string // current names
+	types       []string // stored type names, sorted
+	handled     []string // current type names
 	fingerprint string
 	applier     consumer.Applier
 	table       *mapping.Table // nil for handlers
@@ -62,14 +62,14 @@ type definition struct {
 	manual   bool
 	tables   []string
 	indexes  [][]string
-	// bind and bulk apply events to the tables of one build. bulk is nil for handlers.
+	// bind and bulk return the appliers that write to the tables of one build. bulk is nil for handlers.
 	bind func(b versions.Build, background *pgxpool.Pool) consumer.Applier
 	bulk func(b versions.Build, background *pgxpool.Pool) consumer.Bulk
 
 	subject func() viewcheck.Subject // nil for handlers
 	merges  *viewcheck.MergeWatch    // nil except for a View
 
-	// shape and ordered are set by an [extended] projection only; see extension.Spec.
+	// Only an [extended] projection sets shape and ordered; see extension.Spec.
 	shape   []string
 	ordered bool
 }
@@ -96,7 +96,7 @@ func (d *definition) String() string { return fmt.Sprintf("%q version %d", d.ref
 
 var (
 	nameForm = regexp.MustCompile(`^[a-z][a-z0-9_]{0,47}$`)
-	// A view's own name must not look like the table of another.
+	// tableForm matches the suffix of a version's table. A projection's name must not end with it.
 	tableForm = regexp.MustCompile(`_v[0-9]+$`)
 )
 
@@ -104,11 +104,11 @@ func checkName(name string, version int) error {
 	var f service.ConfigErrors
 	f.Require(nameForm.MatchString(name) && !tableForm.MatchString(name),
 		"field Name: %q: want 1 to 48 of a-z, 0-9 and _, a letter first, not ending like \"_v1\"", name)
-	f.Require(version >= 1 && version <= 1_000_000, "field Version: %d: must be at least 1", version)
+	f.Require(version >= 1 && version <= 1_000_000, "field Version: %d: must be at least 1 and at most 1000000", version)
 	return f.Err()
 }
 
-// define checks definitions and their names against each other.
+// define validates the definitions, and checks that they are distinct and belong to one store.
 func define(all []Definition) ([]*definition, error) {
 	f := service.ConfigErrors{Prefix: "projection: "}
 	var defined []*definition
@@ -124,9 +124,9 @@ func define(all []Definition) ([]*definition, error) {
 		case d.segments < 0:
 			f.Addf("define %s: field Segments: %d: must not be negative", d, d.segments)
 		case seen[d.ref]:
-			f.Addf("define %s: the name is taken by another one here: give each its own", d)
+			f.Addf("define %s: the name is taken by another argument: give each projection its own name", d)
 		case len(defined) > 0 && defined[0].ref.Store != d.ref.Store:
-			f.Addf("define %s: StoreSchema %q differs from %q of %s: one call is about one store", d, d.ref.Store, defined[0].ref.Store, defined[0])
+			f.Addf("define %s: StoreSchema %q differs from %q of %s: pass the projections of one store at a time", d, d.ref.Store, defined[0].ref.Store, defined[0])
 		default:
 			seen[d.ref], d.erasure = true, erasureOf(d, p.Catalog())
 			defined = append(defined, d)

@@ -1,5 +1,9 @@
-// Package projection makes the tables that people query from the log: read models that follow it, exactly once, and can
-// be waited for.
+// Package projection builds read models: PostgreSQL tables that are kept up to date from the event log.
+//
+// # Define a view
+//
+// A [View] has one row per key. Its folds are pure functions that compute a row's next state from an event. The table
+// is derived from the Go types.
 //
 //	var Balances = projection.View[string, Balance]{
 //		Name: "balances", Version: 1, Events: account.Events,
@@ -9,51 +13,56 @@
 //		},
 //	}
 //
-//	err := projection.Install(ctx, pool, Balances)                                       // where you migrate
-//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances) // in every process
-//	err = runner.Run(ctx)
-//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(result.Token))          // reads your own write
+// For any other read model, define a [Projection], whose handlers run your own SQL.
 //
-// A [View] is a pure fold per key, kept as rows. A [Projection] has handlers with a transaction, for everything else.
-// Both run in a [Runner] after the append, or with Inline set within the append's own transaction.
+// # Run it
+//
+// Register projections with a [github.com/daybook-go/daybook.App], which creates their tables and runs them in the
+// background. Error handling is omitted here.
+//
+//	app := daybook.New(pool, daybook.Config{})
+//	app.Project(Balances)
+//	err := app.Migrate(ctx)
+//	err = app.Run(ctx)
+//
+// Without an App, call [Install] with your migrations and start a [Runner] in each process:
+//
+//	err := projection.Install(ctx, pool, Balances)
+//	runner, err := projection.NewRunner(pool, store.Log(), projection.Config{}, Balances)
+//	err = runner.Run(ctx)
+//
+// A projection with Inline set runs in the transaction that appends the events instead; see [Inline].
+//
+// # Read it
+//
+// Use [View.Get], [View.Find] and [View.All], or query readmodels.balances with SQL. Read models are eventually
+// consistent. To read your own write, pass the command's token to [AtLeast] or to a [Waiter].
+//
+//	reply, err := app.Send(ctx, "ada", Deposit{Cents: 100})
+//	row, err := Balances.Get(ctx, pool, "ada", projection.AtLeast(reply.Token))
+//
+// Such a read returns a row that includes the write, or an error such as [*StaleError] or [*ParkedError].
+//
+// # Change it
+//
+// Raise Version and deploy. The new version is built from the log beside the old one, and readers switch to it when it
+// has caught up.
 //
 // # Guarantees
 //
-//   - Order: events are applied in the order of the log, or, when a topic is followed, in that order for each partition
-//     key; never two at once per projection, in however many processes. When an event fails, its partition key falls behind,
-//     and is applied in its own order later.
-//   - Atomicity: the rows of a batch and the projection's place in the log commit together.
-//   - Once: no event takes effect twice, after whatever crash; a process that stood still while another took over
-//     cannot commit what it had in hand.
-//   - No event is lost: one that fails sets its partition key aside, and nothing of that key takes effect before it does. It
-//     is tried again after pauses, and then waits for people as a dead letter; see [Park] and package outbox/deadletter. With
-//     [Stop] it stops its projection just before it instead. A letter that people discard is left out.
-//   - A read with a token is never older than the token, also when something is set aside: it says so.
-//   - The place in the log moves also over events that a projection does not handle, so waiting for it always ends.
-//   - A view's rows do not depend on how the log was cut into batches, and not on what failed meanwhile, when each row is
-//     of one partition key; a row of several keys sees them in the order in which they were applied.
+//   - Each event takes effect exactly once, even after a crash. Rows and checkpoint commit in one transaction, and a
+//     worker that has been replaced cannot commit.
+//   - Events are applied in log order, one at a time across all processes. With several segments, or with a topic as the
+//     source, the order holds per partition key.
+//   - A failed event blocks only its partition key, whose events are applied later, in order. The event is retried and
+//     then parked as a dead letter. It is skipped only if an operator discards it. See [Park] and [Stop].
 //
-// # Caveats
+// Folds and handlers run again when a batch is retried, so they must have no effects outside their row or transaction.
 //
-//   - Folds and handlers run again when a batch is repeated. They must touch nothing but their state or transaction.
-//   - A batch of views commits with synchronous_commit off. A crash of the server may take back the last rows together
-//     with the place in the log, and they are made again; the log itself is never affected. Handlers commit as usual.
-//   - Changing a fold without raising Version leaves the rows of old events as they are. An App compares a sample of
-//     the rows with a replay, and reports a difference as a finding.
-//   - A token must be waited for on the primary.
-//   - A handler that runs longer than Config.Timeout loses its transaction.
+// # Related packages
 //
-// # Errors
-//
-//	error                       meaning                                       the caller should
-//	*NotInstalledError          tables or registration are missing            call Install with a role that may, or migrate the store
-//	*ShapeError                 this version has other columns                raise Version and Install
-//	*StoppedError               the projection stands still                   read its Reason; deploy a fix
-//	*HandlerError               the event that stopped it, as Reason          deploy a fix
-//	*ParkedError                what the token stands for is set aside        answer 503 with RetryAfter, or read without the token
-//	*StaleError                 the wait was too long, the write is stored    serve the old row, or wait again
-//	ErrNotFound                 no row for the key                            treat it as empty
-//	ErrInsideHandler            a handler waited for itself                   read through its transaction
-//	*eventstore.HistoryError    the token is of another history               drop the token
-//	*ShutdownError              a handler ignored the end of its context      let it watch ctx
+// [github.com/daybook-go/daybook/projection/projectiontest] tests views.
+// [github.com/daybook-go/daybook/projection/window] aggregates events over time windows.
+// [github.com/daybook-go/daybook/projection/admin] rebuilds, switches and verifies projections.
+// [github.com/daybook-go/daybook/outbox/deadletter] redrives and discards dead letters.
 package projection

@@ -12,39 +12,39 @@ import (
 )
 
 var (
-	// ErrNotFound: the view has no row for the key.
+	// ErrNotFound means that the view has no row for the key.
 	ErrNotFound = sentinel.ErrNoRow
-	// ErrInsideHandler: a handler waited for its own projection, which waits for the handler. Read your own writes
-	// through the handler's transaction instead.
+	// ErrInsideHandler means that a handler waited for its own projection, which would deadlock. Read the handler's own
+	// writes through its transaction instead.
 	ErrInsideHandler = errors.New("projection: a handler cannot wait for its own projection: read through its transaction")
 )
 
-// HandlerError names the event at which a projection failed, and why. It is the reason for which a projection stands
-// still, as text in [StoppedError].Reason, in Health, in Lag and in the log. The payload is never part of its text. It
-// unwraps its cause. Its fields are
+// HandlerError describes the event that stopped a projection and unwraps to the cause. Its text appears in
+// [StoppedError.Reason], [Runner.Health], [Runner.Lag] and the log, and never includes the payload. Its fields are:
 //
 //	Consumer string                   // the projection's name
-//	Version  int                      // and version
-//	Event    eventstore.RecordedEvent // the failing event, without its payload
-//	Attempts int                      // how often it was tried
-//	Err      error                    // why it failed the last time
+//	Version  int                      // the projection's version
+//	Event    eventstore.RecordedEvent // the failed event, without its payload
+//	Attempts int                      // the number of attempts
+//	Err      error                    // the error of the last attempt
 type HandlerError = consumer.HandlerError
 
-// ShutdownError names the projections whose handlers ignored the end of their context. What these do can no longer
-// commit, and their leases are free. Its only field is
+// ShutdownError lists the projections whose handlers kept running after their context was canceled. Those handlers
+// cannot commit, and their leases have been released. To avoid it, make handlers honor their context. Its only field is:
 //
 //	Consumers []string // names and versions
 type ShutdownError = consumer.ShutdownError
 
-// NotInstalledError says that a projection's tables or rows, or those of the store itself, are not there.
+// NotInstalledError reports that the tables or the registration of a projection are missing, or that the event store
+// has not been migrated. Call [Install], or migrate the store.
 type NotInstalledError struct {
 	Projection string
 	Version    int
-	// Missing says what was looked for.
+	// Missing describes the missing object.
 	Missing string
 }
 
-// Error names the projection, what is missing and the remedy.
+// Error names the projection, the missing object and the remedy.
 func (e *NotInstalledError) Error() string {
 	remedy := "call projection.Install with a role that may create tables, or pass it to App.Project and call App.Migrate"
 	if e.Missing == missingStore {
@@ -53,7 +53,8 @@ func (e *NotInstalledError) Error() string {
 	return fmt.Sprintf("projection: %q version %d is not installed (%s): %s", e.Projection, e.Version, e.Missing, remedy)
 }
 
-// ShapeError says that a version is installed with other columns, or in another way, than the program has.
+// ShapeError reports that the installed version of a projection differs from the program's definition, for example in
+// its columns. Have describes the installed version and Want the definition. Raise Version and call [Install].
 type ShapeError struct {
 	Projection string
 	Version    int
@@ -66,13 +67,13 @@ func (e *ShapeError) Error() string {
 		e.Projection, e.Version, e.Have, e.Want)
 }
 
-// RebuildingError says that a version is not ready to be read, and that the active version cannot stand in for it.
-// It matches [eventstore.ErrBusy], so a handler that returns it is retried without using up its attempts.
+// RebuildingError reports that a version is not ready to be read, and that the active version cannot serve the read
+// instead. It matches [eventstore.ErrBusy], so a handler that returns it is retried without using up its attempts.
 type RebuildingError struct {
 	Projection string
 	// Version is the reader's version. It equals Active during the first build.
 	Version, Active int
-	// Reason says why Version is not ready.
+	// Reason explains why Version is not ready.
 	Reason string
 }
 
@@ -82,13 +83,14 @@ func (e *RebuildingError) Error() string {
 		e.Projection, e.Version, e.Reason, safetext.Command("daybook projection show %s", e.Projection))
 }
 
-// Is matches [eventstore.ErrBusy].
+// Is reports whether target is [eventstore.ErrBusy].
 func (e *RebuildingError) Is(target error) bool { return target == eventstore.ErrBusy }
 
 // RetryAfter suggests a delay for an HTTP 503 response, like [ParkedError.RetryAfter].
 func (e *RebuildingError) RetryAfter(time.Time) time.Duration { return 2 * time.Second }
 
-// StoppedError says that a projection does not move, so that waiting for it is in vain.
+// StoppedError reports that a wait cannot succeed because the projection is stopped or paused. Reason gives the cause.
+// After a failed event, deploy a fix.
 type StoppedError struct {
 	Projection string
 	Version    int
@@ -97,7 +99,7 @@ type StoppedError struct {
 	Since      time.Time
 }
 
-// Error names the projection, its state, since when, and why.
+// Error names the projection, its state, the time of the change and the reason.
 func (e *StoppedError) Error() string {
 	text := fmt.Sprintf("projection: %q version %d is %s since %s", e.Projection, e.Version, e.State, e.Since.UTC().Format(time.RFC3339))
 	if e.Reason != "" {
@@ -109,21 +111,22 @@ func (e *StoppedError) Error() string {
 // RetryAfter suggests a delay for an HTTP 503 response.
 func (e *StoppedError) RetryAfter(time.Time) time.Duration { return 10 * time.Second }
 
-// StaleError says that a projection had not reached a token when the context ended. It unwraps the context's error. The
-// command that gave the token has succeeded nevertheless: read without waiting, or wait again, but do not repeat it.
+// StaleError reports that a projection had not reached a token when the wait timed out or was canceled. It unwraps to
+// the context's error. The command that returned the token has succeeded, so do not repeat it: wait again, or read
+// without the token.
 type StaleError struct {
 	Projection string
 	Version    int
-	// Want is the position waited for, Have the one reached when last seen.
+	// Want is the token's position. Have is the last position that the projection was seen at.
 	Want, Have eventstore.Position
-	// Behind is the distance between them: at most so many events are missing.
+	// Behind is the distance from Have to Want, an upper bound on the number of missing events.
 	Behind int64
-	// Idle: no process worked on the projection when it was last seen.
+	// Idle is true if no process was running the projection at the last check.
 	Idle bool
 	Err  error
 }
 
-// Error says how far behind the projection is, and that the write is stored.
+// Error reports how far behind the projection is, and that the write is stored.
 func (e *StaleError) Error() string {
 	hint := ""
 	if e.Idle {

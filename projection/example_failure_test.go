@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Ordered says that pieces of an article were ordered.
+// Ordered records an order for a number of pieces of an article.
 type Ordered struct {
 	Article string
 	Pieces  int64
@@ -28,7 +28,7 @@ var (
 	errUnknown  = errors.New("unknown article")
 )
 
-// picking sends orders to the shelves, which must know the article.
+// picking returns a projection that lists the articles to pick. It fails on "quince" until known is true.
 func picking(known *atomic.Bool) projection.Projection {
 	return projection.Projection{
 		Name: "picking", Version: 1, Events: orderEvents,
@@ -46,20 +46,20 @@ func picking(known *atomic.Bool) projection.Projection {
 	}
 }
 
-// shop is a store with a PostgreSQL of its own.
+// shop is an event store in a temporary database.
 type shop struct {
 	pool  *pgxpool.Pool
 	store *postgres.Store
 }
 
-// withShop runs f, which prints what it finds.
+// withShop calls f with a new shop.
 func withShop(f func(ctx context.Context, s shop) error) {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		return f(ctx, shop{pool, store})
 	})
 }
 
-// order appends an order of a customer's, and returns the token of it.
+// order appends an event to the customer's stream and returns its token.
 func (s shop) order(ctx context.Context, customer, article string, pieces int64) (eventstore.Token, error) {
 	event, err := orderEvents.Encode(Ordered{article, pieces})
 	if err != nil {
@@ -69,7 +69,7 @@ func (s shop) order(ctx context.Context, customer, article string, pieces int64)
 	return r.Token, err
 }
 
-// run runs a projection while f works.
+// run installs p and runs it until f returns.
 func (s shop) run(ctx context.Context, cfg projection.Config, p projection.Definition, f func(*projection.Runner) error) error {
 	if err := projection.Install(ctx, s.pool, p); err != nil {
 		return err
@@ -98,8 +98,7 @@ func (s shop) printPicks(ctx context.Context) error {
 	return err
 }
 
-// A classifier says which failures no other attempt can mend, and which mean that something is away. The rest is tried
-// again.
+// A classifier decides which errors are permanent and which indicate an outage. Other errors are retried.
 func ExampleConfig_classify() {
 	withShop(func(ctx context.Context, s shop) error {
 		cfg := projection.Config{Classify: func(err error) eventstore.FailureKind {
@@ -135,8 +134,8 @@ func ExampleConfig_classify() {
 	// 2 pear for bob
 }
 
-// What failed waits as a dead letter, and what comes later of its stream waits behind it. When the cause is mended it is
-// tried again, and the rest follows in order.
+// A failed event becomes a dead letter and blocks the later events of its stream. After the cause is fixed, a redrive
+// applies them all in order.
 func ExampleParkedError() {
 	withShop(func(ctx context.Context, s shop) error {
 		var known atomic.Bool
@@ -165,7 +164,7 @@ func ExampleParkedError() {
 			if err != nil {
 				return err
 			}
-			for errors.Is(waiter.WaitFor(ctx, last, p), projection.ErrParked) { // the owner looks for plans once a second
+			for errors.Is(waiter.WaitFor(ctx, last, p), projection.ErrParked) { // the worker polls for redrives once a second
 				select {
 				case <-ctx.Done():
 				case <-time.After(50 * time.Millisecond):
@@ -185,7 +184,7 @@ func ExampleParkedError() {
 	// 2 pear for ada
 }
 
-// With Stop nothing goes on without an event that fails: the projection stands still just before it.
+// With Stop, an event that keeps failing stops the whole projection.
 func ExampleOnFailure() {
 	withShop(func(ctx context.Context, s shop) error {
 		cfg := projection.Config{OnFailure: projection.Stop, Attempts: 2}

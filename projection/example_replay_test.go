@@ -17,14 +17,14 @@ type (
 var stockEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[Arrived]("stock.arrived"), eventstore.TypeOf[Shipped]("stock.shipped"))
 
-// Stock is one row: what is there of an article.
+// Stock is the row of one article.
 type Stock struct{ Pieces int64 }
 
 func (s Stock) arrived(e projection.Event[Arrived]) Stock { s.Pieces += e.Payload.Pieces; return s }
 func (s Stock) shipped(e projection.Event[Shipped]) Stock { s.Pieces -= e.Payload.Pieces; return s }
 func (s Stock) empty() bool                               { return s.Pieces == 0 }
 
-// Stocks has a row for each article that is there. As a table it is readmodels.stocks_v1.
+// Stocks has a row for each article in stock. Once installed, its table is readmodels.stocks_v1.
 var Stocks = projection.View[string, Stock]{
 	Name: "stocks", Version: 1, Events: stockEvents,
 	Folds: []projection.Fold[string, Stock]{
@@ -34,7 +34,7 @@ var Stocks = projection.View[string, Stock]{
 	Gone: Stock.empty,
 }
 
-// The folds of a view also work without a table: here on the events of one moment, in memory.
+// Replay runs the folds of a view in memory, without a table.
 func ExampleView_Replay() {
 	ctx := context.Background()
 	store := memory.New(memory.Config{})

@@ -34,7 +34,7 @@ func (x *extended) IsInline() bool { return false }
 // Catalog implements [Definition].
 func (x *extended) Catalog() *eventstore.Catalog { return x.spec.Events }
 
-// Err returns the faults of the spec.
+// Err returns the validation errors of the spec.
 func (x *extended) Err() error {
 	return errors.Join(checkName(x.spec.Name, x.spec.Version), x.spec.Err)
 }
@@ -68,11 +68,11 @@ func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read
 	}
 	if r.from == nil {
 		if err := r.choose(resolve(ctx, db, r.ref, nil, x.spec.Shape...)); err != nil {
-			return r.failed(err)
+			return r.wrapError(err)
 		}
 	}
 	if err := read(mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version))); err != nil {
-		return r.failed(err)
+		return r.wrapError(err)
 	}
 	return nil
 }

@@ -9,15 +9,16 @@ import (
 
 // Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
 type Query struct {
-	// Where lists columns and the values they must equal. Nil matches NULL. A value has the field's type, is a number
-	// that fits it, or is a string for a type with UnmarshalText. A type like sql.Null also takes its inner value.
+	// Where maps columns to the values they must equal. Nil matches NULL. A value must have the field's type, be a
+	// number that fits the field, or be a string if the field has UnmarshalText. A type like sql.Null also accepts its
+	// inner value.
 	Where map[string]any
-	// OrderBy lists the columns to sort by; the key breaks ties. NULL sorts after all other values.
-	// The order is that of the Go values. A column is refused if SQL cannot derive it from the stored form.
+	// OrderBy lists the columns to sort by; the key breaks ties. Columns sort like their Go values, and NULL sorts
+	// last. Find rejects a column if SQL cannot derive that order from the stored form.
 	OrderBy []string
 	// Descending reverses the whole order.
 	Descending bool
-	// After is the Next of the previous page, which must have had the same order.
+	// After is the [Page.Next] cursor of the previous page. Both queries must have the same order.
 	After string
 	// Limit is the page size. Default 100, at most 10,000.
 	Limit int
@@ -31,10 +32,12 @@ type Page[K comparable, S any] struct {
 	Next string
 }
 
-// Find returns one page of the rows that q selects. Declare an index of the Where columns followed by the OrderBy
-// columns in Indexes. Pages are separate reads: a row whose sort values change in between may be missed or repeated.
+// Find returns one page of the rows that q selects. For a large view, declare an index in [View.Indexes] on the Where
+// columns followed by the OrderBy columns. Each page is a separate read, so a row whose sort values change between
+// pages may be missed or repeated.
 //
-// An invalid query gives a [*eventstore.InvalidError]. Versions are chosen as in [View.Get].
+// Find returns a [*eventstore.InvalidError] for an invalid query. During a rebuild it chooses a version as [View.Get]
+// does.
 func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (Page[K, S], error) {
 	r, err := v.reader(db)
 	if err != nil {
@@ -42,7 +45,7 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 	}
 	s, err := mapping.NewSearch(r.own, mapping.Query(q))
 	if err != nil {
-		return Page[K, S]{}, r.failed(err)
+		return Page[K, S]{}, r.wrapError(err)
 	}
 	if err := r.wait(ctx, v, opts); err != nil {
 		return Page[K, S]{}, err

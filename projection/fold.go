@@ -9,32 +9,33 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 )
 
-// Event is a decoded event, as folds and handlers get it. It is [eventstore.Event], with the fields
+// Event is a decoded event as passed to folds and handlers. It is an alias of [eventstore.Event], with these fields:
 //
 //	Payload    E
 //	ID         uuid.UUID
 //	Stream     eventstore.StreamID
-//	Version    eventstore.Version  // place in the stream, from 1
-//	Position   eventstore.Position // place in the log
-//	RecordedAt time.Time           // when it was appended, UTC
+//	Version    eventstore.Version  // number in the stream, from 1
+//	Position   eventstore.Position // position in the log
+//	RecordedAt time.Time           // time of the append, in UTC
 //	Metadata   eventstore.Metadata
 //
 // The parts of an [eventstore.Split] event differ only in Payload and ID, and commit together.
 type Event[E any] = eventstore.Event[E]
 
-// maxKeys bounds what one event may touch in one view, and with it the memory and the locks of a batch.
+// maxKeys limits the rows that one event may change in one view. This bounds the memory and the locks of a batch.
 const maxKeys = 1000
 
-// Fold says what events of one Go type do to a view. Make it with [On] or [OnEach]. It must be pure: it runs again when
-// a batch is repeated, and it runs in memory.
+// Fold applies the events of one Go type to the rows of a [View]. Create one with [On] or [OnEach]. Its functions must
+// be pure, because they run again when a batch is retried or the log is replayed.
 type Fold[K comparable, S any] struct {
 	event reflect.Type
 	visit func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error
 	key   viewcheck.KeyKind
-	keyOf func(eventstore.StreamID) string // of an event without a payload; nil for OnEach
+	keyOf func(eventstore.StreamID) string // returns the key of an event without a payload; nil for OnEach
 }
 
-// On folds each event of type E into the row that key names. The fold gets the zero S when there is no such row.
+// On returns a fold that applies each event of type E to one row. The key function selects the row, and fold returns
+// its new state. If the row does not exist, fold receives the zero S.
 func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) Fold[K, S] {
 	return Fold[K, S]{
 		event: reflect.TypeFor[E](), key: viewcheck.KindOf(key, reflect.TypeFor[Fold[K, S]]().PkgPath()),
@@ -43,7 +44,7 @@ func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) 
 			e, err := typed[E](payload, r)
 			if err == nil {
 				each(key(e), func(s S) S {
-					e, _ := typed[E](payload, r) // again: capturing it would copy every event to the heap
+					e, _ := typed[E](payload, r) // converted again, because capturing e would move every event to the heap
 					return fold(s, e)
 				})
 			}
@@ -52,8 +53,9 @@ func On[K comparable, S, E any](key func(Event[E]) K, fold func(S, Event[E]) S) 
 	}
 }
 
-// OnEach folds each event of type E into the rows that keys names, at most 1,000 of them. A key that is named twice is
-// folded once, so the fold looks in the event for everything that concerns its key.
+// OnEach returns a fold that applies each event of type E to several rows. The keys function selects up to 1,000 rows.
+// If it returns a key twice, fold still runs once for that key, and must apply everything in the event that concerns
+// the key.
 func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Event[E]) S) Fold[K, S] {
 	return Fold[K, S]{
 		event: reflect.TypeFor[E](),
@@ -78,11 +80,13 @@ func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Eve
 	}
 }
 
-// ByStream is the key of a view with a row per aggregate of one type: the ID of the event's stream, such as "1".
-// The streams order-1 and invoice-1 would share a row, so a view that reads several categories is reported.
+// ByStream is a key function for a view with one row per aggregate of a single type. It returns the ID of the event's
+// stream, such as "1". The streams order-1 and invoice-1 would share a row, so a view that reads several categories
+// with ByStream is reported; use [ByStreamName] for it.
 func ByStream[E any](e Event[E]) string { return e.Stream.ID }
 
-// ByStreamName is the key of a view with a row per aggregate of several types: the category and ID, such as "order-1".
+// ByStreamName is a key function for a view with one row per aggregate of several types. It returns the stream's
+// category and ID, such as "order-1".
 func ByStreamName[E any](e Event[E]) string { return e.Stream.String() }
 
 func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
@@ -96,9 +100,9 @@ func typed[E any](payload any, r *eventstore.RecordedEvent) (Event[E], error) {
 	}, nil
 }
 
-// recovered turns a panic of user code into an error. The value of the panic is user code's own text.
-func recovered(what string, err *error) {
+// recovered, when deferred, turns a panic in user code into an error that includes the panic value.
+func recovered(operation string, err *error) {
 	if r := recover(); r != nil {
-		*err = consumer.Panicked("projection: "+what, r)
+		*err = consumer.Panicked("projection: "+operation, r)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
-// erasureOf returns how d takes part in erasures, or "" if it reads no personal fields.
+// erasureOf returns the method by which d erases personal data, or "" if it reads no personal fields.
 func erasureOf(d *definition, catalog *eventstore.Catalog) string {
 	if d.onForget != nil {
 		return versions.EraseByCallback
@@ -42,7 +42,7 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 		return
 	}
 	erase := func(tx pgx.Tx, b versions.Build, subject string) error {
-		ctx, cancel := context.WithTimeout(ctx, s.inner.Timeout)
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 		return s.definitionOf(b).forget(ctx, tx, b, subject)
 	}
@@ -77,7 +77,8 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 	})
 }
 
-// runTapped is runAll for the sake of erasures: it keeps erased values from colliding, and records the handlers' reads.
+// runTapped wraps runAll to support erasures. It keeps erased values from colliding in unique indexes, and records
+// which read models the handlers read.
 func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx, reads *handlertx.Reads) error {
 	tap := handlertx.NewTap(tx)
 	if err := p.runDistinct(ctx, tap); err != nil {
@@ -89,6 +90,8 @@ func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx, reads *handlertx
 	return reads.Record(ctx, tap, p.h.guard.Pool)
 }
 
+// runDistinct runs the handlers. If erased values violate a constraint, it runs them again and gives each erased event
+// distinct placeholder values.
 func (p *handlerPlan) runDistinct(ctx context.Context, tap *handlertx.Tap) error {
 	erased := func(part decoded) bool { return personal.HasErased(part.event.Data) }
 	if !slices.ContainsFunc(p.parts, erased) {

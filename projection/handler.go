@@ -20,56 +20,62 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Projection is a read model made by handlers, for what is not a fold per key. Its tables are the user's.
+// Projection defines a read model whose handlers run your own SQL on your own tables. Use it when a [View], with its
+// one row per key, does not fit. Do not modify a Projection after first use.
 //
-// A Projection is immutable. Handlers run one after the other in the order of the log; in an inline projection several
-// appends run them at once.
+// Handlers run one at a time in log order, except with several Segments or in an inline projection, where concurrent
+// appends run them concurrently.
 type Projection struct {
-	// Name and Version are the consumer's. Another version starts at the beginning of the log.
+	// Name and Version identify the projection. A new version starts at the beginning of the log.
 	Name    string
 	Version int
-	// Events names the event types of the handlers.
-	Events   *eventstore.Catalog
+	// Events is the catalog that contains the event types of the handlers.
+	Events *eventstore.Catalog
+	// Handlers lists the functions that apply events. Events of other types are skipped.
 	Handlers []Handler
-	// Tables gives each version its own tables, so that it can be built beside the active one. Setup creates them and
-	// handlers write them without a schema name. They are stored in the schema <Name>_v<Version>. Readers use the SQL
-	// views readmodels.<table>, which show the active version.
+	// Tables names the tables that each version gets its own copy of, so that it can be built beside the active
+	// version. Setup and the handlers refer to them without a schema name. They are stored in the schema
+	// <Name>_v<Version>. Readers use the SQL views readmodels.<table>, which show the active version.
 	//
 	// Without Tables, the Setup of a new version must create new tables or clear the old ones. Otherwise that version
 	// stops instead of counting events twice.
 	Tables []string
-	// Setup creates the tables. [Install] runs it in the transaction that registers this version. With Tables it also
-	// runs for each rebuild. The schema readmodels exists.
+	// Setup creates the tables. [Install] runs it in the transaction that registers this version, after creating the
+	// schema readmodels. With Tables it also runs for each rebuild.
 	Setup func(ctx context.Context, tx pgx.Tx) error
-	// Inline: the handlers run in the append's own transaction, through [Inline], and not in a [Runner].
+	// Inline makes the handlers run in the transaction of each append, through the [Inline] hook, instead of in a
+	// [Runner].
 	Inline bool
 	// StoreSchema is the schema of the event store. Default "daybook".
 	StoreSchema string
-	// Segments spreads the partitions over this many workers. Events are then ordered only within a partition key, and
-	// handlers run concurrently. 0 keeps the installed count, which starts at 1.
+	// Segments is the number of workers that share the partitions. With more than one, handlers run concurrently and
+	// events are ordered only within a partition key. Zero keeps the stored number, which starts at 1.
 	Segments int
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
-	// OnForget removes the personal values of a forgotten subject from the tables. A [Runner] calls it for every erasure,
-	// under the rules of a handler, and retries it until it succeeds. Events handled afterwards carry erased values.
+	// OnForget removes the personal data of a forgotten subject from the tables. A [Runner] calls it for every erasure
+	// and retries it until it succeeds. It must follow the rules of [Handle]. Events that are handled afterwards carry
+	// erased values.
 	//
-	// Without it, a projection is rebuilt if it reads the subject's event types, or a read model that does. If it is inline
-	// or has no Tables, the erasure stays pending instead. The erasure lists other handler projections as unchecked.
+	// Without OnForget, the projection is rebuilt if it reads the subject's event types, or reads a read model that
+	// does. If such a projection is inline or has no Tables, the erasure stays pending instead. The erasure lists all
+	// other handler projections as unchecked.
 	OnForget func(ctx context.Context, tx pgx.Tx, subject string) error
 }
 
-// Handler says what events of one Go type do. Make it with [Handle].
+// Handler applies the events of one Go type to a [Projection]. Create one with [Handle].
 type Handler struct {
 	event reflect.Type
 	run   func(ctx context.Context, tx pgx.Tx, payload any, r *eventstore.RecordedEvent) error
 }
 
-// Handle calls f for each event of type E. What f writes through tx commits together with the projection's place in
-// the log, and f must touch nothing else, because it runs again when its batch is repeated. tx is committed by the
-// runner: Commit and Rollback refuse, Begin gives a savepoint. An error, or a panic, takes back what the event has done;
-// what becomes of it then is up to [Config].OnFailure.
+// Handle returns a handler that calls f for each event of type E. The writes that f makes through tx commit together
+// with the projection's checkpoint. f must have no other effects, because it runs again when its batch is retried.
 //
-// A handler must watch ctx, which ends after [Config].Timeout.
+// The runner commits tx, so its Commit and Rollback methods return an error; Begin creates a savepoint. If f returns an
+// error or panics, its writes for that event are rolled back and [Config.OnFailure] applies.
+//
+// f must honor ctx, which is canceled after [Config.Timeout]. A handler that runs longer loses its transaction.
 func Handle[E any](f func(ctx context.Context, tx pgx.Tx, e Event[E]) error) Handler {
 	return Handler{
 		event: reflect.TypeFor[E](),
@@ -83,21 +89,25 @@ func Handle[E any](f func(ctx context.Context, tx pgx.Tx, e Event[E]) error) Han
 	}
 }
 
-// Attempt says how often the event that a handler was given with ctx has been tried, this time included: 1 for what has
-// never failed. Attempts after a redrive go on counting. Runs that were rolled back for another event's sake do not count.
+// Attempt returns the attempt number of the event whose handler received ctx, starting at 1. The count continues after
+// a redrive. Runs that were rolled back because another event failed do not count.
 func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 
-// Replaying reports whether the handler that received ctx works for an inactive version: one that is being built, or is
-// kept for rollback. The active version has already processed the event. A projection's first version is active at once.
+// Replaying reports whether the handler that received ctx runs for an inactive version, which is being built or is
+// retained for rollback. The active version has then already processed the event. A projection's first version is
+// active from the start.
 //
-// During replay, enqueuing messages, sending commands and appending events with ctx succeed without doing anything. Their
-// results have no token or version, so do not derive rows from them. Use Replaying to skip any other effect.
+// During a replay, calls that use ctx to enqueue messages, send commands or append events succeed without doing
+// anything. Their results have no token or version, so do not derive rows from them. Use Replaying to skip any other
+// effect.
 func Replaying(ctx context.Context) bool { return replay.Active(ctx) }
 
-// Queue adds a statement to the handler's transaction without waiting for its result. The statements of many events then
-// share one round trip. They run in order, and before any later use of tx. A statement that fails makes its event fail.
+// Queue adds a statement to the handler's transaction without waiting for its result, so that the statements of many
+// events share one round trip. Queued statements run in order, and before any later use of the transaction. If a
+// statement fails, the event that queued it fails.
 //
-// The arguments are encoded later: do not change what they point to. Queue panics unless ctx is that of a handler.
+// The arguments are encoded later, so do not modify the data they point to. Queue panics unless ctx is a handler's
+// context.
 func Queue(ctx context.Context, sql string, args ...any) {
 	s := handlertx.From(ctx)
 	if s == nil {
@@ -116,19 +126,19 @@ func (p Projection) IsInline() bool { return p.Inline }
 func (p Projection) Catalog() *eventstore.Catalog { return p.Events }
 
 func (p Projection) define() (*definition, error) {
-	faults := []error{checkName(p.Name, p.Version), p.checkTables()}
+	errs := []error{checkName(p.Name, p.Version), p.checkTables()}
 	h := &handlers{name: p.Name, store: p.ConsumerRef().Store, inline: p.Inline, byType: map[reflect.Type][]Handler{}}
 	h.reads = &handlertx.Reads{Ref: registry.Ref(p.ConsumerRef()), Inline: p.Inline, Tables: len(p.Tables) > 0}
-	for i, one := range p.Handlers {
-		if one.run == nil {
-			faults = append(faults, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
+	for i, handler := range p.Handlers {
+		if handler.run == nil {
+			errs = append(errs, fmt.Errorf("field Handlers[%d]: is zero: make it with Handle", i))
 			continue
 		}
-		h.byType[one.event] = append(h.byType[one.event], one)
+		h.byType[handler.event] = append(h.byType[handler.event], handler)
 	}
 	var err error
 	h.decoder, err = newDecoder(p.Events, h.byType, "Handlers")
-	if err := errors.Join(append(faults, err)...); err != nil {
+	if err := errors.Join(append(errs, err)...); err != nil {
 		return nil, err
 	}
 	if len(p.Tables) > 0 {
@@ -140,6 +150,7 @@ func (p Projection) define() (*definition, error) {
 	}, nil
 }
 
+// handlers implements [consumer.Applier] for a [Projection].
 type handlers struct {
 	decoder
 	name      string
@@ -162,7 +173,7 @@ func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.App
 	return &bound
 }
 
-// Relaxed: handlers may do what must not be lost, such as appending events.
+// Relaxed returns false: commits must be durable, because handlers may append events or enqueue messages.
 func (h *handlers) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
@@ -197,7 +208,7 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 		if restore, err = handlertx.Enter(ctx, tx, p.h.schema); err != nil {
 			return err
 		}
-		if p.h.inline { // the transaction is the appender's
+		if p.h.inline { // the caller of the append continues to use tx
 			defer func() { err = cmp.Or(err, restore()) }()
 		}
 	}
@@ -207,16 +218,17 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 	return err
 }
 
+// runAll calls the handlers for every event, and sends the statements that they queued.
 func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	for _, part := range p.parts {
 		session.Event = part.index
-		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // rebuilds and inline projections have no span to carry it
-		for _, one := range p.h.byType[reflect.TypeOf(part.payload)] {
+		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // rebuilds and inline projections have no span that carries the baggage
+		for _, handler := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
 			if err == nil {
-				err = p.run(ctx, guarded, one, part)
+				err = p.run(ctx, guarded, handler, part)
 			}
 			if session.Err() != nil { // the cause of err, possibly from an earlier event
 				return session.Err()
@@ -233,7 +245,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	return session.Err()
 }
 
-func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, one Handler, part decoded) (err error) {
+func (p *handlerPlan) run(ctx context.Context, tx pgx.Tx, handler Handler, part decoded) (err error) {
 	defer recovered("a handler of projection "+p.h.name, &err)
-	return one.run(p.EventContext(ctx, part.index), tx, part.payload, part.event)
+	return handler.run(p.EventContext(ctx, part.index), tx, part.payload, part.event)
 }

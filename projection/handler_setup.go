@@ -25,8 +25,8 @@ func (p Projection) checkTables() error {
 	return f.Err()
 }
 
-// runSetup creates the tables of a build. If it may share tables with another version, claimed is not nil and lists those
-// that it can replay into. overwrites reports that the other versions have lost their rows.
+// runSetup creates the tables of build b. If b may share tables with another version, claimed is not nil and lists the
+// tables that b can replay into. overwrites is true if Setup deleted the rows of the other versions.
 func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) (claimed []string, overwrites bool, err error) {
 	others, err := versions.List(ctx, tx, b.Store, b.Name)
 	if err != nil {
@@ -37,7 +37,7 @@ func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) 
 		if d.setup == nil {
 			return nil
 		}
-		if err := makeSchema(ctx, tx, defaultSchema); err != nil {
+		if err := ensureSchema(ctx, tx, defaultSchema); err != nil {
 			return err
 		}
 		if len(d.tables) == 0 {
@@ -66,7 +66,8 @@ func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) 
 	return claimed, overwrites, err
 }
 
-// checkTableNames refuses a name in the schema readmodels that cannot belong to another version of this projection.
+// checkTableNames rejects a table whose name is in use in the schema readmodels, unless the name can belong to another
+// version of this projection.
 func (d *definition) checkTableNames(ctx context.Context, tx pgx.Tx, others []versions.Build) error {
 	for _, name := range d.tables {
 		var exists, foreign bool
@@ -81,6 +82,7 @@ func (d *definition) checkTableNames(ctx context.Context, tx pgx.Tx, others []ve
 	return nil
 }
 
+// tableNameSQL reports whether the relation $1.$2 exists, and whether a projection other than $3 uses that name.
 const tableNameSQL = `
 SELECT to_regclass(format('%I.%I', $1::text, $2::text)) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)

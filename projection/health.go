@@ -16,14 +16,18 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Health says how the projections of this runner are doing, as this process knows it; it does not touch the database.
-// Not ready are those that wait for something that is away, retry a failing event in place, or have stopped. A projection
-// that another process works on is ready in state "standby". One that has set sequences aside is ready in state "degraded":
-// everything else goes on, and to take the process from its work would help nobody; the reason counts them. Observer has
-// the numbers for an alert. Handlers that ignore the end of their context, and still run, are counted in the reason too, with the
-// one that has done so for longest; see Config.Timeout.
+// Health reports the state of the runner's projections as this process knows it, without querying the database. The
+// result has one part per projection.
 //
-// During a build the state is "rebuilding". It is unready only if reads fail until that build has finished.
+// A projection is not ready while it waits for an unavailable dependency, retries an event under [Stop], or is stopped.
+// It is ready in these states besides "running":
+//
+//   - "standby": another process runs the projection.
+//   - "degraded": some partition keys are blocked, and Reason counts them. The other keys continue, so restarting the
+//     process would not help. Use [Config.Observer] for alerts.
+//   - "rebuilding": a version is being built. This state is not ready if reads fail until the build has finished.
+//
+// Reason also counts the handlers that still run after [Config.Timeout], and names the one that has run longest.
 func (r *Runner) Health(context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "projections", Ready: r.life.Running(), State: "running"}
 	if !h.Ready {
@@ -34,7 +38,7 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 	for _, d := range slices.Concat(r.defined, r.inline) {
 		part, hung := d.health(statuses, polled)
 		switch {
-		case !h.Ready: // the first failure stands for all; the others are in Parts
+		case !h.Ready: // report only the first failure; Parts has the others
 		case !part.Ready:
 			h.Ready, h.State, h.Since = false, part.State, part.Since
 			h.Reason = part.Component + " " + part.State + ": " + part.Reason
@@ -58,7 +62,7 @@ func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.H
 			continue
 		}
 		behind := func(w lease.Status) bool { return w.Applied.Ordinal() < s.Target }
-		s.Complete = s.Complete || len(s.Workers) == max(s.Segments, 1) && !slices.ContainsFunc(s.Workers, behind) // newer than the poll
+		s.Complete = s.Complete || len(s.Workers) == max(s.Segments, 1) && !slices.ContainsFunc(s.Workers, behind) // the workers' progress is newer than the last poll
 		if builds = append(builds, s.Build); s.Number() != d.ref.Version {
 			continue
 		}
@@ -86,9 +90,10 @@ func (d *definition) health(statuses []buildStatus, polled bool) (h eventstore.H
 	return h, hung
 }
 
-// notInstalled stands in for the workers of a build whose rows were deleted.
+// notInstalled is the worker status of a build whose registration was deleted.
 var notInstalled = lease.Status{State: lease.Waiting, Reason: "not installed in the store: call projection.Install or App.Migrate"}
 
+// severity ranks health states; a higher number is worse.
 func severity(h eventstore.Health) int {
 	ready := []string{"standby", "running", versions.Rebuilding, parking.Degraded, "paused"}
 	if !h.Ready {
@@ -97,28 +102,31 @@ func severity(h eventstore.Health) int {
 	return slices.Index(ready, h.State)
 }
 
-// Lag says how far a projection is behind the log.
+// Lag describes how far a projection is behind the log.
 type Lag struct {
 	Projection string
 	Version    int
-	// State is the state kept in the database: "running", "paused" or "stopped"; Reason says why it does not run.
+	// State is the stored state: "running", "paused" or "stopped". Reason explains why the projection is not running.
 	State, Reason string
-	// Owner is the process that works on it, empty when there is none.
+	// Owner lists the processes that run the projection, separated by commas. It is empty if there are none.
 	Owner string
-	// Applied is the position up to which everything has taken effect, Head the last event stored; for a projection that
-	// follows a topic without all of the log, the last message of that topic.
+	// Applied is the projection's checkpoint. Head is the position of the latest event. If the projection follows a
+	// topic that carries only part of the log, Head is the position of that topic's latest message.
 	Applied, Head eventstore.Position
-	// Behind is the distance between them: at most so many events or messages are still to come.
+	// Behind is the distance from Applied to Head, an upper bound on the number of unapplied events or messages.
 	Behind int64
-	// Age is how long the first of them has been stored; zero when there is none.
+	// Age is the age of the oldest unapplied event, or zero if there is none.
 	Age time.Duration
-	// Retrying, Parked and Draining are how many sequences are set aside below Applied: tried again by themselves, waiting
-	// for people, and going on from what was queued. Oldest is since when the oldest has been; zero when there is none.
+	// Retrying, Parked and Draining count the blocked partition keys, whose events are missing although they precede
+	// Applied. Retrying keys wait for an automatic retry, parked keys wait for an operator, and draining keys are
+	// applying their queued events. Oldest is the time at which the oldest of them was blocked, or zero if there is
+	// none.
 	Retrying, Parked, Draining int
 	Oldest                     time.Time
 }
 
-// Lag reads from the database how far each projection of the runner is, whichever process works on it.
+// Lag returns the lag of each of the runner's projections. It queries the database, so it also covers projections that
+// other processes run.
 func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 	lags := make([]Lag, len(r.defined))
 	for i, d := range r.defined {
@@ -141,9 +149,9 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 	return lags, nil
 }
 
-// lagSQL looks at what is above the floor only, so that old ranges are not touched. The source of a consumer names the
-// topic that it follows when that does not carry all of the log; its rows begin in the block of positions that the floor is
-// in, and do not overlap. It is planned each time.
+// lagSQL reads only positions above the checkpoint, and is planned on each call, so that it skips old table partitions.
+// If a consumer follows a topic that carries only part of the log, consumers.source names that topic. A topic's outbox
+// rows do not overlap, and a row that spans the checkpoint begins in the same block of 4,096 positions.
 const lagSQL = `
 SELECT c.state, c.reason, coalesce(s.owners, ''), s.floor,
        coalesce(CASE WHEN c.source LIKE 'topic %' THEN

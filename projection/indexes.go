@@ -10,8 +10,9 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// ensureIndexes creates a view's missing indexes. Their comment tells them from hand-made ones, which a switch copies.
-// Only an empty table gets the extra ones, because the program has not asked to stop writes for them.
+// ensureIndexes creates a view's missing indexes. It marks them with a comment, to distinguish them from manually
+// created indexes, which a switch copies. Undeclared expression indexes are created only on an empty table, because
+// building an index blocks writes.
 func (d *definition) ensureIndexes(ctx context.Context, tx pgx.Tx) error {
 	if d.table == nil {
 		return nil

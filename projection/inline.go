@@ -16,20 +16,20 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Inline returns a hook for the engine that applies projections within the transaction of each append, so that a row is
-// never older than the log. The caller of the append commits. Every projection has Inline set. A handler projection
-// must be installed before the first event of its types; for a view, [Install] folds the earlier events.
+// Inline returns an event store hook that applies the projections in the transaction of each append, so their rows are
+// never older than the log. An App installs the hook itself. The hook is safe for concurrent use.
 //
-// Appends that touch the same row of a view wait for each other: rows are locked in one order before they are folded,
-// and the locks last until the append commits. An error of a fold or handler refuses the append. An append that does
-// not go through an engine with the hook, an INSERT by hand for example, is not seen.
+// Every projection must have Inline set. Inline panics if a definition is invalid. Install a handler projection before
+// the first event of its types is appended; for a view, [Install] folds the earlier events.
 //
-// That changes once a view was installed on existing events, or got another version or fold. From then on the database
-// queues the events of appenders that lack the view. The next append with the view folds them before its own, and so
-// does a [Runner] that has the view in Config.Inline. If more than 256 are queued or one of them fails, the append
-// succeeds and its events wait in the queue too; read with [AtLeast] to wait for them.
+// An error in a fold or handler fails the append. Appends that change the same row of a view wait for each other: rows
+// are locked in a fixed order before they are folded, and stay locked until the append commits.
 //
-// It panics on a mistake in a definition, since it runs while a program is wired up. The hook is safe for concurrent use.
+// At first, a projection misses events that bypass the hook, such as a manual INSERT. This changes once a view has been
+// installed over existing events, or has gained a version or a fold: the database then queues the events of processes
+// that lack the view. The next append through the hook folds the queued events before its own, and so does a [Runner]
+// that lists the view in [Config.Inline]. If more than 256 events are queued or one of them fails, the append succeeds
+// and its events join the queue. Read with [AtLeast] to wait for them.
 func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
 	defined, err := define(projections)
 	if err == nil {
@@ -47,15 +47,16 @@ func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstor
 	}
 }
 
-// inlineRun is the work of one append for one projection.
+// inlineRun holds the state of one projection during one append.
 type inlineRun struct {
 	d       *definition
-	own     []eventstore.RecordedEvent
-	plan    consumer.Plan // of own
+	own     []eventstore.RecordedEvent // the append's events that d reads
+	plan    consumer.Plan              // for the events in own
 	claim   versions.InlineClaim
 	backlog *inlineBatch // events that other appends have queued
 }
 
+// applyInline applies the events of one append, after any events that earlier appends have queued.
 func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events []eventstore.RecordedEvent) error {
 	var runs []*inlineRun
 	for _, d := range defined {
@@ -100,7 +101,8 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 	return applyOwn(ctx, tx, slices.DeleteFunc(runs, func(r *inlineRun) bool { return len(r.own) == 0 }), locks)
 }
 
-// claimInline locks the queues of views. Every process does so in the same order, and before it locks rows.
+// claimInline locks the queues of the views. To avoid deadlocks, every process locks them in the same order, and before
+// any row.
 func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
 	b := guardedBatch()
 	for _, r := range slices.SortedFunc(slices.Values(runs), func(a, b *inlineRun) int {
@@ -113,7 +115,7 @@ func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
 	return sendGuarded(ctx, tx, b)
 }
 
-// prepare plans the append's own events and the backlog. It leaves out own events that have to stay queued.
+// prepare plans the append's own events and the backlog. It omits own events that must stay queued.
 func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
 	if !r.claim.Direct {
 		var claimed []eventstore.RecordedEvent
@@ -137,11 +139,12 @@ func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
 	return err
 }
 
+// applyOwn locks the rows and applies the append's own events.
 func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) error {
 	if len(runs) == 0 {
 		return nil
 	}
-	// Handlers run between the two batches, with the settings that the transaction came with.
+	// Handlers run between the two batches, so they see the transaction's original planner settings.
 	first, last := guardedBatch(), guardedBatch()
 	queueRowLocks(first, locks)
 	for _, r := range runs {
@@ -168,7 +171,8 @@ func rowLocks(plan consumer.Plan) []int64 {
 	return nil
 }
 
-// queueRowLocks locks rows in one order. Later statements read them, so their snapshots see what the lock waited for.
+// queueRowLocks locks rows in a fixed order. The rows are read by later statements, whose snapshots include the changes
+// of the previous lock holder.
 func queueRowLocks(b *pgx.Batch, locks []int64) {
 	if len(locks) > 0 {
 		b.Queue("SELECT pg_advisory_xact_lock(k) FROM unnest($1::bigint[]) AS k", slices.Compact(slices.Sorted(slices.Values(locks))))
@@ -182,6 +186,8 @@ func guardedBatch() *pgx.Batch {
 	return b
 }
 
+// sendGuarded sends a batch from [guardedBatch] and restores the planner setting. It skips a batch that holds only the
+// guard.
 func sendGuarded(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	if b.Len() == 1 {
 		return nil
@@ -197,7 +203,8 @@ func inlineError(d *definition, events []eventstore.RecordedEvent, err error) er
 	return fmt.Errorf("projection: inline %s: %w", d, atEvent(events, err))
 }
 
-// atEvent puts the event into the text of an error that knows which one it was.
+// atEvent adds the failed event's type, stream and position to a [*consumer.EventError]. It returns other errors
+// unchanged.
 func atEvent(events []eventstore.RecordedEvent, err error) error {
 	var at *consumer.EventError
 	if !errors.As(err, &at) {

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// historyBatch is how many events of an inline view's history one transaction folds.
+// historyBatch is the number of past events that one transaction folds into an inline view.
 const historyBatch = 2000
 
 // buildInline completes Install: it builds new inline views and makes them active.
@@ -30,9 +30,10 @@ func buildInline(ctx context.Context, pool *pgxpool.Pool, defined []*definition)
 		builds := versions.Named(all, d.ref.Name)
 		b, _ := versions.Find(builds, d.ref.Version)
 		active, _ := versions.ActiveOf(builds)
-		// A higher version retires when its deployment is late and old replicas switch back.
-		returns := b.Intent == versions.Requested || b.Intent == versions.Auto && b.Version > active.Version
-		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && !returns {
+		// A higher version is retired when its deployment is slow and old replicas switch back. Installing it
+		// reactivates it.
+		reactivates := b.Intent == versions.Requested || b.Intent == versions.Auto && b.Version > active.Version
+		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && !reactivates {
 			continue
 		}
 		if err := d.deployInline(ctx, pool, defined); err != nil {
@@ -81,7 +82,8 @@ func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defin
 	}
 }
 
-// requireInHook refuses to leave a version active that would miss the events of this process.
+// requireInHook returns an error if the active version is not among the definitions, and so would miss the events that
+// this process appends.
 func requireInHook(active versions.Build, defined []*definition) error {
 	if !active.FoldsDirectly() || slices.ContainsFunc(defined, func(d *definition) bool { return registry.Ref(d.ref) == active.Ref }) {
 		return nil
@@ -100,7 +102,8 @@ func (d *definition) maintainInline(ctx context.Context, pool *pgxpool.Pool, b v
 	return nil
 }
 
-// advanceInline takes one step in a transaction: it starts tracking, or folds a batch of the history or of the queue.
+// advanceInline runs one step of an inline view's build in a transaction: it starts queuing new events, or folds one
+// batch of past or queued events. It reports whether work remains.
 func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) (more bool, err error) {
 	var delay time.Duration
 	var stalled bool
@@ -119,7 +122,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			more = true
 			delay, err = d.foldHistory(ctx, tx, b)
 		}
-		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !mustWait(err)
+		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !isLocalFailure(err)
 		return err
 	})
 	if stalled && ctx.Err() == nil {
@@ -129,8 +132,8 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 	return more, err
 }
 
-// foldHistory folds one batch and returns the delay that the throttle requires.
-// It locks no rows, because appends leave a view alone until its history is complete.
+// foldHistory folds one batch of past events and returns the delay that the throttle requires. It locks no rows,
+// because appends do not write to a view until its history is complete.
 func (d *definition) foldHistory(ctx context.Context, tx pgx.Tx, b versions.Build) (time.Duration, error) {
 	limit, perEvent := historyBatch, time.Duration(0)
 	if b.Throttle > 0 && b.Role != versions.Active {

@@ -16,10 +16,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// queueBatch is how many queued events one transaction folds. Each row takes an entry in PostgreSQL's lock table.
+// queueBatch is the number of queued events that one transaction folds. It is small because each row takes an entry in
+// PostgreSQL's lock table.
 const queueBatch = 256
 
-// inlineBatch is a run of stored events for an inline view.
+// inlineBatch is a batch of stored events to fold into an inline view.
 type inlineBatch struct {
 	ref     registry.Ref
 	events  []eventstore.RecordedEvent
@@ -36,7 +37,7 @@ func planBatch(ctx context.Context, ref registry.Ref, applier consumer.Applier, 
 	return &inlineBatch{ref: ref, events: events, plan: plan, planErr: err}
 }
 
-// planQueued plans claimed events, up to the first whose fold only newer code has.
+// planQueued plans the claimed events. It stops before the first event that only newer code can fold.
 func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref, applier consumer.Applier, types []string, positions []int64) (*inlineBatch, error) {
 	events, err := versions.ReadQueued(ctx, tx, ref.Store, positions)
 	if err != nil {
@@ -50,7 +51,8 @@ func (d *definition) planQueued(ctx context.Context, tx pgx.Tx, ref registry.Ref
 	return batch, nil
 }
 
-// lacksFold returns a test for the events that only newer code can fold into a build with these types.
+// lacksFold returns a predicate that reports whether only newer code can fold an event. types lists the event types
+// that are stored for the build.
 func (d *definition) lacksFold(types []string) func(eventstore.RecordedEvent) bool {
 	return func(e eventstore.RecordedEvent) bool {
 		return !slices.Contains(d.types, e.Type) &&
@@ -58,7 +60,7 @@ func (d *definition) lacksFold(types []string) func(eventstore.RecordedEvent) bo
 	}
 }
 
-// checkReplaced fails if e replaces a handled type and d does not read it.
+// checkReplaced returns an error if e replaces an event type that d handles, but d does not read the type of e.
 func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	if slices.Contains(d.types, e.Type) {
 		return nil
@@ -66,13 +68,15 @@ func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	return upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 }
 
-// mustWait reports an error that concerns this process, and does not stall the view for others.
-func mustWait(err error) bool {
+// isLocalFailure reports whether err is specific to this process. Another process may succeed, so the view is not marked as
+// stalled.
+func isLocalFailure(err error) bool {
 	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
 }
 
 var errLacksFold = errors.New("the next event needs a fold that this definition lacks: deploy the code that has it, or raise Version")
 
+// fold applies the batch, removes its events from the queue and clears any recorded stall.
 func (b *inlineBatch) fold(ctx context.Context, tx pgx.Tx, locks []int64) error {
 	if b.planErr != nil || len(b.events) == 0 {
 		return atEvent(b.events, b.planErr)
@@ -91,14 +95,14 @@ func (b *inlineBatch) fold(ctx context.Context, tx pgx.Tx, locks []int64) error 
 	return sendGuarded(ctx, tx, last)
 }
 
-// tryFold folds within an append, which must not fail because of another append's event.
-// It reports whether all claimed events were folded.
+// tryFold folds the batch under a savepoint, because an append must not fail on another append's event. It reports
+// whether all claimed events were folded.
 func (b *inlineBatch) tryFold(ctx context.Context, tx pgx.Tx, locks []int64) (done bool, err error) {
 	err = pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error { return b.fold(ctx, savepoint, locks) })
 	if err == nil || pgsql.IsTransient(err) {
 		return !b.partial, err
 	}
-	if mustWait(err) {
+	if isLocalFailure(err) {
 		return false, nil
 	}
 	return false, recordStall(ctx, tx, b.ref, err)
@@ -115,7 +119,8 @@ func (d *definition) canBuild(b versions.Build) bool {
 	return d.inline && d.table != nil && d.ref.Version == b.Number()
 }
 
-// drain folds one batch of an inline view's queue. The caller holds the lock of [versions.Transact].
+// drain folds one batch of an inline view's queue and reports whether events may remain. The caller holds the lock of
+// [versions.Transact].
 func (d *definition) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
 	if !d.canBuild(b) {
 		return true, nil

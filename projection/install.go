@@ -14,24 +14,25 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Install creates the tables of projections and registers them in the store; what is there already stays as it is. It
-// needs a role that may create tables and write to the store's schema, and is safe from many processes at once. A
-// runner needs no such rights, so programs call Install where they migrate.
+// Install creates the tables of the projections and registers them in the event store. It is idempotent, and safe to
+// call from several processes at once. App.Migrate calls it for an App's projections.
 //
-// A view's tables belong to the role that installs them. When programs run with another role, give it USAGE on the
-// schema and SELECT, INSERT, UPDATE and DELETE on its tables, once and for all with ALTER DEFAULT PRIVILEGES.
+// Install needs a role that may create tables and write to the store's schema. A [Runner] does not need to create
+// tables, so call Install with your migrations. A view's tables belong to the installing role. If the application uses
+// another role, grant that role USAGE on the schema and SELECT, INSERT, UPDATE and DELETE on its tables; ALTER DEFAULT
+// PRIVILEGES covers future versions.
 //
-// A new version is built beside the active one: by a [Runner], or by Install itself for an inline view. Readers move to
-// it when it has caught up, and older versions stay until they are dropped. Reading the SQL view of a first version fails
-// with SQLSTATE DB008 until it has applied the events that existed at installation.
+// A new version is built beside the active one, by a Runner or, for an inline view, by Install itself. Readers switch
+// to it when it has caught up. Older versions remain until they are dropped. The SQL view of a first version fails with
+// SQLSTATE DB008 until the projection has applied the events that existed at installation.
 //
-// The SQL view of a table with row-level security reads with its reader's rights. Call Install again after enabling
-// row-level security by hand: until then, the SQL view refuses the roles that the policies apply to.
+// If a table has row-level security, its SQL view uses the reader's privileges. After enabling row-level security
+// manually, call Install again. Until then, the SQL view rejects the roles that the policies apply to.
 //
-// The error is a [*ShapeError] when a version is installed with other columns or Tables, in another Schema, or with
-// event types whose change would affect its rows. It is a
-// [*NotInstalledError] when the store itself is missing. A table that is there without being registered in the store,
-// because it is that of another store's projection for example, is refused.
+// Install returns a [*ShapeError] if the version is already installed with different columns, Tables or Schema, or if a
+// change of its event types would affect its rows. It returns a [*NotInstalledError] if the store has not been
+// migrated. It also fails if a table exists but is not registered in this store, for example because it belongs to a
+// projection of another store.
 func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) error {
 	defined, err := define(projections)
 	if err != nil || len(defined) == 0 {
@@ -40,7 +41,8 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	var held []versions.Build
 	for done := false; !done && err == nil; {
 		err = versions.Retry(ctx, func() error {
-			// Each statement must see what it has waited for, whatever the role's default isolation.
+			// Each statement must see the changes of the transactions it waited for, regardless of the role's default
+			// isolation level.
 			return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
 				done, err = installAll(ctx, tx, defined, &held)
 				return err
@@ -61,20 +63,20 @@ func Install(ctx context.Context, pool *pgxpool.Pool, projections ...Definition)
 	return err
 }
 
-// installAll installs all definitions in tx. If running versions must be stopped first, it only holds them, adds them
-// to held and returns false.
+// installAll installs all definitions in tx. If running versions must be stopped first, it only puts them on hold,
+// records them in held and returns false. The caller then commits and calls it again.
 func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]versions.Build) (done bool, err error) {
 	store := defined[0].ref.Store
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
 		return false, err
 	}
-	builds, faults, err := inspect(ctx, tx, defined)
+	builds, mismatches, err := inspect(ctx, tx, defined)
 	if err != nil {
 		return false, err
 	}
-	for _, fault := range faults {
-		if missing, ok := errors.AsType[*NotInstalledError](fault); fault != nil && (!ok || missing.Missing == missingStore) {
-			return false, fault
+	for _, mismatch := range mismatches {
+		if missing, ok := errors.AsType[*NotInstalledError](mismatch); mismatch != nil && (!ok || missing.Missing == missingStore) {
+			return false, mismatch
 		}
 	}
 	if slices.ContainsFunc(defined, func(d *definition) bool { return len(d.ownBuilds(builds)) == 0 }) {
@@ -82,38 +84,39 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 			return false, err
 		}
 	}
-	var exposed, owned []versions.Build
+	var atRisk, owned []versions.Build
 	for i, d := range defined {
 		own := d.declared()
 		owned = append(owned, own)
 		for _, b := range versions.Named(builds, d.ref.Name) {
-			if faults[i] != nil && d.mayClear(b) {
-				exposed = append(exposed, b)
+			if mismatches[i] != nil && d.mayClear(b) {
+				atRisk = append(atRisk, b)
 			}
-			if b.Adopted && b.IsView() && b.Home == own.Home && b.Tables == nil { // a rollback publishes it
+			if b.Adopted && b.IsView() && b.Home == own.Home && b.Tables == nil { // a rollback publishes its SQL view
 				owned = append(owned, b)
 			}
 		}
 	}
-	if len(exposed) > len(*held) {
-		// The holds are committed first. Otherwise Setup would wait for a running batch, and the batch for its fenced segment.
-		for _, b := range exposed {
+	if len(atRisk) > len(*held) {
+		// Commit the holds first. Otherwise Setup would wait for a running batch, which would wait for the segment that
+		// tx has fenced.
+		for _, b := range atRisk {
 			if err := registry.Hold(ctx, tx, b.Ref, versions.HoldTime); err != nil {
 				return false, err
 			}
 		}
-		*held = exposed
+		*held = atRisk
 		return false, nil
 	}
 	for i, d := range defined {
-		if err := d.install(ctx, tx, builds, faults[i] != nil); err != nil {
+		if err := d.install(ctx, tx, builds, mismatches[i] != nil); err != nil {
 			return false, fmt.Errorf("%s: %w", d, err)
 		}
 	}
 	return true, versions.Delegate(ctx, tx, owned)
 }
 
-// mayClear reports whether the Setup of d could empty the tables of another version.
+// mayClear reports whether the Setup of d could empty the tables of b, another version.
 func (d *definition) mayClear(b versions.Build) bool {
 	return d.setup != nil && !b.IsView() && len(b.Tables) == 0
 }
@@ -140,7 +143,8 @@ func (d *definition) install(ctx context.Context, tx pgx.Tx, builds []versions.B
 	return d.ensureIndexes(ctx, tx)
 }
 
-// create makes the tables of d. If it is registered already, its table was dropped and it restarts from the beginning.
+// create creates the tables of d. If d is already registered, its table was dropped, so it restarts from the beginning
+// of the log.
 func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
 	if d.table == nil {
 		return d.createHandlers(ctx, tx, builds)
@@ -158,14 +162,15 @@ func (d *definition) create(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 	return versions.Add(ctx, tx, d.declared(), builds)
 }
 
+// createHandlers runs the Setup of a handler projection and registers the version.
 func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []versions.Build) error {
 	if d.inline {
-		var late bool
-		if err := tx.QueryRow(ctx, pgsql.Expand(lateSQL, d.ref.Store), d.types).Scan(&late); err != nil {
+		var hasEarlierEvents bool
+		if err := tx.QueryRow(ctx, pgsql.Expand(earlierEventsSQL, d.ref.Store), d.types).Scan(&hasEarlierEvents); err != nil {
 			return fmt.Errorf("look for earlier events: %w", err)
 		}
-		if late {
-			return errors.New("the log has events of its types, which an inline projection would lack: use a Runner")
+		if hasEarlierEvents {
+			return errors.New("the log has events of its types, which an inline projection would miss: use a Runner")
 		}
 	}
 	for _, other := range others {
@@ -187,12 +192,13 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 	return versions.Overwrite(ctx, tx, b.Ref)
 }
 
-const lateSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`
+const earlierEventsSQL = `SELECT EXISTS (SELECT 1 FROM {schema}.events WHERE type = ANY ($1))`
 
-// makeSchema looks first: a role that may create tables in a schema need not have the right to create schemas.
-func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
-	var there bool
-	if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema).Scan(&there); err != nil || there {
+// ensureSchema creates a schema if it is missing. It checks first, because a role that may create tables in a schema may
+// lack the privilege to create schemas.
+func ensureSchema(ctx context.Context, tx pgx.Tx, schema string) error {
+	var exists bool
+	if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema).Scan(&exists); err != nil || exists {
 		return err
 	}
 	_, err := tx.Exec(ctx, "CREATE SCHEMA IF NOT EXISTS "+pgsql.Quote(schema))
@@ -200,26 +206,28 @@ func makeSchema(ctx context.Context, tx pgx.Tx, schema string) error {
 }
 
 func (d *definition) createTable(ctx context.Context, tx pgx.Tx) error {
-	if err := makeSchema(ctx, tx, d.table.Schema); err != nil {
+	if err := ensureSchema(ctx, tx, d.table.Schema); err != nil {
 		return err
 	}
-	plain := pgsql.Quote(d.table.Schema, d.ref.Name)
+	sqlView := pgsql.Quote(d.table.Schema, d.ref.Name)
 	var taken bool
 	batch := &pgx.Batch{}
-	batch.Queue(pgsql.Expand(nameTakenSQL, d.ref.Store), plain, d.table.Schema, d.ref.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&taken) })
+	batch.Queue(pgsql.Expand(nameTakenSQL, d.ref.Store), sqlView, d.table.Schema, d.ref.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&taken) })
 	batch.Queue(d.table.CreateSQL)
 	err := tx.SendBatch(ctx, batch).Close()
 	switch {
 	case pgsql.Is(err, "42P07"): // duplicate_table
-		// Its rows are of events that this consumer has not read: folding the log onto them would count twice.
-		return fmt.Errorf("the table is there, but was not made by this projection of this store: "+
-			"drop it if nothing uses it any more, or set Schema: %w", err)
+		// The existing rows may already include events of the log, which a replay would count twice.
+		return fmt.Errorf("the table exists, but does not belong to this projection in this store: "+
+			"drop it if it is unused, or set Schema: %w", err)
 	case err == nil && taken:
-		return fmt.Errorf("its SQL view needs the name %s, which belongs to a table: rename that table, or change Name or Schema", plain)
+		return fmt.Errorf("its SQL view needs the name %s, which belongs to a table: rename that table, or change Name or Schema", sqlView)
 	}
 	return err
 }
 
+// nameTakenSQL reports whether the name of a view's SQL view belongs to a table, or to the Tables of another
+// projection.
 const nameTakenSQL = `
 SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> 'v')
     OR EXISTS (SELECT FROM {schema}.projection_versions WHERE home = $2 AND consumer <> $3 AND $3 = ANY (tables))`

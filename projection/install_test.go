@@ -196,7 +196,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 		"Handlers: is empty":        {Projection{Name: "a", Version: 1, Events: testEvents}},
 		"Handlers[0]: is zero":      {Projection{Name: "a", Version: 1, Events: testEvents, Handlers: []Handler{{}}}},
 		"the name is taken":         {ok, ok},
-		"is about one store":        {ok, View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, StoreSchema: "x"}},
+		"one store at a time":       {ok, View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, StoreSchema: "x"}},
 		"argument 1 is nil":         {nil},
 		"pass it to the Inline":     {View[string, count]{Name: "b", Version: 1, Events: testEvents, Folds: []Fold[string, count]{fold}, Inline: true}},
 		"there are no projections":  {},

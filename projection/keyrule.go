@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// checkKeys rejects a plan whose rows another segment might write too. The supervisor then merges the segments.
+// checkKeys rejects a plan whose rows another segment might also write. The supervisor then merges the segments.
 func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	var rules versions.KeyRules
 	for _, s := range p.steps {

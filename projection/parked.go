@@ -17,90 +17,89 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// ErrParked is matched by [*ParkedError].
+// ErrParked matches every [*ParkedError] in [errors.Is].
 var ErrParked = sentinel.ErrParked
 
-// The states of a sequence that is set aside, as [ParkedError].State has them. A third, draining, is no error: what was
-// queued behind a letter is being applied, and a wait goes on until it is.
+// Values of [ParkedError.State]. A sequence is the events of one partition key. A blocked key can also be draining,
+// which means that its queued events are being applied. That state causes no error: a wait continues until the key has
+// drained.
 const (
-	// SequenceRetrying: its message failed, and is tried again at DueAt.
+	// SequenceRetrying means that the failed event will be retried at DueAt.
 	SequenceRetrying = string(parking.Retrying)
-	// SequenceParked: its message has had its attempts, and waits for people.
+	// SequenceParked means that the failed event is not retried until an operator redrives it.
 	SequenceParked = string(parking.Parked)
 )
 
-// ParkedError says that a read model lacks what a token stands for, because a sequence that the token may concern is set
-// aside: an event of it failed, and waits to be tried again. The command that gave the token has succeeded nevertheless.
-// Answer "not available" (503) with RetryAfter, or read without the token for the row as it is.
+// ParkedError reports that a read model may lack a token's write because a partition key is blocked behind a failed
+// event. The command that returned the token has succeeded. Respond with HTTP 503 and [ParkedError.RetryAfter], or read
+// the current row without the token.
 //
-// A token names streams. A sequence that is a stream concerns tokens of that stream only; one of another partition key
-// concerns every token of its partition. It matches [ErrParked].
+// A blocked key that is a stream ID affects only the tokens of that stream. Any other blocked key affects every token
+// of its partition.
 type ParkedError struct {
 	Projection string
 	Version    int
-	// Sequence is the partition key of the events that wait: the stream, when that has no key of its own. Partition is
-	// where it lies.
+	// Sequence is the blocked partition key, by default the stream ID. Partition is the key's partition.
 	Sequence  string
 	Partition int
 	// State is [SequenceRetrying] or [SequenceParked].
 	State string
-	// Letter is the dead letter of the event that failed, at Position.
+	// Letter is the ID of the failed event's dead letter. Position is that event's position.
 	Letter   uuid.UUID
 	Position eventstore.Position
-	// Since is when the sequence was set aside. DueAt is when the event is tried again, by the clock of the worker; zero
-	// when it waits for people.
+	// Since is the time at which the key was blocked. DueAt is the time of the next retry by the worker's clock, or
+	// zero if the key is parked.
 	Since, DueAt time.Time
 
 	topic string
 }
 
-// Error names the sequence, since when it waits, and what for.
+// Error names the blocked key, the failed event, and the next retry or the remedy.
 func (e *ParkedError) Error() string {
-	waits := "waits for people: mend the cause and redrive letter " + e.Letter.String()
+	outcome := "is parked: fix the cause and redrive dead letter " + e.Letter.String()
 	if e.State == SequenceRetrying {
-		waits = "is tried again at " + e.DueAt.UTC().Format(time.RFC3339)
+		outcome = "is tried again at " + e.DueAt.UTC().Format(time.RFC3339)
 	}
-	return fmt.Sprintf("projection: %q version %d has set %q aside since %s: the event at position %s failed and %s; the write is stored, but not visible here",
-		e.Projection, e.Version, e.Sequence, e.Since.UTC().Format(time.RFC3339), e.Position, waits)
+	return fmt.Sprintf("projection: %q version %d has blocked partition key %q since %s: the event at position %s failed and %s; the write is stored, but not visible here",
+		e.Projection, e.Version, e.Sequence, e.Since.UTC().Format(time.RFC3339), e.Position, outcome)
 }
 
-// Is matches [ErrParked].
+// Is reports whether target is [ErrParked].
 func (e *ParkedError) Is(target error) bool { return target == ErrParked }
 
-const (
-	parkedRetry  = time.Minute // people are needed
-	minimumRetry = time.Second
-)
+// Bounds of [ParkedError.RetryAfter].
+const minRetryAfter, maxRetryAfter = time.Second, time.Minute
 
-// RetryAfter is when asking again may help: the time until the next attempt, seen from now, or a minute when the event
-// waits for people.
+// RetryAfter suggests a delay for an HTTP 503 response. It returns the time from now until the next retry, between one
+// second and one minute. For a parked key it returns one minute.
 func (e *ParkedError) RetryAfter(now time.Time) time.Duration {
 	if e.State != SequenceRetrying {
-		return parkedRetry
+		return maxRetryAfter
 	}
-	return min(max(e.DueAt.Sub(now), minimumRetry), parkedRetry)
+	return min(max(e.DueAt.Sub(now), minRetryAfter), maxRetryAfter)
 }
 
-// concerns reports whether a sequence that is set aside may hold something that the mark stands for. keyed: streams have
-// it as their partition key, so that its name says nothing of which they are.
-func concerns(m eventstore.Mark, sequence string, first int64, keyed bool) bool {
-	if first > m.Position.Ordinal() { // all of it below has taken effect
+// blocksMark reports whether a blocked key may hold back an event of mark m. first is the position of the key's failed
+// event. keyed is true if some streams use the key as their explicit partition key, so that its name does not identify
+// them.
+func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
+	if first > m.Position.Ordinal() { // the key's earlier events have been applied
 		return false
 	}
 	if m.Streams == nil || keyed {
 		return true
 	}
-	id, err := eventstore.ParseStreamID(sequence)
+	id, err := eventstore.ParseStreamID(key)
 	return err != nil || slices.Contains(m.Streams, eventstore.StreamHash(id))
 }
 
-// parked looks for sequences of one projection that keep it from showing the token. One that is draining comes back as how
-// far the projection is; the others are a [*ParkedError]. Who is patient waits also for what is tried again.
-func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*behindBy, error) {
+// checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. It reports a draining key as lag, and
+// any other as a [*ParkedError]. A wait that includes retries treats a retrying key as lag too.
+func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consumer.Ref) (*laggard, error) {
 	marks := make(map[int]eventstore.Mark, len(q.partitions))
-	var hashed []int32 // partitions of which the token names the streams, once for each
+	var hashed []int32 // with hashes, one pair of partition and hash for each stream of the token
 	var hashes []int64
-	var whole []int32 // the others
+	var whole []int32 // partitions for which the token lists no streams
 	for _, m := range q.token.Marks() {
 		marks[m.Partition] = m
 		if m.Streams == nil {
@@ -110,9 +109,9 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 			hashed, hashes = append(hashed, int32(m.Partition)), append(hashes, int64(h))
 		}
 	}
-	var draining *behindBy
+	var draining *laggard
 	var found *ParkedError
-	err := probe(ctx, db, func(rows pgx.Rows) error {
+	err := queryByIndex(ctx, db, func(rows pgx.Rows) error {
 		for rows.Next() {
 			e := &ParkedError{Projection: ref.Name, Version: ref.Version}
 			var first int64
@@ -121,7 +120,7 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 			if err := rows.Scan(&e.topic, &e.Sequence, &e.Partition, &e.State, &first, &e.Since, &due, &keyed); err != nil {
 				return err
 			}
-			if !concerns(marks[e.Partition], e.Sequence, first, keyed) {
+			if !blocksMark(marks[e.Partition], e.Sequence, first, keyed) {
 				continue
 			}
 			e.Position = eventstore.PositionAt(first)
@@ -129,8 +128,8 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 				e.DueAt = *due
 			}
 			switch {
-			case e.State == string(parking.Draining), e.State == SequenceRetrying && q.patient:
-				draining = farther(draining, &behindBy{name: ref.Name, version: ref.Version, have: first - 1})
+			case e.State == string(parking.Draining), e.State == SequenceRetrying && q.awaitRetries:
+				draining = farther(draining, &laggard{name: ref.Name, version: ref.Version, have: first - 1})
 			case found == nil || found.State == SequenceRetrying && e.State == SequenceParked:
 				found = e
 			}
@@ -143,7 +142,7 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 	case found == nil:
 		return draining, nil
 	}
-	err = probe(ctx, db, func(rows pgx.Rows) error { // none when it was closed meanwhile
+	err = queryByIndex(ctx, db, func(rows pgx.Rows) error { // no row if the dead letter was closed meanwhile
 		_, err := pgx.ForEachRow(rows, []any{&found.Letter}, func() error { return nil })
 		return err
 	}, pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
@@ -153,9 +152,9 @@ func (q *question) parked(ctx context.Context, db Querier, ref consumer.Ref) (*b
 	return nil, found
 }
 
-// parkedSQL finds what is set aside below a token and may concern it: of a thousand sequences in a partition hardly one. That
-// streams share a partition key is looked up in an index that has only such streams, usually none.
-// A key that is only deferred counts as draining.
+// parkedSQL selects the blocked keys at or below a token that may affect it, typically a tiny share of a partition's
+// blocked keys. Explicit partition keys are looked up in a partial index, which is usually empty. A key that is only
+// deferred counts as draining.
 var parkedSQL = `
 WITH p AS MATERIALIZED (
   SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,

@@ -6,28 +6,28 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// batcher is a Querier that can send several statements in one round trip: a pool, a connection, a transaction.
+// batcher is a Querier that can send several statements in one round trip, such as a pool, connection or transaction.
 type batcher interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
-// probe runs a query that must use an index, whatever the planner knew of the table when it made the plan: one that was
-// analysed while it was empty is scanned by cached plans long after it has grown. The setting holds for this query
-// alone, and costs no round trip of its own. A Querier that can only query is asked without it.
-func probe(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
+// queryByIndex runs a query with sequential scans disabled. Otherwise a plan that was cached while a table was empty would
+// keep scanning the table after it has grown. The setting applies to this query only and costs no extra round trip. If
+// db cannot send batches, the query runs without the setting.
+func queryByIndex(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
 	send, ok := db.(batcher)
 	if !ok {
 		return query(ctx, db, read, sql, args...)
 	}
 	b := &pgx.Batch{}
-	queueProbe(b, db, read, sql, args...)
+	queueQueryByIndex(b, db, read, sql, args...)
 	return send.SendBatch(ctx, b).Close()
 }
 
-func queueProbe(b *pgx.Batch, db Querier, read func(pgx.Rows) error, sql string, args ...any) {
+func queueQueryByIndex(b *pgx.Batch, db Querier, read func(pgx.Rows) error, sql string, args ...any) {
 	b.Queue(guardSQL)
 	b.Queue(sql, args...).Query(read)
-	if _, inTx := db.(pgx.Tx); inTx { // outside, the setting ends with the batch
+	if _, inTx := db.(pgx.Tx); inTx { // without a transaction, the setting ends with the batch
 		b.Queue(unguardSQL)
 	}
 }
@@ -44,6 +44,7 @@ func query(ctx context.Context, db Querier, read func(pgx.Rows) error, sql strin
 	return rows.Err()
 }
 
+// guardSQL saves enable_seqscan and turns it off for the transaction. unguardSQL restores the saved value.
 const (
 	guardSQL   = `SELECT set_config('daybook.seqscan', current_setting('enable_seqscan'), true), set_config('enable_seqscan', 'off', true)`
 	unguardSQL = `SELECT set_config('enable_seqscan', coalesce(nullif(current_setting('daybook.seqscan', true), ''), 'on'), true)`

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// ReadOption changes how a view is read.
+// ReadOption configures a read of a view.
 type ReadOption func(*readOptions)
 
 type readOptions struct {
@@ -24,23 +24,26 @@ type readOptions struct {
 	lenient bool
 }
 
-// AtLeast waits until the view has seen token before it reads; the errors of the wait are those of [Waiter.WaitFor].
-// The reader must not hold a snapshot: within a REPEATABLE READ transaction the wait cannot see progress.
+// AtLeast makes a read wait until the view has applied the write that returned token. The wait fails with the errors of
+// [Waiter.WaitFor].
+//
+// Read from the primary, and not in a REPEATABLE READ transaction, whose snapshot hides the view's progress.
 func AtLeast(token eventstore.Token) ReadOption { return func(o *readOptions) { o.token = token } }
 
-// Within bounds the wait of [AtLeast]; the error is then a [*StaleError]. Without it only the context does.
+// Within limits the wait of [AtLeast] to d, after which the read returns a [*StaleError]. By default only the context
+// limits the wait.
 func Within(d time.Duration) ReadOption { return func(o *readOptions) { o.within = d } }
 
-// Lenient reads what there is when the wait of [AtLeast] was too long or is in vain because a sequence is set aside, in
-// place of a [*StaleError] or a [*ParkedError]. The row may then be older than the token, and nothing says so: who has to
-// know reads without Lenient first. It also reads a first version that has not caught up, in place of a [*RebuildingError].
+// Lenient makes a read return the current rows instead of a [*StaleError] or [*ParkedError] from [AtLeast]. The rows
+// may then be older than the token, without any indication; to find out, read without Lenient first. Lenient also reads
+// a first version that has not caught up, instead of returning a [*RebuildingError].
 func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 
-// Get returns the row of key, or [ErrNotFound].
+// Get returns the row for key. If there is none, the error matches [ErrNotFound].
 //
-// While this version is being built, Get reads the active version if that has the same key and all of this version's
-// columns and jsonb fields. Otherwise the error is a [*RebuildingError]. A replaced version is read for as long as it is
-// kept up to date.
+// While this version is being built, Get reads the active version, provided that it has the same key and all of this
+// version's columns and jsonb fields. Otherwise Get returns a [*RebuildingError]. A version that has been replaced
+// stays readable as long as it is kept up to date.
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
 	var state S
 	r, err := v.reader(db)
@@ -59,7 +62,7 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 	if err != nil {
 		return state, err
 	}
-	for i := range args { // a column of one
+	for i := range args { // unwrap the one-element arrays
 		args[i] = reflect.ValueOf(args[i]).Index(0).Interface()
 	}
 	found := false
@@ -69,15 +72,15 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error { found = true; return nil })
 		return err
 	}
-	done, err := r.locate(ctx, func(b *pgx.Batch) { queueProbe(b, db, scan, t.GetSQL, args...) })
+	done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, db, scan, t.GetSQL, args...) })
 	if err == nil && !done {
-		err = probe(ctx, db, scan, r.from.GetSQL, args...)
+		err = queryByIndex(ctx, db, scan, r.from.GetSQL, args...)
 	}
 	if err == nil && found {
-		err = r.undecodable(t.Values.Restore(cells, reflect.ValueOf(&state).Elem()))
+		err = r.explainDecodeError(t.Values.Restore(cells, reflect.ValueOf(&state).Elem()))
 	}
 	if err != nil {
-		return state, r.failed(err)
+		return state, r.wrapError(err)
 	}
 	if !found {
 		return state, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
@@ -91,8 +94,9 @@ type Row[K comparable, S any] struct {
 	State S
 }
 
-// All yields every row in the order of the keys; texts are ordered by their bytes. It is one query, so the rows are of
-// one moment, and memory stays flat. An error is yielded once and ends the sequence. Versions are chosen as in [View.Get].
+// All iterates over all rows in key order; text keys sort by their bytes. It streams the result of one query, so the
+// rows form a consistent snapshot and memory use is constant. An error is yielded once and ends the iteration. During a
+// rebuild All chooses a version as [View.Get] does.
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
 	return func(yield func(Row[K, S], error) bool) {
 		r, err := v.reader(db)
@@ -112,10 +116,10 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 	}
 }
 
-// scanRows calls each for the rows that the SQL clauses select, until it returns false.
+// scanRows calls each for every row that the SQL clauses select, until each returns false.
 func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []wire.Cell) bool) error {
 	if _, err := r.locate(ctx, nil); err != nil {
-		return r.failed(err)
+		return r.wrapError(err)
 	}
 	t := r.from
 	cells, targets := t.Columns().Cells()
@@ -130,13 +134,13 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses strin
 				err = t.Values.Restore(cells[len(t.Keys):], reflect.ValueOf(&row.State).Elem())
 			}
 			if err != nil || !each(row, cells) {
-				return r.undecodable(err)
+				return r.explainDecodeError(err)
 			}
 		}
 		return nil
 	}, t.ScanSQL+clauses, args...)
 	if err != nil {
-		return r.failed(err)
+		return r.wrapError(err)
 	}
 	return nil
 }
@@ -149,7 +153,8 @@ func (v View[K, S]) reader(db Querier) (*reader, error) {
 	return &reader{db: db, ref: v.ConsumerRef(), own: t}, nil
 }
 
-// wait applies the options. The version that meets a token is the one to read, even if another becomes active meanwhile.
+// wait applies the options and waits for their token. It selects the version that reached the token for the read, even
+// if another version becomes active meanwhile.
 func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error {
 	handlertx.NoteRead(ctx, r.ref.Name)
 	var o readOptions
@@ -165,7 +170,7 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		waiting, cancel = context.WithTimeout(ctx, o.within)
 		defer cancel()
 	}
-	q := newQuestion(o.token)
+	q := newTokenWait(o.token)
 	q.reading = true
 	err := NewWaiter(r.db, WaiterConfig{}).observedWait(waiting, q, []Named{view})
 	_, stale := errors.AsType[*StaleError](err)

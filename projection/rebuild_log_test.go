@@ -25,7 +25,7 @@ func TestWorkerOfAFinishedRebuildLogsNoWarning(t *testing.T) {
 	livetest.Check(t, err)
 	t.Cleanup(conns.Close)
 	s := &supervisor{Runner: w.runner(Config{Lease: time.Second}, tallyView(1)), conns: conns}
-	worker := consumer.New(s.spec(s.definitionOf(builds[0]), builds[0], builds), s.source, s.inner)
+	worker := consumer.New(s.spec(s.definitionOf(builds[0]), builds[0], builds), s.source, s.cfg)
 	livetest.Start(t, func(ctx context.Context) error { return consumer.Run(ctx, conns, worker) })
 	livetest.Eventually(t, "the worker has looked for its segment", func() bool { return worker.Status().Reason != "" })
 	if status := worker.Status(); status.State != lease.Standby {

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// ownBuilds selects the version of d and its shadow.
+// ownBuilds returns the builds of d: its version and that version's shadow.
 func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
 	return slices.DeleteFunc(versions.Named(builds, d.ref.Name), func(b versions.Build) bool { return b.Number() != d.ref.Version })
 }
@@ -49,6 +49,8 @@ func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Bu
 	return d.storeTypes(ctx, tx, builds)
 }
 
+// storeTypes records the event types and jsonb fields of d. It returns a [*ShapeError] if the change needs a new
+// version.
 func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
 	for _, b := range d.ownBuilds(builds) {
 		if err := versions.RecordFields(ctx, tx, b, d.table.Fields()); err != nil {
@@ -57,7 +59,7 @@ func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []version
 		if ok, err := versions.SetTypes(ctx, tx, b, d.types); err != nil {
 			return err
 		} else if !ok {
-			return d.differs("event types", b.Types, d.types)
+			return d.shapeError("event types", b.Types, d.types)
 		}
 		gained := slices.DeleteFunc(b.ChangedTypes(d.types), func(t string) bool { return slices.Contains(b.Types, t) })
 		if b.IsInline() && !b.IsView() && len(gained) > 0 { // Install has no logger of its own
@@ -68,7 +70,7 @@ func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []version
 	return nil
 }
 
-// adopt returns all builds of the definitions, including those that an earlier release installed.
+// adopt registers any builds that an earlier release installed, and returns all builds of the definitions.
 func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, error) {
 	store, names := defined[0].ref.Store, definedNames(defined)
 	if err := versions.Adopt(ctx, db, store, names...); err != nil {
@@ -77,8 +79,8 @@ func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.
 	return versions.List(ctx, db, store, names...)
 }
 
-// reconcile stores the event types of definitions when a runner starts, because code can be deployed without Install.
-// It also has failed switches retried.
+// reconcile stores the event types of the definitions when a runner starts, because code can be deployed without
+// Install. It also requests a retry of failed switches.
 func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
 	builds, err := adopt(ctx, pool, defined)
 	for _, d := range defined {
@@ -92,7 +94,7 @@ func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) e
 	return err
 }
 
-// maintain does the work on a build that needs its definition and is not a worker's.
+// maintain does the work on a build that no worker does: it advances an inline view or prepares a shadow.
 func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	if d.inline {
 		return d.maintainInline(ctx, pool, b)
@@ -109,11 +111,11 @@ func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b version
 	})
 }
 
-// prepare runs Setup for the shadow of a handler projection. A failure becomes the shadow's problem, so that a failed
-// rebuild keeps no process from starting.
+// prepare runs Setup for the shadow of a handler projection. It records a failure on the shadow instead of returning
+// it, so that a failed rebuild cannot prevent a process from starting.
 //
-// A shadow stays unprepared while an erasure cleans its sources. With early, its tables are created meanwhile, because
-// the workers may be unable to.
+// A shadow stays unprepared while an erasure cleans the read models that it reads. If early is true, prepare creates
+// its tables anyway, because the workers may lack the privilege to do so later.
 func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build, early bool) error {
 	waits, err := versions.AwaitsSources(ctx, tx, shadow.Store, shadow.Name)
 	if err != nil || waits && !early {

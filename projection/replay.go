@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// replayChunk bounds the memory of a replay beyond its rows.
+// replayChunk is the number of events that a replay buffers.
 const replayChunk = 500
 
-// Replay folds events in memory and returns the rows that a table would have: the view as of some moment, or of some
-// streams only, without a table. Events of types that the view has no fold for are passed by. Memory grows with the
+// Replay folds events in memory and returns the resulting rows, without using a table. Use it to compute the view at an
+// earlier point, or for selected streams. It skips events that the view has no fold for. Memory use grows with the
 // number of rows.
 //
 //	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
@@ -41,7 +41,7 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 	return rows, c.replay(chunk, rows, nil)
 }
 
-// replay folds events into rows. If selected is not nil, it skips the other keys.
+// replay folds events into rows. If selected is not nil, only the keys that it accepts are folded.
 func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error {
 	p, err := c.plan(events)
 	if err == nil {
@@ -59,7 +59,7 @@ func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S,
 	for i, k := range p.keys {
 		if p.rows[i].gone {
 			delete(rows, k)
-		} else if p.rows[i].seen > 0 {
+		} else if p.rows[i].lastEvent > 0 {
 			rows[k] = p.rows[i].state
 		}
 	}

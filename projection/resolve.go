@@ -16,14 +16,14 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
-// resolution says which version of a projection a program reads.
+// resolution holds the program's own version of a projection and the version that serves its reads.
 type resolution struct {
 	own, serving versions.Build
-	rebuilding   *RebuildingError // set if none is readable
+	rebuilding   *RebuildingError // set if no version is readable
 }
 
-// resolve applies [versions.Serving] to the program's own columns, t, which is nil for handlers. If a shape is given,
-// only a version with that shape can stand in.
+// resolve chooses the version to read with [versions.Serving]. t holds the program's own columns, and is nil for
+// handlers. If shape is given, another version can serve the read only if it has that shape.
 func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table, shape ...string) (resolution, error) {
 	rows, err := db.Query(ctx, pgsql.Expand(versions.ServingSQL, ref.Store), ref.Name, ref.Version)
 	if err != nil {
@@ -68,33 +68,36 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 	return resolution{own, own, e}, nil
 }
 
-// reader is one read of a view.
+// reader holds the state of one read of a view.
 type reader struct {
 	db  Querier
 	ref consumer.Ref
 	own *mapping.Table
-	// from is the table to read, or nil while that is unknown. If it belongs to the active version, fallback is that version.
+	// from is the table to read, or nil until it is chosen. If that table belongs to the active version instead of the
+	// reader's own, fallback is the active version's number.
 	from     *mapping.Table
 	fallback int
 	lenient  bool
 }
 
+// use selects the table of b for the read.
 func (r *reader) use(b versions.Build) {
 	if r.from = r.own; b.Version != r.ref.Version {
 		r.from, r.fallback = r.own.At(b.Home, mapping.TableName(r.ref.Name, b.Version)), b.Version
 	}
 }
 
-// inaccessible holds the view tables for which a lookup has failed, so that the server logs that error only once.
+// inaccessible holds the view tables for which a lookup has failed. Later reads check their privileges first, so that
+// the server logs the error only once.
 var inaccessible sync.Map
 
-// locate sets r.from. Early, if not nil, queues a read of the own table in the same round trip as the lookup; done reports
-// that its result is the right one.
+// locate sets r.from. If early is not nil, it queues a speculative read of the reader's own table in the same round
+// trip as the lookup. done is true if the result of that read is valid.
 func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
 	if r.from != nil {
 		return false, nil
 	}
-	// Anything but a pool may be in a transaction, which a failed statement would abort.
+	// Only a pool can risk a failed lookup. Any other Querier may be in a transaction, which the failure would abort.
 	_, pooled := r.db.(*pgxpool.Pool)
 	if _, failed := inaccessible.Load(r.own.Quoted); pooled && !failed {
 		if done, err = r.lookup(ctx, early); !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {
@@ -102,23 +105,23 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 		}
 		inaccessible.Store(r.own.Quoted, true)
 	}
-	var store, own, plain bool
+	var canReadStore, canReadTable, canReadView bool
 	var published int
 	err = query(ctx, r.db, func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&store, &own, &plain, &published}, func() error { return nil })
+		_, err := pgx.ForEachRow(rows, []any{&canReadStore, &canReadTable, &canReadView, &published}, func() error { return nil })
 		return err
 	}, accessSQL, r.ref.Store, r.own.Quoted, pgsql.Quote(r.own.Schema, r.ref.Name))
 	switch {
 	case err != nil:
 		return false, err
-	case store && own:
+	case canReadStore && canReadTable:
 		inaccessible.Delete(r.own.Quoted)
 		return r.lookup(ctx, early)
-	case store:
+	case canReadStore:
 		return r.lookup(ctx, nil)
-	case own && published > 0 && published < r.ref.Version:
+	case canReadTable && published > 0 && published < r.ref.Version:
 		return false, &RebuildingError{r.ref.Name, r.ref.Version, published, "it is not active, and this role may not read the store's projection_versions"}
-	case published == r.ref.Version && plain && !r.lenient: // the SQL view refuses to show an incomplete version
+	case published == r.ref.Version && canReadView && !r.lenient: // the SQL view refuses to show an incomplete version
 		r.from = r.own.At(r.own.Schema, r.ref.Name)
 	default:
 		r.from = r.own
@@ -126,11 +129,12 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 	return false, nil
 }
 
+// lookup is locate for a role that may read the store's tables.
 func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
 	if send, ok := r.db.(batcher); ok {
 		var ready bool
 		b := &pgx.Batch{}
-		// First: a version that is complete now is still complete for the read.
+		// Check before reading: a version that is complete at the check is still complete at the read.
 		b.Queue(pgsql.Expand(readySQL, r.ref.Store), r.ref.Name, r.ref.Version).QueryRow(func(row pgx.Row) error { return row.Scan(&ready) })
 		if early != nil {
 			early(b)
@@ -158,18 +162,20 @@ func (r *reader) choose(found resolution, err error) error {
 	return nil
 }
 
-// undecodable explains an error in decoding a row. Equal column types do not rule it out for a row of another version.
-func (r *reader) undecodable(err error) error {
+// explainDecodeError turns a decoding error into a [*RebuildingError] if the row came from another version. Equal column types
+// do not guarantee that such a row fits the reader's Go types.
+func (r *reader) explainDecodeError(err error) error {
 	if err == nil || r.fallback == 0 {
 		return err
 	}
 	return &RebuildingError{r.ref.Name, r.ref.Version, r.fallback, "a row of the active version does not fit its types"}
 }
 
-// codeIncomplete is raised by the SQL view of a version that has not caught up.
+// codeIncomplete is the SQLSTATE that the SQL view of a version raises until the version has caught up.
 const codeIncomplete = "DB008"
 
-func (r *reader) failed(err error) error {
+// wrapError converts the error of a read to the error that the caller receives.
+func (r *reader) wrapError(err error) error {
 	if rebuilding, ok := errors.AsType[*RebuildingError](err); ok {
 		return rebuilding
 	}
@@ -177,18 +183,18 @@ func (r *reader) failed(err error) error {
 	case pgsql.Is(err, codeIncomplete):
 		return &RebuildingError{r.ref.Name, r.ref.Version, r.ref.Version, "it has not caught up"}
 	case pgsql.IsMissing(err):
-		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table is not there"}
+		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table does not exist"}
 	}
 	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, pgsql.MarkOutage(err))
 }
 
-// readySQL is the cheap test for the usual case, a version that is active and complete.
+// readySQL is a cheap check for the usual case, in which the version is active and complete.
 const readySQL = `
 SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND role = 'active'
                   AND (target <= backfilled OR target <= (SELECT min(floor) FROM {schema}.segments WHERE consumer = $1 AND version = $2)))`
 
 // accessSQL reports whether the role may read the versions in store $1, table $2 and SQL view $3, and which version
-// that view shows. A role that only reads views needs no rights in the store.
+// that view shows. A role that only reads views needs no privileges in the store.
 const accessSQL = `
 SELECT CASE WHEN has_schema_privilege(to_regnamespace(quote_ident($1)), 'USAGE') THEN
          (SELECT bool_and(has_table_privilege(to_regclass(quote_ident($1) || '.' || t), 'SELECT') IS TRUE)

@@ -19,100 +19,107 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Source is what projections follow. The logs of the engines, such as *postgres.Log, satisfy it, and so does
-// *outbox.Subscription, whose messages a runner receives instead of reading them. It is an interface with the methods
+// Source supplies the events that a [Runner] applies. It is usually an event store's log, such as *postgres.Log. An
+// *outbox.Subscription, which receives events from a broker, is a Source too. The interface has these methods:
 //
-//	// at most limit events after a position that f selects, and how far the page is complete
+//	// ReadPage returns up to limit events that match f and follow the position after.
 //	ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error)
-//	// returns when the log may have something beyond a position, or when ctx ends
+//	// Wait blocks until the log may have events beyond the position after, or until ctx ends.
 //	Wait(ctx context.Context, after eventstore.Position) error
 //
-// An error of ReadPage that matches [eventstore.ErrHistory] stops the projection; any other is waited out.
+// If ReadPage returns an error that matches [eventstore.ErrHistory], the projection stops. Other errors are retried.
 type Source = consumer.Source
 
-// Config of a [Runner]. The zero value works.
+// Config configures a [Runner]. The zero value is valid.
 type Config struct {
-	// Lease is how long a process that fell silent keeps the others from taking over its projections. It does not
+	// Lease is the time after which other processes take over the projections of an unresponsive process. It does not
 	// limit handlers; Timeout does. Default 10 s.
 	Lease time.Duration
-	// BatchSize is the greatest number of events that one transaction applies. A batch also ends at 4 MiB. Default 500.
-	// A view that is rebuilt commits many batches at once; so does its first build, unless BatchSize is set.
-	// The default for an inactive view is 2,000.
+	// BatchSize is the maximum number of events that one transaction applies. A batch is also limited to 4 MiB. Default
+	// 500, or 2,000 for an inactive view. A rebuild of a view commits many batches together; so does its first build,
+	// unless BatchSize is set.
 	BatchSize int
-	// OnFailure says what becomes of an event that fails. Default [Park].
+	// OnFailure is the policy for an event that fails. Default [Park].
 	OnFailure OnFailure
-	// Attempts is how often an event that fails is applied, with growing pauses, before its sequence is parked or, with
-	// [Stop], its projection stops. Default 5.
+	// Attempts is the number of times a failing event is tried before its partition key is parked or, with [Stop], its
+	// projection stops. Default 5.
 	Attempts int
-	// RetryBase and RetryCap bound the pauses of [Park]: each is random between nothing and a bound, which is RetryBase at
-	// first and doubles up to RetryCap. Default 1 s and 60 s: five attempts take 15 s at most.
+	// RetryBase and RetryCap control the backoff between attempts under [Park]. Each delay is random between zero and a
+	// limit that starts at RetryBase and doubles up to RetryCap. The defaults are 1 s and 60 s, so five attempts wait
+	// 15 s at most.
 	RetryBase, RetryCap time.Duration
-	// Classify judges what handlers return: whether another attempt may help, whether none does, or whether something is
-	// away that all events need. Errors of the connection to the database, and events that cannot be decoded or have an
-	// unknown type, are judged without it. Default: every other error is transient.
-	// Newer events ([eventstore.ErrNewerVersion]) and unavailable privacy keys always make the worker wait.
+	// Classify decides whether a handler's error is transient, permanent, or an outage that affects all events. By
+	// default it is transient. Classify is not called for database connection errors, or for events that cannot be
+	// decoded or have an unknown type. Events from newer code ([eventstore.ErrNewerVersion]) and unavailable privacy
+	// keys always make the worker wait.
 	Classify eventstore.Classifier
-	// MaxParked is how many sequences a projection sets aside; before the next event that fails it stops. Default 10,000, at
-	// most 100,000.
+	// MaxParked is the maximum number of blocked partition keys per projection. At that limit, the next failing event
+	// stops the projection. Default 10,000, at most 100,000.
 	MaxParked int
-	// Timeout is how long handlers, or folds, may take for one transaction. Then the context that they got ends, and they have
-	// failed. When they ignore that too, they are left to themselves: their transaction is rolled back, what they do takes no
-	// effect any more, and everything else goes on. Events that took too long together are tried again one by one, each with a
-	// time of its own. Health says which handlers still run; beyond 64 in a process the projection stops. Default 30 s.
+	// Timeout limits the time that handlers or folds may take for one transaction. When it expires, their context is
+	// canceled and the attempt fails. If a batch times out, its events are retried one by one, each with the full
+	// timeout. Default 30 s.
+	//
+	// A handler that ignores the cancellation is abandoned: its transaction is rolled back, its later writes have no
+	// effect, and the projection continues. [Runner.Health] reports abandoned handlers that still run. If a process has
+	// more than 64 of them, the projection stops.
 	Timeout time.Duration
-	// Clock says when what was set aside is tried again. Default [time.Now].
+	// Clock returns the current time for scheduling retries. Default [time.Now].
 	Clock func() time.Time
-	// Logger gets a line per change of state, never one per event. Default: none.
-	// Besides there are one for each sequence that is parked, or released after that, and one for where a panic came from:
-	// at most ten of a kind in a second, and one that counts what was left out.
+	// Logger receives one line per change of state, never one per event. It also receives a line when a partition key
+	// is parked or later released, and the stack of each panic. Those lines are limited to ten of each kind per second,
+	// followed by a count of the omitted lines. Default: no logging.
 	Logger *slog.Logger
-	// Observer is told of each batch, of failures, and of what is set aside. Default: none.
+	// Observer is notified of batches, failures and blocked partition keys. Default: none.
 	Observer eventstore.Observer
-	// Inline lists inline views that this runner rebuilds, switches and verifies. The [Inline] hook still applies them.
-	// They may be the runner's only work.
+	// Inline lists inline views that this runner rebuilds, switches and verifies. The [Inline] hook still applies their
+	// events. A runner may have only inline views.
 	Inline []Definition
 
-	probe func(place string)
+	probe func(point string) // called at the crash points of tests
 }
 
-// OnFailure says what becomes of an event that fails: [Park] or [Stop].
+// OnFailure is the policy for an event that fails: [Park] or [Stop].
 type OnFailure = consumer.OnFailure
 
 const (
-	// Park sets the event's sequence aside, which are the events with its partition key. It is tried again after a pause,
-	// and when it has had its attempts, or when none can help, it waits for people. Everything else goes on; later events
-	// of the sequence wait behind it, and are applied in order.
+	// Park blocks the failed event's partition key and continues with the other keys. The event is retried with
+	// backoff. After its last attempt or a permanent error, it is parked as a dead letter until an operator redrives or
+	// discards it. Later events of the key wait behind it and are then applied in order.
 	Park = consumer.BlockKey
-	// Stop tries the event again in place while everything waits, and stops the projection just before it when it has had
-	// its attempts.
+	// Stop retries the failed event while all other events wait. After the last attempt, it stops the projection just
+	// before that event.
 	Stop = consumer.StopConsumer
 )
 
-// Runner follows the log and applies projections, each in its own transactions and at its own pace. Any number of
-// processes may run the same projections: one of them works on each, the others wait to take over. The segments
-// of a projection are spread evenly over the processes. The runner also does the work of rebuilds and switches.
+// Runner follows the log and applies events to projections. Each projection has its own transactions and checkpoint.
+// The checkpoint also advances over events that the projection does not handle, so any token can be waited for. The
+// runner performs rebuilds and version switches too.
 //
-// An event that fails sets its sequence aside, which are the events with its partition key, and everything else goes on; see
-// [Park]. A projection stops when it has set aside as many as Config.MaxParked, with [Stop] when an event has failed
-// Config.Attempts times, and when the log is not the one it had read. The others go on. It is tried again by a process that
-// starts later, or that was waiting to take over, but not by the one that gave up: deploying a fixed program is all that is
-// needed.
+// Any number of processes may run the same projections. Each segment of a projection is owned by one process at a time,
+// and the others stand by to take over. Segments are spread evenly over the processes.
 //
-// A Runner is safe for concurrent use, but Run only once at a time.
+// By default a failed event blocks only its partition key; see [Park]. A projection stops if it reaches
+// [Config.MaxParked], if an event uses up its attempts under [Stop], or if the log no longer matches the history that
+// the projection has read. Other projections continue. A process that starts later or was on standby retries the
+// stopped projection, but the process that stopped it does not. Deploying a fix is therefore enough to resume it.
+//
+// A Runner is safe for concurrent use, but only one call of Run may be active at a time.
 type Runner struct {
 	pool    *pgxpool.Pool
 	source  Source
-	inner   consumer.Config
+	cfg     consumer.Config
 	defined []*definition
 	inline  []*definition
-	bounded bool // by CatchUp
+	bounded bool // true in CatchUp, where the source ends at a token
 	life    service.Lifecycle
 
 	supervisor atomic.Pointer[supervisor] // of the latest Run
 }
 
-// NewRunner checks definitions and configuration; it does not touch the database. All running components made from
-// pool share one bounded set of connections, opened with its settings. The errors of all faults are joined.
+// NewRunner returns a runner that applies the events of source to the projections. It validates the definitions and cfg
+// without using the database, and reports all problems in one error. The runner does not use the connections of pool:
+// all running components created from pool share a separate, bounded set of connections with the same settings.
 func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Definition) (*Runner, error) {
 	inner := consumer.Config{
 		Lease: cfg.Lease, BatchSize: cfg.BatchSize, OnFailure: cfg.OnFailure, Attempts: cfg.Attempts, RetryBase: cfg.RetryBase,
@@ -148,13 +155,14 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
-	return &Runner{pool: pool, source: source, inner: inner, defined: defined, inline: inline}, nil
+	return &Runner{pool: pool, source: source, cfg: inner, defined: defined, inline: inline}, nil
 }
 
-// Run works until ctx ends, and then returns nil within two seconds: a batch in hand may finish for one second. It
-// returns at once with a [*NotInstalledError] or [*ShapeError] for each projection whose tables are missing or
-// different, and with a [*ShutdownError] when a handler ignores the end of its context. A database that is away is
-// waited for.
+// Run applies events until ctx ends, and then returns nil within two seconds. A batch in progress gets one second to
+// finish. If the database is unavailable, Run waits for it.
+//
+// Run fails immediately with a [*NotInstalledError] or [*ShapeError] for each projection whose tables are missing or
+// differ from its definition. It returns a [*ShutdownError] if a handler ignores the cancellation of its context.
 func (r *Runner) Run(ctx context.Context) error {
 	var builds []versions.Build
 	setup := func(ctx context.Context, db *pgxpool.Pool) (err error) {
@@ -188,7 +196,7 @@ func (r *Runner) refs() (refs []registry.Ref) {
 }
 
 func (r *Runner) poll(ctx context.Context, db *pgxpool.Pool) ([]versions.Build, error) {
-	return versions.Poll(ctx, db, r.inner.LeaseOrDefault(), r.refs())
+	return versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 }
 
 // definitionOf returns the definition that b is built from, or nil if this runner lacks it.
@@ -205,7 +213,7 @@ func (r *Runner) definitionOf(b versions.Build) *definition {
 	return nil
 }
 
-// drain is [versions.Switcher.Drain]. It leaves builds without a definition to other processes.
+// drain implements [versions.Switcher.Drain]. It leaves a build to other processes if this runner lacks its definition.
 func (r *Runner) drain(ctx context.Context, tx pgx.Tx, b versions.Build) (more bool, err error) {
 	if d := r.definitionOf(b); d != nil {
 		return d.drain(ctx, tx, b)

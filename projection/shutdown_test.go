@@ -197,7 +197,7 @@ func TestPlansHaveNoScan(t *testing.T) {
 		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
 			explain(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		explain(t, w, "ask", pgsql.Expand(askSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		explain(t, w, "ask", pgsql.Expand(progressSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 	}
 	// Planned each time, with their values: what they do on a log that has grown counts.
 	for range 20 {

@@ -31,12 +31,12 @@ type supervisor struct {
 	running   sync.WaitGroup
 
 	mu     sync.Mutex
-	builds []versions.Build // of the last poll
+	builds []versions.Build // as of the last poll
 	groups map[registry.Ref]*workerGroup
-	hung   []string // for a ShutdownError
+	hung   []string // projections whose handlers ignored the shutdown
 }
 
-// workerGroup is a worker for each segment of a build.
+// workerGroup holds one worker for each segment of a build.
 type workerGroup struct {
 	build   versions.Build
 	workers []*consumer.Worker
@@ -72,7 +72,7 @@ func (r *Runner) snapshot() (all []buildStatus) {
 // supervise runs until ctx ends. builds is the result of the first poll.
 func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build) error {
 	s := &supervisor{
-		Runner: r, conns: conns, tasks: service.Tasks{Logger: r.inner.Logger}, changed: make(chan struct{}, 1),
+		Runner: r, conns: conns, tasks: service.Tasks{Logger: r.cfg.Logger}, changed: make(chan struct{}, 1),
 		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
 	s.update(ctx, builds)
@@ -87,7 +87,7 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 		}
 		// The lease connection is open anyway, so a standby needs no other.
 		err := conns.Latency.WithConn(ctx, conns.Leases, 2*idlePoll, func(ctx context.Context, db pgsql.Conn) (err error) {
-			builds, err = versions.Poll(ctx, db, r.inner.LeaseOrDefault(), r.refs())
+			builds, err = versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 			return err
 		})
 		if !s.tasks.Failed(ctx, "projection: polling", err) {
@@ -147,12 +147,13 @@ func (s *supervisor) update(ctx context.Context, builds []versions.Build) {
 	s.forget(ctx, builds)
 }
 
+// maintain starts the background tasks that b needs: a merge of segments, a build step or a verification.
 func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Build, siblings []versions.Build) {
 	switch {
 	case versions.MustMerge(b):
 		s.tasks.Go(ctx, "projection: merging the segments of "+b.String(), func() error {
 			defer s.pollSoon()
-			s.inner.Logger.Warn("projection "+versions.SegmentNote(b), "consumer", b.Name, "version", b.Version)
+			s.cfg.Logger.Warn("projection "+versions.SegmentNote(b), "consumer", b.Name, "version", b.Version)
 			return versions.MergeSegments(ctx, s.conns.Work, b.Ref)
 		})
 	case !b.Prepared || b.IsInline() && versions.InlineHasWork(siblings, b):
@@ -168,10 +169,11 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 	}
 }
 
+// step starts a task that advances a projection's pending switch.
 func (s *supervisor) step(ctx context.Context, name string, builds []versions.Build) {
 	switcher := s.switchers[name]
 	if switcher == nil {
-		switcher = &versions.Switcher{Lease: s.inner.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency}
+		switcher = &versions.Switcher{Lease: s.cfg.LeaseOrDefault(), Drain: s.drain, Latency: s.conns.Latency}
 		s.switchers[name] = switcher
 	}
 	s.tasks.Go(ctx, "projection: switching "+name, func() error {
@@ -183,13 +185,13 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 	})
 }
 
-// rebuildBatch is the default batch size of an inactive view. Larger pages save queries, and no reader waits for them.
+// rebuildBatch is the default batch size of an inactive view. Larger pages save queries, and delay no reader.
 const rebuildBatch = 2000
 
 // start runs workers for b as soon as the group that they replace, if any, has released its leases.
 func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.Spec, replaced *workerGroup) *workerGroup {
 	ctx, stop := context.WithCancel(run)
-	cfg := s.inner
+	cfg := s.cfg
 	if spec.Rebuild.Inactive && spec.Rebuild.Bulk != nil && cfg.BatchSize == 0 {
 		cfg.BatchSize = rebuildBatch
 	}
@@ -212,6 +214,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	return g
 }
 
+// spec returns the specification of the workers for b.
 func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.Build) consumer.Spec {
 	latest := func() versions.Build {
 		now, _ := versions.Find(s.named(b.Name), b.Version)
@@ -231,7 +234,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	}
 	if d.bulk != nil {
 		spec.Rebuild.Bulk = func() consumer.Bulk {
-			if spec.Rebuild.Inactive || s.inner.BatchSize == 0 && !latest().Complete { // nobody reads the rows yet
+			if spec.Rebuild.Inactive || s.cfg.BatchSize == 0 && !latest().Complete { // the rows have no readers yet
 				return d.bulk(b, s.conns.Background)
 			}
 			return nil

@@ -17,15 +17,16 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// checkMemory limits the rows that a verification holds at a time.
-const checkMemory = 64 << 20
+// verifyMemory limits the bytes of rows that a verification holds in memory.
+const verifyMemory = 64 << 20
 
 // runCheck runs one requested verification or repair.
 func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Source, b versions.Build) error {
 	view, ok := d.applier.(interface {
 		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
 	})
-	// A replica that lacks a fold may have to refuse the check, so newer ones get time to take it.
+	// A replica that lacks a fold may have to reject the check, so it first gives newer replicas time to claim the
+	// check.
 	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) })
 	if !ok || lacksFold && !backoff.Sleep(ctx, 2*idlePoll) {
 		return nil
@@ -43,13 +44,13 @@ func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Buil
 	}
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
-		Pool: pool, Source: src, Build: b, Types: c.names, Table: t, Memory: checkMemory,
-		NewRows: func() viewcheck.Rows { return &refolded[K, S]{c: c, seed: seed, rows: map[K]S{}} },
+		Pool: pool, Source: src, Build: b, Types: c.names, Table: t, Memory: verifyMemory,
+		NewRows: func() viewcheck.Rows { return &replayedRows[K, S]{c: c, seed: seed, rows: map[K]S{}} },
 	}
 }
 
-// refolded implements [viewcheck.Rows].
-type refolded[K comparable, S any] struct {
+// replayedRows holds the rows that a verification recomputes from the log. It implements [viewcheck.Rows].
+type replayedRows[K comparable, S any] struct {
 	c        *compiled[K, S]
 	seed     maphash.Seed
 	selected func(K) bool
@@ -58,7 +59,7 @@ type refolded[K comparable, S any] struct {
 }
 
 // SelectHashes implements [viewcheck.Rows].
-func (r *refolded[K, S]) SelectHashes(from, to uint64) {
+func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
 	r.selected = func(k K) bool {
 		hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
 		return from <= hash && hash < to
@@ -67,7 +68,7 @@ func (r *refolded[K, S]) SelectHashes(from, to uint64) {
 }
 
 // SelectKey implements [viewcheck.Rows].
-func (r *refolded[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
+func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 	cells, targets := r.c.table.Keys.Cells()
 	if err := row.Scan(targets...); err != nil {
 		return nil, err
@@ -89,18 +90,18 @@ func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 }
 
 // Fold implements [viewcheck.Rows].
-func (r *refolded[K, S]) Fold(events []eventstore.RecordedEvent) error {
+func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
 	return r.c.replay(events, r.rows, func(k K, _ *eventstore.RecordedEvent) bool { return r.selected(k) })
 }
 
 // KeySeen implements [viewcheck.Rows].
-func (r *refolded[K, S]) KeySeen() bool { return r.keySeen }
+func (r *replayedRows[K, S]) KeySeen() bool { return r.keySeen }
 
 // Len implements [viewcheck.Rows].
-func (r *refolded[K, S]) Len() int { return len(r.rows) }
+func (r *replayedRows[K, S]) Len() int { return len(r.rows) }
 
 // Encode implements [viewcheck.Rows].
-func (r *refolded[K, S]) Encode(size int, f func([]any) error) error {
+func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
 		p := viewPlan[K, S]{keys: keys, rows: make([]row[S], len(keys))}
 		for i, k := range keys {
@@ -122,7 +123,7 @@ func (r *refolded[K, S]) Encode(size int, f func([]any) error) error {
 }
 
 // Extra implements [viewcheck.Rows]. A key that cannot be decoded is extra too.
-func (r *refolded[K, S]) Extra(keys pgx.Rows, report func(string)) error {
+func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(string)) error {
 	var text string
 	cells, targets := r.c.table.Keys.Cells()
 	_, err := pgx.ForEachRow(keys, append(targets, &text), func() error {

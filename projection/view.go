@@ -15,12 +15,23 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
-// View is a read model with a row per key, made by pure folds: the rows of a batch are loaded, folded in memory and
-// written back together with the place in the log.
+// View defines a read model with one row per key, computed by pure folds. For each batch of events, the rows are
+// loaded, folded in memory and written back in the same transaction as the checkpoint. Do not modify a View after
+// first use. Its methods are safe for concurrent use.
 //
-// K is a string, an integer, a bool, a time.Time, a uuid.UUID or another type with MarshalText and UnmarshalText, kept
-// in the column "key"; or a struct of such fields, a column each. S is a struct, a column per field, or one value in
-// the column "value". Column names are the db tags, else the field names in snake case. Columns are:
+// The rows do not depend on how the log is divided into batches. They do not depend on failures and retries either,
+// provided that each row receives the events of only one partition key. A row that receives several partition keys
+// sees their events in the order in which they were applied.
+//
+// Batches commit with synchronous_commit off. A server crash may lose the latest rows together with their checkpoint,
+// and those events are then applied again. The log itself is never affected.
+//
+// # Columns
+//
+// The key K is a string, an integer, a bool, a time.Time, a uuid.UUID or another type with MarshalText and
+// UnmarshalText, and is stored in the column "key". K can also be a struct of such fields, with one column per field.
+// The state S is a struct with one column per field, or a single value in the column "value". A column is named by the
+// field's db tag, or else by the field's name in snake case. Go types map to column types as follows:
 //
 //	string                            text (valid UTF-8 without zero bytes)
 //	bool                              boolean
@@ -36,39 +47,46 @@ import (
 //	uuid.NullUUID and the like        text or numeric, NULL for the null value
 //	unexported fields, Value and Scan the type that Value returns, NULL for nil
 //	other structs, slices, maps       jsonb
-//	a pointer                         the same, NULL for nil
+//	a pointer                         as its element type, NULL for nil
 //
-// The options `db:"balance,numeric"` and `db:"lines,jsonb"` choose by hand, and `db:"state,text"` lets
-// [View.Find] sort by the stored text. After each event a fold's result becomes
-// what the table would give back, so rows do not depend on how the log was cut into batches. A row is encoded
-// once per batch; after an event only the changed elements of its lists and maps are.
+// Tag options override the mapping, as in `db:"balance,numeric"` and `db:"lines,jsonb"`. The option in
+// `db:"state,text"` lets [View.Find] sort by the stored text.
 //
-// [Install] refuses a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next to
-// an embedded type whose marshal methods the struct inherits. A type that declares its own methods decides what it stores.
+// After each event, the state is normalized to the value that the table would return; for example, times lose their
+// nanoseconds. Only the changed elements of lists and maps are encoded for this. The whole row is encoded once per batch.
 //
-// A View is immutable, and its methods are safe for concurrent use.
+// [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next to
+// an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its stored form.
 type View[K comparable, S any] struct {
-	// Name is the consumer's name, and the name of an SQL view on the active version.
+	// Name identifies the view. It is also the name of the SQL view that shows the active version.
 	Name string
-	// Version is part of the table's name, "balances_v1". Raise it whenever the folds or the columns change: the new
-	// version gets a table of its own, replays the log, and becomes active when it has caught up.
+	// Version is part of the table's name, as in "balances_v1". Raise it whenever the folds or the columns change. The
+	// new version gets its own table, replays the log, and becomes active when it has caught up.
+	//
+	// If a fold changes and Version does not, existing rows keep the results of the old fold. An App compares a sample
+	// of the rows with a replay and reports any difference as a finding.
 	Version int
-	// Events names the event types of the folds.
+	// Events is the catalog that contains the event types of the folds.
 	Events *eventstore.Catalog
-	Folds  []Fold[K, S]
-	// Gone, if set, says after each event whether the row is to be deleted. A later event begins with the zero S.
+	// Folds lists the functions that apply events to rows. Events of other types are skipped.
+	Folds []Fold[K, S]
+	// Gone, if set, is called after each event and reports whether to delete the row. A later event starts from the
+	// zero S.
 	Gone func(S) bool
-	// Inline: the view is applied by the append's own transaction, through [Inline], and not by a [Runner].
+	// Inline makes the view run in the transaction of each append, through the [Inline] hook, instead of in a [Runner].
 	Inline bool
-	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each. [Install]
-	// adds missing ones without a new Version; writes to the view wait meanwhile. An entry holds about 2,700 bytes.
+	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index.
+	// [Install] adds missing indexes without a new Version, and blocks writes to the view meanwhile. An index entry is
+	// limited to about 2,700 bytes.
 	Indexes [][]string
-	// Segments is the number of workers that share the view, in any number of processes. [Install] changes it without a
-	// rebuild; 0 keeps the stored number, at first 1. A view whose keys cross partitions stays on one segment.
+	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
+	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
+	// partitions stays on one segment.
 	Segments int
 	// ManualSwitch keeps a new version inactive until an operator switches to it.
 	ManualSwitch bool
-	// Schema holds the view's tables. Two stores of one database need one each. Default "readmodels".
+	// Schema is the schema of the view's tables. Two stores in one database need separate schemas. Default
+	// "readmodels".
 	Schema string
 	// StoreSchema is the schema of the event store. Default "daybook".
 	StoreSchema string
@@ -105,7 +123,7 @@ func (v View[K, S]) define() (*definition, error) {
 	}, nil
 }
 
-// compiled is a checked View with everything that its batches need.
+// compiled is a validated View with its table and decoder. It implements [consumer.Applier].
 type compiled[K comparable, S any] struct {
 	view  View[K, S]
 	table *mapping.Table
@@ -117,7 +135,7 @@ type compiled[K comparable, S any] struct {
 	background *pgxpool.Pool
 }
 
-// bound returns a copy that writes the table of b.
+// bound returns a copy of c that writes to the table of b.
 func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *compiled[K, S] {
 	other := *c
 	other.table, other.build, other.background = c.table.At(c.table.Schema, b.Storage()), b, background
@@ -126,19 +144,19 @@ func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *comp
 
 func (v View[K, S]) compile() (*compiled[K, S], error) {
 	c := &compiled[K, S]{view: v, folds: map[reflect.Type][]Fold[K, S]{}, merges: &viewcheck.MergeWatch{View: v.Name}}
-	faults := []error{checkName(v.Name, v.Version)}
+	errs := []error{checkName(v.Name, v.Version)}
 	for i, f := range v.Folds {
 		if f.visit == nil {
-			faults = append(faults, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
+			errs = append(errs, fmt.Errorf("field Folds[%d]: is zero: make it with On or OnEach", i))
 			continue
 		}
 		c.folds[f.event] = append(c.folds[f.event], f)
 	}
 	var err error
 	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
-	faults = append(faults, err)
+	errs = append(errs, err)
 	if c.table, err = v.table(); err == nil {
 		_, _, err = c.table.IndexColumns(v.Indexes)
 	}
-	return c, errors.Join(append(faults, err)...)
+	return c, errors.Join(append(errs, err)...)
 }

@@ -15,33 +15,35 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// viewPlan is one attempt at a run of events: which keys they touch, and what each event does to them.
+// viewPlan is one attempt to apply a batch of events. It lists the affected keys and the folds to run on their rows.
 type viewPlan[K comparable, S any] struct {
 	c      *compiled[K, S]
 	events []eventstore.RecordedEvent
 	steps  []step[S]
-	index  map[K]int
+	index  map[K]int // into keys and rows
 	keys   []K
 	rows   []row[S]
-	args   []any // of the keys
+	args   []any // the keys, encoded as SQL arguments
 }
 
+// step is one call of a fold. event and key are indexes into the plan, and part numbers the parts of a split event.
 type step[S any] struct {
 	event, part, key int
 	fold             func(S) S
 }
 
+// row is the state of one key while a batch is folded.
 type row[S any] struct {
-	state  S
-	stored bool           // in the table
-	gone   bool           // after the last event
-	seen   int            // 1 + the last event that touched it
-	steps  int            // folds still to run
-	docs   []wire.DocNode // by column
+	state     S
+	stored    bool           // the table has the row
+	gone      bool           // the row is deleted as of its latest event
+	lastEvent int            // 1 + the index of its latest event, or 0
+	steps     int            // folds still to run
+	docs      []wire.DocNode // by column
 }
 
-// adopt records the documents of a stored row, which are settled already.
-func (r *row[S]) adopt(columns mapping.Columns) error {
+// markNormalized records the jsonb documents of a stored row as already normalized.
+func (r *row[S]) markNormalized(columns mapping.Columns) error {
 	for i := range columns {
 		if v, ok := columns[i].Field(reflect.ValueOf(&r.state).Elem()); ok && columns[i].IsDocument() {
 			if err := columns[i].AdoptDocument(r.doc(columns, i), v); err != nil {
@@ -52,8 +54,8 @@ func (r *row[S]) adopt(columns mapping.Columns) error {
 	return nil
 }
 
-// settle makes the state what the table would return.
-func (r *row[S]) settle(columns mapping.Columns) error {
+// normalize normalizes the state to the value that the table would return.
+func (r *row[S]) normalize(columns mapping.Columns) error {
 	for i := range columns {
 		if err := columns[i].SettleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
 			return err
@@ -72,7 +74,7 @@ func (r *row[S]) doc(columns mapping.Columns, i int) *wire.DocNode {
 	return &r.docs[i]
 }
 
-// Relaxed: a view is nothing but rows that the log can give again.
+// Relaxed returns true: a view's commits need not be durable, because its rows can be recomputed from the log.
 func (c *compiled[K, S]) Relaxed() bool { return true }
 
 // Plan implements [consumer.Applier].
@@ -80,7 +82,7 @@ func (c *compiled[K, S]) Plan(ctx context.Context, events []eventstore.RecordedE
 	return c.checkedPlan(ctx, events)
 }
 
-// checkedPlan also makes sure that no other segment writes the same rows.
+// checkedPlan is plan with a check that no other segment writes the same rows.
 func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
 	p, err := c.plan(events)
 	if err == nil && c.build.Segments > 1 {
@@ -89,6 +91,7 @@ func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.Re
 	return p, err
 }
 
+// plan decodes the events and collects their keys and folds, without using the database.
 func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
 	p := &viewPlan[K, S]{c: c, events: events, index: make(map[K]int, len(events))}
 	p.steps, p.keys = make([]step[S], 0, len(events)), make([]K, 0, len(events))
@@ -119,17 +122,17 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 
 func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return reflect.ValueOf(&p.keys[i]).Elem() }
 
-// visit asks the folds which keys one part of an event touches.
+// visit calls the key functions for one part of an event and adds a step for each key.
 func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 	defer recovered("a key function of view "+p.c.view.Name, &err)
 	for _, f := range p.c.folds[reflect.TypeOf(d.payload)] {
 		if f.key == viewcheck.StreamID {
 			p.c.merges.See(d.event.Stream.Category)
 		}
-		var fault error
+		var keyErr error
 		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
-			if err := p.c.table.Keys.Settle(reflect.ValueOf(&k).Elem()); err != nil && fault == nil {
-				fault = err
+			if err := p.c.table.Keys.Settle(reflect.ValueOf(&k).Elem()); err != nil && keyErr == nil {
+				keyErr = err
 			}
 			n, ok := p.index[k]
 			if !ok {
@@ -142,8 +145,8 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 		if err != nil {
 			return err
 		}
-		if fault != nil {
-			return fault
+		if keyErr != nil {
+			return keyErr
 		}
 	}
 	return nil
@@ -173,29 +176,29 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 	})
 }
 
-// Apply implements [consumer.Plan]. It needs no transaction of its own.
+// Apply implements [consumer.Plan]. It only queues statements on b, and does not use the transaction.
 func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 	if err := p.fold(); err != nil {
 		return err
 	}
-	kept, gone := p.changes()
-	return p.write(b, kept, gone)
+	upserts, gone := p.changes()
+	return p.write(b, upserts, gone)
 }
 
-// changes lists the folded rows to store and to delete.
-func (p *viewPlan[K, S]) changes() (kept, gone []int) {
+// changes returns the indexes of the rows to store and of the rows to delete.
+func (p *viewPlan[K, S]) changes() (upserts, gone []int) {
 	for i := range p.rows {
 		switch {
 		case !p.rows[i].gone:
-			kept = append(kept, i)
+			upserts = append(upserts, i)
 		case p.rows[i].stored:
 			gone = append(gone, i)
 		}
 	}
-	return kept, gone
+	return upserts, gone
 }
 
-func (p *viewPlan[K, S]) write(b *pgx.Batch, kept, gone []int) error {
+func (p *viewPlan[K, S]) write(b *pgx.Batch, upserts, gone []int) error {
 	if len(gone) > 0 {
 		args, _, err := p.c.table.Keys.Args(len(gone), func(i int) reflect.Value { return p.keyAt(gone[i]) })
 		if err != nil {
@@ -203,16 +206,16 @@ func (p *viewPlan[K, S]) write(b *pgx.Batch, kept, gone []int) error {
 		}
 		b.Queue(p.c.table.RemoveSQL, args...)
 	}
-	if len(kept) == 0 {
+	if len(upserts) == 0 {
 		return nil
 	}
-	args, _, err := p.c.table.Keys.Args(len(kept), func(i int) reflect.Value { return p.keyAt(kept[i]) })
+	args, _, err := p.c.table.Keys.Args(len(upserts), func(i int) reflect.Value { return p.keyAt(upserts[i]) })
 	if err != nil {
 		return err
 	}
-	values, bad, err := p.c.table.Values.Args(len(kept), func(i int) reflect.Value { return p.stateAt(kept[i]) })
+	values, bad, err := p.c.table.Values.Args(len(upserts), func(i int) reflect.Value { return p.stateAt(upserts[i]) })
 	if err != nil {
-		return &consumer.EventError{Index: p.rows[kept[bad]].seen - 1, Err: err}
+		return &consumer.EventError{Index: p.rows[upserts[bad]].lastEvent - 1, Err: err}
 	}
 	b.Queue(p.c.table.UpsertSQL, append(args, values...)...).Fn = func(results pgx.BatchResults) error {
 		_, err := results.Exec()
@@ -247,19 +250,19 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 	defer recovered("a fold of view "+p.c.view.Name, &err)
 	for _, s := range steps {
 		r := &p.rows[s.key]
-		if r.seen == 0 && r.stored {
-			if err := r.adopt(p.c.table.Values); err != nil {
+		if r.lastEvent == 0 && r.stored {
+			if err := r.markNormalized(p.c.table.Values); err != nil {
 				return err
 			}
 		}
-		r.state, r.seen = s.fold(r.state), s.event+1
+		r.state, r.lastEvent = s.fold(r.state), s.event+1
 	}
 	for _, s := range steps {
 		r := &p.rows[s.key]
-		if r.seen != s.event+1 {
+		if r.lastEvent != s.event+1 {
 			continue
 		}
-		if err := r.settle(p.c.table.Values); err != nil {
+		if err := r.normalize(p.c.table.Values); err != nil {
 			return err
 		}
 		if r.steps--; r.steps == 0 {
@@ -274,7 +277,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 	return nil
 }
 
-// lockKeys names the rows for advisory locks; two rows with one number only wait for each other more often.
+// lockKeys returns an advisory lock key for each row. A hash collision only causes extra waiting.
 func (p *viewPlan[K, S]) lockKeys() []int64 {
 	numbers := make([]int64, len(p.keys))
 	for i, k := range p.keys {

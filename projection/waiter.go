@@ -17,28 +17,29 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Querier runs queries: a *pgxpool.Pool, a pgx.Tx, a *pgx.Conn.
+// Querier runs SQL queries. *pgxpool.Pool, *pgx.Conn and pgx.Tx implement it.
 type Querier interface {
 	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
 }
 
-// WaiterConfig of a [Waiter]. The zero value works.
+// WaiterConfig configures a [Waiter]. The zero value is valid.
 type WaiterConfig struct {
-	// Observer is told of each wait. Default: none.
+	// Observer is notified of each wait. Default: none.
 	Observer eventstore.Observer
 }
 
-// Waiter answers whether projections have seen a command. It needs the database only, so any process can wait for
-// projections that another one runs. It must be the primary: a standby does not know yet what was just written.
+// Waiter waits until projections have applied a write, which is identified by its token. It needs only the database, so
+// it can wait for projections that run in other processes. The database must be the primary, because a standby may not
+// have the latest writes.
 //
 // A Waiter is safe for concurrent use if its Querier is.
 type Waiter struct {
-	db       Querier
-	observer eventstore.Observer
-	patient  bool // waits also for an event that is tried again, and for the named version even if it is not active
+	db         Querier
+	observer   eventstore.Observer
+	catchingUp bool // set by CatchUp: wait through retries, and for the named version even if it is inactive
 }
 
-// NewWaiter returns a waiter that asks db.
+// NewWaiter returns a waiter that queries db.
 func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 	if cfg.Observer == nil {
 		cfg.Observer = eventstore.NopObserver{}
@@ -46,52 +47,57 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 	return &Waiter{db: db, observer: cfg.Observer}
 }
 
-// WaitFor returns nil as soon as everything that token stands for has been applied by each of in. The zero token is
-// met at once. It returns at once with an error when waiting is in vain: a [*StoppedError] for a projection that is
-// stopped or paused before the token, a [*ParkedError] for one that has set a sequence aside which the token may concern,
-// a [*eventstore.HistoryError] for a token of another history, of a commit lost in a failover or beyond the log, a
-// [*NotInstalledError] for an unknown projection, [ErrInsideHandler] for a handler that waits for itself.
-// When ctx ends first the error is a [*StaleError].
+// WaitFor blocks until each of the projections has applied the write that returned token. It returns immediately for
+// the zero token. If ctx ends first, it returns a [*StaleError].
 //
-// During a rebuild it waits for the version that the program reads; see [View.Get]. If none is readable it waits for
-// the switch, and a StaleError wraps a [*RebuildingError]. It also waits for an automatic switch if no process runs the
-// active version, so a program that raises Version, runs it and waits then sees the new rows.
-func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, in ...Named) error {
-	if token.IsZero() || len(in) == 0 {
+// If the wait cannot succeed, WaitFor fails immediately with one of these errors:
+//
+//   - [*StoppedError]: a projection is stopped or paused before the token.
+//   - [*ParkedError]: a blocked partition key may hold back the write.
+//   - [*eventstore.HistoryError]: the token belongs to another history, was lost in a failover, or is beyond the end of
+//     the log. Discard the token.
+//   - [*NotInstalledError]: a projection is not installed.
+//   - [ErrInsideHandler]: a handler waits for its own projection.
+//
+// During a rebuild, WaitFor waits for the version that the program reads; see [View.Get]. If no version is readable, it
+// waits for the switch, and a StaleError then wraps a [*RebuildingError]. It also waits for an automatic switch if no
+// process runs the active version. A program that raises Version, runs the projection and waits therefore sees the new
+// rows.
+func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projections ...Named) error {
+	if token.IsZero() || len(projections) == 0 {
 		return nil
 	}
-	return w.observedWait(ctx, newQuestion(token), in)
+	return w.observedWait(ctx, newTokenWait(token), projections)
 }
 
 // observedWait is waitFor with a span and an observation.
-func (w *Waiter) observedWait(ctx context.Context, q *question, in []Named) (err error) {
-	hooks := service.TelemetryOf(ctx, w.db, in[0].ConsumerRef().Store)
+func (w *Waiter) observedWait(ctx context.Context, q *tokenWait, projections []Named) (err error) {
+	hooks := service.TelemetryOf(ctx, w.db, projections[0].ConsumerRef().Store)
 	if _, unobserved := w.observer.(eventstore.NopObserver); unobserved && hooks == nil {
-		return w.waitFor(ctx, q, in)
+		return w.waitFor(ctx, q, projections)
 	}
 	began := time.Now()
-	names := make([]string, len(in))
-	for i, n := range in {
+	names := make([]string, len(projections))
+	for i, n := range projections {
 		names[i] = n.ConsumerRef().Name
 	}
 	ctx, span := hooks.StartWait(ctx, names)
 	defer span.End(&err)
-	err = w.waitFor(ctx, q, in)
+	err = w.waitFor(ctx, q, projections)
 	hooks.Beside(w.observer).ObserveWait(eventstore.WaitObservation{Consumers: names, Duration: time.Since(began), Err: err})
 	return err
 }
 
+// Polling intervals of a wait.
 const (
-	// firstPoll is below the time in which an idle projection can have seen a command. A worker of this process says when
-	// it has moved, so that polling is only for what it cannot say.
-	firstPoll = 200 * time.Microsecond
-	localPoll = 5 * time.Millisecond
-	lastPoll  = 50 * time.Millisecond
+	firstPoll = 200 * time.Microsecond // less than an idle projection needs to apply a write
+	localPoll = 5 * time.Millisecond   // the minimum if a worker in this process signals its progress
+	maxPoll   = 50 * time.Millisecond  // the maximum
 )
 
-func (w *Waiter) waitFor(ctx context.Context, q *question, in []Named) error {
-	q.in, q.patient, q.exact = in, w.patient, w.patient
-	for _, n := range in {
+func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named) error {
+	q.projections, q.awaitRetries, q.exact = projections, w.catchingUp, w.catchingUp
+	for _, n := range projections {
 		ref := n.ConsumerRef()
 		if consumer.Inside(ctx, ref) {
 			return fmt.Errorf("%w (%q version %d)", ErrInsideHandler, ref.Name, ref.Version)
@@ -102,45 +108,46 @@ func (w *Waiter) waitFor(ctx context.Context, q *question, in []Named) error {
 	}
 	timer := time.NewTimer(firstPoll)
 	defer timer.Stop()
-	behind := &behindBy{name: q.refs[0].Name, version: q.refs[0].Version}
-	asked, announced := 0, false
-	// The database is asked at a certain time, however often a worker moves until then: it may never reach the token.
+	behind := &laggard{name: q.refs[0].Name, version: q.refs[0].Version}
+	polls, announced := 0, false
+	// next is the time of the next query. Local progress does not postpone it, because the worker may never reach the
+	// token.
 	var next time.Time
 	for delay := firstPoll; ; {
-		moves, known, seen := q.local(w.db)
-		if known == arrived {
+		moves, progress, seen := q.checkLocal(w.db)
+		if progress == progressReached {
 			return nil
 		}
-		if seen != nil && asked == 0 { // the database knows of all of them
+		if seen != nil && polls == 0 { // prefer the database's answer, which covers all projections
 			behind = seen
 		}
 		if moves != nil {
 			delay = max(delay, localPoll)
 		}
-		if known == onTheWay && next.IsZero() {
+		if progress == progressBehind && next.IsZero() {
 			next = time.Now().Add(delay)
-		} else if known == unknown || !time.Now().Before(next) {
-			asking, cancel := ctx, func() {}
-			if asked == 0 {
-				asking, cancel = backoff.Outlast(ctx)
+		} else if progress == progressUnknown || !time.Now().Before(next) {
+			pollCtx, cancel := ctx, func() {}
+			if polls == 0 {
+				pollCtx, cancel = backoff.Outlast(ctx)
 			}
-			now, err := q.ask(asking, w.db)
+			now, err := q.poll(pollCtx, w.db)
 			cancel()
 			if err != nil {
 				if ctx.Err() != nil {
-					return q.stale(behind, ctx.Err())
+					return q.staleError(behind, ctx.Err())
 				}
 				return err
 			}
 			if behind = now; behind == nil {
 				return nil
 			}
-			if asked++; asked == 2 { // the common case is over: is there anything to wait for?
+			if polls++; polls == 2 { // the wait is unusually long: check that the token's position exists
 				if err := q.checkHead(ctx, w.db); err != nil && ctx.Err() == nil {
 					return err
 				}
 			}
-			next, delay = time.Now().Add(delay), min(delay*3/2, lastPoll)
+			next, delay = time.Now().Add(delay), min(delay*3/2, maxPoll)
 		}
 		if !announced {
 			announced = true
@@ -149,34 +156,34 @@ func (w *Waiter) waitFor(ctx context.Context, q *question, in []Named) error {
 		timer.Reset(time.Until(next))
 		select {
 		case <-ctx.Done():
-			return q.stale(behind, ctx.Err())
+			return q.staleError(behind, ctx.Err())
 		case <-moves:
 		case <-timer.C:
 		}
 	}
 }
 
-// question is a token and who is asked about it.
-type question struct {
-	token      eventstore.Token
-	store      string
-	partitions []int32
-	positions  []int64
-	want       int64
-	refs       []consumer.Ref
-	names      []string
-	versions   []int32
-	seenBehind []bool          // by ref: its worker in this process was behind during this wait
-	in         []Named         // by ref
-	served     *versions.Build // met the token for a version that is not active
-	exact      bool            // no other version stands in for one that is not active
-	reading    bool            // the caller reads the version that meets the token
-	patient    bool
-	looked     bool // at what is set aside, whether or not all have arrived
+// tokenWait holds the state of one wait: the token and the projections to wait for.
+type tokenWait struct {
+	token          eventstore.Token
+	store          string
+	partitions     []int32 // of the token's marks
+	positions      []int64 // of the token's marks
+	want           int64   // the highest of positions
+	refs           []consumer.Ref
+	names          []string
+	versions       []int32
+	seenBehind     []bool          // by ref: the worker in this process was behind during this wait
+	projections    []Named         // by ref
+	served         *versions.Build // the version that reached the token in place of an inactive one
+	exact          bool            // wait for the named version even if it is inactive
+	reading        bool            // the caller reads the version that reaches the token
+	awaitRetries   bool            // wait for retrying keys instead of failing
+	checkedBlocked bool            // blocked keys have been checked at least once
 }
 
-func newQuestion(token eventstore.Token) *question {
-	q := &question{token: token}
+func newTokenWait(token eventstore.Token) *tokenWait {
+	q := &tokenWait{token: token}
 	for _, m := range token.Marks() {
 		q.partitions = append(q.partitions, int32(m.Partition))
 		q.positions = append(q.positions, m.Position.Ordinal())
@@ -185,10 +192,10 @@ func newQuestion(token eventstore.Token) *question {
 	return q
 }
 
-func (q *question) add(ref consumer.Ref) error {
+func (q *tokenWait) add(ref consumer.Ref) error {
 	if q.store != "" && q.store != ref.Store {
 		return &eventstore.InvalidError{
-			Field: "projections", Value: ref.Name, Reason: "belongs to another store than the one before it",
+			Field: "projections", Value: ref.Name, Reason: "belongs to a different store than the previous projection",
 			Remedy: "wait for the projections of one store at a time",
 		}
 	}
@@ -198,48 +205,48 @@ func (q *question) add(ref consumer.Ref) error {
 	return nil
 }
 
-// What the workers of this process know.
-type knowledge uint8
+// localProgress is the progress of a wait according to the workers in this process.
+type localProgress uint8
 
 const (
-	unknown  knowledge = iota
-	arrived            // all of them own their projections in this very database, and have committed the token
-	onTheWay           // one of them has not
+	progressUnknown localProgress = iota // only the database can tell
+	progressReached                      // all projections run here, on the same database, and have committed the token
+	progressBehind                       // a projection runs here and has not reached the token
 )
 
-// local asks the workers of this process, which saves a query when they are behind or commit the token during the wait.
-// moves is closed when one that is on the way moves; seen is how far it has come.
-func (q *question) local(db Querier) (moves <-chan struct{}, known knowledge, seen *behindBy) {
-	known = arrived
+// checkLocal checks the workers in this process. This saves a query if they are behind, or commit the token during the wait.
+// If a worker is behind, seen is its progress, and moves is closed when it advances.
+func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress localProgress, seen *laggard) {
+	progress = progressReached
 	for i, ref := range q.refs {
 		reached, moved := consumer.ReachedBy(ref, q.token.Epoch())
 		switch {
 		case moved == nil:
-			known = unknown
+			progress = progressUnknown
 		case !q.reached(reached.Applied):
 			q.seenBehind[i] = true
-			return moved, onTheWay, &behindBy{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
+			return moved, progressBehind, &laggard{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
 		case !q.seenBehind[i]: // a crash or failover may have undone an earlier commit
-			known = unknown
+			progress = progressUnknown
 		case slices.Min(q.positions) <= reached.TimelineStart: // only the database knows whether it survived the failover
-			known = unknown
-		case reached.Home != db || q.aside(reached.BlockedPartitions): // perhaps a standby, which may not have it yet
-			known = unknown
+			progress = progressUnknown
+		case reached.Home != db || q.hasBlockedPartition(reached.BlockedPartitions): // another database may be a lagging standby
+			progress = progressUnknown
 		}
 	}
-	return nil, known, nil
+	return nil, progress, nil
 }
 
-// aside reports whether something is set aside in one of the token's partitions: the database knows what it is.
-func (q *question) aside(partitions map[int]struct{}) bool {
+// hasBlockedPartition reports whether one of the token's partitions has blocked keys. Only the database knows which keys they are.
+func (q *tokenWait) hasBlockedPartition(partitions map[int]struct{}) bool {
 	return slices.ContainsFunc(q.partitions, func(p int32) bool {
 		_, ok := partitions[int(p)]
 		return ok
 	})
 }
 
-// lowest is how far progress has come in the partitions of the token.
-func (q *question) lowest(p consumer.Progress) int64 {
+// lowest returns the lowest position that p has reached in the token's partitions.
+func (q *tokenWait) lowest(p consumer.Progress) int64 {
 	have := int64(math.MaxInt64)
 	for _, partition := range q.partitions {
 		have = min(have, p.At(int(partition)).Ordinal())
@@ -247,8 +254,8 @@ func (q *question) lowest(p consumer.Progress) int64 {
 	return have
 }
 
-// reached reports whether progress has everything that the token stands for.
-func (q *question) reached(p consumer.Progress) bool {
+// reached reports whether p has reached the token in all of the token's partitions.
+func (q *tokenWait) reached(p consumer.Progress) bool {
 	for i, partition := range q.partitions {
 		if p.At(int(partition)).Ordinal() < q.positions[i] {
 			return false
@@ -257,67 +264,67 @@ func (q *question) reached(p consumer.Progress) bool {
 	return true
 }
 
-// behindBy is a projection that has not reached the token.
-type behindBy struct {
+// laggard describes a projection that has not reached the token.
+type laggard struct {
 	name    string
 	version int
 	have    int64
-	idle    bool // nobody has the lease
+	idle    bool // no process holds the lease
 
 	rebuilding *RebuildingError
 }
 
-// ask returns the projection that is farthest behind, or nil when all have arrived.
-func (q *question) ask(ctx context.Context, db Querier) (*behindBy, error) {
-	rows, err := db.Query(ctx, pgsql.Expand(askSQL, q.store), q.names, q.versions, q.partitions, q.positions)
+// poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
+func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
+	rows, err := db.Query(ctx, pgsql.Expand(progressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}
 	defer rows.Close()
-	var farthest *behindBy
-	var aside []consumer.Ref
+	var farthest *laggard
+	var blocked []consumer.Ref
 	var inactive []Named
 	for rows.Next() {
-		behind, parked, err := q.answer(rows, &inactive)
+		behind, parked, err := q.scanProgress(rows, &inactive)
 		if err != nil {
 			return nil, err
 		}
 		if parked != nil {
-			aside = append(aside, *parked)
+			blocked = append(blocked, *parked)
 		}
 		farthest = farther(farthest, behind)
 	}
 	if err := rows.Err(); err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}
-	for _, ref := range aside { // looked at when they have come far enough: what is not set aside now was applied
-		behind, err := q.parked(ctx, db, ref)
+	for _, ref := range blocked { // checked after the progress, so a key that is not blocked now has been applied
+		behind, err := q.checkBlockedKeys(ctx, db, ref)
 		if err != nil {
 			return nil, err
 		}
 		farthest = farther(farthest, behind)
 	}
 	for _, n := range inactive {
-		behind, err := q.askInactive(ctx, db, n)
+		behind, err := q.pollInactive(ctx, db, n)
 		if err != nil {
 			return nil, err
 		}
 		farthest = farther(farthest, behind)
 	}
-	q.looked = true
+	q.checkedBlocked = true
 	return farthest, nil
 }
 
-func farther(a, b *behindBy) *behindBy {
+func farther(a, b *laggard) *laggard {
 	if a == nil || b != nil && b.have < a.have {
 		return b
 	}
 	return a
 }
 
-// answer reads what is known of one projection: nothing when it has arrived, how far it is when it has not, or which one
-// has set something aside below the token. A version that is not active is added to inactive instead.
-func (q *question) answer(rows pgx.Rows, inactive *[]Named) (behind *behindBy, aside *consumer.Ref, err error) {
+// scanProgress scans one row of progressSQL. behind is set if the projection has not reached the token, and blocked is set if its
+// blocked keys must be checked. A version that is not active is appended to inactive instead.
+func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
 		epoch, name, kind, state, reason string
 		version                          int
@@ -334,7 +341,7 @@ func (q *question) answer(rows pgx.Rows, inactive *[]Named) (behind *behindBy, a
 	case epoch != q.token.Epoch().String():
 		return nil, nil, &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
-			Remedy: "drop the token and read again what it stood for",
+			Remedy: "discard the token and read the current state",
 		}
 	case lost:
 		return nil, nil, &eventstore.HistoryError{
@@ -342,31 +349,31 @@ func (q *question) answer(rows pgx.Rows, inactive *[]Named) (behind *behindBy, a
 			Remedy: "drop the token, read the current state and send the command again if it still applies",
 		}
 	case !q.exact && (!active || kind == ""):
-		*inactive = append(*inactive, q.in[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
+		*inactive = append(*inactive, q.projections[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
 		return nil, nil, nil
 	case kind == "":
 		return nil, nil, &NotInstalledError{name, version, missingRow}
 	case pending != nil && *pending <= q.want:
-		return &behindBy{name: name, version: version, have: *pending - 1}, nil, nil
+		return &laggard{name: name, version: version, have: *pending - 1}, nil, nil
 	case kind == kindInline:
 		return nil, nil, nil
 	case state != "running" && !reached:
 		return nil, nil, &StoppedError{Projection: name, Version: version, State: state, Reason: reason, Since: since}
 	}
-	// Who is in vain is told at once. After that it is looked at again when the projection has come far enough, not each time
-	// that it is asked how far it is.
-	if parked && (reached || !q.looked) {
-		aside = &consumer.Ref{Store: q.store, Name: name, Version: version}
+	// Check blocked keys on the first poll, so that a hopeless wait fails immediately, and again once the projection
+	// has reached the token. The polls in between skip the check.
+	if parked && (reached || !q.checkedBlocked) {
+		blocked = &consumer.Ref{Store: q.store, Name: name, Version: version}
 	}
 	if !reached {
-		behind = &behindBy{name: name, version: version, have: have, idle: !owned}
+		behind = &laggard{name: name, version: version, have: have, idle: !owned}
 	}
-	return behind, aside, nil
+	return behind, blocked, nil
 }
 
-// checkHead asks whether the log reaches as far as the token. The query is planned with its value, so that it touches
-// the newest ranges only.
-func (q *question) checkHead(ctx context.Context, db Querier) error {
+// checkHead returns an error if the log does not reach the token's position. The query is planned with its argument, so
+// that it reads only the newest table partitions.
+func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	rows, err := db.Query(ctx, pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want)
 	if err != nil {
 		return fmt.Errorf("projection: wait: %w", err)
@@ -378,13 +385,13 @@ func (q *question) checkHead(ctx context.Context, db Querier) error {
 	if !exists {
 		return &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
-			Remedy: "the log has lost commits, or this is not the primary: look before going on, then drop the token",
+			Remedy: "the log has lost commits, or this is not the primary: check the database, then discard the token",
 		}
 	}
 	return nil
 }
 
-func (q *question) stale(b *behindBy, cause error) error {
+func (q *tokenWait) staleError(b *laggard, cause error) error {
 	if b.rebuilding != nil {
 		cause = fmt.Errorf("%w: %w", b.rebuilding, cause)
 	}

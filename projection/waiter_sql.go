@@ -1,6 +1,7 @@
 package projection
 
-const askSQL = `
+// progressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4).
+const progressSQL = `
 SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
        coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
        coalesce(a.owned, false),
@@ -24,8 +25,8 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
            AND m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
-// headSQL looks at every table that positions are drawn for, as the head of the log does. With max the planner takes the
-// index from its end; with EXISTS it may read a table that was never analysed from its beginning.
+// headSQL reports whether the log reaches position $1. Like the log's head, it covers every table that takes positions.
+// It uses max, which reads the index from its end; with EXISTS the planner may scan a table that was never analyzed.
 const headSQL = `
 SELECT (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
     OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`

@@ -15,23 +15,23 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// RecordedAt is when every event of a scenario was recorded.
+// RecordedAt is the timestamp of every event in a scenario.
 var RecordedAt = time.Date(2024, time.February, 29, 12, 0, 0, 0, time.UTC)
 
-// patience bounds how long a scenario waits for the database.
-const patience = 30 * time.Second
+// catchUpTimeout limits how long a scenario waits for the view to catch up.
+const catchUpTimeout = 30 * time.Second
 
-// Events are events of one stream; make them with [In].
+// Events holds events of one stream. Create it with [In].
 type Events struct {
 	stream   string
 	payloads []any
 }
 
-// In says in which stream events happened: "account-ada". An [eventstore.EventData] stands for an event as earlier code
-// stored it, and passes through the upcasters.
+// In assigns events to a stream, such as "account-ada". Each event is a payload or an [eventstore.EventData]. Use
+// EventData for an event as earlier code stored it; it passes through the upcasters.
 func In(stream string, events ...any) Events { return Events{stream, events} }
 
-// Fold returns the rows that a view has after events, without a database.
+// Fold applies the events to v in memory and returns the resulting rows.
 func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...Events) map[K]S {
 	t.Helper()
 	var h history
@@ -51,7 +51,8 @@ func Fold[K comparable, S any](t testing.TB, v projection.View[K, S], events ...
 	return rows
 }
 
-// Scenario feeds a view on PostgreSQL. It is for one goroutine, that of the test.
+// Scenario tests a view on PostgreSQL. It feeds events from memory and appends nothing to the log, so there are no
+// tokens for [projection.AtLeast]. Use it only from the test's goroutine.
 type Scenario[K comparable, S any] struct {
 	t    testing.TB
 	pool *pgxpool.Pool
@@ -59,7 +60,7 @@ type Scenario[K comparable, S any] struct {
 	h    history
 }
 
-// For installs the view in a migrated database that belongs to this test alone.
+// For installs v and returns a scenario for it. The database must be migrated and must not be shared with other tests.
 func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.View[K, S]) *Scenario[K, S] {
 	t.Helper()
 	if err := projection.Install(t.Context(), pool, v); err != nil {
@@ -68,14 +69,15 @@ func For[K comparable, S any](t testing.TB, pool *pgxpool.Pool, v projection.Vie
 	return &Scenario[K, S]{t: t, pool: pool, view: v}
 }
 
-// Given adds events of a stream, "account-ada", to what has happened.
+// Given adds events to a stream, such as "account-ada". It accepts the same events as [In].
 func (s *Scenario[K, S]) Given(stream string, events ...any) *Scenario[K, S] {
 	s.t.Helper()
 	s.h.add(s.t, s.view.Events, In(stream, events...))
 	return s
 }
 
-// Then applies what has happened since the last Then, and compares all rows of the view.
+// Then applies the events given since the previous call, and fails the test unless the view has exactly the rows in
+// want.
 func (s *Scenario[K, S]) Then(want map[K]S) *Scenario[K, S] {
 	s.t.Helper()
 	if err := s.apply(); err != nil {
@@ -94,18 +96,18 @@ func (s *Scenario[K, S]) Then(want map[K]S) *Scenario[K, S] {
 	return s
 }
 
-// apply runs a runner until it has come to the end, or stopped.
+// apply runs the view until it has applied all events or has stopped.
 func (s *Scenario[K, S]) apply() error {
 	end := make(chan struct{}, 1)
 	r, err := projection.NewRunner(s.pool, source{&s.h, end}, projection.Config{Attempts: 1, OnFailure: projection.Stop}, s.view)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), catchUpTimeout)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	err = s.arrive(ctx, r, end, done)
+	err = s.awaitCatchUp(ctx, r, end, done)
 	cancel()
 	if err == nil {
 		err = <-done
@@ -113,9 +115,9 @@ func (s *Scenario[K, S]) apply() error {
 	return err
 }
 
-func (s *Scenario[K, S]) arrive(ctx context.Context, r *projection.Runner, end <-chan struct{}, done chan error) error {
-	look := time.NewTicker(20 * time.Millisecond)
-	defer look.Stop()
+func (s *Scenario[K, S]) awaitCatchUp(ctx context.Context, r *projection.Runner, end <-chan struct{}, done chan error) error {
+	ticker := time.NewTicker(20 * time.Millisecond)
+	defer ticker.Stop()
 	for {
 		part := r.Health(ctx).Parts[0]
 		if part.State == "stopped" {
@@ -130,9 +132,9 @@ func (s *Scenario[K, S]) arrive(ctx context.Context, r *projection.Runner, end <
 			done <- nil
 			return err
 		case <-ctx.Done():
-			return fmt.Errorf("projectiontest: the view did not arrive within %v: %s %s: %w", patience, part.State, part.Reason, ctx.Err())
+			return fmt.Errorf("projectiontest: the view did not catch up within %v: %s %s: %w", catchUpTimeout, part.State, part.Reason, ctx.Err())
 		case <-end:
-		case <-look.C:
+		case <-ticker.C:
 		}
 	}
 }
@@ -155,7 +157,7 @@ func compare[K comparable, S any](got, want map[K]S) (lines []string) {
 	return lines
 }
 
-// history is a log in memory.
+// history is an in-memory event log.
 type history struct {
 	all      []eventstore.RecordedEvent
 	versions map[eventstore.StreamID]eventstore.Version
@@ -191,7 +193,7 @@ func (h *history) add(t testing.TB, catalog *eventstore.Catalog, events Events) 
 	}
 }
 
-// source gives a history to a runner, and says when it has been read to its end.
+// source serves a history to a runner. It signals on end when the runner has read all events.
 type source struct {
 	h   *history
 	end chan<- struct{}

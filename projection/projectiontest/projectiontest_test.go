@@ -50,7 +50,7 @@ func TestScenario(t *testing.T) {
 		Then(map[string]sum{"1": {7}})
 }
 
-// recorder notes what a scenario reports instead of failing.
+// recorder records a scenario's failures instead of failing the test.
 type recorder struct {
 	testing.TB
 	lines []string
@@ -80,6 +80,6 @@ func TestScenarioFails(t *testing.T) {
 		s.Given("till-9", paid{13}).Then(nil)
 	}()
 	if len(r.lines) != 1 || !strings.Contains(r.lines[0], "no thirteen") || !strings.Contains(r.lines[0], "till-9") {
-		t.Errorf("a panicking fold is reported as %q", r.lines)
+		t.Errorf("reported %q, want one failure with the panic value and the stream", r.lines)
 	}
 }

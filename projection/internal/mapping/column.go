@@ -15,14 +15,15 @@ import (
 // Column is one column of a key or a value.
 type Column struct {
 	wire.Codec
-	Name  string       // as written in the tag or derived from the field
-	path  []int        // of the field; nil when the value itself is the column
-	field string       // for errors
-	null  bool         // a pointer
-	typ   reflect.Type // without that pointer
+	Name    string       // as written in the tag or derived from the field
+	path    []int        // index path of the field; nil if the whole value is the column
+	field   string       // Go name, for error messages
+	pointer bool         // the field is a pointer
+	typ     reflect.Type // the field's type, or its element type if it is a pointer
 }
 
-// columnsOf lists the columns of t: a scalar is one column called scalar, a struct a column per field.
+// columnsOf returns the columns of t. A struct has one column per field. Any other type has one column, with the name
+// in scalar.
 func columnsOf(t reflect.Type, scalar, path string, key bool) (Columns, error) {
 	var columns Columns
 	var err error
@@ -41,10 +42,10 @@ func columnsOf(t reflect.Type, scalar, path string, key bool) (Columns, error) {
 	names := map[string]string{}
 	for _, c := range columns {
 		switch {
-		case key && (c.null || !c.Key):
+		case key && (c.pointer || !c.Key):
 			return nil, fmt.Errorf("%s: %s cannot be part of a key: use text, an integer, a bool, a time or a UUID", c.field, c.SQL)
 		case names[c.Name] != "":
-			return nil, fmt.Errorf("%s and %s are both column %q: give one another db tag", names[c.Name], c.field, c.Name)
+			return nil, fmt.Errorf("%s and %s are both column %q: give one of them a different db tag", names[c.Name], c.field, c.Name)
 		case len(c.Name) > 63 || c.Name == "" || wire.CheckText(c.Name) != nil:
 			return nil, fmt.Errorf("%s: column name %q: want 1 to 63 bytes of text", c.field, c.Name)
 		}
@@ -58,30 +59,30 @@ func columnsOf(t reflect.Type, scalar, path string, key bool) (Columns, error) {
 
 func structColumns(t reflect.Type, path string, at []int, key bool) (Columns, error) {
 	var columns Columns
-	var faults []error
+	var errs []error
 	for f := range t.Fields() {
-		here := path + "." + f.Name
+		fieldPath := path + "." + f.Name
 		index := append(append([]int{}, at...), f.Index...)
 		tag, tagged := f.Tag.Lookup("db")
 		name, option, _ := strings.Cut(tag, ",")
 		switch {
 		case f.Anonymous && !tagged && f.Type.Kind() == reflect.Struct && !wire.IsScalar(f.Type):
-			inner, err := structColumns(f.Type, here, index, key)
-			columns, faults = append(columns, inner...), append(faults, err)
+			inner, err := structColumns(f.Type, fieldPath, index, key)
+			columns, errs = append(columns, inner...), append(errs, err)
 			continue
 		case !f.IsExported():
-			faults = append(faults, fmt.Errorf("%s: the field is unexported and would be lost: export it", here))
+			errs = append(errs, fmt.Errorf("%s: the field is unexported and would be lost: export it", fieldPath))
 			continue
 		case name == "-":
-			faults = append(faults, fmt.Errorf("%s: db:\"-\" would lose the field between batches: remove the field, or store it", here))
+			errs = append(errs, fmt.Errorf("%s: db:\"-\" would lose the field between batches: remove the field, or store it", fieldPath))
 			continue
 		case name == "":
 			name = wire.ColumnName(f.Name)
 		}
-		c, err := newColumn(f.Type, name, option, here, index, key)
-		columns, faults = append(columns, c), append(faults, err)
+		c, err := newColumn(f.Type, name, option, fieldPath, index, key)
+		columns, errs = append(columns, c), append(errs, err)
 	}
-	return columns, errors.Join(faults...)
+	return columns, errors.Join(errs...)
 }
 
 func newColumn(t reflect.Type, name, option, path string, index []int, key bool) (Column, error) {
@@ -94,23 +95,24 @@ func newColumn(t reflect.Type, name, option, path string, index []int, key bool)
 		choose = wire.ForKey
 	}
 	w, err := choose(t, option, path)
-	return Column{Codec: w, Name: name, path: index, field: path, null: null, typ: t}, err
+	return Column{Codec: w, Name: name, path: index, field: path, pointer: null, typ: t}, err
 }
 
 func (c *Column) quoted() string { return pgsql.Quote(c.Name) }
 
-// declaration is the column in CREATE TABLE. Keys compare by bytes, so that their order is the same in every database.
+// declaration returns the column's definition for CREATE TABLE. Text keys compare by bytes, so that their order is the
+// same in every database.
 func (c *Column) declaration(key bool) string {
 	switch {
 	case key && c.Text:
 		return c.quoted() + ` text COLLATE "C" NOT NULL`
-	case c.null || c.Nullable:
+	case c.pointer || c.Nullable:
 		return c.quoted() + " " + c.SQL
 	}
 	return c.quoted() + " " + c.SQL + " NOT NULL"
 }
 
-// selected is the column of table alias in a SELECT, as the type that travels.
+// selected returns the SELECT expression for the column of table alias, cast to the transport type.
 func (c *Column) selected(alias string) string {
 	if c.Name == "" || c.Transport == c.SQL || c.SQL == "boolean" {
 		return alias + "." + c.quoted()
@@ -118,7 +120,7 @@ func (c *Column) selected(alias string) string {
 	return alias + "." + c.quoted() + "::" + c.Transport
 }
 
-// Cast makes an expression of the type that travels one of the column's type.
+// Cast converts the SQL expression expr from the transport type to the column's type.
 func (c *Column) Cast(expr string) string {
 	if c.Transport == c.SQL || c.SQL == "boolean" {
 		return expr
@@ -126,8 +128,9 @@ func (c *Column) Cast(expr string) string {
 	return expr + "::" + c.SQL
 }
 
-// KeyCast is [Column.Cast] for a comparison with the primary key of table. The index is used only if the expression has the
-// column's own type, so where that type varies it is taken from the table's row type.
+// KeyCast is [Column.Cast] for a comparison with the primary key of table. PostgreSQL uses the index only if the
+// expression has the column's own type. If that type differs between releases, KeyCast takes it from the table's row
+// type.
 func (c *Column) KeyCast(expr, table string) string {
 	if c.FormerSQL == "" {
 		return c.Cast(expr)
@@ -136,12 +139,12 @@ func (c *Column) KeyCast(expr, table string) string {
 	return "(jsonb_populate_record(NULL::" + table + ", jsonb_build_object(" + name + ", " + expr + ")))." + c.quoted()
 }
 
-// Field is the column's field in v; for a nil pointer ok is false.
+// Field returns the column's field in v, dereferenced if it is a pointer. For a nil pointer, ok is false.
 func (c *Column) Field(v reflect.Value) (field reflect.Value, ok bool) {
 	if c.path != nil {
 		v = v.FieldByIndex(c.path)
 	}
-	if !c.null {
+	if !c.pointer {
 		return v, true
 	}
 	if v.IsNil() {
@@ -159,7 +162,8 @@ func (c *Column) collect(v reflect.Value, into wire.Column) error {
 	return c.WrapError(into.Add(field))
 }
 
-// SettleIn makes the column's field in v what the table would return. Doc is the field's state from the previous call.
+// SettleIn normalizes the column's field in v to the value that the table would return. doc holds the state of a jsonb
+// field from the previous call.
 func (c *Column) SettleIn(v reflect.Value, doc *wire.DocNode) error {
 	field, ok := c.Field(v)
 	if !ok {
@@ -168,7 +172,7 @@ func (c *Column) SettleIn(v reflect.Value, doc *wire.DocNode) error {
 	if c.path != nil {
 		v = v.FieldByIndex(c.path)
 	}
-	if c.null { // what the pointer points to may be shared with an event
+	if c.pointer { // copy the target, which an event may share
 		v.Set(wire.Detached(v))
 		field = v.Elem()
 	}
@@ -189,12 +193,12 @@ func (c *Column) restore(v reflect.Value, cell wire.Cell) error {
 		v = v.FieldByIndex(c.path)
 	}
 	if cell.IsNull() {
-		if !c.null && !c.Nullable {
+		if !c.pointer && !c.Nullable {
 			return c.WrapError(errors.New("the column is NULL"))
 		}
 		return c.WrapError(wire.SetNull(v))
 	}
-	if c.null {
+	if c.pointer {
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}

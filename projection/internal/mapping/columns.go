@@ -10,7 +10,8 @@ import (
 // Columns are the columns of a key, a state or a whole row.
 type Columns []Column
 
-// Args encodes n values as the arguments of a statement, one array per column. After an error, index is that of the value.
+// Args encodes n values as the arguments of a statement, one array per column. On error, index identifies the value
+// that failed.
 func (cs Columns) Args(n int, at func(int) reflect.Value) (args []any, index int, err error) {
 	columns, index, err := cs.Encode(n, at)
 	for _, data := range columns {
@@ -19,7 +20,7 @@ func (cs Columns) Args(n int, at func(int) reflect.Value) (args []any, index int
 	return args, index, err
 }
 
-// Encode is [Columns.Args] with the columns in their wire form.
+// Encode is like [Columns.Args], but returns the columns in their wire form.
 func (cs Columns) Encode(n int, at func(int) reflect.Value) (columns []wire.Column, index int, err error) {
 	for i := range cs {
 		data := cs[i].NewColumn(n)
@@ -52,7 +53,7 @@ func (cs Columns) Restore(cells []wire.Cell, v reflect.Value) error {
 	return nil
 }
 
-// Settle changes the key v to the value that the table would return.
+// Settle normalizes the key v to the value that the table would return.
 func (cs Columns) Settle(v reflect.Value) error {
 	for i := range cs {
 		if err := cs[i].SettleIn(v, nil); err != nil {
@@ -62,7 +63,7 @@ func (cs Columns) Settle(v reflect.Value) error {
 	return nil
 }
 
-// Same reports whether two values are equal, or would be stored alike.
+// Same reports whether two values are equal or have the same stored form.
 func (cs Columns) Same(a, b reflect.Value) bool {
 	stored := func(v reflect.Value) []byte {
 		columns, _, err := cs.Encode(1, func(int) reflect.Value { return v })

@@ -15,7 +15,7 @@ import (
 // DefaultLimit and MaxLimit are the default and the largest page size.
 const DefaultLimit, MaxLimit = 100, 10_000
 
-// Query is projection.Query.
+// Query has the fields of projection.Query, which is converted to it.
 type Query struct {
 	Where      map[string]any
 	OrderBy    []string
@@ -24,7 +24,7 @@ type Query struct {
 	Limit      int
 }
 
-// Search is a Query as SQL. It selects one row more than Limit, which shows whether there is another page.
+// Search is a Query translated to SQL. It selects one row more than Limit to detect whether there is another page.
 type Search struct {
 	wire.Paging
 	Limit   int
@@ -78,7 +78,7 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 // Columns returns the key's columns, then the state's.
 func (t *Table) Columns() Columns { return slices.Concat(t.Keys, t.Values) }
 
-// column finds a name in [Table.Columns]. Field is the setting that the name comes from.
+// column returns the index of name in [Table.Columns]. field is the setting to name in the error.
 func (t *Table) column(field, name string) (int, error) {
 	var names []string
 	for i, p := range t.Columns() {
@@ -91,11 +91,12 @@ func (t *Table) column(field, name string) (int, error) {
 }
 
 func (p *Column) term(index int, order wire.Order) wire.Term {
-	return wire.Term{Order: order, Index: index, Name: p.Name, Quoted: p.quoted(), SQL: p.SQL, Null: p.null || p.Nullable}
+	return wire.Term{Order: order, Index: index, Name: p.Name, Quoted: p.quoted(), SQL: p.SQL, Null: p.pointer || p.Nullable}
 }
 
-// Ordering finds the named columns and appends the rest of the key, which makes the order total. With exact, the named
-// columns must sort by value. Other columns sort as stored, unless an index can hold the order of their values.
+// Ordering returns the sort terms for the named columns, followed by the remaining key columns, which make the order
+// total. If exact is true, the named columns must sort like their Go values. Other columns sort as stored, unless an
+// index can hold the order of their values.
 func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire.Term, err error) {
 	columns, named := t.Columns(), len(names)
 	names = slices.Clone(names)
@@ -132,8 +133,8 @@ func (t *Table) KeyOrder() string {
 	return (&wire.Paging{Terms: terms}).OrderBy()
 }
 
-// IndexColumns returns the column lists of the view's indexes as SQL. Where columns sort by an expression, a declared
-// index and the primary key each get an extra one.
+// IndexColumns returns the SQL column lists of the view's declared indexes. If a declared index or the primary key has
+// a column that sorts by an expression, extra holds an additional index on that expression.
 func (t *Table) IndexColumns(indexes [][]string) (lists, extra []string, err error) {
 	for n, names := range append(slices.Clip(indexes), nil) {
 		field, declared := fmt.Sprintf("Indexes[%d]", n), n < len(indexes)

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// DefaultSchema holds the tables of projections that name no other schema.
+// DefaultSchema is the default schema of projection tables.
 const DefaultSchema = "readmodels"
 
 // Table holds the columns of a table and the SQL statements for it.
@@ -47,15 +47,16 @@ func NewTable(schema, name string, version int, k, s reflect.Type) (*Table, erro
 	for _, key := range keys {
 		for _, value := range values {
 			if key.Name == value.Name {
-				return nil, fmt.Errorf("%s and %s are both column %q: give one another db tag", key.field, value.field, key.Name)
+				return nil, fmt.Errorf("%s and %s are both column %q: give one of them a different db tag", key.field, value.field, key.Name)
 			}
 		}
 	}
 	return (&Table{Keys: keys, Values: values}).At(schema, TableName(name, version)), nil
 }
 
-// NewStructTable maps the fields of one struct type to a table. The first keys fields are the primary key. A field named
-// Value is mapped like the state of a view; the result value holds its columns, relative to that field.
+// NewStructTable maps the fields of the struct type row to a table. keys is the number of leading fields that form the
+// primary key. A field named Value is mapped like the state of a view, and its columns are also returned in value, with
+// paths relative to that field.
 func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Columns, err error) {
 	var all Columns
 	for f := range row.Fields() {
@@ -82,7 +83,7 @@ func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Co
 	return t, value, t.Lossy()
 }
 
-// At returns the statements for the same columns in another table.
+// At returns a Table with the same columns under another name.
 func (t *Table) At(schema, name string) *Table {
 	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Quoted: pgsql.Quote(schema, name)}
 	other.build()
@@ -99,6 +100,8 @@ func typeName(t reflect.Type) string {
 	return t.Name()
 }
 
+// build sets the fingerprint and the SQL statements. The fingerprint is stored in the database, so its format must not
+// change.
 func (t *Table) build() {
 	both := t.Columns()
 	list := func(columns Columns, sep string, f func(i int, c *Column) string) string {
@@ -118,7 +121,7 @@ func (t *Table) build() {
 	t.Fingerprint = list(t.Keys, ", ", func(_ int, c *Column) string { return c.Name + " " + cmp.Or(c.FormerSQL, c.SQL) + " key" })
 	for i := range t.Values {
 		t.Fingerprint += ", " + t.Values[i].Name + " " + cmp.Or(t.Values[i].FormerSQL, t.Values[i].SQL)
-		if t.Values[i].null {
+		if t.Values[i].pointer {
 			t.Fingerprint += " null"
 		}
 	}
@@ -137,7 +140,7 @@ func (t *Table) build() {
 	selected := func(a string) string {
 		return list(t.Values, "", func(_ int, c *Column) string { return ", " + c.selected(a) })
 	}
-	// LATERAL … LIMIT 1 is a probe of the primary key per key, whatever the statistics say.
+	// LATERAL … LIMIT 1 forces one primary key lookup per key, regardless of the table's statistics.
 	t.LoadSQL = "SELECT u.n" + selected("x") + " FROM unnest(" + list(t.Keys, ", ", arrays) + ") WITH ORDINALITY AS u(" +
 		list(t.Keys, ", ", alias) + ", n) CROSS JOIN LATERAL (SELECT * FROM " + t.Quoted + " x WHERE " + sameKey + " LIMIT 1) x"
 
@@ -163,7 +166,8 @@ func (t *Table) build() {
 	t.CopySQL = "COPY " + t.Quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 }
 
-// Fields lists the paths in the jsonb columns, which the fingerprint does not cover. T is nil for handlers.
+// Fields returns the paths within the jsonb columns, which the fingerprint does not cover. It returns nil for a nil
+// Table, as a handler projection has.
 func (t *Table) Fields() (fields []string) {
 	if t == nil {
 		return nil
@@ -176,7 +180,7 @@ func (t *Table) Fields() (fields []string) {
 	return fields
 }
 
-// Lossy returns why the table should not be created; see wire.Codec.Lossy.
+// Lossy returns an error if storing a row in the table would lose data; see wire.Codec.Lossy.
 func (t *Table) Lossy() (err error) {
 	for _, c := range slices.Concat(t.Keys, t.Values) {
 		err = errors.Join(err, c.Lossy)
@@ -184,7 +188,8 @@ func (t *Table) Lossy() (err error) {
 	return err
 }
 
-// ExplainNarrowColumn adds the remedy to the error for a value that only a table of an earlier release cannot hold.
+// ExplainNarrowColumn adds a remedy to err if a value may have been rejected because an earlier release created the
+// table with a narrower column.
 func (t *Table) ExplainNarrowColumn(err error) error {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	if !ok {
