@@ -2,15 +2,18 @@ package projection
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -284,4 +287,20 @@ func (p *viewPlan[K, S]) lockKeys() []int64 {
 		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s\x00%v", p.c.table.Quoted, k))
 	}
 	return numbers
+}
+
+// checkKeys rejects a plan whose rows another segment might also write. The supervisor then merges the segments.
+func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+	var rules versions.KeyRules
+	for _, s := range p.steps {
+		column, _ := p.c.table.Keys[0].Field(p.keyAt(s.key))
+		rules.Add(&p.events[s.event], fmt.Sprint(column))
+	}
+	switch ok, err := rules.Confirm(ctx, pool, b); {
+	case err != nil:
+		return errors.Join(err, consumer.ErrInterrupted) // no event is at fault
+	case !ok:
+		return consumer.ErrHandOver
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package projection
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -81,4 +82,13 @@ func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into
 		}
 	}
 	return err
+}
+
+// HandlerTypes returns the stored event types for which a [Runner] calls the handlers of p. Such handlers can send
+// messages and commands. The result is nil for a [View], an inline projection or an invalid definition.
+func HandlerTypes(p Definition) []string {
+	if d, err := p.define(); err == nil && d.table == nil && !d.inline {
+		return slices.Clone(d.types)
+	}
+	return nil
 }

@@ -1,0 +1,237 @@
+package projection
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+)
+
+// laggard describes a projection that has not reached the token.
+type laggard struct {
+	name    string
+	version int
+	have    int64
+	idle    bool // no process holds the lease
+
+	rebuilding *RebuildingError
+}
+
+// poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
+func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
+	rows, err := db.Query(ctx, pgsql.Expand(progressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
+	if err != nil {
+		return nil, fmt.Errorf("projection: wait: %w", err)
+	}
+	defer rows.Close()
+	var farthest *laggard
+	var blocked []consumer.Ref
+	var inactive []Named
+	for rows.Next() {
+		behind, parked, err := q.scanProgress(rows, &inactive)
+		if err != nil {
+			return nil, err
+		}
+		if parked != nil {
+			blocked = append(blocked, *parked)
+		}
+		farthest = farther(farthest, behind)
+	}
+	if err := rows.Err(); err != nil {
+		return nil, fmt.Errorf("projection: wait: %w", err)
+	}
+	for _, ref := range blocked { // checked after the progress, so a key that is not blocked now has been applied
+		behind, err := q.checkBlockedKeys(ctx, db, ref)
+		if err != nil {
+			return nil, err
+		}
+		farthest = farther(farthest, behind)
+	}
+	for _, n := range inactive {
+		behind, err := q.pollInactive(ctx, db, n)
+		if err != nil {
+			return nil, err
+		}
+		farthest = farther(farthest, behind)
+	}
+	q.checkedBlocked = true
+	return farthest, nil
+}
+
+func farther(a, b *laggard) *laggard {
+	if a == nil || b != nil && b.have < a.have {
+		return b
+	}
+	return a
+}
+
+// scanProgress scans one row of progressSQL. behind is set if the projection has not reached the token, and blocked is set if its
+// blocked keys must be checked. A version that is not active is appended to inactive instead.
+func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
+	var (
+		epoch, name, kind, state, reason string
+		version                          int
+		since                            time.Time
+		reached, owned, parked, lost     bool
+		active                           bool
+		pending                          *int64
+		have                             int64
+	)
+	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending); err != nil {
+		return nil, nil, fmt.Errorf("projection: wait: %w", err)
+	}
+	switch {
+	case epoch != q.token.Epoch().String():
+		return nil, nil, &eventstore.HistoryError{
+			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
+			Remedy: "discard the token and read the current state",
+		}
+	case lost:
+		return nil, nil, &eventstore.HistoryError{
+			Reason: "the token's commit was lost in a failover or recovery",
+			Remedy: "drop the token, read the current state and send the command again if it still applies",
+		}
+	case !q.exact && (!active || kind == ""):
+		*inactive = append(*inactive, q.projections[slices.Index(q.refs, consumer.Ref{Store: q.store, Name: name, Version: version})])
+		return nil, nil, nil
+	case kind == "":
+		return nil, nil, &NotInstalledError{name, version, missingRow}
+	case pending != nil && *pending <= q.want:
+		return &laggard{name: name, version: version, have: *pending - 1}, nil, nil
+	case kind == kindInline:
+		return nil, nil, nil
+	case state != "running" && !reached:
+		return nil, nil, &StoppedError{Projection: name, Version: version, State: state, Reason: reason, Since: since}
+	}
+	// Check blocked keys on the first poll, so that a hopeless wait fails immediately, and again once the projection
+	// has reached the token. The polls in between skip the check.
+	if parked && (reached || !q.checkedBlocked) {
+		blocked = &consumer.Ref{Store: q.store, Name: name, Version: version}
+	}
+	if !reached {
+		behind = &laggard{name: name, version: version, have: have, idle: !owned}
+	}
+	return behind, blocked, nil
+}
+
+// checkHead returns an error if the log does not reach the token's position. The query is planned with its argument, so
+// that it reads only the newest table partitions.
+func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
+	rows, err := db.Query(ctx, pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want)
+	if err != nil {
+		return fmt.Errorf("projection: wait: %w", err)
+	}
+	exists, err := pgx.CollectExactlyOneRow(rows, pgx.RowTo[bool])
+	if err != nil {
+		return fmt.Errorf("projection: wait: %w", err)
+	}
+	if !exists {
+		return &eventstore.HistoryError{
+			Reason: fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
+			Remedy: "the log has lost commits, or this is not the primary: check the database, then discard the token",
+		}
+	}
+	return nil
+}
+
+// pollInactive checks the progress of a version that is not active. The token is reached when the version that serves
+// the program's reads has reached it.
+func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*laggard, error) {
+	ref := n.ConsumerRef()
+	var t *mapping.Table
+	var shape []string
+	if view, ok := n.(interface {
+		table() (*mapping.Table, error)
+	}); ok {
+		var err error
+		if t, err = view.table(); err != nil {
+			return nil, fmt.Errorf("projection: define %s: %w", ref, err)
+		}
+	} else if p, ok := n.(Definition); ok {
+		if d, err := p.define(); err == nil { // a name and a version suffice to wait for handlers
+			shape = d.shape
+		}
+	}
+	found, err := resolve(ctx, db, ref, t, shape...)
+	if err != nil {
+		return nil, fmt.Errorf("projection: wait: %w", err)
+	}
+	behind, err := q.pollVersion(ctx, db, ref, found.serving.Version)
+	awaitsSwitch := &laggard{name: ref.Name, version: ref.Version, have: q.want}
+	_, stopped := errors.AsType[*StoppedError](err)
+	switch {
+	case err == nil && found.rebuilding != nil:
+		if behind == nil && found.own.State != "running" {
+			return nil, found.rebuilding
+		}
+		behind = cmp.Or(behind, awaitsSwitch)
+		behind.rebuilding = found.rebuilding
+	case err == nil && behind == nil && (q.reading || !found.takingOver()):
+		q.served = &found.serving
+	case found.takingOver(), found.replacing() && (stopped || errors.Is(err, ErrParked) || err == nil && behind.idle):
+		// The active version makes no progress, so the outcome depends on the version that replaces it.
+		behind, err = q.pollVersion(ctx, db, ref, ref.Version)
+		behind = cmp.Or(behind, awaitsSwitch)
+	}
+	return behind, err
+}
+
+// replacing reports whether the program's own version is catching up while the active version serves its reads.
+func (r resolution) replacing() bool {
+	return r.serving.Version != r.own.Version && r.own.Intent != versions.Rejected &&
+		(r.own.Role == versions.Building || !r.own.Complete && r.own.State == "running")
+}
+
+// takingOver reports whether the program's own version is replacing an active version that no process runs, and the
+// switch needs no operator.
+func (r resolution) takingOver() bool {
+	return r.replacing() && r.own.Intent != versions.Manual && !r.serving.IsInline() && len(r.serving.Owners) == 0
+}
+
+// pollVersion checks the progress of exactly one version, whether or not it is active.
+func (q *tokenWait) pollVersion(ctx context.Context, db Querier, ref consumer.Ref, version int) (*laggard, error) {
+	one := *q
+	one.names, one.versions, one.exact = []string{ref.Name}, []int32{int32(version)}, true
+	return one.poll(ctx, db)
+}
+
+// progressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4).
+const progressSQL = `
+SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
+       coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
+       coalesce(a.owned, false),
+       EXISTS (SELECT FROM {schema}.parked p JOIN unnest($3::int[], $4::bigint[]) AS m(partition, position)
+                           ON m.partition = p.partition AND p.first_position <= m.position
+                WHERE p.consumer = r.consumer AND p.version = r.version),
+       EXISTS (SELECT FROM {schema}.store s, unnest($4::bigint[]) AS m(position)
+                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
+                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
+       coalesce(v.role = 'active', true),
+       CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
+            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END
+  FROM unnest($1::text[], $2::int[]) AS r(consumer, version)
+  LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
+  LEFT JOIN {schema}.projection_versions v ON v.consumer = r.consumer AND v.version = r.version
+  LEFT JOIN LATERAL (
+    SELECT bool_and(greatest(s.floor, k.applied, 0) >= m.position) AS reached, min(greatest(s.floor, k.applied, 0)) AS have,
+           bool_and(s.expires_at > clock_timestamp()) AS owned
+      FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
+      LEFT JOIN {schema}.segments s ON s.consumer = r.consumer AND s.version = r.version
+           AND m.partition BETWEEN s.first_partition AND s.last_partition
+      LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
+
+// headSQL reports whether the log reaches position $1. Like the log's head, it covers every table that takes positions.
+// It uses max, which reads the index from its end; with EXISTS the planner may scan a table that was never analyzed.
+const headSQL = `
+SELECT (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
+    OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`
