@@ -145,7 +145,7 @@ func (p Projection) define() (*definition, error) {
 		h.schema = versions.Build{Ref: registry.Ref(p.ConsumerRef())}.Storage()
 	}
 	return &definition{
-		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, handled: h.handled, fingerprint: "handlers", applier: h, setup: p.Setup,
+		ref: p.ConsumerRef(), inline: p.Inline, types: h.names, handled: h.handled, fingerprint: versions.Handlers, applier: h, setup: p.Setup,
 		segments: p.Segments, manual: p.ManualSwitch, tables: slices.Sorted(slices.Values(p.Tables)), bind: h.bind, onForget: p.OnForget,
 	}, nil
 }

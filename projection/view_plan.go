@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,11 +146,8 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 			}
 			p.steps = append(p.steps, step[S]{d.index, part, n, fold})
 		})
-		if err != nil {
+		if err = cmp.Or(err, keyErr); err != nil {
 			return err
-		}
-		if keyErr != nil {
-			return keyErr
 		}
 	}
 	return nil

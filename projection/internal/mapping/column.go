@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -62,7 +63,7 @@ func structColumns(t reflect.Type, path string, at []int, key bool) (Columns, er
 	var errs []error
 	for f := range t.Fields() {
 		fieldPath := path + "." + f.Name
-		index := append(append([]int{}, at...), f.Index...)
+		index := slices.Concat(at, f.Index)
 		tag, tagged := f.Tag.Lookup("db")
 		name, option, _ := strings.Cut(tag, ",")
 		switch {

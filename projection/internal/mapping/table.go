@@ -182,7 +182,7 @@ func (t *Table) Fields() (fields []string) {
 
 // Lossy returns an error if storing a row in the table would lose data; see wire.Codec.Lossy.
 func (t *Table) Lossy() (err error) {
-	for _, c := range slices.Concat(t.Keys, t.Values) {
+	for _, c := range t.Columns() {
 		err = errors.Join(err, c.Lossy)
 	}
 	return err
@@ -195,7 +195,7 @@ func (t *Table) ExplainNarrowColumn(err error) error {
 	if !ok {
 		return err
 	}
-	for _, c := range slices.Concat(t.Keys, t.Values) {
+	for _, c := range t.Columns() {
 		// numeric_value_out_of_range, not_null_violation
 		if pg.Code == "22003" && c.FormerSQL != "" || pg.Code == "23502" && c.Nullable {
 			return fmt.Errorf("projection: a value does not fit table %s: if an earlier release created it, raise the view's Version: %w", t.Quoted, err)
