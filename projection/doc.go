@@ -17,8 +17,8 @@
 //
 // # Run it
 //
-// Register projections with a [github.com/daybook-go/daybook.App], which creates their tables and runs them in the
-// background. Error handling is omitted here.
+// Register projections with a daybook.App, which creates their tables and runs them in the background.
+// Error handling is omitted here.
 //
 //	app := daybook.New(pool, daybook.Config{})
 //	app.Project(Balances)
@@ -61,8 +61,8 @@
 //
 // # Related packages
 //
-// [github.com/daybook-go/daybook/projection/projectiontest] tests views.
-// [github.com/daybook-go/daybook/projection/window] aggregates events over time windows.
-// [github.com/daybook-go/daybook/projection/admin] rebuilds, switches and verifies projections.
-// [github.com/daybook-go/daybook/outbox/deadletter] redrives and discards dead letters.
+//   - [github.com/daybook-go/daybook/projection/projectiontest] tests views.
+//   - [github.com/daybook-go/daybook/projection/window] aggregates events over time windows.
+//   - [github.com/daybook-go/daybook/projection/admin] rebuilds, switches and verifies projections.
+//   - [github.com/daybook-go/daybook/outbox/deadletter] redrives and discards dead letters.
 package projection

@@ -88,7 +88,7 @@ func OnEach[K comparable, S, E any](keys func(Event[E]) []K, fold func(K, S, Eve
 
 // ByStream is a key function for a view with one row per aggregate of a single type. It returns the ID of the event's
 // stream, such as "1". The streams order-1 and invoice-1 would share a row, so a view that reads several categories
-// with ByStream is reported; use [ByStreamName] for it.
+// with ByStream causes a warning; use [ByStreamName] for it.
 func ByStream[E any](e Event[E]) string { return e.Stream.ID }
 
 // ByStreamName is a key function for a view with one row per aggregate of several types. It returns the stream's

@@ -20,7 +20,7 @@ import (
 // ErrParked matches every [*ParkedError] in [errors.Is].
 var ErrParked = sentinel.ErrParked
 
-// Values of [ParkedError.State]. A sequence is the events of one partition key. A blocked key can also be draining,
+// Values of [ParkedError.State]. "Sequence" means partition key. A blocked key can also be draining,
 // which means that its queued events are being applied. That state causes no error: a wait continues until the key has
 // drained.
 const (

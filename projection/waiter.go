@@ -208,13 +208,13 @@ func (q *tokenWait) add(ref consumer.Ref) error {
 type localProgress uint8
 
 const (
-	progressUnknown localProgress = iota // only the database can tell
+	progressUnknown localProgress = iota // a query is needed
 	progressReached                      // all projections run here, on the same database, and have committed the token
 	progressBehind                       // a projection runs here and has not reached the token
 )
 
-// checkLocal checks the workers in this process. This saves a query if they are behind, or commit the token during the wait.
-// If a worker is behind, seen is its progress, and moves is closed when it advances.
+// checkLocal checks the workers in this process. This saves a query if they are behind, or commit the token during the
+// wait. If a worker is behind, seen is its progress, and moves is closed when it advances.
 func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress localProgress, seen *laggard) {
 	progress = progressReached
 	for i, ref := range q.refs {
@@ -236,7 +236,7 @@ func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress loca
 	return nil, progress, nil
 }
 
-// hasBlockedPartition reports whether one of the token's partitions has blocked keys. Only the database knows which keys they are.
+// hasBlockedPartition reports whether one of the token's partitions has blocked keys. Only the database lists them.
 func (q *tokenWait) hasBlockedPartition(partitions map[int]struct{}) bool {
 	return slices.ContainsFunc(q.partitions, func(p int32) bool {
 		_, ok := partitions[int(p)]

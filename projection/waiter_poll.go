@@ -75,8 +75,8 @@ func farther(a, b *laggard) *laggard {
 	return a
 }
 
-// scanProgress scans one row of progressSQL. behind is set if the projection has not reached the token, and blocked is set if its
-// blocked keys must be checked. A version that is not active is appended to inactive instead.
+// scanProgress scans one row of progressSQL. behind is set if the projection has not reached the token, and blocked
+// is set if its blocked keys must be checked. A version that is not active is appended to inactive instead.
 func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
 		epoch, name, kind, state, reason string
