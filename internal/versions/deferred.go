@@ -21,11 +21,15 @@ SELECT FROM {schema}.letters l JOIN {schema}.projection_versions v USING (consum
                         WHERE w.role = 'active' AND a.consumer = p.consumer AND a.topic = p.topic AND a.sequence = p.sequence
                           AND a.state = 'parked' AND a.first_position <= p.first_position)))`
 
-// NeedsOperator reports whether a consumer has parked key for a reason that does not end by itself.
+// NeedsOperator reports whether a consumer has parked key for a reason that does not end by itself. A key that a
+// running redrive has yet to retry needs no operator.
 func NeedsOperator(ctx context.Context, db pgsql.DB, ref registry.Ref, key string) (needs bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT EXISTS (SELECT FROM {schema}.parked p
-                WHERE p.consumer = $1 AND p.version = $2 AND p.sequence = $3 AND p.state = 'parked' AND NOT `+ResumesSQL+`)`, ref.Store),
+                WHERE p.consumer = $1 AND p.version = $2 AND p.sequence = $3 AND p.state = 'parked' AND NOT `+ResumesSQL+`
+                  AND NOT EXISTS (SELECT FROM {schema}.redrives r JOIN {schema}.redrive_items i USING (redrive)
+                                   WHERE r.consumer = $1 AND r.version = $2 AND r.state = 'running'
+                                     AND i.topic = p.topic AND i.sequence = $3 AND i.state IN ('waiting', 'running')))`, ref.Store),
 		ref.Name, ref.Version, key).Scan(&needs)
 	return needs, err
 }
