@@ -1,0 +1,50 @@
+// Package wording translates reworded messages back to the text that released versions produce. It is for code that
+// hashes or matches a message, and whose result must not depend on the release.
+package wording
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Table lists reworded phrases.
+type Table []phrase
+
+// phrase holds both wordings, each split at its formatting verbs.
+type phrase struct{ current, released []string }
+
+var verb = regexp.MustCompile(`%[a-zA-Z]`)
+
+// Parse reads lines that hold a current phrase, a tab and the released phrase. Formatting verbs, such as %s, mark the
+// variable parts, which both phrases must have in the same order. Lines without a tab are comments.
+func Parse(text string) (t Table) {
+	for line := range strings.Lines(text) {
+		if current, released, ok := strings.Cut(strings.TrimRight(line, "\r\n"), "\t"); ok {
+			t = append(t, phrase{verb.Split(current, -1), verb.Split(released, -1)})
+		}
+	}
+	return t
+}
+
+// Released returns message with the first occurrence of each phrase in its released wording.
+func (t Table) Released(message string) string {
+	for _, p := range t {
+		message = p.restore(message)
+	}
+	return message
+}
+
+func (p phrase) restore(message string) string {
+	restored, rest := "", message
+	for i, part := range p.current {
+		value, after, found := strings.Cut(rest, part)
+		if !found {
+			return message
+		}
+		if part == "" && i > 0 { // the phrase ends with a verb, whose value is the rest of the message
+			value, after = rest, ""
+		}
+		restored, rest = restored+value+p.released[i], after
+	}
+	return restored + rest
+}
