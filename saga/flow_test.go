@@ -364,3 +364,10 @@ func TestReactors(t *testing.T) {
 		t.Error("got no error for a command that cannot be prepared")
 	}
 }
+
+// Users' scenario tests quote these texts as earlier releases worded them.
+func TestScenarioAcceptsReleasedWording(t *testing.T) {
+	t.Parallel()
+	askedCarrier(t, parcelDefinition).WhenReply("ask", saga.ReplyRefused, "closed").ThenAwaits("somebody to decide about ask").
+		WhenOperatorIsRefused(sagatest.Retry, "ask", "only reactions make new ones")
+}

@@ -1,6 +1,7 @@
 package sagatest
 
 import (
+	_ "embed"
 	"fmt"
 	"reflect"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/daybook-go/daybook/internal/evolution/wording"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/cmptest"
 	"github.com/daybook-go/daybook/saga"
@@ -158,10 +160,18 @@ func (s *Scenario) ThenState(want any) *Scenario {
 func (s *Scenario) ThenAwaits(text string) *Scenario {
 	s.t.Helper()
 	s.requireInstance("ThenAwaits")
-	if got := s.parts.Machine.Awaits(s.instance); !strings.Contains(got, text) {
+	if got := s.parts.Machine.Awaits(s.instance); !containsText(got, text) {
 		s.fatalf("ThenAwaits: want %q in %q", text, got)
 	}
 	return s
+}
+
+//go:embed reworded.tsv
+var reworded string
+
+// containsText reports whether message contains text, in its current wording or in that of an earlier release.
+func containsText(message, text string) bool {
+	return strings.Contains(message, text) || strings.Contains(wording.Parse(reworded).Released(message), text)
 }
 
 // StateOf returns the saga's state, for checks of your own. S must be the state type of the definition.
