@@ -11,27 +11,27 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// One command after the other, from its storing to its end as who watches it sees it.
+// BenchmarkLatency measures the time from enqueuing a command until its watcher sees the result.
 func BenchmarkLatency(b *testing.B) {
-	w := newWorld(b)
-	w.run(Config{})
-	w.ends(w.send(add{"warm", 1}), bus.OperationDone)
+	f := newFixture(b)
+	f.run(Config{})
+	f.awaitState(f.send(add{"warm", 1}), bus.OperationDone)
 	for n := 0; b.Loop(); n++ {
-		w.ends(w.send(add{fmt.Sprint(n % 100), int64(n + 1)}), bus.OperationDone)
+		f.awaitState(f.send(add{fmt.Sprint(n % 100), int64(n + 1)}), bus.OperationDone)
 	}
 }
 
-// A backlog of commands of 100 aggregates; an operation of the benchmark is a command.
+// BenchmarkBacklog measures the throughput for a backlog of 1,000 commands to 100 aggregates.
 func BenchmarkBacklog(b *testing.B) {
-	w := newWorld(b)
+	f := newFixture(b)
 	const size = 1000
 	sent := 0
 	for b.Loop() {
 		b.StopTimer()
-		w.inTx(func(tx pgx.Tx) error {
+		f.inTx(func(tx pgx.Tx) error {
 			for range size {
 				sent++
-				c, err := w.bus.Encode(add{fmt.Sprint(sent % 100), int64(sent)})
+				c, err := f.bus.Encode(add{fmt.Sprint(sent % 100), int64(sent)})
 				if err != nil {
 					return err
 				}
@@ -41,10 +41,10 @@ func BenchmarkBacklog(b *testing.B) {
 			}
 			return nil
 		})
-		d := w.dispatcher(nil, Config{})
+		d := f.dispatcher(nil, Config{})
 		b.StartTimer()
-		stop := w.start(d)
-		livetest.Eventually(b, "all end", func() bool { return ask[int](w, "SELECT count(*) FROM daybook.operations") == sent })
+		stop := f.start(d)
+		livetest.Eventually(b, "all commands finish", func() bool { return queryValue[int](f, "SELECT count(*) FROM daybook.operations") == sent })
 		b.StopTimer()
 		if err := stop(); err != nil {
 			b.Fatal(err)

@@ -11,25 +11,25 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// slowly is how long every fourth command takes, so that batches tell of the others before.
-const slowly = 2 * tellEvery
+// slowDuration is how long every fourth command takes, so that the results of the others are committed first.
+const slowDuration = 2 * reportEvery
 
-// child runs a dispatcher in the process of a crash test.
+// child runs a dispatcher in the child process of a crash test.
 func child(ctx context.Context, c livetest.Worker) error {
-	w, err := openWorld(ctx, c.Pool)
+	f, err := openFixture(ctx, c.Pool)
 	if err != nil {
 		return err
 	}
 	reached := livetest.SignalAt(c.At)
-	w.puts(func(_ context.Context, place string, c put) {
-		if place == atDeciding && c.N%4 == 0 {
-			<-time.After(slowly)
+	f.onPut(func(_ context.Context, point string, c put) {
+		if point == atDeciding && c.N%4 == 0 {
+			<-time.After(slowDuration)
 		}
-		reached(place)
+		reached(point)
 	})
 	run := Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, nil)), probe: reached}
 	run.Lease, run.BatchSize = c.Lease, c.BatchSize
-	d, err := NewDispatcher(c.Pool, Local(w.store.Outbox()), w.bus, run)
+	d, err := NewDispatcher(c.Pool, Local(f.store.Outbox()), f.bus, run)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	return d.Run(ctx)
 }
 
-func (w *world) spawn(t *testing.T, at, lease string) *livetest.Process {
+func (f *fixture) spawn(t *testing.T, at, lease string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{DB: w.pool, At: at, Options: lease})
+	return livetest.Spawn(t, livetest.Child{DB: f.pool, At: at, Options: lease})
 }

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	gather         = time.Millisecond // lets commands that end together share a claim and a commit
+	gatherDelay    = time.Millisecond // lets commands that finish together share a claim and a commit
 	maxClaimPoll   = time.Second
 	shutdownGrace  = time.Second
 	releaseTimeout = 300 * time.Millisecond
 )
 
-// claimant runs commands that the [leader] offers. Its claims outlast a change of leader.
+// claimant runs commands that the [leader] offers. Its claims survive a change of leader.
 type claimant struct {
 	*workers
 	name string
@@ -30,7 +30,7 @@ type claimant struct {
 	claims map[int64]*claim // by position; only the loop changes it, with mu held
 
 	// Used by the loop only.
-	usable   bool
+	canClaim bool
 	lastBusy time.Time
 }
 
@@ -39,7 +39,7 @@ type claim struct {
 	token  string
 	cancel context.CancelFunc
 	expiry *time.Timer // cancels the handler
-	err    error       // why it ended without a verdict; guarded by mu
+	err    error       // why the command stopped without a result; guarded by mu
 }
 
 // claimOffers runs offered commands until ctx ends.
@@ -60,7 +60,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 	var delay backoff.Exponential
 	for work.Err() == nil && (ctx.Err() == nil || len(c.claims) > 0) {
 		err := errors.Join(c.claim(ctx), c.finish(), c.release(work))
-		c.report(work)
+		c.reportProgress(work)
 		pause := min(max(time.Since(c.lastBusy)/2, minPoll), maxClaimPoll)
 		if err == nil {
 			delay.Reset()
@@ -71,9 +71,9 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 			pause = delay.Next()
 		}
 		if len(c.claims) > 0 {
-			backoff.SleepOrWake(work, min(pause, tellEvery), c.wake)
+			backoff.SleepOrWake(work, min(pause, reportEvery), c.wake)
 			if d.busy.Load() > 0 {
-				backoff.Sleep(work, gather)
+				backoff.Sleep(work, gatherDelay)
 			}
 		} else {
 			backoff.Sleep(ctx, pause)
@@ -92,20 +92,20 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 // claim takes offers for the free workers and starts them.
 func (c *claimant) claim(ctx context.Context) (err error) {
 	c.mu.Lock()
-	free := min(c.free(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
+	free := min(c.freeWorkers(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
 	c.mu.Unlock()
 	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != lease.Standby {
 		return nil
 	}
-	if !c.usable {
-		if c.usable, err = c.offersUsable(ctx, c.conns.Background); !c.usable {
+	if !c.canClaim {
+		if c.canClaim, err = c.offersUsable(ctx, c.conns.Background); !c.canClaim {
 			return err
 		}
 	}
-	own, _ := c.selected(func(*claim) bool { return true })
+	own, _ := c.selectClaims(func(*claim) bool { return true })
 	var positions []int64
 	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
-	if err := c.send(c.work, c.conns.Background, func(b *pgx.Batch) {
+	if err := c.sendBatch(c.work, c.conns.Background, func(b *pgx.Batch) {
 		b.Queue(c.expand(claimSQL), c.bus.Types(), c.name, own, free, c.cfg.Lease.Seconds()).Query(func(rows pgx.Rows) error {
 			var position int64
 			var token string
@@ -122,7 +122,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 	events, err := c.readCommands(c.work, byPositionSQL, positions)
 	var entries []*entry
 	if err == nil {
-		entries, err = c.entries(c.work, events, math.MaxInt64)
+		entries, err = c.decodeEntries(c.work, events, math.MaxInt64)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -133,28 +133,30 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		switch i := slices.IndexFunc(entries, func(e *entry) bool { return e.position() == position }); {
 		case err != nil || ctx.Err() != nil:
 			held.err = errors.Join(err, ctx.Err())
-		case i < 0 || entries[i].fault != nil: // a duplicate, or unreadable here: the leader decides
+		case i < 0 || entries[i].decodeErr != nil: // a duplicate, or unreadable here: the leader decides
 			held.err = &handover{}
-		case c.free() <= 0 || time.Now().After(expires):
+		case c.freeWorkers() <= 0 || time.Now().After(expires):
 			held.err = context.Canceled
 		default:
-			c.start(running, entries[i], c.executeAndSeal, func(_ *entry, err error) { held.err = err })
+			c.start(running, entries[i], c.executeAndFinalize, func(_ *entry, err error) { held.err = err })
 		}
 	}
 	return err
 }
 
-// executeAndSeal returns an irrevocable verdict, because it is committed ahead of the checkpoint.
-func (c *claimant) executeAndSeal(ctx context.Context, e *entry) (verdict, error) {
-	v, err := c.execute(ctx, e)
-	if err != nil || v.irrevocable() {
-		return v, err
+// executeAndFinalize runs a command and makes its result irrevocable, because the result is committed ahead of the
+// checkpoint.
+func (c *claimant) executeAndFinalize(ctx context.Context, e *entry) (result, error) {
+	res, err := c.execute(ctx, e)
+	if err != nil || res.irrevocable() {
+		return res, err
 	}
-	return c.seal(ctx, e.command, v)
+	return c.finalize(ctx, e.command, res)
 }
 
-// selected returns the positions, never nil, and the tokens of the claims that match.
-func (c *claimant) selected(match func(*claim) bool) (positions []int64, tokens []string) {
+// selectClaims returns the positions and tokens of the claims that match. positions is never nil, which would be NULL
+// in SQL.
+func (c *claimant) selectClaims(match func(*claim) bool) (positions []int64, tokens []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	positions = []int64{}
@@ -176,16 +178,16 @@ func (c *claimant) forget(positions []int64) {
 	}
 }
 
-// renew extends the claims. The handler of one that cannot be extended is cancelled when it expires.
+// renew extends the claims. If a claim cannot be extended, its handler is cancelled when it expires.
 func (c *claimant) renew() {
-	positions, tokens := c.selected(func(*claim) bool { return true })
+	positions, tokens := c.selectClaims(func(*claim) bool { return true })
 	if len(positions) == 0 {
 		return
 	}
 	var renewed []int64
 	expires := time.Now().Add(c.cfg.Lease)
-	if err := c.send(c.work, c.conns.Leases, func(b *pgx.Batch) {
-		b.Queue(c.expand(renewSQL), positions, tokens, c.cfg.Lease.Seconds()).Query(into(&renewed, pgx.RowTo))
+	if err := c.sendBatch(c.work, c.conns.Leases, func(b *pgx.Batch) {
+		b.Queue(c.expand(renewSQL), positions, tokens, c.cfg.Lease.Seconds()).Query(collectInto(&renewed, pgx.RowTo))
 	}); err != nil {
 		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
 		return
@@ -199,30 +201,31 @@ func (c *claimant) renew() {
 	}
 }
 
-// finish deletes offers and stores their verdicts in one transaction. It discards the verdicts of lost claims.
+// finish deletes the offers of finished commands and stores their results in one transaction. It discards the results
+// of claims that were lost.
 func (c *claimant) finish() error {
 	c.mu.Lock()
-	ended := slices.Clone(c.ended)
+	finished := slices.Clone(c.finished)
 	c.mu.Unlock()
-	if len(ended) == 0 {
+	if len(finished) == 0 {
 		return nil
 	}
 	var positions, deleted []int64
 	var tokens []string
-	for _, e := range ended {
+	for _, e := range finished {
 		positions, tokens = append(positions, e.position()), append(tokens, c.claims[e.position()].token)
 	}
-	ctx, cancel := c.latency.WithTimeout(c.work, max(c.cfg.Lease, restLimit))
+	ctx, cancel := c.latency.WithTimeout(c.work, max(c.cfg.Lease, maxIdleInTx))
 	defer cancel()
-	var plan *batch
-	if err := pgx.BeginTxFunc(ctx, c.db, brief(c.cfg.Lease), func(tx pgx.Tx) error {
+	var plan *commitPlan
+	if err := pgx.BeginTxFunc(ctx, c.db, shortTxOptions(c.cfg.Lease), func(tx pgx.Tx) error {
 		fence, store := &pgx.Batch{}, &pgx.Batch{}
 		fence.Queue(indexPlansSQL)
-		fence.Queue(c.expand(completeSQL), positions, tokens).Query(into(&deleted, pgx.RowTo))
+		fence.Queue(c.expand(completeSQL), positions, tokens).Query(collectInto(&deleted, pgx.RowTo))
 		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
 			return err
 		}
-		plan = newBatch(c.Dispatcher, slices.DeleteFunc(ended, func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
+		plan = newCommitPlan(c.Dispatcher, slices.DeleteFunc(finished, func(e *entry) bool { return !slices.Contains(deleted, e.position()) }))
 		plan.Load(store)
 		if err := tx.SendBatch(ctx, store).Close(); err != nil {
 			return err
@@ -236,19 +239,20 @@ func (c *claimant) finish() error {
 	c.lastBusy = time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.dropEnded(len(positions))
+	c.dropFinished(len(positions))
 	return nil
 }
 
-// release gives back the claims that ended without a verdict. It does not claim a command again that it cannot read.
+// release gives up the claims whose commands stopped without a result. If this process cannot read a command, it also
+// declines the offer, so that it does not claim it again.
 func (c *claimant) release(ctx context.Context) error {
-	positions, tokens := c.selected(func(held *claim) bool { return held.err != nil })
+	positions, tokens := c.selectClaims(func(held *claim) bool { return held.err != nil })
 	if len(positions) == 0 {
 		return nil
 	}
-	declined, _ := c.selected(func(held *claim) bool { return errors.As(held.err, new(*handover)) })
+	declined, _ := c.selectClaims(func(held *claim) bool { return errors.As(held.err, new(*handover)) })
 	c.forget(positions)
-	return c.send(ctx, c.db, func(b *pgx.Batch) { b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name) })
+	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) { b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name) })
 }
 
 const (
@@ -264,7 +268,7 @@ RETURNING position, token::text`
 
 	ownClaims = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
 
-	// renewSQL uses the connection for leases, so it waits for no lock.
+	// renewSQL runs on the connection for leases, so it must not wait for a lock.
 	renewSQL = `
 UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)
  WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaims + ` FOR UPDATE SKIP LOCKED))

@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// cleanBatch is how many operations one statement removes; between two of them others get their turn.
+	// cleanBatch is the number of operations that one statement removes. The pause between statements leaves room for
+	// other work.
 	cleanBatch = 1000
 	cleanPause = 20 * time.Millisecond
 )
 
-// clean removes operations that ended long ago while this dispatcher is the one that works, until ctx ends. What it cannot
-// do now it does the next time.
+// clean periodically removes old operations until ctx ends. Only the leader cleans.
 func (d *Dispatcher) clean(ctx context.Context) {
 	service.Periodic{
 		Every: d.cfg.CleanEvery, Delayed: true, Logger: d.log, Do: d.cleanOnce,
-		Failed:    "dispatcher cannot remove old operations and commands, which stay until it can",
-		Recovered: "dispatcher removes old operations and commands again",
+		Failed:    "dispatcher: removing old operations and commands failed; will retry",
+		Recovered: "dispatcher: removing old operations and commands works again",
 	}.Run(ctx)
 }
 
@@ -50,8 +50,8 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	if l, ok := d.source.(*local); ok {
-		return l.cleanAlone(ctx, d)
+	if l, ok := d.source.(*localSource); ok {
+		return l.cleanWithoutRelay(ctx, d)
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ SELECT (SELECT o.recorded_at FROM {schema}.outbox o
          WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + ownSegment + `)
          ORDER BY o.first_position LIMIT 1)`
 
-// cleanSQL leaves alone what somebody else has locked, such as another cleaner after a takeover.
+// cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover.
 const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o

@@ -15,24 +15,24 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// batch is the work of one commit: verdicts, their replies, and new offers. It implements consumer.Plan.
-type batch struct {
+// commitPlan holds the writes of one commit: results, their replies, and new offers. It implements consumer.Plan.
+type commitPlan struct {
 	*Dispatcher
-	ends    []*entry // by ID, which is the lock order
-	replies []*entry // those that this commit finishes and whose sender wants a reply
-	offers  []any    // the arguments of offerSQL, if any
+	finished []*entry // sorted by ID, which is the lock order
+	replies  []*entry // the commands that this commit finishes and that need a reply
+	offers   []any    // the arguments of offerSQL, if any
 }
 
-// newBatch keeps the first verdict of a command that was sent twice.
-func newBatch(d *Dispatcher, ended []*entry) *batch {
-	ends := slices.Clone(ended)
-	slices.SortStableFunc(ends, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) })
-	return &batch{Dispatcher: d, ends: slices.CompactFunc(ends, func(x, y *entry) bool { return x.command.ID == y.command.ID })}
+// newCommitPlan returns the plan for finished entries. If a command was sent twice, it keeps the first result.
+func newCommitPlan(d *Dispatcher, entries []*entry) *commitPlan {
+	finished := slices.Clone(entries)
+	slices.SortStableFunc(finished, func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) })
+	return &commitPlan{Dispatcher: d, finished: slices.CompactFunc(finished, func(x, y *entry) bool { return x.command.ID == y.command.ID })}
 }
 
-// began returns when its first command started, or latest if that is earlier.
-func (b *batch) began(latest time.Time) time.Time {
-	for _, e := range b.ends {
+// earliestStart returns when the plan's first command started, or latest if that is earlier.
+func (b *commitPlan) earliestStart(latest time.Time) time.Time {
+	for _, e := range b.finished {
 		if !e.began.IsZero() && e.began.Before(latest) {
 			latest = e.began
 		}
@@ -41,30 +41,30 @@ func (b *batch) began(latest time.Time) time.Time {
 }
 
 // Load stores the offers and finishes the operations.
-func (b *batch) Load(q *pgx.Batch) {
+func (b *commitPlan) Load(q *pgx.Batch) {
 	q.Queue(indexPlansSQL)
 	if b.offers != nil {
 		q.Queue(b.expand(offerSQL), b.offers...)
 	}
-	if len(b.ends) > 0 {
+	if len(b.finished) > 0 {
 		b.cfg.probe(probeRan)
-		q.Queue(b.sql.finish, finishArgs(b.ends)...).Query(func(rows pgx.Rows) (err error) {
-			b.replies, err = awaitingReply(rows, b.ends)
+		q.Queue(b.sql.finish, finishArgs(b.finished)...).Query(func(rows pgx.Rows) (err error) {
+			b.replies, err = awaitingReply(rows, b.finished)
 			return err
 		})
 	}
 }
 
 // Apply sends the replies.
-func (b *batch) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+func (b *commitPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 	err := b.sendReplies(ctx, tx, b.replies)
 	b.cfg.probe(probeReplied)
 	return err
 }
 
-// Committed wakes those who wait for the verdicts.
-func (b *batch) Committed() {
-	notifyWatchers(b.ends)
+// Committed wakes the watchers of the operations, and the relay if there are replies.
+func (b *commitPlan) Committed() {
+	notifyWatchers(b.finished)
 	if len(b.replies) > 0 {
 		b.cfg.Wake()
 	}
@@ -75,30 +75,31 @@ func notifyWatchers(entries []*entry) {
 	for i, e := range entries {
 		ids[i] = e.command.ID
 	}
-	changes.tell(ids)
+	watchers.notify(ids)
 }
 
-// awaitingReply reads the result of finishSQL. It returns the entries that it finished and whose sender wants a reply.
-func awaitingReply(rows pgx.Rows, ends []*entry) (asked []*entry, err error) {
+// awaitingReply reads the rows that finishSQL returns. It returns the entries that the statement finished and that need
+// a reply.
+func awaitingReply(rows pgx.Rows, finished []*entry) (awaiting []*entry, err error) {
 	var id uuid.UUID
 	_, err = pgx.ForEachRow(rows, []any{&id}, func() error {
-		i, found := slices.BinarySearchFunc(ends, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
-		if found && ends[i].command.ReplyTo != "" {
-			asked = append(asked, ends[i])
+		i, found := slices.BinarySearchFunc(finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
+		if found && finished[i].command.ReplyTo != "" {
+			awaiting = append(awaiting, finished[i])
 		}
 		return nil
 	})
-	return asked, err
+	return awaiting, err
 }
 
-// sendReplies writes replies into the outbox. One that cannot be sent at all is named in the log; it must not hold what
-// follows.
-func (b *batch) sendReplies(ctx context.Context, tx pgx.Tx, ends []*entry) error {
+// sendReplies writes replies to the outbox. It logs and skips an invalid reply, which would otherwise block all later
+// commands.
+func (b *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx, finished []*entry) error {
 	var messages []outbox.Message
-	for _, e := range ends {
-		m, err := replyTo(e)
+	for _, e := range finished {
+		m, err := encodeReply(e)
 		if err != nil {
-			b.log.Error("a reply cannot be sent", "id", e.command.ID, "error", err)
+			b.log.Error("dropping a command's reply because it is invalid", "id", e.command.ID, "error", err)
 			continue
 		}
 		messages = append(messages, m)
@@ -109,7 +110,7 @@ func (b *batch) sendReplies(ctx context.Context, tx pgx.Tx, ends []*entry) error
 	}
 	for _, m := range messages {
 		if err := b.outbox.Enqueue(ctx, tx, m); errors.Is(err, eventstore.ErrInvalid) {
-			b.log.Error("a reply cannot be sent", "id", m.Metadata.CausationID, "error", err)
+			b.log.Error("dropping a command's reply because it is invalid", "id", m.Metadata.CausationID, "error", err)
 		} else if err != nil {
 			return err
 		}
@@ -117,24 +118,24 @@ func (b *batch) sendReplies(ctx context.Context, tx pgx.Tx, ends []*entry) error
 	return nil
 }
 
-func finishArgs(ends []*entry) []any {
-	n := len(ends)
+func finishArgs(finished []*entry) []any {
+	n := len(finished)
 	var ids, scopes, types, states, notes, codes, reasons, contentTypes, streams, tokens []string
 	fractions, results, versions := make([]float32, n), make([][]byte, n), make([]int64, n)
 	deadlines, accepted, ages := make([]*time.Time, n), make([]time.Time, n), make([]*float64, n)
-	for i, e := range ends {
-		c, v := e.command, e.verdict
-		fraction, note := e.said.last()
-		if v.state == bus.OperationDone {
+	for i, e := range finished {
+		c, res := e.command, e.result
+		fraction, note := e.progress.last()
+		if res.state == bus.OperationDone {
 			fraction = 1
 		}
-		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(states, string(v.state))
-		notes, codes, reasons = append(notes, note), append(codes, v.code), append(reasons, v.reason)
-		contentTypes, streams, tokens = append(contentTypes, v.contentType), append(streams, textOf(v.stream)), append(tokens, textOf(v.token))
-		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, v.result...), int64(v.version)
+		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(states, string(res.state))
+		notes, codes, reasons = append(notes, note), append(codes, res.code), append(reasons, res.reason)
+		contentTypes, streams, tokens = append(contentTypes, res.contentType), append(streams, textOf(res.stream)), append(tokens, textOf(res.token))
+		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, res.value...), int64(res.version)
 		deadlines[i] = deadlineOf(c)
 		accepted[i] = e.event.RecordedAt
-		if v.state != bus.OperationExpired && !e.began.IsZero() {
+		if res.state != bus.OperationExpired && !e.began.IsZero() {
 			age := time.Since(e.began).Seconds()
 			ages[i] = &age
 		}
@@ -142,7 +143,7 @@ func finishArgs(ends []*entry) []any {
 	return []any{ids, scopes, types, states, fractions, notes, codes, reasons, contentTypes, results, streams, versions, tokens, deadlines, accepted, ages}
 }
 
-func runArgs(running []runner) []any {
+func progressArgs(running []progressReport) []any {
 	var ids, notes []string
 	var fractions []float32
 	var ages []float64
@@ -154,7 +155,8 @@ func runArgs(running []runner) []any {
 }
 
 const (
-	// The first end counts. A command that was sent without a queue gets its row here, so that its end is told once.
+	// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply
+	// is sent once.
 	finishSQL = `
 INSERT INTO {schema}.operations AS o (id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token,
        deadline, accepted_at, started_at, changed_at, finished_at)
@@ -172,7 +174,7 @@ ON CONFLICT (id) DO UPDATE
  WHERE o.finished_at IS NULL
 RETURNING o.id::text`
 
-	runSQL = `
+	progressSQL = `
 UPDATE {schema}.operations AS o
    SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
        started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))

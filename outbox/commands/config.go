@@ -20,59 +20,72 @@ const (
 	defaultClean    = time.Minute
 )
 
-// Config of a [Dispatcher]. The zero value works.
+// Config configures a [Dispatcher]. The zero value is ready to use.
 type Config struct {
-	// Workers is how many commands this process runs at once, never two of one target. Default 8; 64 in a daybook.App.
+	// Workers is the number of commands that this process runs at once. They always have different targets. Default 8;
+	// 64 in a daybook.App.
 	Workers int
-	// BatchSize is how many commands are read at once, and buffered per target. No command starts while that many results
-	// are uncommitted, so at most BatchSize + Workers commands of a process run again after its crash. Default 100.
-	BatchSize int
-	// Timeout is how long one command may take, with all its attempts; its own deadline may be sooner. Time during which
-	// the database is unavailable or locked, or a gate ([bus.Admit]) sends commands away does not count. Default 30 s.
-	Timeout time.Duration
-	// Attempts is how often a command is tried that fails for another reason than that of its domain: conflicts, a service
-	// that does not answer. Default 5.
-	Attempts int
-	// Lease is how long a dispatcher that fell silent keeps the others from taking over its commands. Default 10 s.
-	Lease time.Duration
-	// WaitForHandler is how long after it was sent a command of an unknown type waits for a process that has its handler,
-	// as during a rolling deploy. Later commands of its target wait with it. Older commands
-	// fail. Default 0: they fail at once. The same holds for a command whose handler loads an event of an unknown type.
+	// BatchSize is the number of commands that are read at once, and that are buffered per target. A command's class
+	// gives it priority among about that many waiting targets.
 	//
-	// A command with a value in an added field waits likewise, and then runs without that field. A command that this code
-	// might misread (see [bus.Upcasters]), or whose handler loads a newer event, waits and then fails; for these, 0 means
-	// 2 minutes.
+	// No command starts while BatchSize results are uncommitted, so at most BatchSize + Workers commands run again
+	// after a process crashes. Default 100.
+	BatchSize int
+	// Timeout limits the time for all attempts of one command. The command's own deadline may be earlier. Default 30 s.
+	//
+	// The timeout starts again after the command has waited for an unavailable database, for a lock on the store's
+	// tables (such as that of CREATE INDEX), or for an overloaded gate ([bus.Admit]). An outage on a handler's own
+	// connections counts as a wait only if the store's database is unavailable too.
+	//
+	// After a command times out, the commands that were already queued for its target share one more Timeout. Those
+	// that have not started by then fail with [CodeTargetHung].
+	Timeout time.Duration
+	// Attempts is the number of times a command is tried if it fails with an error other than a refusal, such as a
+	// conflict or an unreachable service. Default 5.
+	Attempts int
+	// Lease is how long other processes wait before they take over the commands of an unresponsive dispatcher. Default
+	// 10 s.
+	Lease time.Duration
+	// WaitForHandler is how long a command of an unknown type waits for a process that has its handler, as during a
+	// rolling deploy. The time counts from when the command was sent. Later commands of its target wait with it. When
+	// the time is up, the command fails and is not retried. The same applies if a handler loads an event of an unknown
+	// type. Default 0, which fails such commands at once; 2 minutes in a daybook.App.
+	//
+	// A command with a value in an unknown field also waits, and then runs without that field. A command that this code
+	// might misread (see [bus.Upcasters]), or whose handler loads an event of a newer version, waits and then fails.
+	// For these two cases, 0 means 2 minutes.
 	WaitForHandler time.Duration
-	// KeepOperations is how long an operation can be asked for after its end. Default 24 h.
+	// KeepOperations is how long an operation can be queried after it finishes. Enqueuing the same key after that
+	// creates a new operation with the same ID. It gets the first outcome if the store still has the key. Default 24 h.
 	KeepOperations time.Duration
-	// CleanEvery is how often operations that are older are removed. Default 1 min.
+	// CleanEvery is the interval at which older operations are removed. Default 1 min.
 	CleanEvery time.Duration
-	// Logger gets a line per change of the dispatcher's state and per command that failed, and none for any other command.
-	// Default: slog.Default(); slog.New(slog.DiscardHandler) is for who wants none.
+	// Logger receives the dispatcher's state changes and failed commands. Other commands are not logged. Default:
+	// slog.Default(). Use slog.New(slog.DiscardHandler) to disable logging.
 	Logger *slog.Logger
-	// Observer is told of each commit of results, in the process that holds the lease. Default: none.
+	// Observer is notified of each commit of results, in the process that holds the lease. Default: none.
 	Observer eventstore.Observer
-	// Wake, usually that of the store, is called after replies were stored, so that a relay publishes them at once. Without it
-	// the relay looks within a second.
+	// Wake is called after replies are stored, so that a relay publishes them at once. Pass the store's Wake method.
+	// Without it, the relay finds them within a second.
 	Wake func()
-	// Clock says which operations are old enough to go. Default: the clock of the database.
+	// Clock returns the current time for KeepOperations. Default: the database's clock.
 	Clock func() time.Time
 
-	probe func(place string)
+	probe func(point string)
 }
 
-// The places that Config.probe is told, besides those of the consumer.
+// Points at which Config.probe is called for tests, in addition to those of packages lease and consumer.
 const (
-	probeRan     = "ran"     // the commands of a batch have ended, and nothing of that is committed
-	probeTold    = "told"    // some ends are committed, and other commands are unfinished
-	probeReplied = "replied" // the replies are in the transaction, which is not committed
+	probeRan     = "ran"     // commands have finished, but their results are not committed
+	probePartial = "partial" // some results are committed, and other commands are unfinished
+	probeReplied = "replied" // the replies are written, but not committed
 )
 
 func (c Config) leaseConfig() lease.Config {
 	return lease.Config{Lease: c.Lease, BatchSize: c.BatchSize, Logger: c.Logger, Observer: c.Observer, Probe: c.probe}
 }
 
-// validate joins all faults.
+// validate returns the errors of all invalid fields, joined.
 func (c Config) validate() error {
 	var f service.ConfigErrors
 	f.Add(c.leaseConfig().Validate())

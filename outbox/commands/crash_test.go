@@ -16,14 +16,14 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// sender sends numbers to tills, each in order from 1, and knows what it sent.
+// sender sends consecutive numbers from 1 to each till, and records the IDs of its commands.
 type sender struct {
-	*world
+	*fixture
 	next map[string]int64
 	ids  []uuid.UUID
 }
 
-func newSender(w *world) *sender { return &sender{world: w, next: map[string]int64{}} }
+func newSender(f *fixture) *sender { return &sender{fixture: f, next: map[string]int64{}} }
 
 func (s *sender) put(till string) {
 	s.t.Helper()
@@ -40,82 +40,82 @@ func (s *sender) put(till string) {
 	s.ids = append(s.ids, c.ID)
 }
 
-// allDone waits for the end of everything, and wants each command to have taken effect once, in order, and its sender to
-// have been told once.
-func (s *sender) allDone() {
+// wantAllDone waits until all commands have finished. It checks that each took effect once and in order, and got one
+// reply.
+func (s *sender) wantAllDone() {
 	s.t.Helper()
-	livetest.Eventually(s.t, "every command ends", func() bool {
-		return ask[int](s.world, "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL") == len(s.ids)
+	livetest.Eventually(s.t, "every command finishes", func() bool {
+		return queryValue[int](s.fixture, "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL") == len(s.ids)
 	})
-	if n := ask[int](s.world, "SELECT count(*) FROM daybook.operations WHERE state = 'done'"); n != len(s.ids) {
+	if n := queryValue[int](s.fixture, "SELECT count(*) FROM daybook.operations WHERE state = 'done'"); n != len(s.ids) {
 		s.t.Errorf("%d commands are done, want %d; one is %s", n, len(s.ids),
-			ask[string](s.world, "SELECT state || ' ' || code || ' ' || reason FROM daybook.operations WHERE state <> 'done' LIMIT 1"))
+			queryValue[string](s.fixture, "SELECT state || ' ' || code || ' ' || reason FROM daybook.operations WHERE state <> 'done' LIMIT 1"))
 	}
 	for till, n := range s.next {
 		s.wantNumbers(till, int(n))
 	}
 	var replies map[uuid.UUID]Reply
-	livetest.Eventually(s.t, "every end is told, as far as an append that goes on lets readers see", func() bool {
+	livetest.Eventually(s.t, "every reply is visible to readers", func() bool {
 		replies = s.replies("replies")
 		return len(replies) == len(s.ids)
 	})
 	for _, id := range s.ids {
 		if replies[id].State != bus.OperationDone {
-			s.t.Errorf("the reply to %s is %+v", id, replies[id])
+			s.t.Errorf("the reply to %s is %+v, want state done", id, replies[id])
 		}
 	}
 }
 
-// A dispatcher killed at every place where it hurts, again and again.
-func TestKilledAtEveryPlace(t *testing.T) {
+// A dispatcher is killed repeatedly at each probe point. Every command still takes effect once.
+func TestDispatcherKilledAtEveryProbe(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	rounds, n := 3, max(testscale.N(1000)/3, 30)
 	if testscale.Factor() < 1 {
 		rounds = 2
 	}
-	for _, place := range []string{
-		lease.ProbeTaken, atDeciding, atAppended, probeTold, probeRan, probeReplied, consumer.ProbeApplied, consumer.ProbeCommitted,
+	for _, point := range []string{
+		lease.ProbeTaken, atDeciding, atAppended, probePartial, probeRan, probeReplied, consumer.ProbeApplied, consumer.ProbeCommitted,
 	} {
-		t.Run(place, func(t *testing.T) {
+		t.Run(point, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			s := newSender(w)
+			f := newFixture(t)
+			s := newSender(f)
 			for round := range rounds {
 				for i := range n {
 					s.put(fmt.Sprint(i % 5))
 				}
 				visit := 1
-				switch place {
+				switch point {
 				case atDeciding, atAppended:
 					visit = 7 + 9*round
-				case lease.ProbeTaken, probeTold:
+				case lease.ProbeTaken, probePartial:
 				default:
 					visit = 1 + round%2
 				}
-				w.spawn(t, fmt.Sprintf("%s:%d:kill", place, visit), "300ms 20").Wait()
+				f.spawn(t, fmt.Sprintf("%s:%d:kill", point, visit), "300ms 20").Wait()
 			}
 			began := time.Now()
-			w.run(Config{Lease: 300 * time.Millisecond, BatchSize: 20})
-			s.allDone()
-			t.Logf("%d commands after %d deaths, %v", len(s.ids), rounds, time.Since(began))
+			f.run(Config{Lease: 300 * time.Millisecond, BatchSize: 20})
+			s.wantAllDone()
+			t.Logf("%d commands after %d kills, %v", len(s.ids), rounds, time.Since(began))
 		})
 	}
 }
 
-// Dispatchers killed at random moments, always two of them at work.
-func TestKilledAtRandom(t *testing.T) {
+// Two dispatchers run at a time, and the older one is killed at a random moment.
+func TestDispatcherKilledAtRandom(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 1))
-	w := newWorld(t)
-	s := newSender(w)
+	f := newFixture(t)
+	s := newSender(f)
 	var standby *livetest.Process
 	for range testscale.N(60) {
 		p := standby
-		standby = w.spawn(t, "", "200ms 7")
+		standby = f.spawn(t, "", "200ms 7")
 		standby.WaitForLine("running")
 		for range 10 {
 			s.put(fmt.Sprint(random.IntN(6)))
@@ -126,43 +126,43 @@ func TestKilledAtRandom(t *testing.T) {
 			p.Wait()
 		}
 	}
-	s.allDone()
+	s.wantAllDone()
 	standby.Kill()
 	standby.Wait()
 }
 
-// A dispatcher frozen with its batch carried out, and another that takes over: the frozen one tells nobody anything, and
-// takes no effect, when it wakes.
-func TestFrozenAndOvertaken(t *testing.T) {
+// A dispatcher freezes before it commits its results, and another takes over. When the frozen one resumes, it has no
+// effect and sends no reply.
+func TestFrozenDispatcherIsFenced(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, place := range []string{atDeciding, probeRan, probeReplied} {
-		t.Run(place, func(t *testing.T) {
+	for _, point := range []string{atDeciding, probeRan, probeReplied} {
+		t.Run(point, func(t *testing.T) {
 			t.Parallel()
 			const lease = 500 * time.Millisecond
-			w := newWorld(t)
-			s := newSender(w)
+			f := newFixture(t)
+			s := newSender(f)
 			for i := range 20 {
 				s.put(fmt.Sprint(i % 3))
 			}
-			frozen := w.spawn(t, place+":1:stop", lease.String()+" 50")
-			frozen.WaitForLine("at " + place)
-			if place == probeReplied { // its transaction is open, and the server ends it with the lease
-				w.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'")
+			frozen := f.spawn(t, point+":1:stop", lease.String()+" 50")
+			frozen.WaitForLine("at " + point)
+			if point == probeReplied { // the frozen process has an open transaction; end it as the server would
+				f.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'")
 			}
-			asleep := time.Now()
-			w.run(Config{}) // with a lease that no load makes late
-			s.allDone()
-			if took := time.Since(asleep); took > lease+4*time.Second {
+			frozenAt := time.Now()
+			f.run(Config{}) // the default lease does not expire under load
+			s.wantAllDone()
+			if took := time.Since(frozenAt); took > lease+4*time.Second {
 				t.Errorf("the takeover took %v with a lease of %v", took, lease)
 			}
-			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'")
+			epoch := queryValue[int64](f, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'")
 			frozen.Resume()
 			frozen.WaitForLine("awake")
 			frozen.WaitForLine("consumer standby")
 			s.put("0")
-			s.allDone()
-			if now := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'"); now != epoch {
+			s.wantAllDone()
+			if now := queryValue[int64](f, "SELECT epoch FROM daybook.segments WHERE consumer = 'commands'"); now != epoch {
 				t.Errorf("epoch is %d, was %d: the frozen process took over again", now, epoch)
 			}
 		})

@@ -22,65 +22,95 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// The dispatcher's rows in the store. The function that cleans the outbox knows them.
+// These constants identify the dispatcher's consumer and segment rows. The SQL function that cleans the outbox relies
+// on them.
 const (
 	dispatcherName    = "commands"
 	dispatcherVersion = 1
 	ownSegment        = `g.consumer = 'commands' AND g.version = 1 AND g.segment = 0`
 )
 
-// Dispatcher runs the commands of the outbox on a bus. Run one in as many processes as you like. One of them holds a lease
-// and orders the commands. When its workers are busy, or it lacks a handler, it offers commands to the others. Their
-// sources may differ: all are the one consumer "commands" of the store.
+// Dispatcher executes the commands in the outbox on a bus. Run one in any number of processes. The dispatcher that
+// holds the lease orders the commands. When its workers are busy, or it lacks a handler, it offers commands to the
+// others. Their sources may differ, because they all act as the store's consumer "commands".
 //
-// Commands of one target run in the order in which they were sent, and a slow one delays only that target. Commands without
-// a target run on any free worker. A result and its reply are committed in one transaction. If a process dies before that,
-// the command runs again, and its idempotency key, which is its ID unless it came with another, returns the first outcome.
+// Commands of one target run in the order in which they were sent. Commands without a target run on any free worker. A
+// result and its reply are committed in one transaction, and the checkpoint never passes an unfinished command. If a
+// process dies before the commit, the command runs again, and its idempotency key returns the first outcome. The key is
+// the command's ID unless the sender set one. No transaction of the dispatcher waits for a handler.
 //
-// A Dispatcher is safe for concurrent use, but Run only once at a time.
+// A Dispatcher is safe for concurrent use, but only one call of Run may be active.
+//
+// # Failed commands
+//
+// A command fails when it uses up Config.Attempts or Config.Timeout, when its handler panics, or when this process has
+// no handler for it or cannot read it. Before it reports a failed or forbidden command, the dispatcher cancels the
+// command under its idempotency key. A handler that is still running, here or in another process, can then no longer
+// commit. If the command had already taken effect, that outcome is reported instead.
+//
+// To cancel a command, the dispatcher passes it through the bus once more with an expired deadline. It may also do so
+// for a refusal that is not stored under the key, such as [CodeVersion]. Send a corrected command under a new key.
+//
+// If a middleware drops the reply when there is an error, a refusal looks like a failure. The command then passes
+// through the bus a second time, which returns the stored refusal.
+//
+// # Limits
+//
+// Reading pauses while 10,000 commands or 32 MiB are buffered. Commands that wait behind another command of their
+// target fill at most about half of that. An idle process checks for offered commands once a second.
+//
+// A handler that ignores the end of its context occupies a goroutine until it returns. With more than 64 such handlers,
+// no other command may be able to run; Health reports this. A command that a gate ([bus.Admit]) rejects holds its
+// worker until the gate admits it.
 type Dispatcher struct {
-	pool     *pgxpool.Pool
-	source   Source
-	cfg      Config
-	log      *slog.Logger
-	schema   string
-	outbox   outbox.Schema
-	dispatch func(context.Context, bus.Command) (bus.Reply, error)
-	bus      *bus.Bus
-	worker   *lease.Worker
-	sql      statements
-	slots    chan struct{}
-	calls    service.Guard[callLabel]
-	life     service.Lifecycle
-	bare     atomic.Bool // the bus has no bus.Idempotent
+	pool            *pgxpool.Pool
+	source          Source
+	cfg             Config
+	log             *slog.Logger
+	schema          string
+	outbox          outbox.Schema
+	dispatch        func(context.Context, bus.Command) (bus.Reply, error)
+	bus             *bus.Bus
+	worker          *lease.Worker
+	sql             statements
+	slots           chan struct{}
+	calls           service.Guard[callLabel]
+	life            service.Lifecycle
+	lacksIdempotent atomic.Bool // the bus has no bus.Idempotent
 
 	busy atomic.Int32 // workers in use
 
 	blocked         atomic.Pointer[handover] // a command that this leader cannot run
-	unhandled       atomic.Pointer[handover] // the command for which it gave up the lease
-	yielded         map[string]bool          // the types of such commands; only the leader uses it
+	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
+	yielded         map[string]bool          // command types for which it has given up the lease; only the leader uses it
 	handled         sync.Map                 // registered command types
-	unreadableSince sync.Map                 // registered command type -> time.Time
+	unreadableSince sync.Map                 // registered command type -> time.Time of its first unreadable command
 
 	// Set by Run.
 	conns   *service.Pool
 	db      *pgxpool.Pool  // conns.Work
 	latency *pgsql.Latency // conns.Latency
 
-	mu      sync.Mutex
-	away    string // why the database cannot be reached, as commands have found; empty when it can
-	waiting int    // how many commands wait for it
-	since   time.Time
+	mu           sync.Mutex
+	outageReason string // the error that began the current outage
+	waiting      int    // the number of commands that wait for the outage to end
+	outageSince  time.Time
 }
 
-type statements struct{ finish, run, relayed, clean, standing, outcome string }
+type statements struct{ finish, progress, hasRelay, clean, sagaRows, outcome string }
 
-// maxHung is how many handlers that ignore their contexts a process bears, beyond Config.Workers.
+// maxHung is the number of handlers that may ignore the end of their context, in addition to Config.Workers.
 const maxHung = 64
 
-// NewDispatcher checks the configuration; it does not touch the database. All running components made from pool share one
-// bounded set of connections. pool must be of the store that source reads, and b must carry out each
-// command once, by [bus.Idempotent] with that store. The errors of all faults are joined.
+// NewDispatcher returns a dispatcher that reads commands from source and executes them on b. It validates its arguments
+// and returns all errors joined. It does not access the database. pool must connect to the store that source reads. All
+// running components that are created from pool share one bounded set of connections.
+//
+// b must use [bus.Idempotent] with the same store. Without that middleware, a command that succeeds or is refused still
+// takes effect once, but an expired or failed command may take effect later, and Health reports the mistake.
+//
+// The idempotency key covers a handler's one call of Repository.Handle or aggregate.Transact. Anything else that a
+// handler does may be repeated after a crash. So may the whole handler of a type that is declared [bus.WithoutKey].
 func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*Dispatcher, error) {
 	f := service.ConfigErrors{Prefix: "commands: new dispatcher: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
@@ -90,9 +120,9 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	case source.Carries() != "topic "+Topic:
 		f.Addf("the source carries %q: subscribe to topic %q, without CatchUp", source.Carries(), Topic)
 	case source.StartsAt() != outbox.AtBeginning:
-		f.Addf("the source starts at the head, and would pass by what was sent before: leave StartAt out")
+		f.Addf("the source starts at the head, and would skip earlier commands: leave StartAt unset")
 	}
-	f.Require(b != nil, "the bus is nil: pass the one that bus.New made")
+	f.Require(b != nil, "the bus is nil: pass the result of bus.New")
 	err := cfg.validate()
 	f.Require(err == nil, "%w", err)
 	if err := f.Err(); err != nil {
@@ -104,22 +134,27 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 		slots: make(chan struct{}, cfg.Workers+maxHung), yielded: map[string]bool{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
-	d.dispatch, d.bus, d.calls.Linger = onceBy(b, d.forgotten), b, linger
+	d.dispatch, d.bus, d.calls.Linger = dispatchWithKey(b, d.reportNoIdempotent), b, cancelGrace
 	in := d.expand
-	d.sql = statements{in(finishSQL), in(runSQL), in(relayedSQL), in(cleanSQL), in(standingSQL), in(outcomeSQL)}
+	d.sql = statements{in(finishSQL), in(progressSQL), in(hasRelaySQL), in(cleanSQL), in(sagaRowsSQL), in(outcomeSQL)}
 	ref := registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	d.worker = lease.NewWorker(lease.Spec{Ref: ref, StandbyReason: d.abstains, Run: d.lead}, cfg.leaseConfig())
+	d.worker = lease.NewWorker(lease.Spec{Ref: ref, StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
 	return d, nil
 }
 
-// Run carries out commands until ctx ends, and then returns within two seconds: handlers that are at work have one
-// second to end, then their contexts end; what has not ended by then is run again by the next dispatcher. No command
-// begins after ctx has ended. The error is nil, a [*NotInstalledError] when the store lacks the tables, or a
-// [*ShutdownError] that names the commands whose handlers have not returned: should they commit later, the next
-// dispatcher finds that, and repeats nothing. A slow database extends these times.
+// Run executes commands until ctx ends, and then returns within two seconds, or later if the database is slow. No
+// command starts after ctx ends. Running handlers get one second to finish before their contexts are cancelled. The
+// next dispatcher reruns the unfinished commands.
 //
-// A database that is away is waited for. When the log is not the one that was read before, or commands were lost because
-// no dispatcher ran for longer than the outbox keeps them, the dispatcher stops, and Health says what to do.
+// Run returns nil after a clean shutdown, a [*NotInstalledError] if the store's tables are missing, or a
+// [*ShutdownError] if handlers are still running.
+//
+// Run waits indefinitely for an unavailable database. The dispatcher stops, and Health gives the remedy, in two cases:
+// the log is not the one that it read before ([*eventstore.HistoryError]), or commands were removed from the outbox
+// because no dispatcher ran for too long ([*outbox.LostError]).
+//
+// Keep a dispatcher running. While an old command is unfinished, the store retains idempotency keys beyond
+// postgres.Config.KeepKeys.
 func (d *Dispatcher) Run(ctx context.Context) error {
 	return d.life.Run(ctx, "commands: run: the dispatcher", d.pool, d.install, func(pool *service.Pool) error { return d.run(ctx, pool) })
 }
@@ -131,12 +166,12 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	background.Go(func() { d.claimOffers(ctx) })
 	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.worker))
 	background.Wait()
-	var late []string
+	var hung []string
 	for _, h := range d.calls.Hung() {
-		late = append(late, h.Label.String())
+		hung = append(hung, h.Label.String())
 	}
-	if slices.Sort(late); len(late) > 0 {
-		return &ShutdownError{Commands: late}
+	if slices.Sort(hung); len(hung) > 0 {
+		return &ShutdownError{Commands: hung}
 	}
 	if err != nil {
 		return fmt.Errorf("commands: run: %w", err)
@@ -144,11 +179,11 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	return nil
 }
 
-// install makes the dispatcher's rows, which the first of a store does.
+// install checks that the tables exist, and registers the dispatcher as a consumer unless it is already registered.
 func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 	missing, err := pgsql.MissingTable(ctx, db, d.schema, "consumers", "subscribers", "operations", "saga_commands")
 	if err != nil {
-		return fmt.Errorf("commands: run: look for the tables: %w", err)
+		return fmt.Errorf("commands: run: check the tables: %w", err)
 	}
 	if missing != "" {
 		return &NotInstalledError{Schema: d.schema, Missing: "table " + missing}
@@ -159,21 +194,21 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 		return fmt.Errorf("commands: run: register the dispatcher: %w", err)
 	}
 	if stored.Kind != "dispatcher" {
-		return fmt.Errorf("commands: run: consumer %q version %d of the store is a %s: give that one another name", dispatcherName, dispatcherVersion, stored.Kind)
+		return fmt.Errorf("commands: run: consumer %q version %d of the store is a %s: rename that consumer", dispatcherName, dispatcherVersion, stored.Kind)
 	}
 	return nil
 }
 
-// Health says how the dispatcher is doing, as this process knows it; it does not touch the database. It is not ready
-// while it waits for the database, when it has stopped, when so many handlers ignore the end of their contexts that nothing
-// else can run, and when the bus turned out to have no [bus.Idempotent]. One without the lease is ready in state "standby",
-// also while it runs offered commands.
+// Health returns the dispatcher's state in this process, without accessing the database. The dispatcher is not ready if
+// it is waiting for the database, has stopped, has too many hung handlers, or has found that the bus lacks
+// [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs offered
+// commands.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	if !d.life.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
 	h := d.worker.Status().Health("dispatcher")
-	if h.State == string(lease.Standby) && h.Reason != "" && d.unhandled.Load() != nil {
+	if h.State == string(lease.Standby) && h.Reason != "" && d.yieldedFor.Load() != nil {
 		h.State = "degraded"
 	}
 	if blocked := d.blocked.Load(); blocked != nil && h.State == string(lease.Running) {
@@ -183,28 +218,29 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		h.Reason = service.DescribeHung(hung)
 		h.Ready = h.Ready && len(hung) < maxHung
 	}
-	if d.bare.Load() {
+	if d.lacksIdempotent.Load() {
 		h.Ready, h.Reason = false, noIdempotent
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.waiting > 0 {
-		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.away, d.since
+		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.outageReason, d.outageSince
 	}
 	return h
 }
 
-const noIdempotent = "the bus has no bus.Idempotent: commands that expire or are given up may yet take effect: give it to bus.New"
+const noIdempotent = "the bus has no bus.Idempotent: expired or failed commands may still take effect: pass that middleware to bus.New"
 
-// forgotten notes that the bus lacks its middleware.
-func (d *Dispatcher) forgotten() {
-	if !d.bare.Swap(true) {
-		d.log.Error("a mistake in the set-up of the bus", "reason", noIdempotent)
+// reportNoIdempotent records that the bus lacks bus.Idempotent, and logs it once.
+func (d *Dispatcher) reportNoIdempotent() {
+	if !d.lacksIdempotent.Swap(true) {
+		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
 	}
 }
 
-// waits notes that a command waits for the database, because of err, or no longer does.
-func (d *Dispatcher) waits(err error) {
+// trackOutage records for Health that a command has started to wait because of err. A nil err records that it has
+// stopped waiting.
+func (d *Dispatcher) trackOutage(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -212,12 +248,12 @@ func (d *Dispatcher) waits(err error) {
 		return
 	}
 	if d.waiting++; d.waiting == 1 {
-		d.away, d.since = err.Error(), time.Now()
-		d.log.Warn("commands wait for the database", "reason", d.away)
+		d.outageReason, d.outageSince = err.Error(), time.Now()
+		d.log.Warn("commands are waiting for the database", "reason", d.outageReason)
 	}
 }
 
-// scopeOf is the scope of a command: its own, or that of its metadata, as the bus has it.
+// scopeOf returns the command's scope. Like the bus, it derives an empty scope from the metadata.
 func scopeOf(c bus.Command) string {
 	if c.Scope == "" {
 		return aggregate.ScopeOf(c.Metadata)

@@ -13,36 +13,36 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Schema names the PostgreSQL schema of a store; the zero value stands for [outbox.DefaultSchema].
+// Schema names the PostgreSQL schema of a store. The zero value means [outbox.DefaultSchema].
 type Schema string
 
-// Enqueue is [Schema.Enqueue] for the store in [outbox.DefaultSchema].
+// Enqueue calls [Schema.Enqueue] for the store in [outbox.DefaultSchema].
 func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 	return Schema(outbox.DefaultSchema).Enqueue(ctx, tx, commands...)
 }
 
-// Enqueue sends commands in the transaction of the caller, who commits: they are carried out if and only if tx is. Make
-// them with Bus.Prepare. Commands of one target are carried out in the order in which they were enqueued; one
-// without a target stands alone. A command with a key of the caller's gets its id from scope and key ([OperationID]);
-// another keeps its own, and gets one if it has none. What was enqueued before, by id or by scope and key, takes no
-// second effect.
+// Enqueue stores commands in the caller's transaction, so they are executed only if tx commits. Create the commands
+// with [bus.Bus.Prepare]. The metadata of ctx is merged into theirs. Commands of one target run in the order in which
+// they were enqueued, and commands without a target are unordered. The dispatcher finds them within a second, or at
+// once if you call the store's Wake method after the commit.
 //
-// A caller's key (bus.WithKey) that was enqueued with a different command is an [*eventstore.ReusedKeyError]: roll tx back.
-// That check costs two more round trips, and the operation can be queried as soon as tx commits.
+// A command with a key from [bus.WithKey] gets its ID from [OperationID]. Any other command keeps its ID, or gets a new
+// one if it has none. Enqueuing the same ID, or the same scope and key, again has no second effect.
 //
-// Without such a key the operation can be queried once the command has ended; with ReplyTo the sender is told. It costs one
-// round trip, and the dispatcher looks within a second, or at once when Wake of the store is called after the commit. The context's metadata is joined with that of the commands.
+// Without such a key, Enqueue costs one round trip, and the command has no operation until it finishes. With a key,
+// Enqueue costs two more round trips, and the operation can be queried as soon as tx commits. If the key was used for a
+// different command, Enqueue returns an [*eventstore.ReusedKeyError]; roll back tx.
 //
-// The error is an [*eventstore.InvalidError] for what cannot be sent; then tx goes on as before. Otherwise tx is broken;
-// see [outbox.Schema.Enqueue], whose advice holds here too.
+// An invalid command causes an [*eventstore.InvalidError] and leaves tx usable. After any other error, roll back tx.
+// The advice for [outbox.Schema.Enqueue] applies here too.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 	messages := make([]outbox.Message, len(commands))
 	keyed := keyedCommands{tx: tx, schema: cmp.Or(string(s), string(outbox.DefaultSchema))}
 	for i, c := range commands {
-		c, err := named(ctx, c)
+		c, err := assignIdentity(ctx, c)
 		var m outbox.Message
 		if err == nil {
-			m, err = message(c)
+			m, err = encodeCommand(c)
 		}
 		if err != nil {
 			return fmt.Errorf("commands: enqueue %q: %w", c.Type, err)

@@ -10,35 +10,35 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// maxStandingAge is how long a saga's command may wait before its step is checked again.
-const maxStandingAge = time.Second
+// maxSagaRowAge is how long a saga's command may wait before its row is read again.
+const maxSagaRowAge = time.Second
 
 // entry is a command that was read from the outbox.
 type entry struct {
-	event   eventstore.RecordedEvent
-	command bus.Command
-	fault   error // why it cannot be read
-	said    progress
+	event     eventstore.RecordedEvent
+	command   bus.Command
+	decodeErr error // why the command cannot be decoded
+	progress  progress
 
-	// Of a saga's command, what is stored about it, and about the one that it undoes; nil: nothing.
-	ofSaga           bool
-	standing, undoes *standing
-	asked            time.Time
+	// For a saga's command: its row, and the row of the command that it undoes. A missing row is nil.
+	fromSaga           bool
+	sagaRow, undoneRow *sagaRow
+	sagaReadAt         time.Time
 
-	// Guarded by workers.mu. While the command runs, its worker owns left and offer.
-	began   time.Time // zero before
-	verdict *verdict  // nil before its end
-	key     *keyQueue
-	undos   []*keyQueue // keys whose first command undoes this one
-	left    allowance
-	offer   offer
+	// Guarded by workers.mu. While the command runs, its worker owns budget and offer.
+	began  time.Time // zero until the command starts
+	result *result   // nil until the command finishes
+	key    *keyQueue
+	undos  []*keyQueue // keys whose first command undoes this one
+	budget timeBudget
+	offer  offer
 
-	toldRunning, logged bool
+	reportedRunning, failureLogged bool
 }
 
 func (e *entry) position() int64 { return e.event.Position.Ordinal() }
 
-// urgency is 0 for the most urgent commands.
+// urgency returns the command's priority, where 0 is the most urgent.
 func (e *entry) urgency() int {
 	switch e.command.Class {
 	case admission.Operator, admission.Critical:
@@ -49,51 +49,54 @@ func (e *entry) urgency() int {
 	return 2
 }
 
-// allowance is how long the next command of a target may take. Each has its own time, until one has used it up. Those that
-// were queued when it began then share that much once more, because they may hang too.
-type allowance struct {
-	each    time.Duration
-	hung    bool
-	through int64 // the last position that would share it
+// timeBudget is the time that the next command of a target may take. Each command gets the full Config.Timeout until
+// one times out. The commands that were queued when that one began may hang too, so they share one more timeout.
+type timeBudget struct {
+	timeout time.Duration
+	hung    bool  // a command has timed out, so the timeout is shared
+	through int64 // the position of the last command that shares it
 }
 
-func (a allowance) after(v verdict, took time.Duration) allowance {
-	if a.hung {
-		a.each = max(a.each-took, 0)
+// after returns the budget that is left after a command has finished.
+func (b timeBudget) after(res result, took time.Duration) timeBudget {
+	if b.hung {
+		b.timeout = max(b.timeout-took, 0)
 	}
-	a.hung = a.hung || v.code == CodeTimeout
-	return a
+	b.hung = b.hung || res.code == CodeTimeout
+	return b
 }
 
-// runEntry runs a command. After an error it is still unfinished; a [*handover] asks for a process with other code.
-func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (verdict, error) {
-	if e.fault != nil {
-		v := verdict{state: bus.OperationFailed, code: CodeInvalid, reason: e.fault.Error(), sealed: true}
+// runEntry runs a command. After an error, the command is still unfinished. A [*handover] error means that it needs a
+// process with different code.
+func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
+	if e.decodeErr != nil {
+		res := result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
 		if e.event.Version > 0 { // a misrouted event
-			return v, nil
+			return res, nil
 		}
-		return d.seal(ctx, e.command, v) // another program may have read and run it
+		return d.finalize(ctx, e.command, res) // another process may have decoded and run it
 	}
-	if e.ofSaga && time.Since(e.asked) > maxStandingAge {
-		if err := d.ask(ctx, []*entry{e}); err != nil {
-			return verdict{}, err
+	if e.fromSaga && time.Since(e.sagaReadAt) > maxSagaRowAge {
+		if err := d.loadSagaRows(ctx, []*entry{e}); err != nil {
+			return result{}, err
 		}
 	}
-	if err := d.handOver(ctx, e); err != nil {
-		return verdict{}, err
+	if err := d.checkHandover(ctx, e); err != nil {
+		return result{}, err
 	}
-	if e.ofSaga {
-		return d.carryOutForSaga(ctx, e, e.left)
+	if e.fromSaga {
+		return d.runSagaCommand(ctx, e, e.budget)
 	}
-	return d.carryOut(ctx, e, e.left.each)
+	return d.runAttempts(ctx, e, e.budget.timeout)
 }
 
-// makeStorable ensures that nothing a handler returned keeps the verdict from being stored.
-func (d *Dispatcher) makeStorable(ctx context.Context, e *entry, v *verdict) error {
-	err := d.encryptResult(ctx, e.command.ID, v)
-	v.code, v.reason = safetext.Truncate(v.code, maxCode), safetext.Truncate(v.reason, maxReason)
-	if !v.stream.IsZero() && v.stream.Validate() != nil {
-		v.stream = eventstore.StreamID{}
+// makeStorable encrypts, truncates and validates the parts of res that come from the handler, so that storing res
+// cannot fail.
+func (d *Dispatcher) makeStorable(ctx context.Context, e *entry, res *result) error {
+	err := d.encryptResult(ctx, e.command.ID, res)
+	res.code, res.reason = safetext.Truncate(res.code, maxCode), safetext.Truncate(res.reason, maxReason)
+	if !res.stream.IsZero() && res.stream.Validate() != nil {
+		res.stream = eventstore.StreamID{}
 	}
 	return err
 }

@@ -7,22 +7,22 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// ShutdownError names the commands whose handlers ignored the end of their contexts, and still run after Run has
-// returned. The dispatcher's lease is free; what they still commit is found by the next dispatcher under their keys, and
-// takes effect once.
+// ShutdownError reports handlers that ignored the end of their context and are still running after Run has returned.
+// The dispatcher's lease is released. If such a handler commits later, the next dispatcher finds the outcome under the
+// idempotency key, so the command takes effect once.
 type ShutdownError struct {
-	// Commands are the quoted type and the id of each.
+	// Commands holds the quoted type and the ID of each command.
 	Commands []string
 }
 
 // Error names the commands and the remedy.
 func (e *ShutdownError) Error() string {
-	return fmt.Sprintf("commands: run: shut down: the handlers of %s ignore the end of their context and still run: let them watch ctx",
+	return fmt.Sprintf("commands: run: shut down: the handlers of %s ignore the end of their context and still run: make them return when ctx ends",
 		strings.Join(e.Commands, ", "))
 }
 
-// NotInstalledError says that tables of the store are not there. Its fields are
+// NotInstalledError reports that tables of the store are missing; migrate the store. Its fields are:
 //
-//	Schema  string // where they were looked for
-//	Missing string // the first that was not found
+//	Schema  string // the schema that was searched
+//	Missing string // the first missing table
 type NotInstalledError = outbox.NotInstalledError

@@ -15,22 +15,22 @@ import (
 	"github.com/daybook-go/daybook/outbox/commands"
 )
 
-// Deposited says that money has come.
+// Deposited is the event that records a deposit.
 type Deposited struct{ Cents int64 }
 
-// Account is a balance.
+// Account is the state of an account.
 type Account struct{ Cents int64 }
 
-// Evolve adds what has come.
+// Evolve adds a deposit to the balance.
 func (a Account) Evolve(e Deposited) Account { a.Cents += e.Cents; return a }
 
-// Deposit is the command.
+// Deposit is the command that pays money into an account.
 type Deposit struct {
 	Account string
 	Cents   int64
 }
 
-// Decide lets money in.
+// Decide accepts every deposit.
 func (d Deposit) Decide(Account) ([]Deposited, error) { return []Deposited{{d.Cents}}, nil }
 
 var (
@@ -38,7 +38,7 @@ var (
 	deposit  = bus.TypeOf[Deposit]("account.deposit")
 )
 
-// withStore runs an example on a PostgreSQL of its own.
+// withStore runs an example against a temporary PostgreSQL database.
 func withStore(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error) {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
 		b := bus.New(bus.Config{}, bus.Idempotent(store))
@@ -47,8 +47,8 @@ func withStore(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.S
 	})
 }
 
-// A command is stored, carried out by a dispatcher, and watched until its end. Sent again under its key, it is the same
-// operation, and takes no second effect.
+// This example enqueues a command and watches its operation until a dispatcher has executed it. Enqueuing it again with
+// the same key returns the same operation and has no second effect.
 func ExampleQueue() {
 	withStore(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error {
 		queue, err := commands.NewQueue(pool, commands.QueueConfig{Wake: store.Wake})
@@ -90,7 +90,8 @@ func ExampleQueue() {
 	// account.deposit done account-42 1
 }
 
-// A command that goes with a transaction of the program's own, and tells its end on a topic.
+// This example enqueues a command in the application's own transaction. The result will be sent to the topic
+// "deposits".
 func ExampleEnqueue() {
 	withStore(func(ctx context.Context, pool *pgxpool.Pool, _ *postgres.Store, b *bus.Bus) error {
 		command, err := b.Prepare(ctx, Deposit{"42", 100}, bus.ReplyTo("deposits"))
@@ -98,8 +99,8 @@ func ExampleEnqueue() {
 			return err
 		}
 		err = pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			// … statements of the program's own …
-			return commands.Enqueue(ctx, tx, command) // the last before the commit
+			// Run the application's own statements here.
+			return commands.Enqueue(ctx, tx, command) // call it last, just before the commit
 		})
 		fmt.Println(err)
 		return err
@@ -107,11 +108,11 @@ func ExampleEnqueue() {
 	// Output: <nil>
 }
 
-// A handler says how far it is; whoever watches the operation sees it.
+// A handler reports its progress, which watchers of the operation see.
 func ExampleProgress() {
 	b := bus.New(bus.Config{})
 	bus.Handle(b, deposit, func(ctx context.Context, d Deposit) (bus.Reply, error) {
-		commands.Progress(ctx, 0.5, "half of it is counted")
+		commands.Progress(ctx, 0.5, "counted half of the coins")
 		return bus.Reply{}, nil
 	})
 	fmt.Println(b.Types())

@@ -15,16 +15,16 @@ import (
 
 var _ saga.Sender = (*commands.SagaSender)(nil)
 
-// Bonus is a deposit into the account that it is addressed to.
+// Bonus is a command that pays money into the account that it is addressed to.
 type Bonus struct{ Cents int64 }
 
-// Decide lets it in.
+// Decide accepts every bonus.
 func (b Bonus) Decide(Account) ([]Deposited, error) { return []Deposited{{b.Cents}}, nil }
 
 // TakeBack undoes a Bonus.
 type TakeBack struct{ Cents int64 }
 
-// The sender of a saga manager makes the stored form of a command by the bus.
+// The sender uses the bus to encode and address a saga's commands.
 func ExampleForSagas() {
 	withStore(func(ctx context.Context, _ *pgxpool.Pool, store *postgres.Store, b *bus.Bus) error {
 		bus.HandleAddressed(b, bus.TypeOf[Bonus]("account.bonus"), aggregate.NewRepository(store, accounts), Bonus.Decide)
@@ -35,16 +35,16 @@ func ExampleForSagas() {
 			return err
 		}
 		fmt.Println(c.Type, "for", c.Target)
-		fmt.Println("answers come on", saga.ReplyTopic("welcome"), "of schema", sender.Schema())
+		fmt.Println("replies arrive on", saga.ReplyTopic("welcome"), "of schema", sender.Schema())
 		return nil
 	})
 	// Output:
 	// account.bonus for account-42
-	// answers come on saga-welcome-replies of schema daybook
+	// replies arrive on saga-welcome-replies of schema daybook
 }
 
-// The handler of a saga's undo need not do what can only be undone when something was done. Here nothing is known, as no
-// dispatcher carries the command out.
+// The handler of an undo can skip its work if the original command is known to have had no effect. This example calls
+// the handler without a dispatcher, so known is false.
 func ExampleWasCarriedOut() {
 	b := bus.New(bus.Config{})
 	bus.Handle(b, bus.TypeOf[TakeBack]("account.take-back"), func(ctx context.Context, t TakeBack) (bus.Reply, error) {

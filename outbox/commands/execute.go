@@ -20,49 +20,49 @@ import (
 )
 
 const (
-	// linger is how long a handler whose context has ended may take to notice.
-	linger = 200 * time.Millisecond
-	// sealPatience bounds one attempt to end a command for good.
-	sealPatience = 5 * time.Second
+	// cancelGrace is how long a handler may take to return after its context ends.
+	cancelGrace = 200 * time.Millisecond
+	// settleTimeout limits one attempt to settle a command.
+	settleTimeout = 5 * time.Second
 )
 
-// carryOut runs a command until it has come to an end, for as long as limit. The error is that of ctx, or that of
-// leaving the command to newer code.
-func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration) (verdict, error) {
+// runAttempts dispatches a command until it has a result, for at most limit. It returns an error if ctx ends or the
+// command must be handed over to newer code.
+func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration) (result, error) {
 	c := e.command
 	if limit <= 0 {
-		return d.seal(ctx, c, verdict{
-			state: bus.OperationFailed, code: CodeTargetHung, reason: "a command before it for the same target hung; it was not carried out, and may be sent again under a new key",
+		return d.finalize(ctx, c, result{
+			state: bus.OperationFailed, code: CodeTargetHung, reason: "an earlier command for the same target hung, so this one was not executed; send it again under a new key",
 		})
 	}
 	var delay, outages backoff.Exponential
-	end := time.Now().Add(limit)
+	deadline := time.Now().Add(limit)
 	for attempt := 1; ctx.Err() == nil; {
-		reply, err := d.call(ctx, c, time.Until(end), d.dispatch)
+		reply, err := d.callBus(ctx, c, time.Until(deadline), d.dispatch)
 		if ctx.Err() != nil {
-			return verdict{}, context.Cause(ctx)
+			return result{}, context.Cause(ctx)
 		}
-		if v, ok := final(reply, err); ok {
-			if v.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // before a crash, by giveUp
-				v.state, v.code, v.reason, v.ended = bus.OperationFailed, CodeExhausted, "it was given up before", true
+		if res, ok := classify(reply, err); ok {
+			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by giveUp before a crash
+				res.state, res.code, res.reason, res.expiredEarlier = bus.OperationFailed, CodeExhausted, "the command was cancelled earlier", true
 			}
-			if v.unheard || v.code == CodePanic { // it may have taken effect before, or another attempt of it
-				return d.seal(ctx, c, v)
+			if res.handlerSkipped || res.code == CodePanic { // an earlier attempt or another process may have executed it
+				return d.finalize(ctx, c, res)
 			}
-			return v, nil
+			return res, nil
 		}
 		if errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) && d.cfg.WaitForHandler > 0 {
-			if err := d.leave(ctx, d.unreadable(e, err)); err != nil {
-				return verdict{}, err
+			if err := d.handOverIfWaiting(ctx, d.unreadableHandover(e, err)); err != nil {
+				return result{}, err
 			}
 		}
-		if d.waitOut(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
-			end = time.Now().Add(limit)
+		if d.waitIfUnavailable(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
+			deadline = time.Now().Add(limit)
 			continue
 		}
-		late := !time.Now().Before(end)
-		if attempt++; attempt > d.cfg.Attempts || errors.Is(err, service.ErrAbandoned) || late {
-			return d.giveUp(ctx, c, err, limit, late)
+		timedOut := !time.Now().Before(deadline)
+		if attempt++; attempt > d.cfg.Attempts || errors.Is(err, service.ErrAbandoned) || timedOut {
+			return d.giveUp(ctx, c, err, limit, timedOut)
 		}
 		// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
 		// a server that is shutting down may still answer the ping.
@@ -70,78 +70,78 @@ func (d *Dispatcher) carryOut(ctx context.Context, e *entry, limit time.Duration
 			delay.Sleep(ctx)
 		}
 	}
-	return verdict{}, context.Cause(ctx)
+	return result{}, context.Cause(ctx)
 }
 
-// giveUp ends a command that cannot be carried out.
-func (d *Dispatcher) giveUp(ctx context.Context, c bus.Command, cause error, limit time.Duration, late bool) (verdict, error) {
-	v := verdict{state: bus.OperationFailed, code: CodeExhausted, reason: cause.Error()}
-	if late || errors.Is(cause, service.ErrAbandoned) {
-		v.code, v.reason = CodeTimeout, fmt.Sprintf("it did not end within %v: %v", limit.Round(time.Millisecond), cause)
+// giveUp fails a command that has used up its attempts or its time.
+func (d *Dispatcher) giveUp(ctx context.Context, c bus.Command, cause error, limit time.Duration, timedOut bool) (result, error) {
+	res := result{state: bus.OperationFailed, code: CodeExhausted, reason: cause.Error()}
+	if timedOut || errors.Is(cause, service.ErrAbandoned) {
+		res.code, res.reason = CodeTimeout, fmt.Sprintf("the command did not finish within %v: %v", limit.Round(time.Millisecond), cause)
 	}
-	return d.seal(ctx, c, v)
+	return d.finalize(ctx, c, res)
 }
 
-// seal ends a command as v says, in a way that whatever of it is still under way takes no effect: it is sent once more, with
-// a deadline that has passed. Then either its end is stored under its key, and nothing else can be, or it had succeeded or
-// been refused before, and that is what counts.
-func (d *Dispatcher) seal(ctx context.Context, c bus.Command, v verdict) (verdict, error) {
+// finalize makes res irrevocable by settling the command, so that no attempt still in flight can take effect. If the
+// command turns out to have succeeded or been refused, finalize returns that result instead.
+func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (result, error) {
 	s, err := d.settle(ctx, c)
 	if err != nil {
-		return verdict{}, err
+		return result{}, err
 	}
-	found := s.verdict
-	v.sealed = true
+	found := s.result
+	res.finalized = true
 	switch {
-	case s.ok && found.state == bus.OperationExpired && v.code != CodePanic && c.PastDeadline(time.Now()):
-		return found, nil // its own deadline had passed meanwhile, and it had not taken effect
+	case s.ok && found.state == bus.OperationExpired && res.code != CodePanic && c.PastDeadline(time.Now()):
+		return found, nil // the command's own deadline passed before it took effect
 	case s.ok && (found.state == bus.OperationDone || found.stored && found.state == bus.OperationRefused):
 		return found, nil
 	case s.ok && found.code != CodePanic:
-		return v, nil
-	case s.ok, errors.Is(s.err, service.ErrAbandoned): // there is an outcome, which its handler does not bring
-		v.reason += "; how it ended is stored under its key"
-		return v, nil
+		return res, nil
+	case s.ok, errors.Is(s.err, service.ErrAbandoned): // an outcome is stored, but the handler panics or hangs
+		res.reason += "; the outcome is stored under its idempotency key"
+		return res, nil
 	}
-	d.log.Warn("a command that failed could not be ended for good: should its handler still be at work, it may yet take effect",
+	d.log.Warn("cancelling a failed command did not succeed; it may still take effect if its handler is running",
 		"type", c.Type, "id", c.ID, "error", s.err)
-	return v, nil
+	return res, nil
 }
 
-// settled is what a command came to that was sent with a deadline that has passed.
-type settled struct {
-	verdict verdict
-	ok      bool  // the verdict is one
-	stored  bool  // there is an outcome under its key, and it can have no other
-	err     error // of the last attempt, if any
+// settlement is the result of settle.
+type settlement struct {
+	result result
+	ok     bool  // result is valid
+	stored bool  // a final outcome is stored under the command's key
+	err    error // of the last attempt, if any
 }
 
-// settle sends a command with a deadline that has passed, until there is an answer, as often as Config.Attempts allows. The
-// error is that of ctx.
-func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settled, error) {
+// settle cancels a command unless it already has an outcome. It dispatches the command with an expired deadline, so
+// bus.Idempotent either stores the expiry under the command's key or returns the earlier outcome. It tries up to
+// Config.Attempts times, and returns an error only if ctx ends.
+func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, error) {
 	c.Deadline = instrument.SettleDeadline()
-	s, err := d.retrySettle(ctx, func() (settled, bool) {
-		reply, err := d.call(ctx, c, d.latency.Extend(sealPatience), d.dispatch)
+	s, err := d.retrySettle(ctx, func() (settlement, bool) {
+		reply, err := d.callBus(ctx, c, d.latency.Extend(settleTimeout), d.dispatch)
 		hung := errors.Is(err, service.ErrAbandoned)
-		s := settled{err: err, stored: reply.Settled || hung}
-		s.verdict, s.ok = final(reply, err)
+		s := settlement{err: err, stored: reply.Settled || hung}
+		s.result, s.ok = classify(reply, err)
 		return s, s.ok || hung
 	})
-	if !s.verdict.unheard {
+	if !s.result.handlerSkipped {
 		return s, err
 	}
-	return d.retrySettle(ctx, func() (settled, bool) {
-		byKey := d.settleUnheard(ctx, c, s.verdict)
+	return d.retrySettle(ctx, func() (settlement, bool) {
+		byKey := d.settleByKey(ctx, c, s.result)
 		return byKey, byKey.ok
 	})
 }
 
 // retrySettle repeats try until it is done or has failed Config.Attempts times. Outages do not count.
-func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, done bool)) (settled, error) {
+func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, done bool)) (settlement, error) {
 	var outages backoff.Exponential
 	for attempt := 1; ctx.Err() == nil; {
 		s, done := try()
-		if ctx.Err() != nil || !done && d.waitOut(ctx, s.err, &outages) {
+		if ctx.Err() != nil || !done && d.waitIfUnavailable(ctx, s.err, &outages) {
 			continue
 		}
 		if attempt++; done || attempt > d.cfg.Attempts {
@@ -149,29 +149,30 @@ func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settled, don
 		}
 		backoff.Sleep(ctx, backoff.DefaultMin)
 	}
-	return settled{}, context.Cause(ctx)
+	return settlement{}, context.Cause(ctx)
 }
 
-// waitOut waits and returns true if err is due to load shedding, unavailable keys or a database outage. It also returns
-// true if ctx ends. A handler that cannot reach another service is not waited for.
+// waitIfUnavailable waits and returns true if err is due to load shedding, unavailable encryption keys or a database
+// outage. It also returns true if ctx ends. It does not wait if a handler cannot reach another service.
 //
-// The caller keeps delay between calls, because the ping may succeed while the command cannot: a full disk takes some writes.
-func (d *Dispatcher) waitOut(ctx context.Context, err error, delay *backoff.Exponential) bool {
+// The caller keeps delay between calls, because the ping may succeed while the command cannot: a full disk accepts some
+// writes.
+func (d *Dispatcher) waitIfUnavailable(ctx context.Context, err error, delay *backoff.Exponential) bool {
 	if overloaded, ok := errors.AsType[*admission.OverloadedError](err); ok {
 		backoff.Sleep(ctx, max(overloaded.RetryAfter, backoff.DefaultMin))
 		return true
 	}
 	if errors.Is(err, personal.ErrUnavailable) {
-		d.waits(err)
-		defer d.waits(nil)
+		d.trackOutage(err)
+		defer d.trackOutage(nil)
 		backoff.Sleep(ctx, time.Second)
 		return true
 	}
 	if errors.Is(err, service.ErrAbandoned) || !d.conns.ConfirmOutage(ctx, err) && d.ping(ctx) == nil {
 		return false
 	}
-	d.waits(err)
-	defer d.waits(nil)
+	d.trackOutage(err)
+	defer d.trackOutage(nil)
 	for delay.Sleep(ctx) && d.ping(ctx) != nil {
 	}
 	return true
@@ -196,9 +197,9 @@ UPDATE {schema}.operations SET revision = revision WHERE false;
 INSERT INTO {schema}.operations (id, scope, type) VALUES (gen_random_uuid(), '', 'ping');
 ROLLBACK`
 
-// call passes a command to dispatch, which may take timeout. The number of calls, abandoned ones included, is bounded.
-// A timeout that a lock on the store has caused is returned as an outage.
-func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
+// callBus calls dispatch with a timeout. The number of concurrent calls, including abandoned ones, is bounded. A
+// timeout that was caused by a lock on the store is returned as an outage.
+func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
 	var reply bus.Reply
 	began, locks := time.Now(), d.watchLocks(ctx, timeout)
 	err := d.calls.Call(ctx, callLabel{c.Type, c.ID}, timeout, func(ctx context.Context) (err error) {
@@ -211,9 +212,9 @@ func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Durat
 		reply, err = dispatch(ctx, c)
 		return err
 	})
-	err = locks.end(ctx, err)
+	err = locks.stop(ctx, err)
 	if errors.Is(err, service.ErrAbandoned) {
-		d.log.Warn("a handler ignores the end of its context and still runs; what it does takes no effect any more", "type", c.Type, "id", c.ID, "since", began)
+		d.log.Warn("command handler abandoned: it ignores the end of its context and is still running", "type", c.Type, "id", c.ID, "since", began)
 		return bus.Reply{}, err
 	}
 	return reply, err
@@ -221,8 +222,8 @@ func (d *Dispatcher) call(ctx context.Context, c bus.Command, timeout time.Durat
 
 // callLabel identifies a command in health reports.
 type callLabel struct {
-	kind string
-	id   uuid.UUID
+	commandType string
+	id          uuid.UUID
 }
 
-func (l callLabel) String() string { return fmt.Sprintf("%q %s", l.kind, l.id) }
+func (l callLabel) String() string { return fmt.Sprintf("%q %s", l.commandType, l.id) }

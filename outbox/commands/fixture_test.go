@@ -21,10 +21,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// patience bounds every wait of these tests; none is expected to come near it.
-const patience = livetest.Timeout
+// waitTimeout limits every wait in these tests. No wait should come close to it.
+const waitTimeout = livetest.Timeout
 
-// The domain of these tests is a till that keeps the numbers that were put into it, in their order.
+// The test domain is a till, which records the numbers that are added to it, in order.
 
 type event interface{ tillEvent() }
 
@@ -56,13 +56,13 @@ func (c add) Decide(till) ([]event, error) {
 	return []event{added{c.N}}, nil
 }
 
-// put is add by a handler that does something before and after.
+// put is like add, but its handler calls a test hook before and after the append.
 type put struct {
 	Till string
 	N    int64
 }
 
-// anything is a command whose handler is up to the test.
+// anything is a command whose handler is set by the test.
 type anything struct{ Text string }
 
 var (
@@ -73,8 +73,8 @@ var (
 		aggregate.Refuses("negative", errNegative))
 )
 
-// world is a store in a database of its own, with a bus.
-type world struct {
+// fixture is a store in its own database, with a bus and a queue.
+type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
@@ -84,91 +84,91 @@ type world struct {
 
 	mu     sync.Mutex
 	handle func(ctx context.Context, c anything) (bus.Reply, error)
-	around func(ctx context.Context, place string, c put) // atDeciding, atAppended
+	hook   func(ctx context.Context, point string, c put) // called at atDeciding and atAppended
 }
 
-func newWorld(t testing.TB, opts ...postgrestest.Option) *world {
+func newFixture(t testing.TB, opts ...postgrestest.Option) *fixture {
 	t.Helper()
-	w, err := openWorld(t.Context(), postgrestest.New(t, opts...))
+	f, err := openFixture(t.Context(), postgrestest.New(t, opts...))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(w.store.Close)
-	w.t = t
-	return w
+	t.Cleanup(f.store.Close)
+	f.t = t
+	return f
 }
 
-func openWorld(ctx context.Context, pool *pgxpool.Pool) (*world, error) {
+func openFixture(ctx context.Context, pool *pgxpool.Pool) (*fixture, error) {
 	store, err := postgres.New(ctx, pool, postgres.Config{})
 	if err != nil {
 		return nil, err
 	}
-	w := &world{pool: pool, store: store, tills: aggregate.NewRepository(store, tillType)}
-	w.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Idempotent(store))
-	bus.HandleAggregate(w.bus, addType, w.tills, func(c add) string { return c.Till }, add.Decide)
-	bus.Handle(w.bus, putType, func(ctx context.Context, c put) (bus.Reply, error) {
-		w.mu.Lock()
-		around := w.around
-		w.mu.Unlock()
-		around(ctx, atDeciding, c)
-		if c.Till == hung { // ignores the end of its context in every way
+	f := &fixture{pool: pool, store: store, tills: aggregate.NewRepository(store, tillType)}
+	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, bus.Idempotent(store))
+	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
+	bus.Handle(f.bus, putType, func(ctx context.Context, c put) (bus.Reply, error) {
+		f.mu.Lock()
+		hook := f.hook
+		f.mu.Unlock()
+		hook(ctx, atDeciding, c)
+		if c.Till == hung {
 			ctx = context.WithoutCancel(ctx)
 		}
-		result, err := w.tills.Handle(ctx, c.Till, add(c).Decide)
-		around(ctx, atAppended, c)
+		result, err := f.tills.Handle(ctx, c.Till, add(c).Decide)
+		hook(ctx, atAppended, c)
 		return bus.Reply{Stream: tillType.Stream(c.Till), Version: result.Version, Token: result.Token}, err
 	})
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
-		w.mu.Lock()
-		handle := w.handle
-		w.mu.Unlock()
+	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
+		f.mu.Lock()
+		handle := f.handle
+		f.mu.Unlock()
 		return handle(ctx, c)
 	})
-	w.puts(nothingAround)
-	w.queue, err = NewQueue(pool, QueueConfig{Wake: store.Wake})
-	return w, err
+	f.onPut(noPutHook)
+	f.queue, err = NewQueue(pool, QueueConfig{Wake: store.Wake})
+	return f, err
 }
 
-// hung is a till whose handler of put appends whatever happens.
+// hung is the till for which the handler of put appends even after its context has ended.
 const hung = "hung"
 
-// The places around what the handler of put appends.
+// The points at which the handler of put calls its hook: before and after the append.
 const (
 	atDeciding = "deciding"
 	atAppended = "appended"
 )
 
-func nothingAround(context.Context, string, put) {}
+func noPutHook(context.Context, string, put) {}
 
-// puts sets what the handler of put does around its append.
-func (w *world) puts(f func(ctx context.Context, place string, c put)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.around = f
+// onPut sets the hook that the handler of put calls before and after its append.
+func (f *fixture) onPut(fn func(ctx context.Context, point string, c put)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.hook = fn
 }
 
-// handles sets what carries out the commands of type anything.
-func (w *world) handles(f func(ctx context.Context, c anything) (bus.Reply, error)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.handle = f
+// onAnything sets the handler for commands of type anything.
+func (f *fixture) onAnything(fn func(ctx context.Context, c anything) (bus.Reply, error)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.handle = fn
 }
 
-func (w *world) dispatcher(source Source, cfg Config) *Dispatcher {
-	w.t.Helper()
+func (f *fixture) dispatcher(source Source, cfg Config) *Dispatcher {
+	f.t.Helper()
 	if source == nil {
-		source = Local(w.store.Outbox())
+		source = Local(f.store.Outbox())
 	}
-	d, err := NewDispatcher(w.pool, source, w.bus, cfg)
+	d, err := NewDispatcher(f.pool, source, f.bus, cfg)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return d
 }
 
 // start runs d until stop is called, or the test ends.
-func (w *world) start(d *Dispatcher) (stop func() error) {
-	w.t.Helper()
+func (f *fixture) start(d *Dispatcher) (stop func() error) {
+	f.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
@@ -181,124 +181,124 @@ func (w *world) start(d *Dispatcher) (stop func() error) {
 			select {
 			case err = <-done:
 				if took := time.Since(began); took > 2500*time.Millisecond {
-					w.t.Errorf("Run took %v to end", took)
+					f.t.Errorf("Run took %v to end", took)
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				err = errors.New("Run did not end")
 			}
 		})
 		return err
 	}
-	w.t.Cleanup(func() { _ = stop() })
+	f.t.Cleanup(func() { _ = stop() })
 	return stop
 }
 
-// run is start with the usual dispatcher.
-func (w *world) run(cfg Config) {
-	w.t.Helper()
-	stop := w.start(w.dispatcher(nil, cfg))
-	w.t.Cleanup(func() {
+// run starts a dispatcher with the local source, and fails the test if Run returns an error.
+func (f *fixture) run(cfg Config) {
+	f.t.Helper()
+	stop := f.start(f.dispatcher(nil, cfg))
+	f.t.Cleanup(func() {
 		if err := stop(); err != nil {
-			w.t.Error(err)
+			f.t.Error(err)
 		}
 	})
 }
 
-func (w *world) send(payload any, opts ...bus.SendOption) uuid.UUID {
-	w.t.Helper()
-	id, err := w.sent(payload, opts...)
+func (f *fixture) send(payload any, opts ...bus.SendOption) uuid.UUID {
+	f.t.Helper()
+	id, err := f.trySend(payload, opts...)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return id
 }
 
-func (w *world) sent(payload any, opts ...bus.SendOption) (uuid.UUID, error) {
-	c, err := w.bus.Prepare(context.Background(), payload, opts...)
+func (f *fixture) trySend(payload any, opts ...bus.SendOption) (uuid.UUID, error) {
+	c, err := f.bus.Prepare(context.Background(), payload, opts...)
 	if err != nil {
 		return uuid.Nil, err
 	}
-	return w.queue.Enqueue(context.Background(), c)
+	return f.queue.Enqueue(context.Background(), c)
 }
 
-// ends waits for the end of an operation.
-func (w *world) ends(id uuid.UUID, want bus.OperationState) bus.Operation {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// awaitState waits until an operation finishes, and checks its final state.
+func (f *fixture) awaitState(id uuid.UUID, want bus.OperationState) bus.Operation {
+	f.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	var last bus.Operation
-	for o, err := range w.queue.Watch(ctx, "", id) {
+	for o, err := range f.queue.Watch(ctx, "", id) {
 		if err != nil {
-			w.t.Fatalf("operation %s: %v; it was %+v", id, err, last)
+			f.t.Fatalf("operation %s: %v; last status %+v", id, err, last)
 		}
 		last = o
 	}
 	if last.State != want {
-		w.t.Errorf("operation %s ended %q (%s: %s), want %q", id, last.State, last.Code, last.Reason, want)
+		f.t.Errorf("operation %s finished as %q (%s: %s), want %q", id, last.State, last.Code, last.Reason, want)
 	}
 	return last
 }
 
-// numbers are those in a till, in their order.
-func (w *world) numbers(id string) (got []int64) {
-	w.t.Helper()
-	for e, err := range w.store.ReadStream(context.Background(), tillType.Stream(id), eventstore.Range{}) {
+// numbers returns the numbers in a till, in order.
+func (f *fixture) numbers(id string) (got []int64) {
+	f.t.Helper()
+	for e, err := range f.store.ReadStream(context.Background(), tillType.Stream(id), eventstore.Range{}) {
 		if err != nil {
-			w.t.Fatal(err)
+			f.t.Fatal(err)
 		}
 		var a added
 		if err := eventstore.Msgpack.Unmarshal(e.Data, &a); err != nil {
-			w.t.Fatal(err)
+			f.t.Fatal(err)
 		}
 		got = append(got, a.N)
 	}
 	return got
 }
 
-// wantNumbers wants 1 to n in a till, each once and in order.
-func (w *world) wantNumbers(id string, n int) {
-	w.t.Helper()
-	got := w.numbers(id)
+// wantNumbers checks that a till has the numbers 1 to n, each once and in order.
+func (f *fixture) wantNumbers(id string, n int) {
+	f.t.Helper()
+	got := f.numbers(id)
 	want := make([]int64, n)
 	for i := range want {
 		want[i] = int64(i + 1)
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		w.t.Errorf("till %s has %v, want 1 to %d", id, got, n)
+		f.t.Errorf("till %s has %v, want 1 to %d", id, got, n)
 	}
 }
 
-func (w *world) exec(sql string, args ...any) int64 {
-	w.t.Helper()
-	return livetest.Exec(w.t, w.pool, sql, args...)
+func (f *fixture) exec(sql string, args ...any) int64 {
+	f.t.Helper()
+	return livetest.Exec(f.t, f.pool, sql, args...)
 }
 
-func ask[T any](w *world, sql string, args ...any) T {
-	w.t.Helper()
-	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
+func queryValue[T any](f *fixture, sql string, args ...any) T {
+	f.t.Helper()
+	return livetest.QueryValue[T](f.t, f.pool, sql, args...)
 }
 
-// replies are the ends that were told on a topic, by command; one that was told twice fails the test.
-func (w *world) replies(topic string) map[uuid.UUID]Reply {
-	w.t.Helper()
+// replies returns the replies on a topic by command ID. A duplicate reply fails the test.
+func (f *fixture) replies(topic string) map[uuid.UUID]Reply {
+	f.t.Helper()
 	replies := map[uuid.UUID]Reply{}
 	for after := (eventstore.Position{}); ; {
-		page, err := w.store.Outbox().ReadPage(context.Background(), eventstore.OutboxQuery{
+		page, err := f.store.Outbox().ReadPage(context.Background(), eventstore.OutboxQuery{
 			Topic: topic, Partition: eventstore.AllPartitions, After: after, Limit: 500,
 		})
 		if err != nil {
-			w.t.Fatal(err)
+			f.t.Fatal(err)
 		}
 		for _, m := range page.Messages {
 			id, r, err := DecodeReply(m.RecordedEvent)
 			if err != nil {
-				w.t.Fatal(err)
+				f.t.Fatal(err)
 			}
 			if m.ID != ReplyID(id) {
-				w.t.Errorf("the reply to %s has id %s, want %s", id, m.ID, ReplyID(id))
+				f.t.Errorf("the reply to %s has id %s, want %s", id, m.ID, ReplyID(id))
 			}
 			if _, twice := replies[id]; twice {
-				w.t.Errorf("the end of %s was told twice", id)
+				f.t.Errorf("command %s has two replies", id)
 			}
 			replies[id] = r
 		}
@@ -310,9 +310,9 @@ func (w *world) replies(topic string) map[uuid.UUID]Reply {
 }
 
 // inTx runs f in a transaction and commits it.
-func (w *world) inTx(f func(tx pgx.Tx) error) {
-	w.t.Helper()
-	if err := pgx.BeginFunc(context.Background(), w.pool, f); err != nil {
-		w.t.Fatal(err)
+func (f *fixture) inTx(fn func(tx pgx.Tx) error) {
+	f.t.Helper()
+	if err := pgx.BeginFunc(context.Background(), f.pool, fn); err != nil {
+		f.t.Fatal(err)
 	}
 }

@@ -16,34 +16,35 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only other code can read.
+// defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only different code can read.
 const defaultWaitForReader = 2 * time.Minute
 
-// Processes of releases before schema version 13 claim no offers. If a command that cannot run here stays unclaimed for
-// yieldAfter, the leader leaves the lease to them for yieldFor, once per command type.
+// Releases before schema version 13 do not claim offers, so they can run a command only as the leader. If a command
+// that cannot run here stays unclaimed for yieldAfter, the leader gives up the lease for yieldFor. It does so once per
+// command type.
 const yieldAfter, yieldFor = 3 * time.Second, 2 * time.Second
 
-// handover is a command that is left to another process.
+// handover is the error for a command that waits for another process, because this one cannot run it.
 type handover struct {
 	command     bus.Command
 	until       time.Time
-	why         string
+	reason      string
 	unknownType bool
 	yieldUntil  time.Time // limits the time without the lease, unless zero
 }
 
 func (h *handover) Error() string {
-	return fmt.Sprintf("%s: it waits until %s at most for a process that can run it (Config.WaitForHandler)",
-		h.why, h.until.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s: waiting until %s for a process that can run it (Config.WaitForHandler)",
+		h.reason, h.until.UTC().Format(time.RFC3339))
 }
 
-// handOver returns a [*handover] if the command must wait for a process with other code.
-func (d *Dispatcher) handOver(ctx context.Context, e *entry) error {
-	if _, over := e.standing.over(); e.ofSaga && over {
+// checkHandover returns a [*handover] if the command must wait for a process with different code.
+func (d *Dispatcher) checkHandover(ctx context.Context, e *entry) error {
+	if _, over := e.sagaRow.finalResult(); e.fromSaga && over {
 		return nil
 	}
-	if h := d.handoverOf(e, d.handles(e.command.Type)); h != nil {
-		return d.leave(ctx, h)
+	if h := d.handoverFor(e, d.handles(e.command.Type)); h != nil {
+		return d.handOverIfWaiting(ctx, h)
 	}
 	return nil
 }
@@ -58,13 +59,14 @@ func (d *Dispatcher) handles(commandType string) bool {
 	return known
 }
 
-// reviewHandovers ends the waits that are over, reports the others to Health, and decides whether to yield the lease.
+// reviewHandovers releases the commands whose wait is over, reports the others to Health, and decides whether to give
+// up the lease.
 func (l *leader) reviewHandovers() {
 	now := time.Now()
 	if now.Before(l.nextReview) {
 		return
 	}
-	l.nextReview = now.Add(tellEvery)
+	l.nextReview = now.Add(reportEvery)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var first *handover
@@ -84,7 +86,7 @@ func (l *leader) reviewHandovers() {
 				l.yielded[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
 			}
 			l.yielding = true
-			l.unhandled.Store(h)
+			l.yieldedFor.Store(h)
 			signal(l.wake)
 		}
 	}
@@ -104,29 +106,30 @@ func (l *leader) runsSlowCommand() bool {
 	return false
 }
 
-// handoverOf returns nil if e has no reason to wait.
-func (d *Dispatcher) handoverOf(e *entry, registered bool) *handover {
-	c, why := e.command, ""
+// handoverFor returns the reason why e must wait for another process, or nil if it can run here.
+func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
+	c, reason := e.command, ""
 	if registered {
 		unknown, err := d.bus.CheckStored(c.Type, c.ContentType, c.Data)
 		if _, misread := errors.AsType[*stored.MisreadError](err); misread || errors.Is(err, eventstore.ErrNewerVersion) {
-			return d.unreadable(e, err)
+			return d.unreadableHandover(e, err)
 		}
 		if i := slices.IndexFunc(unknown, func(f upcast.Dropped) bool { return !f.Zero }); i >= 0 {
-			why = fmt.Sprintf("command %q has the unknown field %q", c.Type, unknown[i].String())
+			reason = fmt.Sprintf("command %q has the unknown field %q", c.Type, unknown[i].String())
 		}
 	} else {
-		why = fmt.Sprintf("no handler for command %q", c.Type)
+		reason = fmt.Sprintf("no handler for command %q", c.Type)
 	}
-	if why == "" || d.cfg.WaitForHandler == 0 {
+	if reason == "" || d.cfg.WaitForHandler == 0 {
 		return nil
 	}
-	return &handover{command: c, until: e.event.RecordedAt.Add(d.cfg.WaitForHandler), why: why, unknownType: !registered}
+	return &handover{command: c, until: e.event.RecordedAt.Add(d.cfg.WaitForHandler), reason: reason, unknownType: !registered}
 }
 
-// unreadable describes the wait for code that can read a command, or the events that its handler loads. The time starts
-// no earlier than the first such command of the type, so that a backlog waits too, but only once.
-func (d *Dispatcher) unreadable(e *entry, cause error) *handover {
+// unreadableHandover returns the handover for a command that this code cannot read, or whose handler cannot read an
+// event. The wait starts no earlier than when this process first met such a command of that type. A backlog of old
+// commands therefore waits too, but only once.
+func (d *Dispatcher) unreadableHandover(e *entry, cause error) *handover {
 	first, _ := d.unreadableSince.LoadOrStore(e.command.Type, time.Now())
 	since := first.(time.Time)
 	if e.event.RecordedAt.After(since) {
@@ -134,31 +137,31 @@ func (d *Dispatcher) unreadable(e *entry, cause error) *handover {
 	}
 	return &handover{
 		command: e.command, until: since.Add(cmp.Or(d.cfg.WaitForHandler, defaultWaitForReader)),
-		why: fmt.Sprintf("command %q: %v", e.command.Type, cause),
+		reason: fmt.Sprintf("command %q: %v", e.command.Type, cause),
 	}
 }
 
-// leave returns h, unless the wait is over.
-func (d *Dispatcher) leave(ctx context.Context, h *handover) error {
-	why, err := d.waitReason(ctx, d.db, h)
-	if why == "" {
+// handOverIfWaiting returns h, or nil if the wait is over.
+func (d *Dispatcher) handOverIfWaiting(ctx context.Context, h *handover) error {
+	reason, err := d.waitReason(ctx, d.db, h)
+	if reason == "" {
 		return err
 	}
 	return h
 }
 
-// abstains says why this process leaves the lease to others.
-func (d *Dispatcher) abstains(ctx context.Context, db pgsql.Conn) (why string, err error) {
-	if h := d.unhandled.Load(); h != nil {
-		if why, err = d.waitReason(ctx, db, h); why == "" && err == nil {
-			d.unhandled.Store(nil)
+// standbyReason returns why this process must not take the lease, or "" if it may.
+func (d *Dispatcher) standbyReason(ctx context.Context, db pgsql.Conn) (reason string, err error) {
+	if h := d.yieldedFor.Load(); h != nil {
+		if reason, err = d.waitReason(ctx, db, h); reason == "" && err == nil {
+			d.yieldedFor.Store(nil)
 		}
 	}
-	return why, err
+	return reason, err
 }
 
-// waitReason is empty once the command has finished, has waited long enough or until its deadline, or has gained a
-// handler here.
+// waitReason returns why the command of h is still waiting. It returns "" once the command has finished, has waited
+// long enough, has reached its deadline, or has a handler in this process.
 func (d *Dispatcher) waitReason(ctx context.Context, db pgsql.DB, h *handover) (string, error) {
 	c := h.command
 	var waits bool

@@ -7,17 +7,18 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// onceBy is the bus's Dispatch under the idempotency key of each command, so that what its handler appends is kept under
-// the key also when bus.Idempotent was forgotten. That middleware sets the same key, for the same request, and sees to
-// what a key alone does not: that a command which ended without effect can never have one. bare is called when a handler
-// took the key from here, which shows that the middleware is not there.
-func onceBy(b *bus.Bus, bare func()) func(context.Context, bus.Command) (bus.Reply, error) {
+// dispatchWithKey returns a function that dispatches a command with its idempotency key in the context. The handler's
+// events are therefore stored under the key even if the bus lacks bus.Idempotent.
+//
+// That middleware sets the same key itself, and also ensures that a command that finished without an effect never has
+// one. If a handler uses the key set here, the middleware is missing, and onMissingMiddleware is called.
+func dispatchWithKey(b *bus.Bus, onMissingMiddleware func()) func(context.Context, bus.Command) (bus.Reply, error) {
 	return func(ctx context.Context, c bus.Command) (bus.Reply, error) {
 		request := append(append([]byte(c.Type), 0), c.Data...)
 		ctx = aggregate.ContextWithIdempotencyKey(ctx, keyOf(c), aggregate.InScope(scopeOf(c)), aggregate.ForRequest(request))
 		reply, err := b.Dispatch(ctx, c)
 		if aggregate.KeyUsed(ctx) {
-			bare()
+			onMissingMiddleware()
 		}
 		return reply, err
 	}

@@ -17,21 +17,23 @@ const (
 	maxBufferedBytes = 32 << 20
 )
 
-// keyQueues holds the unfinished commands of each ordering key. It does no I/O and is not safe for concurrent use.
+// keyQueues holds the unfinished commands of each partition key. It does no I/O and is not safe for concurrent use.
 type keyQueues struct {
 	depth        int // commands buffered per key
 	keys         map[string]*keyQueue
-	ready        []*keyQueue             // their first command can start; sorted by rank
-	sagaKeys     map[uuid.UUID]*keyQueue // where the buffered commands of sagas are
+	ready        []*keyQueue             // keys whose first command can start, sorted by rank
+	sagaKeys     map[uuid.UUID]*keyQueue // the queue of each buffered saga command, by command ID
 	turn         int64
 	count, bytes int
 }
 
+// keyQueue holds the buffered commands of one partition key, in order.
 type keyQueue struct {
 	name      string
 	partition int
 	entries   []*entry
-	// The key's commands at positions from to through did not fit and must be read again. from is 0 if there are none.
+	// The key's commands in the position range [from, through] did not fit and must be read again. from is 0 if there
+	// are none.
 	from, through int64
 
 	urgency int // of its most urgent command
@@ -66,7 +68,7 @@ func (q *keyQueues) add(e *entry) {
 
 func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 	e.key, k.entries = k, append(k.entries, e)
-	if e.ofSaga {
+	if e.fromSaga {
 		q.sagaKeys[e.command.ID] = k
 	}
 	q.count++
@@ -81,8 +83,9 @@ func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 	}
 }
 
-// enqueue makes a key ready, or forgets it if it has no commands. Keys take turns. Each level of urgency is worth depth
-// turns, so no class starves. An undo waits for the command that it undoes, whose handler may have external effects.
+// enqueue makes a key ready, or forgets it if it has no commands. Ready keys are served round-robin. Each level of
+// urgency moves a key ahead by only depth places, so no class starves. An undo waits for the command that it undoes,
+// whose handler may have external effects.
 func (q *keyQueues) enqueue(k *keyQueue) {
 	if len(k.entries) == 0 {
 		if k.from == 0 {
@@ -90,9 +93,9 @@ func (q *keyQueues) enqueue(k *keyQueue) {
 		}
 		return
 	}
-	if undo := k.entries[0]; undo.ofSaga {
-		if do := q.sagaKeys[undo.command.Undoes].find(undo.command.Undoes); do != nil && do.position() < undo.position() {
-			do.undos = append(do.undos, k)
+	if undo := k.entries[0]; undo.fromSaga {
+		if original := q.sagaKeys[undo.command.Undoes].find(undo.command.Undoes); original != nil && original.position() < undo.position() {
+			original.undos = append(original.undos, k)
 			return
 		}
 	}
@@ -116,7 +119,7 @@ func (q *keyQueues) remove(e *entry) {
 	k.entries[0], k.entries = nil, k.entries[1:]
 	q.count--
 	q.bytes -= pagesize.Of(&e.event)
-	if e.ofSaga && k.find(e.command.ID) == nil {
+	if e.fromSaga && k.find(e.command.ID) == nil {
 		delete(q.sagaKeys, e.command.ID)
 	}
 	q.enqueue(k)
@@ -145,7 +148,7 @@ func (q *keyQueues) drained() (keys []keyQueue) {
 	return keys
 }
 
-// refill gives a drained key its unfinished commands up to a position.
+// refill buffers entries, which are the unfinished commands of a drained key up to the position through.
 func (q *keyQueues) refill(name string, entries []*entry, through int64) {
 	k := q.keys[name]
 	if k.from = through + 1; k.from > k.through {
@@ -159,12 +162,13 @@ func (q *keyQueues) refill(name string, entries []*entry, through int64) {
 	}
 }
 
-// unfinished returns the first position of each key that has no verdict. The checkpoint must stay before them.
+// unfinished returns, for each key, the position of its first command without a result. The checkpoint must stay before
+// these positions.
 func (q *keyQueues) unfinished() []eventstore.Mark {
 	marks := make([]eventstore.Mark, 0, len(q.keys))
 	for _, k := range q.keys {
 		first := k.from
-		if i := slices.IndexFunc(k.entries, func(e *entry) bool { return e.verdict == nil }); i >= 0 {
+		if i := slices.IndexFunc(k.entries, func(e *entry) bool { return e.result == nil }); i >= 0 {
 			first = k.entries[i].position()
 		}
 		if first != 0 {

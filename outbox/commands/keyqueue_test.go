@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func queued(key string, position int64) *entry {
+func newEntry(key string, position int64) *entry {
 	return &entry{event: eventstore.RecordedEvent{PartitionKey: key, Position: eventstore.PositionAt(position)}}
 }
 
@@ -24,7 +24,7 @@ func TestKeyQueuesMatchAModel(t *testing.T) {
 		for step := int64(1); step < 2000; step++ {
 			switch action := random.IntN(4); {
 			case action == 0 && step < 500:
-				e := queued(fmt.Sprint(random.IntN(4)), step)
+				e := newEntry(fmt.Sprint(random.IntN(4)), step)
 				e.command.Class = []admission.Class{admission.Bulk, admission.Normal, admission.Critical}[random.IntN(3)]
 				model[e.event.PartitionKey] = append(model[e.event.PartitionKey], e)
 				q.add(e)
@@ -56,7 +56,7 @@ func TestKeyQueuesMatchAModel(t *testing.T) {
 			}
 		}
 		if len(q.keys) != 0 || q.count != 0 || q.bytes != 0 {
-			t.Fatalf("seed %d: left %+v", seed, q)
+			t.Fatalf("seed %d: the queues are not empty at the end: %+v", seed, q)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestBacklogsOfSlowKeysLeaveRoomForOthers(t *testing.T) {
 	for _, data := range [][]byte{nil, make([]byte, 32<<10)} {
 		q := newKeyQueues(100)
 		for n := range int64(3 * maxBuffered) {
-			e := queued(fmt.Sprint(n%200), n+1)
+			e := newEntry(fmt.Sprint(n%200), n+1)
 			e.event.Data = data
 			if q.add(e); len(q.ready) > 0 {
 				q.take(0)

@@ -20,7 +20,8 @@ import (
 // hasCallerKey reports whether a command has an idempotency key other than its ID.
 func hasCallerKey(c bus.Command) bool { return keyOf(c) != c.ID.String() }
 
-// keyedCommands are commands with a caller's key that are enqueued in the caller's transaction.
+// keyedCommands creates the operations of commands that have a caller's key and are enqueued in the caller's
+// transaction.
 type keyedCommands struct {
 	tx       pgx.Tx
 	schema   string
@@ -104,8 +105,8 @@ func markBusy(err error) error {
 	return err
 }
 
-// producedOutcome reports whether the request hash of a successful outcome is that of c. It is for commands that reach no
-// handler, so it tries each form in which a handler could have stored c.
+// producedOutcome reports whether the stored request hash of a successful outcome belongs to c. It is used when no
+// handler can be called, so it tries each form in which a handler could have stored c.
 func producedOutcome(c bus.Command, stream string, secret, stored []byte) (bool, error) {
 	hash := func(request []byte) []byte { return keydetail.Hash(secret, scopeOf(c), keyOf(c), request) }
 	for _, operation := range []string{"handle " + stream, "transact"} {

@@ -13,63 +13,63 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func (w *world) addWithKey(key string, n int64) bus.Command {
-	w.t.Helper()
-	c, err := w.bus.Encode(add{key, n}, bus.WithKey(key))
+func (f *fixture) addWithKey(key string, n int64) bus.Command {
+	f.t.Helper()
+	c, err := f.bus.Encode(add{key, n}, bus.WithKey(key))
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return c
 }
 
-func (w *world) enqueueInTx(commands ...bus.Command) error {
-	return pgx.BeginFunc(w.t.Context(), w.pool, func(tx pgx.Tx) error { return Enqueue(w.t.Context(), tx, commands...) })
+func (f *fixture) enqueueInTx(commands ...bus.Command) error {
+	return pgx.BeginFunc(f.t.Context(), f.pool, func(tx pgx.Tx) error { return Enqueue(f.t.Context(), tx, commands...) })
 }
 
 func TestEnqueueRejectsAReusedKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.run(Config{})
+	f := newFixture(t)
+	f.run(Config{})
 	ways := map[string]func(bus.Command) error{
-		"tx": func(c bus.Command) error { return w.enqueueInTx(c) },
+		"tx": func(c bus.Command) error { return f.enqueueInTx(c) },
 		"queue": func(c bus.Command) error {
-			_, err := w.queue.Enqueue(t.Context(), c)
+			_, err := f.queue.Enqueue(t.Context(), c)
 			return err
 		},
 	}
 	for a, first := range ways {
 		for b, second := range ways {
 			key := a + " then " + b
-			if err := errors.Join(first(w.addWithKey(key, 100)), second(w.addWithKey(key, 100))); err != nil {
+			if err := errors.Join(first(f.addWithKey(key, 100)), second(f.addWithKey(key, 100))); err != nil {
 				t.Fatalf("%s: %v", key, err)
 			}
-			if err := second(w.addWithKey(key, 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
+			if err := second(f.addWithKey(key, 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
 				t.Errorf("%s: %v, want ErrReusedKey", key, err)
 			}
-			w.ends(OperationID("", key), bus.OperationDone)
-			w.exec("UPDATE daybook.operations SET request = ''") // as earlier releases left it
-			if err := second(w.addWithKey(key, 100)); err != nil {
+			f.awaitState(OperationID("", key), bus.OperationDone)
+			f.exec("UPDATE daybook.operations SET request = ''") // as earlier releases left it
+			if err := second(f.addWithKey(key, 100)); err != nil {
 				t.Errorf("%s, retry of an old operation: %v", key, err)
 			}
-			if got := w.numbers(key); len(got) != 1 || got[0] != 100 {
+			if got := f.numbers(key); len(got) != 1 || got[0] != 100 {
 				t.Errorf("%s: applied %v", key, got)
 			}
 		}
 	}
-	if err := w.enqueueInTx(w.addWithKey("k", 100), w.addWithKey("k", 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
+	if err := f.enqueueInTx(f.addWithKey("k", 100), f.addWithKey("k", 99900)); !errors.Is(err, eventstore.ErrReusedKey) {
 		t.Errorf("in one call: %v, want ErrReusedKey", err)
 	}
 }
 
 func TestConcurrentEnqueueRejectsAReusedKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	other, result := w.addWithKey("k", 99900), make(chan error, 1)
-	w.inTx(func(tx pgx.Tx) error {
-		err := Enqueue(t.Context(), tx, w.addWithKey("k", 100))
-		go func() { result <- w.enqueueInTx(other) }()
+	f := newFixture(t)
+	other, result := f.addWithKey("k", 99900), make(chan error, 1)
+	f.inTx(func(tx pgx.Tx) error {
+		err := Enqueue(t.Context(), tx, f.addWithKey("k", 100))
+		go func() { result <- f.enqueueInTx(other) }()
 		livetest.Eventually(t, "the second transaction waits", func() bool {
-			return ask[int](w, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") == 1
+			return queryValue[int](f, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") == 1
 		})
 		return err
 	})
@@ -81,10 +81,10 @@ func TestConcurrentEnqueueRejectsAReusedKey(t *testing.T) {
 // The dispatcher has no handler, so it reads the result from the outcome stored under the key.
 func TestUnhandledCommandGetsOnlyItsOwnOutcome(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	type addressed struct{ N int64 }
-	bus.Handle(w.bus, bus.TypeOf[addressed]("till.addressed"), func(ctx context.Context, c addressed) (bus.Reply, error) {
-		_, err := aggregate.Transact(ctx, w.store, func(work *aggregate.Work) error { return w.tills.In(work, "a").Decide(add{N: c.N}.Decide) })
+	bus.Handle(f.bus, bus.TypeOf[addressed]("till.addressed"), func(ctx context.Context, c addressed) (bus.Reply, error) {
+		_, err := aggregate.Transact(ctx, f.store, func(work *aggregate.Work) error { return f.tills.In(work, "a").Decide(add{N: c.N}.Decide) })
 		return bus.Reply{}, err
 	})
 	cases := map[string]struct {
@@ -96,14 +96,14 @@ func TestUnhandledCommandGetsOnlyItsOwnOutcome(t *testing.T) {
 		"other amount":    {add{"a", 100}, add{"a", 99900}, bus.OperationFailed},
 	}
 	for key, c := range cases {
-		if _, err := w.bus.Send(t.Context(), c.first, bus.WithKey(key), bus.To("a")); err != nil {
+		if _, err := f.bus.Send(t.Context(), c.first, bus.WithKey(key), bus.To("a")); err != nil {
 			t.Fatal(err)
 		}
-		w.send(c.second, bus.WithKey(key), bus.To("a"))
+		f.send(c.second, bus.WithKey(key), bus.To("a"))
 	}
-	w.bus = bus.New(bus.Config{}, bus.Idempotent(w.store))
-	w.run(Config{})
+	f.bus = bus.New(bus.Config{}, bus.Idempotent(f.store))
+	f.run(Config{})
 	for key, c := range cases {
-		w.ends(OperationID("", key), c.want)
+		f.awaitState(OperationID("", key), c.want)
 	}
 }

@@ -17,29 +17,30 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
-// commitEvery spaces the commits during a backlog, so that each stores more verdicts.
+// commitEvery spaces the commits during a backlog, so that each stores more results.
 const commitEvery = 4 * time.Millisecond
 
-// leader is a dispatcher while it holds the lease. It alone orders commands. One goroutine reads them into per-key
-// queues, workers or other processes run the first of each key, and the loop commits the verdicts.
+// leader is a dispatcher while it holds the lease. Only the leader orders commands. One goroutine reads them into
+// per-key queues, workers or other processes run the first command of each key, and the loop commits the results.
 //
-// The checkpoint never passes an unfinished command. A successor skips the finished ones after it by their operations.
+// The checkpoint never passes an unfinished command. Commands after the checkpoint may have finished; the next leader
+// skips them, because their operations are finished.
 type leader struct {
 	*workers
 	term       *lease.Term
 	reader     consumer.Reader
-	held, work context.Context // no command starts after held ends; work is for those that have started
-	room       chan struct{}   // for the reader
+	held, work context.Context // no command starts after held ends; running commands use work
+	room       chan struct{}   // wakes the reader when the queues have room
 
-	// Set by adopt.
+	// Set by adoptOffers.
 	canOffer bool
-	horizon  int64   // no predecessor saw a later position
-	adopted  []int64 // positions that were claimed under a predecessor
+	horizon  int64   // no earlier leader saw a later position
+	adopted  []int64 // positions that were claimed under an earlier leader
 
 	// Used by the loop only.
 	lastCommit, nextSkip, nextPoll time.Time
 	lastClaim, nextReview          time.Time
-	elsewhere                      int // commands that others finished since the last observation
+	finishedElsewhere              int // commands that other processes finished since the last observation
 
 	// Guarded by mu.
 	queues   keyQueues
@@ -69,7 +70,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	defer l.group.Wait()
 	defer abandon()
 	defer stop()
-	if err := l.adopt(); err != nil {
+	if err := l.adoptOffers(); err != nil {
 		return err
 	}
 	defer context.AfterFunc(held, func() { signal(l.wake) })()
@@ -87,15 +88,15 @@ func (l *leader) loop() error {
 		}
 		err, l.readErr, l.startErr = cmp.Or(err, l.startErr), nil, nil
 		running, pause := len(l.running), l.pause()
-		last = last && running+len(l.ended) == 0
+		last = last && running+len(l.finished) == 0
 		l.mu.Unlock()
 		switch {
 		case err != nil && (running == 0 || lease.EndsTerm(err)):
 			return err
-		case err != nil: // ending the tenure would cancel the running handlers
-			l.waits(err)
+		case err != nil: // ending the lease term would cancel the running handlers
+			l.trackOutage(err)
 			delay.Sleep(l.work)
-			l.waits(nil)
+			l.trackOutage(nil)
 		case last:
 			return cmp.Or(l.held.Err(), lease.ErrHandOver)
 		default:
@@ -108,7 +109,8 @@ func (l *leader) loop() error {
 
 func (l *leader) stopping() bool { return l.yielding || l.held.Err() != nil }
 
-// resume starts the reader and the commands that wait. It reports whether the next step may be the tenure's last.
+// resume starts the reader and the waiting commands. It reports whether the next step may be the last of the lease
+// term.
 func (l *leader) resume() (last bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +139,7 @@ func (l *leader) resume() (last bool) {
 
 func (l *leader) step() error {
 	err := errors.Join(l.pollOffers(), l.refill(), l.commit())
-	l.report(l.work)
+	l.reportProgress(l.work)
 	l.reviewHandovers()
 	return err
 }
@@ -146,7 +148,7 @@ func (l *leader) step() error {
 func (l *leader) pause() time.Duration {
 	pause := time.Hour
 	switch {
-	case len(l.ended) > 0:
+	case len(l.finished) > 0:
 		pause = time.Until(l.lastCommit.Add(commitEvery))
 	case len(l.running)+len(l.queues.ready) > 0:
 		pause = offerAfter
@@ -159,7 +161,7 @@ func (l *leader) pause() time.Duration {
 	return max(pause, time.Microsecond)
 }
 
-// deliver queues a batch of the feed and waits until there is room for another.
+// deliver queues a batch from the source and waits until there is room for another.
 func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress) error {
 	entries, err := l.decode(events)
 	if err != nil {
@@ -185,7 +187,7 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 }
 
 func (l *leader) decode(events []eventstore.RecordedEvent) ([]*entry, error) {
-	entries, err := l.entries(l.work, events, l.horizon)
+	entries, err := l.decodeEntries(l.work, events, l.horizon)
 	for _, e := range entries {
 		e.offer.stored = slices.Contains(l.adopted, e.position())
 	}
@@ -206,15 +208,15 @@ func (l *leader) refill() error {
 		if len(events) == 0 {
 			return fmt.Errorf("commands: the command at position %d is no longer in the outbox", k.through)
 		}
-		asked := time.Now()
+		readAt := time.Now()
 		entries, err := l.decode(events)
 		if err != nil {
 			return err
 		}
 		l.mu.Lock()
-		if !l.lastUndo.Before(asked) { // it could not wait for these commands, so their steps must be checked again
+		if !l.lastUndo.Before(readAt) { // an undo read meanwhile could not wait for these commands, so reread their saga rows
 			for _, e := range entries {
-				e.asked = time.Time{}
+				e.sagaReadAt = time.Time{}
 			}
 		}
 		l.queues.refill(k.name, entries, events[len(events)-1].Position.Ordinal())
@@ -227,23 +229,23 @@ func (l *leader) refill() error {
 
 // schedule starts commands on the free workers. The caller holds mu.
 func (l *leader) schedule() {
-	for !l.stopping() && len(l.failed) == 0 && l.free() > 0 {
-		e := l.next()
+	for !l.stopping() && len(l.failed) == 0 && l.freeWorkers() > 0 {
+		e := l.takeNext()
 		if e == nil {
 			break
 		}
-		if !e.left.hung {
-			e.left.through = e.key.entries[len(e.key.entries)-1].position()
+		if !e.budget.hung {
+			e.budget.through = e.key.entries[len(e.key.entries)-1].position()
 		}
-		l.start(l.work, e, l.withdrawAndExecute, l.done)
+		l.start(l.work, e, l.withdrawAndExecute, l.handleReturn)
 	}
 	if !l.queues.saturated() {
 		signal(l.room)
 	}
 }
 
-// done handles the return of a worker. The caller holds mu.
-func (l *leader) done(e *entry, err error) {
+// handleReturn updates the queues after a worker has returned. The caller holds mu.
+func (l *leader) handleReturn(e *entry, err error) {
 	switch h, handedOver := errors.AsType[*handover](err); {
 	case handedOver:
 		e.offer, l.offered = offer{since: time.Now(), handover: h}, append(l.offered, e)
@@ -252,37 +254,40 @@ func (l *leader) done(e *entry, err error) {
 	case err != nil:
 		l.failed, l.startErr = append(l.failed, e), err
 	default:
-		left := e.left.after(*e.verdict, time.Since(cmp.Or(e.began, time.Now())))
-		if behind := e.key.entries[1:]; left.hung && len(behind) > 0 && behind[0].position() <= left.through {
-			behind[0].left = left
+		budget := e.budget.after(*e.result, time.Since(cmp.Or(e.began, time.Now())))
+		if behind := e.key.entries[1:]; budget.hung && len(behind) > 0 && behind[0].position() <= budget.through {
+			behind[0].budget = budget
 		}
-		if e.verdict.stored { // any other verdict could change in a rerun, so its key waits for the commit
+		if e.result.stored { // any other result could change in a rerun, so its key waits for the commit
 			l.queues.remove(e)
 		}
 	}
 	l.schedule()
 }
 
-// checkpoint returns the progress that can be committed with the verdicts. The last commits of a tenure move each
-// partition separately, because a successor of an older release reruns all that follows. The caller holds mu.
+// checkpoint returns the progress that can be committed with the results. The last commits of a lease term advance each
+// partition separately, because a leader of an older release reruns every command after the checkpoint. The caller
+// holds mu.
 func (l *leader) checkpoint() lease.Progress {
 	return l.term.Before(l.read, l.queues.unfinished(), l.stopping())
 }
 
-// protect keeps a successor of an older release, which skips no finished commands, from overturning a verdict. It
-// moves the checkpoint of the verdict's partition past it, or else sends it back to be sealed. The caller holds mu.
-func (l *leader) protect(to lease.Progress) lease.Progress {
-	l.ended = slices.DeleteFunc(l.ended, func(e *entry) bool {
-		v := *e.verdict
-		if v.irrevocable() || covers(to, e) {
+// protectResults ensures that no rerun can change a result that is about to be committed. A leader of an older release
+// reruns finished commands after the checkpoint. For each result that is not irrevocable, protectResults advances its
+// partition's checkpoint past the command if it can, and otherwise starts a worker to finalize the result. It returns
+// the new checkpoint. The caller holds mu.
+func (l *leader) protectResults(to lease.Progress) lease.Progress {
+	l.finished = slices.DeleteFunc(l.finished, func(e *entry) bool {
+		res := *e.result
+		if res.irrevocable() || covers(to, e) {
 			return false
 		}
 		if covers(l.term.Before(l.read, l.queues.unfinished(), true), e) {
 			to = to.Raise(l.term.Last+1, eventstore.Position{}, []eventstore.Mark{{Partition: e.event.Partition, Position: e.event.Position}})
 			return false
 		}
-		e.verdict = nil
-		l.start(l.work, e, func(ctx context.Context, e *entry) (verdict, error) { return l.seal(ctx, e.command, v) }, l.done)
+		e.result = nil
+		l.start(l.work, e, func(ctx context.Context, e *entry) (result, error) { return l.finalize(ctx, e.command, res) }, l.handleReturn)
 		return true
 	})
 	return to
@@ -292,24 +297,24 @@ func covers(p lease.Progress, e *entry) bool {
 	return !e.event.Position.After(p.At(e.event.Partition))
 }
 
-// commit stores the verdicts, their replies, new offers and the checkpoint in one transaction.
+// commit stores the results, their replies, new offers and the checkpoint in one transaction.
 func (l *leader) commit() error {
 	began := time.Now()
 	l.mu.Lock()
 	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)
-	if n := len(l.ended); backlog && !stopping && len(l.running) > 0 && n > 0 && n < l.cfg.BatchSize/2 && began.Sub(l.lastCommit) < commitEvery {
+	if n := len(l.finished); backlog && !stopping && len(l.running) > 0 && n > 0 && n < l.cfg.BatchSize/2 && began.Sub(l.lastCommit) < commitEvery {
 		l.mu.Unlock()
 		return nil
 	}
-	to, read := l.protect(l.checkpoint()), l.read
-	ended, offers := slices.Clone(l.ended), l.newOffers()
-	plan := newBatch(l.Dispatcher, ended)
+	to, read := l.protectResults(l.checkpoint()), l.read
+	finished, offers := slices.Clone(l.finished), l.newOffers()
+	plan := newCommitPlan(l.Dispatcher, finished)
 	plan.offers = l.offerArgs(offers)
 	l.mu.Unlock()
 
 	var err error
 	switch {
-	case len(ended)+len(offers) > 0:
+	case len(finished)+len(offers) > 0:
 		err = l.reader.Commit(plan, to)
 		l.lastCommit = time.Now()
 	case l.term.Applied().Covers(to), began.Before(l.nextSkip) && !stopping:
@@ -318,24 +323,24 @@ func (l *leader) commit() error {
 		err = l.reader.Skip(to)
 	}
 	l.nextSkip = backoff.NextTick(time.Now(), logtail.IdleTick)
-	if n := len(ended) + l.elsewhere; n > 0 && l.cfg.Observer != nil {
+	if n := len(finished) + l.finishedElsewhere; n > 0 && l.cfg.Observer != nil {
 		l.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
-			Consumer: dispatcherName, Version: dispatcherVersion, Events: n, Through: to.Floor(), Duration: time.Since(plan.began(began)), Err: err,
+			Consumer: dispatcherName, Version: dispatcherVersion, Events: n, Through: to.Floor(), Duration: time.Since(plan.earliestStart(began)), Err: err,
 		})
 	}
 	if err != nil {
 		return err
 	}
-	if len(ended) > 0 && !to.Covers(read) {
-		l.cfg.probe(probeTold)
+	if len(finished) > 0 && !to.Covers(read) {
+		l.cfg.probe(probePartial)
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.elsewhere = 0
-	l.dropEnded(len(ended))
-	for _, e := range ended {
-		if !e.verdict.stored {
+	l.finishedElsewhere = 0
+	l.dropFinished(len(finished))
+	for _, e := range finished {
+		if !e.result.stored {
 			l.queues.remove(e)
 		}
 	}

@@ -17,16 +17,16 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestHandlerErrorIsNoOutage(t *testing.T) {
+func TestHandlerErrorIsNotAnOutage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	errs := map[string]error{
 		"eof": io.EOF, "net": &net.DNSError{Err: "no such host"}, "canceled": context.Canceled, "other": &pgconn.PgError{Code: "57P01"},
 	}
-	w.handles(func(_ context.Context, c anything) (bus.Reply, error) { return bus.Reply{}, errs[c.Text] })
-	w.run(Config{Attempts: 1})
+	f.onAnything(func(_ context.Context, c anything) (bus.Reply, error) { return bus.Reply{}, errs[c.Text] })
+	f.run(Config{Attempts: 1})
 	for name := range errs {
-		w.ends(w.send(anything{name}), bus.OperationFailed)
+		f.awaitState(f.send(anything{name}), bus.OperationFailed)
 	}
 }
 
@@ -34,43 +34,43 @@ func TestHandlerErrorIsNoOutage(t *testing.T) {
 func TestReadOnlyDatabaseUsesNoAttempt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.exec(`CREATE FUNCTION read_only() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE read_only_sql_transaction; END $$`)
-	w.exec("CREATE TRIGGER read_only BEFORE UPDATE ON daybook.operations EXECUTE FUNCTION read_only()")
+	f := newFixture(t)
+	f.exec(`CREATE FUNCTION read_only() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE read_only_sql_transaction; END $$`)
+	f.exec("CREATE TRIGGER read_only BEFORE UPDATE ON daybook.operations EXECUTE FUNCTION read_only()")
 	var writable atomic.Bool
-	w.handles(func(context.Context, anything) (bus.Reply, error) {
+	f.onAnything(func(context.Context, anything) (bus.Reply, error) {
 		if !writable.Load() {
 			return bus.Reply{}, errors.New("could not save")
 		}
 		return bus.Reply{}, nil
 	})
-	id, d := w.send(anything{}), w.dispatcher(nil, Config{Attempts: 1})
-	w.start(d)
+	id, d := f.send(anything{}), f.dispatcher(nil, Config{Attempts: 1})
+	f.start(d)
 	livetest.Eventually(t, "the command waits", func() bool { return d.Health(t.Context()).Reason == "could not save" })
 	writable.Store(true)
-	w.exec("DROP TRIGGER read_only ON daybook.operations")
-	w.ends(id, bus.OperationDone)
+	f.exec("DROP TRIGGER read_only ON daybook.operations")
+	f.awaitState(id, bus.OperationDone)
 }
 
 func TestBufferedResultsAreLimitedByBytes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	const perPage = pagesize.Bytes / maxResult
 	var ids []uuid.UUID
 	for range perPage + 2 {
-		ids = append(ids, w.send(anything{}))
+		ids = append(ids, f.send(anything{}))
 	}
-	w.handles(func(context.Context, anything) (bus.Reply, error) {
+	f.onAnything(func(context.Context, anything) (bus.Reply, error) {
 		return bus.Reply{Result: make([]byte, maxResult)}, nil
 	})
-	w.run(Config{})
+	f.run(Config{})
 	for _, id := range ids {
-		if n := len(w.ends(id, bus.OperationDone).Result); n != maxResult {
+		if n := len(f.awaitState(id, bus.OperationDone).Result); n != maxResult {
 			t.Errorf("a result has %d bytes", n)
 		}
 	}
-	if n := ask[int](w, "SELECT count(*) FROM daybook.operations GROUP BY finished_at ORDER BY 1 DESC LIMIT 1"); n > perPage {
+	if n := queryValue[int](f, "SELECT count(*) FROM daybook.operations GROUP BY finished_at ORDER BY 1 DESC LIMIT 1"); n > perPage {
 		t.Errorf("%d results were stored at once, want at most %d", n, perPage)
 	}
 }

@@ -23,7 +23,7 @@ type lockWatch struct {
 	waited      bool // a session waited for a lock of any kind
 }
 
-// watchLocks starts to watch a call that may take timeout. The caller must call end.
+// watchLocks starts to watch a call that may take timeout. The caller must call stop.
 func (d *Dispatcher) watchLocks(ctx context.Context, timeout time.Duration) *lockWatch {
 	w := &lockWatch{d: d, deadline: time.Now().Add(timeout), done: make(chan struct{})}
 	ctx, w.cancel = context.WithCancel(ctx)
@@ -36,12 +36,12 @@ func (d *Dispatcher) watchLocks(ctx context.Context, timeout time.Duration) *loc
 	return w
 }
 
-// end stops the watch and returns err, marked as an outage if a lock explains the timeout.
+// stop ends the watch and returns err, marked as an outage if a lock explains the timeout.
 //
-// A locked table explains any timeout, since the call may have queued in the process behind one that was blocked. Other
-// waits count only if the call was in a statement of the store; otherwise a slow handler would be excused by those that
-// wait for it.
-func (w *lockWatch) end(ctx context.Context, err error) error {
+// A locked table explains any timeout, since the call may have queued in this process behind a blocked call. Other lock
+// waits count only if the timeout interrupted a statement of the store. Otherwise a slow handler would be excused by
+// the sessions that wait for its locks.
+func (w *lockWatch) stop(ctx context.Context, err error) error {
 	w.cancel()
 	if !w.timer.Stop() {
 		<-w.done
@@ -56,9 +56,9 @@ func (w *lockWatch) end(ctx context.Context, err error) error {
 	return err
 }
 
-// sample ignores a failed query, which is no evidence of a lock.
+// sample records the current locks. A failed query is no evidence of a lock, and is ignored.
 func (w *lockWatch) sample(ctx context.Context) {
-	ctx, cancel := w.d.latency.WithTimeout(ctx, sealPatience)
+	ctx, cancel := w.d.latency.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	var tableLocked, waited bool
 	if w.d.conns.Background.QueryRow(ctx, locksSQL, w.d.schema).Scan(&tableLocked, &waited) == nil {

@@ -18,11 +18,11 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Topic is the topic of the outbox that commands travel on.
+// Topic is the outbox topic that carries commands.
 const Topic = "commands"
 
-// What a command says beside its payload travels in headers of the message. They are the package's own: a command that
-// comes with one of them among its metadata is refused, so that nobody can put words into its mouth.
+// These message headers carry the fields of a command other than its payload. Their prefix is reserved: a command whose
+// metadata uses it is rejected, so that metadata cannot forge a field.
 const (
 	headerPrefix   = "daybook-command-"
 	headerKey      = headerPrefix + "key"
@@ -32,7 +32,7 @@ const (
 	headerClass    = headerPrefix + "class"
 	headerReplyTo  = headerPrefix + "reply-to"
 	headerUndoes   = headerPrefix + "undoes"
-	headerSaga     = headerPrefix + "saga" // of whom; the dispatcher asks before it carries the command out
+	headerSaga     = headerPrefix + "saga" // the saga that sent the command
 )
 
 const (
@@ -40,8 +40,8 @@ const (
 	expectAny    = "any"
 )
 
-// named is the command with the metadata of ctx, its scope, and the id that it is known by for ever.
-func named(ctx context.Context, c bus.Command) (bus.Command, error) {
+// assignIdentity returns c with the metadata of ctx, its scope and its permanent ID.
+func assignIdentity(ctx context.Context, c bus.Command) (bus.Command, error) {
 	c.Metadata = c.Metadata.Merge(eventstore.MetadataFrom(ctx))
 	c.Scope = scopeOf(c)
 	if hasCallerKey(c) {
@@ -50,17 +50,17 @@ func named(ctx context.Context, c bus.Command) (bus.Command, error) {
 	if c.ID == uuid.Nil {
 		id, err := uuid.NewV7()
 		if err != nil {
-			return c, fmt.Errorf("make an id: %w", err)
+			return c, fmt.Errorf("generate an ID: %w", err)
 		}
 		c.ID = id
 	}
 	return c, nil
 }
 
-// message is a named command as the outbox stores it. A command without a target is kept in order with nobody: its id is
-// its ordering key.
-func message(c bus.Command) (outbox.Message, error) {
-	if err := check(c); err != nil {
+// encodeCommand validates c and returns its outbox message. A command without a target uses its ID as the partition
+// key, so it is not ordered with any other command.
+func encodeCommand(c bus.Command) (outbox.Message, error) {
+	if err := validateCommand(c); err != nil {
 		return outbox.Message{}, err
 	}
 	headers := make(map[string]string, len(c.Metadata.Headers)+6)
@@ -74,7 +74,7 @@ func message(c bus.Command) (outbox.Message, error) {
 	set(headerScope, c.Scope)
 	set(headerReplyTo, c.ReplyTo)
 	if c.Expected != nil {
-		headers[headerExpected] = expectedText(*c.Expected)
+		headers[headerExpected] = formatExpected(*c.Expected)
 	}
 	if c.Undoes != uuid.Nil {
 		headers[headerUndoes] = c.Undoes.String()
@@ -92,9 +92,9 @@ func message(c bus.Command) (outbox.Message, error) {
 	}, nil
 }
 
-// check refuses what could not be carried out later, while somebody can still be told. What is left is checked by the
-// outbox.
-func check(c bus.Command) error {
+// validateCommand rejects a command that could not be executed later, while the sender can still get the error. The
+// outbox validates the remaining fields.
+func validateCommand(c bus.Command) error {
 	if err := (eventstore.Claim{Scope: c.Scope, Key: keyOf(c)}).Validate(); err != nil {
 		return err
 	}
@@ -121,11 +121,11 @@ func check(c bus.Command) error {
 	for name := range c.Metadata.Headers {
 		if strings.HasPrefix(name, headerPrefix) {
 			return &eventstore.InvalidError{
-				Field: "Command.Metadata.Headers", Value: name, Reason: "is a name of this package's own", Remedy: "choose another name",
+				Field: "Command.Metadata.Headers", Value: name, Reason: "has a prefix that package commands reserves", Remedy: "choose another name",
 			}
 		}
 	}
-	if _, ok := className(c.Class.String()); !ok {
+	if _, ok := parseClass(c.Class.String()); !ok {
 		return &eventstore.InvalidError{
 			Field: "Command.Class", Value: c.Class.String(), Reason: "is not known", Remedy: "use a class of package admission",
 		}
@@ -133,7 +133,7 @@ func check(c bus.Command) error {
 	return nil
 }
 
-func expectedText(e eventstore.ExpectedVersion) string {
+func formatExpected(e eventstore.ExpectedVersion) string {
 	switch v, exact := e.Exact(); {
 	case exact:
 		return strconv.FormatInt(int64(v), 10)
@@ -143,7 +143,7 @@ func expectedText(e eventstore.ExpectedVersion) string {
 	return expectAny
 }
 
-func className(text string) (admission.Class, bool) {
+func parseClass(text string) (admission.Class, bool) {
 	for _, class := range [...]admission.Class{admission.Normal, admission.Critical, admission.Bulk, admission.Operator} {
 		if class.String() == text {
 			return class, true
@@ -152,32 +152,32 @@ func className(text string) (admission.Class, bool) {
 	return 0, false
 }
 
-// command reads what [message] made. Even with an error the command has its id, type and where to reply to, as far as
-// they can be read, so that its end can be told.
-func command(e eventstore.RecordedEvent) (bus.Command, error) {
+// decodeCommand reverses [encodeCommand]. Even with an error, it returns the fields that it could read, so that the
+// failure can be stored and the sender can get a reply.
+func decodeCommand(e eventstore.RecordedEvent) (bus.Command, error) {
 	c := bus.Command{
 		ID: e.ID, Type: e.Type, Data: e.Data, ContentType: e.ContentType, Target: e.PartitionKey, Metadata: e.Metadata,
 	}
 	if c.Target == c.ID.String() {
 		c.Target = ""
 	}
-	own := e.Metadata.Headers
-	c.Metadata.Headers = make(map[string]string, len(own))
-	for name, value := range own {
+	headers := e.Metadata.Headers
+	c.Metadata.Headers = make(map[string]string, len(headers))
+	for name, value := range headers {
 		if !strings.HasPrefix(name, headerPrefix) {
 			c.Metadata.Headers[name] = value
 		}
 	}
-	c.Key, c.Scope, c.ReplyTo = own[headerKey], own[headerScope], own[headerReplyTo]
-	fault := personal.CheckOwner(e.Data, e.ID)
-	refuse := func(name, reason string) {
-		if fault == nil {
-			fault = &eventstore.InvalidError{
-				Field: "header " + name, Value: own[name], Reason: reason, Remedy: "send commands with this package",
+	c.Key, c.Scope, c.ReplyTo = headers[headerKey], headers[headerScope], headers[headerReplyTo]
+	firstErr := personal.CheckOwner(e.Data, e.ID)
+	reject := func(name, reason string) {
+		if firstErr == nil {
+			firstErr = &eventstore.InvalidError{
+				Field: "header " + name, Value: headers[name], Reason: reason, Remedy: "send commands with this package",
 			}
 		}
 	}
-	if text := own[headerExpected]; text != "" {
+	if text := headers[headerExpected]; text != "" {
 		expected := eventstore.AnyVersion
 		switch v, err := strconv.ParseInt(text, 10, 64); {
 		case err == nil && v >= 0:
@@ -185,39 +185,39 @@ func command(e eventstore.RecordedEvent) (bus.Command, error) {
 		case text == expectExists:
 			expected = eventstore.StreamExists
 		case text != expectAny:
-			refuse(headerExpected, "is no version")
+			reject(headerExpected, "is not a version")
 		}
 		c.Expected = &expected
 	}
-	if text := own[headerUndoes]; text != "" {
+	if text := headers[headerUndoes]; text != "" {
 		id, err := uuid.Parse(text)
 		if err != nil {
-			refuse(headerUndoes, "is no id")
+			reject(headerUndoes, "is not a UUID")
 		}
 		c.Undoes = id
 	}
-	if text := own[headerDeadline]; text != "" {
+	if text := headers[headerDeadline]; text != "" {
 		at, err := time.Parse(time.RFC3339Nano, text)
 		if err != nil {
-			refuse(headerDeadline, "is no time")
+			reject(headerDeadline, "is not an RFC 3339 time")
 		}
 		c.Deadline = at
 	}
-	if text := own[headerClass]; text != "" {
-		class, ok := className(text)
+	if text := headers[headerClass]; text != "" {
+		class, ok := parseClass(text)
 		if !ok {
-			refuse(headerClass, "is no class")
+			reject(headerClass, "is not an admission class")
 		}
 		c.Class = class
 	}
 	if c.ReplyTo != "" && (eventstore.Route{Topic: c.ReplyTo}).Validate() != nil || c.ReplyTo == Topic {
-		refuse(headerReplyTo, "is no topic for replies")
+		reject(headerReplyTo, "is not a valid reply topic")
 		c.ReplyTo = ""
 	}
 	if e.Version > 0 {
-		fault = &eventstore.InvalidError{
-			Field: "topic", Value: Topic, Reason: "carries an event of stream " + e.Stream.String(), Remedy: "take the route to this topic away",
+		firstErr = &eventstore.InvalidError{
+			Field: "topic", Value: Topic, Reason: "carries an event of stream " + e.Stream.String(), Remedy: "remove the route to this topic",
 		}
 	}
-	return c, fault
+	return c, firstErr
 }

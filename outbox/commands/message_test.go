@@ -16,8 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// A command comes out of the outbox as it went in.
-func TestCommandsTravelWhole(t *testing.T) {
+func TestCommandEncodingRoundTrips(t *testing.T) {
 	t.Parallel()
 	text := rapid.StringOfN(rapid.RuneFrom([]rune("aé% /\"\n\t\u2028-")), 1, 20, 200)
 	rapid.Check(t, func(t *rapid.T) {
@@ -55,11 +54,11 @@ func TestCommandsTravelWhole(t *testing.T) {
 			}).Draw(t, "expected")
 			c.Expected = &e
 		}
-		m, err := message(c)
+		m, err := encodeCommand(c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := command(eventstore.RecordedEvent{
+		got, err := decodeCommand(eventstore.RecordedEvent{
 			EventData: eventstore.EventData{
 				ID: m.ID, Type: m.Type, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata,
 			},
@@ -74,21 +73,22 @@ func TestCommandsTravelWhole(t *testing.T) {
 	})
 }
 
-// What somebody else wrote on the topic is not taken for a command.
-func TestBrokenCommands(t *testing.T) {
+// A foreign message on the topic is not mistaken for a command.
+func TestDecodeCommandRejectsInvalidMessages(t *testing.T) {
 	t.Parallel()
 	for name, header := range map[string]string{headerExpected: "-1", headerDeadline: "tomorrow", headerClass: "first", headerReplyTo: Topic, headerUndoes: "it"} {
-		c, err := command(eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: eventstore.Metadata{Headers: map[string]string{name: header}}}})
+		c, err := decodeCommand(eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: eventstore.Metadata{Headers: map[string]string{name: header}}}})
 		if err == nil || c.ReplyTo != "" {
 			t.Errorf("%s %q was read as %+v", name, header, c)
 		}
 	}
-	if _, err := command(eventstore.RecordedEvent{Version: 1, Stream: eventstore.NewStreamID("a", "b")}); err == nil {
+	if _, err := decodeCommand(eventstore.RecordedEvent{Version: 1, Stream: eventstore.NewStreamID("a", "b")}); err == nil {
 		t.Error("an event was read as a command")
 	}
 }
 
-// A command that got its sender only when it was sent has the scope that the bus would have given it: nobody shares it.
+// If the tenant and actor come from the context of Enqueue, the command gets the scope that the bus would give it.
+// Different senders never share a scope.
 func TestScopesOfSendersDiffer(t *testing.T) {
 	t.Parallel()
 	b := bus.New(bus.Config{})
@@ -106,15 +106,15 @@ func TestScopesOfSendersDiffer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sent, err := named(ctx, bare)
+		sent, err := assignIdentity(ctx, bare)
 		if err != nil || sent.Scope != prepared.Scope {
 			t.Errorf("%.20v: scope %.80q, %v; the bus says %.80q", m, sent.Scope, err, prepared.Scope)
 		}
-		if _, err := message(sent); err != nil {
+		if _, err := encodeCommand(sent); err != nil {
 			t.Errorf("%.20v cannot be sent: %v", m, err)
 		}
 		if before, taken := ids[sent.ID]; taken {
-			t.Errorf("%q and %q are one", before, sent.Scope)
+			t.Errorf("scopes %q and %q produce the same ID", before, sent.Scope)
 		}
 		ids[sent.ID] = sent.Scope
 	}

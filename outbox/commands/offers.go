@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	offerAfter    = 20 * time.Millisecond  // a command that has waited this long for a worker is offered
-	withdrawAfter = 100 * time.Millisecond // until then the leader prefers commands that it has not offered
-	claimantsLast = 5 * time.Second        // after a claim, the leader assumes for this long that there will be more
+	offerAfter         = 20 * time.Millisecond  // a command that has waited this long for a worker is offered
+	withdrawAfter      = 100 * time.Millisecond // until then the leader prefers commands that it has not offered
+	claimantsActiveFor = 5 * time.Second        // after a claim, the leader assumes for this long that there will be more
 
 	minPoll, maxOfferPoll = 5 * time.Millisecond, 100 * time.Millisecond
 )
@@ -31,20 +31,21 @@ type offer struct {
 	handover *handover // why it cannot run here
 }
 
-// offersUsable is false before schema version 13, and for a role without rights on the table.
+// offersUsable reports whether the offers table can be used. It cannot before schema version 13, or if the role lacks
+// privileges on it.
 func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable bool, err error) {
 	err = db.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(d.schema, "command_offers")).Scan(&usable)
 	return usable, err
 }
 
-// adopt deletes the unclaimed offers of earlier leaders and notes the claimed ones.
-func (l *leader) adopt() (err error) {
+// adoptOffers deletes the unclaimed offers of earlier leaders and records the claimed ones.
+func (l *leader) adoptOffers() (err error) {
 	if l.canOffer, err = l.offersUsable(l.held, l.db); err == nil {
-		err = l.send(l.held, l.db, func(b *pgx.Batch) {
+		err = l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
 			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {
 				b.Queue(l.expand(withdrawAllSQL), l.term.Epoch())
-				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(into(&l.adopted, pgx.RowTo))
+				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(collectInto(&l.adopted, pgx.RowTo))
 			}
 		})
 	}
@@ -54,8 +55,8 @@ func (l *leader) adopt() (err error) {
 	return nil
 }
 
-// next takes the command that a free worker should run, if any. The caller holds mu.
-func (l *leader) next() *entry {
+// takeNext returns the command that a free worker should run, or nil. The caller holds mu.
+func (l *leader) takeNext() *entry {
 	ready := l.queues.ready
 	for i, e := range l.offered {
 		if !e.offer.stored || e.offer.claimed || e.offer.handover != nil {
@@ -66,7 +67,7 @@ func (l *leader) next() *entry {
 			return e
 		}
 	}
-	// A more urgent command whose offer is being committed keeps its turn.
+	// Do not overtake a more urgent command whose offer is being committed.
 	if len(ready) == 0 || slices.ContainsFunc(l.offered, func(e *entry) bool {
 		return !e.offer.stored && e.offer.handover == nil && e.key.urgency < ready[0].urgency
 	}) {
@@ -75,30 +76,30 @@ func (l *leader) next() *entry {
 	return l.queues.take(0)
 }
 
-func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (verdict, error) {
+func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, error) {
 	if e.offer.stored {
 		var withdrawn []int64
-		if err := l.send(ctx, l.db, func(b *pgx.Batch) {
-			b.Queue(l.expand(withdrawSQL), l.term.Epoch(), e.position()).Query(into(&withdrawn, pgx.RowTo))
+		if err := l.sendBatch(ctx, l.db, func(b *pgx.Batch) {
+			b.Queue(l.expand(withdrawSQL), l.term.Epoch(), e.position()).Query(collectInto(&withdrawn, pgx.RowTo))
 		}); err != nil {
-			return verdict{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
+			return result{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
 		}
 		if len(withdrawn) == 0 {
-			return verdict{}, errClaimed
+			return result{}, errClaimed
 		}
 		e.offer = offer{}
 	}
 	return l.execute(ctx, e)
 }
 
-// newOffers returns the commands to offer with the next commit. Until one is claimed, a single offer tests whether any
-// process is there to help. The caller holds mu.
+// newOffers returns the commands to offer with the next commit. If no offer was claimed recently, it keeps a single
+// offer open to detect other processes. The caller holds mu.
 func (l *leader) newOffers() (offers []*entry) {
 	if !l.canOffer || l.stopping() {
 		return nil
 	}
 	want, atLeast := 1, 1
-	if time.Since(l.lastClaim) < claimantsLast {
+	if time.Since(l.lastClaim) < claimantsActiveFor {
 		want, atLeast = 3*l.cfg.Workers, l.cfg.Workers
 	}
 	for _, e := range l.offered {
@@ -108,12 +109,12 @@ func (l *leader) newOffers() (offers []*entry) {
 			want--
 		}
 	}
-	if want < atLeast && len(l.ended) == 0 { // not worth a commit of its own
+	if want < atLeast && len(l.finished) == 0 { // not worth a commit of its own
 		want = 0
 	}
 	for i := 0; want > 0 && i < len(l.queues.ready); {
 		k := l.queues.ready[i]
-		if e := k.entries[0]; e.fault != nil || e.left.hung || time.Since(k.since) < offerAfter {
+		if e := k.entries[0]; e.decodeErr != nil || e.budget.hung || time.Since(k.since) < offerAfter {
 			i++
 			continue
 		}
@@ -161,7 +162,7 @@ func (l *leader) pollOffers() error {
 		return nil
 	}
 	states := make(map[int64]string, len(ids))
-	if err := l.send(l.work, l.db, func(b *pgx.Batch) {
+	if err := l.sendBatch(l.work, l.db, func(b *pgx.Batch) {
 		b.Queue(l.expand(offerStatesSQL), positions, ids).Query(func(rows pgx.Rows) error {
 			var position int64
 			var state string
@@ -181,12 +182,12 @@ func (l *leader) pollOffers() error {
 			if !e.offer.claimed {
 				e.offer.claimed, l.lastClaim = true, began
 			}
-		case "missing": // withdrawn by a successor, or here without confirmation: the fence of a new offer tells which
+		case "missing": // the next leader withdrew it, or our own withdrawal lost its reply; offering it again checks the fencing token
 			e.offer.stored, e.offer.claimed = false, false
 		case "finished":
 			l.queues.remove(e)
 			notifyWatchers([]*entry{e})
-			l.elsewhere, l.lastClaim = l.elsewhere+1, began
+			l.finishedElsewhere, l.lastClaim = l.finishedElsewhere+1, began
 			return true
 		}
 		return false
@@ -207,7 +208,7 @@ const (
 INSERT INTO {schema}.command_offers (epoch, position, type, rank)
 SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONFLICT DO NOTHING`
 
-	// As with leases, a claim that ends later than any can was made under a clock that has been set back.
+	// As with leases, an impossibly late expiry means that the clock was set back, so the claim counts as expired.
 	unclaimed = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
 
 	withdrawAllSQL = `

@@ -12,39 +12,39 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-func (w *world) offers(n int) {
-	w.t.Helper()
-	livetest.Until(w.t, w.pool, "the number of offers", fmt.Sprintf("SELECT count(*) = %d FROM daybook.command_offers", n))
+func (f *fixture) awaitOffers(n int) {
+	f.t.Helper()
+	livetest.Until(f.t, f.pool, "the number of offers", fmt.Sprintf("SELECT count(*) = %d FROM daybook.command_offers", n))
 }
 
 // startOffering runs a leader that has no handler for put and keeps its lease.
-func (w *world) startOffering() (stop func() error) {
-	b := bus.New(bus.Config{}, bus.Idempotent(w.store))
-	bus.HandleAggregate(b, addType, w.tills, func(c add) string { return c.Till }, add.Decide)
-	d, err := NewDispatcher(w.pool, Local(w.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
-	livetest.Check(w.t, err)
+func (f *fixture) startOffering() (stop func() error) {
+	b := bus.New(bus.Config{}, bus.Idempotent(f.store))
+	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
+	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
+	livetest.Check(f.t, err)
 	d.yielded[putType.Name()] = true
-	stop = w.start(d)
-	livetest.Eventually(w.t, "it leads", func() bool { return d.worker.Status().State == lease.Running })
+	stop = f.start(d)
+	livetest.Eventually(f.t, "the dispatcher holds the lease", func() bool { return d.worker.Status().State == lease.Running })
 	return stop
 }
 
 func TestCommandsSpreadOverDispatchers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	g, s := w.gate(), newSender(w)
+	f := newFixture(t)
+	g, s := f.newGate(), newSender(f)
 	for n := range 42 {
 		s.put(fmt.Sprint("slow", n%6))
 	}
 	for range 4 {
-		w.run(patient(1))
+		f.run(noExpiry(1))
 	}
-	g.holds(4)
+	g.awaitWaiting(4)
 	close(g.open)
-	s.allDone()
-	w.caughtUp()
-	w.offers(0)
+	s.wantAllDone()
+	f.awaitCheckpoint()
+	f.awaitOffers(0)
 	if n := g.entered.Load(); n != 42 {
 		t.Errorf("42 commands ran %d times", n)
 	}
@@ -53,53 +53,53 @@ func TestCommandsSpreadOverDispatchers(t *testing.T) {
 func TestUnorderedCommandsRunOnAnyFreeWorker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	g := w.gate()
+	f := newFixture(t)
+	g := f.newGate()
 	type unordered struct{ N int }
-	bus.Handle(w.bus, bus.TypeOf[unordered]("test.unordered", bus.WithoutKey()), func(ctx context.Context, _ unordered) (bus.Reply, error) {
-		w.around(ctx, atDeciding, put{Till: "slow"})
+	bus.Handle(f.bus, bus.TypeOf[unordered]("test.unordered", bus.WithoutKey()), func(ctx context.Context, _ unordered) (bus.Reply, error) {
+		f.hook(ctx, atDeciding, put{Till: "slow"})
 		return bus.Reply{}, nil
 	})
 	for range 4 {
-		w.send(unordered{})
+		f.send(unordered{})
 	}
-	w.run(patient(2))
-	w.run(patient(2))
-	g.holds(4)
+	f.run(noExpiry(2))
+	f.run(noExpiry(2))
+	g.awaitWaiting(4)
 	close(g.open)
-	w.caughtUp()
+	f.awaitCheckpoint()
 }
 
 func TestUnknownCommandDelaysOnlyItsKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.startOffering()
-	w.send(put{"a", 1})
-	behind := w.send(add{"a", 2})
-	w.ends(w.send(add{"b", 1}), bus.OperationDone)
-	w.offers(1)
-	w.wantNumbers("a", 0)
-	w.run(Config{})
-	w.ends(behind, bus.OperationDone)
-	w.wantNumbers("a", 2)
+	f := newFixture(t)
+	f.startOffering()
+	f.send(put{"a", 1})
+	behind := f.send(add{"a", 2})
+	f.awaitState(f.send(add{"b", 1}), bus.OperationDone)
+	f.awaitOffers(1)
+	f.wantNumbers("a", 0)
+	f.run(Config{})
+	f.awaitState(behind, bus.OperationDone)
+	f.wantNumbers("a", 2)
 }
 
 func TestClaimOutlastsItsLeader(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	g := w.gate()
-	stop := w.startOffering()
-	w.send(put{"slow", 1})
-	behind := w.send(add{"slow", 2})
-	w.offers(1)
-	w.run(patient(2))
-	g.holds(1)
+	f := newFixture(t)
+	g := f.newGate()
+	stop := f.startOffering()
+	f.send(put{"slow", 1})
+	behind := f.send(add{"slow", 2})
+	f.awaitOffers(1)
+	f.run(noExpiry(2))
+	g.awaitWaiting(1)
 	livetest.Check(t, stop())
-	w.ends(w.send(add{"a", 1}), bus.OperationDone)
+	f.awaitState(f.send(add{"a", 1}), bus.OperationDone)
 	close(g.open)
-	w.ends(behind, bus.OperationDone)
-	w.wantNumbers("slow", 2)
+	f.awaitState(behind, bus.OperationDone)
+	f.wantNumbers("slow", 2)
 	if n := g.entered.Load(); n != 1 {
 		t.Errorf("the claimed command ran %d times", n)
 	}
@@ -108,49 +108,49 @@ func TestClaimOutlastsItsLeader(t *testing.T) {
 func TestLostClaimCancelsItsHandler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	g := w.gate()
-	w.startOffering()
-	w.send(put{"slow", 1})
-	w.offers(1)
-	w.run(Config{Lease: time.Second, Timeout: time.Hour})
-	g.holds(1)
-	w.exec("CREATE TABLE seen (token uuid, expires_at timestamptz)")
-	livetest.Until(t, w.pool, "the claim is renewed", `WITH noted AS (INSERT INTO seen SELECT token, expires_at FROM daybook.command_offers)
+	f := newFixture(t)
+	g := f.newGate()
+	f.startOffering()
+	f.send(put{"slow", 1})
+	f.awaitOffers(1)
+	f.run(Config{Lease: time.Second, Timeout: time.Hour})
+	g.awaitWaiting(1)
+	f.exec("CREATE TABLE seen (token uuid, expires_at timestamptz)")
+	livetest.Until(t, f.pool, "the claim is renewed", `WITH noted AS (INSERT INTO seen SELECT token, expires_at FROM daybook.command_offers)
 		SELECT EXISTS (SELECT FROM seen a JOIN seen b USING (token) WHERE a.expires_at < b.expires_at)`)
-	w.exec("UPDATE daybook.command_offers SET token = gen_random_uuid(), expires_at = now() + interval '1 hour'")
-	g.holds(0)
-	w.wantNumbers("slow", 0)
+	f.exec("UPDATE daybook.command_offers SET token = gen_random_uuid(), expires_at = now() + interval '1 hour'")
+	g.awaitWaiting(0)
+	f.wantNumbers("slow", 0)
 }
 
 func TestKilledOrFrozenClaimant(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for _, c := range []struct{ place, how string }{
+	for _, c := range []struct{ point, how string }{
 		{atAppended, "kill"}, {probeReplied, "kill"}, {atDeciding, "stop"}, {probeReplied, "stop"},
 	} {
-		t.Run(c.place+" "+c.how, func(t *testing.T) {
+		t.Run(c.point+" "+c.how, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			s := newSender(w)
-			w.startOffering()
+			f := newFixture(t)
+			s := newSender(f)
+			f.startOffering()
 			for n := range 6 {
 				s.put(fmt.Sprint(n % 3))
 			}
-			w.offers(3)
-			p := w.spawn(t, c.place+":1:"+c.how, "1s 20")
+			f.awaitOffers(3)
+			p := f.spawn(t, c.point+":1:"+c.how, "1s 20")
 			if c.how == "kill" {
 				p.Wait()
 			} else {
-				p.WaitForLine("at " + c.place)
+				p.WaitForLine("at " + c.point)
 			}
-			stop := w.start(w.dispatcher(nil, Config{}))
-			s.allDone()
+			stop := f.start(f.dispatcher(nil, Config{}))
+			s.wantAllDone()
 			if c.how == "stop" {
 				livetest.Check(t, stop())
 				p.Resume()
 				s.put("0")
-				s.allDone()
+				s.wantAllDone()
 			}
 		})
 	}
@@ -159,20 +159,20 @@ func TestKilledOrFrozenClaimant(t *testing.T) {
 func TestWithoutOffersTheLeaseIsHandedOver(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.exec("DROP TABLE daybook.command_offers")
-	w.startOffering()
-	id := w.send(put{"a", 1})
-	livetest.Until(t, w.pool, "the lease is released", "SELECT owner = '' FROM daybook.segments")
-	w.run(Config{})
-	w.ends(id, bus.OperationDone)
+	f := newFixture(t)
+	f.exec("DROP TABLE daybook.command_offers")
+	f.startOffering()
+	id := f.send(put{"a", 1})
+	livetest.Until(t, f.pool, "the lease is released", "SELECT owner = '' FROM daybook.segments")
+	f.run(Config{})
+	f.awaitState(id, bus.OperationDone)
 }
 
 func TestUnclaimedCommandYieldsTheLease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.send(add{"a", 1})
-	w.startOld(time.Hour)
-	livetest.Until(t, w.pool, "it is offered under a later lease", "SELECT EXISTS (SELECT FROM daybook.command_offers WHERE epoch > 1)")
+	f := newFixture(t)
+	f.send(add{"a", 1})
+	f.startWithoutHandlers(time.Hour)
+	livetest.Until(t, f.pool, "the command is offered under a later lease", "SELECT EXISTS (SELECT FROM daybook.command_offers WHERE epoch > 1)")
 }

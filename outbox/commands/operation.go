@@ -18,13 +18,13 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Operation returns the operation as it is now. One that is not there, was removed after its end, or belongs to another
-// scope is a [*bus.NoOperationError]. A command that was sent in a transaction of its sender's, by the function
-// [Enqueue], has an operation only from its end on, unless it has a key of the caller's.
+// Operation returns the current status of an operation. It returns a [*bus.NoOperationError] if the operation does not
+// exist, was removed after Config.KeepOperations, or belongs to another scope. A command that the function [Enqueue]
+// stored without a caller's key has no operation until it finishes.
 func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	o, err := q.operation(ctx, scope, id)
 	if errors.Is(err, bus.ErrNoOperation) {
-		return bus.Operation{}, err // which names it
+		return bus.Operation{}, err // the error already names the operation
 	}
 	if err != nil {
 		return bus.Operation{}, fmt.Errorf("commands: operation %s: %w", id, pgsql.MarkOwn(err))
@@ -33,44 +33,46 @@ func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 }
 
 const (
-	firstLook = 100 * time.Millisecond
-	lastLook  = time.Second
-	// watchPatience is how long a watcher waits for a database that is away.
-	watchPatience = 30 * time.Second
+	minWatchPoll = 100 * time.Millisecond
+	maxWatchPoll = time.Second
+	// watchOutageTimeout is how long Watch waits for an unavailable database.
+	watchOutageTimeout = 30 * time.Second
 )
 
-// Watch yields the operation as it is now and after each change, and ends after the state that is an end. Changes in quick
-// succession may come as one. It costs nothing but memory, and a look at the operation at each change that a dispatcher of this
-// process makes, and otherwise from ten times a second, just after a change, down to once a second.
+// Watch yields the current status of an operation and then each change, and stops when the operation finishes. Rapid
+// changes may be merged.
 //
-// An error is the last thing that it yields: that of ctx, a [*bus.NoOperationError] as Operation has it, or that of
-// a database that has been away for 30 s.
+// Watch holds no connection. It reads the operation whenever a dispatcher in this process changes it, and otherwise
+// polls: ten times a second just after a change, slowing to once a second.
+//
+// The sequence ends after an error. The error is that of ctx, a [*bus.NoOperationError] as for [Queue.Operation], or a
+// database error. An unavailable database is retried for 30 s.
 func (q *Queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2[bus.Operation, error] {
 	return func(yield func(bus.Operation, error) bool) {
-		changes.watch(id)
-		defer changes.leave(id)
-		seen, pause, healthy := int64(0), firstLook, time.Now()
+		watchers.watch(id)
+		defer watchers.unwatch(id)
+		seen, pause, lastSuccess := int64(0), minWatchPoll, time.Now()
 		for {
-			changed := changes.next(id)
+			changed := watchers.nextChange(id)
 			o, err := q.Operation(ctx, scope, id)
 			switch {
 			case ctx.Err() != nil:
 				yield(bus.Operation{}, ctx.Err())
 				return
-			case err != nil && (!consumer.IsOutage(err) || time.Since(healthy) > watchPatience):
+			case err != nil && (!consumer.IsOutage(err) || time.Since(lastSuccess) > watchOutageTimeout):
 				yield(bus.Operation{}, err)
 				return
 			case err == nil && o.Revision != seen:
 				if !yield(o, nil) || o.Finished() {
 					return
 				}
-				seen, pause = o.Revision, firstLook
+				seen, pause = o.Revision, minWatchPoll
 			}
 			if err == nil {
-				healthy = time.Now()
+				lastSuccess = time.Now()
 			}
 			backoff.SleepOrWake(ctx, backoff.Jitter(pause), changed)
-			pause = min(pause*3/2, lastLook)
+			pause = min(pause*3/2, maxWatchPoll)
 		}
 	}
 }
@@ -82,7 +84,7 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		state, stream, token        string
 		started, finished, deadline pgtype.Timestamptz
 	)
-	err := q.pool.QueryRow(ctx, q.find, id.String(), scope).Scan(&o.Type, &state, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
+	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), scope).Scan(&o.Type, &state, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
 		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):

@@ -17,31 +17,31 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// PostgreSQL killed under the dispatcher, at the named places, and away for longer than all attempts of a command last:
-// it is waited for, every command is done, and the time of its absence is nobody's.
-func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
+// PostgreSQL is killed at each probe point, once for longer than a command's timeout. The outage uses up neither
+// attempts nor time, so every command succeeds.
+func TestDispatcherWaitsForUnavailableDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	server, pool := livetest.Server(t)
-	w, err := openWorld(t.Context(), pool)
+	f, err := openFixture(t.Context(), pool)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(w.store.Close)
-	w.t = t
-	s := newSender(w)
+	t.Cleanup(f.store.Close)
+	f.t = t
+	s := newSender(f)
 	at, crash := make(chan struct{}), atomic.Pointer[string]{}
-	reached := func(place string) {
-		if want := crash.Load(); want != nil && *want == place && crash.CompareAndSwap(want, nil) {
+	reached := func(point string) {
+		if want := crash.Load(); want != nil && *want == point && crash.CompareAndSwap(want, nil) {
 			at <- struct{}{}
 			<-at // the server is gone
 		}
 	}
-	w.puts(func(_ context.Context, place string, _ put) { reached(place) })
-	d := w.dispatcher(nil, Config{BatchSize: 20, Attempts: 2, Timeout: 2 * time.Second, probe: reached})
-	w.start(d)
-	for _, place := range []string{atDeciding, atAppended, probeRan, probeReplied, consumer.ProbeCommitted} {
-		crash.Store(&place)
+	f.onPut(func(_ context.Context, point string, _ put) { reached(point) })
+	d := f.dispatcher(nil, Config{BatchSize: 20, Attempts: 2, Timeout: 2 * time.Second, probe: reached})
+	f.start(d)
+	for _, point := range []string{atDeciding, atAppended, probeRan, probeReplied, consumer.ProbeCommitted} {
+		crash.Store(&point)
 		for n := range 30 {
 			s.put(fmt.Sprint(n % 3))
 		}
@@ -50,11 +50,11 @@ func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		at <- struct{}{}
-		livetest.Eventually(t, "health says that the database is away", func() bool {
+		livetest.Eventually(t, "health reports the outage", func() bool {
 			h := d.Health(t.Context())
 			return !h.Ready && h.State == "waiting" && h.Reason != ""
 		})
-		if place == atDeciding {
+		if point == atDeciding {
 			<-time.After(3 * time.Second) // longer than a command may take
 		}
 		if err := server.Restart(t.Context()); err != nil {
@@ -62,23 +62,23 @@ func TestADatabaseThatIsAwayIsWaitedFor(t *testing.T) {
 		}
 		livetest.Eventually(t, "the database is back", func() bool { return pool.Ping(t.Context()) == nil })
 		pool.Reset()
-		s.allDone()
+		s.wantAllDone()
 	}
 	livetest.Eventually(t, "health is ready", func() bool { return d.Health(t.Context()).Ready })
 }
 
-// Connections that the server ends again and again: every command is done once.
-func TestConnectionsThatBreak(t *testing.T) {
+// The server terminates all connections repeatedly. Every command takes effect once.
+func TestCommandsSurviveBrokenConnections(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	s := newSender(w)
+	f := newFixture(t)
+	s := newSender(f)
 	for n := range 150 {
 		s.put(fmt.Sprint(n % 6))
 	}
-	w.puts(func(context.Context, string, put) { <-time.After(2 * time.Millisecond) })
-	ended := func() (n int, err error) {
-		err = w.pool.QueryRow(context.Background(), "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL").Scan(&n)
+	f.onPut(func(context.Context, string, put) { <-time.After(2 * time.Millisecond) })
+	countFinished := func() (n int, err error) {
+		err = f.pool.QueryRow(context.Background(), "SELECT count(*) FROM daybook.operations WHERE finished_at IS NOT NULL").Scan(&n)
 		return n, err
 	}
 	stopped := make(chan struct{})
@@ -89,33 +89,33 @@ func TestConnectionsThatBreak(t *testing.T) {
 			case <-stopped:
 				return
 			case <-time.After(400 * time.Millisecond):
-				n, err := ended()
-				if err != nil || n == last { // however slow the machine is, something gets through
+				n, err := countFinished()
+				if err != nil || n == last { // allow progress between terminations, however slow the machine is
 					continue
 				}
 				last = n
-				_, _ = w.pool.Exec(context.Background(), `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+				_, _ = f.pool.Exec(context.Background(), `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 				 WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend'`)
 			}
 		}
 	})
-	w.run(Config{BatchSize: 10, Attempts: 50})
-	livetest.Eventually(t, "half of the commands end", func() bool {
-		n, err := ended()
+	f.run(Config{BatchSize: 10, Attempts: 50})
+	livetest.Eventually(t, "half of the commands finish", func() bool {
+		n, err := countFinished()
 		return err == nil && n > 75
 	})
 	close(stopped)
 	breaking.Wait()
-	w.pool.Reset() // the checks must not use a connection that was terminated
-	s.allDone()
+	f.pool.Reset() // the checks must not use a connection that was terminated
+	s.wantAllDone()
 }
 
-// A connection that was ended while others still answer: the next attempt gives the server the time to go.
-func TestAnEndedConnectionIsNotTriedAgainAtOnce(t *testing.T) {
+// A server that is shutting down may terminate one connection while it still answers on others. The retry must wait.
+func TestRetryWaitsAfterConnectionError(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	var first time.Time
-	w.handles(func(context.Context, anything) (bus.Reply, error) {
+	f.onAnything(func(context.Context, anything) (bus.Reply, error) {
 		if first.IsZero() {
 			first = time.Now()
 		}
@@ -124,6 +124,6 @@ func TestAnEndedConnectionIsNotTriedAgainAtOnce(t *testing.T) {
 		}
 		return bus.Reply{}, nil
 	})
-	w.run(Config{Attempts: 2})
-	w.ends(w.send(anything{"a"}), bus.OperationDone)
+	f.run(Config{Attempts: 2})
+	f.awaitState(f.send(anything{"a"}), bus.OperationDone)
 }

@@ -9,47 +9,47 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 )
 
-// A handler that panics: a command that had taken effect before is done, and one that had not never takes effect.
-func TestPanics(t *testing.T) {
+// If a handler panics after its append, the events stay. If it panics before, the command never takes effect.
+func TestHandlerPanicKeepsStoredOutcome(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t) // one after the other, each with a till of its own
-	w.run(Config{})
+	f := newFixture(t) // the cases run in sequence, each with its own till
+	f.run(Config{})
 	for n, test := range []struct {
-		name, place string
+		name, point string
 		times       int
 		state       bus.OperationState
 		reason      string
 		numbers     int
 	}{
-		{"behind its append", atAppended, 1, bus.OperationDone, "", 1},
-		{"behind its append, each time", atAppended, 9, bus.OperationFailed, "how it ended is stored under its key", 1},
-		{"before its append", atDeciding, 1, bus.OperationFailed, "panicked", 0},
+		{"after the append", atAppended, 1, bus.OperationDone, "", 1},
+		{"after the append, every time", atAppended, 9, bus.OperationFailed, "the outcome is stored under its idempotency key", 1},
+		{"before the append", atDeciding, 1, bus.OperationFailed, "panicked", 0},
 	} {
 		till := fmt.Sprint("till ", n)
 		panics := 0
-		w.puts(func(_ context.Context, place string, _ put) {
-			if place == test.place && panics < test.times {
+		f.onPut(func(_ context.Context, point string, _ put) {
+			if point == test.point && panics < test.times {
 				panics++
 				panic("a secret")
 			}
 		})
-		c, err := w.bus.Encode(put{till, 1}, bus.ReplyTo("replies"))
+		c, err := f.bus.Encode(put{till, 1}, bus.ReplyTo("replies"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		id, err := w.queue.Enqueue(t.Context(), c)
+		id, err := f.queue.Enqueue(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := w.ends(id, test.state)
+		o := f.awaitState(id, test.state)
 		if !strings.Contains(o.Reason, test.reason) {
-			t.Errorf("%s: its reason is %q", test.name, o.Reason)
+			t.Errorf("%s: got reason %q, want %q", test.name, o.Reason, test.reason)
 		}
-		if r := w.replies("replies")[id]; r.State != test.state {
-			t.Errorf("%s: told was %+v", test.name, r)
+		if r := f.replies("replies")[id]; r.State != test.state {
+			t.Errorf("%s: got reply %+v, want state %s", test.name, r, test.state)
 		}
-		w.puts(nothingAround)
-		_, _ = w.bus.Dispatch(t.Context(), c) // whatever it brings, it takes no effect any more
-		w.wantNumbers(till, test.numbers)
+		f.onPut(noPutHook)
+		_, _ = f.bus.Dispatch(t.Context(), c) // a rerun must have no effect, whatever it returns
+		f.wantNumbers(till, test.numbers)
 	}
 }

@@ -13,15 +13,15 @@ import (
 )
 
 // encryptResult encrypts the personal values in the result of a command. It waits for unavailable keys until ctx ends.
-func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, v *verdict) error {
+func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, res *result) error {
 	var outages backoff.Exponential
-	for v.contentType == eventstore.JSON.ContentType() && personal.IsMarked(v.result) {
+	for res.contentType == eventstore.JSON.ContentType() && personal.IsMarked(res.value) {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		err := new(keyring.Finder).Seal(ctx, d.db, d.schema, personal.Payload{Data: &v.result, Owner: command, Derived: true})
-		if err != nil && !d.waitOut(ctx, err, &outages) {
-			v.result, v.contentType, v.reason = nil, "", fmt.Sprintf("it was carried out; its result is left out: %v", err)
+		err := new(keyring.Finder).Seal(ctx, d.db, d.schema, personal.Payload{Data: &res.value, Owner: command, Derived: true})
+		if err != nil && !d.waitIfUnavailable(ctx, err, &outages) {
+			res.value, res.contentType, res.reason = nil, "", fmt.Sprintf("the command succeeded, but its result is omitted: %v", err)
 		}
 	}
 	return nil

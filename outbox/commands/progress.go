@@ -8,10 +8,10 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Progress says how far the command is that the handler of ctx carries out: a fraction from 0 to 1, and a note for people
-// of at most 1,000 bytes. Whoever watches the operation sees it within about a tenth of a second; of several in quick
-// succession only the last. It costs nothing beyond memory on the handler's path, is never an error, and does nothing when
-// the command did not come through the outbox. A fraction outside of 0 to 1 is moved to the nearest of them.
+// Progress reports the progress of the command that is being handled under ctx. fraction is clamped to the range 0 to
+// 1, and note is truncated to 1,000 bytes. Watchers of the operation see the latest values within about 100 ms.
+//
+// Progress only writes to memory, so it is cheap to call. It does nothing unless a [Dispatcher] is running the command.
 func Progress(ctx context.Context, fraction float64, note string) {
 	p, ok := ctx.Value(progressKey{}).(*progress)
 	if !ok {
@@ -25,9 +25,11 @@ func Progress(ctx context.Context, fraction float64, note string) {
 	p.fraction, p.note, p.changed = min(max(fraction, 0), 1), safetext.Truncate(note, maxNote), true
 }
 
+// progressKey is the context key of a *progress. The pointer must travel in the context, because the bus and its
+// middleware lie between the dispatcher and the user's handler.
 type progressKey struct{}
 
-// progress is what the handler said last.
+// progress holds the values of a handler's latest call of Progress.
 type progress struct {
 	mu       sync.Mutex
 	fraction float64
@@ -35,7 +37,7 @@ type progress struct {
 	changed  bool
 }
 
-// take returns what is new.
+// take returns the latest values, and reports whether they have changed since the previous call.
 func (p *progress) take() (fraction float64, note string, changed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -43,14 +45,14 @@ func (p *progress) take() (fraction float64, note string, changed bool) {
 	return p.fraction, p.note, changed
 }
 
-// again says that what was taken did not arrive.
-func (p *progress) again() {
+// markChanged makes take report a change again, after its values could not be stored.
+func (p *progress) markChanged() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.changed = true
 }
 
-// last returns what was said last.
+// last returns the latest values.
 func (p *progress) last() (fraction float64, note string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -24,30 +24,30 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// QueueConfig sets up a [Queue]. The zero value works.
+// QueueConfig configures a [Queue]. The zero value is ready to use.
 type QueueConfig struct {
 	// Schema is the PostgreSQL schema of the store. Default: [outbox.DefaultSchema].
 	Schema Schema
-	// Wake, usually that of the store, is called after each command that was stored, so that a dispatcher begins at once. Without
-	// it the dispatcher looks within a second.
+	// Wake is called after each command is stored, so that a dispatcher starts it at once. Pass the store's Wake
+	// method. Without it, the dispatcher finds the command within a second.
 	Wake func()
 }
 
-// Queue accepts commands that are carried out later, and tells what became of them. It implements [bus.Operations] and
-// is safe for concurrent use. It has nothing to close.
+// Queue stores commands for a [Dispatcher] and reports their status. It implements [bus.Operations], is safe for
+// concurrent use, and needs no closing.
 type Queue struct {
 	pool    *pgxpool.Pool
 	schema  string
 	wake    func()
-	secret  atomic.Pointer[[]byte] // of the store
+	secret  atomic.Pointer[[]byte] // the store's secret, loaded on first use
 	keyring keyring.Finder
 
-	add, find, remembered, own string
+	addSQL, findSQL, existingSQL, secretSQL string
 }
 
 var _ bus.Operations = (*Queue)(nil)
 
-// NewQueue does not touch the database. pool stays the caller's.
+// NewQueue returns a queue that uses pool. It does not access the database, and the queue never closes pool.
 func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	if pool == nil {
 		return nil, errors.New("commands: new queue: pool is nil: pass the pool of the store's database")
@@ -57,28 +57,28 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 		q.wake = func() {}
 	}
 	in := func(sql string) string { return pgsql.Expand(sql, q.schema) }
-	q.add, q.find, q.remembered, q.own = in(addSQL), in(findSQL), in(rememberedSQL), in(secretSQL)
+	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = in(addSQL), in(findSQL), in(existingSQL), in(secretSQL)
 	return q, nil
 }
 
-// operations is the namespace of the ids of operations that are named by a key.
-var operations = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
+// operationNamespace is the UUID namespace of OperationID.
+var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
 
-// OperationID is the id of the operation, and of the command, that was enqueued under a key of the caller's.
+// OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
 func OperationID(scope, key string) uuid.UUID {
-	return uuid.NewSHA1(operations, fmt.Appendf(nil, "%d:%s%s", len(scope), scope, key))
+	return uuid.NewSHA1(operationNamespace, fmt.Appendf(nil, "%d:%s%s", len(scope), scope, key))
 }
 
-// Enqueue stores a command and its operation, in state accepted, in one transaction of its own; when it returns nil the
-// command will be carried out. Make it with Bus.Prepare. A command with a key of the caller's gets its id from scope and
-// key ([OperationID]), any other keeps its own.
+// Enqueue stores a command and its operation, in state accepted, in a transaction of its own. It returns the
+// operation's ID. Create the command with [bus.Bus.Prepare]. A command with a key from [bus.WithKey] gets its ID from
+// [OperationID], and any other command keeps its own. An invalid command causes an [*eventstore.InvalidError].
 //
-// It is idempotent: what was enqueued before, by id or by scope and key, is not stored again, and the id is that of the
-// first. The same id or key with another type or other data is an [*eventstore.ReusedKeyError]. That is remembered for as
-// long as the operation is kept. So a call that failed, for whatever reason, may be repeated as it is if the command
-// has an id or a key; without them each call makes another command.
+// Enqueue is idempotent for as long as the operation is retained. If the same ID, or the same scope and key, was
+// enqueued before, it stores nothing and returns the first ID. If that command had a different type or data, it returns
+// an [*eventstore.ReusedKeyError]. A failed call is therefore safe to retry, provided that the command has an ID or a
+// key.
 //
-// Past the deadline of ctx nothing more is waited for; it is not that of the command.
+// A deadline of ctx limits this call, not the command.
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	id, err := q.enqueue(ctx, c)
 	if err != nil {
@@ -88,11 +88,11 @@ func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 }
 
 func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
-	c, err := named(ctx, c)
+	c, err := assignIdentity(ctx, c)
 	if err != nil {
 		return uuid.Nil, err
 	}
-	m, err := message(c)
+	m, err := encodeCommand(c)
 	if err != nil {
 		return uuid.Nil, err
 	}
@@ -108,8 +108,8 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return uuid.Nil, err
 	}
 	added := false
-	err = pgx.BeginTxFunc(ctx, q.pool, brief(restLimit), func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, q.add, c.ID.String(), c.Scope, c.Type, fingerprint, deadlineOf(c))
+	err = pgx.BeginTxFunc(ctx, q.pool, shortTxOptions(maxIdleInTx), func(tx pgx.Tx) error {
+		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), c.Scope, c.Type, fingerprint, deadlineOf(c))
 		if added = tag.RowsAffected() == 1; err != nil || !added {
 			return err
 		}
@@ -124,11 +124,11 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return c.ID, nil
 	}
 	var same bool
-	if err = q.pool.QueryRow(ctx, q.remembered, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
+	if err = q.pool.QueryRow(ctx, q.existingSQL, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
 		same, err = request.Matches(fingerprint)
 	}
 	switch {
-	case errors.Is(err, pgx.ErrNoRows): // removed since, long after its end
+	case errors.Is(err, pgx.ErrNoRows): // the operation had finished long ago and was just removed
 		return c.ID, nil
 	case err != nil:
 		return uuid.Nil, err
@@ -153,15 +153,16 @@ func keyOf(c bus.Command) string {
 	return c.Key
 }
 
-// request is the keyed hash of what is asked. Who reads the table cannot try out what that was.
+// request returns the keyed hash of the command's content. The key prevents readers of the table from guessing the
+// content.
 func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
 	secret := q.secret.Load()
 	if secret == nil {
-		var own []byte
-		if err := q.pool.QueryRow(ctx, q.own).Scan(&own); err != nil {
+		var loaded []byte
+		if err := q.pool.QueryRow(ctx, q.secretSQL).Scan(&loaded); err != nil {
 			return personal.Request{}, err
 		}
-		secret = &own
+		secret = &loaded
 		q.secret.Store(secret)
 	}
 	return requestOf(*secret, c), nil
@@ -172,10 +173,11 @@ func requestOf(secret []byte, c bus.Command) personal.Request {
 }
 
 func requestHash(secret []byte, c bus.Command, data []byte) []byte {
-	// Type and data, as for a command that is carried out at once: a repeat under another precondition is a repeat.
+	// As for a synchronous command, the precondition is not hashed: a retry with another expected version is still a
+	// retry.
 	h := hmac.New(sha256.New, secret)
 	parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
-	if c.To != "" { // else the data says it
+	if c.To != "" { // otherwise the address is part of the data
 		parts = append(parts, []byte(c.To))
 	}
 	for _, part := range parts {
@@ -191,8 +193,8 @@ const (
 	addSQL = `
 INSERT INTO {schema}.operations (id, scope, type, request, deadline) VALUES ($1::uuid, $2, $3, $4, $5) ON CONFLICT (id) DO NOTHING`
 
-	// A row that a dispatcher made for a command that came without a queue has no request.
-	rememberedSQL = `SELECT o.scope = $2, o.request FROM {schema}.operations o WHERE o.id = $1::uuid`
+	// existingSQL returns an empty request if a dispatcher created the operation.
+	existingSQL = `SELECT o.scope = $2, o.request FROM {schema}.operations o WHERE o.id = $1::uuid`
 
 	secretSQL = `SELECT s.secret FROM {schema}.store s`
 )

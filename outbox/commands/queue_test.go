@@ -16,71 +16,71 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// What is enqueued twice, by id or by key, is stored once; another request under the same name is refused.
+// A command that is enqueued twice, by ID or by key, is stored once. A different command with the same ID or key is
+// rejected.
 func TestEnqueueIsIdempotent(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	own := uuid.New()
 	for name, opts := range map[string][]bus.SendOption{
 		"by id":           {bus.WithID(own)},
 		"by key":          {bus.WithKey("k")},
 		"by key in scope": {bus.WithKey("k"), bus.InScope("s")},
 	} {
-		first := w.send(add{"a", 1}, opts...)
-		again := w.send(add{"a", 1}, opts...)
+		first := f.send(add{"a", 1}, opts...)
+		again := f.send(add{"a", 1}, opts...)
 		if first != again {
 			t.Errorf("%s: the ids are %s and %s", name, first, again)
 		}
 		var reused *eventstore.ReusedKeyError
 		for _, other := range []any{add{"a", 2}, put{"a", 1}} {
-			if _, err := w.sent(other, opts...); !errors.As(err, &reused) {
-				t.Errorf("%s: another request got %v", name, err)
+			if _, err := f.trySend(other, opts...); !errors.As(err, &reused) {
+				t.Errorf("%s: a different command got %v, want a ReusedKeyError", name, err)
 			}
 		}
 	}
-	if got := w.send(add{"a", 1}, bus.WithKey("k"), bus.InScope("s")); got != OperationID("s", "k") {
+	if got := f.send(add{"a", 1}, bus.WithKey("k"), bus.InScope("s")); got != OperationID("s", "k") {
 		t.Errorf("the operation of a key has id %s, want %s", got, OperationID("s", "k"))
 	}
-	if n := ask[int](w, "SELECT count(*) FROM daybook.outbox"); n != 3 {
+	if n := queryValue[int](f, "SELECT count(*) FROM daybook.outbox"); n != 3 {
 		t.Errorf("%d commands are stored, want 3", n)
 	}
-	if n := ask[int](w, "SELECT count(*) FROM daybook.operations WHERE state = 'accepted'"); n != 3 {
+	if n := queryValue[int](f, "SELECT count(*) FROM daybook.operations WHERE state = 'accepted'"); n != 3 {
 		t.Errorf("%d operations are stored, want 3", n)
 	}
-	w.run(Config{})
-	w.ends(OperationID("", "k"), bus.OperationDone)
-	if again := w.send(add{"a", 1}, bus.WithKey("k")); again != OperationID("", "k") {
-		t.Errorf("after its end its id is %s", again)
+	f.run(Config{})
+	f.awaitState(OperationID("", "k"), bus.OperationDone)
+	if again := f.send(add{"a", 1}, bus.WithKey("k")); again != OperationID("", "k") {
+		t.Errorf("enqueuing the finished command again returned the different ID %s", again)
 	}
 }
 
-// Many callers with one key at once: one command, one effect.
-func TestEnqueueStorm(t *testing.T) {
+func TestConcurrentEnqueueStoresOneCommand(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	w.run(Config{})
-	c, err := w.bus.Encode(add{"a", 1}, bus.WithKey("storm"))
+	f := newFixture(t)
+	f.run(Config{})
+	c, err := f.bus.Encode(add{"a", 1}, bus.WithKey("storm"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var all sync.WaitGroup
 	for range 30 {
 		all.Go(func() {
-			if id, err := w.queue.Enqueue(context.Background(), c); err != nil || id != OperationID("", "storm") {
-				t.Errorf("got %s, %v", id, err)
+			if id, err := f.queue.Enqueue(context.Background(), c); err != nil || id != OperationID("", "storm") {
+				t.Errorf("got %s, %v; want the key's operation ID", id, err)
 			}
 		})
 	}
 	all.Wait()
-	w.ends(OperationID("", "storm"), bus.OperationDone)
-	w.wantNumbers("a", 1)
+	f.awaitState(OperationID("", "storm"), bus.OperationDone)
+	f.wantNumbers("a", 1)
 }
 
-// What cannot be carried out later is refused, and nothing is stored.
-func TestEnqueueRefuses(t *testing.T) {
+// An invalid command is rejected, stores nothing, and leaves the transaction usable.
+func TestEnqueueRejectsInvalidCommands(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	for name, change := range map[string]func(*bus.Command){
 		"no type":          func(c *bus.Command) { c.Type = "" },
 		"no data":          func(c *bus.Command) { c.Data, c.Payload = nil, add{} },
@@ -93,86 +93,86 @@ func TestEnqueueRefuses(t *testing.T) {
 		"late deadline":    func(c *bus.Command) { c.Deadline = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC) },
 		"unknown class":    func(c *bus.Command) { c.Class = admission.Class(77) },
 	} {
-		c, err := w.bus.Encode(add{"a", 1})
+		c, err := f.bus.Encode(add{"a", 1})
 		if err != nil {
 			t.Fatal(err)
 		}
 		change(&c)
-		if _, err := w.queue.Enqueue(t.Context(), c); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%s: got %v, want one that is invalid", name, err)
+		if _, err := f.queue.Enqueue(t.Context(), c); !errors.Is(err, eventstore.ErrInvalid) {
+			t.Errorf("%s: got %v, want ErrInvalid", name, err)
 		}
-		tx, err := w.pool.Begin(t.Context())
+		tx, err := f.pool.Begin(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := Enqueue(t.Context(), tx, c); !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%s in a transaction: got %v, want one that is invalid", name, err)
+			t.Errorf("%s in a transaction: got %v, want ErrInvalid", name, err)
 		}
 		if err := tx.Commit(t.Context()); err != nil {
 			t.Errorf("%s: the transaction is broken: %v", name, err)
 		}
 	}
-	if n := ask[int](w, "SELECT (SELECT count(*) FROM daybook.outbox) + (SELECT count(*) FROM daybook.operations)"); n != 0 {
-		t.Errorf("%d rows were stored", n)
+	if n := queryValue[int](f, "SELECT (SELECT count(*) FROM daybook.outbox) + (SELECT count(*) FROM daybook.operations)"); n != 0 {
+		t.Errorf("%d rows were stored, want 0", n)
 	}
 	if _, err := NewQueue(nil, QueueConfig{}); err == nil {
-		t.Error("a queue without a pool was made")
+		t.Error("NewQueue accepted a nil pool")
 	}
 }
 
-// An operation is found in its scope, and nowhere else.
+// An operation is visible only in its own scope.
 func TestOperationsAreScoped(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "acme", Actor: "ann"})
-	c, err := w.bus.Prepare(ctx, add{"a", 1})
+	c, err := f.bus.Prepare(ctx, add{"a", 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := w.queue.Enqueue(ctx, c)
+	id, err := f.queue.Enqueue(ctx, c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, err := w.queue.Operation(t.Context(), "acme/ann", id)
+	o, err := f.queue.Operation(t.Context(), "acme/ann", id)
 	if err != nil || o.State != bus.OperationAccepted || o.Type != addType.Name() || o.Revision != 1 || o.AcceptedAt.IsZero() || !o.FinishedAt.IsZero() {
-		t.Errorf("it is %+v, %v", o, err)
+		t.Errorf("got %+v, %v; want a newly accepted operation", o, err)
 	}
 	for _, scope := range []string{"", "acme/bob", "acme"} {
 		var none *bus.NoOperationError
-		if _, err := w.queue.Operation(t.Context(), scope, id); !errors.As(err, &none) || none.ID != id {
-			t.Errorf("in scope %q: %v", scope, err)
+		if _, err := f.queue.Operation(t.Context(), scope, id); !errors.As(err, &none) || none.ID != id {
+			t.Errorf("Operation in scope %q: got %v, want a NoOperationError", scope, err)
 		}
-		for _, err := range w.queue.Watch(t.Context(), scope, id) {
+		for _, err := range f.queue.Watch(t.Context(), scope, id) {
 			if !errors.Is(err, bus.ErrNoOperation) {
-				t.Errorf("watched in scope %q: %v", scope, err)
+				t.Errorf("Watch in scope %q: got %v, want ErrNoOperation", scope, err)
 			}
 		}
 	}
-	w.run(Config{})
+	f.run(Config{})
 	var last bus.Operation
-	for o, err := range w.queue.Watch(t.Context(), "acme/ann", id) {
+	for o, err := range f.queue.Watch(t.Context(), "acme/ann", id) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		last = o
 	}
 	if last.State != bus.OperationDone {
-		t.Errorf("it ended %+v", last)
+		t.Errorf("got %+v, want state done", last)
 	}
-	for e, err := range w.store.ReadStream(t.Context(), tillType.Stream("a"), eventstore.Range{}) {
+	for e, err := range f.store.ReadStream(t.Context(), tillType.Stream("a"), eventstore.Range{}) {
 		if err != nil || e.Metadata.Tenant != "acme" || e.Metadata.Actor != "ann" || e.Metadata.CausationID != id.String() {
-			t.Errorf("its event says %+v, %v", e.Metadata, err)
+			t.Errorf("got event metadata %+v, %v; want the command's tenant, actor and ID", e.Metadata, err)
 		}
 	}
 }
 
-// Whoever watches sees every state, the progress that the handler tells, and the end.
+// A watcher sees every state, the handler's progress and the result.
 func TestWatch(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	step := make(chan struct{})
-	w.handles(func(ctx context.Context, _ anything) (bus.Reply, error) {
+	f.onAnything(func(ctx context.Context, _ anything) (bus.Reply, error) {
 		<-step
 		for n := range 3 {
 			Progress(ctx, float64(n+1)/4, fmt.Sprintf("step %d", n+1))
@@ -180,12 +180,12 @@ func TestWatch(t *testing.T) {
 		}
 		return bus.Reply{}, nil
 	})
-	id := w.send(anything{"watched"})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	id := f.send(anything{"watched"})
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var seen []string
 	revision := int64(0)
-	for o, err := range w.queue.Watch(ctx, "", id) {
+	for o, err := range f.queue.Watch(ctx, "", id) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -196,132 +196,131 @@ func TestWatch(t *testing.T) {
 		seen = append(seen, fmt.Sprintf("%s %v %s", o.State, o.Progress, o.Note))
 		switch o.State {
 		case bus.OperationAccepted:
-			w.run(Config{})
+			f.run(Config{})
 		case bus.OperationRunning:
 			if o.StartedAt.IsZero() {
-				t.Error("it runs and has not begun")
+				t.Error("the running operation has no StartedAt")
 			}
 			step <- struct{}{}
 		}
 	}
 	want := "[accepted 0  running 0  running 0.25 step 1 running 0.5 step 2 running 0.75 step 3 done 1 step 3]"
 	if got := fmt.Sprint(seen); got != want {
-		t.Errorf("seen was\n%s, want\n%s", got, want)
+		t.Errorf("got\n%s, want\n%s", got, want)
 	}
-	changes.mu.Lock()
-	defer changes.mu.Unlock()
-	if changes.waiting[id] != nil {
-		t.Error("the board still knows who watched")
+	watchers.mu.Lock()
+	defer watchers.mu.Unlock()
+	if watchers.watched[id] != nil {
+		t.Error("the watcher is still registered")
 	}
 }
 
-// A watcher of another process, which nobody wakes, sees the end by polling; and one whose context ends, ends.
+// A watcher finds the result by polling if the dispatcher runs in another process. Watch stops when its context ends.
 func TestWatchPolls(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	id := w.send(add{"a", 1})
-	other := w.spawn(t, "", "10s 10")
-	w.ends(id, bus.OperationDone)
+	f := newFixture(t)
+	id := f.send(add{"a", 1})
+	other := f.spawn(t, "", "10s 10")
+	f.awaitState(id, bus.OperationDone)
 	other.Kill()
 	other.Wait()
-	waiting := w.send(add{"a", 2})
+	waiting := f.send(add{"a", 2})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	states, last := 0, error(nil)
-	for _, err := range w.queue.Watch(ctx, "", waiting) {
+	for _, err := range f.queue.Watch(ctx, "", waiting) {
 		if err == nil {
 			states++
 		}
 		last = err
 	}
 	if states != 1 || !errors.Is(last, context.DeadlineExceeded) {
-		t.Errorf("seen were %d states, then %v", states, last)
+		t.Errorf("got %d states and then %v, want 1 and DeadlineExceeded", states, last)
 	}
 }
 
-// Others of the batch are told of while one is still under way.
-func TestASlowCommandHidesNoEnds(t *testing.T) {
+// Results and replies are committed while another command of the same batch is still running.
+func TestSlowCommandDelaysNoOtherResult(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	release := make(chan struct{})
-	w.puts(func(_ context.Context, place string, c put) {
-		if place == atDeciding && c.Till == "slow" {
+	f.onPut(func(_ context.Context, point string, c put) {
+		if point == atDeciding && c.Till == "slow" {
 			<-release
 		}
 	})
-	slow := w.send(put{"slow", 1}, bus.ReplyTo("replies"))
-	quick := w.send(put{"quick", 1}, bus.ReplyTo("replies"))
-	refused := w.send(put{"refused", -1}, bus.ReplyTo("replies"))
-	w.run(Config{})
-	w.ends(quick, bus.OperationDone)
-	w.ends(refused, bus.OperationRefused)
-	if n := len(w.replies("replies")); n != 2 {
-		t.Errorf("%d ends were told, want 2", n)
+	slow := f.send(put{"slow", 1}, bus.ReplyTo("replies"))
+	quick := f.send(put{"quick", 1}, bus.ReplyTo("replies"))
+	refused := f.send(put{"refused", -1}, bus.ReplyTo("replies"))
+	f.run(Config{})
+	f.awaitState(quick, bus.OperationDone)
+	f.awaitState(refused, bus.OperationRefused)
+	if n := len(f.replies("replies")); n != 2 {
+		t.Errorf("got %d replies, want 2", n)
 	}
 	close(release)
-	w.ends(slow, bus.OperationDone)
-	if n := len(w.replies("replies")); n != 3 {
-		t.Errorf("%d ends were told, want 3", n)
+	f.awaitState(slow, bus.OperationDone)
+	if n := len(f.replies("replies")); n != 3 {
+		t.Errorf("got %d replies, want 3", n)
 	}
 }
 
-// Progress outside of a dispatcher is nobody's business, and out of range no harm.
+// Progress does nothing without a dispatcher. It clamps the fraction and sanitizes the note.
 func TestProgressBounds(t *testing.T) {
-	Progress(t.Context(), 1, "nobody listens")
+	Progress(t.Context(), 1, "no dispatcher")
 	var p progress
 	ctx := context.WithValue(t.Context(), progressKey{}, &p)
 	Progress(ctx, 7, "a\x00b")
 	if f, note, changed := p.take(); f != 1 || note != "a\uFFFDb" || !changed {
-		t.Errorf("got %v, %q, %v", f, note, changed)
+		t.Errorf("got %v, %q, %v; want 1, a sanitized note and true", f, note, changed)
 	}
 	if _, _, changed := p.take(); changed {
-		t.Error("it is told twice")
+		t.Error("take reported the same change twice")
 	}
 }
 
-// Whoever watches in the process of the dispatcher is woken, and only for what is watched.
-func TestBoard(t *testing.T) {
+// A notification wakes only the watchers of its operation.
+func TestWatchRegistryWakesWatchers(t *testing.T) {
 	t.Parallel()
-	b := board{waiting: map[uuid.UUID]*listener{}}
+	b := watchRegistry{watched: map[uuid.UUID]*watchedOperation{}}
 	one, other := uuid.New(), uuid.New()
 	b.watch(one)
 	b.watch(one)
 	b.watch(other)
-	changed, quiet := b.next(one), b.next(other)
-	b.tell([]uuid.UUID{one, uuid.New()})
+	changed, quiet := b.nextChange(one), b.nextChange(other)
+	b.notify([]uuid.UUID{one, uuid.New()})
 	select {
 	case <-changed:
 	default:
-		t.Error("nobody was woken")
+		t.Error("the watcher was not woken")
 	}
 	select {
 	case <-quiet:
 		t.Error("the watcher of another operation was woken")
-	case <-b.next(one):
-		t.Error("the next change is there before it comes")
+	case <-b.nextChange(one):
+		t.Error("the channel for the next change is already closed")
 	default:
 	}
-	b.leave(one)
-	b.leave(one)
-	b.leave(other)
-	if len(b.waiting) != 0 {
-		t.Errorf("the board still knows %d operations", len(b.waiting))
+	b.unwatch(one)
+	b.unwatch(one)
+	b.unwatch(other)
+	if len(b.watched) != 0 {
+		t.Errorf("the registry still has %d operations, want 0", len(b.watched))
 	}
 }
 
-// A key that was used for one address is another request for another.
-func TestAKeyIsForOneAddress(t *testing.T) {
+func TestKeyReusedForAnotherAddressIsRejected(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	type note struct{ N int64 }
-	bus.HandleAddressed(w.bus, bus.TypeOf[note]("till.note"), w.tills, func(n note, _ till) ([]event, error) { return []event{added(n)}, nil })
-	w.run(Config{})
+	bus.HandleAddressed(f.bus, bus.TypeOf[note]("till.note"), f.tills, func(n note, _ till) ([]event, error) { return []event{added(n)}, nil })
+	f.run(Config{})
 	for range 2 {
-		w.ends(w.send(note{1}, bus.To("a-b"), bus.WithKey("k")), bus.OperationDone)
+		f.awaitState(f.send(note{1}, bus.To("a-b"), bus.WithKey("k")), bus.OperationDone)
 	}
-	if _, err := w.sent(note{1}, bus.To("b"), bus.WithKey("k")); !errors.Is(err, eventstore.ErrReusedKey) {
-		t.Errorf("got %v", err)
+	if _, err := f.trySend(note{1}, bus.To("b"), bus.WithKey("k")); !errors.Is(err, eventstore.ErrReusedKey) {
+		t.Errorf("got %v, want ErrReusedKey", err)
 	}
-	w.wantNumbers("a-b", 1)
+	f.wantNumbers("a-b", 1)
 }

@@ -13,30 +13,31 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// entries decodes commands. Up to the position horizon it leaves out those that have finished.
-func (d *Dispatcher) entries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
+// decodeEntries decodes commands and loads their saga rows. It omits finished commands, but checks for them only up to
+// the position horizon.
+func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
 	entries := make([]*entry, len(events))
 	var ids []string
 	for i, event := range events {
-		e := &entry{event: event, ofSaga: event.Metadata.Headers[headerSaga] != "", left: allowance{each: d.cfg.Timeout}}
-		e.command, e.fault = command(event)
+		e := &entry{event: event, fromSaga: event.Metadata.Headers[headerSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
+		e.command, e.decodeErr = decodeCommand(event)
 		if entries[i] = e; e.position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}
 	}
 	if len(ids) > 0 {
 		var finished []uuid.UUID
-		if err := d.send(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(finishedSQL), ids).Query(into(&finished, pgx.RowTo)) }); err != nil {
-			return nil, fmt.Errorf("commands: look for finished commands: %w", err)
+		if err := d.sendBatch(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(finishedSQL), ids).Query(collectInto(&finished, pgx.RowTo)) }); err != nil {
+			return nil, fmt.Errorf("commands: check for finished commands: %w", err)
 		}
 		entries = slices.DeleteFunc(entries, func(e *entry) bool { return slices.Contains(finished, e.event.ID) })
 	}
-	return entries, d.ask(ctx, entries)
+	return entries, d.loadSagaRows(ctx, entries)
 }
 
 // readCommands runs a query that selects commandColumns.
 func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
-	err = d.send(ctx, d.db, func(b *pgx.Batch) {
+	err = d.sendBatch(ctx, d.db, func(b *pgx.Batch) {
 		b.Queue(d.expand(sql), args...).Query(func(rows pgx.Rows) (err error) {
 			events, _, err = eventrows.Collect(rows, 0)
 			return err

@@ -16,35 +16,35 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A refusal goes through the bus once, and its end has its code and its text; what is stored under the key is told while
-// the rest of the batch is at work.
-func TestARefusalGoesThroughTheBusOnce(t *testing.T) {
+// A refused command passes through the bus once, and its result has the refusal's code and text. Refusals that are
+// stored under the key are reported while another command of the batch is still running.
+func TestRefusedCommandIsDispatchedOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	var mu sync.Mutex
 	seen := map[uuid.UUID]int{}
-	w.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, func(next bus.Handler) bus.Handler {
+	f.bus = bus.New(bus.Config{Logger: slog.New(slog.DiscardHandler)}, func(next bus.Handler) bus.Handler {
 		return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
 			mu.Lock()
 			seen[c.ID]++
 			mu.Unlock()
 			return next(ctx, c)
 		}
-	}, bus.Idempotent(w.store))
-	odd := errors.New("nobody declared this")
+	}, bus.Idempotent(f.store))
+	errUndeclared := errors.New("undeclared refusal")
 	release := make(chan struct{})
-	bus.HandleAggregate(w.bus, addType, w.tills, func(c add) string { return c.Till }, func(c add, s till) ([]event, error) {
+	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, func(c add, s till) ([]event, error) {
 		if c.N == -2 {
-			return nil, odd
+			return nil, errUndeclared
 		}
 		return c.Decide(s)
 	})
-	bus.Handle(w.bus, putType, func(ctx context.Context, c put) (bus.Reply, error) {
-		_, err := w.tills.Handle(ctx, c.Till, add(c).Decide)
+	bus.Handle(f.bus, putType, func(ctx context.Context, c put) (bus.Reply, error) {
+		_, err := f.tills.Handle(ctx, c.Till, add(c).Decide)
 		return bus.Reply{}, fmt.Errorf("put: %w", err)
 	})
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
+	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) {
 		switch c.Text {
 		case "slow":
 			select {
@@ -52,41 +52,41 @@ func TestARefusalGoesThroughTheBusOnce(t *testing.T) {
 			case <-ctx.Done():
 			}
 			return bus.Reply{}, nil
-		case "passing": // what may pass is none, whatever the handler says
-			return bus.Reply{Refused: true}, aggregate.Transient(odd)
+		case "passing": // a transient error is not a refusal, even if the reply says so
+			return bus.Reply{Refused: true}, aggregate.Transient(errUndeclared)
 		}
-		return bus.Reply{Refused: true, Code: "own"}, odd
+		return bus.Reply{Refused: true, Code: "own"}, errUndeclared
 	})
-	slow := w.send(anything{"slow"})
-	type end struct {
+	slow := f.send(anything{"slow"})
+	type refusal struct {
 		id           uuid.UUID
 		code, reason string
 	}
-	early := []end{
-		{w.send(add{"a", -1}), "negative", errNegative.Error()},
-		{w.send(add{"b", -2}), "", odd.Error()},
-		{w.send(put{"c", -1}), "negative", "put: " + errNegative.Error()},
+	early := []refusal{
+		{f.send(add{"a", -1}), "negative", errNegative.Error()},
+		{f.send(add{"b", -2}), "", errUndeclared.Error()},
+		{f.send(put{"c", -1}), "negative", "put: " + errNegative.Error()},
 	}
-	own, passing := w.send(anything{"refuse"}), w.send(anything{"passing"})
-	w.run(Config{Attempts: 2, Workers: 8, Timeout: 2 * patience, Lease: time.Minute})
-	check := func(want end) {
+	own, transient := f.send(anything{"refuse"}), f.send(anything{"passing"})
+	f.run(Config{Attempts: 2, Workers: 8, Timeout: 2 * waitTimeout, Lease: time.Minute})
+	check := func(want refusal) {
 		t.Helper()
-		if o := w.ends(want.id, bus.OperationRefused); o.Code != want.code || o.Reason != want.reason {
-			t.Errorf("it ended with code %q, reason %q, want %+v", o.Code, o.Reason, want)
+		if o := f.awaitState(want.id, bus.OperationRefused); o.Code != want.code || o.Reason != want.reason {
+			t.Errorf("got code %q, reason %q, want %+v", o.Code, o.Reason, want)
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		if seen[want.id] != 1 {
-			t.Errorf("%q went through the bus %d times", want.reason, seen[want.id])
+			t.Errorf("%q went through the bus %d times, want 1", want.reason, seen[want.id])
 		}
 	}
 	for _, want := range early {
 		check(want)
 	}
 	close(release)
-	w.ends(slow, bus.OperationDone)
-	check(end{own, "own", odd.Error()})
-	if o := w.ends(passing, bus.OperationFailed); o.Code != CodeExhausted {
-		t.Errorf("what may pass ended with code %q", o.Code)
+	f.awaitState(slow, bus.OperationDone)
+	check(refusal{own, "own", errUndeclared.Error()})
+	if o := f.awaitState(transient, bus.OperationFailed); o.Code != CodeExhausted {
+		t.Errorf("the transient error got code %q, want CodeExhausted", o.Code)
 	}
 }

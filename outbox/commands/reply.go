@@ -11,32 +11,32 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// ReplyType is the wire name of the messages that tell how a command ended.
+// ReplyType is the message type of a [Reply].
 const ReplyType = "daybook.command.reply"
 
-// Reply is the payload of the message on Command.ReplyTo that tells how a command ended; [DecodeReply] reads it. The
-// message's CausationID is the command's id, its key the command's target, its id that of [ReplyID]: it is published at
-// least once, and is always the same.
+// Reply is the result of a command, sent as a message to the topic in Command.ReplyTo. Read it with [DecodeReply].
+//
+// The message's ID is [ReplyID], its CausationID is the command's ID, and its key is the command's target. The outbox
+// stores one reply per command, but a broker may deliver it more than once.
 type Reply struct {
-	// State is one of the ends: done, refused, expired, failed.
+	// State is done, refused, expired or failed.
 	State bus.OperationState
-	// Code and Reason say why it was refused or failed; see [CodeUnknownType] and its neighbours.
+	// Code and Reason explain a refusal or failure. See [CodeUnknownType] and the constants that follow it.
 	Code, Reason string
-	// Result is what the handler returned, encoded as ContentType says.
+	// Result is the handler's result, encoded as ContentType.
 	Result      []byte
 	ContentType string
-	// Stream is the text of the stream that the command was about, Version its version afterwards, Token the text of what a
-	// reader waits for to see the command's events.
+	// Stream is the ID of the stream that the command addressed, and Version is its version after the command. Token is
+	// a consistency token in text form; a read that waits for it sees the command's events.
 	Stream  string
 	Version eventstore.Version
 	Token   string
 }
 
-// ReplyID is the id of the message that tells how a command ended.
+// ReplyID returns the ID of the message that carries a command's reply.
 func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte("reply")) }
 
-// DecodeReply reads a message on a topic of replies, as a consumer gets it. The command's id is the message's
-// CausationID.
+// DecodeReply decodes a message from a reply topic. It returns the ID of the command and its reply.
 func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
 	if command, r, err = decodeReply(e); err == nil {
 		r.Result, err = revealResult(command, r.ContentType, r.Result)
@@ -44,13 +44,13 @@ func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err er
 	return command, r, err
 }
 
-// decodeReply leaves the result encrypted.
+// decodeReply is DecodeReply without decrypting the result.
 func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
 	if e.Type != ReplyType {
-		return command, r, fmt.Errorf("commands: decode reply: %q is none: let only dispatchers publish on the topic", e.Type)
+		return command, r, fmt.Errorf("commands: decode reply: type %q is not a reply: let only dispatchers publish on the topic", e.Type)
 	}
 	if command, err = uuid.Parse(e.Metadata.CausationID); err != nil {
-		return command, r, fmt.Errorf("commands: decode reply %s: its cause is no id of a command: %w", e.ID, err)
+		return command, r, fmt.Errorf("commands: decode reply %s: the causation ID is not a command ID: %w", e.ID, err)
 	}
 	if err := eventstore.Msgpack.Unmarshal(e.Data, &r); err != nil {
 		return command, r, fmt.Errorf("commands: decode reply %s: %w", e.ID, err)
@@ -58,12 +58,12 @@ func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err er
 	return command, r, nil
 }
 
-// replyTo makes the message that tells the end of a command.
-func replyTo(e *entry) (outbox.Message, error) {
-	v, c := e.verdict, e.command
+// encodeReply returns the reply message for a finished command.
+func encodeReply(e *entry) (outbox.Message, error) {
+	res, c := e.result, e.command
 	data, err := eventstore.Msgpack.Marshal(Reply{
-		State: v.state, Code: v.code, Reason: v.reason, Result: v.result, ContentType: v.contentType, Stream: textOf(v.stream), Version: v.version,
-		Token: textOf(v.token),
+		State: res.state, Code: res.code, Reason: res.reason, Result: res.value, ContentType: res.contentType, Stream: textOf(res.stream), Version: res.version,
+		Token: textOf(res.token),
 	})
 	if err != nil {
 		return outbox.Message{}, fmt.Errorf("commands: encode the reply to %s: %w", c.ID, err)

@@ -13,39 +13,43 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// The codes of commands that failed, in Operation.Code and Reply.Code. Codes of refusals are those of the domain, besides
-// the last three and [CodeSagaOver].
+// These codes appear in Operation.Code and Reply.Code. The last four, and [CodeSagaOver], are refusals; the others are
+// failures. A refusal by the domain has the code that the domain declares.
 const (
-	// CodeUnknownType: no handler is registered for the command.
+	// CodeUnknownType means that no handler is registered for the command.
 	CodeUnknownType = "unknown_type"
-	// CodeInvalid: the command cannot be read, or says of itself that it is not valid. The reason is for who gave it.
+	// CodeInvalid means that the command cannot be decoded or failed its validation. The reason is meant for the
+	// sender.
 	CodeInvalid = "invalid"
-	// CodeUnstorable: its handler asked for what cannot be stored.
+	// CodeUnstorable means that the store rejected the handler's write as invalid.
 	CodeUnstorable = "unstorable"
-	// CodePanic: its handler panicked.
+	// CodePanic means that the handler panicked.
 	CodePanic = "panic"
-	// CodeTimeout: its handler did not come to an end in time. What it may still do is refused.
+	// CodeTimeout means that the handler did not finish within Config.Timeout. A later commit by the handler is
+	// rejected.
 	CodeTimeout = "timeout"
-	// CodeTargetHung: commands before it for the same target have used up the time. It was not carried out, and never is.
+	// CodeTargetHung means that earlier commands for the same target used up the time. The command was not executed,
+	// and never will be.
 	CodeTargetHung = "target_hung"
-	// CodeExhausted: it failed as often as Config.Attempts allows.
+	// CodeExhausted means that the command failed Config.Attempts times.
 	CodeExhausted = "attempts_exhausted"
-	// CodeReusedKey: its idempotency key was used before for another request.
+	// CodeReusedKey means that the idempotency key was already used for a different request.
 	CodeReusedKey = "reused_key"
-	// CodeKeyUnused: its handler did what it did without the idempotency key.
+	// CodeKeyUnused means that the handler succeeded without using the idempotency key.
 	CodeKeyUnused = "key_unused"
-	// CodeMisuse: its handler used a Work in a way that cannot be right.
+	// CodeMisuse means that the handler used a unit of work incorrectly; see [aggregate.ErrMisuse].
 	CodeMisuse = "misuse"
-	// CodeVersion: the stream was not at the version that the command demands.
+	// CodeVersion means that the stream was not at the command's expected version.
 	CodeVersion = "version"
-	// CodeForbidden: its sender may not give it.
+	// CodeForbidden means that the sender is not authorized to send the command.
 	CodeForbidden = "forbidden"
-	// CodeClosed: the stream takes no more events.
+	// CodeClosed means that the stream is closed to new events.
 	CodeClosed = "stream_closed"
-	// CodeForgotten: it would store personal values of a forgotten subject.
+	// CodeForgotten means that the command would store personal values of a forgotten subject.
 	CodeForgotten = "subject_forgotten"
 )
 
+// Size limits of an operation's fields, in bytes.
 const (
 	maxNote   = 1000
 	maxCode   = 200
@@ -53,111 +57,112 @@ const (
 	maxResult = 1 << 20
 )
 
-// verdict is how a command ended.
-type verdict struct {
+// result describes how a command finished.
+type result struct {
 	state        bus.OperationState
 	code, reason string
-	result       []byte
+	value        []byte
 	contentType  string
 	stream       eventstore.StreamID
 	version      eventstore.Version
 	token        eventstore.Token
-	// stored: the outcome is kept under the command's key, so that nobody can come to another one.
+	// stored means that the outcome is stored under the command's key, so a rerun gets the same outcome.
 	stored bool
-	// ended: it was ended under its key by somebody else.
-	ended bool
-	// unheard: its handler was not asked, so that nothing is known of what is stored under its key.
-	unheard bool
-	// sealed: the command was ended under its key as far as that is possible, or its saga rules out a rerun.
-	sealed bool
+	// expiredEarlier means that an undo or another dispatcher had already cancelled the command under its key.
+	expiredEarlier bool
+	// handlerSkipped means that the command reached no handler, so the outcome under its key is unknown.
+	handlerSkipped bool
+	// finalized means that the command was cancelled under its key as far as possible, or that its saga prevents a
+	// rerun.
+	finalized bool
 }
 
 // irrevocable reports whether a rerun of the command would have no effect.
-func (v verdict) irrevocable() bool { return v.stored || v.sealed }
+func (res result) irrevocable() bool { return res.stored || res.finalized }
 
-// final judges what a dispatch returned. It reports false for what another attempt may not meet.
-func final(reply bus.Reply, err error) (verdict, bool) {
-	bad := func(state bus.OperationState, code string) (verdict, bool) {
-		return verdict{state: state, code: code, reason: err.Error()}, true
+// classify converts the return values of a dispatch into a result. It reports false if the error may be transient.
+func classify(reply bus.Reply, err error) (result, bool) {
+	withCode := func(state bus.OperationState, code string) (result, bool) {
+		return result{state: state, code: code, reason: err.Error()}, true
 	}
 	var refused *aggregate.RefusedError
-	var misread *bus.InvalidCommandError
+	var invalid *bus.InvalidCommandError
 	var panicked *bus.PanicError
 	switch {
 	case err == nil:
-		return succeeded(reply), true
+		return successResult(reply), true
 	case errors.Is(err, personal.ErrUnavailable), errors.Is(err, eventstore.ErrUnavailable):
-		return verdict{}, false
+		return result{}, false
 	case errors.As(err, &refused):
-		return verdict{
+		return result{
 			state: bus.OperationRefused, code: refused.Code, reason: refused.Text, stream: reply.Stream, version: reply.Version, stored: true,
 		}, true
-	case reply.Stored && bus.StateOf(reply, err) == bus.OperationRefused: // for the first time
-		return refusedFirst(reply, err), true
+	case reply.Stored && bus.StateOf(reply, err) == bus.OperationRefused: // a refusal that this attempt stored
+		return refusalResult(reply, err), true
 	case errors.Is(err, bus.ErrExpired), errors.Is(err, aggregate.ErrExpired):
-		v, _ := bad(bus.OperationExpired, "")
-		v.stored = true
-		return v, true
+		res, _ := withCode(bus.OperationExpired, "")
+		res.stored = true
+		return res, true
 	case errors.Is(err, bus.ErrUnknownCommand):
-		v, _ := bad(bus.OperationFailed, CodeUnknownType)
-		v.unheard = true
-		return v, true
-	case errors.As(err, &misread):
-		v, _ := bad(bus.OperationFailed, CodeInvalid)
-		v.unheard = true
-		if misread.Err != nil {
-			v.reason = misread.Err.Error() // who gave the command knows which it was
+		res, _ := withCode(bus.OperationFailed, CodeUnknownType)
+		res.handlerSkipped = true
+		return res, true
+	case errors.As(err, &invalid):
+		res, _ := withCode(bus.OperationFailed, CodeInvalid)
+		res.handlerSkipped = true
+		if invalid.Err != nil {
+			res.reason = invalid.Err.Error() // omit the command's type, which the sender knows
 		}
-		return v, true
+		return res, true
 	case errors.As(err, &panicked):
-		return bad(bus.OperationFailed, CodePanic)
+		return withCode(bus.OperationFailed, CodePanic)
 	case errors.Is(err, bus.ErrForbidden):
-		v, _ := bad(bus.OperationRefused, CodeForbidden)
-		v.unheard = true
-		return v, true
+		res, _ := withCode(bus.OperationRefused, CodeForbidden)
+		res.handlerSkipped = true
+		return res, true
 	case errors.Is(err, aggregate.ErrVersion):
-		return bad(bus.OperationRefused, CodeVersion)
+		return withCode(bus.OperationRefused, CodeVersion)
 	case errors.Is(err, eventstore.ErrReusedKey):
-		return bad(bus.OperationFailed, CodeReusedKey)
+		return withCode(bus.OperationFailed, CodeReusedKey)
 	case errors.Is(err, personal.ErrForgotten):
-		return bad(bus.OperationRefused, CodeForgotten)
+		return withCode(bus.OperationRefused, CodeForgotten)
 	case errors.Is(err, eventstore.ErrStreamClosed):
-		return bad(bus.OperationRefused, CodeClosed)
+		return withCode(bus.OperationRefused, CodeClosed)
 	case errors.Is(err, eventstore.ErrInvalid):
-		return bad(bus.OperationFailed, CodeUnstorable)
+		return withCode(bus.OperationFailed, CodeUnstorable)
 	case errors.Is(err, bus.ErrKeyUnused):
-		return bad(bus.OperationFailed, CodeKeyUnused)
+		return withCode(bus.OperationFailed, CodeKeyUnused)
 	case errors.Is(err, aggregate.ErrMisuse):
-		return bad(bus.OperationFailed, CodeMisuse)
-	case reply.Refused && bus.StateOf(reply, err) == bus.OperationRefused: // the handler says so, and keeps it under no key
-		return refusedFirst(reply, err), true
+		return withCode(bus.OperationFailed, CodeMisuse)
+	case reply.Refused && bus.StateOf(reply, err) == bus.OperationRefused: // the handler reports a refusal that is not stored under a key
+		return refusalResult(reply, err), true
 	}
-	return verdict{}, false
+	return result{}, false
 }
 
-func refusedFirst(reply bus.Reply, err error) verdict {
-	return verdict{
+func refusalResult(reply bus.Reply, err error) result {
+	return result{
 		state: bus.OperationRefused, code: reply.Code, reason: err.Error(), stream: reply.Stream, version: reply.Version, stored: reply.Stored,
 	}
 }
 
-func succeeded(reply bus.Reply) verdict {
-	v := verdict{state: bus.OperationDone, stream: reply.Stream, version: reply.Version, token: reply.Token, stored: true}
+func successResult(reply bus.Reply) result {
+	res := result{state: bus.OperationDone, stream: reply.Stream, version: reply.Version, token: reply.Token, stored: true}
 	data, contentType, err := encodeResult(reply.Result)
 	if err != nil {
-		v.reason = fmt.Sprintf("it was carried out; its result is left out: %v", err)
-		return v
+		res.reason = fmt.Sprintf("the command succeeded, but its result is omitted: %v", err)
+		return res
 	}
-	v.result, v.contentType = data, contentType
+	res.value, res.contentType = data, contentType
 	if contentType == eventstore.JSON.ContentType() {
 		if err := roundtrip.LostInJSON(reply.Result); err != nil {
-			v.reason = fmt.Sprintf("it was carried out; its result is incomplete: %v", err)
+			res.reason = fmt.Sprintf("the command succeeded, but its result is incomplete: %v", err)
 		}
 	}
-	return v
+	return res
 }
 
-// encodeResult gives the stored form of what a handler returned: bytes as they are, anything else as JSON.
+// encodeResult encodes a handler's result. Bytes are stored unchanged, and any other value as JSON.
 func encodeResult(result any) (data []byte, contentType string, err error) {
 	switch r := result.(type) {
 	case nil:
@@ -172,7 +177,7 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 			if personal.Holds(result) {
 				return nil, "", fmt.Errorf("its personal fields cannot be encrypted: %w", err)
 			}
-			// By address, so that marshal methods with a pointer receiver are called, as in the codec.
+			// Pass a pointer, as the codec does, so that marshal methods with a pointer receiver are called.
 			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(result)).Addr().Interface()); err != nil {
 				return nil, "", fmt.Errorf("%w: return a value that JSON can hold, or []byte", err)
 			}

@@ -18,50 +18,66 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// SagaSender sends the commands of sagas through the outbox, and reads what became of them there. It satisfies
-// saga.Sender. Make it with [ForSagas]; it is safe for concurrent use and has nothing to close.
+// SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements saga.Sender,
+// is safe for concurrent use, and needs no closing. Create it with [ForSagas].
+//
+// A dispatcher checks the saga's rows before it runs such commands, with one query per batch. This gives further
+// guarantees:
+//   - A command whose step is over is refused with [CodeSagaOver]. A command whose result the saga already has gets
+//     that result again.
+//   - An undo waits while the command that it undoes is running, even if their targets differ.
+//   - Before the handler of an undo runs, the original command is cancelled under its idempotency key. A commit in
+//     flight either wins or is rejected, and [WasCarriedOut] reports which. If the cancellation cannot be stored, the
+//     undo fails and the saga sends another.
+//   - The handler of an undo runs even if the original command had no effect in the store, because it may have had
+//     external effects.
+//
+// A command that is declared [bus.WithoutKey] cannot be cancelled, so its handler may continue in a frozen process
+// after the undo.
 type SagaSender struct {
 	bus  *bus.Bus
 	rows outbox.Rows
 }
 
-// ForSagas returns the sender of a saga manager. b is asked for the stored form of commands, so it must know each type that a
-// saga of the manager sends before the manager is made; it may run elsewhere than the dispatcher. rows is store.Outbox(), one of its own. ForSagas
-// panics when one of the two is missing.
+// ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
+// before creating the manager. The dispatcher may run in another process. Pass the result of a separate call of
+// store.Outbox() as rows. ForSagas panics if b or rows is nil.
 func ForSagas(b *bus.Bus, rows outbox.Rows) *SagaSender {
 	switch {
 	case b == nil:
-		panic("commands: for sagas: the bus is nil: pass the one that bus.New made")
+		panic("commands: for sagas: the bus is nil: pass the result of bus.New")
 	case rows == nil:
 		panic("commands: for sagas: rows is nil: pass store.Outbox()")
 	}
 	return &SagaSender{bus: b, rows: rows}
 }
 
-// Schema is the PostgreSQL schema of the store that commands go to.
+// Schema returns the PostgreSQL schema of the store that receives the commands.
 func (s *SagaSender) Schema() string { return s.rows.Schema() }
 
-// Prepare makes the stored form of a command, addressed by [bus.To] unless to is empty. Its errors are those of
-// Bus.Prepare, and an [*eventstore.InvalidError] for what the outbox would not take: a target of more than 512 bytes, or that
-// is no text, or more than 64 MiB of data. A deadline of ctx is not the command's, and neither is its metadata.
+// Prepare encodes a command, and addresses it as [bus.To] does unless to is empty. The command inherits neither the
+// deadline nor the metadata of ctx.
+//
+// Prepare returns the errors of [bus.Bus.Prepare]. It returns an [*eventstore.InvalidError] if the outbox would reject
+// the command: the target is longer than 512 bytes or is not valid text, or the data exceeds 64 MiB.
 func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	c, err := s.bus.Prepare(context.WithoutCancel(ctx), payload, bus.To(to))
 	if err != nil {
 		return flow.Command{}, err
 	}
-	if err := storable(c); err != nil {
+	if err := checkStorable(c); err != nil {
 		return flow.Command{}, fmt.Errorf("commands: prepare %q: %w", c.Type, err)
 	}
 	return flow.Command{Type: c.Type, Target: c.Target, ContentType: c.ContentType, Data: c.Data, Payload: payload}, nil
 }
 
-// Knows returns nil when the bus has a handler for payloads of a type, else an [*bus.UnknownCommandError]. A saga.Manager
-// asks when it is made for all that its definitions declare to send.
+// Knows returns nil if the bus has a handler for the payload type, and a [*bus.UnknownCommandError] otherwise.
+// saga.NewManager calls it for every command type that its definitions declare.
 func (s *SagaSender) Knows(payload reflect.Type) error { return s.bus.Knows(payload) }
 
-// storable refuses what the outbox would refuse, before anything is written. It checks as the outbox does, which stores a
+// checkStorable returns the error that the outbox would return for c, without writing anything. The outbox validates a
 // message like an event.
-func storable(c bus.Command) error {
+func checkStorable(c bus.Command) error {
 	w := eventstore.To(eventstore.NewStreamID("outbox", "message"), eventstore.AnyVersion, eventstore.EventData{
 		ID: c.ID, Type: c.Type, ContentType: c.ContentType, Data: c.Data,
 	})
@@ -71,27 +87,27 @@ func storable(c bus.Command) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	fault := *invalid
-	if fault.Field == "PartitionKey" {
-		fault.Field, fault.Remedy = "Target", "address the command to a short text, for example to a hash of the long one"
+	renamed := *invalid
+	if renamed.Field == "PartitionKey" {
+		renamed.Field, renamed.Remedy = "Target", "address the command to a short text, for example to a hash of the long one"
 	}
-	fault.Field = "Command." + strings.TrimPrefix(fault.Field, "event.")
-	fault.Remedy = strings.ReplaceAll(fault.Remedy, "the event", "the command")
-	return &fault
+	renamed.Field = "Command." + strings.TrimPrefix(renamed.Field, "event.")
+	renamed.Remedy = strings.ReplaceAll(renamed.Remedy, "the event", "the command")
+	return &renamed
 }
 
-// sagaScope is the scope of the keys of a saga's commands, which are their ids.
+// sagaScope returns the scope of the idempotency keys of a saga's commands. The keys are the command IDs.
 func sagaScope(saga string) string { return "saga:" + saga }
 
-// sagaReplies is the topic on which the ends of a saga's commands are told. It is also the name of the consumer of that
-// topic, by which the cleaning of the outbox knows it for one that no relay has to publish.
+// sagaReplies returns the topic of a saga's replies. The topic's consumer has the same name, which is how the outbox
+// cleaner recognizes that the topic needs no relay.
 func sagaReplies(saga string) string { return "saga-" + saga + "-replies" }
 
-// Enqueue sends commands of one saga in the transaction of the caller, who commits. meta[i] belongs to commands[i]. It takes
-// one round trip for each 10,000 commands. A command is known by its id for ever: sent again it takes no second effect. How
-// it ended is told on the saga's topic of replies.
+// Enqueue stores commands of one saga in the caller's transaction, with one round trip per 10,000 commands. meta[i] is
+// the metadata of commands[i]. Enqueuing a command ID again never has a second effect. Results are sent to the saga's
+// reply topic.
 //
-// Errors are those of [Schema.Enqueue].
+// The errors are those of [Schema.Enqueue].
 func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta []eventstore.Metadata, commands []flow.Command) error {
 	if len(meta) != len(commands) {
 		return &eventstore.InvalidError{
@@ -101,7 +117,7 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 	}
 	messages := make([]outbox.Message, len(commands))
 	for i, c := range commands {
-		m, err := message(bus.Command{
+		m, err := encodeCommand(bus.Command{
 			ID: c.ID, Type: c.Type, Data: c.Data, ContentType: c.ContentType, Target: c.Target, Scope: sagaScope(saga), Undoes: c.Undoes,
 			ReplyTo: sagaReplies(saga), Metadata: meta[i],
 		})
@@ -119,11 +135,11 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 	return nil
 }
 
-// maxEnqueued is how many messages the outbox takes at once.
+// maxEnqueued is the number of messages that the outbox accepts in one call.
 const maxEnqueued = 10_000
 
-// Replies returns where the ends of a saga's commands are read, from the beginning, and what makes a reply of a message
-// there. No relay and no broker is needed; a relay that runs publishes the topic all the same.
+// Replies returns a source that reads a saga's replies from the beginning, and a function that decodes its messages.
+// The source needs no relay or broker, although a running relay publishes the topic too.
 func (s *SagaSender) Replies(saga string) (consumer.Source, func(eventstore.RecordedEvent) (flow.Reply, error), error) {
 	source, err := outbox.NewDirect(s.rows, outbox.SubscriptionConfig{Topic: sagaReplies(saga), Group: "saga-" + saga})
 	if err != nil {
@@ -139,7 +155,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	}
 	state, ok := flowStates[r.State]
 	if !ok {
-		return flow.Reply{}, errors.New("commands: decode reply " + e.ID.String() + ": its state " + string(r.State) + " is no end: let only dispatchers publish on the topic")
+		return flow.Reply{}, fmt.Errorf("commands: decode reply %s: its state %s is not a final state: let only dispatchers publish on the topic", e.ID, r.State)
 	}
 	return flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt}, nil
 }

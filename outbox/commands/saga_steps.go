@@ -14,171 +14,183 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// CodeSagaOver: the step of a saga that sent the command is over, so it is not carried out, also when it is delivered late or
-// again. It is a refusal.
+// CodeSagaOver is the code with which a saga's command is refused if its step is over, or if the saga has finished and
+// was removed. The handler is not called. This holds even if the command arrives late, is delivered again or is
+// redriven from a dead letter, and after its idempotency key has expired.
 const CodeSagaOver = "saga_over"
 
-// WasCarriedOut tells the handler of a saga's undo whether the command that it undoes had taken effect in the store: if not,
-// it never will. It is not known outside of such a handler, and when the type of that command is declared
-// [bus.WithoutKey], when its handler does not bring its outcome, or, unless it was carried out, when none is registered here. An effect that
-// is older than the store keeps keys, and of which the saga was never told, counts as none. What its handler did outside of
-// the store is not covered: there something may have happened although done is false.
+// WasCarriedOut reports whether the command that is being compensated took effect in the store. Call it in the handler
+// of a saga's undo command. If known is true and done is false, the original command had no effect and never will.
+//
+// known is false in these cases:
+//   - The caller is not the handler of an undo.
+//   - The type of the original command is declared [bus.WithoutKey].
+//   - The handler of the original command does not return its stored outcome.
+//   - This process has no handler for the original command, and the command did not take effect.
+//
+// done covers only the store: the original handler may have had external effects although done is false. done is also
+// false if the command's idempotency key has expired and the saga never received its result.
 func WasCarriedOut(ctx context.Context) (done, known bool) {
-	u, _ := ctx.Value(undoneKey{}).(undone)
-	return u.done, u.known
+	status, _ := ctx.Value(undoStatusKey{}).(undoStatus)
+	return status.done, status.known
 }
 
-type undoneKey struct{}
+// undoStatusKey is the context key of an undoStatus. The status must travel in the context, because the bus and its
+// middleware lie between the dispatcher and the user's handler.
+type undoStatusKey struct{}
 
-// undone is what is known of a command that is undone.
-type undone struct{ done, known bool }
+// undoStatus holds the results of WasCarriedOut.
+type undoStatus struct{ done, known bool }
 
-// standing is what a saga has stored about a command.
-type standing struct {
-	closed       bool
-	state        bus.OperationState // "sent" before the saga knows of an end
+// sagaRow is a command's row in saga_commands.
+type sagaRow struct {
+	closed       bool               // the command's step is over
+	state        bus.OperationState // "sent" until the saga receives the result
 	code, reason string
-	done         bool        // somebody has been told that it was carried out
-	command      bus.Command // of one that is undone, else nothing
+	done         bool        // the operation has succeeded; read only for a command that is being undone
+	command      bus.Command // has Data only for a command that is being undone
 }
 
-// ask finds out, in one query, how the commands of sagas in a batch stand. A step that is closed while its command waits in
-// the batch is not noticed here, and need not be: a step is closed together with the sending of its undo, which waits
-// for the command and seals it under its key, or because its command can have had no effect; when it has one all
-// the same, its answer comes to the saga as a late one. A batch that has the undo has been read after its step was closed.
-func (d *Dispatcher) ask(ctx context.Context, entries []*entry) error {
-	asking := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !e.ofSaga })
-	if len(asking) == 0 {
+// loadSagaRows reads the rows of the saga commands among entries, and of the commands that they undo, in one query.
+//
+// A step may be closed after its row was read. That is harmless, because a saga closes a step in two cases only. Either
+// it sends an undo in the same transaction, and the undo waits for the command and settles it. Or the command cannot
+// have had an effect; if it has one anyway, the saga handles the reply as a late one. A batch that contains the undo is
+// always read after the step was closed.
+func (d *Dispatcher) loadSagaRows(ctx context.Context, entries []*entry) error {
+	sagaEntries := slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !e.fromSaga })
+	if len(sagaEntries) == 0 {
 		return nil
 	}
 	var ids, undone []string
-	for _, e := range asking {
+	for _, e := range sagaEntries {
 		ids = append(ids, e.command.ID.String())
 		if e.command.Undoes != uuid.Nil {
 			undone = append(undone, e.command.Undoes.String())
 		}
 	}
-	found, err := d.standings(ctx, ids, undone)
+	found, err := d.querySagaRows(ctx, ids, undone)
 	if err != nil {
-		return fmt.Errorf("commands: ask how the commands of sagas stand: %w", err)
+		return fmt.Errorf("commands: read saga commands: %w", err)
 	}
-	for _, e := range asking {
-		e.standing, e.undoes, e.asked = found[e.command.ID], found[e.command.Undoes], time.Now()
+	for _, e := range sagaEntries {
+		e.sagaRow, e.undoneRow, e.sagaReadAt = found[e.command.ID], found[e.command.Undoes], time.Now()
 	}
 	return nil
 }
 
-func (d *Dispatcher) standings(ctx context.Context, ids, undone []string) (found map[uuid.UUID]*standing, err error) {
+func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (found map[uuid.UUID]*sagaRow, err error) {
 	b := &pgx.Batch{}
 	b.Queue(indexPlansSQL)
-	b.Queue(d.sql.standing, ids, append([]string{}, undone...)).Query(func(rows pgx.Rows) (err error) { // nil would be NULL
-		found, err = scanStandings(rows)
+	b.Queue(d.sql.sagaRows, ids, append([]string{}, undone...)).Query(func(rows pgx.Rows) (err error) { // nil would be NULL
+		found, err = scanSagaRows(rows)
 		return err
 	})
 	err = d.db.SendBatch(ctx, b).Close()
 	return found, err
 }
 
-func scanStandings(rows pgx.Rows) (map[uuid.UUID]*standing, error) {
-	found := map[uuid.UUID]*standing{}
+func scanSagaRows(rows pgx.Rows) (map[uuid.UUID]*sagaRow, error) {
+	found := map[uuid.UUID]*sagaRow{}
 	var id, saga string
-	var s standing
+	var s sagaRow
 	_, err := pgx.ForEachRow(rows, []any{
 		&id, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &s.command.Type, &s.command.Target, &s.command.ContentType, &s.command.Data,
 	}, func() error {
-		one := s
+		row := s
 		var err error
-		if one.command.ID, err = uuid.Parse(id); err != nil {
+		if row.command.ID, err = uuid.Parse(id); err != nil {
 			return err
 		}
-		one.command.Scope = sagaScope(saga)
-		found[one.command.ID], s.command.Data = &one, nil
+		row.command.Scope = sagaScope(saga)
+		found[row.command.ID], s.command.Data = &row, nil
 		return nil
 	})
 	return found, err
 }
 
-// over is the end of a command that must not be carried out, or not again.
-func (s *standing) over() (verdict, bool) {
+// finalResult returns the result of a saga command that must not run, or must not run again. It reports false if the
+// command may run. s is nil if the saga was removed.
+func (s *sagaRow) finalResult() (result, bool) {
 	switch {
 	case s == nil:
-		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its saga is over and was removed; it is not carried out", sealed: true}, true
+		return result{state: bus.OperationRefused, code: CodeSagaOver, reason: "the command was not executed because its saga has finished and was removed", finalized: true}, true
 	case s.closed:
-		return verdict{state: bus.OperationRefused, code: CodeSagaOver, reason: "its step is over; it is not carried out", sealed: true}, true
+		return result{state: bus.OperationRefused, code: CodeSagaOver, reason: "the command was not executed because its saga step is over", finalized: true}, true
 	case s.state.Finished():
-		return verdict{state: s.state, code: s.code, reason: s.reason, sealed: true}, true
+		return result{state: s.state, code: s.code, reason: s.reason, finalized: true}, true
 	}
-	return verdict{}, false
+	return result{}, false
 }
 
-// carryOutForSaga is carryOut for a command of a saga. It is not carried out when its step is over. An undo makes sure first
-// that what it undoes takes no effect any more.
-func (d *Dispatcher) carryOutForSaga(ctx context.Context, e *entry, left allowance) (verdict, error) {
-	if v, over := e.standing.over(); over {
-		return v, nil
+// runSagaCommand runs a saga's command unless its step is over. For an undo, it first settles the original command.
+func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBudget) (result, error) {
+	if res, over := e.sagaRow.finalResult(); over {
+		return res, nil
 	}
-	if e.command.Undoes != uuid.Nil && left.each > 0 {
-		u, fault, err := d.settleUndone(ctx, e.undoes, e.command)
+	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
+		status, settleErr, err := d.settleUndone(ctx, e.undoneRow, e.command)
 		switch {
 		case err != nil:
-			return verdict{}, err
-		case fault != nil:
-			return d.seal(ctx, e.command, verdict{
-				state: bus.OperationFailed, code: CodeExhausted, reason: "the command that it undoes could not be ended for good: " + fault.Error(),
+			return result{}, err
+		case settleErr != nil:
+			return d.finalize(ctx, e.command, result{
+				state: bus.OperationFailed, code: CodeExhausted, reason: "cannot cancel the command that this one undoes: " + settleErr.Error(),
 			})
 		}
-		ctx = context.WithValue(ctx, undoneKey{}, u)
+		ctx = context.WithValue(ctx, undoStatusKey{}, status)
 	}
-	v, err := d.carryOut(ctx, e, left.each)
-	if err != nil || !v.ended {
-		return v, err
+	res, err := d.runAttempts(ctx, e, budget.timeout)
+	if err != nil || !res.expiredEarlier {
+		return res, err
 	}
-	// Somebody has ended it under its key: its undo, or who gave it up.
+	// An undo or another dispatcher has cancelled the command. The saga's row may explain why, so read it again.
 	for outages := (backoff.Exponential{}); ; {
-		found, err := d.standings(ctx, []string{e.command.ID.String()}, nil)
+		found, err := d.querySagaRows(ctx, []string{e.command.ID.String()}, nil)
 		if err == nil {
-			if late, over := found[e.command.ID].over(); over {
+			if late, over := found[e.command.ID].finalResult(); over {
 				return late, nil
 			}
-			return v, nil
+			return res, nil
 		}
-		if !d.waitOut(ctx, pgsql.MarkOwn(err), &outages) || ctx.Err() != nil {
-			return v, context.Cause(ctx)
+		if !d.waitIfUnavailable(ctx, pgsql.MarkOwn(err), &outages) || ctx.Err() != nil {
+			return res, context.Cause(ctx)
 		}
 	}
 }
 
-// settleUndone ends a command for good, so that it takes no effect any more if it has had none: not when it comes late, and
-// not in a process that stands still in its midst. The first error says why that cannot be; the second is that of ctx.
-func (d *Dispatcher) settleUndone(ctx context.Context, do *standing, undo bus.Command) (u undone, fault, err error) {
+// settleUndone cancels the command that undo compensates, unless it has already taken effect. Afterwards neither a late
+// delivery nor a frozen process can commit it. settleErr is set if the cancellation failed, and err if ctx ended.
+func (d *Dispatcher) settleUndone(ctx context.Context, original *sagaRow, undo bus.Command) (status undoStatus, settleErr, err error) {
 	switch {
-	case do == nil: // removed: nobody carries it out any more
-		return undone{}, nil, nil
-	case do.done || do.state == bus.OperationDone:
-		return undone{done: true, known: true}, nil, nil
+	case original == nil: // the saga was removed, so no dispatcher will run the command
+		return undoStatus{}, nil, nil
+	case original.done || original.state == bus.OperationDone:
+		return undoStatus{done: true, known: true}, nil, nil
 	}
-	c := do.command
+	c := original.command
 	c.Metadata = undo.Metadata
+	// The original command's handler must not report progress for the undo.
 	s, err := d.settle(context.WithValue(ctx, progressKey{}, &progress{}), c)
-	switch v := s.verdict; {
+	switch res := s.result; {
 	case err != nil:
-		return undone{}, nil, err
-	case s.ok && v.state == bus.OperationDone:
-		return undone{done: true, known: true}, nil, nil
-	case s.ok && s.stored && (v.state == bus.OperationExpired || v.state == bus.OperationRefused && v.stored):
-		return undone{known: true}, nil, nil
-	case s.stored: // its handler does not bring the outcome
-		return undone{}, nil, nil
-	case s.ok && v.code != CodePanic: // this bus would not carry it out either, or its type has no key
-		d.log.Debug("a command that is undone has no key to be ended under", "type", c.Type, "id", c.ID, "state", v.state, "code", v.code)
-		return undone{}, nil, nil
+		return undoStatus{}, nil, err
+	case s.ok && res.state == bus.OperationDone:
+		return undoStatus{done: true, known: true}, nil, nil
+	case s.ok && s.stored && (res.state == bus.OperationExpired || res.state == bus.OperationRefused && res.stored):
+		return undoStatus{known: true}, nil, nil
+	case s.stored: // an outcome is stored, but the handler does not return it
+		return undoStatus{}, nil, nil
+	case s.ok && res.code != CodePanic: // the type has no idempotency key, or this bus rejects the command
+		d.log.Debug("the command being undone cannot be cancelled by idempotency key", "type", c.Type, "id", c.ID, "state", res.state, "code", res.code)
+		return undoStatus{}, nil, nil
 	}
-	return undone{}, s.err, nil
+	return undoStatus{}, s.err, nil
 }
 
-// standingSQL reads what is to be carried out ($1), and with its bytes what is undone ($2). The operation may know earlier
-// than the saga that a command was carried out.
-const standingSQL = `
+// sagaRowsSQL reads the commands that are about to run ($1) and, with their data, the commands that they undo ($2). It
+// also checks the operation, which records a success before the saga does.
+const sagaRowsSQL = `
 SELECT c.command::text, c.closed, c.state, c.code, c.reason,
        u.undone AND EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.state = 'done'),
        c.saga, c.type, c.target, c.content_type, CASE WHEN u.undone THEN c.data ELSE '' END

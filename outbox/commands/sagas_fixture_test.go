@@ -15,115 +15,115 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// checkout is the saga of these tests, as far as a dispatcher sees one: rows of commands, and what is sent.
+// checkout is the name of the saga in these tests. No manager runs; the tests write the saga's rows themselves.
 const checkout = "checkout"
 
-type sagaWorld struct {
-	*world
+type sagaFixture struct {
+	*fixture
 	sender *SagaSender
 
-	mu     sync.Mutex
-	undone map[uuid.UUID][]undone // what handlers of undos were told, by what they undo
+	mu       sync.Mutex
+	statuses map[uuid.UUID][]undoStatus // results of WasCarriedOut, by the ID of the undone command
 }
 
-// undoing is what the undos of these tests are; their handler notes what it is told.
-func newSagaWorld(t testing.TB) *sagaWorld {
+// newSagaFixture returns a fixture in which commands of type anything serve as undos. Their handler records the results
+// of WasCarriedOut.
+func newSagaFixture(t testing.TB) *sagaFixture {
 	t.Helper()
-	w := &sagaWorld{world: newWorld(t), undone: map[uuid.UUID][]undone{}}
-	w.sender = ForSagas(w.bus, w.store.Outbox())
-	w.handles(func(ctx context.Context, _ anything) (bus.Reply, error) {
-		w.notes(ctx)
+	f := &sagaFixture{fixture: newFixture(t), statuses: map[uuid.UUID][]undoStatus{}}
+	f.sender = ForSagas(f.bus, f.store.Outbox())
+	f.onAnything(func(ctx context.Context, _ anything) (bus.Reply, error) {
+		f.recordUndoStatus(ctx)
 		return bus.Reply{}, nil
 	})
-	return w
+	return f
 }
 
-func (w *sagaWorld) notes(ctx context.Context) {
+func (f *sagaFixture) recordUndoStatus(ctx context.Context) {
 	c, _ := bus.CommandFrom(ctx)
 	done, known := WasCarriedOut(ctx)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.undone[c.Undoes] = append(w.undone[c.Undoes], undone{done, known})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.statuses[c.Undoes] = append(f.statuses[c.Undoes], undoStatus{done, known})
 }
 
-func (w *sagaWorld) toldOf(do uuid.UUID) []undone {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return append([]undone(nil), w.undone[do]...)
+func (f *sagaFixture) undoStatuses(do uuid.UUID) []undoStatus {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]undoStatus(nil), f.statuses[do]...)
 }
 
-// do makes a command of a step, undo one that undoes it.
-func (w *sagaWorld) do(payload any) flow.Command {
-	w.t.Helper()
-	c, err := w.sender.Prepare(context.Background(), "", payload)
+// newCommand returns the forward command of a saga step.
+func (f *sagaFixture) newCommand(payload any) flow.Command {
+	f.t.Helper()
+	c, err := f.sender.Prepare(context.Background(), "", payload)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	c.ID, c.Step, c.Direction, c.Intent = uuid.New(), "step", flow.Do, 1
 	return c
 }
 
-func (w *sagaWorld) undo(do flow.Command, text string) flow.Command {
-	w.t.Helper()
-	c := w.do(anything{text})
+func (f *sagaFixture) newUndo(do flow.Command, text string) flow.Command {
+	f.t.Helper()
+	c := f.newCommand(anything{text})
 	c.Direction, c.Undoes = flow.Undo, do.ID
 	return c
 }
 
-const keepSQL = `
+const insertRowSQL = `
 INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, undoes, type, target, content_type, data)
 VALUES ($1::text::uuid, $2, 'key', 1, $3, $4, $5, nullif($6::text, '')::uuid, $7, $8, $9, $10) ON CONFLICT DO NOTHING`
 
-// keep stores what a manager stores about a command.
-func (w *sagaWorld) keep(c flow.Command) {
-	w.t.Helper()
+// insertRow stores the command's row in saga_commands, as a manager does.
+func (f *sagaFixture) insertRow(c flow.Command) {
+	f.t.Helper()
 	undoes := ""
 	if c.Undoes != uuid.Nil {
 		undoes = c.Undoes.String()
 	}
-	w.exec(keepSQL, c.ID.String(), checkout, c.Step, string(c.Direction), c.Intent, undoes, c.Type, c.Target, c.ContentType, c.Data)
+	f.exec(insertRowSQL, c.ID.String(), checkout, c.Step, string(c.Direction), c.Intent, undoes, c.Type, c.Target, c.ContentType, c.Data)
 }
 
-// delivers puts commands into the outbox, in one transaction.
-func (w *sagaWorld) delivers(commands ...flow.Command) {
-	w.t.Helper()
+// enqueue puts commands into the outbox, in one transaction.
+func (f *sagaFixture) enqueue(commands ...flow.Command) {
+	f.t.Helper()
 	meta := make([]eventstore.Metadata, len(commands))
 	for i := range meta {
 		meta[i] = eventstore.Metadata{Tenant: "acme", CorrelationID: "order 7", CausationID: "an event"}
 	}
-	w.inTx(func(tx pgx.Tx) error { return w.sender.Enqueue(context.Background(), tx, checkout, meta, commands) })
-	w.store.Wake()
+	f.inTx(func(tx pgx.Tx) error { return f.sender.Enqueue(context.Background(), tx, checkout, meta, commands) })
+	f.store.Wake()
 }
 
-// closes says that the steps of commands are over.
-func (w *sagaWorld) closes(commands ...flow.Command) {
-	w.t.Helper()
+// closeSteps marks the steps of commands as over.
+func (f *sagaFixture) closeSteps(commands ...flow.Command) {
+	f.t.Helper()
 	for _, c := range commands {
-		w.exec("UPDATE daybook.saga_commands SET closed = true WHERE command = $1::text::uuid", c.ID.String())
+		f.exec("UPDATE daybook.saga_commands SET closed = true WHERE command = $1::text::uuid", c.ID.String())
 	}
 }
 
-// hears stores the end of a command as a manager does that has its reply.
-func (w *sagaWorld) hears(c flow.Command, state flow.ReplyState, code, reason string) {
-	w.t.Helper()
-	w.exec("UPDATE daybook.saga_commands SET state = $2, code = $3, reason = $4, replied_at = clock_timestamp() WHERE command = $1::text::uuid",
+// recordReply stores a command's result in its row, as a manager does when it receives the reply.
+func (f *sagaFixture) recordReply(c flow.Command, state flow.ReplyState, code, reason string) {
+	f.t.Helper()
+	f.exec("UPDATE daybook.saga_commands SET state = $2, code = $3, reason = $4, replied_at = clock_timestamp() WHERE command = $1::text::uuid",
 		c.ID.String(), string(state), code, reason)
 }
 
-// sends is keep and delivers.
-func (w *sagaWorld) sends(commands ...flow.Command) {
-	w.t.Helper()
+func (f *sagaFixture) insertAndEnqueue(commands ...flow.Command) {
+	f.t.Helper()
 	for _, c := range commands {
-		w.keep(c)
+		f.insertRow(c)
 	}
-	w.delivers(commands...)
+	f.enqueue(commands...)
 }
 
-// reply waits for the end of a command, as the saga hears it.
-func (w *sagaWorld) reply(c flow.Command, want flow.ReplyState) (found flow.Reply) {
-	w.t.Helper()
-	livetest.Eventually(w.t, "the end of a command is told", func() bool {
-		for _, r := range w.ofSaga() {
+// awaitReply waits for the saga's reply to c and checks its state.
+func (f *sagaFixture) awaitReply(c flow.Command, want flow.ReplyState) (found flow.Reply) {
+	f.t.Helper()
+	livetest.Eventually(f.t, "the reply is stored", func() bool {
+		for _, r := range f.sagaReplies() {
 			if r.Command == c.ID {
 				found = r
 				return true
@@ -132,27 +132,27 @@ func (w *sagaWorld) reply(c flow.Command, want flow.ReplyState) (found flow.Repl
 		return false
 	})
 	if found.State != want {
-		w.t.Errorf("%s %s ended %q (%s: %s), want %q", c.Type, c.ID, found.State, found.Code, found.Reason, want)
+		f.t.Errorf("%s %s finished as %q (%s: %s), want %q", c.Type, c.ID, found.State, found.Code, found.Reason, want)
 	}
 	return found
 }
 
-// ofSaga are the replies to the saga so far.
-func (w *sagaWorld) ofSaga() (replies []flow.Reply) {
-	w.t.Helper()
-	source, decode, err := w.sender.Replies(checkout)
+// sagaReplies returns the replies that the saga has been sent so far.
+func (f *sagaFixture) sagaReplies() (replies []flow.Reply) {
+	f.t.Helper()
+	source, decode, err := f.sender.Replies(checkout)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	for after := (eventstore.Position{}); ; {
 		page, err := source.ReadPage(context.Background(), after, eventstore.Filter{}, 100)
 		if err != nil {
-			w.t.Fatal(err)
+			f.t.Fatal(err)
 		}
 		for _, e := range page.Events {
 			r, err := decode(e)
 			if err != nil {
-				w.t.Fatal(err)
+				f.t.Fatal(err)
 			}
 			replies = append(replies, r)
 		}
@@ -163,20 +163,20 @@ func (w *sagaWorld) ofSaga() (replies []flow.Reply) {
 	}
 }
 
-// forgets turns the outcomes over until none is left, as time does, and forgets operations too.
-func (w *sagaWorld) forgets() {
-	w.t.Helper()
-	livetest.Eventually(w.t, "the outcomes are turned over", func() bool {
-		w.exec(`SELECT daybook.turn_outcomes('1 hour', (SELECT since + interval '2 hours' FROM daybook.outcome_turn))`)
-		return ask[int](w.world, "SELECT count(*) FROM daybook.outcomes") == 0
+// expireKeys rotates the outcome tables until no idempotency key is left, and deletes all operations.
+func (f *sagaFixture) expireKeys() {
+	f.t.Helper()
+	livetest.Eventually(f.t, "all outcomes have expired", func() bool {
+		f.exec(`SELECT daybook.turn_outcomes('1 hour', (SELECT since + interval '2 hours' FROM daybook.outcome_turn))`)
+		return queryValue[int](f.fixture, "SELECT count(*) FROM daybook.outcomes") == 0
 	})
-	w.exec("DELETE FROM daybook.operations")
+	f.exec("DELETE FROM daybook.operations")
 }
 
-// settles waits until everything that was delivered is behind the dispatcher.
-func (w *sagaWorld) settles() {
-	w.t.Helper()
-	last := w.send(add{"settled", time.Now().UnixNano()})
-	w.ends(last, bus.OperationDone)
-	w.caughtUp()
+// drain waits until the dispatcher's checkpoint has passed all enqueued commands.
+func (f *sagaFixture) drain() {
+	f.t.Helper()
+	last := f.send(add{"settled", time.Now().UnixNano()})
+	f.awaitState(last, bus.OperationDone)
+	f.awaitCheckpoint()
 }

@@ -19,62 +19,62 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A saga's commands are carried out under their own ids, and their ends come back to it.
-func TestCommandsOfSagas(t *testing.T) {
+// A saga's commands use their IDs as idempotency keys, and the saga receives their results.
+func TestSagaReceivesReplies(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
+	f := newSagaFixture(t)
 	errService := errors.New("the service did not answer")
 	var got bus.Command
-	w.handles(func(ctx context.Context, c anything) (bus.Reply, error) {
+	f.onAnything(func(ctx context.Context, c anything) (bus.Reply, error) {
 		if c.Text == "fail" {
 			return bus.Reply{}, errService
 		}
 		got, _ = bus.CommandFrom(ctx)
 		return bus.Reply{}, nil
 	})
-	w.run(Config{Attempts: 2})
-	done, refused, failed := w.do(add{"a", 1}), w.do(add{"a", -1}), w.do(anything{"fail"})
-	w.sends(done, refused, failed)
-	if r := w.reply(done, flow.ReplyDone); r.At.IsZero() {
-		t.Errorf("it was told as %+v", r)
+	f.run(Config{Attempts: 2})
+	done, refused, failed := f.newCommand(add{"a", 1}), f.newCommand(add{"a", -1}), f.newCommand(anything{"fail"})
+	f.insertAndEnqueue(done, refused, failed)
+	if r := f.awaitReply(done, flow.ReplyDone); r.At.IsZero() {
+		t.Errorf("got reply %+v, want one with a time", r)
 	}
-	if r := w.reply(refused, flow.ReplyRefused); r.Code != "negative" || r.Reason != errNegative.Error() {
-		t.Errorf("it was told as %+v", r)
+	if r := f.awaitReply(refused, flow.ReplyRefused); r.Code != "negative" || r.Reason != errNegative.Error() {
+		t.Errorf("got reply %+v, want the refusal of a negative number", r)
 	}
-	if r := w.reply(failed, flow.ReplyFailed); r.Code != CodeExhausted || !strings.Contains(r.Reason, errService.Error()) {
-		t.Errorf("it was told as %+v", r)
+	if r := f.awaitReply(failed, flow.ReplyFailed); r.Code != CodeExhausted || !strings.Contains(r.Reason, errService.Error()) {
+		t.Errorf("got reply %+v, want CodeExhausted with the handler's error", r)
 	}
-	undo := w.undo(done, "undo")
-	w.sends(undo)
-	w.reply(undo, flow.ReplyDone)
+	undo := f.newUndo(done, "undo")
+	f.insertAndEnqueue(undo)
+	f.awaitReply(undo, flow.ReplyDone)
 	if got.ID != undo.ID || got.Undoes != done.ID || got.Key != undo.ID.String() || got.Scope != "saga:checkout" || got.Metadata.CorrelationID != "order 7" {
 		t.Errorf("the handler got %+v", got)
 	}
-	// Sent again, it is the same command, and the saga is not told twice.
-	w.delivers(done)
-	w.settles()
-	if replies := w.ofSaga(); len(replies) != 4 {
-		t.Errorf("the saga was told %+v", replies)
+	// A command that is enqueued again gets no second reply.
+	f.enqueue(done)
+	f.drain()
+	if replies := f.sagaReplies(); len(replies) != 4 {
+		t.Errorf("got replies %+v, want 4", replies)
 	}
-	for e, err := range w.store.ReadStream(t.Context(), tillType.Stream("a"), eventstore.Range{}) {
+	for e, err := range f.store.ReadStream(t.Context(), tillType.Stream("a"), eventstore.Range{}) {
 		if err != nil || e.Metadata.CausationID != done.ID.String() || e.Metadata.CorrelationID != "order 7" || e.Metadata.Tenant != "acme" {
-			t.Errorf("its event says %+v, %v", e.Metadata, err)
+			t.Errorf("got event metadata %+v, %v; want that of the saga's command", e.Metadata, err)
 		}
 	}
-	w.wantNumbers("a", 1)
+	f.wantNumbers("a", 1)
 }
 
-// What is over is not carried out, whatever is delivered again and however much later.
-func TestWhatIsOverIsNotCarriedOut(t *testing.T) {
+// A command does not run if its step is over, its saga was removed, or the saga already has its result.
+func TestFinishedSagaCommandDoesNotRun(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
+	f := newSagaFixture(t)
 	stored := func(state flow.ReplyState, closed bool) func(flow.Command) {
 		return func(c flow.Command) {
-			w.keep(c)
-			w.hears(c, state, "code", "reason")
+			f.insertRow(c)
+			f.recordReply(c, state, "code", "reason")
 			if closed {
-				w.closes(c)
+				f.closeSteps(c)
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func TestWhatIsOverIsNotCarriedOut(t *testing.T) {
 		state   flow.ReplyState
 		code    string
 	}{
-		{"closed", func(c flow.Command) { w.keep(c); w.closes(c) }, flow.ReplyRefused, CodeSagaOver},
+		{"closed", func(c flow.Command) { f.insertRow(c); f.closeSteps(c) }, flow.ReplyRefused, CodeSagaOver},
 		{"removed", func(flow.Command) {}, flow.ReplyRefused, CodeSagaOver},
 		{"done, closed", stored(flow.ReplyDone, true), flow.ReplyRefused, CodeSagaOver},
 		{"failed, closed", stored(flow.ReplyFailed, true), flow.ReplyRefused, CodeSagaOver},
@@ -95,172 +95,170 @@ func TestWhatIsOverIsNotCarriedOut(t *testing.T) {
 	}
 	var all, undos []flow.Command
 	for n, test := range tests {
-		c := w.do(add{"a", int64(n + 1)})
+		c := f.newCommand(add{"a", int64(n + 1)})
 		test.prepare(c)
-		u := w.undo(w.do(add{"a", 99}), "undo")
+		u := f.newUndo(f.newCommand(add{"a", 99}), "undo")
 		test.prepare(u)
 		all, undos = append(all, c), append(undos, u)
 	}
-	w.delivers(append(all, undos...)...)
-	w.run(Config{})
+	f.enqueue(append(all, undos...)...)
+	f.run(Config{})
 	for n, test := range tests {
 		for _, c := range []flow.Command{all[n], undos[n]} {
-			if r := w.reply(c, test.state); r.Code != test.code || r.Reason == "" {
-				t.Errorf("%s: told was %+v", test.name, r)
+			if r := f.awaitReply(c, test.state); r.Code != test.code || r.Reason == "" {
+				t.Errorf("%s: got reply %+v, want code %q and a reason", test.name, r, test.code)
 			}
 		}
 	}
-	if got := w.numbers("a"); len(got) != 0 || len(w.undone) != 0 {
-		t.Errorf("carried out were %v, %v", got, w.undone)
+	if got := f.numbers("a"); len(got) != 0 || len(f.statuses) != 0 {
+		t.Errorf("handlers ran: got numbers %v and undos %v, want none", got, f.statuses)
 	}
 }
 
-// The keys of a store are kept for a shorter time than the saga lasts. What was carried out is not carried out again, what
-// was undone never, in whichever order they come.
-func TestKeysAreKeptShorterThanTheSagaLasts(t *testing.T) {
+// A saga outlives the store's idempotency keys. When its commands are delivered again, neither the executed nor the
+// undone ones run.
+func TestSagaCommandsRunOnceAfterKeysExpire(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	w.run(Config{})
-	done := w.do(add{"done", 1})
-	w.sends(done)
-	w.reply(done, flow.ReplyDone)
-	w.hears(done, flow.ReplyDone, "", "")
+	f := newSagaFixture(t)
+	f.run(Config{})
+	done := f.newCommand(add{"done", 1})
+	f.insertAndEnqueue(done)
+	f.awaitReply(done, flow.ReplyDone)
+	f.recordReply(done, flow.ReplyDone, "", "")
 
-	undoneLater := w.do(add{"undone", 1})
-	w.sends(undoneLater)
-	w.reply(undoneLater, flow.ReplyDone)
-	undo := w.undo(undoneLater, "undo")
-	w.closes(undoneLater)
-	w.sends(undo)
-	w.reply(undo, flow.ReplyDone)
+	undoneLater := f.newCommand(add{"undone", 1})
+	f.insertAndEnqueue(undoneLater)
+	f.awaitReply(undoneLater, flow.ReplyDone)
+	undo := f.newUndo(undoneLater, "undo")
+	f.closeSteps(undoneLater)
+	f.insertAndEnqueue(undo)
+	f.awaitReply(undo, flow.ReplyDone)
 
-	never := w.do(add{"never", 1})
-	first := w.undo(never, "first")
-	w.keep(never)
-	w.closes(never)
-	w.sends(first)
-	w.reply(first, flow.ReplyDone)
+	never := f.newCommand(add{"never", 1})
+	first := f.newUndo(never, "first")
+	f.insertRow(never)
+	f.closeSteps(never)
+	f.insertAndEnqueue(first)
+	f.awaitReply(first, flow.ReplyDone)
 
-	parked := w.do(anything{"parked"}) // failed, and redriven by hand after everything was undone
-	w.handles(func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, errors.New("not now") })
-	w.sends(parked)
-	w.reply(parked, flow.ReplyFailed)
-	w.hears(parked, flow.ReplyFailed, CodeExhausted, "not now")
-	w.closes(parked)
-	w.handles(func(context.Context, anything) (bus.Reply, error) {
-		t.Error("it was carried out after its step was over")
+	parked := f.newCommand(anything{"parked"}) // fails, and is redriven after its step is over
+	f.onAnything(func(context.Context, anything) (bus.Reply, error) { return bus.Reply{}, errors.New("not now") })
+	f.insertAndEnqueue(parked)
+	f.awaitReply(parked, flow.ReplyFailed)
+	f.recordReply(parked, flow.ReplyFailed, CodeExhausted, "not now")
+	f.closeSteps(parked)
+	f.onAnything(func(context.Context, anything) (bus.Reply, error) {
+		t.Error("the handler ran after its step was over")
 		return bus.Reply{}, nil
 	})
 
-	w.forgets()
-	before := len(w.ofSaga())
-	w.delivers(done, undoneLater, never, parked)
-	w.settles()
-	w.wantNumbers("done", 1)
-	w.wantNumbers("undone", 1)
-	w.wantNumbers("never", 0)
-	ends := map[uuid.UUID]flow.Reply{}
-	for _, r := range w.ofSaga()[before:] {
-		ends[r.Command] = r
+	f.expireKeys()
+	before := len(f.sagaReplies())
+	f.enqueue(done, undoneLater, never, parked)
+	f.drain()
+	f.wantNumbers("done", 1)
+	f.wantNumbers("undone", 1)
+	f.wantNumbers("never", 0)
+	replies := map[uuid.UUID]flow.Reply{}
+	for _, r := range f.sagaReplies()[before:] {
+		replies[r.Command] = r
 	}
 	for _, c := range []flow.Command{undoneLater, never, parked} {
-		if r := ends[c.ID]; r.State != flow.ReplyRefused || r.Code != CodeSagaOver {
-			t.Errorf("%s was told to have ended as %+v", c.ID, r)
+		if r := replies[c.ID]; r.State != flow.ReplyRefused || r.Code != CodeSagaOver {
+			t.Errorf("%s got reply %+v, want a refusal with CodeSagaOver", c.ID, r)
 		}
 	}
-	if r := ends[done.ID]; r.State != flow.ReplyDone {
-		t.Errorf("what was done was told to have ended as %+v", r)
+	if r := replies[done.ID]; r.State != flow.ReplyDone {
+		t.Errorf("the executed command got reply %+v, want done", r)
 	}
 }
 
-// A dispatcher asks once for the commands of sagas in a batch, and never for others.
-func TestOnlyCommandsOfSagasAreAskedFor(t *testing.T) {
+func TestOnlySagaCommandsReadSagaRows(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
-	w.run(Config{})
-	w.settles()
-	of := w.do(add{"a", 2})
-	w.keep(of)
-	w.exec("ALTER TABLE daybook.saga_commands RENAME TO away") // who asks now gets an error
-	w.ends(w.send(add{"a", 1}), bus.OperationDone)
-	w.delivers(of)
-	w.exec("ALTER TABLE daybook.away RENAME TO saga_commands")
-	w.reply(of, flow.ReplyDone)
-	w.wantNumbers("a", 2)
+	f := newSagaFixture(t)
+	f.run(Config{})
+	f.drain()
+	sagaCommand := f.newCommand(add{"a", 2})
+	f.insertRow(sagaCommand)
+	f.exec("ALTER TABLE daybook.saga_commands RENAME TO away") // any read of the table now fails
+	f.awaitState(f.send(add{"a", 1}), bus.OperationDone)
+	f.enqueue(sagaCommand)
+	f.exec("ALTER TABLE daybook.away RENAME TO saga_commands")
+	f.awaitReply(sagaCommand, flow.ReplyDone)
+	f.wantNumbers("a", 2)
 }
 
-// The question is answered by the primary key, however many commands there are.
-func TestAskingReadsByIndex(t *testing.T) {
+func TestSagaRowsAreReadByIndex(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	w.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, content_type, data)
+	f := newSagaFixture(t)
+	f.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, content_type, data)
 		SELECT gen_random_uuid(), 's', i::text, 1, 'a', 'do', 1, 't', 'x', '' FROM generate_series(1, 20000) i`)
-	w.exec("ANALYZE daybook.saga_commands")
+	f.exec("ANALYZE daybook.saga_commands")
 	ids := []string{uuid.NewString(), uuid.NewString()}
-	plan := livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+pgsql.Expand(standingSQL, "daybook"), ids, ids)
+	plan := livetest.QueryColumn[string](t, f.pool, "EXPLAIN "+pgsql.Expand(sagaRowsSQL, "daybook"), ids, ids)
 	if text := strings.Join(plan, "\n"); strings.Contains(text, "Seq Scan on saga_commands") || !strings.Contains(text, "saga_commands_pkey") {
 		t.Errorf("the plan is\n%s", text)
 	}
 }
 
-// The sender of sagas takes neither deadline nor metadata from its caller, addresses commands, and names what is wrong.
+// The sender addresses commands, ignores the deadline and metadata of its context, and rejects invalid input.
 func TestSagaSender(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
+	f := newSagaFixture(t)
 	type note struct{ A int }
-	bus.HandleAddressed(w.bus, bus.TypeOf[note]("till.note"), w.tills, func(n note, _ till) ([]event, error) { return []event{added{int64(n.A)}}, nil })
+	bus.HandleAddressed(f.bus, bus.TypeOf[note]("till.note"), f.tills, func(n note, _ till) ([]event, error) { return []event{added{int64(n.A)}}, nil })
 	ctx, cancel := context.WithTimeout(eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "other"}), time.Minute)
 	defer cancel()
-	c, err := w.sender.Prepare(ctx, "a-b", note{1})
+	c, err := f.sender.Prepare(ctx, "a-b", note{1})
 	if err != nil || c.Target != "till-a-b" || c.Type != "till.note" || len(c.Data) == 0 || c.ContentType != eventstore.Msgpack.ContentType() {
 		t.Fatalf("prepared %+v, %v", c, err)
 	}
-	if _, err := w.sender.Prepare(ctx, "", note{1}); !errors.Is(err, bus.ErrInvalidCommand) {
-		t.Errorf("one to nobody: %v", err)
+	if _, err := f.sender.Prepare(ctx, "", note{1}); !errors.Is(err, bus.ErrInvalidCommand) {
+		t.Errorf("command without an address: got %v, want ErrInvalidCommand", err)
 	}
-	if _, err := w.sender.Prepare(ctx, "", struct{}{}); !errors.Is(err, bus.ErrUnknownCommand) {
-		t.Errorf("an unknown one: %v", err)
+	if _, err := f.sender.Prepare(ctx, "", struct{}{}); !errors.Is(err, bus.ErrUnknownCommand) {
+		t.Errorf("unknown command: got %v, want ErrUnknownCommand", err)
 	}
-	w.run(Config{})
+	f.run(Config{})
 	c.ID = uuid.New()
-	w.sends(c)
-	w.reply(c, flow.ReplyDone)
-	w.wantNumbers("a-b", 1)
-	if w.sender.Schema() != "daybook" {
-		t.Errorf("its schema is %q", w.sender.Schema())
+	f.insertAndEnqueue(c)
+	f.awaitReply(c, flow.ReplyDone)
+	f.wantNumbers("a-b", 1)
+	if f.sender.Schema() != "daybook" {
+		t.Errorf("got schema %q, want daybook", f.sender.Schema())
 	}
-	w.inTx(func(tx pgx.Tx) error {
+	f.inTx(func(tx pgx.Tx) error {
 		for _, err := range []error{
-			w.sender.Enqueue(ctx, tx, checkout, nil, []flow.Command{c}),
-			w.sender.Enqueue(ctx, tx, strings.Repeat("x", 300), make([]eventstore.Metadata, 1), []flow.Command{c}),
-			w.sender.Enqueue(ctx, tx, checkout, []eventstore.Metadata{{Headers: map[string]string{headerSaga: "x"}}}, []flow.Command{c}),
+			f.sender.Enqueue(ctx, tx, checkout, nil, []flow.Command{c}),
+			f.sender.Enqueue(ctx, tx, strings.Repeat("x", 300), make([]eventstore.Metadata, 1), []flow.Command{c}),
+			f.sender.Enqueue(ctx, tx, checkout, []eventstore.Metadata{{Headers: map[string]string{headerSaga: "x"}}}, []flow.Command{c}),
 		} {
 			if !errors.Is(err, eventstore.ErrInvalid) {
-				t.Errorf("got %v", err)
+				t.Errorf("got %v, want ErrInvalid", err)
 			}
 		}
-		return w.sender.Enqueue(ctx, tx, checkout, nil, nil)
+		return f.sender.Enqueue(ctx, tx, checkout, nil, nil)
 	})
-	if _, _, err := w.sender.Replies(strings.Repeat("x", 300)); err == nil {
-		t.Error("a name that is too long is taken")
+	if _, _, err := f.sender.Replies(strings.Repeat("x", 300)); err == nil {
+		t.Error("Replies accepted a saga name that is too long")
 	}
-	for _, make := range []func(){func() { ForSagas(nil, w.store.Outbox()) }, func() { ForSagas(w.bus, nil) }} {
+	for _, construct := range []func(){func() { ForSagas(nil, f.store.Outbox()) }, func() { ForSagas(f.bus, nil) }} {
 		func() {
 			defer func() {
 				if text := fmt.Sprint(recover()); !strings.Contains(text, "is nil: pass") {
 					t.Errorf("panicked with %q", text)
 				}
 			}()
-			make()
+			construct()
 		}()
 	}
 	for _, e := range []eventstore.RecordedEvent{
 		{}, {EventData: eventstore.EventData{Type: ReplyType, Metadata: eventstore.Metadata{CausationID: uuid.NewString()}, Data: replyData(t, "odd")}},
 	} {
 		if _, err := flowReply(e); err == nil {
-			t.Errorf("%+v is taken for a reply", e)
+			t.Errorf("%+v was decoded as a reply, want an error", e)
 		}
 	}
 }

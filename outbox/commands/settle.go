@@ -12,33 +12,33 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// settleUnheard is one attempt of settle for a command whose handler cannot be asked, because there is none here, or because the command
-// does not get to it: another program may have carried it out, or be in its midst. It is ended by its key alone. What it came
-// to before is read from the store, unless a different command succeeded under its key. The verdict is v, unless it had
-// succeeded or been refused before.
-func (d *Dispatcher) settleUnheard(ctx context.Context, c bus.Command, v verdict) settled {
-	ctx, cancel := d.latency.WithTimeout(ctx, sealPatience)
+// settleByKey makes one attempt to settle a command that does not reach a handler in this process. Another process may
+// have executed the command, or may be executing it. settleByKey cancels the command by its key, and reads any earlier
+// outcome from the store. It returns that outcome if the key has a success or refusal, and res otherwise.
+func (d *Dispatcher) settleByKey(ctx context.Context, c bus.Command, res result) settlement {
+	ctx, cancel := d.latency.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	reply, err := d.call(ctx, c, d.latency.Extend(sealPatience), d.bus.End)
+	reply, err := d.callBus(ctx, c, d.latency.Extend(settleTimeout), d.bus.End)
 	expired := errors.Is(err, bus.ErrExpired)
 	if expired && reply.Settled {
-		return settled{verdict: v, ok: true, stored: true}
+		return settlement{result: res, ok: true, stored: true}
 	}
-	switch found, known, lookErr := d.outcome(ctx, c); {
-	case lookErr != nil:
-		return settled{err: pgsql.MarkOwn(lookErr)}
+	switch found, known, readErr := d.readOutcome(ctx, c); {
+	case readErr != nil:
+		return settlement{err: pgsql.MarkOwn(readErr)}
 	case known:
-		return settled{verdict: found, ok: true, stored: true}
-	case err == nil: // it expired before, or its outcome is no longer stored
-		return settled{verdict: v, ok: true, stored: true}
+		return settlement{result: found, ok: true, stored: true}
+	case err == nil: // the command expired earlier, or its outcome is no longer stored
+		return settlement{result: res, ok: true, stored: true}
 	case expired: // no bus.Idempotent, or no key
-		return settled{verdict: v, ok: true}
+		return settlement{result: res, ok: true}
 	}
-	return settled{err: err}
+	return settlement{err: err}
 }
 
-// outcome is what the store has under the key of a command that was carried out or refused.
-func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool, error) {
+// readOutcome returns the success or refusal that is stored under the command's key, and reports whether there is one.
+// If a different command succeeded under the key, the result is a failure with CodeReusedKey.
+func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bool, error) {
 	var kind eventstore.OutcomeKind
 	var code, reason, stream string
 	var version int64
@@ -50,29 +50,29 @@ func (d *Dispatcher) outcome(ctx context.Context, c bus.Command) (verdict, bool,
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
-		return verdict{}, false, nil
+		return result{}, false, nil
 	case err != nil:
-		return verdict{}, false, err
+		return result{}, false, err
 	case !own:
 		reused := &eventstore.ReusedKeyError{Scope: scopeOf(c), Key: c.Key}
-		return verdict{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
+		return result{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	}
-	v := verdict{stored: true}
+	res := result{stored: true}
 	if id, err := eventstore.ParseStreamID(stream); err == nil && kind == eventstore.OutcomeDone {
-		v.stream, v.version = id, eventstore.Version(version)
+		res.stream, res.version = id, eventstore.Version(version)
 	}
 	switch kind {
 	case eventstore.OutcomeDone:
-		v.state, v.reason = bus.OperationDone, "it had been carried out before by another program; its result is left out, as this one does not get it from a handler"
+		res.state, res.reason = bus.OperationDone, "the command succeeded in another process; its result is omitted because this process cannot run its handler"
 	case eventstore.OutcomeRefused:
-		v.state, v.code, v.reason = bus.OperationRefused, code, (&aggregate.RefusedError{Code: code, Text: reason}).Error()
+		res.state, res.code, res.reason = bus.OperationRefused, code, (&aggregate.RefusedError{Code: code, Text: reason}).Error()
 	default:
-		return verdict{}, false, nil
+		return result{}, false, nil
 	}
-	return v, true, nil
+	return res, true, nil
 }
 
-// outcomeSQL reads by the primary key. The stream is told when there is one.
+// outcomeSQL reads by primary key. It returns the stream only if the outcome has exactly one.
 const outcomeSQL = `
 SELECT o.kind, o.code, o.reason, CASE WHEN cardinality(o.streams) = 1 THEN o.streams[1] ELSE '' END,
        CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, (` + secretSQL + `)

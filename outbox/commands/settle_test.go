@@ -13,158 +13,159 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// adds is till.add as another program has it, which finds none of them valid.
-type adds struct {
+// invalidAdd is the command till.add in a program whose validation always rejects it.
+type invalidAdd struct {
 	Till string
 	N    int64
 }
 
-var errStrict = errors.New("not with us")
+var errStrict = errors.New("rejected by this program")
 
-func (adds) Validate() error { return errStrict }
+func (invalidAdd) Validate() error { return errStrict }
 
-// others are programs that cannot carry out what the usual bus of these tests can.
-func (w *sagaWorld) others() map[string]*bus.Bus {
+// incapableBuses returns buses that cannot execute till.add, by the code that each produces.
+func (f *sagaFixture) incapableBuses() map[string]*bus.Bus {
 	quiet := bus.Config{Logger: slog.New(slog.DiscardHandler)}
-	strict := bus.New(quiet, bus.Validate(), bus.Idempotent(w.store))
-	bus.Handle(strict, bus.TypeOf[adds](addType.Name()), func(context.Context, adds) (bus.Reply, error) {
-		w.t.Error("it was carried out although it is not valid")
+	strict := bus.New(quiet, bus.Validate(), bus.Idempotent(f.store))
+	bus.Handle(strict, bus.TypeOf[invalidAdd](addType.Name()), func(context.Context, invalidAdd) (bus.Reply, error) {
+		f.t.Error("the handler ran for an invalid command")
 		return bus.Reply{}, nil
 	})
-	forbidding := bus.New(quiet, bus.Authorize(func(context.Context, *bus.Command) error { return errStrict }), bus.Idempotent(w.store))
-	bus.HandleAggregate(forbidding, addType, w.tills, func(c add) string { return c.Till }, add.Decide)
-	return map[string]*bus.Bus{CodeUnknownType: bus.New(quiet, bus.Idempotent(w.store)), CodeInvalid: strict, CodeForbidden: forbidding}
+	forbidding := bus.New(quiet, bus.Authorize(func(context.Context, *bus.Command) error { return errStrict }), bus.Idempotent(f.store))
+	bus.HandleAggregate(forbidding, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
+	return map[string]*bus.Bus{CodeUnknownType: bus.New(quiet, bus.Idempotent(f.store)), CodeInvalid: strict, CodeForbidden: forbidding}
 }
 
-func asSent(c flow.Command) bus.Command {
+func toBusCommand(c flow.Command) bus.Command {
 	return bus.Command{ID: c.ID, Type: c.Type, Data: c.Data, ContentType: c.ContentType, Target: c.Target, Scope: sagaScope(checkout)}
 }
 
-// A dispatcher has carried commands out and died before it could tell. The one that takes over is a program that cannot carry
-// them out: it tells what they came to. What had not been carried out never is.
-func TestTakenOverByAProgramThatCannotCarryItOut(t *testing.T) {
+// A dispatcher executed commands and died before it stored their results. Its successor cannot execute them, but
+// reports their stored outcomes. A command that had not run is cancelled.
+func TestIncapableSuccessorReportsStoredOutcomes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, code := range []string{CodeUnknownType, CodeInvalid, CodeForbidden} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()
-			w := newSagaWorld(t)
-			other := w.others()[code]
-			done, refused, never := w.do(add{"done", 1}), w.do(add{"refused", -1}), w.do(add{"never", 1})
-			if _, err := w.bus.Dispatch(t.Context(), asSent(done)); err != nil {
+			f := newSagaFixture(t)
+			incapable := f.incapableBuses()[code]
+			done, refused, never := f.newCommand(add{"done", 1}), f.newCommand(add{"refused", -1}), f.newCommand(add{"never", 1})
+			if _, err := f.bus.Dispatch(t.Context(), toBusCommand(done)); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := w.bus.Dispatch(t.Context(), asSent(refused)); !errors.Is(err, errNegative) {
+			if _, err := f.bus.Dispatch(t.Context(), toBusCommand(refused)); !errors.Is(err, errNegative) {
 				t.Fatal(err)
 			}
-			queued, err := w.bus.Encode(add{"queued", 1}, bus.WithKey("k"))
+			queued, err := f.bus.Encode(add{"queued", 1}, bus.WithKey("k"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			id, err := w.queue.Enqueue(t.Context(), queued)
+			id, err := f.queue.Enqueue(t.Context(), queued)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := w.bus.Dispatch(t.Context(), queued); err != nil {
+			if _, err := f.bus.Dispatch(t.Context(), queued); err != nil {
 				t.Fatal(err)
 			}
-			w.sends(done, refused, never)
-			mine := w.bus
-			w.bus = other
-			w.run(Config{})
-			w.reply(done, flow.ReplyDone)
-			if r := w.reply(refused, flow.ReplyRefused); r.Code != "negative" || r.Reason != errNegative.Error() {
-				t.Errorf("the refusal was told as %+v", r)
+			f.insertAndEnqueue(done, refused, never)
+			capable := f.bus
+			f.bus = incapable
+			f.run(Config{})
+			f.awaitReply(done, flow.ReplyDone)
+			if r := f.awaitReply(refused, flow.ReplyRefused); r.Code != "negative" || r.Reason != errNegative.Error() {
+				t.Errorf("got reply %+v, want the stored refusal", r)
 			}
-			end := flow.ReplyFailed
+			want := flow.ReplyFailed
 			if code == CodeForbidden {
-				end = flow.ReplyRefused
+				want = flow.ReplyRefused
 			}
-			if r := w.reply(never, end); r.Code != code {
-				t.Errorf("it was told as %+v", r)
+			if r := f.awaitReply(never, want); r.Code != code {
+				t.Errorf("got reply %+v, want code %q", r, code)
 			}
-			if o := w.ends(id, bus.OperationDone); o.Stream != tillType.Stream("queued") || o.Version != 1 || len(o.Result) > 0 {
-				t.Errorf("the operation is %+v", o)
+			if o := f.awaitState(id, bus.OperationDone); o.Stream != tillType.Stream("queued") || o.Version != 1 || len(o.Result) > 0 {
+				t.Errorf("got operation %+v, want the stream at version 1 and no result", o)
 			}
-			if _, err := mine.Dispatch(t.Context(), asSent(never)); !errors.Is(err, aggregate.ErrExpired) {
-				t.Errorf("after it was told to have failed: %v", err)
+			if _, err := capable.Dispatch(t.Context(), toBusCommand(never)); !errors.Is(err, aggregate.ErrExpired) {
+				t.Errorf("rerun of the cancelled command: got %v, want ErrExpired", err)
 			}
-			w.wantNumbers("done", 1)
-			w.wantNumbers("never", 0)
-			w.wantNumbers("queued", 1)
+			f.wantNumbers("done", 1)
+			f.wantNumbers("never", 0)
+			f.wantNumbers("queued", 1)
 		})
 	}
 }
 
-// A program stands still in the midst of a command when one without its handler takes over: its commit is refused.
-func TestTakenOverInItsMidst(t *testing.T) {
+// A process is frozen in a handler when a dispatcher without that handler takes over. The frozen handler's commit is
+// rejected.
+func TestIncapableSuccessorCancelsCommandInFlight(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
-	began, goOn, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-	w.puts(func(_ context.Context, place string, _ put) {
-		if place == atDeciding {
+	f := newSagaFixture(t)
+	began, resume, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	f.onPut(func(_ context.Context, point string, _ put) {
+		if point == atDeciding {
 			close(began)
-			<-goOn
+			<-resume
 		}
 	})
-	c := w.do(put{"a", 1})
+	c := f.newCommand(put{"a", 1})
 	go func(b *bus.Bus) {
-		_, err := b.Dispatch(context.Background(), asSent(c))
+		_, err := b.Dispatch(context.Background(), toBusCommand(c))
 		ended <- err
-	}(w.bus)
+	}(f.bus)
 	<-began
-	w.bus = w.others()[CodeUnknownType]
-	w.sends(c)
-	w.run(Config{})
-	w.reply(c, flow.ReplyFailed)
-	close(goOn)
+	f.bus = f.incapableBuses()[CodeUnknownType]
+	f.insertAndEnqueue(c)
+	f.run(Config{})
+	f.awaitReply(c, flow.ReplyFailed)
+	close(resume)
 	if err := <-ended; !errors.Is(err, aggregate.ErrExpired) {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the frozen handler got %v, want ErrExpired", err)
 	}
-	w.wantNumbers("a", 0)
+	f.wantNumbers("a", 0)
 }
 
-// What is undone may be of a type that this program does not know: it is ended all the same, and what it came to is known.
-func TestAnUndoOfAnUnknownType(t *testing.T) {
+// An undo settles its command even if this process does not know the command's type.
+func TestUndoSettlesUnknownCommandType(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
-	mine := w.bus
-	done, never := w.do(add{"done", 1}), w.do(add{"never", 1})
-	w.keep(done)
-	w.keep(never)
-	if _, err := mine.Dispatch(t.Context(), asSent(done)); err != nil {
+	f := newSagaFixture(t)
+	capable := f.bus
+	done, never := f.newCommand(add{"done", 1}), f.newCommand(add{"never", 1})
+	f.insertRow(done)
+	f.insertRow(never)
+	if _, err := capable.Dispatch(t.Context(), toBusCommand(done)); err != nil {
 		t.Fatal(err)
 	}
-	w.bus = w.others()[CodeUnknownType]
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return w.handle(ctx, c) })
-	w.run(Config{})
-	undoDone, undoNever := w.undo(done, "undo done"), w.undo(never, "undo never")
-	w.sends(undoDone, undoNever)
-	w.reply(undoDone, flow.ReplyDone)
-	w.reply(undoNever, flow.ReplyDone)
-	w.wantTold(done, 1, undone{done: true, known: true})
-	w.wantTold(never, 1, undone{}) // its type may have no key
-	if _, err := mine.Dispatch(t.Context(), asSent(never)); !errors.Is(err, aggregate.ErrExpired) {
-		t.Errorf("after it was undone: %v", err)
+	f.bus = f.incapableBuses()[CodeUnknownType]
+	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
+	f.run(Config{})
+	undoDone, undoNever := f.newUndo(done, "undo done"), f.newUndo(never, "undo never")
+	f.insertAndEnqueue(undoDone, undoNever)
+	f.awaitReply(undoDone, flow.ReplyDone)
+	f.awaitReply(undoNever, flow.ReplyDone)
+	f.wantUndoStatus(done, 1, undoStatus{done: true, known: true})
+	f.wantUndoStatus(never, 1, undoStatus{}) // unknown, because the type might be declared WithoutKey
+	if _, err := capable.Dispatch(t.Context(), toBusCommand(never)); !errors.Is(err, aggregate.ErrExpired) {
+		t.Errorf("rerun of the undone command: got %v, want ErrExpired", err)
 	}
-	w.wantNumbers("never", 0)
+	f.wantNumbers("never", 0)
 }
 
-// As long as it is not known whether a command took effect, because the store does not say, its undo does not run.
-func TestAnUnknownTypeThatCannotBeEnded(t *testing.T) {
+// An undo does not run while the store cannot settle its command.
+func TestUndoFailsIfUnknownTypeCannotBeSettled(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	once := &unwilling{OnceAppender: w.store, err: errors.New("the disk is full")}
-	w.bus = bus.New(bus.Config{}, bus.Idempotent(once))
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return w.handle(ctx, c) })
-	w.run(Config{Attempts: 2})
-	do := w.do(add{"a", 1})
-	w.keep(do)
-	undo := w.undo(do, "undo")
-	w.sends(undo)
-	if r := w.reply(undo, flow.ReplyFailed); !strings.Contains(r.Reason, "the disk is full") {
-		t.Errorf("it was told as %+v", r)
+	f := newSagaFixture(t)
+	store := &failingStore{OnceAppender: f.store, err: errors.New("the disk is full")}
+	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
+	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
+	f.run(Config{Attempts: 2})
+	do := f.newCommand(add{"a", 1})
+	f.insertRow(do)
+	undo := f.newUndo(do, "undo")
+	f.insertAndEnqueue(undo)
+	if r := f.awaitReply(undo, flow.ReplyFailed); !strings.Contains(r.Reason, "the disk is full") {
+		t.Errorf("got reply %+v, want the store's error", r)
 	}
-	w.wantTold(do, 0, undone{})
+	f.wantUndoStatus(do, 0, undoStatus{})
 }

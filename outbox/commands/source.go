@@ -8,51 +8,54 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Source is where a dispatcher finds commands: [Local], or an *[outbox.Subscription] of [Topic].
+// Source supplies a dispatcher with commands. It is either [Local] or an [*outbox.Subscription] to [Topic].
 type Source interface {
 	consumer.Source
 	consumer.Beginner
-	// Carries names what the source consists of: "topic commands".
+	// Carries describes the source's content. It must be "topic commands".
 	Carries() string
-	// StartsAt is where it begins: at the beginning, or nobody would carry out what was sent before.
+	// StartsAt returns the start position. It must be the beginning, or earlier commands would never run.
 	StartsAt() outbox.Start
-	// Schema is the PostgreSQL schema of the store.
+	// Schema returns the PostgreSQL schema of the store.
 	Schema() string
 }
 
-// group is who follows the topic, as the cleaning of the outbox knows it.
-const group = "dispatcher"
+// subscriberGroup identifies the dispatcher as a subscriber of Topic, so that cleaning the outbox waits for it.
+const subscriberGroup = "dispatcher"
 
-// Local is the source of a dispatcher that reads commands from the outbox itself: no relay and no broker is needed. rows is
-// store.Outbox(), one of its own. A relay that runs publishes commands to its broker all the same; nobody has to read
-// them there.
+// Local returns a source that reads commands directly from the outbox, without a relay or broker. Pass the result of a
+// separate call of store.Outbox() as rows.
 //
-// The other source is an [outbox.Subscription] of [Topic], without CatchUp and from the beginning. Both are the same to
-// the dispatcher, so that a program may be restarted with the other one at any time.
+// The alternative is an [outbox.Subscription] to [Topic] that starts at the beginning and has no CatchUp. A program can
+// switch between the two at any restart without losing, repeating or reordering commands.
+//
+// A relay publishes commands and the replies to sagas even if no process reads them from the broker. If the store has
+// no relay, a dispatcher with this source removes finished commands and consumed saga replies from the outbox. It stops
+// at the first message that needs a relay.
 func Local(rows outbox.Rows) Source {
-	direct, err := outbox.NewDirect(rows, outbox.SubscriptionConfig{Topic: Topic, Group: group})
+	direct, err := outbox.NewDirect(rows, outbox.SubscriptionConfig{Topic: Topic, Group: subscriberGroup})
 	if err != nil {
-		return nil // rows is nil: NewDispatcher says so
+		return nil // rows is nil, which NewDispatcher reports
 	}
-	return &local{direct, rows}
+	return &localSource{direct, rows}
 }
 
-type local struct {
+type localSource struct {
 	*outbox.Direct
 	rows outbox.Rows
 }
 
-// forLong: without a relay nobody declares a subscriber lost.
-const forLong = 10 * 365 * 24 * time.Hour
+// neverLost is a retention long enough that cleaning never drops messages that a subscriber still needs.
+const neverLost = 10 * 365 * 24 * time.Hour
 
-// cleanAlone removes commands that were carried out, where no relay does.
-func (l *local) cleanAlone(ctx context.Context, d *Dispatcher) error {
+// cleanWithoutRelay removes finished commands from the outbox, unless the store has a relay to do that.
+func (l *localSource) cleanWithoutRelay(ctx context.Context, d *Dispatcher) error {
 	var relayed bool
-	if err := d.db.QueryRow(ctx, d.sql.relayed).Scan(&relayed); err != nil || relayed {
+	if err := d.db.QueryRow(ctx, d.sql.hasRelay).Scan(&relayed); err != nil || relayed {
 		return err
 	}
-	_, err := l.rows.Clean(ctx, forLong)
+	_, err := l.rows.Clean(ctx, neverLost)
 	return err
 }
 
-const relayedSQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`
+const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

@@ -14,18 +14,18 @@ import (
 var errFailed = errors.New("commands: the command failed")
 
 // execute is [Dispatcher.runEntry] inside a span that continues the sender's trace.
-func (d *Dispatcher) execute(ctx context.Context, e *entry) (verdict, error) {
+func (d *Dispatcher) execute(ctx context.Context, e *entry) (result, error) {
 	ctx, span := instrument.From(ctx).StartProcess(ctx, instrument.Destination{Name: Topic}, &e.event)
-	v, err := d.runEntry(ctx, e)
+	res, err := d.runEntry(ctx, e)
 	if span.Recording() {
 		failure := err
-		if v.state == bus.OperationFailed {
+		if res.state == bus.OperationFailed {
 			failure = errFailed
 		}
-		span.Set(slog.String("daybook.operation.state", string(v.state)))
+		span.Set(slog.String("daybook.operation.state", string(res.state)))
 		span.Finish(failure)
 	}
-	return v, err
+	return res, err
 }
 
 // replyHeaders returns the trace context and baggage that a reply inherits from its command. A stale trace context is

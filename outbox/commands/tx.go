@@ -11,27 +11,28 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// restLimit is how long a short transaction may stand still between two statements, where no lease says less.
-const restLimit = 10 * time.Second
+// maxIdleInTx is how long a short transaction may be idle between two statements. A shorter lease lowers the limit.
+const maxIdleInTx = 10 * time.Second
 
-// brief are the options of a short transaction. What it locks, others need: the server ends it when this process stands
-// still, or is gone without a word.
-func brief(rest time.Duration) pgx.TxOptions {
-	if rest <= 0 || rest > restLimit {
-		rest = restLimit
+// shortTxOptions returns the options of a transaction that the server aborts after idleTimeout without a statement.
+// This releases its locks if the process freezes or disappears.
+func shortTxOptions(idleTimeout time.Duration) pgx.TxOptions {
+	if idleTimeout <= 0 || idleTimeout > maxIdleInTx {
+		idleTimeout = maxIdleInTx
 	}
 	return pgx.TxOptions{BeginQuery: fmt.Sprintf(
-		"BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = %d", rest.Milliseconds())}
+		"BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE; SET LOCAL idle_in_transaction_session_timeout = %d", idleTimeout.Milliseconds())}
 }
 
-// indexPlansSQL makes the statements of a transaction keep their plans, and read by index even if a table was empty then.
+// indexPlansSQL makes the transaction use cached generic plans that read by index, even if a table was empty when the
+// plan was made.
 const indexPlansSQL = `
 SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
        set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
-// send runs the statements that queue adds in a transaction of one round trip.
-func (d *Dispatcher) send(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {
-	ctx, cancel := d.latency.WithTimeout(ctx, max(d.cfg.Lease, restLimit))
+// sendBatch runs the statements that queue adds in one transaction and one round trip.
+func (d *Dispatcher) sendBatch(ctx context.Context, db *pgxpool.Pool, queue func(*pgx.Batch)) error {
+	ctx, cancel := d.latency.WithTimeout(ctx, max(d.cfg.Lease, maxIdleInTx))
 	defer cancel()
 	b := &pgx.Batch{}
 	b.Queue("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE")
@@ -43,8 +44,8 @@ func (d *Dispatcher) send(ctx context.Context, db *pgxpool.Pool, queue func(*pgx
 
 func (d *Dispatcher) expand(sql string) string { return pgsql.Expand(sql, d.schema) }
 
-// into collects the rows of a queued statement.
-func into[T any](all *[]T, scan pgx.RowToFunc[T]) func(pgx.Rows) error {
+// collectInto returns a callback that collects the rows of a queued statement in all.
+func collectInto[T any](all *[]T, scan pgx.RowToFunc[T]) func(pgx.Rows) error {
 	return func(rows pgx.Rows) (err error) {
 		*all, err = pgx.CollectRows(rows, scan)
 		return err

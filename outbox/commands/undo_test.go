@@ -15,155 +15,155 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// wantTold wants the handlers of the undos of a command to have been told the same thing, n times.
-func (w *sagaWorld) wantTold(do flow.Command, n int, want undone) {
-	w.t.Helper()
-	told := w.toldOf(do.ID)
-	for _, u := range told {
+// wantUndoStatus checks that undo handlers ran n times for the command do, and that WasCarriedOut returned want each
+// time.
+func (f *sagaFixture) wantUndoStatus(do flow.Command, n int, want undoStatus) {
+	f.t.Helper()
+	statuses := f.undoStatuses(do.ID)
+	for _, u := range statuses {
 		if u != want {
-			w.t.Errorf("the undo of %s was told %+v, want %+v", do.Type, u, want)
+			f.t.Errorf("the undo of %s got status %+v, want %+v", do.Type, u, want)
 		}
 	}
-	if len(told) != n {
-		w.t.Errorf("the undo of %s ran %d times, want %d", do.Type, len(told), n)
+	if len(statuses) != n {
+		f.t.Errorf("the undo of %s ran %d times, want %d", do.Type, len(statuses), n)
 	}
 }
 
-// An undo knows what had become of the command that it undoes, and makes sure that nothing more does: whether its row says
-// so or not.
-func TestAnUndoEndsWhatItUndoes(t *testing.T) {
+// An undo learns the outcome of its command, whether or not the saga's row records it.
+func TestUndoLearnsOutcomeOfItsCommand(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	w.run(Config{})
+	f := newSagaFixture(t)
+	f.run(Config{})
 	for name, test := range map[string]struct {
 		do     any
 		before func(flow.Command)
-		want   undone
+		want   undoStatus
 	}{
-		"never delivered":                    {add{"never", 1}, nil, undone{known: true}},
-		"carried out":                        {add{"done", 1}, func(c flow.Command) { w.delivers(c); w.reply(c, flow.ReplyDone) }, undone{done: true, known: true}},
-		"refused":                            {add{"refused", -1}, func(c flow.Command) { w.delivers(c); w.reply(c, flow.ReplyRefused) }, undone{known: true}},
-		"carried out, and known to the saga": {add{"known", 1}, func(c flow.Command) { w.hears(c, flow.ReplyDone, "", "") }, undone{done: true, known: true}},
-		"without a key":                      {anything{"without"}, nil, undone{}},
+		"never delivered":                {add{"never", 1}, nil, undoStatus{known: true}},
+		"executed":                       {add{"done", 1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyDone) }, undoStatus{done: true, known: true}},
+		"refused":                        {add{"refused", -1}, func(c flow.Command) { f.enqueue(c); f.awaitReply(c, flow.ReplyRefused) }, undoStatus{known: true}},
+		"executed and known to the saga": {add{"known", 1}, func(c flow.Command) { f.recordReply(c, flow.ReplyDone, "", "") }, undoStatus{done: true, known: true}},
+		"without a key":                  {anything{"without"}, nil, undoStatus{}},
 	} {
-		do := w.do(test.do)
-		w.keep(do)
+		do := f.newCommand(test.do)
+		f.insertRow(do)
 		if test.before != nil {
 			test.before(do)
 		}
-		undo := w.undo(do, "undo "+name)
-		w.sends(undo)
-		w.reply(undo, flow.ReplyDone)
-		w.wantTold(do, 1, test.want)
+		undo := f.newUndo(do, "undo "+name)
+		f.insertAndEnqueue(undo)
+		f.awaitReply(undo, flow.ReplyDone)
+		f.wantUndoStatus(do, 1, test.want)
 	}
-	// One whose row is gone, or whose type has no handler any more, or that belongs to nothing.
-	gone, strange := w.do(add{"gone", 1}), w.do(add{"strange", 1})
-	strange.Type = "till.strange"
-	w.keep(strange)
-	for _, do := range []flow.Command{gone, strange} {
-		undo := w.undo(do, "undo "+do.Type)
-		w.sends(undo)
-		w.reply(undo, flow.ReplyDone)
-		w.wantTold(do, 1, undone{})
+	// The status is unknown if the command's row is gone, if its type has no handler, and outside an undo.
+	gone, unknown := f.newCommand(add{"gone", 1}), f.newCommand(add{"strange", 1})
+	unknown.Type = "till.strange"
+	f.insertRow(unknown)
+	for _, do := range []flow.Command{gone, unknown} {
+		undo := f.newUndo(do, "undo "+do.Type)
+		f.insertAndEnqueue(undo)
+		f.awaitReply(undo, flow.ReplyDone)
+		f.wantUndoStatus(do, 1, undoStatus{})
 	}
 	if done, known := WasCarriedOut(t.Context()); done || known {
-		t.Error("it is known where there is no undo")
+		t.Error("WasCarriedOut returned true outside an undo")
 	}
 }
 
-// The undo comes first, its command never takes effect: not when it is delivered at last, as often as it may be.
-func TestAnUndoBeforeItsCommand(t *testing.T) {
+// If the undo runs first, its command never takes effect, however often it is delivered later.
+func TestUndoCancelsLateCommand(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	w.run(Config{})
-	open, closed := w.do(add{"open", 1}), w.do(add{"closed", 1})
-	w.keep(open) // the key alone keeps it from taking effect
-	w.keep(closed)
+	f := newSagaFixture(t)
+	f.run(Config{})
+	open, closed := f.newCommand(add{"open", 1}), f.newCommand(add{"closed", 1})
+	f.insertRow(open) // the step stays open, so only the idempotency key stops this command
+	f.insertRow(closed)
 	for _, do := range []flow.Command{open, closed} {
-		undo := w.undo(do, "undo")
-		w.sends(undo)
-		w.reply(undo, flow.ReplyDone)
-		w.wantTold(do, 1, undone{known: true})
+		undo := f.newUndo(do, "undo")
+		f.insertAndEnqueue(undo)
+		f.awaitReply(undo, flow.ReplyDone)
+		f.wantUndoStatus(do, 1, undoStatus{known: true})
 	}
-	w.closes(closed)
+	f.closeSteps(closed)
 	for range 2 {
-		w.delivers(open, closed)
-		w.settles()
+		f.enqueue(open, closed)
+		f.drain()
 	}
-	if r := w.reply(closed, flow.ReplyRefused); r.Code != CodeSagaOver {
-		t.Errorf("it was told as %+v", r)
+	if r := f.awaitReply(closed, flow.ReplyRefused); r.Code != CodeSagaOver {
+		t.Errorf("got reply %+v, want CodeSagaOver", r)
 	}
-	w.reply(open, flow.ReplyFailed)
-	w.wantNumbers("open", 0)
-	w.wantNumbers("closed", 0)
+	f.awaitReply(open, flow.ReplyFailed)
+	f.wantNumbers("open", 0)
+	f.wantNumbers("closed", 0)
 }
 
-// A command and its undo in one batch, side by side: what the undo was told is what is in the store.
-func TestAnUndoBesideItsCommand(t *testing.T) {
+// A command and its undo are in the same batch, in either order. The undo's status always matches the store.
+func TestUndoInSameBatchAsItsCommand(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
+	f := newSagaFixture(t)
 	const pairs = 24
 	var dos, undos, closed []flow.Command
 	for n := range pairs {
-		do := w.do(add{fmt.Sprint("till ", n), 1})
-		w.keep(do)
-		undo := w.undo(do, fmt.Sprint("undo ", n))
-		w.keep(undo)
+		do := f.newCommand(add{fmt.Sprint("till ", n), 1})
+		f.insertRow(do)
+		undo := f.newUndo(do, fmt.Sprint("undo ", n))
+		f.insertRow(undo)
 		switch dos, undos = append(dos, do), append(undos, undo); n % 3 {
 		case 0:
-			w.delivers(do, undo)
+			f.enqueue(do, undo)
 		case 1:
-			w.delivers(undo, do)
+			f.enqueue(undo, do)
 		default:
-			w.closes(do)
+			f.closeSteps(do)
 			closed = append(closed, do)
-			w.delivers(do, undo)
+			f.enqueue(do, undo)
 		}
 	}
-	w.run(Config{Workers: 4})
-	took := 0
+	f.run(Config{Workers: 4})
+	executed := 0
 	for n, do := range dos {
-		w.reply(undos[n], flow.ReplyDone)
-		told := w.toldOf(do.ID)
-		got := w.numbers(fmt.Sprint("till ", n))
-		if len(told) != 1 || !told[0].known || told[0].done != (len(got) == 1) || len(got) > 1 {
-			t.Errorf("the till of %d has %v, and its undo was told %+v", n, got, told)
+		f.awaitReply(undos[n], flow.ReplyDone)
+		statuses := f.undoStatuses(do.ID)
+		got := f.numbers(fmt.Sprint("till ", n))
+		if len(statuses) != 1 || !statuses[0].known || statuses[0].done != (len(got) == 1) || len(got) > 1 {
+			t.Errorf("till %d has %v, which does not match the undo's status %+v", n, got, statuses)
 		}
-		took += len(got)
+		executed += len(got)
 	}
 	for _, do := range closed {
-		if r := w.reply(do, flow.ReplyRefused); r.Code != CodeSagaOver {
-			t.Errorf("it was told as %+v", r)
+		if r := f.awaitReply(do, flow.ReplyRefused); r.Code != CodeSagaOver {
+			t.Errorf("got reply %+v, want CodeSagaOver", r)
 		}
 	}
-	t.Logf("%d of %d took effect before their undos", took, pairs)
+	t.Logf("%d of %d took effect before their undos", executed, pairs)
 }
 
-// Another process is in the midst of a command, and stands still, while its undo is carried out here: its commit is refused.
-// One that has committed is seen.
-func TestAnUndoOfWhatIsInFlight(t *testing.T) {
+// Another process is frozen in a command's handler while the undo runs here. If the handler has not committed, its
+// commit is rejected. If it has, the undo learns that.
+func TestUndoCancelsCommandInFlight(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	began, goOn := make(chan struct{}, 2), make(chan struct{})
+	f := newSagaFixture(t)
+	began, resume := make(chan struct{}, 2), make(chan struct{})
 	var appended atomic.Bool
-	w.puts(func(_ context.Context, place string, c put) {
+	f.onPut(func(_ context.Context, point string, c put) {
 		switch {
-		case c.Till == "deciding" && place == atDeciding, c.Till == "appended" && place == atAppended && !appended.Swap(true):
+		case c.Till == "deciding" && point == atDeciding, c.Till == "appended" && point == atAppended && !appended.Swap(true):
 			began <- struct{}{}
-			<-goOn
+			<-resume
 		}
 	})
-	w.run(Config{})
+	f.run(Config{})
 	ended := make(chan error, 2)
-	deciding, committed := w.do(put{"deciding", 1}), w.do(put{"appended", 1})
+	deciding, committed := f.newCommand(put{"deciding", 1}), f.newCommand(put{"appended", 1})
 	for _, do := range []flow.Command{deciding, committed} {
-		w.keep(do)
+		f.insertRow(do)
 		go func() {
-			_, err := w.bus.Dispatch(context.Background(), bus.Command{
+			_, err := f.bus.Dispatch(context.Background(), bus.Command{
 				ID: do.ID, Type: do.Type, ContentType: do.ContentType, Data: do.Data, Target: do.Target, Scope: sagaScope(checkout),
 			})
 			ended <- err
@@ -171,14 +171,14 @@ func TestAnUndoOfWhatIsInFlight(t *testing.T) {
 		<-began
 	}
 	for _, do := range []flow.Command{deciding, committed} {
-		w.closes(do)
-		undo := w.undo(do, "undo")
-		w.sends(undo)
-		w.reply(undo, flow.ReplyDone)
+		f.closeSteps(do)
+		undo := f.newUndo(do, "undo")
+		f.insertAndEnqueue(undo)
+		f.awaitReply(undo, flow.ReplyDone)
 	}
-	w.wantTold(deciding, 1, undone{known: true})
-	w.wantTold(committed, 1, undone{done: true, known: true})
-	close(goOn)
+	f.wantUndoStatus(deciding, 1, undoStatus{known: true})
+	f.wantUndoStatus(committed, 1, undoStatus{done: true, known: true})
+	close(resume)
 	var refused int
 	for range 2 {
 		if err := <-ended; errors.Is(err, aggregate.ErrExpired) {
@@ -188,112 +188,111 @@ func TestAnUndoOfWhatIsInFlight(t *testing.T) {
 		}
 	}
 	if refused != 1 {
-		t.Errorf("%d commits were refused", refused)
+		t.Errorf("%d commits were rejected, want 1", refused)
 	}
-	w.wantNumbers("deciding", 0)
-	w.wantNumbers("appended", 1)
+	f.wantNumbers("deciding", 0)
+	f.wantNumbers("appended", 1)
 }
 
-// Between the end of what it undoes and its own an undo may be given up by one dispatcher and begun by another: it is told
-// the same again.
-func TestAnUndoThatBeginsAgain(t *testing.T) {
+// A dispatcher stops after it has settled the original command, and another reruns the undo. The undo gets the same
+// status.
+func TestRestartedUndoGetsSameStatus(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
-	never, done := w.do(add{"never", 1}), w.do(add{"done", 1})
-	w.keep(never)
-	w.sends(done)
-	stop := w.start(w.dispatcher(nil, Config{Workers: 2}))
-	w.reply(done, flow.ReplyDone)
+	f := newSagaFixture(t)
+	never, done := f.newCommand(add{"never", 1}), f.newCommand(add{"done", 1})
+	f.insertRow(never)
+	f.insertAndEnqueue(done)
+	stop := f.start(f.dispatcher(nil, Config{Workers: 2}))
+	f.awaitReply(done, flow.ReplyDone)
 	both := make(chan struct{}, 2)
-	w.handles(func(ctx context.Context, _ anything) (bus.Reply, error) {
-		w.notes(ctx)
+	f.onAnything(func(ctx context.Context, _ anything) (bus.Reply, error) {
+		f.recordUndoStatus(ctx)
 		both <- struct{}{}
 		<-ctx.Done()
 		return bus.Reply{}, ctx.Err()
 	})
-	undos := []flow.Command{w.undo(never, "never"), w.undo(done, "done")}
-	w.sends(undos...)
+	undos := []flow.Command{f.newUndo(never, "never"), f.newUndo(done, "done")}
+	f.insertAndEnqueue(undos...)
 	<-both
 	<-both
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
 	var failed atomic.Int32
-	w.handles(func(ctx context.Context, _ anything) (bus.Reply, error) {
-		w.notes(ctx)
+	f.onAnything(func(ctx context.Context, _ anything) (bus.Reply, error) {
+		f.recordUndoStatus(ctx)
 		if failed.Add(1) <= 2 {
 			return bus.Reply{}, errors.New("not yet")
 		}
 		return bus.Reply{}, nil
 	})
-	w.run(Config{})
+	f.run(Config{})
 	for _, undo := range undos {
-		w.reply(undo, flow.ReplyDone)
+		f.awaitReply(undo, flow.ReplyDone)
 	}
-	told := append(w.toldOf(never.ID), w.toldOf(done.ID)...)
-	if len(told) != 6 {
-		t.Errorf("the undos were told %v", told)
+	statuses := append(f.undoStatuses(never.ID), f.undoStatuses(done.ID)...)
+	if len(statuses) != 6 {
+		t.Errorf("got statuses %v, want 6", statuses)
 	}
-	w.wantTold(never, len(w.toldOf(never.ID)), undone{known: true})
-	w.wantTold(done, len(w.toldOf(done.ID)), undone{done: true, known: true})
-	w.wantNumbers("never", 0)
-	w.wantNumbers("done", 1)
+	f.wantUndoStatus(never, len(f.undoStatuses(never.ID)), undoStatus{known: true})
+	f.wantUndoStatus(done, len(f.undoStatuses(done.ID)), undoStatus{done: true, known: true})
+	f.wantNumbers("never", 0)
+	f.wantNumbers("done", 1)
 }
 
-// One that cannot be ended for good, because the store does not take that, keeps its undo from running: it fails, and the
-// saga sends another.
-func TestAnUndoOfWhatCannotBeEnded(t *testing.T) {
+// If the store cannot record the cancellation of a command, its undo fails without running. A later undo succeeds.
+func TestUndoFailsIfCommandCannotBeSettled(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newSagaWorld(t)
+	f := newSagaFixture(t)
 	broken := errors.New("the disk is full")
-	once := &unwilling{OnceAppender: w.store, err: broken}
-	w.bus = bus.New(bus.Config{}, bus.Idempotent(once))
-	bus.HandleAggregate(w.bus, addType, w.tills, func(c add) string { return c.Till }, add.Decide)
-	bus.Handle(w.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return w.handle(ctx, c) })
-	w.run(Config{Attempts: 2})
-	do := w.do(add{"a", 1})
-	w.keep(do)
-	undo := w.undo(do, "undo")
-	w.sends(undo)
-	if r := w.reply(undo, flow.ReplyFailed); r.Code != CodeExhausted {
-		t.Errorf("it was told as %+v", r)
+	store := &failingStore{OnceAppender: f.store, err: broken}
+	f.bus = bus.New(bus.Config{}, bus.Idempotent(store))
+	bus.HandleAggregate(f.bus, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
+	bus.Handle(f.bus, anythingType, func(ctx context.Context, c anything) (bus.Reply, error) { return f.handle(ctx, c) })
+	f.run(Config{Attempts: 2})
+	do := f.newCommand(add{"a", 1})
+	f.insertRow(do)
+	undo := f.newUndo(do, "undo")
+	f.insertAndEnqueue(undo)
+	if r := f.awaitReply(undo, flow.ReplyFailed); r.Code != CodeExhausted {
+		t.Errorf("got reply %+v, want CodeExhausted", r)
 	}
-	w.wantTold(do, 0, undone{})
-	once.willing.Store(true)
-	another := w.undo(do, "undo")
-	w.sends(another)
-	w.reply(another, flow.ReplyDone)
-	w.wantTold(do, 1, undone{known: true})
-	w.delivers(do)
-	w.settles()
-	w.wantNumbers("a", 0)
+	f.wantUndoStatus(do, 0, undoStatus{})
+	store.recovered.Store(true)
+	another := f.newUndo(do, "undo")
+	f.insertAndEnqueue(another)
+	f.awaitReply(another, flow.ReplyDone)
+	f.wantUndoStatus(do, 1, undoStatus{known: true})
+	f.enqueue(do)
+	f.drain()
+	f.wantNumbers("a", 0)
 }
 
-// unwilling is a store that does not store how commands end.
-type unwilling struct {
+// failingStore fails every AppendOnce until recovered is set.
+type failingStore struct {
 	eventstore.OnceAppender
-	err     error
-	willing atomic.Bool
+	err       error
+	recovered atomic.Bool
 }
 
-func (u *unwilling) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
-	if !u.willing.Load() {
+func (u *failingStore) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {
+	if !u.recovered.Load() {
 		return eventstore.Outcome{}, u.err
 	}
 	return u.OnceAppender.AppendOnce(ctx, claim, outcome, writes...)
 }
 
-// A target that hangs: the undo is not begun, fails, and may be sent anew.
-func TestAnUndoBehindWhatHangs(t *testing.T) {
+// If earlier commands have used up the target's time, an undo fails without running.
+func TestUndoBehindHungCommandFails(t *testing.T) {
 	t.Parallel()
-	w := newSagaWorld(t)
-	v, err := (&batch{Dispatcher: w.dispatcher(nil, Config{})}).carryOutForSaga(t.Context(), &entry{
-		command: bus.Command{ID: w.do(anything{"x"}).ID, Type: anythingType.Name(), Payload: anything{"x"}, Undoes: w.do(add{"a", 1}).ID},
-		ofSaga:  true, standing: &standing{state: "sent"},
-	}, allowance{each: -time.Second})
-	if err != nil || v.code != CodeTargetHung || len(w.undone) != 0 {
-		t.Errorf("it ended as %+v, %v; %v", v, err, w.undone)
+	f := newSagaFixture(t)
+	v, err := (&commitPlan{Dispatcher: f.dispatcher(nil, Config{})}).runSagaCommand(t.Context(), &entry{
+		command:  bus.Command{ID: f.newCommand(anything{"x"}).ID, Type: anythingType.Name(), Payload: anything{"x"}, Undoes: f.newCommand(add{"a", 1}).ID},
+		fromSaga: true, sagaRow: &sagaRow{state: "sent"},
+	}, timeBudget{timeout: -time.Second})
+	if err != nil || v.code != CodeTargetHung || len(f.statuses) != 0 {
+		t.Errorf("got %+v, %v and undos %v; want CodeTargetHung and no undo", v, err, f.statuses)
 	}
 }

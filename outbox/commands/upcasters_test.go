@@ -48,26 +48,26 @@ func TestChangedCommandWaitsForCapableCode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			f := newFixture(t)
 			dispatcher := func(b *bus.Bus, wait time.Duration) *Dispatcher {
-				d, err := NewDispatcher(w.pool, Local(w.store.Outbox()), b, Config{WaitForHandler: wait, Attempts: 1})
+				d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{WaitForHandler: wait, Attempts: 1})
 				livetest.Check(t, err)
 				return d
 			}
-			w.bus = c.sender
-			stop := w.start(dispatcher(c.unable, time.Microsecond))
-			w.ends(w.send(c.payload), c.afterWait)
-			livetest.Until(t, w.pool, "the checkpoint passes it", `SELECT floor >= (SELECT coalesce(max(first_position), 1) FROM daybook.outbox) FROM daybook.segments`)
+			f.bus = c.sender
+			stop := f.start(dispatcher(c.unable, time.Microsecond))
+			f.awaitState(f.send(c.payload), c.afterWait)
+			livetest.Until(t, f.pool, "the checkpoint passes it", `SELECT floor >= (SELECT coalesce(max(first_position), 1) FROM daybook.outbox) FROM daybook.segments`)
 			livetest.Check(t, stop())
 
-			id, unable := w.send(c.payload), dispatcher(c.unable, time.Hour)
-			w.start(unable)
+			id, unable := f.send(c.payload), dispatcher(c.unable, time.Hour)
+			f.start(unable)
 			livetest.Eventually(t, "health explains the wait", func() bool {
 				h := unable.Health(t.Context())
 				return h.State == "degraded" && strings.Contains(h.Reason, c.reason)
 			})
-			w.start(dispatcher(c.capable, 0))
-			if got := string(w.ends(id, bus.OperationDone).Result); got != c.result {
+			f.start(dispatcher(c.capable, 0))
+			if got := string(f.awaitState(id, bus.OperationDone).Result); got != c.result {
 				t.Errorf("the handler received %s, want %s", got, c.result)
 			}
 		})
@@ -81,12 +81,12 @@ func TestCommandWithARemovedFieldRunsAtOnce(t *testing.T) {
 		Tip    int `msgpack:",omitempty" json:",omitempty"`
 	}
 	for _, later := range []*bus.Bus{echoBus[refundAmount](nil), echoBus[withOptional](nil)} {
-		w := newWorld(t)
-		w.bus = echoBus[refundWithFee](nil)
-		id := w.send(refundWithFee{500, 7})
-		w.bus = later
-		w.run(Config{})
-		if got := string(w.ends(id, bus.OperationDone).Result); got != `{"Amount":500}` {
+		f := newFixture(t)
+		f.bus = echoBus[refundWithFee](nil)
+		id := f.send(refundWithFee{500, 7})
+		f.bus = later
+		f.run(Config{})
+		if got := string(f.awaitState(id, bus.OperationDone).Result); got != `{"Amount":500}` {
 			t.Errorf("the handler received %s", got)
 		}
 	}
@@ -109,16 +109,16 @@ func TestJSONSendersMayAddAndOmitFieldsUnlessStrict(t *testing.T) {
 func TestCommandWaitsForUnavailableKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.bus = echoBus[refundAmount](nil)
-	id := w.send(refundAmount{500})
+	f := newFixture(t)
+	f.bus = echoBus[refundAmount](nil)
+	id := f.send(refundAmount{500})
 	var decodes atomic.Int32
-	w.bus = echoBus[refundSum](nil, eventstore.Upcast(1, func(c refundAmount) (refundSum, error) {
+	f.bus = echoBus[refundSum](nil, eventstore.Upcast(1, func(c refundAmount) (refundSum, error) {
 		if decodes.Add(1) <= 2 { // the check of the batch, and the first attempt
 			return refundSum{}, personal.ErrUnavailable
 		}
 		return refundSum{c.Amount}, nil
 	}))
-	w.run(Config{Attempts: 1})
-	w.ends(id, bus.OperationDone)
+	f.run(Config{Attempts: 1})
+	f.awaitState(id, bus.OperationDone)
 }

@@ -6,53 +6,54 @@ import (
 	"github.com/google/uuid"
 )
 
-// changes tells those who watch operations in this process what a dispatcher of this process has committed.
-var changes = board{waiting: map[uuid.UUID]*listener{}}
+// watchers wakes the calls of Queue.Watch in this process when a dispatcher in this process changes an operation.
+var watchers = watchRegistry{watched: map[uuid.UUID]*watchedOperation{}}
 
-// board has an entry for each operation that is watched, and only while it is.
-type board struct {
+// watchRegistry has an entry for each operation that is being watched.
+type watchRegistry struct {
 	mu      sync.Mutex
-	waiting map[uuid.UUID]*listener
+	watched map[uuid.UUID]*watchedOperation
 }
 
-type listener struct {
+type watchedOperation struct {
 	watchers int
 	changed  chan struct{}
 }
 
-// watch begins to listen; leave ends it.
-func (b *board) watch(id uuid.UUID) {
+// watch registers a watcher of an operation. The caller must call unwatch.
+func (b *watchRegistry) watch(id uuid.UUID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := b.waiting[id]
+	l := b.watched[id]
 	if l == nil {
-		l = &listener{changed: make(chan struct{})}
-		b.waiting[id] = l
+		l = &watchedOperation{changed: make(chan struct{})}
+		b.watched[id] = l
 	}
 	l.watchers++
 }
 
-func (b *board) leave(id uuid.UUID) {
+func (b *watchRegistry) unwatch(id uuid.UUID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	l := b.waiting[id]
+	l := b.watched[id]
 	if l.watchers--; l.watchers == 0 {
-		delete(b.waiting, id)
+		delete(b.watched, id)
 	}
 }
 
-// next returns a channel that is closed by the next change. Get it before looking.
-func (b *board) next(id uuid.UUID) <-chan struct{} {
+// nextChange returns a channel that is closed at the operation's next change. Call it before reading the operation, so
+// that no change is missed.
+func (b *watchRegistry) nextChange(id uuid.UUID) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.waiting[id].changed
+	return b.watched[id].changed
 }
 
-func (b *board) tell(ids []uuid.UUID) {
+func (b *watchRegistry) notify(ids []uuid.UUID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, id := range ids {
-		if l := b.waiting[id]; l != nil {
+		if l := b.watched[id]; l != nil {
 			close(l.changed)
 			l.changed = make(chan struct{})
 		}

@@ -14,20 +14,20 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// tellEvery is how often the progress of running commands is stored.
-const tellEvery = 50 * time.Millisecond
+// reportEvery is how often the progress of running commands is stored.
+const reportEvery = 50 * time.Millisecond
 
-// workers runs commands for a [leader] or [claimant], and collects the verdicts for its loop to commit.
+// workers runs commands for a [leader] or [claimant], and collects the results for its loop to commit.
 type workers struct {
 	*Dispatcher
 	group      sync.WaitGroup
-	wake       chan struct{} // for the loop
+	wake       chan struct{} // wakes the loop
 	nextReport time.Time
 
-	mu      sync.Mutex
-	running map[*entry]struct{}
-	ended   []*entry // not committed yet
-	results int      // bytes in ended
+	mu          sync.Mutex
+	running     map[*entry]struct{}
+	finished    []*entry // not committed yet
+	resultBytes int      // total size of the values in finished
 }
 
 func newWorkers(d *Dispatcher) *workers {
@@ -41,38 +41,38 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// free returns the number of commands that may start. The caller holds mu.
-func (w *workers) free() int {
-	if len(w.ended) >= w.cfg.BatchSize || w.results >= pagesize.Bytes {
+// freeWorkers returns the number of commands that may start. The caller holds mu.
+func (w *workers) freeWorkers() int {
+	if len(w.finished) >= w.cfg.BatchSize || w.resultBytes >= pagesize.Bytes {
 		return 0
 	}
 	return w.cfg.Workers - int(w.busy.Load())
 }
 
 // start calls run on a new goroutine, and then done with mu held. The caller holds mu.
-func (w *workers) start(ctx context.Context, e *entry, run func(context.Context, *entry) (verdict, error), done func(*entry, error)) {
+func (w *workers) start(ctx context.Context, e *entry, run func(context.Context, *entry) (result, error), done func(*entry, error)) {
 	w.running[e] = struct{}{}
 	w.busy.Add(1)
-	if e.fault == nil && e.began.IsZero() {
+	if e.decodeErr == nil && e.began.IsZero() {
 		e.began = time.Now()
 	}
 	w.group.Go(func() {
-		v, err := run(context.WithValue(ctx, progressKey{}, &e.said), e)
+		res, err := run(context.WithValue(ctx, progressKey{}, &e.progress), e)
 		if err == nil {
-			err = w.makeStorable(ctx, e, &v)
+			err = w.makeStorable(ctx, e, &res)
 		}
-		if err == nil && v.state == bus.OperationFailed && !e.logged {
-			e.logged = true
+		if err == nil && res.state == bus.OperationFailed && !e.failureLogged {
+			e.failureLogged = true
 			instrument.From(ctx).QueueFailure(e.command.Type)
-			w.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", v.code, "reason", personal.Loggable(e.event.Data, v.reason))
+			w.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		delete(w.running, e)
 		w.busy.Add(-1)
 		if err == nil {
-			e.verdict, w.ended = &v, append(w.ended, e)
-			w.results += len(v.result)
+			e.result, w.finished = &res, append(w.finished, e)
+			w.resultBytes += len(res.value)
 		} else {
 			e.began = time.Time{}
 		}
@@ -81,34 +81,34 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 	})
 }
 
-// dropEnded forgets the first n verdicts. The caller holds mu.
-func (w *workers) dropEnded(n int) {
-	for _, e := range w.ended[:n] {
-		w.results -= len(e.verdict.result)
+// dropFinished forgets the first n finished commands. The caller holds mu.
+func (w *workers) dropFinished(n int) {
+	for _, e := range w.finished[:n] {
+		w.resultBytes -= len(e.result.value)
 	}
-	w.ended = slices.Delete(w.ended, 0, n)
+	w.finished = slices.Delete(w.finished, 0, n)
 }
 
-// runner is a running command with progress to report.
-type runner struct {
+// progressReport is the progress of a running command.
+type progressReport struct {
 	*entry
 	fraction float64
 	note     string
-	said     bool // the handler has said something new
+	changed  bool // the handler has reported new values
 	age      time.Duration
 }
 
-// report stores the progress of running commands, if that is due. After a failure the next call tries again.
-func (w *workers) report(ctx context.Context) {
+// reportProgress stores the progress of running commands, if that is due. After a failure the next call tries again.
+func (w *workers) reportProgress(ctx context.Context) {
 	if time.Now().Before(w.nextReport) {
 		return
 	}
-	w.nextReport = time.Now().Add(tellEvery)
-	var running []runner
+	w.nextReport = time.Now().Add(reportEvery)
+	var running []progressReport
 	w.mu.Lock()
 	for e := range w.running {
-		r := runner{entry: e, age: time.Since(e.began)}
-		if r.fraction, r.note, r.said = e.said.take(); e.fault == nil && (r.said || !e.toldRunning && r.age >= tellEvery) {
+		r := progressReport{entry: e, age: time.Since(e.began)}
+		if r.fraction, r.note, r.changed = e.progress.take(); e.decodeErr == nil && (r.changed || !e.reportedRunning && r.age >= reportEvery) {
 			running = append(running, r)
 		}
 	}
@@ -116,16 +116,16 @@ func (w *workers) report(ctx context.Context) {
 	if len(running) == 0 {
 		return
 	}
-	err := w.send(ctx, w.db, func(b *pgx.Batch) { b.Queue(w.sql.run, runArgs(running)...) })
+	err := w.sendBatch(ctx, w.db, func(b *pgx.Batch) { b.Queue(w.sql.progress, progressArgs(running)...) })
 	if err != nil {
 		w.log.Debug("dispatcher: storing progress failed", "error", err.Error())
 	}
 	for _, r := range running {
 		if err == nil {
-			r.toldRunning = true
+			r.reportedRunning = true
 			notifyWatchers([]*entry{r.entry})
-		} else if r.said {
-			r.entry.said.again()
+		} else if r.changed {
+			r.entry.progress.markChanged()
 		}
 	}
 }
