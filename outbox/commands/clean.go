@@ -72,3 +72,18 @@ WITH old AS MATERIALIZED (
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
+
+// neverLost is a retention long enough that cleaning never drops messages that a subscriber still needs.
+const neverLost = 10 * 365 * 24 * time.Hour
+
+// cleanWithoutRelay removes finished commands from the outbox, unless the store has a relay to do that.
+func (l *localSource) cleanWithoutRelay(ctx context.Context, d *Dispatcher) error {
+	var relayed bool
+	if err := d.db.QueryRow(ctx, d.sql.hasRelay).Scan(&relayed); err != nil || relayed {
+		return err
+	}
+	_, err := l.rows.Clean(ctx, neverLost)
+	return err
+}
+
+const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

@@ -143,17 +143,6 @@ func finishArgs(finished []*entry) []any {
 	return []any{ids, scopes, types, states, fractions, notes, codes, reasons, contentTypes, results, streams, versions, tokens, deadlines, accepted, ages}
 }
 
-func progressArgs(running []progressReport) []any {
-	var ids, notes []string
-	var fractions []float32
-	var ages []float64
-	for _, r := range running {
-		ids, notes = append(ids, r.command.ID.String()), append(notes, r.note)
-		fractions, ages = append(fractions, float32(r.fraction)), append(ages, r.age.Seconds())
-	}
-	return []any{ids, fractions, notes, ages}
-}
-
 const (
 	// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply
 	// is sent once.

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -238,25 +238,22 @@ func (d *Dispatcher) reportNoIdempotent() {
 	}
 }
 
-// trackOutage records for Health that a command has started to wait because of err. A nil err records that it has
-// stopped waiting.
-func (d *Dispatcher) trackOutage(err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err == nil {
-		d.waiting--
-		return
-	}
-	if d.waiting++; d.waiting == 1 {
-		d.outageReason, d.outageSince = err.Error(), time.Now()
-		d.log.Warn("commands are waiting for the database", "reason", d.outageReason)
-	}
+// ShutdownError reports handlers that ignored the end of their context and are still running after Run has returned.
+// The dispatcher's lease is released. If such a handler commits later, the next dispatcher finds the outcome under the
+// idempotency key, so the command takes effect once.
+type ShutdownError struct {
+	// Commands holds the quoted type and the ID of each command.
+	Commands []string
 }
 
-// scopeOf returns the command's scope. Like the bus, it derives an empty scope from the metadata.
-func scopeOf(c bus.Command) string {
-	if c.Scope == "" {
-		return aggregate.ScopeOf(c.Metadata)
-	}
-	return c.Scope
+// Error names the commands and the remedy.
+func (e *ShutdownError) Error() string {
+	return fmt.Sprintf("commands: run: shut down: the handlers of %s ignore the end of their context and still run: make them return when ctx ends",
+		strings.Join(e.Commands, ", "))
 }
+
+// NotInstalledError reports that tables of the store are missing; migrate the store. Its fields are:
+//
+//	Schema  string // the schema that was searched
+//	Missing string // the first missing table
+type NotInstalledError = outbox.NotInstalledError

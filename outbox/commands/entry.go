@@ -2,12 +2,18 @@ package commands
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // maxSagaRowAge is how long a saga's command may wait before its row is read again.
@@ -66,37 +72,59 @@ func (b timeBudget) after(res result, took time.Duration) timeBudget {
 	return b
 }
 
-// runEntry runs a command. After an error, the command is still unfinished. A [*handover] error means that it needs a
-// process with different code.
-func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
-	if e.decodeErr != nil {
-		res := result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
-		if e.event.Version > 0 { // a misrouted event
-			return res, nil
-		}
-		return d.finalize(ctx, e.command, res) // another process may have decoded and run it
-	}
-	if e.fromSaga && time.Since(e.sagaReadAt) > maxSagaRowAge {
-		if err := d.loadSagaRows(ctx, []*entry{e}); err != nil {
-			return result{}, err
+// decodeEntries decodes commands and loads their saga rows. It omits finished commands, but checks for them only up to
+// the position horizon.
+func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
+	entries := make([]*entry, len(events))
+	var ids []string
+	for i, event := range events {
+		e := &entry{event: event, fromSaga: event.Metadata.Headers[headerSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
+		e.command, e.decodeErr = decodeCommand(event)
+		if entries[i] = e; e.position() <= horizon {
+			ids = append(ids, event.ID.String())
 		}
 	}
-	if err := d.checkHandover(ctx, e); err != nil {
-		return result{}, err
+	if len(ids) > 0 {
+		var finished []uuid.UUID
+		if err := d.sendBatch(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(finishedSQL), ids).Query(collectInto(&finished, pgx.RowTo)) }); err != nil {
+			return nil, fmt.Errorf("commands: check for finished commands: %w", err)
+		}
+		entries = slices.DeleteFunc(entries, func(e *entry) bool { return slices.Contains(finished, e.event.ID) })
 	}
-	if e.fromSaga {
-		return d.runSagaCommand(ctx, e, e.budget)
-	}
-	return d.runAttempts(ctx, e, e.budget.timeout)
+	return entries, d.loadSagaRows(ctx, entries)
 }
 
-// makeStorable encrypts, truncates and validates the parts of res that come from the handler, so that storing res
-// cannot fail.
-func (d *Dispatcher) makeStorable(ctx context.Context, e *entry, res *result) error {
-	err := d.encryptResult(ctx, e.command.ID, res)
-	res.code, res.reason = safetext.Truncate(res.code, maxCode), safetext.Truncate(res.reason, maxReason)
-	if !res.stream.IsZero() && res.stream.Validate() != nil {
-		res.stream = eventstore.StreamID{}
+// readCommands runs a query that selects commandColumns.
+func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
+	err = d.sendBatch(ctx, d.db, func(b *pgx.Batch) {
+		b.Queue(d.expand(sql), args...).Query(func(rows pgx.Rows) (err error) {
+			events, _, err = eventrows.Collect(rows, 0)
+			return err
+		})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("commands: read the outbox: %w", err)
 	}
-	return err
+	return events, nil
 }
+
+const (
+	finishedSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND state NOT IN ('accepted', 'running')`
+
+	commandColumns = `e.first_position, 0::bigint, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, '', e.key, e.type,
+       e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
+
+	byPositionSQL = `
+SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
+       LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
+
+	// byKeySQL returns nothing if commands in the range may have been cleaned.
+	byKeySQL = `
+SELECT ` + commandColumns + ` FROM (
+  SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.first_position ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
+    FROM (SELECT * FROM {schema}.outbox o
+           WHERE o.partition = $1::int AND o.topic = 'commands' AND o.key = $2 AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
+           ORDER BY o.first_position LIMIT $5) e) e
+ WHERE coalesce(e.bytes_before, 0) < $6 AND NOT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $3)
+ ORDER BY e.first_position`
+)

@@ -1,108 +1,72 @@
 package commands
 
 import (
-	"bytes"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
-	"slices"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-
+	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
+
+func keyOf(c bus.Command) string {
+	if c.Key == "" {
+		return c.ID.String()
+	}
+	return c.Key
+}
+
+// scopeOf returns the command's scope. Like the bus, it derives an empty scope from the metadata.
+func scopeOf(c bus.Command) string {
+	if c.Scope == "" {
+		return aggregate.ScopeOf(c.Metadata)
+	}
+	return c.Scope
+}
 
 // hasCallerKey reports whether a command has an idempotency key other than its ID.
 func hasCallerKey(c bus.Command) bool { return keyOf(c) != c.ID.String() }
 
-// keyedCommands creates the operations of commands that have a caller's key and are enqueued in the caller's
-// transaction.
-type keyedCommands struct {
-	tx       pgx.Tx
-	schema   string
-	commands []bus.Command
-
-	// Set by check.
-	secret   []byte
-	keyring  keyring.Finder
-	requests map[string][]byte // fingerprints by operation ID
-	unseen   []bus.Command
-}
-
-// check returns an [*eventstore.ReusedKeyError] if a key belongs to a different command. It writes nothing.
-func (k *keyedCommands) check(ctx context.Context) error {
-	if len(k.commands) == 0 {
-		return nil
-	}
-	ids := make([]string, len(k.commands))
-	for i, c := range k.commands {
-		ids[i] = c.ID.String()
-	}
-	requests := map[string][]byte{}
-	b := &pgx.Batch{}
-	b.Queue(pgsql.Expand(secretSQL, k.schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&k.secret) })
-	b.Queue(pgsql.Expand(requestsSQL, k.schema), ids).Query(func(rows pgx.Rows) error {
-		var id string
-		var request []byte
-		_, err := pgx.ForEachRow(rows, []any{&id, &request}, func() error {
-			requests[id] = request
-			return nil
-		})
-		return err
-	})
-	if err := k.tx.SendBatch(ctx, b).Close(); err != nil {
-		return err
-	}
-	k.unseen, k.requests = nil, requests
-	for i, c := range k.commands {
-		var err error
-		request, same := requestOf(k.secret, c), true
-		switch first, seen := requests[ids[i]]; {
-		case !seen:
-			k.unseen = append(k.unseen, c)
-			requests[ids[i]], err = k.keyring.Fingerprint(ctx, k.tx, k.schema, request)
-		case len(first) > 0: // an operation that a dispatcher created has no request
-			same, err = request.Matches(first)
+// dispatchWithKey returns a function that dispatches a command with its idempotency key in the context. The handler's
+// events are therefore stored under the key even if the bus lacks bus.Idempotent.
+//
+// That middleware sets the same key itself, and also ensures that a command that finished without an effect never has
+// one. If a handler uses the key set here, the middleware is missing, and onMissingMiddleware is called.
+func dispatchWithKey(b *bus.Bus, onMissingMiddleware func()) func(context.Context, bus.Command) (bus.Reply, error) {
+	return func(ctx context.Context, c bus.Command) (bus.Reply, error) {
+		request := append(append([]byte(c.Type), 0), c.Data...)
+		ctx = aggregate.ContextWithIdempotencyKey(ctx, keyOf(c), aggregate.InScope(scopeOf(c)), aggregate.ForRequest(request))
+		reply, err := b.Dispatch(ctx, c)
+		if aggregate.KeyUsed(ctx) {
+			onMissingMiddleware()
 		}
-		if err != nil {
-			return err
-		} else if !same {
-			return &eventstore.ReusedKeyError{Scope: c.Scope, Key: c.Key}
-		}
+		return reply, err
 	}
-	return nil
 }
 
-// record stores the operations of new keys. If a concurrent transaction stored one first, it checks again.
-func (k *keyedCommands) record(ctx context.Context) error {
-	if len(k.unseen) == 0 {
-		return nil
-	}
-	slices.SortFunc(k.unseen, func(x, y bus.Command) int { return bytes.Compare(x.ID[:], y.ID[:]) }) // the lock order
-	b, add, raced := &pgx.Batch{}, pgsql.Expand(addSQL, k.schema), false
-	for _, c := range k.unseen {
-		b.Queue(add, c.ID.String(), c.Scope, c.Type, k.requests[c.ID.String()], deadlineOf(c)).Exec(func(tag pgconn.CommandTag) error {
-			raced = raced || tag.RowsAffected() == 0
-			return nil
-		})
-	}
-	if err := k.tx.SendBatch(ctx, b).Close(); err != nil || !raced {
-		return markBusy(err)
-	}
-	return k.check(ctx)
+func requestOf(secret []byte, c bus.Command) personal.Request {
+	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte { return requestHash(secret, c, data) }}
 }
 
-// markBusy marks a deadlock, serialization failure or lock timeout as retryable.
-func markBusy(err error) error {
-	if pgsql.IsContention(err) {
-		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
+func requestHash(secret []byte, c bus.Command, data []byte) []byte {
+	// As for a synchronous command, the precondition is not hashed: a retry with another expected version is still a
+	// retry.
+	h := hmac.New(sha256.New, secret)
+	parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
+	if c.To != "" { // otherwise the address is part of the data
+		parts = append(parts, []byte(c.To))
 	}
-	return err
+	for _, part := range parts {
+		var size [8]byte
+		binary.BigEndian.PutUint64(size[:], uint64(len(part)))
+		h.Write(size[:])
+		h.Write(part)
+	}
+	return h.Sum(nil)
 }
 
 // producedOutcome reports whether the stored request hash of a successful outcome belongs to c. It is used when no
@@ -119,5 +83,3 @@ func producedOutcome(c bus.Command, stream string, secret, stored []byte) (bool,
 	}
 	return false, nil
 }
-
-const requestsSQL = `SELECT o.id::text, o.request FROM {schema}.operations o WHERE o.id = ANY ($1::text[]::uuid[])`

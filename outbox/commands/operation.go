@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -115,3 +116,57 @@ const findSQL = `
 SELECT o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
        o.accepted_at, o.started_at, o.changed_at, o.finished_at, o.deadline
   FROM {schema}.operations o WHERE o.id = $1::uuid AND o.scope = $2`
+
+// watchers wakes the calls of Queue.Watch in this process when a dispatcher in this process changes an operation.
+var watchers = watchRegistry{watched: map[uuid.UUID]*watchedOperation{}}
+
+// watchRegistry has an entry for each operation that is being watched.
+type watchRegistry struct {
+	mu      sync.Mutex
+	watched map[uuid.UUID]*watchedOperation
+}
+
+type watchedOperation struct {
+	watchers int
+	changed  chan struct{}
+}
+
+// watch registers a watcher of an operation. The caller must call unwatch.
+func (b *watchRegistry) watch(id uuid.UUID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l := b.watched[id]
+	if l == nil {
+		l = &watchedOperation{changed: make(chan struct{})}
+		b.watched[id] = l
+	}
+	l.watchers++
+}
+
+func (b *watchRegistry) unwatch(id uuid.UUID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	l := b.watched[id]
+	if l.watchers--; l.watchers == 0 {
+		delete(b.watched, id)
+	}
+}
+
+// nextChange returns a channel that is closed at the operation's next change. Call it before reading the operation, so
+// that no change is missed.
+func (b *watchRegistry) nextChange(id uuid.UUID) <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.watched[id].changed
+}
+
+func (b *watchRegistry) notify(ids []uuid.UUID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, id := range ids {
+		if l := b.watched[id]; l != nil {
+			close(l.changed)
+			l.changed = make(chan struct{})
+		}
+	}
+}

@@ -4,6 +4,9 @@ import (
 	"context"
 	"math"
 	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -57,4 +60,56 @@ func (p *progress) last() (fraction float64, note string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.fraction, p.note
+}
+
+// progressReport is the progress of a running command.
+type progressReport struct {
+	*entry
+	fraction float64
+	note     string
+	changed  bool // the handler has reported new values
+	age      time.Duration
+}
+
+// reportProgress stores the progress of running commands, if that is due. After a failure the next call tries again.
+func (w *workers) reportProgress(ctx context.Context) {
+	if time.Now().Before(w.nextReport) {
+		return
+	}
+	w.nextReport = time.Now().Add(reportEvery)
+	var running []progressReport
+	w.mu.Lock()
+	for e := range w.running {
+		r := progressReport{entry: e, age: time.Since(e.began)}
+		if r.fraction, r.note, r.changed = e.progress.take(); e.decodeErr == nil && (r.changed || !e.reportedRunning && r.age >= reportEvery) {
+			running = append(running, r)
+		}
+	}
+	w.mu.Unlock()
+	if len(running) == 0 {
+		return
+	}
+	err := w.sendBatch(ctx, w.db, func(b *pgx.Batch) { b.Queue(w.sql.progress, progressArgs(running)...) })
+	if err != nil {
+		w.log.Debug("dispatcher: storing progress failed", "error", err.Error())
+	}
+	for _, r := range running {
+		if err == nil {
+			r.reportedRunning = true
+			notifyWatchers([]*entry{r.entry})
+		} else if r.changed {
+			r.entry.progress.markChanged()
+		}
+	}
+}
+
+func progressArgs(running []progressReport) []any {
+	var ids, notes []string
+	var fractions []float32
+	var ages []float64
+	for _, r := range running {
+		ids, notes = append(ids, r.command.ID.String()), append(notes, r.note)
+		fractions, ages = append(fractions, float32(r.fraction)), append(ages, r.age.Seconds())
+	}
+	return []any{ids, fractions, notes, ages}
 }

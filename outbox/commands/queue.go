@@ -3,9 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -146,13 +143,6 @@ func deadlineOf(c bus.Command) *time.Time {
 	return &c.Deadline
 }
 
-func keyOf(c bus.Command) string {
-	if c.Key == "" {
-		return c.ID.String()
-	}
-	return c.Key
-}
-
 // request returns the keyed hash of the command's content. The key prevents readers of the table from guessing the
 // content.
 func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
@@ -166,27 +156,6 @@ func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, e
 		q.secret.Store(secret)
 	}
 	return requestOf(*secret, c), nil
-}
-
-func requestOf(secret []byte, c bus.Command) personal.Request {
-	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte { return requestHash(secret, c, data) }}
-}
-
-func requestHash(secret []byte, c bus.Command, data []byte) []byte {
-	// As for a synchronous command, the precondition is not hashed: a retry with another expected version is still a
-	// retry.
-	h := hmac.New(sha256.New, secret)
-	parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
-	if c.To != "" { // otherwise the address is part of the data
-		parts = append(parts, []byte(c.To))
-	}
-	for _, part := range parts {
-		var size [8]byte
-		binary.BigEndian.PutUint64(size[:], uint64(len(part)))
-		h.Write(size[:])
-		h.Write(part)
-	}
-	return h.Sum(nil)
 }
 
 const (

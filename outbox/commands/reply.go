@@ -3,11 +3,13 @@ package commands
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -86,4 +88,23 @@ func textOf(v interface {
 		return ""
 	}
 	return v.String()
+}
+
+// replyHeaders returns the trace context and baggage that a reply inherits from its command. A stale trace context is
+// dropped, because the reply's own time would make it look recent.
+func replyHeaders(e *entry) (headers map[string]string) {
+	sent, names := e.command.Metadata.Headers, []string{instrument.HeaderBaggage}
+	if sent[eventstore.HeaderTraceparent] != "" && !(instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {
+		names = append(names, eventstore.HeaderTraceparent, eventstore.HeaderTracestate)
+	}
+	for _, name := range names {
+		if sent[name] == "" {
+			continue
+		}
+		if headers == nil {
+			headers = map[string]string{}
+		}
+		headers[name] = sent[name]
+	}
+	return headers
 }

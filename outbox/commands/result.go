@@ -1,16 +1,22 @@
 package commands
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // These codes appear in Operation.Code and Reply.Code. The last four, and [CodeSagaOver], are refusals; the others are
@@ -190,4 +196,42 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 		contentType = ""
 	}
 	return data, contentType, nil
+}
+
+// makeStorable encrypts, truncates and validates the parts of res that come from the handler, so that storing res
+// cannot fail.
+func (d *Dispatcher) makeStorable(ctx context.Context, e *entry, res *result) error {
+	err := d.encryptResult(ctx, e.command.ID, res)
+	res.code, res.reason = safetext.Truncate(res.code, maxCode), safetext.Truncate(res.reason, maxReason)
+	if !res.stream.IsZero() && res.stream.Validate() != nil {
+		res.stream = eventstore.StreamID{}
+	}
+	return err
+}
+
+// encryptResult encrypts the personal values in the result of a command. It waits for unavailable keys until ctx ends.
+func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, res *result) error {
+	var outages backoff.Exponential
+	for res.contentType == eventstore.JSON.ContentType() && personal.IsMarked(res.value) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		err := new(keyring.Finder).Seal(ctx, d.db, d.schema, personal.Payload{Data: &res.value, Owner: command, Derived: true})
+		if err != nil && !d.waitIfUnavailable(ctx, err, &outages) {
+			res.value, res.contentType, res.reason = nil, "", fmt.Sprintf("the command succeeded, but its result is omitted: %v", err)
+		}
+	}
+	return nil
+}
+
+// revealResult reverses encryptResult.
+func revealResult(command uuid.UUID, contentType string, result []byte) ([]byte, error) {
+	if contentType != eventstore.JSON.ContentType() {
+		return result, nil
+	}
+	if err := personal.CheckOwner(result, command); err != nil {
+		return nil, err
+	}
+	result, _, err := personal.Reveal(result)
+	return result, err
 }

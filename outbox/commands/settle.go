@@ -3,14 +3,88 @@ package commands
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
+
+// finalize makes res irrevocable by settling the command, so that no attempt still in flight can take effect. If the
+// command turns out to have succeeded or been refused, finalize returns that result instead.
+func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (result, error) {
+	s, err := d.settle(ctx, c)
+	if err != nil {
+		return result{}, err
+	}
+	found := s.result
+	res.finalized = true
+	switch {
+	case s.ok && found.state == bus.OperationExpired && res.code != CodePanic && c.PastDeadline(time.Now()):
+		return found, nil // the command's own deadline passed before it took effect
+	case s.ok && (found.state == bus.OperationDone || found.stored && found.state == bus.OperationRefused):
+		return found, nil
+	case s.ok && found.code != CodePanic:
+		return res, nil
+	case s.ok, errors.Is(s.err, service.ErrAbandoned): // an outcome is stored, but the handler panics or hangs
+		res.reason += "; the outcome is stored under its idempotency key"
+		return res, nil
+	}
+	d.log.Warn("cancelling a failed command did not succeed; it may still take effect if its handler is running",
+		"type", c.Type, "id", c.ID, "error", s.err)
+	return res, nil
+}
+
+// settlement is the result of settle.
+type settlement struct {
+	result result
+	ok     bool  // result is valid
+	stored bool  // a final outcome is stored under the command's key
+	err    error // of the last attempt, if any
+}
+
+// settle cancels a command unless it already has an outcome. It dispatches the command with an expired deadline, so
+// bus.Idempotent either stores the expiry under the command's key or returns the earlier outcome. It tries up to
+// Config.Attempts times, and returns an error only if ctx ends.
+func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, error) {
+	c.Deadline = instrument.SettleDeadline()
+	s, err := d.retrySettle(ctx, func() (settlement, bool) {
+		reply, err := d.callBus(ctx, c, d.latency.Extend(settleTimeout), d.dispatch)
+		hung := errors.Is(err, service.ErrAbandoned)
+		s := settlement{err: err, stored: reply.Settled || hung}
+		s.result, s.ok = classify(reply, err)
+		return s, s.ok || hung
+	})
+	if !s.result.handlerSkipped {
+		return s, err
+	}
+	return d.retrySettle(ctx, func() (settlement, bool) {
+		byKey := d.settleByKey(ctx, c, s.result)
+		return byKey, byKey.ok
+	})
+}
+
+// retrySettle repeats try until it is done or has failed Config.Attempts times. Outages do not count.
+func (d *Dispatcher) retrySettle(ctx context.Context, try func() (s settlement, done bool)) (settlement, error) {
+	var outages backoff.Exponential
+	for attempt := 1; ctx.Err() == nil; {
+		s, done := try()
+		if ctx.Err() != nil || !done && d.waitIfUnavailable(ctx, s.err, &outages) {
+			continue
+		}
+		if attempt++; done || attempt > d.cfg.Attempts {
+			return s, nil
+		}
+		backoff.Sleep(ctx, backoff.DefaultMin)
+	}
+	return settlement{}, context.Cause(ctx)
+}
 
 // settleByKey makes one attempt to settle a command that does not reach a handler in this process. Another process may
 // have executed the command, or may be executing it. settleByKey cancels the command by its key, and reads any earlier

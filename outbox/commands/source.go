@@ -1,9 +1,6 @@
 package commands
 
 import (
-	"context"
-	"time"
-
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -44,18 +41,3 @@ type localSource struct {
 	*outbox.Direct
 	rows outbox.Rows
 }
-
-// neverLost is a retention long enough that cleaning never drops messages that a subscriber still needs.
-const neverLost = 10 * 365 * 24 * time.Hour
-
-// cleanWithoutRelay removes finished commands from the outbox, unless the store has a relay to do that.
-func (l *localSource) cleanWithoutRelay(ctx context.Context, d *Dispatcher) error {
-	var relayed bool
-	if err := d.db.QueryRow(ctx, d.sql.hasRelay).Scan(&relayed); err != nil || relayed {
-		return err
-	}
-	_, err := l.rows.Clean(ctx, neverLost)
-	return err
-}
-
-const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
@@ -87,45 +85,4 @@ func (w *workers) dropFinished(n int) {
 		w.resultBytes -= len(e.result.value)
 	}
 	w.finished = slices.Delete(w.finished, 0, n)
-}
-
-// progressReport is the progress of a running command.
-type progressReport struct {
-	*entry
-	fraction float64
-	note     string
-	changed  bool // the handler has reported new values
-	age      time.Duration
-}
-
-// reportProgress stores the progress of running commands, if that is due. After a failure the next call tries again.
-func (w *workers) reportProgress(ctx context.Context) {
-	if time.Now().Before(w.nextReport) {
-		return
-	}
-	w.nextReport = time.Now().Add(reportEvery)
-	var running []progressReport
-	w.mu.Lock()
-	for e := range w.running {
-		r := progressReport{entry: e, age: time.Since(e.began)}
-		if r.fraction, r.note, r.changed = e.progress.take(); e.decodeErr == nil && (r.changed || !e.reportedRunning && r.age >= reportEvery) {
-			running = append(running, r)
-		}
-	}
-	w.mu.Unlock()
-	if len(running) == 0 {
-		return
-	}
-	err := w.sendBatch(ctx, w.db, func(b *pgx.Batch) { b.Queue(w.sql.progress, progressArgs(running)...) })
-	if err != nil {
-		w.log.Debug("dispatcher: storing progress failed", "error", err.Error())
-	}
-	for _, r := range running {
-		if err == nil {
-			r.reportedRunning = true
-			notifyWatchers([]*entry{r.entry})
-		} else if r.changed {
-			r.entry.progress.markChanged()
-		}
-	}
 }

@@ -6,9 +6,74 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
+
+// waitIfUnavailable waits and returns true if err is due to load shedding, unavailable encryption keys or a database
+// outage. It also returns true if ctx ends. It does not wait if a handler cannot reach another service.
+//
+// The caller keeps delay between calls, because the ping may succeed while the command cannot: a full disk accepts some
+// writes.
+func (d *Dispatcher) waitIfUnavailable(ctx context.Context, err error, delay *backoff.Exponential) bool {
+	if overloaded, ok := errors.AsType[*admission.OverloadedError](err); ok {
+		backoff.Sleep(ctx, max(overloaded.RetryAfter, backoff.DefaultMin))
+		return true
+	}
+	if errors.Is(err, personal.ErrUnavailable) {
+		d.trackOutage(err)
+		defer d.trackOutage(nil)
+		backoff.Sleep(ctx, time.Second)
+		return true
+	}
+	if errors.Is(err, service.ErrAbandoned) || !d.conns.ConfirmOutage(ctx, err) && d.ping(ctx) == nil {
+		return false
+	}
+	d.trackOutage(err)
+	defer d.trackOutage(nil)
+	for delay.Sleep(ctx) && d.ping(ctx) != nil {
+	}
+	return true
+}
+
+// ping checks that the database accepts writes. It rolls its own write back.
+func (d *Dispatcher) ping(ctx context.Context) error {
+	return d.db.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { // a busy pool is not an outage
+		ctx, cancel := d.latency.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := conn.Exec(ctx, d.expand(pingSQL))
+		if err != nil {
+			_, _ = conn.Exec(ctx, "ROLLBACK") // if this fails too, the pool closes the connection
+		}
+		return err
+	})
+}
+
+const pingSQL = `
+BEGIN;
+UPDATE {schema}.operations SET revision = revision WHERE false;
+INSERT INTO {schema}.operations (id, scope, type) VALUES (gen_random_uuid(), '', 'ping');
+ROLLBACK`
+
+// trackOutage records for Health that a command has started to wait because of err. A nil err records that it has
+// stopped waiting.
+func (d *Dispatcher) trackOutage(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		d.waiting--
+		return
+	}
+	if d.waiting++; d.waiting == 1 {
+		d.outageReason, d.outageSince = err.Error(), time.Now()
+		d.log.Warn("commands are waiting for the database", "reason", d.outageReason)
+	}
+}
 
 // lockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,
 // because a wait leaves no trace once it is cancelled. A call that ends within a quarter of its time costs no query.
