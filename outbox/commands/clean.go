@@ -14,6 +14,8 @@ const (
 	// other work.
 	cleanBatch = 1000
 	cleanPause = 20 * time.Millisecond
+	// neverLost is a retention so long that cleaning the outbox never declares a lagging subscriber lost.
+	neverLost = 10 * 365 * 24 * time.Hour
 )
 
 // clean periodically removes old operations until ctx ends. Only the leader cleans.
@@ -40,7 +42,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	}
 	for {
 		var removed int
-		if err := d.db.QueryRow(ctx, d.sql.clean, d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
+		if err := d.db.QueryRow(ctx, d.expand(cleanSQL), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {
@@ -50,10 +52,17 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	if l, ok := d.source.(*localSource); ok {
-		return l.cleanWithoutRelay(ctx, d)
+	// Without a relay, the dispatcher also removes finished commands from the outbox.
+	local, ok := d.source.(*localSource)
+	if !ok {
+		return nil
 	}
-	return nil
+	var hasRelay bool
+	if err := d.db.QueryRow(ctx, d.expand(hasRelaySQL)).Scan(&hasRelay); err != nil || hasRelay {
+		return err
+	}
+	_, err := local.rows.Clean(ctx, neverLost)
+	return err
 }
 
 // pendingSinceSQL returns when the first command after the checkpoint was sent. Operations that finished since then are
@@ -72,18 +81,5 @@ WITH old AS MATERIALIZED (
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
 SELECT count(*)::int FROM gone`
-
-// neverLost is a retention long enough that cleaning never drops messages that a subscriber still needs.
-const neverLost = 10 * 365 * 24 * time.Hour
-
-// cleanWithoutRelay removes finished commands from the outbox, unless the store has a relay to do that.
-func (l *localSource) cleanWithoutRelay(ctx context.Context, d *Dispatcher) error {
-	var relayed bool
-	if err := d.db.QueryRow(ctx, d.sql.hasRelay).Scan(&relayed); err != nil || relayed {
-		return err
-	}
-	_, err := l.rows.Clean(ctx, neverLost)
-	return err
-}
 
 const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

@@ -48,29 +48,26 @@ func (b *commitPlan) Load(q *pgx.Batch) {
 	}
 	if len(b.finished) > 0 {
 		b.cfg.probe(probeRan)
-		q.Queue(b.sql.finish, finishArgs(b.finished)...).Query(func(rows pgx.Rows) (err error) {
-			b.replies, err = awaitingReply(rows, b.finished)
-			return err
-		})
+		q.Queue(b.sql.finish, finishArgs(b.finished)...).Query(b.collectReplies)
 	}
 }
 
 // Apply sends the replies.
 func (b *commitPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
-	err := b.sendReplies(ctx, tx, b.replies)
+	err := b.sendReplies(ctx, tx)
 	b.cfg.probe(probeReplied)
 	return err
 }
 
 // Committed wakes the watchers of the operations, and the relay if there are replies.
 func (b *commitPlan) Committed() {
-	notifyWatchers(b.finished)
+	notifyWatchers(b.finished...)
 	if len(b.replies) > 0 {
 		b.cfg.Wake()
 	}
 }
 
-func notifyWatchers(entries []*entry) {
+func notifyWatchers(entries ...*entry) {
 	ids := make([]uuid.UUID, len(entries))
 	for i, e := range entries {
 		ids[i] = e.command.ID
@@ -78,25 +75,25 @@ func notifyWatchers(entries []*entry) {
 	watchers.notify(ids)
 }
 
-// awaitingReply reads the rows that finishSQL returns. It returns the entries that the statement finished and that need
-// a reply.
-func awaitingReply(rows pgx.Rows, finished []*entry) (awaiting []*entry, err error) {
+// collectReplies sets b.replies from the rows that finishSQL returns.
+func (b *commitPlan) collectReplies(rows pgx.Rows) error {
 	var id uuid.UUID
-	_, err = pgx.ForEachRow(rows, []any{&id}, func() error {
-		i, found := slices.BinarySearchFunc(finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
-		if found && finished[i].command.ReplyTo != "" {
-			awaiting = append(awaiting, finished[i])
+	b.replies = nil
+	_, err := pgx.ForEachRow(rows, []any{&id}, func() error {
+		i, found := slices.BinarySearchFunc(b.finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
+		if found && b.finished[i].command.ReplyTo != "" {
+			b.replies = append(b.replies, b.finished[i])
 		}
 		return nil
 	})
-	return awaiting, err
+	return err
 }
 
 // sendReplies writes replies to the outbox. It logs and skips an invalid reply, which would otherwise block all later
 // commands.
-func (b *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx, finished []*entry) error {
+func (b *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx) error {
 	var messages []outbox.Message
-	for _, e := range finished {
+	for _, e := range b.replies {
 		m, err := encodeReply(e)
 		if err != nil {
 			b.log.Error("dropping a command's reply because it is invalid", "id", e.command.ID, "error", err)
@@ -104,12 +101,12 @@ func (b *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx, finished []*ent
 		}
 		messages = append(messages, m)
 	}
-	err := b.outbox.Enqueue(ctx, tx, messages...)
+	err := outbox.Schema(b.schema).Enqueue(ctx, tx, messages...)
 	if !errors.Is(err, eventstore.ErrInvalid) {
 		return err
 	}
 	for _, m := range messages {
-		if err := b.outbox.Enqueue(ctx, tx, m); errors.Is(err, eventstore.ErrInvalid) {
+		if err := outbox.Schema(b.schema).Enqueue(ctx, tx, m); errors.Is(err, eventstore.ErrInvalid) {
 			b.log.Error("dropping a command's reply because it is invalid", "id", m.Metadata.CausationID, "error", err)
 		} else if err != nil {
 			return err
@@ -143,10 +140,9 @@ func finishArgs(finished []*entry) []any {
 	return []any{ids, scopes, types, states, fractions, notes, codes, reasons, contentTypes, results, streams, versions, tokens, deadlines, accepted, ages}
 }
 
-const (
-	// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply
-	// is sent once.
-	finishSQL = `
+// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply is
+// sent once.
+const finishSQL = `
 INSERT INTO {schema}.operations AS o (id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token,
        deadline, accepted_at, started_at, changed_at, finished_at)
 SELECT u.id::uuid, u.scope, u.type, u.state, u.progress, u.note, u.code, u.reason, u.content_type, u.result, u.stream, u.version, u.token,
@@ -162,11 +158,3 @@ ON CONFLICT (id) DO UPDATE
        finished_at = excluded.finished_at, revision = o.revision + 1
  WHERE o.finished_at IS NULL
 RETURNING o.id::text`
-
-	progressSQL = `
-UPDATE {schema}.operations AS o
-   SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
-       started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))
-  FROM unnest($1::text[], $2::real[], $3::text[], $4::double precision[]) AS u(id, progress, note, age)
- WHERE o.id = ANY ($1::text[]::uuid[]) AND o.id::text = u.id AND o.finished_at IS NULL`
-)

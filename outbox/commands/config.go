@@ -106,9 +106,7 @@ func (c Config) withDefaults() Config {
 	c.Attempts = cmp.Or(c.Attempts, defaultAttempts)
 	c.KeepOperations = cmp.Or(c.KeepOperations, defaultKeep)
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultClean)
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.Wake == nil {
 		c.Wake = func() {}
 	}

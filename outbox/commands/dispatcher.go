@@ -68,12 +68,11 @@ type Dispatcher struct {
 	cfg             Config
 	log             *slog.Logger
 	schema          string
-	outbox          outbox.Schema
 	dispatch        func(context.Context, bus.Command) (bus.Reply, error)
 	bus             *bus.Bus
 	worker          *lease.Worker
-	sql             statements
-	slots           chan struct{}
+	sql             struct{ finish, progress, sagaRows string } // frequent statements, expanded once
+	slots           chan struct{}                               // limits the calls of the bus, including abandoned ones
 	calls           service.Guard[callLabel]
 	life            service.Lifecycle
 	lacksIdempotent atomic.Bool // the bus has no bus.Idempotent
@@ -96,8 +95,6 @@ type Dispatcher struct {
 	waiting      int    // the number of commands that wait for the outage to end
 	outageSince  time.Time
 }
-
-type statements struct{ finish, progress, hasRelay, clean, sagaRows, outcome string }
 
 // maxHung is the number of handlers that may ignore the end of their context, in addition to Config.Workers.
 const maxHung = 64
@@ -130,16 +127,18 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	}
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
-		pool: pool, source: source, cfg: cfg, schema: source.Schema(), outbox: outbox.Schema(source.Schema()),
+		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
 		slots: make(chan struct{}, cfg.Workers+maxHung), yielded: map[string]bool{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
-	d.dispatch, d.bus, d.calls.Linger = dispatchWithKey(b, d.reportNoIdempotent), b, cancelGrace
-	in := d.expand
-	d.sql = statements{in(finishSQL), in(progressSQL), in(hasRelaySQL), in(cleanSQL), in(sagaRowsSQL), in(outcomeSQL)}
-	ref := registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	d.worker = lease.NewWorker(lease.Spec{Ref: ref, StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
+	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
+	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
+	d.worker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
 	return d, nil
+}
+
+func (d *Dispatcher) ref() registry.Ref {
+	return registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
 }
 
 // Run executes commands until ctx ends, and then returns within two seconds, or later if the database is slow. No
@@ -188,8 +187,7 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 	if missing != "" {
 		return &NotInstalledError{Schema: d.schema, Missing: "table " + missing}
 	}
-	ref := registry.Ref{Store: d.schema, Name: dispatcherName, Version: dispatcherVersion}
-	stored, err := registry.Ensure(ctx, db, ref, registry.Spec{Kind: "dispatcher", Segments: 1})
+	stored, err := registry.Ensure(ctx, db, d.ref(), registry.Spec{Kind: "dispatcher", Segments: 1})
 	if err != nil {
 		return fmt.Errorf("commands: run: register the dispatcher: %w", err)
 	}
@@ -230,13 +228,6 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 }
 
 const noIdempotent = "the bus has no bus.Idempotent: expired or failed commands may still take effect: pass that middleware to bus.New"
-
-// reportNoIdempotent records that the bus lacks bus.Idempotent, and logs it once.
-func (d *Dispatcher) reportNoIdempotent() {
-	if !d.lacksIdempotent.Swap(true) {
-		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
-	}
-}
 
 // ShutdownError reports handlers that ignored the end of their context and are still running after Run has returned.
 // The dispatcher's lease is released. If such a handler commits later, the next dispatcher finds the outcome under the

@@ -82,7 +82,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			return result{}, context.Cause(ctx)
 		}
 		if res, ok := classify(reply, err); ok {
-			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by giveUp before a crash
+			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed
 				res.state, res.code, res.reason, res.expiredEarlier = bus.OperationFailed, CodeExhausted, "the command was cancelled earlier", true
 			}
 			if res.handlerSkipped || res.code == CodePanic { // an earlier attempt or another process may have executed it
@@ -99,9 +99,13 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			deadline = time.Now().Add(limit)
 			continue
 		}
-		timedOut := !time.Now().Before(deadline)
-		if attempt++; attempt > d.cfg.Attempts || errors.Is(err, service.ErrAbandoned) || timedOut {
-			return d.giveUp(ctx, c, err, limit, timedOut)
+		attempt++
+		switch {
+		case !time.Now().Before(deadline) || errors.Is(err, service.ErrAbandoned):
+			reason := fmt.Sprintf("the command did not finish within %v: %v", limit.Round(time.Millisecond), err)
+			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeTimeout, reason: reason})
+		case attempt > d.cfg.Attempts:
+			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeExhausted, reason: err.Error()})
 		}
 		// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
 		// a server that is shutting down may still answer the ping.
@@ -110,15 +114,6 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		}
 	}
 	return result{}, context.Cause(ctx)
-}
-
-// giveUp fails a command that has used up its attempts or its time.
-func (d *Dispatcher) giveUp(ctx context.Context, c bus.Command, cause error, limit time.Duration, timedOut bool) (result, error) {
-	res := result{state: bus.OperationFailed, code: CodeExhausted, reason: cause.Error()}
-	if timedOut || errors.Is(cause, service.ErrAbandoned) {
-		res.code, res.reason = CodeTimeout, fmt.Sprintf("the command did not finish within %v: %v", limit.Round(time.Millisecond), cause)
-	}
-	return d.finalize(ctx, c, res)
 }
 
 // callBus calls dispatch with a timeout. The number of concurrent calls, including abandoned ones, is bounded. A

@@ -31,42 +31,36 @@ func scopeOf(c bus.Command) string {
 // hasCallerKey reports whether a command has an idempotency key other than its ID.
 func hasCallerKey(c bus.Command) bool { return keyOf(c) != c.ID.String() }
 
-// dispatchWithKey returns a function that dispatches a command with its idempotency key in the context. The handler's
-// events are therefore stored under the key even if the bus lacks bus.Idempotent.
+// dispatchWithKey dispatches a command with its idempotency key in the context. The handler's events are therefore
+// stored under the key even if the bus lacks bus.Idempotent.
 //
 // That middleware sets the same key itself, and also ensures that a command that finished without an effect never has
-// one. If a handler uses the key set here, the middleware is missing, and onMissingMiddleware is called.
-func dispatchWithKey(b *bus.Bus, onMissingMiddleware func()) func(context.Context, bus.Command) (bus.Reply, error) {
-	return func(ctx context.Context, c bus.Command) (bus.Reply, error) {
-		request := append(append([]byte(c.Type), 0), c.Data...)
-		ctx = aggregate.ContextWithIdempotencyKey(ctx, keyOf(c), aggregate.InScope(scopeOf(c)), aggregate.ForRequest(request))
-		reply, err := b.Dispatch(ctx, c)
-		if aggregate.KeyUsed(ctx) {
-			onMissingMiddleware()
-		}
-		return reply, err
+// one. If a handler uses the key set here, the middleware is missing, which is logged and reported by Health.
+func (d *Dispatcher) dispatchWithKey(ctx context.Context, c bus.Command) (bus.Reply, error) {
+	request := append(append([]byte(c.Type), 0), c.Data...)
+	ctx = aggregate.ContextWithIdempotencyKey(ctx, keyOf(c), aggregate.InScope(scopeOf(c)), aggregate.ForRequest(request))
+	reply, err := d.bus.Dispatch(ctx, c)
+	if aggregate.KeyUsed(ctx) && !d.lacksIdempotent.Swap(true) {
+		d.log.Error("dispatcher: the bus is misconfigured", "reason", noIdempotent)
 	}
+	return reply, err
 }
 
+// requestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
+// not part of it, so a retry may change that.
 func requestOf(secret []byte, c bus.Command) personal.Request {
-	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte { return requestHash(secret, c, data) }}
-}
-
-func requestHash(secret []byte, c bus.Command, data []byte) []byte {
-	// As for a synchronous command, the precondition is not hashed: a retry with another expected version is still a
-	// retry.
-	h := hmac.New(sha256.New, secret)
-	parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
-	if c.To != "" { // otherwise the address is part of the data
-		parts = append(parts, []byte(c.To))
-	}
-	for _, part := range parts {
-		var size [8]byte
-		binary.BigEndian.PutUint64(size[:], uint64(len(part)))
-		h.Write(size[:])
-		h.Write(part)
-	}
-	return h.Sum(nil)
+	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte {
+		h := hmac.New(sha256.New, secret)
+		parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
+		if c.To != "" { // otherwise the address is part of the data
+			parts = append(parts, []byte(c.To))
+		}
+		for _, part := range parts {
+			h.Write(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(len(part))))
+			h.Write(part)
+		}
+		return h.Sum(nil)
+	}}
 }
 
 // producedOutcome reports whether the stored request hash of a successful outcome belongs to c. It is used when no

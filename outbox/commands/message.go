@@ -35,10 +35,8 @@ const (
 	headerSaga     = headerPrefix + "saga" // the saga that sent the command
 )
 
-const (
-	expectExists = "exists"
-	expectAny    = "any"
-)
+// Values of headerExpected, other than version numbers.
+const expectExists, expectAny = "exists", "any"
 
 // assignIdentity returns c with the metadata of ctx, its scope and its permanent ID.
 func assignIdentity(ctx context.Context, c bus.Command) (bus.Command, error) {
@@ -163,11 +161,8 @@ func decodeCommand(e eventstore.RecordedEvent) (bus.Command, error) {
 	}
 	headers := e.Metadata.Headers
 	c.Metadata.Headers = make(map[string]string, len(headers))
-	for name, value := range headers {
-		if !strings.HasPrefix(name, headerPrefix) {
-			c.Metadata.Headers[name] = value
-		}
-	}
+	maps.Copy(c.Metadata.Headers, headers)
+	maps.DeleteFunc(c.Metadata.Headers, func(name, _ string) bool { return strings.HasPrefix(name, headerPrefix) })
 	c.Key, c.Scope, c.ReplyTo = headers[headerKey], headers[headerScope], headers[headerReplyTo]
 	firstErr := personal.CheckOwner(e.Data, e.ID)
 	reject := func(name, reason string) {
@@ -189,26 +184,22 @@ func decodeCommand(e eventstore.RecordedEvent) (bus.Command, error) {
 		}
 		c.Expected = &expected
 	}
+	var err error
 	if text := headers[headerUndoes]; text != "" {
-		id, err := uuid.Parse(text)
-		if err != nil {
+		if c.Undoes, err = uuid.Parse(text); err != nil {
 			reject(headerUndoes, "is not a UUID")
 		}
-		c.Undoes = id
 	}
 	if text := headers[headerDeadline]; text != "" {
-		at, err := time.Parse(time.RFC3339Nano, text)
-		if err != nil {
+		if c.Deadline, err = time.Parse(time.RFC3339Nano, text); err != nil {
 			reject(headerDeadline, "is not an RFC 3339 time")
 		}
-		c.Deadline = at
 	}
 	if text := headers[headerClass]; text != "" {
-		class, ok := parseClass(text)
-		if !ok {
+		var ok bool
+		if c.Class, ok = parseClass(text); !ok {
 			reject(headerClass, "is not an admission class")
 		}
-		c.Class = class
 	}
 	if c.ReplyTo != "" && (eventstore.Route{Topic: c.ReplyTo}).Validate() != nil || c.ReplyTo == Topic {
 		reject(headerReplyTo, "is not a valid reply topic")

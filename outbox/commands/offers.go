@@ -186,7 +186,7 @@ func (l *leader) pollOffers() error {
 			e.offer.stored, e.offer.claimed = false, false
 		case "finished":
 			l.queues.remove(e)
-			notifyWatchers([]*entry{e})
+			notifyWatchers(e)
 			l.finishedElsewhere, l.lastClaim = l.finishedElsewhere+1, began
 			return true
 		}

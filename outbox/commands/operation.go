@@ -82,10 +82,10 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 	o := bus.Operation{ID: id, Scope: scope}
 	var (
 		progress                    float32
-		state, stream, token        string
+		stream, token               string
 		started, finished, deadline pgtype.Timestamptz
 	)
-	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), scope).Scan(&o.Type, &state, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
+	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), scope).Scan(&o.Type, &o.State, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
 		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
@@ -96,7 +96,7 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 	if o.Result, err = revealResult(id, o.ContentType, o.Result); err != nil {
 		return o, err
 	}
-	o.State, o.Progress = bus.OperationState(state), float64(progress)
+	o.Progress = float64(progress)
 	if stream != "" {
 		if o.Stream, err = eventstore.ParseStreamID(stream); err != nil {
 			return o, err

@@ -100,7 +100,7 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	if err != nil {
 		return uuid.Nil, err
 	}
-	fingerprint, err := q.keyring.Fingerprint(ctx, q.pool, string(q.schema), request)
+	fingerprint, err := q.keyring.Fingerprint(ctx, q.pool, q.schema, request)
 	if err != nil {
 		return uuid.Nil, err
 	}
@@ -148,11 +148,10 @@ func deadlineOf(c bus.Command) *time.Time {
 func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
 	secret := q.secret.Load()
 	if secret == nil {
-		var loaded []byte
-		if err := q.pool.QueryRow(ctx, q.secretSQL).Scan(&loaded); err != nil {
+		secret = new([]byte)
+		if err := q.pool.QueryRow(ctx, q.secretSQL).Scan(secret); err != nil {
 			return personal.Request{}, err
 		}
-		secret = &loaded
 		q.secret.Store(secret)
 	}
 	return requestOf(*secret, c), nil

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -93,7 +94,6 @@ func classify(reply bus.Reply, err error) (result, bool) {
 	}
 	var refused *aggregate.RefusedError
 	var invalid *bus.InvalidCommandError
-	var panicked *bus.PanicError
 	switch {
 	case err == nil:
 		return successResult(reply), true
@@ -106,26 +106,16 @@ func classify(reply bus.Reply, err error) (result, bool) {
 	case reply.Stored && bus.StateOf(reply, err) == bus.OperationRefused: // a refusal that this attempt stored
 		return refusalResult(reply, err), true
 	case errors.Is(err, bus.ErrExpired), errors.Is(err, aggregate.ErrExpired):
-		res, _ := withCode(bus.OperationExpired, "")
-		res.stored = true
-		return res, true
+		return result{state: bus.OperationExpired, reason: err.Error(), stored: true}, true
 	case errors.Is(err, bus.ErrUnknownCommand):
-		res, _ := withCode(bus.OperationFailed, CodeUnknownType)
-		res.handlerSkipped = true
-		return res, true
+		return result{state: bus.OperationFailed, code: CodeUnknownType, reason: err.Error(), handlerSkipped: true}, true
 	case errors.As(err, &invalid):
-		res, _ := withCode(bus.OperationFailed, CodeInvalid)
-		res.handlerSkipped = true
-		if invalid.Err != nil {
-			res.reason = invalid.Err.Error() // omit the command's type, which the sender knows
-		}
-		return res, true
-	case errors.As(err, &panicked):
+		cause := cmp.Or(invalid.Err, err) // invalid.Err omits the command's type, which the sender knows
+		return result{state: bus.OperationFailed, code: CodeInvalid, reason: cause.Error(), handlerSkipped: true}, true
+	case errors.As(err, new(*bus.PanicError)):
 		return withCode(bus.OperationFailed, CodePanic)
 	case errors.Is(err, bus.ErrForbidden):
-		res, _ := withCode(bus.OperationRefused, CodeForbidden)
-		res.handlerSkipped = true
-		return res, true
+		return result{state: bus.OperationRefused, code: CodeForbidden, reason: err.Error(), handlerSkipped: true}, true
 	case errors.Is(err, aggregate.ErrVersion):
 		return withCode(bus.OperationRefused, CodeVersion)
 	case errors.Is(err, eventstore.ErrReusedKey):

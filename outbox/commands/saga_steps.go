@@ -79,34 +79,23 @@ func (d *Dispatcher) loadSagaRows(ctx context.Context, entries []*entry) error {
 	return nil
 }
 
-func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (found map[uuid.UUID]*sagaRow, err error) {
+func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (map[uuid.UUID]*sagaRow, error) {
+	found := map[uuid.UUID]*sagaRow{}
 	b := &pgx.Batch{}
 	b.Queue(indexPlansSQL)
-	b.Queue(d.sql.sagaRows, ids, append([]string{}, undone...)).Query(func(rows pgx.Rows) (err error) { // nil would be NULL
-		found, err = scanSagaRows(rows)
-		return err
-	})
-	err = d.db.SendBatch(ctx, b).Close()
-	return found, err
-}
-
-func scanSagaRows(rows pgx.Rows) (map[uuid.UUID]*sagaRow, error) {
-	found := map[uuid.UUID]*sagaRow{}
-	var id, saga string
-	var s sagaRow
-	_, err := pgx.ForEachRow(rows, []any{
-		&id, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &s.command.Type, &s.command.Target, &s.command.ContentType, &s.command.Data,
-	}, func() error {
-		row := s
-		var err error
-		if row.command.ID, err = uuid.Parse(id); err != nil {
-			return err
+	b.Queue(d.sql.sagaRows, ids, append([]string{}, undone...)).Query(func(rows pgx.Rows) error { // nil would be NULL
+		for rows.Next() {
+			var s sagaRow
+			var saga string
+			c := &s.command
+			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
+				return err
+			}
+			c.Scope, found[c.ID] = sagaScope(saga), &s
 		}
-		row.command.Scope = sagaScope(saga)
-		found[row.command.ID], s.command.Data = &row, nil
-		return nil
+		return rows.Err()
 	})
-	return found, err
+	return found, d.db.SendBatch(ctx, b).Close()
 }
 
 // finalResult returns the result of a saga command that must not run, or must not run again. It reports false if the
@@ -148,8 +137,8 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 	for outages := (backoff.Exponential{}); ; {
 		found, err := d.querySagaRows(ctx, []string{e.command.ID.String()}, nil)
 		if err == nil {
-			if late, over := found[e.command.ID].finalResult(); over {
-				return late, nil
+			if recorded, over := found[e.command.ID].finalResult(); over {
+				return recorded, nil
 			}
 			return res, nil
 		}

@@ -117,7 +117,7 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 	var code, reason, stream string
 	var version int64
 	var request, secret []byte
-	err := d.db.QueryRow(ctx, d.sql.outcome, scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
 	own := true
 	if err == nil && kind == eventstore.OutcomeDone && hasCallerKey(c) {
 		own, err = producedOutcome(c, stream, secret, request)
@@ -130,18 +130,16 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 	case !own:
 		reused := &eventstore.ReusedKeyError{Scope: scopeOf(c), Key: c.Key}
 		return result{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
-	}
-	res := result{stored: true}
-	if id, err := eventstore.ParseStreamID(stream); err == nil && kind == eventstore.OutcomeDone {
-		res.stream, res.version = id, eventstore.Version(version)
-	}
-	switch kind {
-	case eventstore.OutcomeDone:
-		res.state, res.reason = bus.OperationDone, "the command succeeded in another process; its result is omitted because this process cannot run its handler"
-	case eventstore.OutcomeRefused:
-		res.state, res.code, res.reason = bus.OperationRefused, code, (&aggregate.RefusedError{Code: code, Text: reason}).Error()
-	default:
+	case kind == eventstore.OutcomeRefused:
+		refused := &aggregate.RefusedError{Code: code, Text: reason}
+		return result{state: bus.OperationRefused, code: code, reason: refused.Error(), stored: true}, true, nil
+	case kind != eventstore.OutcomeDone:
 		return result{}, false, nil
+	}
+	res := result{state: bus.OperationDone, stored: true}
+	res.reason = "the command succeeded in another process; its result is omitted because this process cannot run its handler"
+	if id, err := eventstore.ParseStreamID(stream); err == nil {
+		res.stream, res.version = id, eventstore.Version(version)
 	}
 	return res, true, nil
 }
