@@ -84,9 +84,9 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 	for _, held := range c.claims {
 		held.err = ctx.Err()
 	}
-	last, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	releaseCtx, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	_ = c.release(last) // otherwise the claims expire
+	_ = c.release(releaseCtx) // otherwise the claims expire
 }
 
 // claim takes offers for the free workers and starts them.
@@ -94,7 +94,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 	c.mu.Lock()
 	free := min(c.freeWorkers(), cap(c.slots)-len(c.slots)) // hung handlers hold slots
 	c.mu.Unlock()
-	if free <= 0 || ctx.Err() != nil || c.worker.Status().State != lease.Standby {
+	if free <= 0 || ctx.Err() != nil || c.leaseWorker.Status().State != lease.Standby {
 		return nil
 	}
 	if !c.canClaim {
@@ -260,23 +260,23 @@ const (
 UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock_timestamp() + make_interval(secs => $5)
  WHERE position = ANY (ARRAY(
   SELECT o.position FROM {schema}.command_offers o
-   WHERE ` + unclaimed + ` AND o.type = ANY ($1::text[]) AND $2::text <> ALL (o.declined) AND o.position <> ALL ($3::bigint[])
+   WHERE ` + unclaimedCondition + ` AND o.type = ANY ($1::text[]) AND $2::text <> ALL (o.declined) AND o.position <> ALL ($3::bigint[])
      AND o.epoch = (SELECT g.epoch FROM {schema}.segments g JOIN {schema}.consumers c USING (consumer, version)
-                     WHERE ` + ownSegment + ` AND g.expires_at > clock_timestamp() AND c.state = 'running')
+                     WHERE ` + segmentCondition + ` AND g.expires_at > clock_timestamp() AND c.state = 'running')
    ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
 RETURNING position, token::text`
 
-	ownClaims = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
+	ownClaimsCondition = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
 
 	// renewSQL runs on the connection for leases, so it must not wait for a lock.
 	renewSQL = `
 UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)
- WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaims + ` FOR UPDATE SKIP LOCKED))
+ WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaimsCondition + ` FOR UPDATE SKIP LOCKED))
 RETURNING position`
 
-	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaims + ` RETURNING position`
+	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaimsCondition + ` RETURNING position`
 
 	releaseSQL = `
 UPDATE {schema}.command_offers SET token = NULL, expires_at = '-infinity',
-       declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaims
+       declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaimsCondition
 )

@@ -28,7 +28,7 @@ func (d *Dispatcher) clean(ctx context.Context) {
 }
 
 func (d *Dispatcher) cleanOnce(ctx context.Context) error {
-	if d.worker.Status().State != lease.Running {
+	if d.leaseWorker.Status().State != lease.Running {
 		return nil
 	}
 	var now *time.Time
@@ -69,7 +69,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 // retained, because they tell the next leader which commands to skip.
 const pendingSinceSQL = `
 SELECT (SELECT o.recorded_at FROM {schema}.outbox o
-         WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + ownSegment + `)
+         WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `)
          ORDER BY o.first_position LIMIT 1)`
 
 // cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover.

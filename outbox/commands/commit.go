@@ -31,8 +31,8 @@ func newCommitPlan(d *Dispatcher, entries []*entry) *commitPlan {
 }
 
 // earliestStart returns when the plan's first command started, or latest if that is earlier.
-func (b *commitPlan) earliestStart(latest time.Time) time.Time {
-	for _, e := range b.finished {
+func (p *commitPlan) earliestStart(latest time.Time) time.Time {
+	for _, e := range p.finished {
 		if !e.began.IsZero() && e.began.Before(latest) {
 			latest = e.began
 		}
@@ -41,29 +41,29 @@ func (b *commitPlan) earliestStart(latest time.Time) time.Time {
 }
 
 // Load stores the offers and finishes the operations.
-func (b *commitPlan) Load(q *pgx.Batch) {
-	q.Queue(indexPlansSQL)
-	if b.offers != nil {
-		q.Queue(b.expand(offerSQL), b.offers...)
+func (p *commitPlan) Load(batch *pgx.Batch) {
+	batch.Queue(indexPlansSQL)
+	if p.offers != nil {
+		batch.Queue(p.expand(offerSQL), p.offers...)
 	}
-	if len(b.finished) > 0 {
-		b.cfg.probe(probeRan)
-		q.Queue(b.sql.finish, finishArgs(b.finished)...).Query(b.collectReplies)
+	if len(p.finished) > 0 {
+		p.cfg.probe(probeRan)
+		batch.Queue(p.sql.finish, finishArgs(p.finished)...).Query(p.collectReplies)
 	}
 }
 
 // Apply sends the replies.
-func (b *commitPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
-	err := b.sendReplies(ctx, tx)
-	b.cfg.probe(probeReplied)
+func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+	err := p.sendReplies(ctx, tx)
+	p.cfg.probe(probeReplied)
 	return err
 }
 
 // Committed wakes the watchers of the operations, and the relay if there are replies.
-func (b *commitPlan) Committed() {
-	notifyWatchers(b.finished...)
-	if len(b.replies) > 0 {
-		b.cfg.Wake()
+func (p *commitPlan) Committed() {
+	notifyWatchers(p.finished...)
+	if len(p.replies) > 0 {
+		p.cfg.Wake()
 	}
 }
 
@@ -76,13 +76,13 @@ func notifyWatchers(entries ...*entry) {
 }
 
 // collectReplies sets b.replies from the rows that finishSQL returns.
-func (b *commitPlan) collectReplies(rows pgx.Rows) error {
+func (p *commitPlan) collectReplies(rows pgx.Rows) error {
 	var id uuid.UUID
-	b.replies = nil
+	p.replies = nil
 	_, err := pgx.ForEachRow(rows, []any{&id}, func() error {
-		i, found := slices.BinarySearchFunc(b.finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
-		if found && b.finished[i].command.ReplyTo != "" {
-			b.replies = append(b.replies, b.finished[i])
+		i, found := slices.BinarySearchFunc(p.finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
+		if found && p.finished[i].command.ReplyTo != "" {
+			p.replies = append(p.replies, p.finished[i])
 		}
 		return nil
 	})
@@ -91,23 +91,23 @@ func (b *commitPlan) collectReplies(rows pgx.Rows) error {
 
 // sendReplies writes replies to the outbox. It logs and skips an invalid reply, which would otherwise block all later
 // commands.
-func (b *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx) error {
+func (p *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx) error {
 	var messages []outbox.Message
-	for _, e := range b.replies {
+	for _, e := range p.replies {
 		m, err := encodeReply(e)
 		if err != nil {
-			b.log.Error("dropping a command's reply because it is invalid", "id", e.command.ID, "error", err)
+			p.log.Error("dropping a command's reply because it is invalid", "id", e.command.ID, "error", err)
 			continue
 		}
 		messages = append(messages, m)
 	}
-	err := outbox.Schema(b.schema).Enqueue(ctx, tx, messages...)
+	err := outbox.Schema(p.schema).Enqueue(ctx, tx, messages...)
 	if !errors.Is(err, eventstore.ErrInvalid) {
 		return err
 	}
 	for _, m := range messages {
-		if err := outbox.Schema(b.schema).Enqueue(ctx, tx, m); errors.Is(err, eventstore.ErrInvalid) {
-			b.log.Error("dropping a command's reply because it is invalid", "id", m.Metadata.CausationID, "error", err)
+		if err := outbox.Schema(p.schema).Enqueue(ctx, tx, m); errors.Is(err, eventstore.ErrInvalid) {
+			p.log.Error("dropping a command's reply because it is invalid", "id", m.Metadata.CausationID, "error", err)
 		} else if err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ import (
 const (
 	dispatcherName    = "commands"
 	dispatcherVersion = 1
-	ownSegment        = `g.consumer = 'commands' AND g.version = 1 AND g.segment = 0`
+	segmentCondition  = `g.consumer = 'commands' AND g.version = 1 AND g.segment = 0`
 )
 
 // Dispatcher executes the commands in the outbox on a bus. Run one in any number of processes. The dispatcher that
@@ -43,10 +43,10 @@ const (
 //
 // # Failed commands
 //
-// A command fails when it uses up Config.Attempts or Config.Timeout, when its handler panics, or when this process has
-// no handler for it or cannot read it. Before it reports a failed or forbidden command, the dispatcher cancels the
-// command under its idempotency key. A handler that is still running, here or in another process, can then no longer
-// commit. If the command had already taken effect, that outcome is reported instead.
+// The dispatcher gives up on a command that uses up Config.Attempts or Config.Timeout, or whose handler panics. It also
+// gives up on one that is unknown, unreadable or forbidden in this process. Before it reports the result, it cancels the
+// command under its idempotency key, so that a handler that is still running in any process cannot commit. If the
+// command had already taken effect, that outcome is reported instead.
 //
 // To cancel a command, the dispatcher passes it through the bus once more with an expired deadline. It may also do so
 // for a refusal that is not stored under the key, such as [CodeVersion]. Send a corrected command under a new key.
@@ -70,19 +70,19 @@ type Dispatcher struct {
 	schema          string
 	dispatch        func(context.Context, bus.Command) (bus.Reply, error)
 	bus             *bus.Bus
-	worker          *lease.Worker
+	leaseWorker     *lease.Worker
 	sql             struct{ finish, progress, sagaRows string } // frequent statements, expanded once
 	slots           chan struct{}                               // limits the calls of the bus, including abandoned ones
 	calls           service.Guard[callLabel]
-	life            service.Lifecycle
+	lifecycle       service.Lifecycle
 	lacksIdempotent atomic.Bool // the bus has no bus.Idempotent
 
 	busy atomic.Int32 // workers in use
 
 	blocked         atomic.Pointer[handover] // a command that this leader cannot run
 	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
-	yielded         map[string]bool          // command types for which it has given up the lease; only the leader uses it
-	handled         sync.Map                 // registered command types
+	yieldedTypes    map[string]bool          // command types for which it has given up the lease; only the leader uses it
+	handledTypes    sync.Map                 // registered command types
 	unreadableSince sync.Map                 // registered command type -> time.Time of its first unreadable command
 
 	// Set by Run.
@@ -128,12 +128,12 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
-		slots: make(chan struct{}, cfg.Workers+maxHung), yielded: map[string]bool{},
+		slots: make(chan struct{}, cfg.Workers+maxHung), yieldedTypes: map[string]bool{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
 	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
-	d.worker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
+	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
 	return d, nil
 }
 
@@ -155,7 +155,7 @@ func (d *Dispatcher) ref() registry.Ref {
 // Keep a dispatcher running. While an old command is unfinished, the store retains idempotency keys beyond
 // postgres.Config.KeepKeys.
 func (d *Dispatcher) Run(ctx context.Context) error {
-	return d.life.Run(ctx, "commands: run: the dispatcher", d.pool, d.install, func(pool *service.Pool) error { return d.run(ctx, pool) })
+	return d.lifecycle.Run(ctx, "commands: run: the dispatcher", d.pool, d.install, func(pool *service.Pool) error { return d.run(ctx, pool) })
 }
 
 func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
@@ -163,7 +163,7 @@ func (d *Dispatcher) run(ctx context.Context, pool *service.Pool) error {
 	var background sync.WaitGroup
 	background.Go(func() { d.clean(ctx) })
 	background.Go(func() { d.claimOffers(ctx) })
-	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.worker))
+	err := consumer.NewShutdownError(lease.Run(ctx, pool, d.leaseWorker))
 	background.Wait()
 	var hung []string
 	for _, h := range d.calls.Hung() {
@@ -202,10 +202,10 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 // [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs offered
 // commands.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
-	if !d.life.Running() {
+	if !d.lifecycle.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
 	}
-	h := d.worker.Status().Health("dispatcher")
+	h := d.leaseWorker.Status().Health("dispatcher")
 	if h.State == string(lease.Standby) && h.Reason != "" && d.yieldedFor.Load() != nil {
 		h.State = "degraded"
 	}

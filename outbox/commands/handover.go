@@ -40,7 +40,7 @@ func (h *handover) Error() string {
 
 // checkHandover returns a [*handover] if the command must wait for a process with different code.
 func (d *Dispatcher) checkHandover(ctx context.Context, e *entry) error {
-	if _, over := e.sagaRow.finalResult(); e.fromSaga && over {
+	if _, final := e.sagaRow.finalResult(); e.fromSaga && final {
 		return nil
 	}
 	if h := d.handoverFor(e, d.handles(e.command.Type)); h != nil {
@@ -51,9 +51,9 @@ func (d *Dispatcher) checkHandover(ctx context.Context, e *entry) error {
 
 // handles reports whether the bus has a handler for a command type. Handlers are never removed.
 func (d *Dispatcher) handles(commandType string) bool {
-	_, known := d.handled.Load(commandType)
+	_, known := d.handledTypes.Load(commandType)
 	if !known && slices.Contains(d.bus.Types(), commandType) {
-		d.handled.Store(commandType, true)
+		d.handledTypes.Store(commandType, true)
 		return true
 	}
 	return known
@@ -81,9 +81,9 @@ func (l *leader) reviewHandovers() {
 			continue
 		}
 		first = cmp.Or(first, h)
-		if !l.yielding && (!l.canOffer || now.Sub(e.offer.since) > yieldAfter && !l.yielded[e.command.Type] && !l.runsSlowCommand()) {
+		if !l.yielding && (!l.canOffer || now.Sub(e.offer.since) > yieldAfter && !l.yieldedTypes[e.command.Type] && !l.runsSlowCommand()) {
 			if l.canOffer {
-				l.yielded[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
+				l.yieldedTypes[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
 			}
 			l.yielding = true
 			l.yieldedFor.Store(h)

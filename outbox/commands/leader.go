@@ -47,8 +47,8 @@ type leader struct {
 	read     lease.Progress
 	reading  bool
 	readErr  error
-	failed   []*entry // could not start, because of startErr
-	startErr error
+	failed   []*entry // could not start, because of runErr
+	runErr   error
 	offered  []*entry
 	yielding bool
 	lastUndo time.Time // when an undo was last read
@@ -86,7 +86,7 @@ func (l *leader) loop() error {
 		if l.readErr != nil && !l.stopping() {
 			err = errors.Join(err, l.reader.ReadError(l.readErr))
 		}
-		err, l.readErr, l.startErr = cmp.Or(err, l.startErr), nil, nil
+		err, l.readErr, l.runErr = cmp.Or(err, l.runErr), nil, nil
 		running, pause := len(l.running), l.pause()
 		last = last && running+len(l.finished) == 0
 		l.mu.Unlock()
@@ -127,7 +127,7 @@ func (l *leader) resume() (last bool) {
 			signal(l.wake)
 		})
 	}
-	if l.startErr == nil {
+	if l.runErr == nil {
 		for _, e := range l.failed {
 			l.queues.enqueue(e.key)
 		}
@@ -252,7 +252,7 @@ func (l *leader) handleReturn(e *entry, err error) {
 	case errors.Is(err, errClaimed):
 		e.offer.claimed, l.offered = true, append(l.offered, e)
 	case err != nil:
-		l.failed, l.startErr = append(l.failed, e), err
+		l.failed, l.runErr = append(l.failed, e), err
 	default:
 		budget := e.budget.after(*e.result, time.Since(cmp.Or(e.began, time.Now())))
 		if behind := e.key.entries[1:]; budget.hung && len(behind) > 0 && behind[0].position() <= budget.through {
@@ -279,10 +279,10 @@ func (l *leader) checkpoint() lease.Progress {
 func (l *leader) protectResults(to lease.Progress) lease.Progress {
 	l.finished = slices.DeleteFunc(l.finished, func(e *entry) bool {
 		res := *e.result
-		if res.irrevocable() || covers(to, e) {
+		if res.irrevocable() || isCovered(to, e) {
 			return false
 		}
-		if covers(l.term.Before(l.read, l.queues.unfinished(), true), e) {
+		if isCovered(l.term.Before(l.read, l.queues.unfinished(), true), e) {
 			to = to.Raise(l.term.Last+1, eventstore.Position{}, []eventstore.Mark{{Partition: e.event.Partition, Position: e.event.Position}})
 			return false
 		}
@@ -293,7 +293,7 @@ func (l *leader) protectResults(to lease.Progress) lease.Progress {
 	return to
 }
 
-func covers(p lease.Progress, e *entry) bool {
+func isCovered(p lease.Progress, e *entry) bool {
 	return !e.event.Position.After(p.At(e.event.Partition))
 }
 

@@ -209,16 +209,16 @@ INSERT INTO {schema}.command_offers (epoch, position, type, rank)
 SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONFLICT DO NOTHING`
 
 	// As with leases, an impossibly late expiry means that the clock was set back, so the claim counts as expired.
-	unclaimed = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
+	unclaimedCondition = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
 
 	withdrawAllSQL = `
 DELETE FROM {schema}.command_offers o
- WHERE ` + unclaimed + ` AND $1 = (SELECT g.epoch FROM {schema}.segments g WHERE ` + ownSegment + `)`
+ WHERE ` + unclaimedCondition + ` AND $1 = (SELECT g.epoch FROM {schema}.segments g WHERE ` + segmentCondition + `)`
 	withdrawSQL = withdrawAllSQL + ` AND o.position = $2 RETURNING o.position`
 
 	offerStatesSQL = `
 SELECT u.position, coalesce(
-       (SELECT CASE WHEN ` + unclaimed + ` THEN 'open' ELSE 'claimed' END FROM {schema}.command_offers o WHERE o.position = u.position),
+       (SELECT CASE WHEN ` + unclaimedCondition + ` THEN 'open' ELSE 'claimed' END FROM {schema}.command_offers o WHERE o.position = u.position),
        (SELECT CASE WHEN o.finished_at IS NOT NULL THEN 'finished' END FROM {schema}.operations o WHERE o.id = u.id::uuid), 'missing')
   FROM unnest($1::bigint[], $2::text[]) AS u(position, id)`
 )

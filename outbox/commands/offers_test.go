@@ -23,9 +23,9 @@ func (f *fixture) startOffering() (stop func() error) {
 	bus.HandleAggregate(b, addType, f.tills, func(c add) string { return c.Till }, add.Decide)
 	d, err := NewDispatcher(f.pool, Local(f.store.Outbox()), b, Config{Workers: 1, WaitForHandler: time.Hour, Lease: time.Hour})
 	livetest.Check(f.t, err)
-	d.yielded[putType.Name()] = true
+	d.yieldedTypes[putType.Name()] = true
 	stop = f.start(d)
-	livetest.Eventually(f.t, "the dispatcher holds the lease", func() bool { return d.worker.Status().State == lease.Running })
+	livetest.Eventually(f.t, "the dispatcher holds the lease", func() bool { return d.leaseWorker.Status().State == lease.Running })
 	return stop
 }
 

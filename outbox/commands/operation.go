@@ -132,41 +132,41 @@ type watchedOperation struct {
 }
 
 // watch registers a watcher of an operation. The caller must call unwatch.
-func (b *watchRegistry) watch(id uuid.UUID) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	l := b.watched[id]
-	if l == nil {
-		l = &watchedOperation{changed: make(chan struct{})}
-		b.watched[id] = l
+func (r *watchRegistry) watch(id uuid.UUID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	op := r.watched[id]
+	if op == nil {
+		op = &watchedOperation{changed: make(chan struct{})}
+		r.watched[id] = op
 	}
-	l.watchers++
+	op.watchers++
 }
 
-func (b *watchRegistry) unwatch(id uuid.UUID) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	l := b.watched[id]
-	if l.watchers--; l.watchers == 0 {
-		delete(b.watched, id)
+func (r *watchRegistry) unwatch(id uuid.UUID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	op := r.watched[id]
+	if op.watchers--; op.watchers == 0 {
+		delete(r.watched, id)
 	}
 }
 
 // nextChange returns a channel that is closed at the operation's next change. Call it before reading the operation, so
 // that no change is missed.
-func (b *watchRegistry) nextChange(id uuid.UUID) <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.watched[id].changed
+func (r *watchRegistry) nextChange(id uuid.UUID) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.watched[id].changed
 }
 
-func (b *watchRegistry) notify(ids []uuid.UUID) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (r *watchRegistry) notify(ids []uuid.UUID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, id := range ids {
-		if l := b.watched[id]; l != nil {
-			close(l.changed)
-			l.changed = make(chan struct{})
+		if op := r.watched[id]; op != nil {
+			close(op.changed)
+			op.changed = make(chan struct{})
 		}
 	}
 }

@@ -53,8 +53,8 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	if q.wake == nil {
 		q.wake = func() {}
 	}
-	in := func(sql string) string { return pgsql.Expand(sql, q.schema) }
-	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = in(addSQL), in(findSQL), in(existingSQL), in(secretSQL)
+	expand := func(sql string) string { return pgsql.Expand(sql, q.schema) }
+	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(addSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
 	return q, nil
 }
 

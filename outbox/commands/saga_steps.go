@@ -114,7 +114,7 @@ func (s *sagaRow) finalResult() (result, bool) {
 
 // runSagaCommand runs a saga's command unless its step is over. For an undo, it first settles the original command.
 func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBudget) (result, error) {
-	if res, over := e.sagaRow.finalResult(); over {
+	if res, final := e.sagaRow.finalResult(); final {
 		return res, nil
 	}
 	if e.command.Undoes != uuid.Nil && budget.timeout > 0 {
@@ -137,7 +137,7 @@ func (d *Dispatcher) runSagaCommand(ctx context.Context, e *entry, budget timeBu
 	for outages := (backoff.Exponential{}); ; {
 		found, err := d.querySagaRows(ctx, []string{e.command.ID.String()}, nil)
 		if err == nil {
-			if recorded, over := found[e.command.ID].finalResult(); over {
+			if recorded, final := found[e.command.ID].finalResult(); final {
 				return recorded, nil
 			}
 			return res, nil
