@@ -30,7 +30,7 @@ const (
 // caller set the ID of every event, which makes the append safe to retry. Invalid input returns an [*InvalidError] that
 // names the stream and the event.
 func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool, err error) {
-	return prepare(ctx, writes, personal.Accepts(ctx))
+	return prepare(ctx, writes, false)
 }
 
 // PreparePersonal is like [Prepare], but accepts events with personal fields. Only the stores of this module, which can

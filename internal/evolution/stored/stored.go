@@ -14,13 +14,6 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// CheckCommand calls the method CheckStored of a *bus.Bus.
-func CheckCommand(bus interface {
-	CheckStored(name, contentType string, data []byte) ([]upcast.Dropped, error)
-}, name, contentType string, data []byte) ([]upcast.Dropped, error) {
-	return bus.CheckStored(name, contentType, data)
-}
-
 // NewChain validates the upcasters of a state or command type.
 func NewChain(t reflect.Type, codec eventstore.Codec, steps []eventstore.TypeOption) (*upcast.Chain, error) {
 	d := upcast.Declared(steps)

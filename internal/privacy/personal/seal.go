@@ -24,16 +24,6 @@ type Payload struct {
 // Its unexported field keeps other modules from writing a value of it.
 type Protected struct{ _ struct{} }
 
-type sealingKey struct{}
-
-// Accepting marks the context of a store that seals marked payloads, or holds them only in memory.
-func Accepting(ctx context.Context) context.Context {
-	return context.WithValue(ctx, sealingKey{}, true)
-}
-
-// Accepts reports whether ctx comes from [Accepting].
-func Accepts(ctx context.Context) bool { return ctx.Value(sealingKey{}) != nil }
-
 // Seal encrypts envelopes. A sealed one is encrypted again for its new owner.
 func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
 	var subjects []string
