@@ -24,8 +24,8 @@ const (
 // claimant runs commands that the [leader] offers. Its claims survive a change of leader.
 type claimant struct {
 	*workers
-	name string
-	work context.Context
+	name string          // identifies this process in the offers that it declines
+	work context.Context // ends shutdownGrace after the shutdown begins
 
 	claims map[int64]*claim // by position; only the loop changes it, with mu held
 

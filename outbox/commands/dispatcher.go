@@ -75,7 +75,7 @@ type Dispatcher struct {
 	slots           chan struct{}                               // limits the calls of the bus, including abandoned ones
 	calls           service.Guard[callLabel]
 	lifecycle       service.Lifecycle
-	lacksIdempotent atomic.Bool // the bus has no bus.Idempotent
+	lacksIdempotent atomic.Bool
 
 	busy atomic.Int32 // workers in use
 

@@ -40,7 +40,7 @@
 //
 // # Guarantees
 //
-//   - A command is executed only if the transaction that sent it commits, and is never lost after that.
+//   - A command is executed only if the transaction that sent it commits.
 //   - A command takes effect at most once. After a crash it may run again, but its idempotency key then returns the first
 //     outcome. The key does not cover a handler's effects outside the store.
 //   - Commands with the same target run one at a time, in the order in which they were sent. A slow command delays only
@@ -50,6 +50,6 @@
 //   - A command whose deadline passes before it starts never runs.
 //   - An outage of the store's database uses up neither the attempts nor the timeout of a command.
 //
-// [Dispatcher] describes failures and limits, [SagaSender] the additional guarantees for sagas, and the constants from
-// [CodeUnknownType] on the reasons why a command can fail.
+// See [Dispatcher] for failure handling and limits, and [SagaSender] for the additional guarantees that sagas get.
+// [CodeUnknownType] and the constants beside it list the reasons why a command can fail.
 package commands

@@ -62,7 +62,7 @@ func ExampleQueue() {
 		running, stop := context.WithCancel(ctx)
 		defer stop()
 		ended := make(chan error, 1)
-		go func() { ended <- dispatcher.Run(running) }() // in every process
+		go func() { ended <- dispatcher.Run(running) }() // run one in each worker process
 
 		for range 2 {
 			command, err := b.Prepare(ctx, Deposit{"42", 100}, bus.WithKey("order 7"), bus.InScope("shop"))

@@ -30,7 +30,7 @@ type handover struct {
 	until       time.Time
 	reason      string
 	unknownType bool
-	yieldUntil  time.Time // limits the time without the lease, unless zero
+	yieldUntil  time.Time // if set, when this process may take the lease again
 }
 
 func (h *handover) Error() string {

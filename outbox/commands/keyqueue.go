@@ -23,7 +23,7 @@ type keyQueues struct {
 	keys         map[string]*keyQueue
 	ready        []*keyQueue             // keys whose first command can start, sorted by rank
 	sagaKeys     map[uuid.UUID]*keyQueue // the queue of each buffered saga command, by command ID
-	turn         int64
+	turn         int64                   // counts the keys that have become ready
 	count, bytes int
 }
 
@@ -36,8 +36,8 @@ type keyQueue struct {
 	// are none.
 	from, through int64
 
-	urgency int // of its most urgent command
-	rank    int64
+	urgency int       // of its most urgent command
+	rank    int64     // the ready key with the lowest rank runs first
 	since   time.Time // when it became ready
 }
 

@@ -52,7 +52,7 @@ func TestEnqueueRejectsAReusedKey(t *testing.T) {
 				t.Errorf("%s, retry of an old operation: %v", key, err)
 			}
 			if got := f.numbers(key); len(got) != 1 || got[0] != 100 {
-				t.Errorf("%s: applied %v", key, got)
+				t.Errorf("%s: the till has %v, want [100]", key, got)
 			}
 		}
 	}

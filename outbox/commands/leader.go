@@ -47,7 +47,7 @@ type leader struct {
 	read     lease.Progress
 	reading  bool
 	readErr  error
-	failed   []*entry // could not start, because of runErr
+	failed   []*entry // commands that stopped with runErr and must be queued again
 	runErr   error
 	offered  []*entry
 	yielding bool

@@ -67,7 +67,7 @@ func TestBufferedResultsAreLimitedByBytes(t *testing.T) {
 	f.run(Config{})
 	for _, id := range ids {
 		if n := len(f.awaitState(id, bus.OperationDone).Result); n != maxResult {
-			t.Errorf("a result has %d bytes", n)
+			t.Errorf("a result has %d bytes, want 1 MiB", n)
 		}
 	}
 	if n := queryValue[int](f, "SELECT count(*) FROM daybook.operations GROUP BY finished_at ORDER BY 1 DESC LIMIT 1"); n > perPage {

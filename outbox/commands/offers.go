@@ -15,7 +15,7 @@ import (
 
 const (
 	offerAfter         = 20 * time.Millisecond  // a command that has waited this long for a worker is offered
-	withdrawAfter      = 100 * time.Millisecond // until then the leader prefers commands that it has not offered
+	withdrawAfter      = 100 * time.Millisecond // for this long after an offer, the leader prefers other commands
 	claimantsActiveFor = 5 * time.Second        // after a claim, the leader assumes for this long that there will be more
 
 	minPoll, maxOfferPoll = 5 * time.Millisecond, 100 * time.Millisecond
@@ -26,9 +26,9 @@ var errClaimed = errors.New("commands: another process has claimed the command")
 // offer is the leader's view of a command that other processes may claim. Only the first command of a key is offered.
 type offer struct {
 	since    time.Time
-	stored   bool // it has a row, which must be withdrawn before the command runs here
+	stored   bool // the offer has a row, which must be withdrawn before the command runs here
 	claimed  bool
-	handover *handover // why it cannot run here
+	handover *handover // why the command cannot run here
 }
 
 // offersUsable reports whether the offers table can be used. It cannot before schema version 13, or if the role lacks
@@ -143,7 +143,7 @@ func (l *leader) offerArgs(offers []*entry) []any {
 	return []any{l.term.Epoch(), positions, types, ranks}
 }
 
-// pollOffers finds out which offers are claimed and which have finished, if that is due.
+// pollOffers checks which offers are claimed and which have finished. It does nothing before nextPoll.
 func (l *leader) pollOffers() error {
 	began := time.Now()
 	if began.Before(l.nextPoll) {

@@ -14,7 +14,7 @@ import (
 
 func (f *fixture) awaitOffers(n int) {
 	f.t.Helper()
-	livetest.Until(f.t, f.pool, "the number of offers", fmt.Sprintf("SELECT count(*) = %d FROM daybook.command_offers", n))
+	livetest.Until(f.t, f.pool, "the expected number of offers exists", fmt.Sprintf("SELECT count(*) = %d FROM daybook.command_offers", n))
 }
 
 // startOffering runs a leader that has no handler for put and keeps its lease.

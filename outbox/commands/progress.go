@@ -71,7 +71,7 @@ type progressReport struct {
 	age      time.Duration
 }
 
-// reportProgress stores the progress of running commands, if that is due. After a failure the next call tries again.
+// reportProgress stores the progress of running commands, at most once per reportEvery. It retries after a failure.
 func (w *workers) reportProgress(ctx context.Context) {
 	if time.Now().Before(w.nextReport) {
 		return

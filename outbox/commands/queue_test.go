@@ -31,7 +31,7 @@ func TestEnqueueIsIdempotent(t *testing.T) {
 		first := f.send(add{"a", 1}, opts...)
 		again := f.send(add{"a", 1}, opts...)
 		if first != again {
-			t.Errorf("%s: the ids are %s and %s", name, first, again)
+			t.Errorf("%s: got IDs %s and %s, want the same", name, first, again)
 		}
 		var reused *eventstore.ReusedKeyError
 		for _, other := range []any{add{"a", 2}, put{"a", 1}} {

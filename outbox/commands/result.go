@@ -159,8 +159,8 @@ func successResult(reply bus.Reply) result {
 }
 
 // encodeResult encodes a handler's result. Bytes are stored unchanged, and any other value as JSON.
-func encodeResult(result any) (data []byte, contentType string, err error) {
-	switch r := result.(type) {
+func encodeResult(value any) (data []byte, contentType string, err error) {
+	switch r := value.(type) {
 	case nil:
 		return nil, "", nil
 	case json.RawMessage:
@@ -169,12 +169,12 @@ func encodeResult(result any) (data []byte, contentType string, err error) {
 		data, contentType = r, "application/octet-stream"
 	default:
 		contentType = eventstore.JSON.ContentType()
-		if data, err = personal.Marshal(eventstore.JSON, result); err != nil {
-			if personal.Holds(result) {
+		if data, err = personal.Marshal(eventstore.JSON, value); err != nil {
+			if personal.Holds(value) {
 				return nil, "", fmt.Errorf("its personal fields cannot be encrypted: %w", err)
 			}
 			// Pass a pointer, as the codec does, so that marshal methods with a pointer receiver are called.
-			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(result)).Addr().Interface()); err != nil {
+			if data, err = json.Marshal(roundtrip.Copy(reflect.ValueOf(value)).Addr().Interface()); err != nil {
 				return nil, "", fmt.Errorf("%w: return a value that JSON can hold, or []byte", err)
 			}
 		}
