@@ -23,8 +23,9 @@ func scaledSums(name string, key func(Event[added]) string, factor int64) View[s
 
 func byParity(e Event[added]) string { return fmt.Sprint(e.Payload.N % 2) }
 
-// auditor audits as one process does. Each call returns the counts in the finding, such as "1 of 2", or "".
-func (w *world) auditor(d Definition, runEvents int) func() string {
+// auditor returns a function that runs one audit of d, keeping its state between calls. The function returns the counts
+// in the finding, such as "1 of 2", or "" if there is no finding.
+func (w *fixture) auditor(d Definition, runEvents int) func() string {
 	subject, err := Inspect(d)
 	livetest.Check(w.t, err)
 	audits := &viewcheck.Audits{}
@@ -46,11 +47,11 @@ func wantAudit(t *testing.T, when string, audit func() string, want string) {
 	}
 }
 
-func TestAuditFindsRowsThatTheCodeWouldNotProduce(t *testing.T) {
+func TestAuditFindsWrongRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	keys := map[string]func(Event[added]) string{"ids": ByStream[added], "names": ByStreamName[added], "parity": byParity}
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append("a", added{1}, added{3}, other{})
 	token := w.append("b", added{2})
 	var views []Definition
@@ -83,7 +84,7 @@ func TestAuditFindingClearsAfterRepairOrRebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	old, v := scaledSums("sums", ByStream, 1), scaledSums("sums", ByStream, 2)
-	w := newWorld(t, old)
+	w := newFixture(t, old)
 	w.append("a", added{1})
 	livetest.Check(t, w.runner(Config{}, old).CatchUp(t.Context(), w.append("b", added{2})))
 	w.start(w.runner(Config{}, v))
@@ -100,7 +101,7 @@ func TestAuditReadsOnlyTheStreamsOfItsSample(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := scaledSums("sums", ByStream, 1)
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	var token eventstore.Token
 	for n := range 300 {
 		token = w.append(fmt.Sprintf("%03d", n), added{1})
@@ -117,7 +118,7 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 	t.Parallel()
 	v, changed := scaledSums("sums", byParity, 1), scaledSums("sums", byParity, 2)
 	v.Inline, changed.Inline = true, true
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.store = livetest.Store(t, w.pool, postgres.Config{Hooks: []postgres.Hook{Inline(v)}})
 	w.append("a", added{1})
 	tx, err := w.pool.Begin(t.Context())
@@ -140,16 +141,16 @@ func TestAuditOfInlineViewsIgnoresOpenAppends(t *testing.T) {
 func TestRunnerWarnsWhenByStreamMergesCategories(t *testing.T) {
 	t.Parallel()
 	merged, apart, log := scaledSums("merged", ByStream, 1), scaledSums("apart", ByStreamName, 1), new(livetest.LogBuffer)
-	w := newWorld(t, merged, apart)
+	w := newFixture(t, merged, apart)
 	w.append("1", added{5})
 	result, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("invoice", "1"), eventstore.NoStream, encode(t, added{30}, added{40})...))
 	livetest.Check(t, err)
 	livetest.Check(t, w.runner(Config{Logger: log.Logger()}, merged, apart).CatchUp(t.Context(), result.Token))
 	if got := fmt.Sprint(rowsOf(w, merged), rowsOf(w, apart)); got != "map[1:75] map[invoice-1:70 test-1:5]" {
-		t.Errorf("rows: %s", got)
+		t.Errorf("got rows %s, want one merged row and two separate rows", got)
 	}
 	if text := log.String(); strings.Count(text, "ByStream merges") != 1 || !strings.Contains(text, `consumer=merged categories="[test invoice]"`) {
-		t.Errorf("log:\n%s", text)
+		t.Errorf("want one warning that names the view and both categories, got:\n%s", text)
 	}
 }
 
@@ -180,7 +181,7 @@ func TestKeysThatMergeAggregates(t *testing.T) {
 		s, err := Inspect(View[string, int64]{Name: "v", Version: 1, Events: testEvents, Folds: []Fold[string, int64]{c.fold, countByStream[removed]()}})
 		livetest.Check(t, err)
 		if got := s.Keys.Merged(c.sources); len(got) > 0 != c.merges {
-			t.Errorf("%s: merged categories %q", name, got)
+			t.Errorf("%s: unexpected merged categories %q", name, got)
 		}
 	}
 }

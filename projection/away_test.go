@@ -13,12 +13,12 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A database that is away is waited for: health says so, no attempt is used up, and work goes on when it is back.
-func TestDatabaseAway(t *testing.T) {
+// During a database outage, Health reports waiting and no attempts are used up. The projections resume afterwards.
+func TestRunnerSurvivesDatabaseOutage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v, p := counts("away"), logged("away_log")
-	w := newWorld(t, v, p)
+	v, p := counts("away"), loggingProjection("away_log")
+	w := newFixture(t, v, p)
 	r := w.runner(Config{OnFailure: Stop, Attempts: 1}, v, p)
 	w.start(r)
 	w.wait(w.append("s", added{1}), v, p)
@@ -36,7 +36,7 @@ func TestDatabaseAway(t *testing.T) {
 		livetest.Exec(t, admin, sql, args...)
 	}
 	do(fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS false", name))
-	livetest.Eventually(t, "both wait", func() bool {
+	livetest.Eventually(t, "both projections wait", func() bool {
 		do("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1", w.pool.Config().ConnConfig.Database)
 		h := r.Health(t.Context())
 		return !h.Ready && h.Parts[0].State == "waiting" && h.Parts[1].State == "waiting" && h.Parts[0].Reason != ""
@@ -50,18 +50,18 @@ func TestDatabaseAway(t *testing.T) {
 	})
 	w.pool.Reset() // its connections are dead
 	w.wait(token, v, p)
-	if diff := cmp.Diff([]int64{1, 2}, values(w, "away_log")); diff != "" {
+	if diff := cmp.Diff([]int64{1, 2}, loggedValues(w, "away_log")); diff != "" {
 		t.Error(diff)
 	}
 	livetest.Eventually(t, "health is ready", func() bool { return r.Health(t.Context()).Ready })
 }
 
-// R-RL01: a program that has leaked all of its connections does not keep projections from working.
-func TestExhaustedPool(t *testing.T) {
+// Projections keep running when the application has leaked all connections of its pool.
+func TestRunnerWorksWithExhaustedPool(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t, postgrestest.WithMaxConns(4))
 	v := counts("exhausted")
-	w := openWorld(t, pool, v)
+	w := openFixture(t, pool, v)
 	other := livetest.Connect(t, pool.Config())
 	for range 4 {
 		conn, err := pool.Acquire(t.Context())
@@ -71,7 +71,7 @@ func TestExhaustedPool(t *testing.T) {
 		defer conn.Release()
 	}
 	w.start(w.runner(Config{}, v))
-	if _, err := v.Get(t.Context(), other, "s", AtLeast(w.append("s", added{1})), Within(patience)); err != nil {
+	if _, err := v.Get(t.Context(), other, "s", AtLeast(w.append("s", added{1})), Within(waitTimeout)); err != nil {
 		t.Error(err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func (w *world) wholeLog() (events []eventstore.RecordedEvent) {
+func (w *fixture) wholeLog() (events []eventstore.RecordedEvent) {
 	for e, err := range w.store.ReadAll(w.t.Context(), eventstore.Position{}, eventstore.Filter{}) {
 		livetest.Check(w.t, err)
 		events = append(events, e)
@@ -21,8 +21,8 @@ func (w *world) wholeLog() (events []eventstore.RecordedEvent) {
 	return events
 }
 
-// foldInBulk applies the log in pages of five events, with one flush per stretch.
-func foldInBulk[K comparable, S any](w *world, v View[K, S], stretch int) {
+// foldInBulk applies the log in pages of five events, and flushes after every stretch events.
+func foldInBulk[K comparable, S any](w *fixture, v View[K, S], stretch int) {
 	c, err := v.compile()
 	livetest.Check(w.t, err)
 	for events := range slices.Chunk(w.wholeLog(), stretch) {
@@ -38,7 +38,7 @@ func foldInBulk[K comparable, S any](w *world, v View[K, S], stretch int) {
 func TestBulkCopiesEveryColumnType(t *testing.T) {
 	t.Parallel()
 	copied, inserted := variedRows("copied"), variedRows("inserted")
-	w := newWorld(t, copied, inserted)
+	w := newFixture(t, copied, inserted)
 	livetest.Check(t, w.runner(Config{}, inserted).CatchUp(t.Context(), w.append("a", firstNumbers(20)...)))
 	foldInBulk(w, copied, 20)
 	rows := func(name string) []string {
@@ -67,7 +67,7 @@ func TestBulkMatchesModel(t *testing.T) {
 			delete(want, n%17)
 		}
 	}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", events...)
 	for _, stretch := range []int{13, 60, 200} {
 		w.exec("DELETE FROM readmodels.lists_v1")
@@ -86,14 +86,14 @@ func TestBulkIsBoundedByRowSize(t *testing.T) {
 		Name: "large", Version: 1, Events: testEvents,
 		Folds: []Fold[int64, state]{On(func(e Event[added]) int64 { return e.Payload.N }, func(state, Event[added]) state { return state{&large} })},
 	}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", added{1}, added{1}, added{2}, added{3}, added{4})
 	c, err := v.compile()
 	livetest.Check(t, err)
 	b := c.newBulk()
 	for i, e := range w.wholeLog() {
 		if full, err := b.Add(t.Context(), w.pool, []eventstore.RecordedEvent{e}); err != nil || full != (i == 4) {
-			t.Errorf("event %d: full is %t, %v", i, full, err)
+			t.Errorf("event %d: got full = %t, %v; want full only after event 4", i, full, err)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 func TestCatchUpStopsExactlyAtTheToken(t *testing.T) {
 	t.Parallel()
 	view := counts("catchup")
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	first := w.append("a", added{1}, added{2})
 	last := w.append("a", added{10})
 	r := w.runner(Config{}, view)
@@ -34,12 +34,12 @@ func TestCatchUpStopsExactlyAtTheToken(t *testing.T) {
 	}
 }
 
-func TestCatchUpSaysWhyItCannotBegin(t *testing.T) {
+func TestCatchUpReportsStartupErrors(t *testing.T) {
 	t.Parallel()
 	view := counts("catchup_missing")
-	w := newWorld(t)
+	w := newFixture(t)
 	token := w.append("a", added{1})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var missing *NotInstalledError
 	if err := w.runner(Config{}, view).CatchUp(ctx, token); !errors.As(err, &missing) {
@@ -48,6 +48,6 @@ func TestCatchUpSaysWhyItCannotBegin(t *testing.T) {
 	ended, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
 	defer cancel()
 	if err := w.runner(Config{}, view).CatchUp(ended, token); err == nil {
-		t.Error("CatchUp with an ended context returned nil before the token was reached")
+		t.Error("CatchUp with an expired context returned nil before the token was reached")
 	}
 }

@@ -60,9 +60,9 @@ func TestManyViewsTakeFewStatements(t *testing.T) {
 	}
 }
 
-func TestLagIsThatOfTheSlowestSegment(t *testing.T) {
+func TestLagReportsSlowestSegment(t *testing.T) {
 	t.Parallel()
-	w, v := newWorld(t), counts("split")
+	w, v := newFixture(t), counts("split")
 	w.append("a", added{1}, added{1}, added{1})
 	if err := registry.Register(t.Context(), w.pool, registry.Ref(v.ConsumerRef()), registry.Spec{Kind: kindProjection, Segments: 2}); err != nil {
 		t.Fatal(err)
@@ -70,6 +70,6 @@ func TestLagIsThatOfTheSlowestSegment(t *testing.T) {
 	w.exec("UPDATE daybook.segments SET floor = 3 - 2 * (segment - 1), owner = 'w' || (segment - 1), expires_at = 'infinity'")
 	lags, err := w.runner(Config{}, v).Lag(t.Context())
 	if err != nil || lags[0].Behind != 2 || lags[0].Owner != "w0, w1" {
-		t.Errorf("got %+v, %v", lags, err)
+		t.Errorf("got %+v, %v; want Behind 2 and the owners w0, w1", lags, err)
 	}
 }

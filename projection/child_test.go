@@ -13,10 +13,11 @@ import (
 
 var (
 	crashView     = counts("crashed")
-	crashHandlers = logged("crash_log")
+	crashHandlers = loggingProjection("crash_log")
 )
 
-// child runs one projection in the process of a crash test. The roles "view", "handlers" and "failing" read the log.
+// child runs one projection in the child process of a crash test. The roles "view", "handlers" and "failing" read the
+// log.
 func child(ctx context.Context, c livetest.Worker) error {
 	if c.Role == crashStrict.Name || c.Role == crashCounts.Name {
 		return followInChild(ctx, c)
@@ -25,15 +26,15 @@ func child(ctx context.Context, c livetest.Worker) error {
 		return drillWorker(ctx, c)
 	}
 	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
-	var awake batchTeller
-	run.Observer = &awake
-	run.probe = livetest.SignalAt(c.At, awake.tell)
+	var reporter batchReporter
+	run.Observer = &reporter
+	run.probe = livetest.SignalAt(c.At, reporter.arm)
 	var def Definition = crashView
 	switch c.Role {
 	case "handlers":
 		def = crashHandlers
 	case "failing":
-		def, run = crashFailing, soon(run)
+		def, run = crashFailing, withFastRetries(run)
 	}
 	r, err := NewRunner(c.Pool, c.Store.Log(), run, def)
 	if err != nil {
@@ -43,24 +44,24 @@ func child(ctx context.Context, c livetest.Worker) error {
 	return r.Run(ctx)
 }
 
-// batchTeller says what became of the batch that a process had in hand when it woke: it was committed or given up, and
-// nothing of it is still to come.
-type batchTeller struct {
+// batchReporter prints the outcome of the batch that was in progress when a frozen process resumed. After that line, the
+// batch has either committed or failed.
+type batchReporter struct {
 	eventstore.NopObserver
-	tells atomic.Bool
+	armed atomic.Bool
 }
 
 const batchLine = "batch: "
 
-func (b *batchTeller) tell() { b.tells.Store(true) }
+func (b *batchReporter) arm() { b.armed.Store(true) }
 
-func (b *batchTeller) ObserveBatch(o eventstore.BatchObservation) {
-	if b.tells.CompareAndSwap(true, false) {
+func (b *batchReporter) ObserveBatch(o eventstore.BatchObservation) {
+	if b.armed.CompareAndSwap(true, false) {
 		fmt.Println(batchLine + strings.ReplaceAll(fmt.Sprint(o.Err), "\n", " "))
 	}
 }
 
-func (w *world) spawn(t *testing.T, what, at, opts string) *livetest.Process {
+func (w *fixture) spawn(t *testing.T, role, at, opts string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{DB: w.pool, Role: what, At: at, Options: opts})
+	return livetest.Spawn(t, livetest.Child{DB: w.pool, Role: role, At: at, Options: opts})
 }

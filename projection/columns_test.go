@@ -18,7 +18,7 @@ import (
 )
 
 // putRow installs a view and folds one event that sets a row. It fails the test if the row reads back differently.
-func putRow[K, S comparable](w *world, name string, key K, state S) error {
+func putRow[K, S comparable](w *fixture, name string, key K, state S) error {
 	w.t.Helper()
 	ctx := w.t.Context()
 	v := View[K, S]{
@@ -46,7 +46,7 @@ func TestWideKeys(t *testing.T) {
 		Hash  uint64 `db:"it's\\"`
 	}
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		w := &world{t: t, pool: postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))}
+		w := &fixture{t: t, pool: postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))}
 		for _, state := range []uuid.NullUUID{{}, {Valid: true}} {
 			if err := putRow(w, "wide", key{orderID{1}, math.MaxUint64}, state); err != nil {
 				t.Errorf("%s: %v", mode, err)
@@ -66,7 +66,7 @@ func TestTablesOfTheFirstReleaseKeepWorking(t *testing.T) {
 		ID    uuid.NullUUID
 		Price money
 	}
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec(`CREATE SCHEMA readmodels`)
 	w.exec(`CREATE TABLE readmodels.old_v1 (key bigint PRIMARY KEY, n bigint NOT NULL, id text NOT NULL, price text NOT NULL)`)
 	w.exec("INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ($1, $2, $3, $4)", "old", 1, kindInline, "key bigint key, n bigint, id text, price text")
@@ -87,14 +87,14 @@ func TestTablesOfTheFirstReleaseKeepWorking(t *testing.T) {
 		{"fresh", 7, state{}, "give the embedded type a field name"},
 	} {
 		if err := putRow(w, c.view, c.key, c.state); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: got %v", c, err)
+			t.Errorf("case %+v: got error %v", c, err)
 		}
 	}
 	old, err := mapping.NewTable("readmodels", "old", 1, reflect.TypeFor[uint64](), reflect.TypeFor[state]())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plan := ask[string](w, "EXPLAIN (FORMAT JSON) "+old.LoadSQL, []string{"7"}); !strings.Contains(plan, "Index Cond") {
+	if plan := queryValue[string](w, "EXPLAIN (FORMAT JSON) "+old.LoadSQL, []string{"7"}); !strings.Contains(plan, "Index Cond") {
 		t.Errorf("the primary key is not used: %s", plan)
 	}
 }
@@ -115,14 +115,14 @@ func (m *ownMoney[C]) UnmarshalText(text []byte) error {
 	return m.Decimal.UnmarshalText([]byte(amount))
 }
 
-func TestDeclaredMethodsAreNotTakenForPromoted(t *testing.T) {
+func TestDeclaredMarshalMethodsOverridePromoted(t *testing.T) {
 	t.Parallel()
-	if err := putRow(newWorld(t), "prices", "a", ownMoney[string]{decimal.One, "EUR"}); err != nil {
+	if err := putRow(newFixture(t), "prices", "a", ownMoney[string]{decimal.One, "EUR"}); err != nil {
 		t.Error(err)
 	}
 }
 
-// wholeSeconds rounds on purpose, and inherits UnmarshalJSON.
+// wholeSeconds drops fractional seconds on purpose, and inherits UnmarshalJSON.
 type wholeSeconds struct{ time.Time }
 
 func (w wholeSeconds) MarshalJSON() ([]byte, error) { return w.Truncate(time.Second).MarshalJSON() }
@@ -139,10 +139,10 @@ func TestTypesThatDeclareOneMethodOfAPair(t *testing.T) {
 	t.Parallel()
 	times, err := foldNumbers(t, 1, func([]wholeSeconds, int) []wholeSeconds { return []wholeSeconds{{time.Unix(5, 7)}} })
 	if err != nil || !times[0].Equal(time.Unix(5, 0)) {
-		t.Errorf("got %v, %v", times, err)
+		t.Errorf("got %v, %v; want the time truncated to 5 s", times, err)
 	}
 	_, err = foldNumbers(t, 1, func([]parsedMoney, int) []parsedMoney { return []parsedMoney{{decimal.One, "EUR"}} })
 	if err == nil || !strings.Contains(err.Error(), "field Currency") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that names the field Currency", err)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// load appends events to a few streams and keeps what the rows must become.
+// load appends events to a few streams and tracks the expected rows.
 type load struct {
-	w    *world
+	w    *fixture
 	n    int64
 	want map[string]count
 	all  []int64
@@ -50,32 +50,32 @@ func (l *load) check() {
 
 func (l *load) checkLog() {
 	l.w.t.Helper()
-	if diff := cmp.Diff(l.all, values(l.w, "crash_log")); diff != "" {
+	if diff := cmp.Diff(l.all, loggedValues(l.w, "crash_log")); diff != "" {
 		l.w.t.Errorf("handlers: %s", diff)
 	}
 }
 
-// A process killed at every place where it hurts, again and again, applies everything once (R-PR13).
-func TestKilledAtEveryPlace(t *testing.T) {
+// Every event is applied exactly once when the process is killed repeatedly at each crash point.
+func TestKilledAtEveryCrashPoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, crashView, crashHandlers)
+	w := newFixture(t, crashView, crashHandlers)
 	l := &load{w: w}
-	for _, what := range []string{"view", "handlers"} {
-		for _, place := range []string{"taken", "applied", "committed"} {
-			for visit := range visits() {
+	for _, role := range []string{"view", "handlers"} {
+		for _, point := range []string{"taken", "applied", "committed"} {
+			for visit := range killsPerPoint() {
 				n := visit + 1
-				if place == "taken" {
+				if point == "taken" {
 					n = 1
 				}
-				t.Logf("%s, %s, visit %d", what, place, n)
+				t.Logf("%s, %s, visit %d", role, point, n)
 				l.append(20)
-				w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n), "300ms 7").Wait()
+				w.spawn(t, role, fmt.Sprintf("%s:%d:kill", point, n), "300ms 7").Wait()
 			}
 		}
 		token := l.append(5)
-		last := w.spawn(t, what, "", "300ms 7")
-		if what == "view" {
+		last := w.spawn(t, role, "", "300ms 7")
+		if role == "view" {
 			w.wait(token, crashView)
 			l.check()
 		} else {
@@ -86,13 +86,13 @@ func TestKilledAtEveryPlace(t *testing.T) {
 	}
 }
 
-// A process killed at random moments.
+// Every event is applied exactly once when the process is killed at random times.
 func TestKilledAtRandom(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 1))
-	w := newWorld(t, crashView, crashHandlers)
+	w := newFixture(t, crashView, crashHandlers)
 	l := &load{w: w}
 	var token eventstore.Token
 	for range rounds(100) {
@@ -108,34 +108,34 @@ func TestKilledAtRandom(t *testing.T) {
 	l.checkLog()
 }
 
-// Two runners, one of them frozen in the middle of a batch for twice its lease: the other takes over within about a
-// lease, and the frozen one writes nothing when it wakes.
-func TestFrozenOwner(t *testing.T) {
+// One of two runners is frozen in the middle of a batch for twice its lease. The other takes over in about one lease,
+// and the frozen runner writes nothing when it resumes.
+func TestFrozenOwnerCannotCommit(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const lease = 3 * time.Second
-	for _, what := range []string{"view", "handlers"} {
-		t.Run(what, func(t *testing.T) {
+	for _, role := range []string{"view", "handlers"} {
+		t.Run(role, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, crashView, crashHandlers)
+			w := newFixture(t, crashView, crashHandlers)
 			l := &load{w: w}
 			l.append(20)
-			frozen := w.spawn(t, what, "applied:2:stop", lease.String()+" 7")
+			frozen := w.spawn(t, role, "applied:2:stop", lease.String()+" 7")
 			frozen.WaitForLine("at applied")
-			asleep := time.Now()
+			frozenAt := time.Now()
 			var def Definition = crashView
-			if what == "handlers" {
+			if role == "handlers" {
 				def = crashHandlers
 			}
 			w.start(w.runner(Config{Lease: lease}, def))
 			token := l.append(5)
 			w.wait(token, def)
-			// The lease, the pause between two looks at it, and room for a machine that is busy; far from two leases.
-			if took := time.Since(asleep); took > lease+time.Second+lease/3 {
+			// Allow for the lease, one polling interval and a busy machine, but well under two leases.
+			if took := time.Since(frozenAt); took > lease+time.Second+lease/3 {
 				t.Errorf("the takeover took %v with a lease of %v", took, lease)
 			}
-			epoch := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name)
-			<-time.After(time.Until(asleep.Add(2 * lease)))
+			epoch := queryValue[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name)
+			<-time.After(time.Until(frozenAt.Add(2 * lease)))
 			frozen.Resume()
 			frozen.WaitForLine("awake")
 			if got := frozen.WaitForLine(batchLine); got == batchLine+"<nil>" {
@@ -143,42 +143,42 @@ func TestFrozenOwner(t *testing.T) {
 			}
 			token = l.append(20)
 			w.wait(token, def)
-			if what == "view" {
+			if role == "view" {
 				l.check()
 			} else {
 				l.checkLog()
 			}
-			if now := ask[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name); now != epoch {
+			if now := queryValue[int64](w, "SELECT epoch FROM daybook.segments WHERE consumer = $1", def.ConsumerRef().Name); now != epoch {
 				t.Errorf("epoch is %d, was %d: the frozen process took over again", now, epoch)
 			}
 		})
 	}
 }
 
-// A process that wakes so soon that the server has not ended its transaction, and that does not know yet that another
-// has taken over: its batch reaches the database, and the fence alone refuses it.
+// A frozen process resumes before the server has aborted its transaction, and before it notices the takeover. Its batch
+// reaches the database, so only the fencing token can reject it.
 func TestOvertakenOwnerIsFenced(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	const lease = "5m 7" // nothing runs out or is renewed while the test lasts
-	w := newWorld(t, crashView, crashHandlers)
+	const lease = "5m 7" // no lease expires or is renewed during the test
+	w := newFixture(t, crashView, crashHandlers)
 	l := &load{w: w}
-	for what, def := range map[string]Definition{"view": crashView, "handlers": crashHandlers} {
+	for role, def := range map[string]Definition{"view": crashView, "handlers": crashHandlers} {
 		l.append(20)
-		frozen := w.spawn(t, what, "applied:2:stop", lease)
+		frozen := w.spawn(t, role, "applied:2:stop", lease)
 		frozen.WaitForLine("at applied")
 		if n := w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE consumer = $1 AND owner <> ''", def.ConsumerRef().Name); n != 1 {
-			t.Fatalf("%s: %d leases ran out, want 1", what, n)
+			t.Fatalf("%s: %d leases expired, want 1", role, n)
 		}
 		w.start(w.runner(Config{}, def))
 		w.wait(l.append(5), def)
 		frozen.Resume()
 		frozen.WaitForLine("awake")
 		if got := frozen.WaitForLine(batchLine); !strings.Contains(got, "another owner has taken over") || !strings.Contains(got, "DB002") {
-			t.Errorf("%s, %s: want it refused by the fence", what, got)
+			t.Errorf("%s, %s: want the batch rejected by the fencing token", role, got)
 		}
 		w.wait(l.append(20), def)
-		if what == "view" {
+		if role == "view" {
 			l.check()
 		} else {
 			l.checkLog()
@@ -186,12 +186,12 @@ func TestOvertakenOwnerIsFenced(t *testing.T) {
 	}
 }
 
-// R-PR14: stopped and started under load, there is never more than one writer.
-func TestStopAndStart(t *testing.T) {
+// Restarting a runner under load never results in two concurrent writers.
+func TestRestartsNeverOverlapWriters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var one sync.Mutex
-	p := logged("restarted", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
+	p := loggingProjection("restarted", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
 		if !one.TryLock() {
 			return fmt.Errorf("two writers")
 		}
@@ -203,7 +203,7 @@ func TestStopAndStart(t *testing.T) {
 			return ctx.Err()
 		}
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	var token eventstore.Token
 	var want []int64
 	for i := range int64(50) {
@@ -213,22 +213,22 @@ func TestStopAndStart(t *testing.T) {
 			want = append(want, i)
 		}
 		stop()
-		if owner := ask[string](w, "SELECT owner FROM daybook.segments WHERE consumer = 'restarted'"); owner != "" {
+		if owner := queryValue[string](w, "SELECT owner FROM daybook.segments WHERE consumer = 'restarted'"); owner != "" {
 			t.Fatalf("the lease is still %q after the stop", owner)
 		}
 	}
 	w.start(w.runner(Config{}, p))
 	w.wait(token, p)
-	if diff := cmp.Diff(want, values(w, "restarted")); diff != "" {
+	if diff := cmp.Diff(want, loggedValues(w, "restarted")); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// R-PR10: backends terminated under load, with two runners.
+// Two runners apply every event exactly once while their database connections are terminated under load.
 func TestTerminatedBackends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, crashView, crashHandlers)
+	w := newFixture(t, crashView, crashHandlers)
 	l := &load{w: w}
 	killed := 0
 	cfg := w.pool.Config()
@@ -244,7 +244,7 @@ func TestTerminatedBackends(t *testing.T) {
 	var token eventstore.Token
 	for killed < 20 {
 		token = l.append(10)
-		killed += ask[int](w, `SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_activity
+		killed += queryValue[int](w, `SELECT count(pg_terminate_backend(pid))::int FROM pg_stat_activity
 		                        WHERE datname = current_database() AND application_name = 'victim'`)
 	}
 	w.wait(token, crashView, crashHandlers)

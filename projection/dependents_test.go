@@ -24,7 +24,7 @@ CREATE VIEW direct AS SELECT sum(sum)::int FROM {table}`
 
 func (d deployment) hasAttachments(table string, sum int) {
 	d.t.Helper()
-	got := ask[string](d.owner, `
+	got := queryValue[string](d.owner, `
 SELECT concat_ws('|', relreplident, obj_description(c.oid), (SELECT string_agg(description, '') FROM pg_description WHERE objoid = c.oid AND objsubid > 0),
          (SELECT string_agg(conname, ' ' ORDER BY conname) FROM pg_constraint WHERE conrelid = c.oid AND conname IN ('small', 'known')),
          (SELECT string_agg(concat(tgname, tgenabled), ' ' ORDER BY tgname) FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal),
@@ -33,7 +33,7 @@ SELECT concat_ws('|', relreplident, obj_description(c.oid), (SELECT string_agg(d
 	if want := "f|it's tally_v1|cents|known small|noteO offD|(sum > 0)"; got != want {
 		d.t.Errorf("%s has %q, want %q", table, got, want)
 	}
-	if got := ask[int](d.owner, "TABLE direct"); got != sum {
+	if got := queryValue[int](d.owner, "TABLE direct"); got != sum {
 		d.t.Errorf("the view on the table shows %d, want %d", got, sum)
 	}
 }
@@ -47,7 +47,7 @@ func TestAttachmentsFollowANewVersionAndItsRollback(t *testing.T) {
 	d.hasAttachments("readmodels.tally_v2", 20)
 	token := d.append("c", added{5})
 	d.wait(token, tallyView(1), tallyView(2))
-	if got := ask[string](d.owner, "SELECT string_agg(key, ' ') FROM fired"); got != "c" {
+	if got := queryValue[string](d.owner, "SELECT string_agg(key, ' ') FROM fired"); got != "c" {
 		t.Errorf("the trigger fired for %q, want c once", got)
 	}
 	livetest.Check(t, versions.Rollback(t.Context(), d.pool, "daybook", "tally"))
@@ -73,11 +73,11 @@ func TestSchemaPublicationAndIdentityIndexFollow(t *testing.T) {
 	d.rebuild()
 	d.awaitActive(1)
 	d.activate(tallyHandlers(2))
-	got := ask[string](d.owner, `
+	got := queryValue[string](d.owner, `
 SELECT string_agg(schemaname, ' ' ORDER BY schemaname) FROM pg_publication_tables
   JOIN pg_index ON indrelid = format('%I.%I', schemaname, tablename)::regclass AND indisreplident AND NOT indisprimary`)
 	if got != "tally_v1 tally_v2" {
-		t.Errorf("published with their identity: %q", got)
+		t.Errorf("schemas published with their replica identity = %q, want both versions", got)
 	}
 }
 
@@ -91,25 +91,25 @@ func TestNewSetupDropsItsOwnConstraintsAndTriggers(t *testing.T) {
 			d.exec(forget + "; ALTER TABLE tally_v1.tally ADD CONSTRAINT mine CHECK (sum < 100)")
 			d.deploy(tallyHandlers(2))
 			if name != "current" {
-				d.reports("tally_v2.tally lacks constraint mine, constraint tally_sum_check1, constraint tally_sum_key, trigger quiet of tally_v1.tally")
+				d.awaitProblem("tally_v2.tally lacks constraint mine, constraint tally_sum_check1, constraint tally_sum_key, trigger quiet of tally_v1.tally")
 				d.exec(`SELECT daybook.made_by_hand('tally_v1.tally', '{"constraint mine"}')`)
 			}
 			d.awaitActive(2)
-			got := ask[string](d.owner, `
+			got := queryValue[string](d.owner, `
 SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT conname, conrelid FROM pg_constraint WHERE contype <> 'n' UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
  WHERE rel = 'tally_v2.tally'::regclass`)
 			if got != "mine tally_pkey tally_sum_check" {
-				t.Errorf("version 2 has %q", got)
+				t.Errorf("version 2 has unexpected constraints and triggers: %q", got)
 			}
-			comment := ask[string](d.owner, "SELECT obj_description('tally_v1'::regnamespace)")
+			comment := queryValue[string](d.owner, "SELECT obj_description('tally_v1'::regnamespace)")
 			if strings.HasPrefix(comment, "mine\n") != (name != "current") || strings.Count(comment, "daybook {") != 1 {
-				t.Errorf("the schema's comment is %q", comment)
+				t.Errorf("unexpected schema comment %q", comment)
 			}
 		})
 	}
 }
 
-func TestObjectsOfUnknownOriginBlockOnlyWhereTheyAreMissing(t *testing.T) {
+func TestUnknownObjectsBlockSwitchOnlyIfMissing(t *testing.T) {
 	testscale.Long(t)
 	const forget, trigger = "COMMENT ON SCHEMA tally_v1 IS NULL;", " BEFORE UPDATE ON tally FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();"
 	const setup = "CREATE TRIGGER quiet" + trigger + onlyB
@@ -134,12 +134,12 @@ func TestObjectsOfUnknownOriginBlockOnlyWhereTheyAreMissing(t *testing.T) {
 				d.rebuild()
 			}
 			if c.blocks != "" {
-				d.reports(c.blocks)
-				d.reports(`made_by_hand('tally_v1.tally', '{"`)
+				d.awaitProblem(c.blocks)
+				d.awaitProblem(`made_by_hand('tally_v1.tally', '{"`)
 				d.exec("SELECT daybook.made_by_hand('tally_v1.tally', '" + c.follow + "')")
 			}
 			d.awaitActive(version)
-			got := ask[string](d.owner, `
+			got := queryValue[string](d.owner, `
 SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT polname, polrelid FROM pg_policy UNION SELECT tgname, tgrelid FROM pg_trigger) o(name, rel)
  WHERE rel = format('tally_v%s.tally', $1::int)::regclass`, version)
 			if got != c.want {
@@ -149,7 +149,7 @@ SELECT string_agg(name, ' ' ORDER BY name) FROM (SELECT polname, polrelid FROM p
 	}
 }
 
-func TestAttachmentsOfAnEarlierReleasesViewFollow(t *testing.T) {
+func TestAttachmentsFollowLegacyView(t *testing.T) {
 	testscale.Long(t)
 	d := ownTally(t)
 	d.activate(tallyView(1))
@@ -158,7 +158,7 @@ func TestAttachmentsOfAnEarlierReleasesViewFollow(t *testing.T) {
 	d.hasAttachments("readmodels.tally_v2", 20)
 }
 
-func TestDependentsThatCannotFollowBlockTheSwitchByName(t *testing.T) {
+func TestUnmovableDependentsBlockSwitch(t *testing.T) {
 	testscale.Long(t)
 	type blocker struct{ create, name, drop string }
 	for name, c := range map[string]struct {
@@ -192,8 +192,8 @@ func TestDependentsThatCannotFollowBlockTheSwitchByName(t *testing.T) {
 				d.deploy(c.next)
 			}
 			for _, b := range c.blockers {
-				d.reports(b.name)
-				d.sees(10, 10)
+				d.awaitProblem(b.name)
+				d.awaitSum(10, 10)
 				d.exec(b.drop)
 			}
 			d.awaitActive(version)
@@ -211,32 +211,32 @@ func TestNewColumnsAreAppendedToTheSQLView(t *testing.T) {
 	d.activate(View[string, wider]{Name: "tally", Version: 2, Events: testEvents, Folds: []Fold[string, wider]{
 		On(ByStream, func(s wider, e Event[added]) wider { return wider{978, s.Sum + 2*e.Payload.N} }),
 	}})
-	if got := ask[string](d.owner, "SELECT concat(t, total()) FROM readmodels.tally t WHERE key = 'b'"); got != "(b,14,978)20" {
-		t.Errorf("got %s", got)
+	if got := queryValue[string](d.owner, "SELECT concat(t, total()) FROM readmodels.tally t WHERE key = 'b'"); got != "(b,14,978)20" {
+		t.Errorf("got %s, want (b,14,978)20", got)
 	}
 }
 
-func TestSQLViewKeepsItsAttachmentsWhenColumnsGo(t *testing.T) {
+func TestSQLViewKeepsAttachmentsWhenColumnsAreRemoved(t *testing.T) {
 	testscale.Long(t)
 	d := ownTally(t)
 	d.activate(counts("tally"))
 	a := newAnalyst(d.owner)
 	a.exec(`COMMENT ON VIEW readmodels.tally IS 'sums'; ALTER VIEW readmodels.tally OWNER TO {role}; GRANT SELECT ON readmodels.tally_v1 TO {role}`)
 	d.activate(tallyView(2))
-	got := ask[string](d.owner, "SELECT obj_description(oid) || relowner::regrole FROM pg_class WHERE oid = 'readmodels.tally'::regclass")
+	got := queryValue[string](d.owner, "SELECT obj_description(oid) || relowner::regrole FROM pg_class WHERE oid = 'readmodels.tally'::regclass")
 	if got != "sums"+a.name {
-		t.Errorf("comment and owner: %s", got)
+		t.Errorf("got comment and owner %s, want both preserved", got)
 	}
 	a.reads("readmodels.tally", 20)
 }
 
-func TestObjectsOfOtherRolesBlockAnOrdinaryOwnerByName(t *testing.T) {
+func TestObjectsOfOtherRolesBlockSwitch(t *testing.T) {
 	testscale.Long(t)
-	admin := ownTally(t).world
-	database := pgsql.Quote(ask[string](admin, "SELECT current_database()"))
+	admin := ownTally(t).fixture
+	database := pgsql.Quote(queryValue[string](admin, "SELECT current_database()"))
 	pool := livetest.RuntimeRole(t, admin.pool, "", "GRANT CREATE ON DATABASE "+database)
-	w := &world{t, pool, livetest.Store(t, pool, postgres.Config{})}
-	d := deployment{world: w, owner: w}
+	w := &fixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	d := deployment{fixture: w, owner: w}
 	d.activate(counts("tally"))
 	a := newAnalyst(admin)
 	a.exec(`GRANT SELECT ON readmodels.tally TO {role}; CREATE VIEW report AS SELECT sum FROM readmodels.tally; ALTER VIEW report OWNER TO {role};
@@ -245,10 +245,10 @@ func TestObjectsOfOtherRolesBlockAnOrdinaryOwnerByName(t *testing.T) {
 		CREATE POLICY work ON readmodels.tally_v1 TO CURRENT_USER USING (true); CREATE POLICY only_b ON readmodels.tally_v1 USING (key = 'b')`)
 	d.deploy(tallyView(2))
 	a.reads("report", 7)
-	d.reports("publication feed")
+	d.awaitProblem("publication feed")
 	admin.exec("ALTER PUBLICATION feed ADD TABLE readmodels.tally_v2")
-	d.reports("public.report depends on readmodels.tally")
+	d.awaitProblem("public.report depends on readmodels.tally")
 	admin.exec("DROP VIEW report")
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 	a.reads("readmodels.tally", 14)
 }

@@ -18,7 +18,7 @@ func TestChangedDocumentFields(t *testing.T) {
 	type renamed struct{ Total, Extra int64 }
 	type extended struct{ Sum, Extra, Tax int64 }
 	v1 := documentView(1, newColumn{1, 2})
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	mustBe[*ShapeError](t, Install(t.Context(), w.pool, documentView(1, renamed{})))
 	w.exec("UPDATE daybook.projection_versions SET fields = NULL") // as after an upgrade
 	fewer := documentView(2, sumOnly{100})

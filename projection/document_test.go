@@ -65,7 +65,7 @@ func TestFoldsEncodeOnlyChangedElements(t *testing.T) {
 	}
 }
 
-// lowered changes when it is stored.
+// lowered is stored in lower case, so storing it changes its value.
 type lowered string
 
 func (l lowered) MarshalText() ([]byte, error)  { return []byte(strings.ToLower(string(l))), nil }
@@ -120,7 +120,7 @@ func editItems(s []docItem, r *rand.Rand) []docItem {
 	return s
 }
 
-func TestFoldsSeeWhatTheTableWouldReturn(t *testing.T) {
+func TestFoldsSeeNormalizedState(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(25) {
 		var want []docItem // stored and read after every event
@@ -155,7 +155,7 @@ func TestCyclicDocumentIsRefused(t *testing.T) {
 	type tree map[int]tree
 	_, err := foldNumbers(t, 1, func(tree, int) tree { s := tree{}; s[0] = s; return s })
 	if err == nil || !strings.Contains(err.Error(), "cyclic") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error about a cyclic value", err)
 	}
 }
 

@@ -33,7 +33,7 @@ func (c *centsText) UnmarshalText(text []byte) error {
 	return err
 }
 
-// naiveCents writes no number for negative values.
+// naiveCents formats negative values as text that is not a valid number.
 type naiveCents int64
 
 func (c naiveCents) MarshalText() ([]byte, error) {
@@ -74,7 +74,8 @@ type (
 	wrappedTime  struct{ time.Time }
 )
 
-// ascending has columns whose values rise with n, and whose stored forms do not. The nullable ones are null for 1,000.
+// ascending has columns whose Go values increase with n, but whose stored forms sort differently. The nullable columns
+// are NULL for n = 1,000.
 type ascending struct {
 	Cents    centsText
 	Naive    naiveCents
@@ -101,7 +102,7 @@ func ascendingAt(n int64) ascending {
 	return row
 }
 
-func TestFindFollowsValues(t *testing.T) {
+func TestFindSortsByGoValues(t *testing.T) {
 	t.Parallel()
 	v := View[invoiceNumber, ascending]{
 		Name: "ascending", Version: 1, Events: testEvents, Indexes: [][]string{{"cents"}, {"stock"}, {"seen", "due", "naive"}},
@@ -109,7 +110,7 @@ func TestFindFollowsValues(t *testing.T) {
 			func(e Event[added]) invoiceNumber { return invoiceNumber(e.Payload.N) },
 			func(_ ascending, e Event[added]) ascending { return ascendingAt(e.Payload.N) })},
 	}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{10}, added{1000}, added{-2}, added{100}, added{9}, added{-11})))
 	find := func(q Query) (keys []invoiceNumber) {
 		t.Helper()
@@ -138,7 +139,7 @@ func TestFindFollowsValues(t *testing.T) {
 		all = append(all, r.Key)
 	}
 	if !slices.Equal(all, want) {
-		t.Errorf("All: %v", all)
+		t.Errorf("All returned %v, want ascending keys", all)
 	}
 	for key, conditions := range map[invoiceNumber][]map[string]any{
 		9:    {{"cents": "9"}, {"price": "9.00"}, {"due": wrappedTime{time.Unix(9, 0).UTC()}}, {"seen": time.Unix(9, 0).UTC()}, {"stock": 9}},
@@ -169,7 +170,7 @@ func TestFindFollowsValues(t *testing.T) {
 	}
 }
 
-// quantity has a word for -1, and texts that no sample shows.
+// quantity is stored as a word for -1, and has irregular text for a few values that sampling does not find.
 type quantity int64
 
 func (q quantity) MarshalText() ([]byte, error) {
@@ -199,7 +200,7 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	t.Parallel()
 	v := View[quantity, quantity]{Name: "stock", Version: 1, Events: testEvents, Indexes: [][]string{{"value"}}, Folds: []Fold[quantity, quantity]{On(
 		func(e Event[added]) quantity { return quantity(e.Payload.N) }, func(_ quantity, e Event[added]) quantity { return quantity(e.Payload.N) })}}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", added{779}, added{10}, added{777}, added{9}, added{778}, added{-1}, added{0}, added{-2})))
 	var keys []quantity
 	for q := (Query{Limit: 1}); len(keys) == 0 || q.After != ""; {
@@ -212,14 +213,14 @@ func TestOrderIndexesNeverBlockWritesOrInstall(t *testing.T) {
 	}
 
 	const extra = " FROM pg_index WHERE indrelid = 'readmodels.stock_v1'::regclass AND indexprs IS NOT NULL"
-	w.exec(ask[string](w, "SELECT 'DROP INDEX ' || string_agg(indexrelid::regclass::text, ', ')"+extra))
+	w.exec(queryValue[string](w, "SELECT 'DROP INDEX ' || string_agg(indexrelid::regclass::text, ', ')"+extra))
 	w.install(v)
-	if n := ask[int](w, "SELECT count(*)::int"+extra); n != 0 {
+	if n := queryValue[int](w, "SELECT count(*)::int"+extra); n != 0 {
 		t.Errorf("Install built %d expression indexes on a table with rows", n)
 	}
 }
 
-func TestFindRefusesAnOrderThatSQLCannotFollow(t *testing.T) {
+func TestFindRejectsUnsortableColumns(t *testing.T) {
 	type row struct {
 		Level   slog.Level
 		Address netip.Addr
@@ -239,7 +240,7 @@ func TestFindRefusesAnOrderThatSQLCannotFollow(t *testing.T) {
 	} {
 		_, err := mapping.NewSearch(table, mapping.Query{OrderBy: strings.Fields(order), Where: map[string]any{"level": slog.LevelWarn}})
 		if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok != refused || ok && invalid.Value != order {
-			t.Errorf("by %q: got %v, want a refusal: %t", order, err, refused)
+			t.Errorf("by %q: got %v, want rejected = %t", order, err, refused)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func TestFindPagesMatchSQL(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := variedRows("varied")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("a", firstNumbers(14)...)))
 	cfg := w.pool.Config()
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
@@ -111,7 +111,7 @@ func TestFindPagesMatchSQL(t *testing.T) {
 		for _, q := range queries {
 			_, err := v.Find(t.Context(), noDatabase{}, q)
 			if mustBe[*eventstore.InvalidError](t, err).Field != field {
-				t.Errorf("%+v: %v", q, err)
+				t.Errorf("query %+v: the error names the wrong field: %v", q, err)
 			}
 		}
 	}
@@ -120,11 +120,11 @@ func TestFindPagesMatchSQL(t *testing.T) {
 func TestDeclaredIndexServesPaging(t *testing.T) {
 	t.Parallel()
 	v := counts(strings.Repeat("n", 48))
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	v.Indexes = [][]string{{"events", "sum"}, {"last"}}
 	w.install(v)
 	w.install(v)
-	if n := ask[int](w, "SELECT count(*) FROM pg_indexes WHERE schemaname = 'readmodels'"); n != 3 {
+	if n := queryValue[int](w, "SELECT count(*) FROM pg_indexes WHERE schemaname = 'readmodels'"); n != 3 {
 		t.Errorf("%d indexes, want the primary key and two more", n)
 	}
 	table, err := v.table()
@@ -143,7 +143,7 @@ func TestDeclaredIndexServesPaging(t *testing.T) {
 	for _, bad := range [][]string{{}, {"Sum"}} {
 		v.Indexes = [][]string{bad}
 		if err := Install(t.Context(), w.pool, v); err == nil || !strings.Contains(err.Error(), "Indexes[0]") {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("index %q: got %v, want an error that names Indexes[0]", bad, err)
 		}
 	}
 }

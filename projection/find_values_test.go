@@ -24,14 +24,14 @@ func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
 		return row{decimal.New(-n, 0), decimal.NewNullDecimal(decimal.New(n, -1)),
 			uuid.NullUUID{UUID: uuid.UUID{byte(n)}, Valid: true}, sql.NullInt64{Int64: n, Valid: true}}
 	})
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", added{2})
 	livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), w.append("b", added{3})))
 	for _, where := range []map[string]any{
 		{"price": -2}, {"tax": decimal.New(2, -1)}, {"tax": 0.2}, {"tax": float32(0.2)}, {"owner": uuid.UUID{2}}, {"stock": 2},
 	} {
 		if page, err := v.Find(t.Context(), w.pool, Query{Where: where}); err != nil || len(page.Rows) != 1 || page.Rows[0].Key != "a" {
-			t.Errorf("%v: %+v, %v", where, page, err)
+			t.Errorf("where %v: got %+v, %v; want only row a", where, page, err)
 		}
 	}
 	for _, where := range []map[string]any{{"price": math.NaN()}, {"tax": true}, {"owner": 2}, {"stock": 2.5}} {

@@ -10,7 +10,7 @@ import (
 func TestViewWaitsForMissingGrantsWithoutDeadLetters(t *testing.T) {
 	t.Parallel()
 	v := counts("ungranted")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	worker := livetest.RuntimeRole(t, w.pool, "daybook")
 	r, err := NewRunner(worker, w.store.Log(), Config{Attempts: 1}, v)
 	livetest.Check(t, err)

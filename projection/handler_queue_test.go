@@ -35,17 +35,17 @@ func TestQueueKeepsOrderAndFollowsSavepoints(t *testing.T) {
 		Queue(ctx, insert, 5)
 		var next int64
 		rows, _ := tx.Query(ctx, "SELECT generate_series((SELECT max(cents) + 1 FROM revenue), 1500)")
-		_, read := pgx.ForEachRow(rows, []any{&next}, func() error { // more than one round trip holds, while the connection is busy
+		_, read := pgx.ForEachRow(rows, []any{&next}, func() error { // queues more than fits in one round trip, while the connection is busy
 			Queue(ctx, insert, next)
 			return nil
 		})
 		return errors.Join(committed, copied, read)
 	})}
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	livetest.Check(t, w.runner(Config{Attempts: 1}, p).CatchUp(t.Context(), w.append("a", added{})))
 	got := livetest.QueryColumn[int](t, w.pool, "SELECT cents FROM readmodels.revenue ORDER BY n")
 	if len(got) != 1500 || got[0] != 1 || !slices.IsSorted(got) {
-		t.Errorf("want 1 to 1500, got %v", got)
+		t.Errorf("got %v, want 1 to 1500", got)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestQueuedFailureParksItsOwnEvent(t *testing.T) {
 				}
 				return err
 			})}
-			w := newWorld(t, p)
+			w := newFixture(t, p)
 			w.append("first", added{1})
 			w.append("bad", added{10})
 			token := w.append("last", added{100})
@@ -86,7 +86,7 @@ func TestQueuedFailureParksItsOwnEvent(t *testing.T) {
 
 func TestHandlerVersionsShareNoCachedStatements(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec("CREATE SCHEMA IF NOT EXISTS readmodels")
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
 		for schema, amount := range map[string]any{"smallint": 1, "text": "many"} {

@@ -20,7 +20,7 @@ const (
 	addRevenue    = "INSERT INTO revenue AS r VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET cents = r.cents + excluded.cents"
 )
 
-// revenueBy runs write with the stream and amount of each event.
+// revenueBy returns a projection that executes the SQL in write with the stream ID and amount of each event.
 func revenueBy(version int, setup, write string, tables ...string) Projection {
 	p := Projection{Name: "revenue", Version: version, Events: testEvents, Tables: tables, Handlers: []Handler{
 		Handle(func(ctx context.Context, tx pgx.Tx, e Event[added]) error {
@@ -37,9 +37,9 @@ func revenueBy(version int, setup, write string, tables ...string) Projection {
 	return p
 }
 
-// revenueWorld keeps v1 running, with a revenue of 30.
-func revenueWorld(t *testing.T, v1 Projection) *world {
-	w := newWorld(t, v1)
+// newRevenueFixture starts v1 and waits until it shows a revenue of 30.
+func newRevenueFixture(t *testing.T, v1 Projection) *fixture {
+	w := newFixture(t, v1)
 	w.append("a", added{10})
 	token := w.append("b", added{20})
 	w.start(w.runner(Config{}, v1))
@@ -47,15 +47,15 @@ func revenueWorld(t *testing.T, v1 Projection) *world {
 	return w
 }
 
-func (w *world) wantRevenue(table string, want int64) {
+func (w *fixture) wantRevenue(table string, want int64) {
 	w.t.Helper()
-	if got := ask[int64](w, "SELECT coalesce(sum(cents), 0)::bigint FROM "+table); got != want {
+	if got := queryValue[int64](w, "SELECT coalesce(sum(cents), 0)::bigint FROM "+table); got != want {
 		w.t.Fatalf("the revenue in %s is %d, want %d", table, got, want)
 	}
 }
 
 // revenueOutcome waits until a version is active or stopped, and returns the reason for a stop.
-func (w *world) revenueOutcome(version int) string {
+func (w *fixture) revenueOutcome(version int) string {
 	w.t.Helper()
 	var b versions.Build
 	livetest.Eventually(w.t, "the version becomes active or stops", func() bool {
@@ -67,7 +67,7 @@ func (w *world) revenueOutcome(version int) string {
 	return b.Reason
 }
 
-func (w *world) deployRevenue(p Projection) {
+func (w *fixture) deployRevenue(p Projection) {
 	w.t.Helper()
 	w.install(p)
 	w.start(w.runner(Config{}, p))
@@ -90,7 +90,7 @@ func TestRaisingVersionNeverDoublesRevenue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			v1 := revenueBy(1, createRevenue, addRevenue)
-			w := revenueWorld(t, v1)
+			w := newRevenueFixture(t, v1)
 			w.install(v2)
 			w.start(w.runner(Config{}, v2))
 			if reason := w.revenueOutcome(2); !strings.Contains(reason, `"public"."revenue"`) || !strings.Contains(reason, "in Setup") {
@@ -102,19 +102,19 @@ func TestRaisingVersionNeverDoublesRevenue(t *testing.T) {
 	}
 }
 
-// With nothing to replay, a shared table only shows at the first live event.
+// If there are no events to replay, a shared table is detected only at the first live event.
 func TestRetiredHandlerNeverDoublesRevenue(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, tables := range map[string][]string{"with Tables": {"refunds"}, "without Tables": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newFixture(t)
 			w.deployRevenue(revenueBy(1, createRevenue, addRevenue))
 			v2 := revenueBy(2, "CREATE TABLE refunds ()", addRevenue, tables...)
 			w.deployRevenue(v2)
 			w.wait(w.append("a", added{5}), v2)
-			if state := ask[string](w, "SELECT state FROM daybook.consumers WHERE consumer = 'revenue' AND version = 1"); state != "paused" {
+			if state := queryValue[string](w, "SELECT state FROM daybook.consumers WHERE consumer = 'revenue' AND version = 1"); state != "paused" {
 				t.Errorf("version 1 is %s, and could add the event again", state)
 			}
 			w.wantRevenue("revenue", 5)
@@ -141,14 +141,14 @@ func TestSetupThatClearsOrCreatesTablesKeepsWorking(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := revenueWorld(t, revenueBy(1, c.first, addRevenue))
+			w := newRevenueFixture(t, revenueBy(1, c.first, addRevenue))
 			v2 := revenueBy(2, c.setup, strings.Replace(addRevenue, "revenue", c.table, 1))
 			w.install(v2)
 			w.append("a", added{1}) // only the old worker is running
 			w.deployRevenue(v2)
 			w.wait(w.append("a", added{4}), v2)
 			w.wantRevenue(c.table, 35)
-			if got := ask[bool](w, "SELECT overwritten FROM daybook.projection_versions WHERE version = 1"); got != c.overwrites {
+			if got := queryValue[bool](w, "SELECT overwritten FROM daybook.projection_versions WHERE version = 1"); got != c.overwrites {
 				t.Errorf("version 1 is overwritten: %v, want %v", got, c.overwrites)
 			}
 		})
@@ -157,7 +157,7 @@ func TestSetupThatClearsOrCreatesTablesKeepsWorking(t *testing.T) {
 
 func TestInstallRefusesUnsafeHandlerTables(t *testing.T) {
 	t.Parallel()
-	w := revenueWorld(t, revenueBy(1, createRevenue, addRevenue))
+	w := newRevenueFixture(t, revenueBy(1, createRevenue, addRevenue))
 	w.install(counts("taken"))
 	for want, p := range map[string]Projection{
 		"deletes only some rows": revenueBy(2, "DELETE FROM revenue WHERE id = 'a'", addRevenue),
@@ -174,12 +174,13 @@ func TestInstallRefusesUnsafeHandlerTables(t *testing.T) {
 	w.wantRevenue("revenue", 30)
 }
 
-// The usual remedy for a stopped version: the next one declares Tables. A third changes a column's type under the same SQL.
+// Version 2 replaces a shared table by declaring Tables, the usual remedy for a stopped version. Version 3 changes a
+// column's type but runs the same SQL.
 func TestHandlerTablesReplaceASharedTable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	shared := strings.NewReplacer("revenue", "readmodels.revenue").Replace
-	w := revenueWorld(t, revenueBy(1, shared(createRevenue), shared(addRevenue)))
+	w := newRevenueFixture(t, revenueBy(1, shared(createRevenue), shared(addRevenue)))
 	for i, column := range []string{"smallint", "bigint"} {
 		p := revenueBy(2+i, strings.Replace(createRevenue, "bigint", column, 1), addRevenue, "revenue")
 		w.install(p)
@@ -189,7 +190,7 @@ func TestHandlerTablesReplaceASharedTable(t *testing.T) {
 	}
 	clearing := revenueBy(4, createRevenue+"DELETE FROM readmodels.revenue", addRevenue, "revenue")
 	if err := Install(t.Context(), w.pool, clearing); err == nil || !strings.Contains(err.Error(), "belongs to version 3") {
-		t.Errorf("a Setup that clears the active version: %v", err)
+		t.Errorf("a Setup that clears the active version: got %v, want an error that names version 3", err)
 	}
 	w.wantRevenue("readmodels.revenue", 100_032)
 }
@@ -197,8 +198,8 @@ func TestHandlerTablesReplaceASharedTable(t *testing.T) {
 func TestHandlerTablesAreGrantedToWorkers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	worker := openWorld(t, livetest.RuntimeRole(t, w.pool, "daybook"))
+	w := newFixture(t)
+	worker := openFixture(t, livetest.RuntimeRole(t, w.pool, "daybook"))
 	p := revenueBy(1, "CREATE TABLE revenue (id text PRIMARY KEY, cents bigint, n serial)", addRevenue, "revenue")
 	w.install(p)
 	livetest.Check(t, worker.runner(Config{}, p).CatchUp(t.Context(), w.append("a", added{7})))
@@ -209,8 +210,8 @@ func TestInlineHandlerTablesRestoreTheSearchPath(t *testing.T) {
 	t.Parallel()
 	p := revenueBy(1, createRevenue, addRevenue, "revenue")
 	p.Inline = true
-	w := newWorld(t, p)
-	before := ask[string](w, "SHOW search_path")
+	w := newFixture(t, p)
+	before := queryValue[string](w, "SHOW search_path")
 	var cfg postgres.Config
 	cfg.Hooks = append(cfg.Hooks, Inline(p), func(_ context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
 		if after := livetest.QueryValue[string](t, tx, "SHOW search_path"); after != before {
@@ -226,8 +227,8 @@ func TestInlineHandlerTablesRestoreTheSearchPath(t *testing.T) {
 func TestHandlerRebuildUnderTheRuntimeRole(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	worker := openWorld(t, livetest.RuntimeRole(t, w.pool, "daybook"))
+	w := newFixture(t)
+	worker := openFixture(t, livetest.RuntimeRole(t, w.pool, "daybook"))
 	p := revenueBy(1, createRevenue, addRevenue, "revenue")
 	w.install(p)
 	w.exec("ALTER TABLE revenue_v1.revenue ADD CONSTRAINT small CHECK (cents < 100)")
@@ -235,7 +236,7 @@ func TestHandlerRebuildUnderTheRuntimeRole(t *testing.T) {
 	worker.start(worker.runner(Config{Attempts: 1}, p))
 	w.wait(w.append("a", added{7}), p)
 	w.wantRevenue("readmodels.revenue", 7)
-	w.exec("ALTER TABLE revenue_v1.revenue DROP CONSTRAINT small") // it would follow the rebuild
+	w.exec("ALTER TABLE revenue_v1.revenue DROP CONSTRAINT small") // the rebuild would copy the constraint
 	livetest.Check(t, versions.Rebuild(t.Context(), worker.pool, "daybook", "revenue"))
 	w.install(p) // the worker may not run Setup
 	livetest.Until(t, w.pool, "the parked event is applied", "SELECT bool_and(version = 1 AND state = 'applied') FROM daybook.letters")

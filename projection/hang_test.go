@@ -14,27 +14,27 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-LB06: a handler, and a fold, that hang keep neither the others nor other projections from going on. Health names them.
-func TestHangs(t *testing.T) {
+// A hung handler or fold blocks neither other partition keys nor other projections. Health reports it.
+func TestHungHandlersDoNotBlockOtherKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	let := make(chan struct{})
-	release := sync.OnceFunc(func() { close(let) })
+	unblock := make(chan struct{})
+	release := sync.OnceFunc(func() { close(unblock) })
 	defer release()
-	p := logged("hangs", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("hangs", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N == 666 {
-			<-let
+			<-unblock
 		}
 		return nil
 	})
 	v := counts("hangs_too")
 	v.Folds = append(v.Folds, On(func(e Event[added]) string { return e.Stream.ID }, func(s count, e Event[added]) count {
 		if e.Payload.N == 666 {
-			<-let
+			<-unblock
 		}
 		return s
 	}))
-	w := newWorld(t, p, v)
+	w := newFixture(t, p, v)
 	var last eventstore.Token
 	for i := range 20 {
 		if i == 10 {
@@ -45,10 +45,10 @@ func TestHangs(t *testing.T) {
 	r := w.runner(Config{Timeout: time.Second}, p, v)
 	w.start(r)
 	w.wait(last, p, v)
-	if got := len(values(w, "hangs")); got != 20 {
-		t.Errorf("%d of 20 were applied", got)
+	if got := len(loggedValues(w, "hangs")); got != 20 {
+		t.Errorf("got %d applied events, want 20", got)
 	}
-	livetest.Eventually(t, "health tells of both", func() bool {
+	livetest.Eventually(t, "Health reports both hangs", func() bool {
 		h := r.Health(t.Context())
 		return h.Ready && strings.Contains(h.Reason, "handlers ignore the end of their context and still run") &&
 			strings.Contains(h.Parts[0].Reason, `"test.added" at position`) && strings.Contains(h.Parts[1].Reason, `"test.added" at position`)

@@ -9,7 +9,7 @@ import (
 
 func TestInlineViewWorksAfterAMoveWithoutItsTrigger(t *testing.T) {
 	t.Parallel()
-	w, v := newWorld(t), inlineTally(1)
+	w, v := newFixture(t), inlineTally(1)
 	w.append("s0", added{1})
 	w.install(v)
 	livetest.Exec(t, w.pool, "DROP TRIGGER queue_inline ON daybook.events")

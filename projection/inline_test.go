@@ -15,17 +15,17 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func inlineWorld(t *testing.T, defs ...Definition) *world {
+func newInlineFixture(t *testing.T, defs ...Definition) *fixture {
 	t.Helper()
 	pool := postgrestest.New(t)
 	if err := Install(t.Context(), pool, defs...); err != nil {
 		t.Fatal(err)
 	}
 	store := livetest.Store(t, pool, postgres.Config{Hooks: []postgres.Hook{Inline(defs...)}})
-	return &world{t, pool, store}
+	return &fixture{t, pool, store}
 }
 
-// Many appends at once that fold into the same few rows, some of which do not exist yet: nothing is lost.
+// Concurrent appends to the same rows lose no update, even if the rows do not exist yet.
 func TestInlineLosesNoUpdate(t *testing.T) {
 	t.Parallel()
 	type total struct{ Sum, Events int64 }
@@ -36,7 +36,7 @@ func TestInlineLosesNoUpdate(t *testing.T) {
 	}
 	own := counts("own")
 	own.Inline = true
-	w := inlineWorld(t, shared, own)
+	w := newInlineFixture(t, shared, own)
 	const writers, rounds = 8, 15
 	var all sync.WaitGroup
 	for n := range writers {
@@ -66,7 +66,7 @@ func TestInlineLosesNoUpdate(t *testing.T) {
 	}
 	for n := range writers {
 		if got := rowsOf(w, own)[fmt.Sprint("w", n)].Events; got != rounds {
-			t.Errorf("writer %d has %d", n, got)
+			t.Errorf("writer %d has %d events, want one per round", n, got)
 		}
 	}
 }
@@ -75,11 +75,11 @@ func TestInlineIsPartOfTheAppend(t *testing.T) {
 	t.Parallel()
 	v := counts("inline")
 	v.Inline = true
-	p := logged("inline_log")
+	p := loggingProjection("inline_log")
 	p.Inline = true
-	w := inlineWorld(t, v, p)
+	w := newInlineFixture(t, v, p)
 	token := w.append("s", added{1}, added{2})
-	if err := w.waiter().WaitFor(t.Context(), token, v, p); err != nil { // nothing runs, nothing to wait for
+	if err := w.waiter().WaitFor(t.Context(), token, v, p); err != nil { // returns without a runner
 		t.Error(err)
 	}
 	tx, err := w.pool.Begin(t.Context())
@@ -95,39 +95,39 @@ func TestInlineIsPartOfTheAppend(t *testing.T) {
 	if diff := cmp.Diff(map[string]count{"s": {3, 2, 2}}, rowsOf(w, v)); diff != "" {
 		t.Error(diff)
 	}
-	if diff := cmp.Diff([]int64{1, 2}, values(w, "inline_log")); diff != "" {
+	if diff := cmp.Diff([]int64{1, 2}, loggedValues(w, "inline_log")); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestInlineRefusesTheAppend(t *testing.T) {
+func TestInlineFailureRejectsAppend(t *testing.T) {
 	t.Parallel()
 	v := View[string, count]{
 		Name: "refusing", Version: 1, Events: testEvents, Inline: true,
 		Folds: []Fold[string, count]{On(ByStream, func(count, Event[added]) count { panic(errors.New("no")) })},
 	}
-	w := inlineWorld(t, v)
+	w := newInlineFixture(t, v)
 	_, err := w.store.Append(t.Context(), eventstore.To(stream("s"), eventstore.NoStream, encode(t, added{1})...))
 	if err == nil || !strings.Contains(err.Error(), `"test.added" of stream "test-s" version 1`) || !strings.Contains(err.Error(), "panicked: no") {
-		t.Errorf("the append says %v", err)
+		t.Errorf("Append returned %v, want the event and the panic", err)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.events"); n != 0 {
-		t.Errorf("%d events are stored", n)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.events"); n != 0 {
+		t.Errorf("got %d stored events, want none", n)
 	}
 }
 
-func TestInlineMustBeFirst(t *testing.T) {
+func TestInlineHandlerRejectsExistingEvents(t *testing.T) {
 	t.Parallel()
-	v := logged("late")
+	v := loggingProjection("late")
 	v.Inline = true
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append("s", added{1})
 	if err := Install(t.Context(), w.pool, v); err == nil || !strings.Contains(err.Error(), "use a Runner") {
-		t.Errorf("installed late: %v", err)
+		t.Errorf("Install after the first event: got %v, want advice to use a Runner", err)
 	}
 	defer func() {
 		if r := recover(); r == nil || !strings.Contains(r.(string), "Inline: is false") {
-			t.Errorf("Inline of a view for a runner panics with %v", r)
+			t.Errorf("got panic %v, want one about the Inline field", r)
 		}
 	}()
 	Inline(counts("async"))

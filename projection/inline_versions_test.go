@@ -41,12 +41,12 @@ func failingTally(version int) View[string, count] {
 	return v
 }
 
-// withHook returns another process on the same database.
-func (w *world) withHook(hook postgres.Hook) *world {
-	return &world{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{hook}})}
+// withHook returns a second store on the same database that runs hook. It simulates another process.
+func (w *fixture) withHook(hook postgres.Hook) *fixture {
+	return &fixture{w.t, w.pool, livetest.Store(w.t, w.pool, postgres.Config{Hooks: []postgres.Hook{hook}})}
 }
 
-// hookWithoutQueue folds as the release with schema 8 does.
+// hookWithoutQueue imitates the hook of the release with schema 8, which ignores the queue.
 func hookWithoutQueue(t *testing.T, v Definition) postgres.Hook {
 	d, err := v.define()
 	livetest.Check(t, err)
@@ -62,8 +62,8 @@ func hookWithoutQueue(t *testing.T, v Definition) postgres.Hook {
 	}
 }
 
-// appendDuring has two writers per process append to shared streams before, during and after f.
-func appendDuring(t *testing.T, f func(), processes ...*world) {
+// appendDuring runs two writers per process, which append to shared streams before, during and after f.
+func appendDuring(t *testing.T, f func(), processes ...*fixture) {
 	t.Helper()
 	var writers, started sync.WaitGroup
 	var done atomic.Bool
@@ -92,9 +92,9 @@ func appendDuring(t *testing.T, f func(), processes ...*world) {
 }
 
 // wantTally compares the rows that SQL readers see with a fold of each stream.
-func (w *world) wantTally(active int) {
+func (w *fixture) wantTally(active int) {
 	w.t.Helper()
-	if got := ask[int](w, "SELECT version FROM daybook.projection_versions WHERE role = 'active'"); got != active {
+	if got := queryValue[int](w, "SELECT version FROM daybook.projection_versions WHERE role = 'active'"); got != active {
 		w.t.Fatalf("version %d is active, want %d", got, active)
 	}
 	want := map[string]count{}
@@ -111,21 +111,21 @@ func (w *world) wantTally(active int) {
 			}
 		}
 	}
-	if diff := cmp.Diff(want, ask[map[string]count](w, "SELECT jsonb_object_agg(key, t) FROM readmodels.tally t")); diff != "" {
+	if diff := cmp.Diff(want, queryValue[map[string]count](w, "SELECT jsonb_object_agg(key, t) FROM readmodels.tally t")); diff != "" {
 		w.t.Errorf("version %d (-log +view):\n%s", active, diff)
 	}
 }
 
-func (w *world) untilTallyActive(version int) {
+func (w *fixture) untilTallyActive(version int) {
 	w.t.Helper()
 	livetest.Until(w.t, w.pool, "the switch", "SELECT role = 'active' FROM daybook.projection_versions WHERE version = $1", version)
 }
 
-func (w *world) maintaining(v Definition) (stop func()) {
+func (w *fixture) startInlineRunner(v Definition) (stop func()) {
 	return w.start(w.runner(Config{Inline: []Definition{v}, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}))
 }
 
-func (w *world) appendCopies(id string, n int) {
+func (w *fixture) appendCopies(id string, n int) {
 	for events := range slices.Chunk(slices.Repeat([]any{added{1}}, n), 500) {
 		w.append(id, events...)
 	}
@@ -133,7 +133,7 @@ func (w *world) appendCopies(id string, n int) {
 
 func TestInlineInstallOnExistingEvents(t *testing.T) {
 	t.Parallel()
-	w, v := newWorld(t), inlineTally(1)
+	w, v := newFixture(t), inlineTally(1)
 	w.appendCopies("s0", historyBatch+1)
 	appendDuring(t, func() {
 		var replicas sync.WaitGroup
@@ -153,7 +153,7 @@ func TestInlineInstallOnExistingEvents(t *testing.T) {
 
 func TestInlineInstallWaitsForOpenAppend(t *testing.T) {
 	t.Parallel()
-	w, installed := newWorld(t), make(chan error, 1)
+	w, installed := newFixture(t), make(chan error, 1)
 	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
 		_, err := w.store.WithTx(tx).Append(t.Context(), eventstore.To(stream("open"), eventstore.NoStream, encode(t, added{1})...))
 		w.append("s0", added{1})
@@ -170,7 +170,7 @@ func TestInlineInstallWaitsForOpenAppend(t *testing.T) {
 func TestInlineThrottledBuildIsCancelled(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, installed := inlineWorld(t, inlineTally(1)), make(chan error, 1)
+	w, installed := newInlineFixture(t, inlineTally(1)), make(chan error, 1)
 	w.appendCopies("s0", 500)
 	w.append("s0", added{13})
 	if Install(t.Context(), w.pool, failingTally(2)) == nil {
@@ -188,7 +188,7 @@ func TestInlineVersionsSideBySide(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
-	old := inlineWorld(t, v1)
+	old := newInlineFixture(t, v1)
 	next := old.withHook(Inline(v2))
 	appendDuring(t, func() { next.install(v2) }, old)
 	appendDuring(t, func() { old.install(v1) }, old, next, old.withHook(Inline(v2, v1)))
@@ -209,20 +209,20 @@ func TestInlineVersionsSideBySide(t *testing.T) {
 	old.wantTally(1)
 }
 
-// Streams do not serialize these appends: only the queue and the row lock do.
+// All streams share one row, so only the queue and the row lock serialize these appends.
 func TestInlineQueueWithSharedRow(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := View[string, int64]{Name: "total", Version: 1, Events: testEvents, Inline: true, Folds: []Fold[string, int64]{
 		On(func(Event[added]) string { return "all" }, func(n int64, _ Event[added]) int64 { return n + 1 }),
 	}}
-	w, tally := newWorld(t), inlineTally(1)
+	w, tally := newFixture(t), inlineTally(1)
 	w.append("s0", added{1})
 	w.install(v, tally)
 	appendDuring(t, func() { w.install(v, tally) }, w, w.withHook(Inline(v, tally)), w.withHook(Inline(tally, v)))
 	w.install(v, tally)
 	w.wantTally(1)
-	if got, want := rowsOf(w, v)["all"], ask[int64](w, "SELECT count(*) FROM daybook.events WHERE type = 'test.added'"); got != want {
+	if got, want := rowsOf(w, v)["all"], queryValue[int64](w, "SELECT count(*) FROM daybook.events WHERE type = 'test.added'"); got != want {
 		t.Errorf("%d events were folded, want %d", got, want)
 	}
 }
@@ -231,12 +231,12 @@ func TestInlineBesideEarlierRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	w.exec("DELETE FROM daybook.projection_versions")
 	old, next := w.withHook(hookWithoutQueue(t, v1)), w.withHook(Inline(v2))
 	w.withHook(Inline(v1)).append("s0", added{1})
-	if got := ask[int64](w, "SELECT sum FROM readmodels.tally_v1"); got != 1 {
-		t.Errorf("the sum before adoption is %d", got)
+	if got := queryValue[int64](w, "SELECT sum FROM readmodels.tally_v1"); got != 1 {
+		t.Errorf("the sum before adoption is %d, want 1", got)
 	}
 	appendDuring(t, func() { w.install(v2) }, old)
 	appendDuring(t, func() {}, old, next)
@@ -247,7 +247,7 @@ func TestInlineBesideEarlierRelease(t *testing.T) {
 	w.install(v1)
 	_, err := old.store.Append(t.Context(), eventstore.To(stream("s0"), eventstore.AnyVersion, encode(t, added{1})...))
 	if err == nil || !strings.Contains(err.Error(), "would fold this event twice") {
-		t.Errorf("an append that ignores the queue: %v", err)
+		t.Errorf("an append that ignores the queue: got %v, want it rejected", err)
 	}
 	w.wantTally(1)
 }
@@ -257,11 +257,11 @@ func TestInlineManualSwitch(t *testing.T) {
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
 	v2.ManualSwitch = true
-	w := inlineWorld(t, v1)
+	w := newInlineFixture(t, v1)
 	w.append("s0", added{1})
 	w.exec("DELETE FROM daybook.projection_versions")
 	if err := Install(t.Context(), w.pool, v2); err == nil || !strings.Contains(err.Error(), "keep its definition") {
-		t.Errorf("Install without the active version: %v", err)
+		t.Errorf("Install without the active version: got %v, want advice to keep its definition", err)
 	}
 	w.install(v1, v2)
 	appendDuring(t, func() {}, w, w.withHook(Inline(v1, v2)))
@@ -276,7 +276,7 @@ func TestInlineAddedFold(t *testing.T) {
 	t.Parallel()
 	before, after := inlineTally(1), inlineTally(1)
 	before.Folds = before.Folds[:1]
-	old := inlineWorld(t, before)
+	old := newInlineFixture(t, before)
 	old.append("s0", added{1})
 	old.install(after)
 	appendDuring(t, func() { old.install(before) }, old, old.withHook(Inline(after)))
@@ -288,11 +288,11 @@ func TestInlineAddedFold(t *testing.T) {
 	mustBe[*ShapeError](t, Install(t.Context(), old.pool, after))
 }
 
-func TestInlineAppendsWorkOffALongQueue(t *testing.T) {
+func TestInlineAppendsDrainLongQueue(t *testing.T) {
 	t.Parallel()
-	cfg := newWorld(t).pool.Config()
+	cfg := newFixture(t).pool.Config()
 	cfg.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol // as behind some poolers
-	w, v := openWorld(t, livetest.Connect(t, cfg)), inlineTally(1)
+	w, v := openFixture(t, livetest.Connect(t, cfg)), inlineTally(1)
 	w.append("s0", added{1})
 	w.install(v)
 	w.appendCopies("s0", 2*queueBatch+10)
@@ -306,11 +306,11 @@ func TestInlineAppendsWorkOffALongQueue(t *testing.T) {
 func TestInlineFailedBuildResumes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := inlineWorld(t, inlineTally(1))
+	w := newInlineFixture(t, inlineTally(1))
 	w.appendCopies("s0", historyBatch)
 	w.append("s1", added{13})
 	if err := Install(t.Context(), w.pool, failingTally(2)); err == nil || !strings.Contains(err.Error(), `stream "test-s1" version 1`) {
-		t.Fatalf("Install: %v", err)
+		t.Fatalf("Install returned %v, want an error that names the failed event", err)
 	}
 	w.withHook(Inline(failingTally(2))).append("s1", added{1})
 	w.append("s1", added{1})
@@ -319,28 +319,28 @@ func TestInlineFailedBuildResumes(t *testing.T) {
 	w.wantTally(2)
 }
 
-func TestInlineFailingQueuedEventRefusesNoAppend(t *testing.T) {
+func TestInlineQueuedFailureDoesNotRejectAppends(t *testing.T) {
 	t.Parallel()
-	w := inlineWorld(t, inlineTally(1))
+	w := newInlineFixture(t, inlineTally(1))
 	w.install(failingTally(2))
 	w.append("s0", added{13})
 	w.withHook(Inline(failingTally(2))).append("s0", added{1})
 	const problem = "SELECT problem FROM daybook.projection_versions WHERE version = 2"
-	if got := ask[string](w, problem); !strings.Contains(got, `stream "test-s0" version 1`) {
-		t.Errorf("the problem is %q", got)
+	if got := queryValue[string](w, problem); !strings.Contains(got, `stream "test-s0" version 1`) {
+		t.Errorf("got problem %q, want the failed event", got)
 	}
 	w.install(failingTally(2))
 	w.withHook(Inline(inlineTally(2))).append("s0", added{1})
 	w.wantTally(2)
-	if got := ask[string](w, problem); got != "" {
-		t.Errorf("the problem is still %q", got)
+	if got := queryValue[string](w, problem); got != "" {
+		t.Errorf("got problem %q, want none", got)
 	}
 }
 
 func TestInlineDroppedTableIsRebuilt(t *testing.T) {
 	t.Parallel()
 	v := inlineTally(1)
-	w := inlineWorld(t, v)
+	w := newInlineFixture(t, v)
 	for range 2 { // untracked, then tracked
 		w.append("s0", added{1})
 		w.exec("DROP TABLE readmodels.tally_v1 CASCADE")
@@ -352,15 +352,15 @@ func TestInlineDroppedTableIsRebuilt(t *testing.T) {
 func TestInlineAbandonedQueueIsBounded(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := inlineWorld(t, inlineTally(1))
+	w := newInlineFixture(t, inlineTally(1))
 	w.append("s0", added{1})
 	w.install(inlineTally(2))
 	w.exec("INSERT INTO daybook.projection_pending SELECT 'tally', 1, -n FROM generate_series(1, 100000) n")
 	w.exec("SELECT setval('daybook.log_position', 10006)")
 	w.withHook(Inline(inlineTally(2))).append("s0", added{1})
 	w.append("s0", added{1})
-	if n := ask[int](w, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != 100_001 {
-		t.Errorf("%d positions are queued", n)
+	if n := queryValue[int](w, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != 100_001 {
+		t.Errorf("got %d queued positions, want 100001", n)
 	}
 	livetest.Check(t, versions.Rollback(t.Context(), w.pool, "daybook", "tally"))
 	w.install(inlineTally(1))
@@ -373,7 +373,7 @@ func TestInlineRebuildOfSameVersion(t *testing.T) {
 	for _, tracked := range []bool{false, true} {
 		t.Run(fmt.Sprint("tracked=", tracked), func(t *testing.T) {
 			t.Parallel()
-			w, v := newWorld(t), inlineTally(1)
+			w, v := newFixture(t), inlineTally(1)
 			old, next := w.withHook(hookWithoutQueue(t, v)), w.withHook(Inline(v))
 			if tracked {
 				old = w
@@ -386,9 +386,9 @@ func TestInlineRebuildOfSameVersion(t *testing.T) {
 				"GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
 			appendDuring(t, func() {
 				livetest.Check(t, versions.Rebuild(t.Context(), limited, "daybook", "tally"))
-				openWorld(t, limited).maintaining(v)
+				openFixture(t, limited).startInlineRunner(v)
 				livetest.Until(t, w.pool, "the merge", "SELECT count(*) = 1 OR max(problem) <> '' FROM daybook.projection_versions")
-				if problem := ask[string](w, "SELECT max(problem) FROM daybook.projection_versions"); problem != "" {
+				if problem := queryValue[string](w, "SELECT max(problem) FROM daybook.projection_versions"); problem != "" {
 					t.Fatal(problem)
 				}
 			}, old, next)
@@ -403,7 +403,7 @@ func TestInlineToAsynchronousAndBack(t *testing.T) {
 	t.Parallel()
 	v1, v2, v3 := inlineTally(1), inlineTally(2), inlineTally(3)
 	v2.Inline = false
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	first := w.withHook(Inline(v1))
 	w.install(v2)
 	w.append("s0", added{1})
@@ -419,7 +419,7 @@ func TestInlineToAsynchronousAndBack(t *testing.T) {
 	appendDuring(t, func() { w.install(v3) }, w)
 	appendDuring(t, func() {}, w, w.withHook(Inline(v3)))
 	token := w.append("s0", added{1})
-	w.maintaining(v3)
+	w.startInlineRunner(v3)
 	w.wait(token, v3)
 	w.wantTally(3)
 }
@@ -428,7 +428,7 @@ func TestInlineRedeployingSwitchesBack(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := inlineTally(1), inlineTally(2)
-	w := inlineWorld(t, v1)
+	w := newInlineFixture(t, v1)
 	w.install(v2)
 	appendDuring(t, func() {}, w.withHook(Inline(v2)))
 	w.exec("UPDATE daybook.projection_versions SET seen_until = '-infinity'")

@@ -18,10 +18,10 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestInstallByManyAtOnce(t *testing.T) {
+func TestConcurrentInstall(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	v, p := counts("many"), logged("many_log")
+	v, p := counts("many"), loggingProjection("many_log")
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
@@ -39,8 +39,8 @@ func TestInstallByManyAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	w := openWorld(t, pool)
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.segments WHERE first_partition = 0 AND last_partition = (SELECT partitions - 1 FROM daybook.store)"); n != 2 {
+	w := openFixture(t, pool)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.segments WHERE first_partition = 0 AND last_partition = (SELECT partitions - 1 FROM daybook.store)"); n != 2 {
 		t.Errorf("%d segments, want 2", n)
 	}
 }
@@ -48,24 +48,24 @@ func TestInstallByManyAtOnce(t *testing.T) {
 func TestNotInstalled(t *testing.T) {
 	t.Parallel()
 	v := counts("absent")
-	w := newWorld(t)
+	w := newFixture(t)
 	e := mustBe[*NotInstalledError](t, w.runner(Config{}, v).Run(t.Context()))
 	if e.Projection != "absent" || !strings.Contains(e.Error(), "projection.Install") {
-		t.Errorf("the error is %v", e)
+		t.Errorf("got %v, want the projection and the remedy", e)
 	}
 	_, err := v.Get(t.Context(), w.pool, "x")
 	mustBe[*NotInstalledError](t, err)
 	empty := postgrestest.Empty(t)
 	if e := mustBe[*NotInstalledError](t, Install(t.Context(), empty, v)); !strings.Contains(e.Error(), "call postgres.Migrate or run `daybook migrate` first") ||
 		strings.Contains(e.Error(), "projection.Install") {
-		t.Errorf("without a store: %v", e)
+		t.Errorf("without a store: got %v, want only the advice to migrate", e)
 	}
 }
 
-func TestAnotherShapeNeedsAnotherVersion(t *testing.T) {
+func TestChangedColumnsNeedNewVersion(t *testing.T) {
 	t.Parallel()
 	v := counts("shaped")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	token := w.append("s", added{7})
 	type wider struct {
 		Sum  int64
@@ -77,45 +77,45 @@ func TestAnotherShapeNeedsAnotherVersion(t *testing.T) {
 	}
 	for _, err := range []error{Install(t.Context(), w.pool, changed), w.runner(Config{}, changed).Run(t.Context())} {
 		if e := mustBe[*ShapeError](t, err); !strings.Contains(e.Have, "events bigint") || !strings.Contains(e.Want, "note text") || !strings.Contains(e.Error(), "raise Version") {
-			t.Errorf("the error is %v", e)
+			t.Errorf("got %v, want both shapes and the remedy", e)
 		}
 	}
 	changed.Version = 2
 	w.install(changed)
 	w.start(w.runner(Config{}, v))
 	w.start(w.runner(Config{}, changed))
-	w.wait(token, v, changed) // both versions live side by side
+	w.wait(token, v, changed) // both versions run side by side
 	if got := rowsOf(w, v)["s"].Sum; got != 7 {
-		t.Errorf("version 1 says %d", got)
+		t.Errorf("version 1 has the sum %d, want 7", got)
 	}
-	if note := ask[string](w, "SELECT note FROM readmodels.shaped WHERE key = 's'"); note != "new" {
-		t.Errorf("the plain view shows %q", note)
+	if note := queryValue[string](w, "SELECT note FROM readmodels.shaped WHERE key = 's'"); note != "new" {
+		t.Errorf("the SQL view shows %q, want version 2", note)
 	}
 }
 
-// A table dropped by hand is made again and filled from the beginning of the log.
-func TestInstallMakesADroppedTableAgain(t *testing.T) {
+// Install recreates a manually dropped table, which is then filled from the beginning of the log.
+func TestInstallRecreatesDroppedTable(t *testing.T) {
 	t.Parallel()
 	v := counts("dropped")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	token := w.append("s", added{7})
 	stop := w.start(w.runner(Config{}, v))
 	w.wait(token, v)
 	stop()
 	w.exec("DROP TABLE readmodels.dropped_v1 CASCADE")
 	if e := mustBe[*NotInstalledError](t, w.runner(Config{}, v).Run(t.Context())); !strings.Contains(e.Missing, "dropped_v1") {
-		t.Errorf("the error is %v", e)
+		t.Errorf("got %v, want an error that names the table", e)
 	}
 	w.install(v)
 	w.start(w.runner(Config{}, v))
 	w.wait(token, v)
 	if got := rowsOf(w, v)["s"].Sum; got != 7 {
-		t.Errorf("the row says %d", got)
+		t.Errorf("got sum %d, want 7", got)
 	}
 }
 
-// Whatever the schemas and columns are called.
-func TestOddNames(t *testing.T) {
+// Schema and column names may be SQL keywords or need quoting.
+func TestNamesThatNeedQuoting(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "My Store-1"
@@ -124,7 +124,7 @@ func TestOddNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := livetest.Store(t, pool, postgres.Config{Schema: schema})
-	w := &world{t, pool, store}
+	w := &fixture{t, pool, store}
 	type key struct {
 		User  string `db:"user"`
 		Order int    `db:"Order \"no\""`
@@ -146,12 +146,12 @@ func TestOddNames(t *testing.T) {
 	}
 }
 
-// The program's role needs no right to create anything.
-func TestRunsWithoutRightsToCreate(t *testing.T) {
+// A runner's role needs no CREATE privilege.
+func TestRunnerNeedsNoCreatePrivilege(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("granted")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.exec(`DO $$ BEGIN
 	  IF NOT EXISTS (SELECT 1 FROM pg_roles WHERE rolname = 'daybook_projection_app') THEN CREATE ROLE daybook_projection_app; END IF;
 	EXCEPTION WHEN duplicate_object OR unique_violation THEN NULL; END $$`)
@@ -208,7 +208,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 	_, err := NewRunner(nil, nil, Config{Lease: 1, BatchSize: -1, Attempts: -1}, ok)
 	for _, want := range []string{"pool is nil", "source is nil", "Config.Lease", "Config.BatchSize", "Config.Attempts"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("the joined faults lack %q: %v", want, err)
+			t.Errorf("the error lacks %q: %v", want, err)
 		}
 	}
 }
@@ -223,25 +223,25 @@ func (deadSource) Wait(context.Context, eventstore.Position) error { return erro
 
 func TestSetupRunsOnce(t *testing.T) {
 	t.Parallel()
-	p := logged("set_up")
+	p := loggingProjection("set_up")
 	n := 0
 	setup := p.Setup
 	p.Setup = func(ctx context.Context, tx pgx.Tx) error { n++; return setup(ctx, tx) }
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	w.install(p)
 	if n != 1 {
-		t.Errorf("Setup ran %d times", n)
+		t.Errorf("Setup ran %d times, want 1", n)
 	}
 	p.Name, p.Setup = "set_up_badly", func(context.Context, pgx.Tx) error { return errors.New("no room") }
 	if err := Install(t.Context(), w.pool, p); err == nil || !strings.Contains(err.Error(), "no room") {
-		t.Errorf("a failed Setup gives %v", err)
+		t.Errorf("got %v, want the error of Setup", err)
 	}
 	mustBe[*NotInstalledError](t, w.runner(Config{}, p).Run(t.Context()))
 }
 
-func TestSetupFindsItsSchemaWhateverIsInstalledFirst(t *testing.T) {
+func TestInstallCreatesSchemaBeforeSetup(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p := Projection{
 		Name: "first_of_all", Version: 1, Events: testEvents,
 		Handlers: []Handler{Handle(func(context.Context, pgx.Tx, Event[added]) error { return nil })},
@@ -251,15 +251,15 @@ func TestSetupFindsItsSchemaWhateverIsInstalledFirst(t *testing.T) {
 		},
 	}
 	w.install(p)
-	w.install(p) // registered: Setup is not run again
+	w.install(p) // already registered, so Setup does not run again
 }
 
-// A transaction that has read the plain view and stays open must not make the readers that come later wait for it.
-func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
+// A switch waits for an open transaction that has read the SQL view. Later readers must not queue behind that switch.
+func TestPendingSwitchDoesNotBlockReaders(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("repointed")
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	open, err := w.pool.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -270,14 +270,14 @@ func TestInstallOfAVersionLetsReadersIn(t *testing.T) {
 	w.install(view)
 	w.start(w.runner(Config{}, view))
 	for range 20 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		if _, err := w.pool.Exec(ctx, "SELECT pg_sleep(0.05); SELECT FROM readmodels.repointed"); err != nil {
-			t.Fatalf("a reader beside the installation: %v", err)
+			t.Fatalf("read during the pending switch: %v", err)
 		}
 		cancel()
 	}
 	const switched = "SELECT role = 'active' FROM daybook.projection_versions WHERE version = 2"
-	if ask[bool](w, switched) {
+	if queryValue[bool](w, switched) {
 		t.Fatal("the view was replaced under a transaction that has read it")
 	}
 	if err := open.Rollback(t.Context()); err != nil {

@@ -10,15 +10,15 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// What is not on the topic that a projection follows does not make it late; what is there does.
-func TestStreamLagIsThatOfTheTopic(t *testing.T) {
+// Only the messages of the topic that a projection follows count as its lag.
+func TestTopicLagCountsOnlyItsMessages(t *testing.T) {
 	t.Parallel()
-	some, all := gone("of_some"), gone("of_all")
-	w := newStreamWorld(t, some, all)
+	some, all := removalCounts("of_some"), removalCounts("of_all")
+	w := newTopicFixture(t, some, all)
 	stopRelay := w.run(w.relay(w.channel, outbox.Config{}))
 	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome})
 	both := w.subscription(w.channel, outbox.SubscriptionConfig{})
-	runners := []*Runner{w.reader(s, Config{}, some), w.reader(both, Config{}, all)}
+	runners := []*Runner{w.runnerOn(s, Config{}, some), w.runnerOn(both, Config{}, all)}
 	lag := func(i int) Lag {
 		t.Helper()
 		l, err := runners[i].Lag(t.Context())
@@ -30,36 +30,36 @@ func TestStreamLagIsThatOfTheTopic(t *testing.T) {
 	at := func(token eventstore.Token) eventstore.Position { return token.Marks()[0].Position }
 	stopSome, stopAll := w.run(runners[0]), w.run(runners[1])
 	w.wait(w.append("s", removed{1}), some, all)
-	w.passed(some.Name) // in all partitions: what is late is counted from there
-	w.passed(all.Name)
+	w.awaitCaughtUp(some.Name) // in all partitions, so that the lag starts at zero
+	w.awaitCaughtUp(all.Name)
 	stopSome()
 	stopAll()
 	stopRelay()
-	if of := ask[string](w.world, "SELECT source FROM daybook.consumers WHERE consumer = 'of_some'"); of != "topic "+topicSome {
-		t.Fatalf("the source is %q", of)
+	if of := queryValue[string](w.fixture, "SELECT source FROM daybook.consumers WHERE consumer = 'of_some'"); of != "topic "+topicSome {
+		t.Fatalf("got source %q, want the topic", of)
 	}
 
 	last := at(w.append("s", added{1}, added{2}))
 	if l := lag(0); l.Behind != 0 || l.Age != 0 || l.Head != l.Applied {
-		t.Errorf("events that are not on the topic make it late: %+v", l)
+		t.Errorf("got %+v, want no lag from events of other topics", l)
 	}
 	if l := lag(1); l.Behind != 2 || l.Age <= 0 || l.Head != last {
-		t.Errorf("whoever follows all of the log is %+v", l)
+		t.Errorf("topic with all events: got %+v, want a lag of 2", l)
 	}
 	last = at(w.append("s", removed{1}, removed{2}, removed{3}))
 	w.append("s", added{1})
 	w.exec("UPDATE daybook.outbox SET recorded_at = recorded_at - interval '1 hour' WHERE topic = $1 AND last_position = $2", topicSome, last.Ordinal())
 	if l := lag(0); l.Head != last || l.Behind != last.Ordinal()-l.Applied.Ordinal() || l.Age < time.Hour {
-		t.Errorf("%+v, with the last message at %s", l, last)
+		t.Errorf("got %+v, want a lag up to the last message at %s", l, last)
 	}
-	// A row may be open at the floor.
+	// The checkpoint may lie inside an outbox row that holds several messages.
 	w.exec("UPDATE daybook.segments SET floor = $1 WHERE consumer = 'of_some'", last.Ordinal()-1)
 	if l := lag(0); l.Head != last || l.Behind != 1 || l.Age < time.Hour {
-		t.Errorf("in the midst of a row: %+v", l)
+		t.Errorf("checkpoint inside a row: got %+v, want a lag of 1", l)
 	}
 	w.exec("UPDATE daybook.segments SET floor = $1 WHERE consumer = 'of_some'", last.Ordinal())
 	if l := lag(0); l.Head != last || l.Behind != 0 || l.Age != 0 {
-		t.Errorf("behind all of them: %+v", l)
+		t.Errorf("checkpoint at the last message: got %+v, want no lag", l)
 	}
 	st, err := w.store.Status(t.Context())
 	if err != nil {
@@ -67,7 +67,7 @@ func TestStreamLagIsThatOfTheTopic(t *testing.T) {
 	}
 	for _, c := range st.Consumers {
 		if late := !c.Oldest.IsZero(); (c.Consumer == "of_some") == late && c.Kind == "projection" {
-			t.Errorf("the status is %+v", c)
+			t.Errorf("got status %+v, want lag only for of_all", c)
 		}
 	}
 	w.exec("UPDATE daybook.segments SET floor = $1 WHERE consumer = 'of_some'", last.Ordinal()-1)
@@ -76,17 +76,17 @@ func TestStreamLagIsThatOfTheTopic(t *testing.T) {
 	}
 	for _, c := range st.Consumers {
 		if c.Consumer == "of_some" && time.Since(c.Oldest) < time.Hour {
-			t.Errorf("the status is %+v", c)
+			t.Errorf("got status %+v, want a lag of at least an hour", c)
 		}
 	}
 }
 
-// The statement of a topic is planned with its values, like that of the log.
-func TestStreamLagHasNoScan(t *testing.T) {
+// The lag query uses indexes for a topic too, because it is planned with its arguments.
+func TestTopicLagUsesIndexes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := gone("planned_some")
-	w := newStreamWorld(t, v)
+	v := removalCounts("planned_some")
+	w := newTopicFixture(t, v)
 	w.exec("UPDATE daybook.consumers SET source = 'topic ' || $1::text WHERE consumer = $2", topicSome, v.Name)
 	for range 20 {
 		events := make([]any, 200)
@@ -103,7 +103,7 @@ func TestStreamLagHasNoScan(t *testing.T) {
 			w.exec("VACUUM ANALYZE")
 		}
 		w.exec("UPDATE daybook.segments SET floor = 23990 WHERE consumer = $1", v.Name)
-		explain(t, w.world, "lag", pgsql.Expand(lagSQL, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
+		checkNoSeqScan(t, w.fixture, "lag", pgsql.Expand(lagSQL, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", "'planned_some', 1",
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})
 	}
 }

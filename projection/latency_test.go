@@ -9,13 +9,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// TestVisibleSoon measures command to visible on an idle store against the round trip of SELECT 1 in the same run. The
-// figure itself is part of the benchmarks; here the bound is wide, because other tests run at the same time.
-func TestVisibleSoon(t *testing.T) {
+// TestReadYourWriteLatency measures the time from an append until a read sees it, on an idle store. It logs that time relative
+// to a SELECT 1. The limit is generous because other tests share the machine; the benchmarks give the real figure.
+func TestReadYourWriteLatency(t *testing.T) {
 	v := counts("soon")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.start(w.runner(Config{}, v))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	running, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -37,14 +37,14 @@ func TestVisibleSoon(t *testing.T) {
 		}
 		visible = append(visible, time.Since(began))
 	}
-	m, one, app := middle(visible), middle(trip), middle(appended)
+	m, one, app := median(visible), median(trip), median(appended)
 	t.Logf("visible %v, append %v, SELECT 1 %v: %.1f round trips", m, app, one, float64(m)/float64(one))
 	if m > 500*time.Millisecond {
-		t.Errorf("median %v from command to visible", m)
+		t.Errorf("median latency from append to read is %v, want at most 500ms", m)
 	}
 }
 
-func middle(d []time.Duration) time.Duration {
+func median(d []time.Duration) time.Duration {
 	slices.Sort(d)
 	return d[len(d)/2]
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// patience bounds every wait of these tests; none is expected to come near it.
-const patience = livetest.Timeout
+// waitTimeout limits every wait in these tests. No wait should come close to it.
+const waitTimeout = livetest.Timeout
 
 type (
 	added   struct{ N int64 }
@@ -31,7 +31,7 @@ var testEvents = eventstore.NewCatalog(
 	eventstore.TypeOf[added]("test.added"), eventstore.TypeOf[removed]("test.removed"),
 	eventstore.TypeOf[other]("test.other"), eventstore.TypeOf[listed]("test.listed"))
 
-// count is the state of most views here: enough to notice a lost, doubled or reordered event.
+// count is the state of most test views. It reveals a lost, duplicated or reordered event.
 type count struct {
 	Sum    int64
 	Events int64
@@ -46,7 +46,7 @@ func (c count) apply(n, version int64) count {
 	if version > c.Last {
 		c.Last = version
 	} else {
-		c.Sum += 1_000_000 // out of order or doubled: makes every comparison fail
+		c.Sum += 1_000_000 // a reordered or duplicated event makes every comparison fail
 	}
 	return c
 }
@@ -73,35 +73,35 @@ func encode(t testing.TB, events ...any) []eventstore.EventData {
 
 func stream(id string) eventstore.StreamID { return eventstore.StreamID{Category: "test", ID: id} }
 
-// world is a store in a database of its own.
-type world struct {
+// fixture is an event store in its own test database.
+type fixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
 }
 
-func newWorld(t testing.TB, defs ...Definition) *world {
+func newFixture(t testing.TB, defs ...Definition) *fixture {
 	t.Helper()
 	pool := postgrestest.New(t)
-	return openWorld(t, pool, defs...)
+	return openFixture(t, pool, defs...)
 }
 
-func openWorld(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *world {
+func openFixture(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *fixture {
 	t.Helper()
 	store := livetest.Store(t, pool, postgres.Config{})
-	w := &world{t, pool, store}
+	w := &fixture{t, pool, store}
 	w.install(defs...)
 	return w
 }
 
-func (w *world) install(defs ...Definition) {
+func (w *fixture) install(defs ...Definition) {
 	w.t.Helper()
 	if err := Install(w.t.Context(), w.pool, defs...); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) append(id string, events ...any) eventstore.Token {
+func (w *fixture) append(id string, events ...any) eventstore.Token {
 	w.t.Helper()
 	r, err := w.store.Append(w.t.Context(), eventstore.To(stream(id), eventstore.AnyVersion, encode(w.t, events...)...))
 	if err != nil {
@@ -110,7 +110,7 @@ func (w *world) append(id string, events ...any) eventstore.Token {
 	return r.Token
 }
 
-func (w *world) runner(cfg Config, defs ...Definition) *Runner {
+func (w *fixture) runner(cfg Config, defs ...Definition) *Runner {
 	w.t.Helper()
 	r, err := NewRunner(w.pool, w.store.Log(), cfg, defs...)
 	if err != nil {
@@ -120,31 +120,31 @@ func (w *world) runner(cfg Config, defs ...Definition) *Runner {
 }
 
 // start runs r until stop is called, or the test ends.
-func (w *world) start(r *Runner) (stop func()) {
+func (w *fixture) start(r *Runner) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, r.Run)
 }
 
-func (w *world) wait(token eventstore.Token, in ...Named) {
+func (w *fixture) wait(token eventstore.Token, in ...Named) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if err := NewWaiter(w.pool, WaiterConfig{}).WaitFor(ctx, token, in...); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) exec(sql string, args ...any) int64 {
+func (w *fixture) exec(sql string, args ...any) int64 {
 	w.t.Helper()
 	return livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-func ask[T any](w *world, sql string, args ...any) T {
+func queryValue[T any](w *fixture, sql string, args ...any) T {
 	w.t.Helper()
 	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
-func rowsOf[K comparable, S any](w *world, v View[K, S]) map[K]S {
+func rowsOf[K comparable, S any](w *fixture, v View[K, S]) map[K]S {
 	w.t.Helper()
 	rows := map[K]S{}
 	for r, err := range v.All(context.Background(), w.pool) {
@@ -160,13 +160,13 @@ func mustBe[E error](t testing.TB, err error) E {
 	t.Helper()
 	var e E
 	if !errors.As(err, &e) {
-		t.Fatalf("error is %T %v, want %T", err, err, e)
+		t.Fatalf("got error %T %v, want %T", err, err, e)
 	}
 	return e
 }
 
-// rounds is how often something is done whose full number is large: below the full size half of what the scale says, because
-// what each round costs, a process or a database, is far more than what it shows.
+// rounds scales the number of repetitions of an expensive test. Below full scale it halves the number again, because
+// each round starts a process or creates a database.
 func rounds(full int) int {
 	if testscale.Factor() < 1 {
 		return max(testscale.N(full)/2, 1)
@@ -174,8 +174,8 @@ func rounds(full int) int {
 	return testscale.N(full)
 }
 
-// visits is how often a process is killed at each place.
-func visits() int {
+// killsPerPoint returns how often a process is killed at each crash point.
+func killsPerPoint() int {
 	if testscale.Factor() < 1 {
 		return 2
 	}
@@ -184,7 +184,7 @@ func visits() int {
 
 func TestMain(m *testing.M) {
 	livetest.RunChild(child)
-	// A check of the property test needs the database; the flag may still say another number.
+	// Each property check uses the database, so run fewer by default. The command line can override the flag.
 	if err := flag.Set("rapid.checks", fmt.Sprint(testscale.N(250))); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(3)

@@ -13,11 +13,11 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-func TestNoBuildPassesADetachedPartition(t *testing.T) {
+func TestBuildStopsAtDetachedPartition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := openWorld(t, postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100})), tallyView(1))
-	d := deployment{world: w, owner: w}
+	w := openFixture(t, postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100})), tallyView(1))
+	d := deployment{fixture: w, owner: w}
 	w.append("a", added{70})
 	w.exec("SELECT setval('daybook.log_position', 100)")
 	w.append("b", added{20})
@@ -34,14 +34,14 @@ func TestNoBuildPassesADetachedPartition(t *testing.T) {
 		}
 	}
 	stop := d.run(tallyView(2))
-	livetest.Eventually(t, "version 2 stops", func() bool { return strings.Contains(d.stored()[1].Reason, "events_1") })
+	livetest.Eventually(t, "version 2 stops", func() bool { return strings.Contains(d.storedBuilds()[1].Reason, "events_1") })
 	d.wait(w.append("b", added{1}), tallyView(1))
-	d.sees(91, 91)
+	d.awaitSum(91, 91)
 
 	stop()
 	w.exec("ALTER TABLE daybook.events ATTACH PARTITION daybook.events_1 FOR VALUES FROM (1) TO (101)")
 	d.run(tallyView(2))
-	d.sees(91, 182)
+	d.awaitSum(91, 182)
 
 	w.exec("DROP TABLE daybook.events_1")
 	if err := versions.Rebuild(t.Context(), w.pool, "daybook", "tally"); !errors.Is(err, eventstore.ErrHistory) {

@@ -21,12 +21,12 @@ import (
 func TestViewFollowsTheLog(t *testing.T) {
 	t.Parallel()
 	v := counts("counts")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", added{1}, added{2})
 	w.append("b", added{10})
 	token := w.append("a", removed{1})
 	stop := w.start(w.runner(Config{}, v))
-	row, err := v.Get(t.Context(), w.pool, "a", AtLeast(token), Within(patience))
+	row, err := v.Get(t.Context(), w.pool, "a", AtLeast(token), Within(waitTimeout))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,17 +37,18 @@ func TestViewFollowsTheLog(t *testing.T) {
 	if diff := cmp.Diff(map[string]count{"a": {2, 3, 3}, "b": {15, 2, 2}}, rowsOf(w, v)); diff != "" {
 		t.Error(diff)
 	}
-	if _, err := v.Get(t.Context(), w.pool, "nobody"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("a missing row gives %v", err)
+	if _, err := v.Get(t.Context(), w.pool, "missing"); !errors.Is(err, ErrNotFound) {
+		t.Errorf("got %v, want ErrNotFound", err)
 	}
 	stop()
-	if got := ask[int64](w, `SELECT sum("sum")::bigint FROM readmodels.counts`); got != 17 {
-		t.Errorf("the view by the plain name says %d", got)
+	if got := queryValue[int64](w, `SELECT sum("sum")::bigint FROM readmodels.counts`); got != 17 {
+		t.Errorf("the SQL view has the sum %d, want 17", got)
 	}
 }
 
-// logged is a handler projection that writes down what it was given, in the order of the calls.
-func logged(name string, also ...func(context.Context, pgx.Tx, Event[added]) error) Projection {
+// loggingProjection returns a handler projection that records each event in a table, in call order, and then calls the functions
+// in also.
+func loggingProjection(name string, also ...func(context.Context, pgx.Tx, Event[added]) error) Projection {
 	return Projection{
 		Name: name, Version: 1, Events: testEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -66,16 +67,16 @@ func logged(name string, also ...func(context.Context, pgx.Tx, Event[added]) err
 	}
 }
 
-func values(w *world, name string) []int64 {
+func loggedValues(w *fixture, name string) []int64 {
 	w.t.Helper()
 	return livetest.QueryColumn[int64](w.t, w.pool, "SELECT value FROM "+name+" ORDER BY n")
 }
 
-// R-PR02: events of others move the place in the log, and a second start does not read them again.
-func TestIgnoredEventsMoveTheFloor(t *testing.T) {
+// Unhandled events advance the checkpoint, so a restart does not read them again.
+func TestUnhandledEventsAdvanceCheckpoint(t *testing.T) {
 	t.Parallel()
 	v := counts("ignoring")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	var token eventstore.Token
 	batch := make([]any, 500)
 	for i := range batch {
@@ -84,7 +85,7 @@ func TestIgnoredEventsMoveTheFloor(t *testing.T) {
 	for range 20 {
 		token = w.append("x", batch...)
 	}
-	var seen eventstore.Position // by the start before
+	var seen eventstore.Position // where the previous run ended
 	for range 2 {
 		src := &recordingSource{Source: w.store.Log()}
 		r, err := NewRunner(w.pool, src, Config{}, v)
@@ -99,13 +100,13 @@ func TestIgnoredEventsMoveTheFloor(t *testing.T) {
 			t.Fatalf("lag is %+v %v, want the head %s", lag, err, head)
 		}
 		if first := src.first(); first.Before(seen) {
-			t.Errorf("a start read from %s, want at least %s, where the one before ended", first, seen)
+			t.Errorf("the runner started reading at %s, want at least the previous checkpoint %s", first, seen)
 		}
 		seen = head
 		token = w.append("x", other{"one more"})
 	}
-	if got := ask[int](w, "SELECT count(*)::int FROM readmodels.ignoring"); got != 0 {
-		t.Errorf("%d rows", got)
+	if got := queryValue[int](w, "SELECT count(*)::int FROM readmodels.ignoring"); got != 0 {
+		t.Errorf("got %d rows, want none", got)
 	}
 }
 
@@ -128,16 +129,16 @@ func (s *recordingSource) first() eventstore.Position {
 	return s.reads[0]
 }
 
-// R-PR03: positions have gaps where appends were rolled back; the place in the log is a position, not a count.
+// Rolled-back appends leave gaps in the log, so the checkpoint must be a position and not a count of events.
 func TestGapsDoNotRepeatEvents(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	p := logged("gaps")
-	w := newWorld(t, p)
+	p := loggingProjection("gaps")
+	w := newFixture(t, p)
 	var token eventstore.Token
 	var want []int64
 	for i := range 30 {
-		for range 7 { // lose positions
+		for range 7 { // create a gap
 			tx, err := w.pool.Begin(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -155,24 +156,24 @@ func TestGapsDoNotRepeatEvents(t *testing.T) {
 	stop := w.start(w.runner(Config{BatchSize: 7}, p))
 	w.wait(token, p)
 	stop()
-	floor := ask[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = 'gaps'")
+	floor := queryValue[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = 'gaps'")
 	if at := token.Marks()[0].Position.Ordinal(); floor < at {
-		t.Errorf("floor is %d, want at least %d", floor, at)
+		t.Errorf("checkpoint is %d, want at least %d", floor, at)
 	}
 	token = w.append("kept", added{30})
 	w.start(w.runner(Config{}, p))
 	w.wait(token, p)
-	if diff := cmp.Diff(append(want, 30), values(w, "gaps")); diff != "" {
+	if diff := cmp.Diff(append(want, 30), loggedValues(w, "gaps")); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// R-PR15: handlers never overlap, and finish in the order of the log.
+// Handlers never overlap, and finish in log order.
 func TestHandlersRunInOrder(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var inside sync.Mutex
-	p := logged("ordered", func(context.Context, pgx.Tx, Event[added]) error {
+	p := loggingProjection("ordered", func(context.Context, pgx.Tx, Event[added]) error {
 		if !inside.TryLock() {
 			return errors.New("two handlers at once")
 		}
@@ -181,7 +182,7 @@ func TestHandlersRunInOrder(t *testing.T) {
 		<-spin.C
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	var token eventstore.Token
 	var want []int64
 	for i := range 200 {
@@ -190,25 +191,25 @@ func TestHandlersRunInOrder(t *testing.T) {
 	}
 	w.start(w.runner(Config{BatchSize: 20}, p))
 	w.wait(token, p)
-	if diff := cmp.Diff(want, values(w, "ordered")); diff != "" {
+	if diff := cmp.Diff(want, loggedValues(w, "ordered")); diff != "" {
 		t.Error(diff)
 	}
-	if up := ask[bool](w, "SELECT bool_and(position > before) FROM (SELECT position, lag(position, 1, 0) OVER (ORDER BY n) AS before FROM ordered) x"); !up {
-		t.Error("positions do not rise")
+	if up := queryValue[bool](w, "SELECT bool_and(position > before) FROM (SELECT position, lag(position, 1, 0) OVER (ORDER BY n) AS before FROM ordered) x"); !up {
+		t.Error("positions are not ascending")
 	}
 }
 
-// R-OG08: a batch may end in the middle of an append, and a filter may pass by a part of it.
+// A batch may end in the middle of an append, and the filter may skip some of the append's events.
 func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 	t.Parallel()
-	p := logged("middle")
-	w := newWorld(t, p)
+	p := loggingProjection("middle")
+	w := newFixture(t, p)
 	token := w.append("s", added{1}, other{"y"}, added{3}, other{"y"}, added{5})
 	for round := 1; round <= 4; round++ { // stop after each batch
 		ctx, cancel := context.WithCancel(t.Context())
 		batches := 0
-		r := w.runner(Config{BatchSize: 1, probe: func(place string) {
-			if place == "committed" {
+		r := w.runner(Config{BatchSize: 1, probe: func(point string) {
+			if point == "committed" {
 				batches++
 				cancel()
 			}
@@ -223,20 +224,20 @@ func TestRestartInTheMiddleOfAnAppend(t *testing.T) {
 			t.Fatal(err)
 		}
 		if batches != 1 {
-			t.Fatalf("round %d ran %d batches", round, batches)
+			t.Fatalf("round %d ran %d batches, want 1", round, batches)
 		}
 	}
-	if diff := cmp.Diff([]int64{1, 3, 5}, values(w, "middle")); diff != "" {
+	if diff := cmp.Diff([]int64{1, 3, 5}, loggedValues(w, "middle")); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// R-OG11: holes in the log leave no trace in the checkpoint.
-func TestHolesLeaveNoTrace(t *testing.T) {
+// Gaps in the log do not make the stored checkpoint grow.
+func TestGapsDoNotGrowCheckpoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("holes")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.start(w.runner(Config{}, v))
 	var token eventstore.Token
 	for range 100 {
@@ -244,22 +245,22 @@ func TestHolesLeaveNoTrace(t *testing.T) {
 		token = w.append("a", added{1})
 	}
 	w.wait(token, v)
-	if n := ask[int](w, "SELECT pg_column_size(s) FROM daybook.segments s WHERE consumer = 'holes'"); n > 1000 {
-		t.Errorf("the checkpoint has %d bytes", n)
+	if n := queryValue[int](w, "SELECT pg_column_size(s) FROM daybook.segments s WHERE consumer = 'holes'"); n > 1000 {
+		t.Errorf("the checkpoint has %d bytes, want at most 1000", n)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.checkpoints"); n != 0 {
-		t.Errorf("%d rows of checkpoints", n)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.checkpoints"); n != 0 {
+		t.Errorf("got %d checkpoint rows, want none", n)
 	}
 	if got := rowsOf(w, v)["a"].Events; got != 100 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 100", got)
 	}
 }
 
-// An unrelated transaction that is held open stalls nobody.
-func TestForeignTransactionStallsNobody(t *testing.T) {
+// An unrelated open transaction does not delay projections.
+func TestUnrelatedTransactionDoesNotStallView(t *testing.T) {
 	t.Parallel()
 	v := counts("unstalled")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.exec("CREATE TABLE foreign_work (n int)")
 	tx, err := w.pool.Begin(t.Context())
 	if err != nil {
@@ -272,14 +273,14 @@ func TestForeignTransactionStallsNobody(t *testing.T) {
 		w.wait(w.append("a", added{1}), v)
 	}
 	if got := rowsOf(w, v)["a"].Events; got != 20 {
-		t.Errorf("%d events while a foreign transaction was open", got)
+		t.Errorf("got %d events while an unrelated transaction was open, want 20", got)
 	}
 }
 
-func TestLogLinesAreChangesOfState(t *testing.T) {
+func TestRunnerLogsOnlyStateChanges(t *testing.T) {
 	t.Parallel()
 	v := counts("quiet")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	var lines livetest.LogBuffer
 	stop := w.start(w.runner(Config{Logger: lines.Logger()}, v))
 	for i := range 50 {

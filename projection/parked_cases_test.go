@@ -21,20 +21,20 @@ import (
 
 var errBad = errors.New("bad")
 
-// soon are pauses for tests that do not look at them.
-func soon(c Config) Config {
+// withFastRetries returns c with very short retry delays.
+func withFastRetries(c Config) Config {
 	c.RetryBase, c.RetryCap = time.Millisecond, 5*time.Millisecond
 	return c
 }
 
-// open are the open letters of a projection, by position.
-func (w *world) open(name string) []deadletter.Letter {
+// openDeadLetters returns the open dead letters of a projection, sorted by position.
+func (w *fixture) openDeadLetters(name string) []deadletter.Letter {
 	w.t.Helper()
-	people, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	page, err := people.List(context.Background(), deadletter.Filter{Consumer: name, State: deadletter.Open, Limit: 1000})
+	page, err := deadLetters.List(context.Background(), deadletter.Filter{Consumer: name, State: deadletter.Open, Limit: 1000})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -42,28 +42,28 @@ func (w *world) open(name string) []deadletter.Letter {
 	return page.Letters
 }
 
-// parked waits until so many sequences wait for people, and no other is set aside.
-func (w *world) parked(name string, n int) []deadletter.Letter {
+// awaitParked waits until exactly n keys are blocked and all of them are parked. It returns the open dead letters.
+func (w *fixture) awaitParked(name string, n int) []deadletter.Letter {
 	w.t.Helper()
-	livetest.Eventually(w.t, fmt.Sprint(n, " are parked"), func() bool {
-		return ask[bool](w, `SELECT count(*) = $2 AND bool_and(state = 'parked') IS NOT FALSE FROM daybook.parked WHERE consumer = $1`, name, n)
+	livetest.Eventually(w.t, fmt.Sprint(n, " keys are parked"), func() bool {
+		return queryValue[bool](w, `SELECT count(*) = $2 AND bool_and(state = 'parked') IS NOT FALSE FROM daybook.parked WHERE consumer = $1`, name, n)
 	})
-	return w.open(name)
+	return w.openDeadLetters(name)
 }
 
-// redrive tries everything that waits for people again, and waits for the end of that.
-func (w *world) redrive(name string) deadletter.Plan {
+// redrive redrives all parked dead letters of a projection and waits for the plan to finish.
+func (w *fixture) redrive(name string) deadletter.Plan {
 	w.t.Helper()
-	people, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	plan, err := people.Redrive(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: name}), deadletter.Options{Actor: "test", MaxFailures: -1})
+	plan, err := deadLetters.Redrive(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: name}), deadletter.Options{Actor: "test", MaxFailures: -1})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	livetest.Eventually(w.t, "the plan ends", func() bool {
-		if plan, err = people.Plan(context.Background(), plan.ID); err != nil {
+		if plan, err = deadLetters.Plan(context.Background(), plan.ID); err != nil {
 			w.t.Fatal(err)
 		}
 		return !plan.Running()
@@ -71,50 +71,50 @@ func (w *world) redrive(name string) deadletter.Plan {
 	return plan
 }
 
-// R-DL05: one message that always fails is no concern of others.
-func TestOneOfAHundredAlwaysFails(t *testing.T) {
+// An event that always fails does not delay other partition keys.
+func TestFailingEventBlocksOnlyItsKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	p := logged("among_many", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("among_many", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N < 0 {
 			return errBad
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	var last eventstore.Token
 	bad := w.append("bad", added{-1}, added{1000})
 	for n := range int64(100) {
 		last = w.append(fmt.Sprint("good", n), added{n})
 	}
-	r := w.runner(soon(Config{Attempts: 3}), p)
+	r := w.runner(withFastRetries(Config{Attempts: 3}), p)
 	w.start(r)
-	w.wait(last, p) // although the other one is being tried
-	if n := len(values(w, p.Name)); n != 100 {
-		t.Errorf("%d of 100 were applied", n)
+	w.wait(last, p) // while the failing key is being retried
+	if n := len(loggedValues(w, p.Name)); n != 100 {
+		t.Errorf("got %d applied events, want 100", n)
 	}
-	letters := w.parked(p.Name, 1)
+	letters := w.awaitParked(p.Name, 1)
 	if len(letters) != 1 || letters[0].Attempts != 3 || letters[0].Sequence != "test-bad" || letters[0].StreamVersion != 1 || letters[0].Kind != "transient" {
-		t.Errorf("%+v", letters)
+		t.Errorf("got dead letters %+v, want one for test-bad with 3 attempts", letters)
 	}
 	e := mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), bad, p))
 	if e.Letter != letters[0].ID || e.State != SequenceParked || e.Sequence != "test-bad" {
-		t.Errorf("%+v", e)
+		t.Errorf("got %+v, want the parked key and its dead letter", e)
 	}
 
-	// Degraded is ready: to take the process from its work would help nobody.
+	// A degraded runner is ready, because restarting the process would not help.
 	h := r.Health(t.Context())
 	if !h.Ready || h.State != "degraded" || !h.Parts[0].Ready || h.Parts[0].State != "degraded" || !strings.Contains(h.Reason, "1 parked") {
-		t.Errorf("%+v", h)
+		t.Errorf("got health %+v, want ready and degraded", h)
 	}
 	lag, err := r.Lag(t.Context())
-	if err != nil || lag[0].Parked != 1 || lag[0].Retrying+lag[0].Draining != 0 || time.Since(lag[0].Oldest) > patience || lag[0].Behind != 0 {
-		t.Errorf("%+v %v", lag, err)
+	if err != nil || lag[0].Parked != 1 || lag[0].Retrying+lag[0].Draining != 0 || time.Since(lag[0].Oldest) > waitTimeout || lag[0].Behind != 0 {
+		t.Errorf("got lag %+v, %v; want only one parked key", lag, err)
 	}
 }
 
-// R-DL06: as many attempts as are asked for, and no letter for who needs fewer. R-DL11: an error of a context of the
-// handler's own is a failure like any other.
+// An event gets exactly the configured number of attempts, and leaves no open dead letter if one of them succeeds. A
+// context error from the handler is an ordinary failure.
 func TestAttemptsAreCounted(t *testing.T) {
 	t.Parallel()
 	type counted struct {
@@ -135,7 +135,7 @@ func TestAttemptsAreCounted(t *testing.T) {
 	}
 	var all []Definition
 	for _, c := range cases {
-		c.p = logged(c.name, func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
+		c.p = loggingProjection(c.name, func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 			if e.Payload.N != 7 {
 				return nil
 			}
@@ -150,22 +150,22 @@ func TestAttemptsAreCounted(t *testing.T) {
 		})
 		all = append(all, c.p)
 	}
-	w := newWorld(t, all...)
+	w := newFixture(t, all...)
 	w.append("s", added{7}, added{8})
 	others := w.append("t", added{9})
-	r := w.runner(soon(Config{Attempts: 4}), all...)
+	r := w.runner(withFastRetries(Config{Attempts: 4}), all...)
 	w.start(r)
 	for _, c := range cases {
 		w.wait(others, c.p)
 		if c.fails < 0 {
-			if letters := w.parked(c.name, 1); len(letters) != 1 || letters[0].Attempts != 4 {
-				t.Errorf("%s: %+v", c.name, letters)
+			if letters := w.awaitParked(c.name, 1); len(letters) != 1 || letters[0].Attempts != 4 {
+				t.Errorf("%s: got dead letters %+v, want one with 4 attempts", c.name, letters)
 			}
 		} else {
-			livetest.Eventually(t, c.name+" goes through", func() bool { return len(values(w, c.name)) == 3 })
-			w.parked(c.name, 0)
-			if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters WHERE consumer = $1 AND state <> 'applied'", c.name); n != 0 {
-				t.Errorf("%s: %d letters are open", c.name, n)
+			livetest.Eventually(t, c.name+" succeeds", func() bool { return len(loggedValues(w, c.name)) == 3 })
+			w.awaitParked(c.name, 0)
+			if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters WHERE consumer = $1 AND state <> 'applied'", c.name); n != 0 {
+				t.Errorf("%s: got %d open dead letters, want none", c.name, n)
 			}
 		}
 		if n := c.called.Load(); n != int64(c.want) {
@@ -174,63 +174,65 @@ func TestAttemptsAreCounted(t *testing.T) {
 	}
 	for _, part := range r.Health(t.Context()).Parts {
 		if part.State == "stopped" || part.State == "waiting" {
-			t.Errorf("%+v", part)
+			t.Errorf("got health %+v, want neither stopped nor waiting", part)
 		}
 	}
 }
 
-// R-DL01: what follows of the same key waits, also what comes while it is tried again, and is applied in order after it.
-func TestTheRestOfTheKeyWaits(t *testing.T) {
+// Later events of a blocked key wait, including those appended meanwhile. They are applied in order after the failed
+// event.
+func TestBlockedKeyQueuesLaterEvents(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var mended atomic.Bool
-	p := logged("in_order", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
-		if e.Payload.N == 2 && !mended.Load() {
+	var fixed atomic.Bool
+	p := loggingProjection("in_order", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+		if e.Payload.N == 2 && !fixed.Load() {
 			return errBad
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	w.append("a", added{1}, added{2}, added{3})
 	w.append("b", added{10})
-	w.start(w.runner(soon(Config{Attempts: 2, BatchSize: 2}), p))
-	w.parked(p.Name, 1)
+	w.start(w.runner(withFastRetries(Config{Attempts: 2, BatchSize: 2}), p))
+	w.awaitParked(p.Name, 1)
 	w.append("a", added{4})
 	w.wait(w.append("b", added{11}), p)
-	if diff := cmp.Diff([]int64{1, 10, 11}, values(w, p.Name)); diff != "" {
+	if diff := cmp.Diff([]int64{1, 10, 11}, loggedValues(w, p.Name)); diff != "" {
 		t.Error(diff)
 	}
-	if n := ask[int](w, "SELECT queued::int FROM daybook.parked"); n != 2 {
-		t.Errorf("%d are queued", n)
+	if n := queryValue[int](w, "SELECT queued::int FROM daybook.parked"); n != 2 {
+		t.Errorf("got %d queued events, want 2", n)
 	}
-	mended.Store(true)
+	fixed.Store(true)
 	token := w.append("a", added{5})
 	w.redrive(p.Name)
-	livetest.Eventually(t, "the key goes on", func() bool { return w.waiter().WaitFor(t.Context(), token, p) == nil })
-	if diff := cmp.Diff([]int64{1, 10, 11, 2, 3, 4, 5}, values(w, p.Name)); diff != "" {
+	livetest.Eventually(t, "the key resumes", func() bool { return w.waiter().WaitFor(t.Context(), token, p) == nil })
+	if diff := cmp.Diff([]int64{1, 10, 11, 2, 3, 4, 5}, loggedValues(w, p.Name)); diff != "" {
 		t.Error(diff)
 	}
 	w.wait(w.append("a", added{6}), p)
-	w.parked(p.Name, 0)
+	w.awaitParked(p.Name, 0)
 }
 
-// R-DL08: what all need is away for half an hour by the clock. Nobody has used up an attempt, and everything comes.
-func TestWhatAllNeedIsAway(t *testing.T) {
+// A dependency of all events is down for 30 minutes of simulated time. No event uses up an attempt, and all are applied
+// afterwards.
+func TestOutageUsesNoAttempts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	errAway := errors.New("away")
 	var now atomic.Int64
 	start := time.Date(2031, 1, 1, 0, 0, 0, 0, time.UTC)
 	var probes atomic.Int64
-	p := logged("waiting_for_it", func(context.Context, pgx.Tx, Event[added]) error {
+	p := loggingProjection("waiting_for_it", func(context.Context, pgx.Tx, Event[added]) error {
 		if time.Duration(now.Load()) < 30*time.Minute {
 			probes.Add(1)
-			now.Add(int64(7 * time.Minute)) // the pauses of the test are shorter
+			now.Add(int64(7 * time.Minute)) // advance the simulated clock faster than the real backoff
 			return fmt.Errorf("look up: %w", errAway)
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	var token eventstore.Token
 	for n := range int64(100) {
 		token = w.append(fmt.Sprint("s", n%20), added{n})
@@ -245,78 +247,78 @@ func TestWhatAllNeedIsAway(t *testing.T) {
 		},
 	}, p)
 	w.start(r)
-	livetest.Eventually(t, "it says so", func() bool {
+	livetest.Eventually(t, "Health reports the outage", func() bool {
 		h := r.Health(t.Context())
-		return len(values(w, p.Name)) > 0 || !h.Ready && h.State == "waiting" && strings.Contains(h.Reason, "away")
+		return len(loggedValues(w, p.Name)) > 0 || !h.Ready && h.State == "waiting" && strings.Contains(h.Reason, "away")
 	})
 	w.wait(token, p)
-	if n := len(values(w, p.Name)); n != 100 {
-		t.Errorf("%d of 100 were applied", n)
+	if n := len(loggedValues(w, p.Name)); n != 100 {
+		t.Errorf("got %d applied events, want 100", n)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 0 || probes.Load() != 5 {
-		t.Errorf("%d letters after %d probes", n, probes.Load())
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 0 || probes.Load() != 5 {
+		t.Errorf("got %d dead letters after %d probes, want none after 5", n, probes.Load())
 	}
 }
 
-// R-DL09: a dead letter that cannot be written holds the checkpoint.
-func TestALetterThatCannotBeWritten(t *testing.T) {
+// The checkpoint does not advance while a dead letter cannot be written.
+func TestUnwritableDeadLetterHoldsCheckpoint(t *testing.T) {
 	t.Parallel()
-	p := logged("unwritten", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("unwritten", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N < 0 {
 			return errBad
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	w.exec(`CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'no room for letters'; END $$`)
 	w.exec(`CREATE TRIGGER refuse BEFORE INSERT ON daybook.letters FOR EACH ROW EXECUTE FUNCTION refuse()`)
 	w.append("a", added{-1})
 	token := w.append("b", added{1})
-	r := w.runner(soon(Config{Attempts: 1}), p)
+	r := w.runner(withFastRetries(Config{Attempts: 1}), p)
 	w.start(r)
-	livetest.Eventually(t, "it says so", func() bool {
+	livetest.Eventually(t, "Health reports the error", func() bool {
 		h := r.Health(t.Context())
 		return !h.Ready && strings.Contains(h.Reason, "no room for letters")
 	})
-	if floor := ask[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = 'unwritten'"); floor != 0 {
-		t.Errorf("the checkpoint is at %d", floor)
+	if floor := queryValue[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = 'unwritten'"); floor != 0 {
+		t.Errorf("the checkpoint is at %d, want 0", floor)
 	}
 	w.exec("DROP TRIGGER refuse ON daybook.letters")
 	w.wait(token, p)
-	w.parked(p.Name, 1)
+	w.awaitParked(p.Name, 1)
 }
 
-// A handler that is broken for everything does not set everything aside.
-func TestMostThatIsSetAside(t *testing.T) {
+// A handler that fails for every event stops the projection at MaxParked, instead of blocking every key.
+func TestMaxParkedStopsProjection(t *testing.T) {
 	t.Parallel()
-	p := logged("broken", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("broken", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N > 0 {
 			return errBad
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	var tokens []eventstore.Token
 	for n := range int64(10) {
 		tokens = append(tokens, w.append(fmt.Sprint("s", n), added{n}))
 	}
 	var lines livetest.LogBuffer
-	r := w.runner(soon(Config{Attempts: 1, MaxParked: 4, Logger: lines.Logger()}), p)
+	r := w.runner(withFastRetries(Config{Attempts: 1, MaxParked: 4, Logger: lines.Logger()}), p)
 	stop := w.start(r)
-	reason := stopped(t, r, 0)
+	reason := awaitStopped(t, r, 0)
 	for _, part := range []string{"has 4 blocked partition keys", "MaxParked", "bad", `"test-s5" version 1`} {
 		if !strings.Contains(reason, part) {
 			t.Errorf("the reason %q lacks %q", reason, part)
 		}
 	}
-	if letters := w.open(p.Name); len(letters) != 4 {
-		t.Errorf("%d letters", len(letters))
+	if letters := w.openDeadLetters(p.Name); len(letters) != 4 {
+		t.Errorf("got %d dead letters, want 4", len(letters))
 	}
 	w.wait(tokens[0], p)
 	mustBe[*StoppedError](t, w.waiter().WaitFor(t.Context(), tokens[9], p))
 	mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), tokens[2], p))
 	stop()
 	if !strings.Contains(lines.String(), "level=ERROR") {
-		t.Errorf("nothing loud:\n%s", lines.String())
+		t.Errorf("no error was logged:\n%s", lines.String())
 	}
 }

@@ -19,18 +19,18 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// steppedLog is a log whose events arrive one after the other in a time that only moves when the worker has nothing to do:
-// from one arrival, or attempt that is due, to the next. What is late is so by the worker's own decision.
+// steppedLog releases events on a simulated clock. The clock advances only when the worker is idle, to the next arrival
+// or due retry. Any delay is therefore caused by the worker's scheduling, and not by the machine.
 type steppedLog struct {
 	Source
-	w        *world
+	w        *fixture
 	consumer string
 	arrivals []arrival
 
 	mu    sync.Mutex
 	at    time.Time
 	spins int
-	idle  chan struct{} // closed when nothing is to come any more
+	idle  chan struct{} // closed when no arrivals or retries remain
 }
 
 type arrival struct {
@@ -44,7 +44,7 @@ func (l *steppedLog) now() time.Time {
 	return l.at
 }
 
-// arrived is how many have arrived.
+// arrived returns the number of events that have arrived.
 func (l *steppedLog) arrived() int {
 	now := l.now()
 	n, _ := slices.BinarySearchFunc(l.arrivals, now, func(a arrival, now time.Time) int {
@@ -70,7 +70,7 @@ func (l *steppedLog) ReadPage(ctx context.Context, after eventstore.Position, f 
 	return page, err
 }
 
-// Wait is called when the worker has nothing to do.
+// Wait advances the clock, because the worker calls it only when it is idle.
 func (l *steppedLog) Wait(ctx context.Context, after eventstore.Position) error {
 	var due *time.Time
 	var busy bool
@@ -88,13 +88,13 @@ func (l *steppedLog) Wait(ctx context.Context, after eventstore.Position) error 
 	}
 	unread := l.at.IsZero() || slices.ContainsFunc(l.arrivals, func(a arrival) bool { return !a.at.After(l.at) && a.position.After(after) })
 	if due != nil && (next.IsZero() || due.Before(next)) {
-		next = due.Add(time.Microsecond) // the worker's own time is finer than the column
+		next = due.Add(time.Microsecond) // the worker's clock is more precise than the column
 	}
 	switch {
-	case busy || unread || !next.IsZero() && !next.After(l.at): // there is something to do, now
+	case busy || unread || !next.IsZero() && !next.After(l.at): // work is already due
 		if l.spins++; l.spins > 10_000 {
 			l.mu.Unlock()
-			return errors.New("the worker does not do what is due")
+			return errors.New("the worker ignores work that is due")
 		}
 	case !next.IsZero():
 		l.at, l.spins = next, 0
@@ -112,23 +112,23 @@ func (l *steppedLog) Wait(ctx context.Context, after eventstore.Position) error 
 	return nil
 }
 
-func (l *steppedLog) looks() int {
+func (l *steppedLog) pollCount() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.spins
 }
 
-func (l *steppedLog) rest(t *testing.T) {
+func (l *steppedLog) awaitIdle(t *testing.T) {
 	t.Helper()
 	select {
 	case <-l.idle:
-	case <-time.After(4 * patience):
-		t.Fatalf("the worker does not come to rest: it is %v, %d looks, %d events applied, %d set aside", l.now(), l.looks(),
-			ask[int](l.w, "SELECT count(*)::int FROM "+l.consumer), ask[int](l.w, "SELECT count(*)::int FROM daybook.parked"))
+	case <-time.After(4 * waitTimeout):
+		t.Fatalf("the worker did not become idle: clock %v, %d polls, %d events applied, %d keys blocked", l.now(), l.pollCount(),
+			queryValue[int](l.w, "SELECT count(*)::int FROM "+l.consumer), queryValue[int](l.w, "SELECT count(*)::int FROM daybook.parked"))
 	}
 }
 
-// attempts are what the handler was asked for: when each attempt at each message was.
+// attempts records the time of each attempt, by message and attempt number.
 type attempts struct {
 	mu sync.Mutex
 	at map[int]map[int]time.Time
@@ -143,10 +143,10 @@ func (a *attempts) note(message, attempt int, at time.Time) {
 	a.at[message][attempt] = at
 }
 
-// The known answers, with the worker and PostgreSQL as they are: every message has exactly the attempts that its fate asks
-// for, none waits for longer than the policy lets it, and none waits for another. After a redrive what was only unlucky goes
-// through, as its fate says.
-func TestKnownAnswers(t *testing.T) {
+// A real worker and database must match the retry model of package retrytest. Each message gets exactly the predicted
+// attempts, waits no longer than the policy allows, and never waits for another message. After a redrive, the messages
+// with only transient failures succeed as predicted.
+func TestRetriesMatchModel(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -155,21 +155,21 @@ func TestKnownAnswers(t *testing.T) {
 	}{"unclassified": {1, false}, "classified": {2, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			knownAnswers(t, c.seed, c.classified)
+			checkRetryModel(t, c.seed, c.classified)
 		})
 	}
 }
 
-func knownAnswers(t *testing.T, seed uint64, classified bool) {
+func checkRetryModel(t *testing.T, seed uint64, classified bool) {
 	messages := max(testscale.N(1000), 100)
 	start := time.Date(2031, 5, 1, 12, 0, 0, 0, time.UTC)
 	seen := attempts{at: map[int]map[int]time.Time{}}
 	var source *steppedLog
-	p := logged("fated", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("fated", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 		seen.note(int(e.Payload.N), Attempt(ctx), source.now())
 		return retrytest.Fate(seed, int(e.Payload.N), Attempt(ctx))
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	source = &steppedLog{Source: w.store.Log(), w: w, consumer: "fated", idle: make(chan struct{}), at: start.Add(-time.Second)}
 	for m := range messages {
 		token := w.append(fmt.Sprint("m", m), added{int64(m)})
@@ -184,19 +184,19 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 		t.Fatal(err)
 	}
 	stop := w.start(r)
-	source.rest(t)
+	source.awaitIdle(t)
 
 	delivered := map[int]int{}
-	for _, n := range values(w, "fated") {
+	for _, n := range loggedValues(w, "fated") {
 		delivered[int(n)]++
 	}
 	letters := map[int]deadletter.Letter{}
-	people, err := deadletter.New(w.pool, deadletter.Config{})
+	deadLetters, err := deadletter.New(w.pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for after := ""; ; {
-		page, err := people.List(t.Context(), deadletter.Filter{Consumer: "fated", State: deadletter.Parked, After: after, Limit: 100})
+		page, err := deadLetters.List(t.Context(), deadletter.Filter{Consumer: "fated", State: deadletter.Parked, After: after, Limit: 100})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -218,10 +218,10 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 		extra := seen.at[m][got].Sub(source.arrivals[m].at)
 		l, parked := letters[m]
 		if got != want || parked == ok || (delivered[m] == 1) != ok || delivered[m] > 1 || parked && l.Attempts != want {
-			t.Fatalf("message %d: %d attempts, %d rows, letter %+v; its fate is %d attempts, delivered %v", m, got, delivered[m], l, want, ok)
+			t.Fatalf("message %d: %d attempts, %d rows, dead letter %+v; want %d attempts, delivered %v", m, got, delivered[m], l, want, ok)
 		}
 		if first := seen.at[m][1]; !first.Equal(source.arrivals[m].at) {
-			t.Fatalf("message %d is first tried %v after it came", m, first.Sub(source.arrivals[m].at))
+			t.Fatalf("message %d was first tried %v after its arrival, want no delay", m, first.Sub(source.arrivals[m].at))
 		}
 		if ok {
 			tally.Delivered(m, got, extra)
@@ -233,28 +233,28 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 		t.Error(err)
 	}
 	if longest := tally.Longest(); longest > 15*time.Second+time.Millisecond {
-		t.Errorf("a message waited %v", longest)
+		t.Errorf("a message waited %v, want at most 15s", longest)
 	}
 	t.Logf("%.1f %.1f %.1f %.1f %.1f %% at attempt 1 to 5, %.2f %% parked, %.3f attempts, p50 %v, p99 %v, longest %v", 100*tally.Succeeded(1),
 		100*tally.Succeeded(2), 100*tally.Succeeded(3), 100*tally.Succeeded(4), 100*tally.Succeeded(5), 100*tally.ParkedShare(), tally.PerMessage(),
 		tally.Delay(0.5), tally.Delay(0.99), tally.Longest())
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.parked"); n != len(letters) {
-		t.Errorf("%d sequences are set aside, for %d letters", n, len(letters))
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.parked"); n != len(letters) {
+		t.Errorf("got %d blocked keys, want %d", n, len(letters))
 	}
 	if t.Failed() {
 		return
 	}
 
-	// One round more for each.
+	// A redrive gives each dead letter another round of attempts.
 	source.mu.Lock()
 	source.idle, source.spins = make(chan struct{}), 0
 	source.mu.Unlock()
-	plan, err := people.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "fated"}), deadletter.Options{Actor: "test", MaxFailures: -1})
+	plan, err := deadLetters.Redrive(t.Context(), deadletter.Matching(deadletter.Filter{Consumer: "fated"}), deadletter.Options{Actor: "test", MaxFailures: -1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	livetest.Eventually(t, "the plan ends", func() bool {
-		plan, err = people.Plan(t.Context(), plan.ID)
+		plan, err = deadLetters.Plan(t.Context(), plan.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -263,7 +263,7 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 	stop()
 	unlucky := 0
 	rows := map[int]bool{}
-	for _, n := range values(w, "fated") {
+	for _, n := range loggedValues(w, "fated") {
 		rows[int(n)] = true
 	}
 	for m, l := range letters {
@@ -278,7 +278,7 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 		if !retrytest.Poison(seed, m) {
 			unlucky++
 		}
-		again, err := people.Show(t.Context(), l.ID)
+		again, err := deadLetters.Show(t.Context(), l.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -290,7 +290,7 @@ func knownAnswers(t *testing.T, seed uint64, classified bool) {
 			t.Errorf("message %d after the redrive: %d failures, %s, a row: %v; want %d attempts, delivered %v", m, again.Attempts, again.State, rows[m], want, ok)
 		}
 	}
-	t.Logf("%d of %d were only unlucky; the plan: %d succeeded, %d failed", unlucky, len(letters), plan.Succeeded, plan.Failed)
+	t.Logf("%d of %d had only transient failures; the plan: %d succeeded, %d failed", unlucky, len(letters), plan.Succeeded, plan.Failed)
 }
 
 func boolInt(b bool) int {

@@ -13,40 +13,41 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// granted is the same world for a role that has what the script of the grants gives, and may write to a table.
-func (w *world) granted(table string) *world {
+// asRuntimeRole connects to the same database as a role that has only the standard runtime grants and write access to table.
+func (w *fixture) asRuntimeRole(table string) *fixture {
 	w.t.Helper()
 	pool := livetest.RuntimeRole(w.t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT ON "+table)
 	store := livetest.Store(w.t, pool, postgres.Config{})
-	return &world{w.t, pool, store}
+	return &fixture{w.t, pool, store}
 }
 
-// R-DL10: the first event that fails, its retries, a redrive, what is queued and who waits, all by a role without DDL rights
-// on a store that was only migrated and installed.
-func TestFailuresWithoutRightsToCreate(t *testing.T) {
+// A role without DDL privileges can block a key, retry it, queue events behind it, wait for it and redrive it.
+func TestParkingNeedsNoCreatePrivilege(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var mended atomic.Bool
-	p := logged("without_rights", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
-		if e.Payload.N == 1 && !mended.Load() {
+	var fixed atomic.Bool
+	p := loggingProjection("without_rights", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+		if e.Payload.N == 1 && !fixed.Load() {
 			return errBad
 		}
 		return nil
 	})
-	w := newWorld(t, p).granted(p.Name)
+	w := newFixture(t, p).asRuntimeRole(p.Name)
 	w.append("a", added{1}, added{2})
-	w.start(w.runner(soon(Config{Attempts: 3, BatchSize: 2}), p))
+	w.start(w.runner(withFastRetries(Config{Attempts: 3, BatchSize: 2}), p))
 	w.wait(w.append("b", added{10}), p)
-	if letters := w.parked(p.Name, 1); len(letters) != 1 || letters[0].Attempts != 3 {
-		t.Errorf("letters: %+v", letters)
+	if letters := w.awaitParked(p.Name, 1); len(letters) != 1 || letters[0].Attempts != 3 {
+		t.Errorf("got dead letters %+v, want one with 3 attempts", letters)
 	}
 	token := w.append("a", added{3})
-	livetest.Eventually(t, "it is passed by", func() bool { return ask[int](w, "SELECT coalesce(sum(queued), 0)::int FROM daybook.parked") == 2 })
+	livetest.Eventually(t, "the new event is queued", func() bool {
+		return queryValue[int](w, "SELECT coalesce(sum(queued), 0)::int FROM daybook.parked") == 2
+	})
 	mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), token, p))
-	mended.Store(true)
+	fixed.Store(true)
 	w.redrive(p.Name)
-	livetest.Eventually(t, "the key goes on", func() bool { return w.waiter().WaitFor(t.Context(), token, p) == nil })
-	if diff := cmp.Diff([]int64{10, 1, 2, 3}, values(w, p.Name)); diff != "" {
+	livetest.Eventually(t, "the key resumes", func() bool { return w.waiter().WaitFor(t.Context(), token, p) == nil })
+	if diff := cmp.Diff([]int64{10, 1, 2, 3}, loggedValues(w, p.Name)); diff != "" {
 		t.Error(diff)
 	}
 	if _, err := w.pool.Exec(t.Context(), "CREATE TABLE daybook.mine (n int)"); err == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// setAside writes what a worker writes when an event at a position fails.
-func (w *world) setAside(name string, e eventstore.RecordedEvent, state string, due time.Time) (letter uuid.UUID) {
+// blockKey inserts the rows that a worker writes when event e fails.
+func (w *fixture) blockKey(name string, e eventstore.RecordedEvent, state string, due time.Time) (letter uuid.UUID) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, due_at, first_position, last_position)
 		VALUES ($1, 1, $2, $3, $4, nullif($5, '0001-01-01 00:00:00+00'::timestamptz), $6, $6)`,
@@ -32,8 +32,8 @@ func (w *world) setAside(name string, e eventstore.RecordedEvent, state string, 
 	return letter
 }
 
-// put appends one event, and returns it as it is in the log.
-func (w *world) put(id, key string) (eventstore.RecordedEvent, eventstore.Token) {
+// appendWithKey appends one event and returns it as recorded, with its token.
+func (w *fixture) appendWithKey(id, key string) (eventstore.RecordedEvent, eventstore.Token) {
 	w.t.Helper()
 	r, err := w.store.Append(w.t.Context(), eventstore.Write{Stream: stream(id), Expected: eventstore.AnyVersion, Events: encode(w.t, added{1}), PartitionKey: key})
 	if err != nil {
@@ -49,22 +49,22 @@ func (w *world) put(id, key string) (eventstore.RecordedEvent, eventstore.Token)
 	return last, r.Token
 }
 
-// A token is concerned by what is set aside at or below it in its partition, when that is one of its streams, or may
-// hold one.
-func TestParkedSequencesAndTheTokensTheyConcern(t *testing.T) {
+// A blocked key affects a token if it failed at or below the token in the same partition, and the key is, or may
+// include, one of the token's streams.
+func TestBlockedKeyAffectsOnlyRelatedTokens(t *testing.T) {
 	t.Parallel()
 	v := counts("concerned")
-	w := newWorld(t, v)
-	before, beforeToken := w.put("a", "")
-	a, aToken := w.put("a", "")
-	// A neighbour in the same partition, and streams under a key that looks like a stream.
+	w := newFixture(t, v)
+	before, beforeToken := w.appendWithKey("a", "")
+	a, aToken := w.appendWithKey("a", "")
+	// Add another stream in the same partition, and streams whose partition key looks like a stream ID.
 	var neighbour eventstore.RecordedEvent
 	var neighbourToken eventstore.Token
 	for i := 0; neighbour.Partition != a.Partition || neighbourToken.IsZero(); i++ {
-		neighbour, neighbourToken = w.put(fmt.Sprint("n", i), "")
+		neighbour, neighbourToken = w.appendWithKey(fmt.Sprint("n", i), "")
 	}
-	keyed, keyedToken := w.put("kept", "owner-1")
-	_, otherToken := w.put("also_kept", "owner-1")
+	keyed, keyedToken := w.appendWithKey("kept", "owner-1")
+	_, otherToken := w.appendWithKey("also_kept", "owner-1")
 	w.exec("UPDATE daybook.segments SET floor = 1000000")
 	any := eventstore.MakeToken(aToken.Epoch(), eventstore.Mark{Partition: a.Partition, Position: a.Position})
 	both, err := neighbourToken.Merge(aToken)
@@ -82,32 +82,32 @@ func TestParkedSequencesAndTheTokensTheyConcern(t *testing.T) {
 		return mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), token, v))
 	}
 	for _, token := range []eventstore.Token{beforeToken, aToken, neighbourToken, keyedToken, any, both} {
-		met("nothing is set aside", token)
+		met("no key is blocked", token)
 	}
 
-	letter := w.setAside("concerned", a, "parked", time.Time{})
+	letter := w.blockKey("concerned", a, "parked", time.Time{})
 	e := refused("the event itself", aToken)
 	if e.Projection != "concerned" || e.Version != 1 || e.Sequence != "test-a" || e.Letter != letter || e.State != SequenceParked ||
 		e.Position != a.Position || e.Partition != a.Partition || time.Since(e.Since) > time.Minute || !e.DueAt.IsZero() {
-		t.Errorf("%+v", e)
+		t.Errorf("got %+v, want the details of the blocked event", e)
 	}
 	if !errors.Is(e, ErrParked) || !strings.Contains(e.Error(), letter.String()) || !strings.Contains(e.Error(), `"test-a"`) {
-		t.Errorf("%v", e)
+		t.Errorf("got %v, want ErrParked with the key and the dead letter ID", e)
 	}
 	refused("any stream", any)
-	refused("with another one", both)
+	refused("merged token", both)
 	met("another stream of the partition", neighbourToken)
 	met("another partition", keyedToken)
-	met("what was there before", beforeToken)
+	met("an earlier event", beforeToken)
 	if before.Position.Compare(a.Position) >= 0 {
-		t.Fatal("the positions do not rise")
+		t.Fatal("the positions are not ascending")
 	}
 
-	// A key says nothing of its streams: all tokens of the partition are concerned.
+	// An explicit partition key does not identify its streams, so it affects all tokens of its partition.
 	w.exec("DELETE FROM daybook.parked")
-	w.setAside("concerned", keyed, "parked", time.Time{})
+	w.blockKey("concerned", keyed, "parked", time.Time{})
 	if keyed.PartitionKey != "owner-1" {
-		t.Fatalf("the key is %q", keyed.PartitionKey)
+		t.Fatalf("got partition key %q, want owner-1", keyed.PartitionKey)
 	}
 	refused("the stream", keyedToken)
 	refused("another stream of the key", otherToken)
@@ -116,44 +116,43 @@ func TestParkedSequencesAndTheTokensTheyConcern(t *testing.T) {
 	w.exec("DELETE FROM daybook.parked")
 	free := neighbour
 	free.PartitionKey = "no stream"
-	w.setAside("concerned", free, "parked", time.Time{})
-	refused("a key that is no stream", neighbourToken)
-	met("below it", aToken)
+	w.blockKey("concerned", free, "parked", time.Time{})
+	refused("a key that is not a stream ID", neighbourToken)
+	met("a token below the failed event", aToken)
 }
 
-// A sequence that drains is waited for; one that is tried again ends the wait at once, with when that will be; of several
-// the one that waits for people is named.
-func TestStatesOfWhatIsSetAside(t *testing.T) {
+// A retrying key ends a wait immediately and reports the time of the next retry. A draining key is waited for.
+func TestWaitOnRetryingAndDrainingKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("states")
-	w := newWorld(t, v)
-	e, token := w.put("a", "")
+	w := newFixture(t, v)
+	e, token := w.appendWithKey("a", "")
 	w.exec("UPDATE daybook.segments SET floor = 1000000")
 	due := time.Now().Add(20 * time.Second)
-	w.setAside("states", e, "retrying", due)
+	w.blockKey("states", e, "retrying", due)
 	began := time.Now()
 	got := mustBe[*ParkedError](t, w.waiter().WaitFor(t.Context(), token, v))
 	if got.State != SequenceRetrying || got.DueAt.Sub(due).Abs() > time.Millisecond || time.Since(began) > 5*time.Second {
-		t.Errorf("%+v after %v", got, time.Since(began))
+		t.Errorf("got %+v after %v, want an immediate error with the due time", got, time.Since(began))
 	}
 	if after := got.RetryAfter(due.Add(-20 * time.Second)); after.Round(time.Second) != 20*time.Second {
-		t.Errorf("retry after %v", after)
+		t.Errorf("RetryAfter = %v, want 20s", after)
 	}
 	if after := got.RetryAfter(due.Add(time.Hour)); after != time.Second {
-		t.Errorf("overdue: retry after %v", after)
+		t.Errorf("overdue: RetryAfter = %v, want 1s", after)
 	}
 	if after := (&ParkedError{State: SequenceParked}).RetryAfter(due); after != time.Minute {
-		t.Errorf("parked: retry after %v", after)
+		t.Errorf("parked: RetryAfter = %v, want 1m", after)
 	}
 
-	// What a lenient reader gets is what there is, and a strict one the error.
+	// A lenient read returns the current row, and a strict read returns the error.
 	w.exec(`INSERT INTO readmodels.states_v1 (key, sum, events, last) VALUES ('a', 7, 1, 1)`)
 	if row, err := v.Get(t.Context(), w.pool, "a", AtLeast(token), Lenient()); err != nil || row.Sum != 7 {
-		t.Errorf("lenient: %+v %v", row, err)
+		t.Errorf("lenient read: got %+v, %v; want the sum 7", row, err)
 	}
 	if _, err := v.Get(t.Context(), w.pool, "a", AtLeast(token)); !errors.Is(err, ErrParked) {
-		t.Errorf("strict: %v", err)
+		t.Errorf("strict read: got %v, want ErrParked", err)
 	}
 	tx, err := w.pool.Begin(t.Context())
 	if err != nil {
@@ -161,10 +160,10 @@ func TestStatesOfWhatIsSetAside(t *testing.T) {
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	if _, err := v.Get(t.Context(), tx, "a", AtLeast(token)); !errors.Is(err, ErrParked) {
-		t.Errorf("in a transaction: %v", err)
+		t.Errorf("in a transaction: got %v, want ErrParked", err)
 	}
 	if row, err := v.Get(t.Context(), tx, "a"); err != nil || row.Sum != 7 {
-		t.Errorf("in a transaction that was told so: %+v %v", row, err)
+		t.Errorf("in a transaction after ErrParked: got %+v, %v; want the sum 7", row, err)
 	}
 
 	w.exec("UPDATE daybook.parked SET state = 'draining', due_at = NULL")
@@ -172,10 +171,10 @@ func TestStatesOfWhatIsSetAside(t *testing.T) {
 	defer cancel()
 	stale := mustBe[*StaleError](t, w.waiter().WaitFor(ctx, token, v))
 	if stale.Have.Ordinal() != e.Position.Ordinal()-1 {
-		t.Errorf("%+v", stale)
+		t.Errorf("got %+v, want Have just before the blocked event", stale)
 	}
 	if row, err := v.Get(t.Context(), w.pool, "a", AtLeast(token), Within(50*time.Millisecond), Lenient()); err != nil || row.Sum != 7 {
-		t.Errorf("lenient: %+v %v", row, err)
+		t.Errorf("lenient read: got %+v, %v; want the sum 7", row, err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- w.waiter().WaitFor(t.Context(), token, v) }()
@@ -185,7 +184,7 @@ func TestStatesOfWhatIsSetAside(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(patience):
-		t.Error("the wait does not end when the sequence is released")
+	case <-time.After(waitTimeout):
+		t.Error("the wait did not end when the key was released")
 	}
 }

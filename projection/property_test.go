@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// mixed has everything in it that could depend on where a batch ends: times, documents, rows that go and come back.
+// mixed has the fields whose values could depend on batch boundaries: times and jsonb documents. Its rows are also
+// deleted and recreated.
 type mixed struct {
 	Sum    int64
 	At     time.Time
@@ -22,7 +23,7 @@ type mixed struct {
 
 func mixedView(name string) View[string, mixed] {
 	step := func(s mixed, n int64, at time.Time) mixed {
-		at = at.Add(time.Duration(n) * time.Nanosecond) // finer than the table
+		at = at.Add(time.Duration(n) * time.Nanosecond) // more precise than the column
 		if !s.At.IsZero() && at.Sub(s.At) < 0 {
 			n = -n
 		}
@@ -50,10 +51,10 @@ func mixedView(name string) View[string, mixed] {
 	}
 }
 
-// Rows are the same as those of a fold in memory, for any history and however it is cut into batches.
+// The stored rows equal those of an in-memory replay, for any history and batch size.
 func TestRowsDoNotDependOnBatches(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	round := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		round++
@@ -88,10 +89,10 @@ func TestRowsDoNotDependOnBatches(t *testing.T) {
 	})
 }
 
-// Replay itself is checked against a fold written by hand.
+// Replay, the reference of the test above, is checked against directly computed rows.
 func TestReplay(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 2))

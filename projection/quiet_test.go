@@ -13,10 +13,10 @@ import (
 )
 
 // An event of a quiet stream reaches the read model while writers wait for a locked stream.
-func TestQuietStreamBesideAHotOne(t *testing.T) {
+func TestLockedStreamDoesNotDelayOthers(t *testing.T) {
 	testscale.Long(t)
 	v := counts("quiet_beside_hot")
-	w := openWorld(t, postgrestest.New(t), v)
+	w := openFixture(t, postgrestest.New(t), v)
 	writers := max(testscale.N(64), 16)
 	busy := livetest.Store(t, w.pool, postgres.Config{MaxConns: int32(writers + 2)})
 	w.start(w.runner(Config{}, v))
@@ -39,7 +39,7 @@ func TestQuietStreamBesideAHotOne(t *testing.T) {
 	const allWait = `SELECT count(*) >= $1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`
 	livetest.Until(t, w.pool, "all writers wait for the hot stream", allWait, writers)
 
-	if _, err := v.Get(t.Context(), w.pool, "quiet", AtLeast(w.append("quiet", added{1})), Within(patience)); err != nil {
+	if _, err := v.Get(t.Context(), w.pool, "quiet", AtLeast(w.append("quiet", added{1})), Within(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	if !livetest.QueryValue[bool](t, w.pool, allWait, writers) {

@@ -38,7 +38,7 @@ const (
 
 var drillNames = []string{"drill_view", "drill_handler"}
 
-// drillRow shows a lost or doubled event: after n events, Sum is 1 + 2 + ... + n.
+// drillRow reveals a lost or duplicated event: after n events, Sum is 1 + 2 + ... + n.
 type drillRow struct {
 	Events, Sum int64
 	Version     int  // of the projection that wrote the row
@@ -114,7 +114,7 @@ func TestReadersSeeOnlyCompleteVersions(t *testing.T) {
 	seed := cmp.Or(*drillSeed, rand.Uint64())
 	t.Logf("replay with -rebuild.seed %d", seed)
 	server, pool := livetest.Server(t)
-	d := &drill{world: openWorld(t, pool), server: server, ops: admin.New(pool, ""), random: rand.New(rand.NewPCG(seed, 0))}
+	d := &drill{fixture: openFixture(t, pool), server: server, ops: admin.New(pool, ""), random: rand.New(rand.NewPCG(seed, 0))}
 	d.faults = d.random.IntN(3)
 	d.install(drillView(1), drillHandler(1, d.store))
 	d.exec(drillPoints)
@@ -152,7 +152,7 @@ func TestReadersSeeOnlyCompleteVersions(t *testing.T) {
 }
 
 type drill struct {
-	*world
+	*fixture
 	server *pgserver.Server
 	ops    *admin.Projections
 	random *rand.Rand
@@ -224,7 +224,7 @@ func (d *drill) step(operation, deployed string, active int) {
 	}
 	for _, name := range drillNames {
 		d.await(operation+" of "+name, func() bool {
-			return ask[bool](d.world, "SELECT version = $1 AND NOT marked FROM readmodels."+name+" WHERE key = '0'", active)
+			return queryValue[bool](d.fixture, "SELECT version = $1 AND NOT marked FROM readmodels."+name+" WHERE key = '0'", active)
 		})
 	}
 	for i, successes := range d.successes {
@@ -284,7 +284,7 @@ func (d *drill) write(ctx context.Context) {
 	})
 }
 
-// checkComplete fails the test unless rows hold the whole history and come from one version. No outage excuses that.
+// checkComplete fails the test unless rows hold the whole history and come from one version, even during an outage.
 func (d *drill) checkComplete(reader string, rows []drillRow) {
 	complete := len(rows) == drillKeys
 	for _, r := range rows {
@@ -300,7 +300,8 @@ func (d *drill) selectRows(ctx context.Context, name string) ([]drillRow, error)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[drillRow])
 }
 
-// readSQL also checks that rows never go back. Views commit asynchronously, so a crash of the server may undo a batch.
+// readSQL starts a SQL reader, which also checks that rows never regress. A server crash is exempt, because views
+// commit asynchronously.
 func (d *drill) readSQL(ctx context.Context, name string) {
 	var last []drillRow
 	var lastOutage int64

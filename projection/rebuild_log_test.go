@@ -15,10 +15,10 @@ import (
 // A shadow's worker outlives its rows until the supervisor's next poll.
 func TestWorkerOfAFinishedRebuildLogsNoWarning(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, tallyView(1))
-	d := deployment{world: w, owner: w}
+	w := newFixture(t, tallyView(1))
+	d := deployment{fixture: w, owner: w}
 	d.rebuild()
-	builds := d.stored()
+	builds := d.storedBuilds()
 	livetest.Check(t, versions.Cancel(t.Context(), w.pool, "daybook", "tally"))
 
 	conns, err := service.Open(w.pool, w.pool.Config(), 4)

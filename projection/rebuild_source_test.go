@@ -33,7 +33,7 @@ func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
 			t.Parallel()
 			v1, v2 := counts("brokered"), counts("brokered")
 			v2.Version = 2
-			f := newStreamWorld(t, v1).traffic()
+			f := newTopicFixture(t, v1).traffic()
 			var cfg outbox.SubscriptionConfig
 			if from == "log" {
 				cfg.CatchUp = f.store.Log()
@@ -45,10 +45,10 @@ func TestBrokerSourceRebuildsAndSwitches(t *testing.T) {
 			f.append(40)
 			f.install(v2)
 			second := f.subscription(f.channel, cfg)
-			f.run(f.reader(second, Config{BatchSize: 7}, v2))
+			f.run(f.runnerOn(second, Config{BatchSize: 7}, v2))
 			f.append(40)
 			f.untilSwitched(v2)
-			f.following(second)
+			f.awaitFollowing(second)
 
 			f.exec("UPDATE readmodels.brokered_v2 SET sum = sum + 1")
 			livetest.Check(t, versions.Rebuild(t.Context(), f.pool, "daybook", v2.Name))
@@ -66,15 +66,15 @@ func TestBrokerSourceWithACleanedTopicKeepsTheActiveVersion(t *testing.T) {
 	t.Parallel()
 	v1, v2 := counts("cleaned"), counts("cleaned")
 	v2.Version = 2
-	f := newStreamWorld(t, v1).traffic()
+	f := newTopicFixture(t, v1).traffic()
 	f.append(10)
 	source := f.subscription(f.channel, outbox.SubscriptionConfig{})
-	livetest.Check(t, f.reader(source, Config{}, v1).CatchUp(t.Context(), f.token))
+	livetest.Check(t, f.runnerOn(source, Config{}, v1).CatchUp(t.Context(), f.token))
 	f.exec("INSERT INTO daybook.outbox_topics (topic, cleaned) VALUES ($1, $2) ON CONFLICT (topic) DO UPDATE SET cleaned = $2", topicAll, f.head())
 	f.install(v2)
-	stopped := mustBe[*StoppedError](t, f.reader(source, Config{}, v2).CatchUp(t.Context(), f.token))
+	stopped := mustBe[*StoppedError](t, f.runnerOn(source, Config{}, v2).CatchUp(t.Context(), f.token))
 	if !strings.Contains(stopped.Reason, "CatchUp") || f.storedBuild(v1).Role != versions.Active {
-		t.Errorf("version 1 is %s after: %v", f.storedBuild(v1).Role, stopped)
+		t.Errorf("version 1 is %s and the error is %v; want it active and a reason that names CatchUp", f.storedBuild(v1).Role, stopped)
 	}
 	f.checkRows(v2)
 }
@@ -98,19 +98,19 @@ func TestBrokerSourceAtHeadLeavesNoGapInARebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("recent")
-	w := newStreamWorld(t, view, replayLog(1))
+	w := newTopicFixture(t, view, replayLog(1))
 	source := w.subscription(w.channel, outbox.SubscriptionConfig{StartAt: outbox.AtHead})
 	for _, n := range []int64{1, 10} { // the first is before the start
-		livetest.Check(t, w.reader(source, Config{}, view, replayLog(1)).CatchUp(t.Context(), w.append("a", added{n})))
+		livetest.Check(t, w.runnerOn(source, Config{}, view, replayLog(1)).CatchUp(t.Context(), w.append("a", added{n})))
 	}
 	token := w.append("a", added{100})
 	w.install(replayLog(2))
 	livetest.Check(t, versions.Rebuild(t.Context(), w.pool, "daybook", view.Name))
-	w.run(w.reader(source, Config{}, view, replayLog(2)))
+	w.run(w.runnerOn(source, Config{}, view, replayLog(2)))
 	w.untilSwitched(view)
 	w.wait(token, view, replayLog(2))
-	live := ask[[]int64](w.world, "SELECT array_agg(n) FROM readmodels.replay_log WHERE NOT replayed")
-	if sum := rowsOf(w.world, view)["a"].Sum; sum != 110 || !slices.Equal(live, []int64{100}) {
+	live := queryValue[[]int64](w.fixture, "SELECT array_agg(n) FROM readmodels.replay_log WHERE NOT replayed")
+	if sum := rowsOf(w.fixture, view)["a"].Sum; sum != 110 || !slices.Equal(live, []int64{100}) {
 		t.Errorf("the view has %d and version 2 ran %v live, want 110 and [100]", sum, live)
 	}
 }
@@ -120,7 +120,7 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 	t.Parallel()
 	v1, v2 := replayLog(1), replayLog(2)
 	v1.Segments, v2.Segments = 6, 2
-	f := newStreamWorld(t, v1).traffic()
+	f := newTopicFixture(t, v1).traffic()
 	f.append(20)
 	livetest.Check(t, f.runner(Config{}, v1).CatchUp(t.Context(), f.token))
 	f.append(40)
@@ -130,9 +130,9 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 	stop()
 	f.install(v2)
 	livetest.Check(t, f.runner(Config{BatchSize: 7}, v2).CatchUp(t.Context(), f.token))
-	want := ask[[]int64](f.world, "SELECT array_agg(n ORDER BY n) FROM replay_log_v1.replay_log")
-	got := ask[[]int64](f.world, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE replayed")
-	if all := ask[int](f.world, "SELECT count(*) FROM readmodels.replay_log"); all != 60 || !slices.Equal(got, want) || len(want) <= 20 || len(want) == 60 {
+	want := queryValue[[]int64](f.fixture, "SELECT array_agg(n ORDER BY n) FROM replay_log_v1.replay_log")
+	got := queryValue[[]int64](f.fixture, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE replayed")
+	if all := queryValue[int](f.fixture, "SELECT count(*) FROM readmodels.replay_log"); all != 60 || !slices.Equal(got, want) || len(want) <= 20 || len(want) == 60 {
 		t.Errorf("%d events, replayed %v, want 60 and %v", all, got, want)
 	}
 }
@@ -140,7 +140,7 @@ func TestSegmentedPredecessorEndsReplayPerPartition(t *testing.T) {
 func TestCatchUpMakesANewVersionReadable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	first, second := w.append("a", added{1}), w.append("a", added{10})
 	w.append("a", added{100})
 	view := counts("stepwise")
@@ -151,13 +151,13 @@ func TestCatchUpMakesANewVersionReadable(t *testing.T) {
 		view.Version = i + 1
 		w.install(view)
 		livetest.Check(t, w.runner(Config{}, view).CatchUp(t.Context(), step.to))
-		if own, sql := rowsOf(w, view)["a"].Sum, ask[int64](w, "SELECT sum FROM readmodels.stepwise"); own != step.own || sql != step.sql {
+		if own, sql := rowsOf(w, view)["a"].Sum, queryValue[int64](w, "SELECT sum FROM readmodels.stepwise"); own != step.own || sql != step.sql {
 			t.Errorf("version %d reads %d and SQL %d, want %d and %d", view.Version, own, sql, step.own, step.sql)
 		}
 	}
 }
 
-// largestBatch observes the most events that one transaction has applied.
+// largestBatch records the largest number of events that one transaction has applied.
 type largestBatch struct {
 	eventstore.NopObserver
 	events atomic.Int64
@@ -171,16 +171,16 @@ func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("throttled")
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	w.append("a", slices.Repeat([]any{added{1}}, 1000)...)
 	view.Version = 2
 	w.install(view)
-	w.exec("UPDATE daybook.projection_versions SET throttle = 5") // longer than any wait here
+	w.exec("UPDATE daybook.projection_versions SET throttle = 5") // at this rate the rebuild would outlast the test's timeouts
 	var largest largestBatch
 	w.start(w.runner(Config{Observer: &largest}, view))
 	livetest.Until(t, w.pool, "the rebuild advances", "SELECT EXISTS (SELECT FROM readmodels.throttled_v2 WHERE sum > 1)")
 	if n := largest.events.Load(); n != 1 {
-		t.Errorf("%d events in one transaction at 5 a second", n)
+		t.Errorf("got %d events in one transaction at 5 events per second, want 1", n)
 	}
 	w.exec("UPDATE daybook.projection_versions SET throttle = 0")
 	w.untilSwitched(view)
@@ -189,11 +189,11 @@ func TestThrottleCanBeLiftedDuringARebuild(t *testing.T) {
 	}
 }
 
-func TestFailedBulkIsRepeatedInBatches(t *testing.T) {
+func TestFailedBulkFoldIsRetriedInBatches(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("repeated")
-	f := newStreamWorld(t, view).traffic()
+	f := newTopicFixture(t, view).traffic()
 	f.append(60)
 	var failed atomic.Bool
 	view.Version = 2
@@ -204,7 +204,7 @@ func TestFailedBulkIsRepeatedInBatches(t *testing.T) {
 		return c.added(e)
 	})
 	f.install(view)
-	// With one attempt the build would stop, unless the failure happens in a bulk.
+	// With one attempt the build would stop, unless the failure happens during a bulk fold.
 	livetest.Check(t, f.runner(Config{BatchSize: 5, OnFailure: Stop, Attempts: 1}, view).CatchUp(t.Context(), f.token))
 	f.checkRows(view)
 }
@@ -214,15 +214,15 @@ func TestEventsParkedByThePredecessorRunLiveUnderStop(t *testing.T) {
 	t.Parallel()
 	v1, v2 := replayLog(1), replayLog(2)
 	v2.Segments = 2
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	w.exec("ALTER TABLE replay_log_v1.replay_log ADD CONSTRAINT fails CHECK (n <> 2)")
 	w.append("a", added{1}, added{2}, added{3})
 	livetest.Check(t, w.runner(Config{Attempts: 1}, v1).CatchUp(t.Context(), w.append("b", added{4})))
-	w.exec("ALTER TABLE replay_log_v1.replay_log DROP CONSTRAINT fails") // it would follow to version 2
+	w.exec("ALTER TABLE replay_log_v1.replay_log DROP CONSTRAINT fails") // the switch would copy the constraint to version 2
 	w.install(v2)
 	w.start(w.runner(Config{OnFailure: Stop, Attempts: 1}, v2))
 	livetest.Until(t, w.pool, "all events are applied", "SELECT count(*) = 4 FROM readmodels.replay_log")
-	if live := ask[[]int64](w, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE NOT replayed"); !slices.Equal(live, []int64{2, 3}) {
+	if live := queryValue[[]int64](w, "SELECT array_agg(n ORDER BY n) FROM readmodels.replay_log WHERE NOT replayed"); !slices.Equal(live, []int64{2, 3}) {
 		t.Errorf("ran %v live, want [2 3]", live)
 	}
 }

@@ -27,7 +27,7 @@ func TestDefinitionGainsAFoldWhileOldCodeRuns(t *testing.T) {
 	token := d.append("c", removed{100}, added{1})
 	d.run(changed)
 	d.wait(token, changed)
-	if got := rowsOf(d.world, changed)["c"].Sum; got != 102 {
+	if got := rowsOf(d.fixture, changed)["c"].Sum; got != 102 {
 		t.Errorf("the sum is %d, want 102", got)
 	}
 }
@@ -35,9 +35,9 @@ func TestDefinitionGainsAFoldWhileOldCodeRuns(t *testing.T) {
 func TestDefinitionGainsAFoldWithoutInstall(t *testing.T) {
 	d := deployTally(t, tallyView(1))
 	d.run(tallyWithAddedFold())
-	livetest.Eventually(t, "the runner has started", func() bool { return len(d.stored()[0].Added) == 1 })
+	livetest.Eventually(t, "the runner has started", func() bool { return len(d.storedBuilds()[0].Added) == 1 })
 	d.append("c", removed{100})
-	d.sees(10, 110)
+	d.awaitSum(10, 110)
 }
 
 func TestDefinitionChangesThatNeedANewVersion(t *testing.T) {
@@ -69,7 +69,7 @@ func TestDefinitionChangesThatNeedANewVersion(t *testing.T) {
 func TestDefinitionOnAnOldLogIsUnreadableUntilComplete(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, v := newWorld(t), tallyView(1)
+	w, v := newFixture(t), tallyView(1)
 	token := w.append("a", added{3})
 	for range 2 { // the second time, its table was dropped
 		w.install(v)
@@ -77,7 +77,7 @@ func TestDefinitionOnAnOldLogIsUnreadableUntilComplete(t *testing.T) {
 			t.Errorf("reading the empty view gives %v, want DB008", err)
 		}
 		livetest.Check(t, w.runner(Config{}, v).CatchUp(t.Context(), token))
-		if got := ask[int](w, tallySQL); got != 3 {
+		if got := queryValue[int](w, tallySQL); got != 3 {
 			t.Errorf("the sum is %d, want 3", got)
 		}
 		w.exec("DROP TABLE readmodels.tally_v1 CASCADE")
@@ -86,10 +86,10 @@ func TestDefinitionOnAnOldLogIsUnreadableUntilComplete(t *testing.T) {
 
 func TestDefinitionCannotTakeTheNameOfATable(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exec("CREATE SCHEMA readmodels; CREATE TABLE readmodels.tally (n int)")
 	if err := Install(t.Context(), w.pool, tallyView(1)); !strings.Contains(fmt.Sprint(err), "rename that table") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want advice to rename the table", err)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestDefinitionExchangesAnUnusedFold(t *testing.T) {
 	d.stop()
 	d.deploy(after)
 	d.append("c", removed{100})
-	d.sees(10, 110)
+	d.awaitSum(10, 110)
 
 	before.Name, before.Inline, after.Name, after.Inline = "direct", true, "direct", true
 	d.owner.install(before)
@@ -110,25 +110,25 @@ func TestDefinitionExchangesAnUnusedFold(t *testing.T) {
 
 func TestDefinitionMustKeepAnAdoptedInlinePredecessor(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, inlineTally(1))
+	w := newFixture(t, inlineTally(1))
 	w.exec("DELETE FROM daybook.projection_versions")
 	if err := Install(t.Context(), w.pool, tallyView(2)); !strings.Contains(fmt.Sprint(err), "keep its definition") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want advice to keep the definition", err)
 	}
 	w.install(inlineTally(1), tallyView(2))
 }
 
 func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, inlineTally(1))
-	d, old := deployment{world: w}, w.withHook(Inline(inlineTally(1)))
+	w := newFixture(t, inlineTally(1))
+	d, old := deployment{fixture: w}, w.withHook(Inline(inlineTally(1)))
 	w.install(inlineTally(2))
 	w.exec("UPDATE daybook.projection_versions SET seen_until = (CASE version WHEN 1 THEN 'infinity' ELSE '-infinity' END)::timestamptz")
 	switcher := versions.Switcher{Lease: time.Nanosecond}
 	livetest.Eventually(t, "old replicas switch back", func() bool {
-		_, err := switcher.Step(t.Context(), w.pool, d.stored())
+		_, err := switcher.Step(t.Context(), w.pool, d.storedBuilds())
 		livetest.Check(t, err)
-		return d.stored()[0].Role == versions.Active
+		return d.storedBuilds()[0].Role == versions.Active
 	})
 	old.append("a", added{1})
 	w.install(inlineTally(2))
@@ -138,11 +138,11 @@ func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
 func TestDefinitionReportsTheRateOfAFirstVersion(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, tallyView(1))
+	w := newFixture(t, tallyView(1))
 	w.exec("UPDATE daybook.projection_versions SET target = 1000000")
 	w.start(w.runner(Config{}, tallyView(1)))
 	livetest.Eventually(t, "a rate is stored", func() bool {
 		w.append("a", added{1})
-		return ask[bool](w, "SELECT rate > 0 FROM daybook.projection_versions")
+		return queryValue[bool](w, "SELECT rate > 0 FROM daybook.projection_versions")
 	})
 }

@@ -23,7 +23,7 @@ func TestChecksWithoutAnAddedFold(t *testing.T) {
 			full.Inline = inline
 			old := full
 			old.Folds = full.Folds[:1]
-			w := newWorld(t, old)
+			w := newFixture(t, old)
 			w.install(full)
 			run := func(v Definition) func() {
 				if inline {
@@ -44,7 +44,7 @@ func TestChecksWithoutAnAddedFold(t *testing.T) {
 			key := "a"
 			for _, key := range []*string{nil, &key} {
 				if s := c.run(key); !strings.Contains(s.Error, `no fold for "test.removed"`) {
-					t.Errorf("got %+v", s)
+					t.Errorf("got %+v, want an error about the missing fold", s)
 				}
 			}
 		})
@@ -55,7 +55,7 @@ func TestRepairRefusesAnUnknownKey(t *testing.T) {
 	t.Parallel()
 	key := "unknown"
 	if s := checksOf(centsPerKey(t, 1)).run(&key); !strings.Contains(s.Error, "neither a row nor") {
-		t.Errorf("got %+v", s)
+		t.Errorf("got %+v, want an error about the unknown key", s)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestSwitchIsRetriedBeforeAWaitEnds(t *testing.T) {
 			d.stop()
 			d.owner.exec("CREATE MATERIALIZED VIEW mv AS SELECT sum FROM readmodels.tally")
 			stop := d.deploy(next)
-			d.reports("create it again after the switch")
+			d.awaitProblem("create it again after the switch")
 			stop()
 			d.owner.exec("DROP MATERIALIZED VIEW mv")
 			if name == "Wait" {
@@ -77,22 +77,22 @@ func TestSwitchIsRetriedBeforeAWaitEnds(t *testing.T) {
 			} else {
 				livetest.Check(t, d.runner(Config{}, next).CatchUp(t.Context(), d.append("a", added{0})))
 			}
-			d.sees(20, 20)
+			d.awaitSum(20, 20)
 		})
 	}
 }
 
 // This test is not parallel, because it redirects the default logger.
-func TestANewInlineHandlerIsWarnedOfOnce(t *testing.T) {
+func TestNewInlineHandlerLogsOneWarning(t *testing.T) {
 	var out strings.Builder
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&out)
 	p := Projection{Name: "growing", Version: 1, Events: testEvents, Inline: true, Handlers: tallyHandlers(1).Handlers}
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	p.Handlers = append(p.Handlers, Handle(func(context.Context, pgx.Tx, Event[removed]) error { return nil }))
 	w.install(p)
 	w.install(p)
 	if got := out.String(); strings.Count(got, "older replicas skip") != 1 || !strings.Contains(got, "test.removed") {
-		t.Errorf("logged %q", got)
+		t.Errorf("logged %q, want one warning that names the new type", got)
 	}
 }

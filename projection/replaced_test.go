@@ -11,26 +11,27 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// What a worker believes that was replaced meanwhile means nothing: it stands by, and works again when nobody else does.
-func TestAReplacedWorkerDoesNotGiveUp(t *testing.T) {
+// A failure in a worker that has lost its lease does not stop the projection. The worker stands by, and resumes when
+// the lease is free.
+func TestReplacedWorkerDoesNotStopProjection(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	var w *world
+	var w *fixture
 	var replaced atomic.Bool
-	p := logged("replaced", func(context.Context, pgx.Tx, Event[added]) error {
+	p := loggingProjection("replaced", func(context.Context, pgx.Tx, Event[added]) error {
 		if replaced.CompareAndSwap(false, true) {
 			w.exec(`UPDATE daybook.segments SET epoch = epoch + 1, owner = 'another', expires_at = clock_timestamp() + interval '300 ms'
 				WHERE consumer = 'replaced'`)
-			return errors.New("seen by one that stood still")
+			return errors.New("failure in a replaced worker")
 		}
 		return nil
 	})
-	w = newWorld(t, p)
+	w = newFixture(t, p)
 	token := w.append("s", added{1})
 	r := w.runner(Config{OnFailure: Stop, Attempts: 1}, p)
 	w.start(r)
 	w.wait(token, p)
 	if h := r.Health(t.Context()); !h.Ready {
-		t.Errorf("health %+v", h)
+		t.Errorf("got health %+v, want ready", h)
 	}
 }

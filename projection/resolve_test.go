@@ -37,7 +37,7 @@ func moreColumns(version int) View[string, newColumn] {
 
 func wantRow[S comparable](t *testing.T, db Querier, v View[string, S], want S, opts ...ReadOption) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if got, err := v.Get(ctx, db, "a", opts...); err != nil || got != want {
 		t.Errorf("Get: %+v, %v, want %+v", got, err, want)
@@ -56,7 +56,7 @@ func wantRebuilding[S any](t *testing.T, db Querier, v View[string, S], opts ...
 	}
 	for _, err := range []error{get, find, all} {
 		if e := mustBe[*RebuildingError](t, err); e.Version != v.Version || e.Active != 1 || !errors.Is(err, eventstore.ErrBusy) {
-			t.Errorf("%+v", *e)
+			t.Errorf("got %+v, want the reader's version, active version 1 and a match with ErrBusy", *e)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestReadersGetOnlyCompleteVersions(t *testing.T) {
 	t.Parallel()
 	v1, v2, v3 := counts("read"), sameColumns(2), moreColumns(3)
 	v2.Schema = "elsewhere"
-	w := newWorld(t)
+	w := newFixture(t)
 	token := w.append("a", added{1})
 	w.install(v1)
 	tx, err := w.pool.Begin(t.Context())
@@ -79,7 +79,7 @@ func TestReadersGetOnlyCompleteVersions(t *testing.T) {
 	for _, db := range readers {
 		wantRebuilding(t, db, v1)
 		if _, err := v1.Get(t.Context(), db, "a", Lenient()); !errors.Is(err, ErrNotFound) {
-			t.Errorf("Lenient: %v", err)
+			t.Errorf("lenient read: got %v, want ErrNotFound", err)
 		}
 	}
 	w.start(w.runner(Config{}, v1))
@@ -100,13 +100,13 @@ func TestReadersGetOnlyCompleteVersions(t *testing.T) {
 	mustBe[*NotInstalledError](t, err)
 }
 
-// polled calls then when a waiter has polled twice without success.
-type polled struct {
+// afterTwoPolls is a Querier that calls the function then when a waiter has polled twice without success.
+type afterTwoPolls struct {
 	Querier
 	then func()
 }
 
-func (p polled) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+func (p afterTwoPolls) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	if sql == pgsql.Expand(headSQL, "") {
 		p.then()
 	}
@@ -117,42 +117,42 @@ func TestTokenWaitsThroughTheSwitch(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2, v3 := counts("read"), sameColumns(2), moreColumns(3)
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	w.append("b", added{1})
 	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), w.append("a", added{1})))
 	first, err := v1.Find(t.Context(), w.pool, Query{Limit: 1})
 	livetest.Check(t, err)
 
-	// The old version stands still, which does not fail a wait for its successor.
+	// The old version is stopped, which must not fail a wait for its successor.
 	w.exec("UPDATE daybook.consumers SET state = 'stopped'")
 	w.install(v2)
 	token := w.append("a", added{2})
-	wantRow(t, polled{w.pool, func() { w.start(w.runner(Config{}, v2)) }}, v2, sumOnly{200}, AtLeast(token))
+	wantRow(t, afterTwoPolls{w.pool, func() { w.start(w.runner(Config{}, v2)) }}, v2, sumOnly{200}, AtLeast(token))
 	if page, err := v2.Find(t.Context(), w.pool, Query{After: first.Next}); err != nil || len(page.Rows) != 1 || page.Rows[0].Key != "b" {
-		t.Errorf("the old version's cursor gives %+v, %v", page, err)
+		t.Errorf("with the old version's cursor: got %+v, %v; want row b", page, err)
 	}
 
 	w.install(v3)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err = v3.Get(ctx, polled{w.pool, cancel}, "a", AtLeast(token))
+	_, err = v3.Get(ctx, afterTwoPolls{w.pool, cancel}, "a", AtLeast(token))
 	mustBe[*StaleError](t, err)
 	mustBe[*RebuildingError](t, err)
-	wantRow(t, polled{w.pool, func() { w.start(w.runner(Config{}, v3)) }}, v3, newColumn{200, 1}, AtLeast(token))
+	wantRow(t, afterTwoPolls{w.pool, func() { w.start(w.runner(Config{}, v3)) }}, v3, newColumn{200, 1}, AtLeast(token))
 	wantRow(t, w.pool, v2, sumOnly{300}, AtLeast(w.append("a", added{3})))
 }
 
 func TestWaiterAwaitsTheSuccessorOfAnIdleVersion(t *testing.T) {
 	t.Parallel()
 	v1, v2 := counts("read"), sameColumns(2)
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	token := w.append("a", added{1})
 	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
 	w.install(v2)
 	wantRow(t, w.pool, v2, sumOnly{1}, AtLeast(token))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	db := polled{w.pool, func() { w.start(w.runner(Config{}, v2)) }}
+	db := afterTwoPolls{w.pool, func() { w.start(w.runner(Config{}, v2)) }}
 	livetest.Check(t, NewWaiter(db, WaiterConfig{}).WaitFor(ctx, token, v2))
 	wantRow(t, w.pool, v2, sumOnly{100})
 }
@@ -160,7 +160,7 @@ func TestWaiterAwaitsTheSuccessorOfAnIdleVersion(t *testing.T) {
 func TestReaderOfADroppedVersion(t *testing.T) {
 	t.Parallel()
 	active := moreColumns(2)
-	w := newWorld(t, active)
+	w := newFixture(t, active)
 	w.start(w.runner(Config{}, active))
 	wantRow(t, w.pool, sameColumns(1), sumOnly{100}, AtLeast(w.append("a", added{1})))
 	wantRow(t, w.pool, sameColumns(1), sumOnly{100})
@@ -168,11 +168,11 @@ func TestReaderOfADroppedVersion(t *testing.T) {
 	mustBe[*NotInstalledError](t, err)
 }
 
-func TestReaderWithoutRightsInTheStore(t *testing.T) {
+func TestReaderNeedsNoStorePrivileges(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := counts("read"), sameColumns(2)
-	w := newWorld(t)
+	w := newFixture(t)
 	token := w.append("a", added{1})
 	w.install(v1, v2)
 	pool := livetest.RuntimeRole(t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT ON ALL TABLES IN SCHEMA readmodels")
@@ -196,24 +196,24 @@ func TestServingVersion(t *testing.T) {
 		change func(own, active *build)
 		want   int // 0: none
 	}{
-		"retired and behind":  {func(_, _ *build) {}, 2},
-		"retired and level":   {func(o, _ *build) { o.Floor = 9 }, 1},
-		"retired and live":    {func(o, _ *build) { o.Live = true }, 1},
-		"live but paused":     {func(o, _ *build) { o.Live, o.State = true, "paused" }, 2},
-		"live but returning":  {func(o, _ *build) { o.Live, o.Complete = true, false }, 2},
-		"awaits the switch":   {func(o, _ *build) { o.Live, o.Role = true, versions.Building }, 2},
-		"chosen by CatchUp":   {func(o, _ *build) { o.Target, o.Role = -1, versions.Building }, 1},
-		"CatchUp, replaced":   {func(o, _ *build) { o.Target = -1 }, 2},
-		"active incomplete":   {func(_, a *build) { a.Complete = false }, 0},
-		"now nullable":        {func(o, _ *build) { o.Fingerprint = "key text key, a bigint null" }, 2},
-		"now required":        {func(o, _ *build) { o.Fingerprint = "key text key, b text" }, 0},
-		"other type":          {func(o, _ *build) { o.Fingerprint = "key text key, a text" }, 0},
-		"shorter key":         {func(_, a *build) { a.Fingerprint = "day text key, " + columns }, 0},
-		"inline, drained":     {func(o, _ *build) { o.Kind, o.Tracked = versions.KindInline, true }, 1},
-		"inline, queued":      {func(o, _ *build) { o.Kind, o.Tracked, o.HasPending = versions.KindInline, true, true }, 2},
-		"handler":             {func(o, _ *build) { o.Fingerprint = versions.Handlers }, 1},
-		"handler, same table": {func(o, a *build) { o.Fingerprint, o.Tables, a.Tables = versions.Handlers, []string{"t"}, []string{"t"} }, 2},
-		"handler, new table":  {func(o, _ *build) { o.Fingerprint, o.Tables = versions.Handlers, []string{"t"} }, 0},
+		"retired and behind":    {func(_, _ *build) {}, 2},
+		"retired and caught up": {func(o, _ *build) { o.Floor = 9 }, 1},
+		"retired and live":      {func(o, _ *build) { o.Live = true }, 1},
+		"live but paused":       {func(o, _ *build) { o.Live, o.State = true, "paused" }, 2},
+		"live but returning":    {func(o, _ *build) { o.Live, o.Complete = true, false }, 2},
+		"awaits the switch":     {func(o, _ *build) { o.Live, o.Role = true, versions.Building }, 2},
+		"chosen by CatchUp":     {func(o, _ *build) { o.Target, o.Role = -1, versions.Building }, 1},
+		"CatchUp, replaced":     {func(o, _ *build) { o.Target = -1 }, 2},
+		"active incomplete":     {func(_, a *build) { a.Complete = false }, 0},
+		"now nullable":          {func(o, _ *build) { o.Fingerprint = "key text key, a bigint null" }, 2},
+		"now required":          {func(o, _ *build) { o.Fingerprint = "key text key, b text" }, 0},
+		"other type":            {func(o, _ *build) { o.Fingerprint = "key text key, a text" }, 0},
+		"shorter key":           {func(_, a *build) { a.Fingerprint = "day text key, " + columns }, 0},
+		"inline, drained":       {func(o, _ *build) { o.Kind, o.Tracked = versions.KindInline, true }, 1},
+		"inline, queued":        {func(o, _ *build) { o.Kind, o.Tracked, o.HasPending = versions.KindInline, true, true }, 2},
+		"handler":               {func(o, _ *build) { o.Fingerprint = versions.Handlers }, 1},
+		"handler, same table":   {func(o, a *build) { o.Fingerprint, o.Tables, a.Tables = versions.Handlers, []string{"t"}, []string{"t"} }, 2},
+		"handler, new table":    {func(o, _ *build) { o.Fingerprint, o.Tables = versions.Handlers, []string{"t"} }, 0},
 	} {
 		own := build{Role: versions.Retired, State: "running", Fingerprint: columns, Complete: true}
 		active := own

@@ -17,7 +17,7 @@ func TestRenamedDocumentFieldAwaitsTheSwitch(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		v1, v2 := documentView(1, sumOnly{1}), documentView(2, struct{ Total int64 }{2})
 		v1.Inline, v2.Inline, v2.ManualSwitch = inline, inline, true
-		w := newWorld(t)
+		w := newFixture(t)
 		token := w.append("a", added{1})
 		w.install(v1)
 		if !inline {
@@ -32,10 +32,10 @@ func TestRenamedDocumentFieldAwaitsTheSwitch(t *testing.T) {
 			livetest.Until(t, w.pool, "version 2 to catch up", "SELECT EXISTS (SELECT FROM daybook.projection_complete WHERE version = 2)")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		_, err := v2.Get(ctx, polled{w.pool, cancel}, "a", AtLeast(token))
+		_, err := v2.Get(ctx, afterTwoPolls{w.pool, cancel}, "a", AtLeast(token))
 		cancel()
 		if text := mustBe[*StaleError](t, err).Error(); !strings.Contains(text, "waits for its rebuild or switch") {
-			t.Errorf("inline %t: %s", inline, text)
+			t.Errorf("inline %t: got %s, want an error about the pending switch", inline, text)
 		}
 	}
 }
@@ -45,7 +45,7 @@ func TestRetiredInlineVersionIsReadWhileEventsAreQueued(t *testing.T) {
 	t.Parallel()
 	v1, v2 := documentView(1, sumOnly{1}), documentView(2, struct{ Sum string }{"two"})
 	v1.Inline, v2.Inline = true, true
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	w.withHook(Inline(v1)).append("a", added{1})
 	_, err := versions.Poll(t.Context(), w.pool, time.Hour, []registry.Ref{registry.Ref(v1.ConsumerRef())})
 	livetest.Check(t, err)

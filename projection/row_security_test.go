@@ -16,13 +16,13 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// analyst is a role with USAGE on the schema readmodels, and no rights in the store.
+// analyst is a role with USAGE on the schema readmodels, and no privileges in the store.
 type analyst struct {
-	owner *world
+	owner *fixture
 	name  string // quoted
 }
 
-func newAnalyst(owner *world) analyst {
+func newAnalyst(owner *fixture) analyst {
 	a := analyst{owner, pgsql.Quote("analyst " + rand.Text())}
 	a.exec("CREATE ROLE {role}; CREATE SCHEMA IF NOT EXISTS readmodels; GRANT USAGE ON SCHEMA readmodels TO {role}")
 	owner.t.Cleanup(func() { a.exec("DROP OWNED BY {role} CASCADE; DROP ROLE {role}") })
@@ -54,7 +54,7 @@ func (a analyst) reads(relation string, want int) {
 func (a analyst) isDenied(relation string) {
 	a.owner.t.Helper()
 	if sum, err := a.sum(relation); !pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		a.owner.t.Errorf("the analyst reads %d, %v in %s, want a refusal", sum, err, relation)
+		a.owner.t.Errorf("the analyst reads %d, %v in %s, want permission denied", sum, err, relation)
 	}
 }
 
@@ -72,13 +72,14 @@ func tallyWith(version int, sql string) Projection {
 	return p
 }
 
-// ownTally runs projections with the role that owns them. The log has the amounts 1 and 2 for a, and 7 for b.
+// ownTally returns a deployment that runs projections as their owner. The log has the amounts 1 and 2 for a, and 7 for
+// b.
 func ownTally(t *testing.T) deployment {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append("a", added{1}, added{2})
 	w.append("b", added{7})
-	return deployment{world: w, owner: w}
+	return deployment{fixture: w, owner: w}
 }
 
 // activate deploys p and waits until readers use it.
@@ -91,10 +92,10 @@ func (d deployment) activate(p Definition) {
 func (d deployment) awaitActive(version int) {
 	d.t.Helper()
 	livetest.Eventually(d.t, "the switch", func() bool {
-		builds := d.stored()
+		builds := d.storedBuilds()
 		active, _ := versions.ActiveOf(builds)
 		return active.Version == version && active.Complete && !builds[0].IsShadow()
-	}, func() string { b, _ := versions.Pending(d.stored()); return b.Problem })
+	}, func() string { b, _ := versions.Pending(d.storedBuilds()); return b.Problem })
 }
 
 const onlyB = "ALTER TABLE tally ENABLE ROW LEVEL SECURITY; CREATE POLICY only_b ON tally USING (key = 'b')"
@@ -127,13 +128,13 @@ func TestNewSetupReplacesItsOwnPolicies(t *testing.T) {
 	d.activate(tallyWith(2, `ALTER TABLE tally ENABLE ROW LEVEL SECURITY; CREATE POLICY only_a ON tally USING (key = 'a');
 		CREATE TABLE limits (most int); INSERT INTO limits VALUES (3)`))
 	a.reads("readmodels.tally", 2)
-	got := ask[string](d.owner, "SELECT string_agg(polname, ' ' ORDER BY polname) FROM pg_policy JOIN pg_class c ON c.oid = polrelid AND relforcerowsecurity WHERE polrelid = 'tally_v2.tally'::regclass")
+	got := queryValue[string](d.owner, "SELECT string_agg(polname, ' ' ORDER BY polname) FROM pg_policy JOIN pg_class c ON c.oid = polrelid AND relforcerowsecurity WHERE polrelid = 'tally_v2.tally'::regclass")
 	if got != "only_a small" {
-		t.Errorf("version 2 forces the policies %q", got)
+		t.Errorf("version 2 forces the policies %q, want only_a and small", got)
 	}
 }
 
-func TestRowSecurityEnabledByHandFollowsAView(t *testing.T) {
+func TestManualRowSecuritySurvivesSwitch(t *testing.T) {
 	testscale.Long(t)
 	d := deployTally(t, tallyView(1))
 	a, worker := newAnalyst(d.owner), pgsql.Quote(d.pool.Config().ConnConfig.User)
@@ -171,7 +172,7 @@ func TestPolicyThatDoesNotFitBlocksTheSwitch(t *testing.T) {
 	a.exec(`ALTER TABLE readmodels.tally_v1 ENABLE ROW LEVEL SECURITY; CREATE POLICY every ON readmodels.tally_v1 USING (true);
 		CREATE POLICY once ON readmodels.tally_v1 AS RESTRICTIVE USING (events = 1)`)
 	d.deploy(tallyView(2))
-	d.reports("policy once on readmodels.tally_v1 cannot follow")
+	d.awaitProblem("policy once on readmodels.tally_v1 cannot follow")
 	a.isDenied("readmodels.tally_v2")
 	a.exec("CREATE POLICY once ON readmodels.tally_v2 AS RESTRICTIVE USING (key = 'b')")
 	d.awaitActive(2)
@@ -241,7 +242,7 @@ func TestRewrittenSQLViewGivesNoMoreAccess(t *testing.T) {
 			a.exec("DROP VIEW readmodels.tally; CREATE VIEW readmodels.tally AS " + query + `; GRANT SELECT ON readmodels.tally TO {role};
 				ALTER TABLE readmodels.tally_v1 ENABLE ROW LEVEL SECURITY`)
 			d.deploy(tallyView(2))
-			d.reports("readmodels.tally differs from readmodels.tally_v1")
+			d.awaitProblem("readmodels.tally differs from readmodels.tally_v1")
 			a.reads("readmodels.tally", 10)
 			a.isDenied("readmodels.tally_v1")
 			a.exec("ALTER VIEW readmodels.tally RENAME TO mine")
@@ -258,7 +259,7 @@ func TestMigrationSecuresExistingSQLViews(t *testing.T) {
 	t.Parallel()
 	script, err := postgres.MigrationScript(postgres.MigrateConfig{})
 	livetest.Check(t, err)
-	w := &world{t: t, pool: postgrestest.Empty(t)}
+	w := &fixture{t: t, pool: postgrestest.Empty(t)}
 	w.exec(script[:strings.Index(script, "\n-- 016_")])
 	a := newAnalyst(w)
 	a.exec(`INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ('tally', 1, 'projection', 'handlers'), ('plain', 1, 'projection', '');
@@ -274,7 +275,7 @@ func TestMigrationSecuresExistingSQLViews(t *testing.T) {
 	a.reads("readmodels.tally", 7)
 	a.reads("readmodels.plain", 10)
 	a.isDenied("readmodels.plain_v1")
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.sql_views() WHERE guarded"); n != 2 {
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.sql_views() WHERE guarded"); n != 2 {
 		t.Errorf("%d SQL views are guarded, want 2", n)
 	}
 	w.exec("ALTER TABLE readmodels.plain_v1 ENABLE ROW LEVEL SECURITY")

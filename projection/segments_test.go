@@ -19,7 +19,7 @@ import (
 )
 
 // storedBuild returns the stored state of a definition's version.
-func (w *world) storedBuild(d Named) versions.Build {
+func (w *fixture) storedBuild(d Named) versions.Build {
 	w.t.Helper()
 	builds, err := versions.List(w.t.Context(), w.pool, "daybook", d.ConsumerRef().Name)
 	livetest.Check(w.t, err)
@@ -28,10 +28,10 @@ func (w *world) storedBuild(d Named) versions.Build {
 }
 
 // untilSwitched waits until d is active and no rebuild is pending.
-func (w *world) untilSwitched(d Named) {
+func (w *fixture) untilSwitched(d Named) {
 	w.t.Helper()
 	livetest.Eventually(w.t, "the switch", func() bool {
-		return ask[bool](w, `SELECT bool_or(version = $2 AND role = 'active') AND min(version) > 0
+		return queryValue[bool](w, `SELECT bool_or(version = $2 AND role = 'active') AND min(version) > 0
 			FROM daybook.projection_versions WHERE consumer = $1`, d.ConsumerRef().Name, d.ConsumerRef().Version)
 	}, func() string { return fmt.Sprintf("%#v", w.storedBuild(d)) })
 }
@@ -41,7 +41,7 @@ func TestSegmentsAreBalancedBetweenRunners(t *testing.T) {
 	t.Parallel()
 	view := counts("spread")
 	view.Segments = 6
-	f := newStreamWorld(t, view).traffic()
+	f := newTopicFixture(t, view).traffic()
 	var stops []func()
 	for _, step := range []struct{ runners, most int }{{1, 6}, {2, 3}, {4, 2}, {6, 1}, {8, 1}, {2, 3}} {
 		for len(stops) < step.runners {
@@ -64,7 +64,7 @@ func TestSegmentsOfADeadProcessAreTakenOver(t *testing.T) {
 	t.Parallel()
 	view := counts("orphaned")
 	view.Segments = 6
-	f := newStreamWorld(t, view).traffic()
+	f := newTopicFixture(t, view).traffic()
 	f.append(30)
 	f.exec("INSERT INTO daybook.members VALUES ('orphaned', 1, 'dead', now() + interval '500 ms')")
 	f.exec("UPDATE daybook.segments SET owner = 'dead', expires_at = now() + interval '500 ms'")
@@ -76,8 +76,8 @@ func TestSegmentsOfADeadProcessAreTakenOver(t *testing.T) {
 func TestSegmentCountChangesUnderLoadWithoutReplay(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	view, handler := counts("resized"), strict("resized_handler")
-	f := newStreamWorld(t, view, handler).traffic()
+	view, handler := counts("resized"), strictProjection("resized_handler")
+	f := newTopicFixture(t, view, handler).traffic()
 	f.exec("INSERT INTO readmodels.resized_v1 VALUES ('lost in a rebuild', 1, 1, 1)")
 	f.rows["lost in a rebuild"] = count{1, 1, 1}
 	for range 2 {
@@ -91,7 +91,7 @@ func TestSegmentCountChangesUnderLoadWithoutReplay(t *testing.T) {
 		f.append(40)
 		livetest.Check(t, <-installed)
 		f.append(20)
-		f.applied(handler, view)
+		f.awaitAndCheck(handler, view)
 		if v, h := f.storedBuild(view).Segments, f.storedBuild(handler).Segments; v != n || h != n {
 			t.Fatalf("%d and %d segments, want %d", v, h, n)
 		}
@@ -102,27 +102,27 @@ func TestSegmentCountKeepsUnevenCheckpoints(t *testing.T) {
 	t.Parallel()
 	view := counts("uneven")
 	view.Segments = 6
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	w.exec("UPDATE daybook.segments SET floor = segment * 37 % 11, epoch = segment")
 	ref := registry.Ref(view.ConsumerRef())
 	want, err := registry.Progress(t.Context(), w.pool, ref)
 	livetest.Check(t, err)
 	for _, view.Segments = range []int{4, 1, len(want) + 1, 5} {
-		epoch := ask[int64](w, "SELECT max(epoch) FROM daybook.segments")
+		epoch := queryValue[int64](w, "SELECT max(epoch) FROM daybook.segments")
 		w.install(view)
 		if got, err := registry.Progress(t.Context(), w.pool, ref); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%d segments: checkpoints %v (%v), want %v", view.Segments, got, err, want)
 		}
-		if ask[bool](w, "SELECT min(epoch) <= $1 FROM daybook.segments", epoch) {
+		if queryValue[bool](w, "SELECT min(epoch) <= $1 FROM daybook.segments", epoch) {
 			t.Errorf("%d segments: an earlier owner could still commit", view.Segments)
 		}
-		if got := ask[bool](w, "SELECT min(segment) = 0 FROM daybook.segments"); got != (view.Segments == 1) {
-			t.Errorf("%d segments: segment 0, which earlier releases take, exists: %v", view.Segments, got)
+		if got := queryValue[bool](w, "SELECT min(segment) = 0 FROM daybook.segments"); got != (view.Segments == 1) {
+			t.Errorf("%d segments: segment 0 exists = %v, want true only for one segment, because earlier releases claim it", view.Segments, got)
 		}
 	}
 }
 
-// trails records in which order each listed key has received its events.
+// trails returns a view that records the order in which each key received its events.
 func trails(name string) View[string, []int64] {
 	return View[string, []int64]{Name: name, Version: 1, Events: testEvents, Segments: 6, Folds: []Fold[string, []int64]{
 		On(func(e Event[listed]) string { return e.Payload.Keys[0] },
@@ -146,7 +146,7 @@ func TestSegmentedViewChecksItsKeys(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			view := trails("keyed")
-			w := newWorld(t, view)
+			w := newFixture(t, view)
 			r := w.runner(Config{}, view)
 			w.start(r)
 			for _, x := range c.writes {
@@ -165,24 +165,24 @@ func TestSegmentedViewChecksItsKeys(t *testing.T) {
 			if got := w.storedBuild(view).Segments; got != c.segments || events != len(c.writes) {
 				t.Errorf("%d segments and %d events, want %d and %d", got, events, c.segments, len(c.writes))
 			}
-			livetest.Eventually(t, "health says whether the key crosses", func() bool {
+			livetest.Eventually(t, "Health reports whether the key crosses partitions", func() bool {
 				return strings.Contains(r.Health(t.Context()).Parts[0].Reason, "crosses partitions") == (c.segments == 1)
 			})
 		})
 	}
 }
 
-// The segment of stream a has applied a later event to its row when another segment finds an earlier one for it.
-func TestSegmentsThatCrossLateRestoreTheOrder(t *testing.T) {
+// One segment has already applied a later event to row a when another segment finds an earlier event for that row.
+func TestLateCrossPartitionKeyRestoresOrder(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, version := range map[string]int{"active": 1, "building": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			view := trails("late")
-			w := newWorld(t, view)
+			w := newFixture(t, view)
 			early, late := w.append("b", listed{[]string{"a"}}), w.append("a", listed{[]string{"a"}})
-			if ask[int](w, `SELECT count(*) FROM daybook.segments WHERE $1 BETWEEN first_partition AND last_partition
+			if queryValue[int](w, `SELECT count(*) FROM daybook.segments WHERE $1 BETWEEN first_partition AND last_partition
 				OR $2 BETWEEN first_partition AND last_partition`, early.Marks()[0].Partition, late.Marks()[0].Partition) != 2 {
 				t.Fatal("the two streams must be in different segments")
 			}
@@ -207,26 +207,26 @@ func TestSegmentThatStopsLosesNoEvent(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var fixed atomic.Bool
-	p := logged("stopping", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("stopping", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N == 40 && !fixed.Load() {
 			panic("bug")
 		}
 		return nil
 	})
 	p.Segments = 5
-	f := newStreamWorld(t, p).traffic()
+	f := newTopicFixture(t, p).traffic()
 	f.append(150)
 	r := f.runner(Config{OnFailure: Stop, Attempts: 1}, p)
 	stop := f.start(r)
-	f.reason(r)
+	f.awaitStopReason(r)
 	stop()
 	if state := f.storedBuild(p).State; state != "stopped" {
-		t.Errorf("stored state %q", state)
+		t.Errorf("got stored state %q, want stopped", state)
 	}
 	fixed.Store(true)
 	f.start(r)
-	f.passed(p.Name)
-	if got := sorted(values(f.world, p.Name)); len(got) != 150 || len(slices.Compact(got)) != 150 {
+	f.awaitCaughtUp(p.Name)
+	if got := sorted(loggedValues(f.fixture, p.Name)); len(got) != 150 || len(slices.Compact(got)) != 150 {
 		t.Errorf("applied %v, want each of 150 once", got)
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // startLimited runs r on a pool of n connections.
-func (w *world) startLimited(r *Runner, n int) *service.Pool {
+func (w *fixture) startLimited(r *Runner, n int) *service.Pool {
 	pool, err := service.Open(w.pool, w.pool.Config(), n)
 	livetest.Check(w.t, err)
 	w.t.Cleanup(pool.Close)
@@ -24,16 +24,16 @@ func (w *world) startLimited(r *Runner, n int) *service.Pool {
 }
 
 // manyHandlers installs n projections that call handle.
-func (w *world) manyHandlers(n int, handle func(context.Context) error) (defs []Definition, names []Named) {
+func (w *fixture) manyHandlers(n int, handle func(context.Context) error) (defs []Definition, names []Named) {
 	for i := range n {
-		p := logged(fmt.Sprint("many_", i), func(ctx context.Context, _ pgx.Tx, _ Event[added]) error { return handle(ctx) })
+		p := loggingProjection(fmt.Sprint("many_", i), func(ctx context.Context, _ pgx.Tx, _ Event[added]) error { return handle(ctx) })
 		defs, names = append(defs, p), append(names, p)
 	}
 	w.install(defs...)
 	return defs, names
 }
 
-// More handlers than connections wait for a projection that starts after them. None uses up an attempt.
+// More handlers than there are connections wait for a projection that starts after them. No handler uses up an attempt.
 func TestSharedPoolServesAnAwaitedProjection(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -41,7 +41,7 @@ func TestSharedPoolServesAnAwaitedProjection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			view := counts("awaited")
-			w := newWorld(t, view)
+			w := newFixture(t, view)
 			token := w.append("s", added{1})
 			var calls atomic.Int32
 			defs, names := w.manyHandlers(9, func(ctx context.Context) error {
@@ -60,12 +60,12 @@ func TestSharedPoolServesAnAwaitedProjection(t *testing.T) {
 			livetest.Start(t, run)
 			w.wait(token, names...)
 			for _, n := range names {
-				if got := values(w, n.ConsumerRef().Name); len(got) != 1 {
+				if got := loggedValues(w, n.ConsumerRef().Name); len(got) != 1 {
 					t.Errorf("%s applied %v, want one event", n.ConsumerRef(), got)
 				}
 			}
 			if size == 0 && calls.Load() != 9 {
-				t.Errorf("%d calls of 9 handlers", calls.Load())
+				t.Errorf("got %d handler calls, want 9", calls.Load())
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func TestSharedPoolGrowsForSlowHandlers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("fast")
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	var running atomic.Int32
 	finish := make(chan struct{})
 	defer close(finish)
@@ -94,7 +94,7 @@ func TestSharedPoolRenewsLeasesWhileFull(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	view := counts("queued")
-	w := newWorld(t, view)
+	w := newFixture(t, view)
 	var running atomic.Int32
 	finish := make(chan struct{})
 	defer close(finish)
@@ -107,10 +107,10 @@ func TestSharedPoolRenewsLeasesWhileFull(t *testing.T) {
 	w.startLimited(w.runner(Config{Timeout: time.Hour, Lease: 3 * time.Second}, append(defs, view)...), service.MinConns)
 	livetest.Eventually(t, "a handler runs", func() bool { return running.Load() > 0 })
 	livetest.Until(t, w.pool, "all leases are taken", "SELECT bool_and(owner <> '') FROM daybook.segments")
-	epochs := ask[int](w, "SELECT sum(epoch)::int FROM daybook.segments")
-	expiry := ask[time.Time](w, "SELECT max(expires_at) FROM daybook.segments")
+	epochs := queryValue[int](w, "SELECT sum(epoch)::int FROM daybook.segments")
+	expiry := queryValue[time.Time](w, "SELECT max(expires_at) FROM daybook.segments")
 	livetest.Until(t, w.pool, "all leases are renewed", "SELECT min(expires_at) > $1 AND sum(epoch)::int = $2 FROM daybook.segments", expiry, epochs)
 	if n := running.Load(); n != 1 {
-		t.Errorf("%d handlers on one connection", n)
+		t.Errorf("got %d running handlers on one connection, want 1", n)
 	}
 }

@@ -22,14 +22,15 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// readerOfPgx belongs to a connection, which may rest in a pool that lives on.
-var readerOfPgx = goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")
+// ignorePgxReader ignores the background reader of a pgx connection, which may be idle in a pool that outlives the runner.
+var ignorePgxReader = goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")
 
-// Run ends within two seconds under load, and leaves no goroutine and no connection. Not parallel: it counts.
+// Run returns within two seconds under load, and leaks no goroutine or connection. The test is not parallel, because it
+// counts goroutines.
 func TestShutdownUnderLoad(t *testing.T) {
-	v, p := counts("ended"), logged("ended_log")
-	w := newWorld(t, v, p)
-	// Warm up what lives as long as the pool.
+	v, p := counts("ended"), loggingProjection("ended_log")
+	w := newFixture(t, v, p)
+	// Start the goroutines that live as long as the pool.
 	w.append("s", added{1})
 	before := goleak.IgnoreCurrent()
 	loadCtx, endLoad := context.WithCancel(t.Context())
@@ -49,30 +50,30 @@ func TestShutdownUnderLoad(t *testing.T) {
 	}()
 	for range 5 {
 		stop := w.start(w.runner(Config{BatchSize: 50}, v, p))
-		livetest.Eventually(t, "it works", func() bool { return ask[int64](w, "SELECT min(floor) FROM daybook.segments") > 0 })
+		livetest.Eventually(t, "the projections advance", func() bool { return queryValue[int64](w, "SELECT min(floor) FROM daybook.segments") > 0 })
 		livetest.StopWithin(t, 2*time.Second, stop)
 	}
 	endLoad()
 	<-ended
-	if err := goleak.Find(before, readerOfPgx); err != nil {
+	if err := goleak.Find(before, ignorePgxReader); err != nil {
 		t.Error(err)
 	}
 }
 
-// R-RL05: a handler that ignores the end of its context cannot keep Run, its lease or a commit.
-func TestHandlerThatIgnoresTheEnd(t *testing.T) {
+// A handler that ignores cancellation cannot block Run, keep its lease or commit.
+func TestShutdownAbandonsStuckHandler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	entered, release := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
-	p := logged("deaf", func(context.Context, pgx.Tx, Event[added]) error {
+	p := loggingProjection("deaf", func(context.Context, pgx.Tx, Event[added]) error {
 		if first.CompareAndSwap(false, true) {
 			close(entered)
 			<-release
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	token := w.append("s", added{1})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -85,71 +86,71 @@ func TestHandlerThatIgnoresTheEnd(t *testing.T) {
 	case err := <-done:
 		var late *ShutdownError
 		if !errors.As(err, &late) || len(late.Consumers) != 1 || !strings.Contains(err.Error(), "deaf") {
-			t.Errorf("Run returns %v", err)
+			t.Errorf("Run returned %v, want a ShutdownError that names the projection", err)
 		}
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("Run took %v", took)
+			t.Errorf("Run took %v, want at most 3s", took)
 		}
-	case <-time.After(patience):
-		t.Fatal("Run does not return")
+	case <-time.After(waitTimeout):
+		t.Fatal("Run did not return")
 	}
 	close(release)
 	w.start(w.runner(Config{}, p))
 	w.wait(token, p)
-	if got := values(w, "deaf"); len(got) != 1 {
-		t.Errorf("applied %v", got)
+	if got := loggedValues(w, "deaf"); len(got) != 1 {
+		t.Errorf("applied %v, want one event", got)
 	}
 }
 
 func TestRunTwice(t *testing.T) {
 	t.Parallel()
 	v := counts("twice")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	r := w.runner(Config{}, v)
 	stop := w.start(r)
 	w.wait(w.append("s", added{1}), v)
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "runs already") {
-		t.Errorf("a second Run gives %v", err)
+		t.Errorf("a concurrent Run returned %v, want an error", err)
 	}
 	stop()
-	stop = w.start(r) // again, after it has ended
+	stop = w.start(r) // a runner can run again after Run has returned
 	w.wait(w.append("s", added{1}), v)
 	stop()
 }
 
-// Two runners: one works, the other waits and takes over when the first ends.
-func TestStandby(t *testing.T) {
+// One of two runners applies events. The other stands by and takes over when the first stops.
+func TestStandbyTakesOver(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("standing_by")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	a, b := w.runner(Config{}, v), w.runner(Config{}, v)
 	stop := w.start(a)
 	w.wait(w.append("s", added{1}), v)
 	w.start(b)
-	livetest.Eventually(t, "the second is on standby", func() bool {
+	livetest.Eventually(t, "the second runner is on standby", func() bool {
 		h := b.Health(t.Context())
 		return h.Ready && h.Parts[0].State == "standby"
 	})
 	lag, err := b.Lag(t.Context())
 	if err != nil || lag[0].Owner == "" || lag[0].State != "running" {
-		t.Errorf("the lag is %+v %v", lag, err)
+		t.Errorf("got lag %+v, %v; want a running projection with an owner", lag, err)
 	}
 	for range 30 {
 		w.wait(w.append("s", added{1}), v)
 	}
 	if state := b.Health(t.Context()).Parts[0].State; state != "standby" {
-		t.Errorf("the second is %s while the first works", state)
+		t.Errorf("the second runner is %s, want standby", state)
 	}
 	stop()
-	w.wait(w.append("s", added{1}), v) // long before the lease of 10 s would have ended: it was released
+	w.wait(w.append("s", added{1}), v) // the lease was released, so this does not wait 10 s for its expiry
 	if got := rowsOf(w, v)["s"].Events; got != 32 {
-		t.Errorf("%d events", got)
+		t.Errorf("got %d events, want 32", got)
 	}
 }
 
-// Every statement on the tables of a view probes its primary key, also after the table was analysed while empty.
-func TestPlansHaveNoScan(t *testing.T) {
+// Every statement on a view's table uses its primary key, even if the table was analyzed while empty.
+func TestQueriesUseIndexes(t *testing.T) {
 	t.Parallel()
 	v := View[struct {
 		A string
@@ -170,7 +171,7 @@ func TestPlansHaveNoScan(t *testing.T) {
 		}, func(s everything, _ Event[added]) everything { return s })},
 	}
 	pool := postgrestest.New(t)
-	w := openWorld(t, pool, v)
+	w := openFixture(t, pool, v)
 	d, err := v.define()
 	if err != nil {
 		t.Fatal(err)
@@ -185,21 +186,21 @@ func TestPlansHaveNoScan(t *testing.T) {
 			w.exec("VACUUM ANALYZE daybook.held")
 			w.exec("VACUUM ANALYZE daybook.letters")
 		}
-		// The settings are those that the statements run with: batches of a runner by their first statement, Get and
-		// inline batches by probe.
+		// These are the planner settings of production. A runner's batch sets them in its first statement, and Get and
+		// inline batches use guardSQL.
 		for name, sql := range map[string]string{"load": d.table.LoadSQL, "get": d.table.GetSQL, "upsert": d.table.UpsertSQL, "remove": d.table.RemoveSQL} {
-			explain(t, w, name, sql, "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", nil)
+			checkNoSeqScan(t, w, name, sql, "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", nil)
 		}
-		// The tables of a few rows per consumer are read whole by right.
+		// Tables with only a few rows per consumer may be scanned.
 		small := []string{"store", "consumers", "segments", "checkpoints", "parked", "projection_versions"}
 		restart := &pgx.Batch{}
 		parking.Owner{Schema: "daybook"}.Reset(restart, parking.By{})
 		for name, sql := range map[string]string{"parked": parkedSQL, "letter": openLetterSQL, "restart": restart.QueuedQueries[0].SQL} {
-			explain(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+			checkNoSeqScan(t, w, name, pgsql.Expand(sql, "daybook"), "SET LOCAL enable_seqscan = off; SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 		}
-		explain(t, w, "ask", pgsql.Expand(progressSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
+		checkNoSeqScan(t, w, "ask", pgsql.Expand(progressSQL, "daybook"), "SET LOCAL plan_cache_mode = force_generic_plan", "", small)
 	}
-	// Planned each time, with their values: what they do on a log that has grown counts.
+	// These queries are planned with their arguments on each call, so check them on a larger log.
 	for range 20 {
 		var events []any
 		for range 200 {
@@ -210,14 +211,14 @@ func TestPlansHaveNoScan(t *testing.T) {
 	for _, st := range []struct{ name, sql, values string }{
 		{"head", headSQL, "3999"}, {"lag", lagSQL, "'planned', 1"},
 	} {
-		explain(t, w, st.name, pgsql.Expand(st.sql, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", st.values,
+		checkNoSeqScan(t, w, st.name, pgsql.Expand(st.sql, "daybook"), "SET LOCAL plan_cache_mode = force_custom_plan", st.values,
 			[]string{"store", "consumers", "segments", "checkpoints", "parked"})
 	}
 }
 
-// explain fails the test when a statement scans a table that is not among those named. Without values its parameters are
-// NULL.
-func explain(t *testing.T, w *world, name, sql, settings, values string, may []string) {
+// checkNoSeqScan fails the test if the plan of a statement scans a table that is not listed in may. If values is empty, all
+// parameters are NULL.
+func checkNoSeqScan(t *testing.T, w *fixture, name, sql, settings, values string, scannable []string) {
 	t.Helper()
 	tx, err := w.pool.Begin(t.Context())
 	if err != nil {
@@ -227,7 +228,7 @@ func explain(t *testing.T, w *world, name, sql, settings, values string, may []s
 	if _, err := tx.Exec(t.Context(), settings+"; PREPARE p AS "+sql); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
-	var params int // the number of parameters is known to the server only
+	var params int // only the server knows the number of parameters
 	if err := tx.QueryRow(t.Context(), "SELECT cardinality(parameter_types) FROM pg_prepared_statements WHERE name = 'p'").Scan(&params); err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +238,7 @@ func explain(t *testing.T, w *world, name, sql, settings, values string, may []s
 	lines := livetest.QueryColumn[string](t, tx, fmt.Sprintf("EXPLAIN EXECUTE p(%s)", values))
 	for _, line := range lines {
 		_, table, scans := strings.Cut(line, "Seq Scan on ")
-		if table, _, _ = strings.Cut(table, " "); scans && !slices.Contains(may, table) {
+		if table, _, _ = strings.Cut(table, " "); scans && !slices.Contains(scannable, table) {
 			t.Errorf("%s with %q scans %s:\n%s", name, settings, table, strings.Join(lines, "\n"))
 		}
 	}

@@ -16,23 +16,24 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-var errAway = errors.New("the broker is away")
+var errBrokerDown = errors.New("the broker is unavailable")
 
-// moody is a broker that is there or not. When it goes it ends the subscriptions that it has, or leaves them silent.
-type moody struct {
-	*streamWorld
+// outageBroker is a broker that can be taken down. An outage closes its subscriptions or, if silent is set, leaves them open
+// without messages.
+type outageBroker struct {
+	*topicFixture
 	silent bool
 
 	mu   sync.Mutex
-	away bool
+	down bool
 	ends []func()
 }
 
-func (m *moody) set(away bool) {
+func (m *outageBroker) setDown(down bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.away = away
-	if away && !m.silent {
+	m.down = down
+	if down && !m.silent {
 		for _, end := range m.ends {
 			end()
 		}
@@ -40,34 +41,34 @@ func (m *moody) set(away bool) {
 	}
 }
 
-func (m *moody) isAway() bool {
+func (m *outageBroker) isDown() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.away
+	return m.down
 }
 
-func (m *moody) Publish(topic string, messages ...*message.Message) error {
-	if m.isAway() {
-		return errAway
+func (m *outageBroker) Publish(topic string, messages ...*message.Message) error {
+	if m.isDown() {
+		return errBrokerDown
 	}
 	return m.channel.Publish(topic, messages...)
 }
 
-func (m *moody) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+func (m *outageBroker) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.away {
-		return nil, errAway
+	if m.down {
+		return nil, errBrokerDown
 	}
 	ctx, end := context.WithCancel(ctx)
 	m.ends = append(m.ends, end)
 	return m.channel.Subscribe(ctx, topic)
 }
 
-func (m *moody) Close() error { return nil }
+func (m *outageBroker) Close() error { return nil }
 
-// A broker that is away costs latency and nothing else: from the start, or from the middle on, loudly or silently.
-func TestStreamBrokerAway(t *testing.T) {
+// A broker outage only adds latency, whether it begins before or after the start, and whether or not it is reported.
+func TestTopicSurvivesBrokerOutage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ fromTheStart, silent bool }{
@@ -75,10 +76,10 @@ func TestStreamBrokerAway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, v := strict("away"), counts("away_view")
-			w := newStreamWorld(t, p, v)
-			w.expect("tests", p, v)
-			m := &moody{streamWorld: w, away: c.fromTheStart, silent: c.silent}
+			p, v := strictProjection("away"), counts("away_view")
+			w := newTopicFixture(t, p, v)
+			w.registerGroup("tests", p, v)
+			m := &outageBroker{topicFixture: w, down: c.fromTheStart, silent: c.silent}
 			r := w.relay(m, outbox.Config{})
 			w.run(r)
 			var lines livetest.LogBuffer
@@ -87,26 +88,26 @@ func TestStreamBrokerAway(t *testing.T) {
 			if !c.fromTheStart {
 				w.follow(s, Config{}, p, v)
 				f.append(30)
-				f.applied(p, v)
-				m.set(true)
+				f.awaitAndCheck(p, v)
+				m.setDown(true)
 			} else {
-				w.run(w.reader(s, Config{}, p, v))
+				w.run(w.runnerOn(s, Config{}, p, v))
 			}
 			for range 3 {
 				f.append(30)
-				f.applied(p, v)
+				f.awaitAndCheck(p, v)
 			}
 			livetest.Eventually(t, "the relay waits", func() bool { return !r.Health(t.Context()).Ready })
 			if !c.silent {
-				livetest.Eventually(t, "the subscription says that the broker is away", func() bool {
+				livetest.Eventually(t, "the subscription reports the outage", func() bool {
 					h := s.Health(t.Context())
-					return !h.Ready && h.State == "waiting" && strings.Contains(h.Reason, topicAll) && strings.Contains(h.Reason, errAway.Error())
+					return !h.Ready && h.State == "waiting" && strings.Contains(h.Reason, topicAll) && strings.Contains(h.Reason, errBrokerDown.Error())
 				})
 			}
-			m.set(false)
-			livetest.Eventually(t, "all is well", func() bool { return r.Health(t.Context()).Ready && s.Health(t.Context()).Ready })
+			m.setDown(false)
+			livetest.Eventually(t, "the relay and the subscription are ready", func() bool { return r.Health(t.Context()).Ready && s.Health(t.Context()).Ready })
 			f.append(30)
-			f.applied(p, v)
+			f.awaitAndCheck(p, v)
 			want := map[string]int{"subscription following": 1, "subscription waiting": 1}
 			switch {
 			case c.silent:
@@ -123,16 +124,16 @@ func TestStreamBrokerAway(t *testing.T) {
 	}
 }
 
-// closing ends each subscription after a few messages, and refuses every second one.
-type closing struct {
-	*streamWorld
+// closingSubscriber is a subscriber that closes each subscription after a few messages, and fails every second Subscribe.
+type closingSubscriber struct {
+	*topicFixture
 	after    int
 	attempts atomic.Int64
 }
 
-func (c *closing) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+func (c *closingSubscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	if c.attempts.Add(1)%2 == 0 {
-		return nil, errAway
+		return nil, errBrokerDown
 	}
 	ctx, end := context.WithCancel(ctx)
 	in, err := c.channel.Subscribe(ctx, topic)
@@ -159,52 +160,54 @@ func (c *closing) Subscribe(ctx context.Context, topic string) (<-chan *message.
 	return out, nil
 }
 
-func (*closing) Close() error { return nil }
+func (*closingSubscriber) Close() error { return nil }
 
-// A subscriber that closes its channel again and again is subscribed to again.
-func TestStreamSubscriberCloses(t *testing.T) {
+// The runner resubscribes each time the subscriber closes its channel.
+func TestTopicResubscribesAfterClose(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	p, v := strict("closing"), counts("closing_view")
-	w := newStreamWorld(t, p, v)
+	p, v := strictProjection("closing"), counts("closing_view")
+	w := newTopicFixture(t, p, v)
 	w.run(w.relay(w.channel, outbox.Config{}))
-	c := &closing{streamWorld: w, after: 5}
+	c := &closingSubscriber{topicFixture: w, after: 5}
 	s := w.subscription(c, outbox.SubscriptionConfig{Silence: 150 * time.Millisecond})
 	w.follow(s, Config{}, p, v)
 	f := w.traffic()
-	livetest.Eventually(t, "it has subscribed ten times", func() bool {
+	livetest.Eventually(t, "ten subscription attempts", func() bool {
 		f.append(3)
 		<-time.After(10 * time.Millisecond)
 		return c.attempts.Load() >= 10
 	})
-	f.applied(p, v)
+	f.awaitAndCheck(p, v)
 }
 
-// deaf never ends a subscription by itself, whatever its context says.
-type deaf chan *message.Message
+// stuckSubscriber is a subscriber that ignores the cancellation of its context.
+type stuckSubscriber chan *message.Message
 
-func (d deaf) Subscribe(context.Context, string) (<-chan *message.Message, error) { return d, nil }
+func (d stuckSubscriber) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	return d, nil
+}
 
-func (deaf) Close() error { return nil }
+func (stuckSubscriber) Close() error { return nil }
 
-// A subscriber that ignores the end of its context keeps nobody: the runner ends, and its lease is free.
-func TestStreamSubscriberIgnoresTheEnd(t *testing.T) {
+// A subscriber that ignores cancellation does not keep the runner from returning and releasing its lease.
+func TestTopicShutdownAbandonsStuckSubscriber(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	p, v := strict("deaf"), counts("deaf_view")
-	w := newStreamWorld(t, p, v)
-	d := make(deaf)
+	p, v := strictProjection("deaf"), counts("deaf_view")
+	w := newTopicFixture(t, p, v)
+	d := make(stuckSubscriber)
 	defer close(d)
 	s := w.subscription(d, outbox.SubscriptionConfig{Silence: 100 * time.Millisecond})
 	stop := w.follow(s, Config{}, p, v)
 	f := w.traffic()
 	f.append(20)
-	f.applied(p, v)
+	f.awaitAndCheck(p, v)
 	livetest.StopWithin(t, 2*time.Second, stop)
-	if owner := ask[string](w.world, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'deaf'"); owner != "" {
+	if owner := queryValue[string](w.fixture, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'deaf'"); owner != "" {
 		t.Errorf("the lease is still %q", owner)
 	}
 	if h := s.Health(t.Context()); h.State != "standby" {
-		t.Errorf("the subscription is %+v", h)
+		t.Errorf("got subscription health %+v, want standby", h)
 	}
 }

@@ -18,25 +18,25 @@ import (
 )
 
 var (
-	crashStrict = strict("crash_strict")
+	crashStrict = strictProjection("crash_strict")
 	crashCounts = counts("crash_counts")
 )
 
-// letter is a message on its way to another process.
-type letter struct {
+// pipeMessage is a broker message as it is sent through a pipe to a child process.
+type pipeMessage struct {
 	Topic, UUID string
 	Payload     []byte
 	Metadata    message.Metadata
 }
 
-// letters are what comes in, for who has subscribed; there is one subscription at a time.
-type letters struct{ in chan *message.Message }
+// pipeSubscriber is a subscriber that delivers the messages from a pipe. It supports one subscription at a time.
+type pipeSubscriber struct{ in chan *message.Message }
 
-func (l letters) read(from io.Reader) {
+func (l pipeSubscriber) read(from io.Reader) {
 	lines := bufio.NewScanner(from)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
-		var one letter
+		var one pipeMessage
 		if json.Unmarshal(lines.Bytes(), &one) != nil {
 			continue
 		}
@@ -44,13 +44,13 @@ func (l letters) read(from io.Reader) {
 		msg.Metadata = one.Metadata
 		select {
 		case l.in <- msg:
-		default: // nobody takes it
+		default: // drop the message if the buffer is full
 		}
 	}
 	os.Exit(4) // the test has ended
 }
 
-func (l letters) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+func (l pipeSubscriber) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
 	out := make(chan *message.Message)
 	go func() {
 		defer close(out)
@@ -70,23 +70,23 @@ func (l letters) Subscribe(ctx context.Context, _ string) (<-chan *message.Messa
 	return out, nil
 }
 
-func (letters) Close() error { return nil }
+func (pipeSubscriber) Close() error { return nil }
 
-// followInChild runs the projection named c.Role on the published stream. Its broker is standard input.
+// followInChild runs the projection named c.Role on a topic, whose messages it reads from standard input.
 func followInChild(ctx context.Context, c livetest.Worker) error {
-	broker := letters{make(chan *message.Message, 1000)}
+	broker := pipeSubscriber{make(chan *message.Message, 1000)}
 	go broker.read(os.Stdin)
 	s, err := outbox.NewSubscription(c.Store.Outbox(), broker, outbox.SubscriptionConfig{Topic: topicAll, Group: c.Role, Silence: 300 * time.Millisecond})
 	if err != nil {
 		return err
 	}
 	run := Config{Lease: c.Lease, BatchSize: c.BatchSize}
-	var awake batchTeller
-	run.Observer = &awake
-	reached := livetest.SignalAt(c.At, awake.tell)
-	run.probe = func(place string) {
-		if s.Stats().Received > 0 { // visits count from when the broker has brought something
-			reached(place)
+	var reporter batchReporter
+	run.Observer = &reporter
+	reached := livetest.SignalAt(c.At, reporter.arm)
+	run.probe = func(point string) {
+		if s.Stats().Received > 0 { // count crash points only after the broker has delivered a message
+			reached(point)
 		}
 	}
 	var def Definition = crashCounts
@@ -101,9 +101,9 @@ func followInChild(ctx context.Context, c livetest.Worker) error {
 	return r.Run(ctx)
 }
 
-// pipes is a broker whose subscribers are processes: each gets every message, or, when they share, one of them does.
-// What a process does not take is lost.
-type pipes struct {
+// pipeBroker is a broker whose subscribers are child processes. Each process gets every message or, if shared is set, the
+// processes take turns. Messages that a process does not read are lost.
+type pipeBroker struct {
 	shared bool
 
 	mu   sync.Mutex
@@ -111,15 +111,15 @@ type pipes struct {
 	turn int
 }
 
-func (p *pipes) Publish(topic string, messages ...*message.Message) error {
+func (p *pipeBroker) Publish(topic string, messages ...*message.Message) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, msg := range messages {
-		line, err := json.Marshal(letter{topic, msg.UUID, msg.Payload, msg.Metadata})
+		line, err := json.Marshal(pipeMessage{topic, msg.UUID, msg.Payload, msg.Metadata})
 		if err != nil {
 			return err
 		}
-		line = append(line, '\n') // once: the subscribers share the bytes
+		line = append(line, '\n') // before the loop, because the subscribers share the bytes
 		to := p.to
 		if p.shared && len(to) > 0 {
 			p.turn++
@@ -135,10 +135,10 @@ func (p *pipes) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-func (*pipes) Close() error { return nil }
+func (*pipeBroker) Close() error { return nil }
 
-// join adds a process, until the test ends.
-func (p *pipes) join(t *testing.T, stdin io.WriteCloser) {
+// join subscribes a process until the test ends.
+func (p *pipeBroker) join(t *testing.T, stdin io.WriteCloser) {
 	lines := make(chan []byte, 1000)
 	p.mu.Lock()
 	p.to = append(p.to, lines)
@@ -148,12 +148,12 @@ func (p *pipes) join(t *testing.T, stdin io.WriteCloser) {
 		defer close(ended)
 		for line := range lines {
 			if _, err := stdin.Write(line); err != nil {
-				return // it is dead
+				return // the process has exited
 			}
 		}
 		_ = stdin.Close() // the process may be gone
 	}()
-	t.Cleanup(func() { // after the process was killed, and the relay has ended
+	t.Cleanup(func() { // runs after the process and the relay have stopped
 		p.mu.Lock()
 		p.to = nil
 		p.mu.Unlock()
@@ -162,18 +162,18 @@ func (p *pipes) join(t *testing.T, stdin io.WriteCloser) {
 	})
 }
 
-// spawnFollower starts a process that follows the stream that b brings it.
-func (w *streamWorld) spawnFollower(t *testing.T, b *pipes, what, at, opts string) *livetest.Process {
+// spawnFollower starts a process that receives its messages from b.
+func (w *topicFixture) spawnFollower(t *testing.T, b *pipeBroker, role, at, opts string) *livetest.Process {
 	t.Helper()
 	return livetest.Spawn(t, livetest.Child{
-		DB: w.pool, Role: what, At: at, Options: opts, Input: func(in io.WriteCloser) { b.join(t, in) },
+		DB: w.pool, Role: role, At: at, Options: opts, Input: func(in io.WriteCloser) { b.join(t, in) },
 	})
 }
 
-// everywhere publishes to several brokers.
-type everywhere []message.Publisher
+// multiPublisher publishes to several brokers.
+type multiPublisher []message.Publisher
 
-func (e everywhere) Publish(topic string, messages ...*message.Message) error {
+func (e multiPublisher) Publish(topic string, messages ...*message.Message) error {
 	for _, p := range e {
 		for _, msg := range messages {
 			if err := p.Publish(topic, msg.Copy()); err != nil {
@@ -184,4 +184,4 @@ func (e everywhere) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-func (everywhere) Close() error { return nil }
+func (multiPublisher) Close() error { return nil }

@@ -15,36 +15,36 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// subscribed tells when somebody has subscribed.
-type subscribed struct {
+// signalingSubscriber is a subscriber that signals each call of Subscribe.
+type signalingSubscriber struct {
 	message.Subscriber
-	told chan struct{}
+	ready chan struct{}
 }
 
-func (s subscribed) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+func (s signalingSubscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	messages, err := s.Subscriber.Subscribe(ctx, topic)
-	s.told <- struct{}{}
+	s.ready <- struct{}{}
 	return messages, err
 }
 
-// listener writes down what a live listener gets.
+// listener records the messages that outbox.Live delivers.
 type listener struct {
 	mu  sync.Mutex
 	got []int64
 }
 
-func (l *listener) heard() []int64 {
+func (l *listener) received() []int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]int64(nil), l.got...)
 }
 
-// listen returns when the listener is reached by the broker.
-func (l *listener) listen(w *streamWorld) (stop func()) {
+// listen starts the listener and returns when it has subscribed.
+func (l *listener) listen(w *topicFixture) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	told, done := make(chan struct{}, 1), make(chan error, 1)
 	go func() {
-		done <- outbox.Live(ctx, subscribed{w.channel, told}, topicAll, func(_ context.Context, r outbox.Received) error {
+		done <- outbox.Live(ctx, signalingSubscriber{w.channel, told}, topicAll, func(_ context.Context, r outbox.Received) error {
 			payload, err := testEvents.Decode(r.RecordedEvent)
 			l.mu.Lock()
 			defer l.mu.Unlock()
@@ -63,10 +63,10 @@ func (l *listener) listen(w *streamWorld) (stop func()) {
 	})
 }
 
-// backlog is how many messages of the topic a group has not passed.
-func (w *streamWorld) backlog(group string) int {
+// backlog returns the number of messages that a group has not consumed.
+func (w *topicFixture) backlog(group string) int {
 	w.t.Helper()
-	return ask[int](w.world, `
+	return queryValue[int](w.fixture, `
 SELECT count(*)::int FROM daybook.outbox o
   JOIN daybook.subscribers s ON s.topic = o.topic AND s.group_name = $1
   JOIN daybook.segments g ON g.consumer = s.consumer AND g.version = s.version
@@ -74,17 +74,17 @@ SELECT count(*)::int FROM daybook.outbox o
  WHERE o.last_position > greatest(g.floor, coalesce(c.applied, 0))`, group)
 }
 
-// Eight orders and three groups, each with its own progress; one of them, and a live listener, are down for orders 3 to
-// 6. The group gets them afterwards, the listener does not, and nobody else notices anything.
-func TestStreamFanOut(t *testing.T) {
+// Three independent groups consume eight orders. One group and a live listener are down for orders 3 to 6. That group
+// receives them afterwards, the listener misses them, and the other groups are unaffected.
+func TestTopicFanOut(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	shipping, billing, search := logged("shipping"), logged("billing"), logged("search")
-	w := newStreamWorld(t, shipping, billing, search)
+	shipping, billing, search := loggingProjection("shipping"), loggingProjection("billing"), loggingProjection("search")
+	w := newTopicFixture(t, shipping, billing, search)
 	w.run(w.relay(w.channel, outbox.Config{}))
 	groups := map[string]*outbox.Subscription{}
 	begin := func(p Projection) (stop func()) {
-		groups[p.Name] = w.subscription(w.channel, outbox.SubscriptionConfig{Group: p.Name, Silence: far})
+		groups[p.Name] = w.subscription(w.channel, outbox.SubscriptionConfig{Group: p.Name, Silence: longInterval})
 		return w.follow(groups[p.Name], Config{}, p)
 	}
 	begin(shipping)
@@ -93,11 +93,11 @@ func TestStreamFanOut(t *testing.T) {
 	var live listener
 	stopLive := live.listen(w)
 	peak := 0
-	var all eventstore.Token // of the orders so far, which are in several partitions
+	var all eventstore.Token // covers the orders so far, which are in several partitions
 	for order := int64(1); order <= 8; order++ {
 		switch order {
 		case 3:
-			livetest.Eventually(t, "the listener has heard both", func() bool { return len(live.heard()) == 2 })
+			livetest.Eventually(t, "the listener has received two orders", func() bool { return len(live.received()) == 2 })
 			stopSearch()
 			stopLive()
 		case 7:
@@ -105,7 +105,7 @@ func TestStreamFanOut(t *testing.T) {
 			stopLive = live.listen(w)
 		}
 		token := w.append(fmt.Sprint("order", order), added{order})
-		w.wait(token, shipping, billing) // before the next order, and brought by the broker
+		w.wait(token, shipping, billing) // delivered by the broker before the next order
 		var err error
 		if all, err = all.Merge(token); err != nil {
 			t.Fatal(err)
@@ -119,25 +119,25 @@ func TestStreamFanOut(t *testing.T) {
 			t.Errorf("after order %d search has a backlog of %d, want %d", order, left, want)
 		}
 		if others := w.backlog("shipping") + w.backlog("billing"); others != 0 {
-			t.Errorf("after order %d the others have a backlog of %d", order, others)
+			t.Errorf("after order %d the other groups have a backlog of %d, want 0", order, others)
 		}
 	}
-	livetest.Eventually(t, "the listener has heard the last", func() bool { h := live.heard(); return len(h) > 0 && h[len(h)-1] == 8 })
+	livetest.Eventually(t, "the listener has received the last order", func() bool { h := live.received(); return len(h) > 0 && h[len(h)-1] == 8 })
 	stopLive()
 	if peak != 4 {
 		t.Errorf("the backlog of search peaks at %d, want 4", peak)
 	}
 	for _, p := range []Projection{shipping, billing, search} {
-		if diff := gocmp.Diff(oneTo(8), values(w.world, p.Name)); diff != "" {
+		if diff := gocmp.Diff(oneTo(8), loggedValues(w.fixture, p.Name)); diff != "" {
 			t.Errorf("%s: %s", p.Name, diff)
 		}
 	}
-	if diff := gocmp.Diff([]int64{1, 2, 7, 8}, live.heard()); diff != "" {
+	if diff := gocmp.Diff([]int64{1, 2, 7, 8}, live.received()); diff != "" {
 		t.Errorf("live: %s", diff)
 	}
 	for _, name := range []string{"shipping", "billing"} {
 		if s := groups[name].Stats(); s.Filled != 0 || s.Silences != 0 || s.Refused != 0 || s.Overruns != 0 {
-			t.Errorf("%s noticed something: %+v", name, s)
+			t.Errorf("%s: got stats %+v, want no delivery problems", name, s)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// filteringPublisher reports success for every message, and publishes those that pass.
+// filteringPublisher reports success for every message, but publishes only the kinds that pass accepts.
 type filteringPublisher struct {
 	message.Publisher
 	pass func(kind outbox.Kind) bool
@@ -24,13 +24,13 @@ func (p filteringPublisher) Publish(topic string, messages ...*message.Message) 
 	return p.Publisher.Publish(topic, messages...)
 }
 
-// Tokens are met and the checkpoint advances in all partitions although no head arrives.
-func TestStreamAdvancesWithoutHeads(t *testing.T) {
+// Waits succeed and the checkpoint advances in all partitions, even if no head message arrives.
+func TestTopicAdvancesWithoutHeadMessages(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := gone("gone")
-	w := newStreamWorld(t, v)
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: far})
+	v := removalCounts("gone")
+	w := newTopicFixture(t, v)
+	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: longInterval})
 	w.follow(s, Config{}, v)
 	var heads atomic.Int64
 	w.run(w.relay(filteringPublisher{w.channel, func(kind outbox.Kind) bool {
@@ -43,23 +43,23 @@ func TestStreamAdvancesWithoutHeads(t *testing.T) {
 	for i := range events {
 		w.wait(w.append(fmt.Sprint(i), removed{1}, added{1}), v) // the second event is not on the topic
 	}
-	w.passed(v.Name)
-	if rows, stats := len(rowsOf(w.world, v)), s.Stats(); rows != events || heads.Load() > events || stats.Filled+stats.Silences > 0 {
-		t.Errorf("%d rows, %d heads, %+v", rows, heads.Load(), stats)
+	w.awaitCaughtUp(v.Name)
+	if rows, stats := len(rowsOf(w.fixture, v)), s.Stats(); rows != events || heads.Load() > events || stats.Filled+stats.Silences > 0 {
+		t.Errorf("got %d rows, %d head messages, stats %+v; want 10 rows, at most 10 heads and no outbox reads", rows, heads.Load(), stats)
 	}
 }
 
 // The relay's checkpoint never moves a partition past a message that the broker lost.
-func TestStreamDoesNotAdvancePastALostMessage(t *testing.T) {
+func TestTopicDoesNotSkipLostMessage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := gone("gone")
-	w := newStreamWorld(t, v)
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: far}), Config{}, v)
+	v := removalCounts("gone")
+	w := newTopicFixture(t, v)
+	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: longInterval}), Config{}, v)
 	w.run(w.relay(filteringPublisher{w.channel, func(kind outbox.Kind) bool { return kind == outbox.KindHead }}, outbox.Config{}))
 	w.wait(w.append("s", added{1}), v)
 	w.wait(w.append("s", removed{7}, added{1}), v)
-	if row := rowsOf(w.world, v)["s"]; row.Sum != -7 {
-		t.Errorf("the row is %+v", row)
+	if row := rowsOf(w.fixture, v)["s"]; row.Sum != -7 {
+		t.Errorf("got row %+v, want the sum -7", row)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// mischief is a broker that takes every message, loses a tenth, delivers a tenth twice, and all of them in disorder.
-type mischief struct {
+// unreliableBroker is a broker that accepts every message, loses a tenth, duplicates a tenth and reorders them all.
+type unreliableBroker struct {
 	message.Publisher
 	mu                    sync.Mutex
 	random                *rand.Rand
@@ -24,7 +24,7 @@ type mischief struct {
 	lost, doubled, passed int
 }
 
-func (m *mischief) Publish(topic string, messages ...*message.Message) error {
+func (m *unreliableBroker) Publish(topic string, messages ...*message.Message) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, msg := range messages {
@@ -50,36 +50,36 @@ func (m *mischief) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// Whatever the broker does, rows are exact, and no projection begins anew or stops.
-func TestStreamHostileBroker(t *testing.T) {
+// Lost, duplicated and reordered messages leave the rows correct, and do not restart or stop a projection.
+func TestTopicSurvivesUnreliableBroker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for seed := range uint64(max(2, testscale.N(20))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			p, v := strict("hostile"), counts("hostile_view")
-			w := newStreamWorld(t, p, v)
-			m := &mischief{Publisher: w.channel, random: rand.New(rand.NewPCG(seed, 1))}
+			p, v := strictProjection("hostile"), counts("hostile_view")
+			w := newTopicFixture(t, p, v)
+			m := &unreliableBroker{Publisher: w.channel, random: rand.New(rand.NewPCG(seed, 1))}
 			w.run(w.relay(m, outbox.Config{BatchSize: 50}))
 			var lines livetest.LogBuffer
 			s := w.subscription(w.channel, outbox.SubscriptionConfig{Silence: 300 * time.Millisecond, Buffer: 40})
 			stop := w.follow(s, Config{OnFailure: Stop, Attempts: 1, BatchSize: 20, Logger: lines.Logger()}, p, v)
 			f := w.traffic()
 			f.append(max(testscale.N(500), 200))
-			f.applied(p, v)
-			if n := ask[int](w.world, "SELECT max(epoch)::int FROM daybook.segments"); n != 1 {
-				t.Errorf("a lease was taken %d times", n)
+			f.awaitAndCheck(p, v)
+			if n := queryValue[int](w.fixture, "SELECT max(epoch)::int FROM daybook.segments"); n != 1 {
+				t.Errorf("a lease was taken %d times, want 1", n)
 			}
 			stop()
-			if got := strings.Count(lines.String(), "\n"); got != 4 { // running and standby of each
-				t.Errorf("%d log lines:\n%s", got, lines.String())
+			if got := strings.Count(lines.String(), "\n"); got != 4 { // "running" and "standby" for each projection
+				t.Errorf("got %d log lines, want 4:\n%s", got, lines.String())
 			}
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			stats := s.Stats()
 			t.Logf("%d lost, %d doubled of %d; %+v", m.lost, m.doubled, m.passed, stats)
 			if m.lost == 0 || m.doubled == 0 || stats.Filled == 0 || stats.Repeated == 0 {
-				t.Error("the broker was not hostile")
+				t.Error("the run did not exercise both lost and duplicated messages")
 			}
 		})
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// What others may see of additions, and a message that is no event.
+// announced is the public form of an added event. mailed is a message that is enqueued without an event.
 type (
 	announced struct{ Text string }
 	mailed    struct{ N int64 }
@@ -24,8 +24,8 @@ type (
 
 var publicEvents = eventstore.NewCatalog(eventstore.TypeOf[announced]("public.announced"), eventstore.TypeOf[mailed]("public.mailed"))
 
-// published writes down what a topic of other types brings, once.
-func published(name string) Projection {
+// publicProjection returns a projection that records the public messages, and fails on a duplicate.
+func publicProjection(name string) Projection {
 	insert := func(ctx context.Context, tx pgx.Tx, position eventstore.Position, text string) error {
 		_, err := tx.Exec(ctx, fmt.Sprintf("INSERT INTO %s (position, text) VALUES ($1, $2)", name), position.Ordinal(), text)
 		return err
@@ -47,12 +47,12 @@ func published(name string) Projection {
 	}
 }
 
-// A route with a filter and a mapping, and messages of a transaction's own, arrive at a projection of public types: in
-// order per key, and once, from the broker as from the outbox.
-func TestStreamOfPublicMessages(t *testing.T) {
+// A projection of public types receives both filtered, mapped events and directly enqueued messages. Each arrives once
+// and in order per key, from the broker or from the outbox.
+func TestTopicOfPublicMessages(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	p := published("announcements")
+	p := publicProjection("announcements")
 	route := eventstore.Route{
 		Topic: "public", Types: []string{"test.added"},
 		Where: func(_ eventstore.StreamID, e eventstore.EventData) bool {
@@ -67,7 +67,7 @@ func TestStreamOfPublicMessages(t *testing.T) {
 			return publicEvents.Encode(announced{fmt.Sprintf("%s %d", s.ID, payload.(added).N)})
 		},
 	}
-	w := openRoutedWorld(t, postgrestest.New(t), []eventstore.Route{route}, p)
+	w := openRoutedFixture(t, postgrestest.New(t), []eventstore.Route{route}, p)
 	want := map[string][]string{}
 	expect := func(key string, n int64) { want[key] = append(want[key], fmt.Sprintf("%s %d", key, n)) }
 	enqueue := func(key string, commit bool, numbers ...int64) {
@@ -76,7 +76,7 @@ func TestStreamOfPublicMessages(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = tx.Rollback(context.Background()) }() // after the commit it does nothing
+		defer func() { _ = tx.Rollback(context.Background()) }() // a no-op after the commit
 		for _, n := range numbers {
 			data, err := publicEvents.Encode(mailed{n})
 			if err == nil {
@@ -118,7 +118,7 @@ func TestStreamOfPublicMessages(t *testing.T) {
 		for _, list := range want {
 			total += len(list)
 		}
-		livetest.Eventually(t, "everything has arrived", func() bool { return ask[int](w.world, "SELECT count(*)::int FROM announcements") >= total })
+		livetest.Eventually(t, "everything has arrived", func() bool { return queryValue[int](w.fixture, "SELECT count(*)::int FROM announcements") >= total })
 		texts := livetest.QueryColumn[string](t, w.pool, "SELECT text FROM announcements ORDER BY n")
 		got := map[string][]string{}
 		for _, text := range texts {
@@ -130,18 +130,18 @@ func TestStreamOfPublicMessages(t *testing.T) {
 		}
 	}
 	round(0) // read from the outbox
-	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: "public", Silence: far})
+	s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: "public", Silence: longInterval})
 	stop := w.follow(s, Config{}, p)
 	w.run(w.relay(w.channel, outbox.Config{}))
 	check()
-	round(100) // brought by the broker
+	round(100) // delivered by the broker
 	check()
 	if stats := s.Stats(); stats.Received == 0 || stats.Filled > 0 {
-		t.Errorf("the broker did not bring it: %+v", stats)
+		t.Errorf("got stats %+v, want all messages delivered by the broker", stats)
 	}
 	stop()
 	round(200)
-	w.sent()
+	w.awaitPublished()
 	w.follow(s, Config{}, p)
 	check()
 }

@@ -12,31 +12,31 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// A projection that stops while its process ends says why, and leaves its lease free: the next process need not wait for
-// it to run out.
-func TestStreamStopAtTheEndIsRecorded(t *testing.T) {
+// A projection that stops during shutdown still records the reason and releases its lease, so the next process need not
+// wait for the lease to expire.
+func TestStopDuringShutdownIsRecorded(t *testing.T) {
 	t.Parallel()
 	entered, fail := make(chan struct{}), make(chan struct{})
-	p := logged("stopping", func(context.Context, pgx.Tx, Event[added]) error {
+	p := loggingProjection("stopping", func(context.Context, pgx.Tx, Event[added]) error {
 		close(entered)
 		<-fail
 		return errors.New("never")
 	})
-	w := newStreamWorld(t, p)
+	w := newTopicFixture(t, p)
 	token := w.append("s", added{1})
-	r := w.reader(w.subscription(w.channel, outbox.SubscriptionConfig{}), Config{OnFailure: Stop, Attempts: 1, Lease: time.Minute}, p)
+	r := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{}), Config{OnFailure: Stop, Attempts: 1, Lease: time.Minute}, p)
 	stop := w.run(r)
 	<-entered
-	tx, err := w.pool.Begin(t.Context()) // whoever records the stop waits for this
+	tx, err := w.pool.Begin(t.Context()) // its lock delays the recording of the stop
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = tx.Rollback(context.Background()) }() // after the other it does nothing
+	defer func() { _ = tx.Rollback(context.Background()) }() // a no-op after the explicit rollback
 	livetest.Exec(t, tx, "SELECT 1 FROM daybook.consumers WHERE consumer = 'stopping' FOR NO KEY UPDATE")
 	close(fail)
-	w.reason(r)
-	livetest.Eventually(t, "it waits to record it", func() bool {
-		return ask[bool](w.world, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')")
+	w.awaitStopReason(r)
+	livetest.Eventually(t, "the worker waits for the lock", func() bool {
+		return queryValue[bool](w.fixture, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')")
 	})
 	ended := make(chan struct{})
 	go func() {
@@ -45,20 +45,20 @@ func TestStreamStopAtTheEndIsRecorded(t *testing.T) {
 	}()
 	select {
 	case <-ended:
-		t.Error("the end did not wait for the record")
+		t.Error("Run returned before the stop was recorded")
 	case <-time.After(100 * time.Millisecond):
 	}
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	<-ended
-	if got := ask[string](w.world, "SELECT owner FROM daybook.segments WHERE consumer = 'stopping'"); got != "" {
+	if got := queryValue[string](w.fixture, "SELECT owner FROM daybook.segments WHERE consumer = 'stopping'"); got != "" {
 		t.Errorf("the lease is still %q", got)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	stopped := mustBe[*StoppedError](t, NewWaiter(w.pool, WaiterConfig{}).WaitFor(ctx, token, p))
 	if stopped.State != "stopped" || stopped.Reason == "" {
-		t.Errorf("the store says %v", stopped)
+		t.Errorf("got %v, want stopped with a reason", stopped)
 	}
 }

@@ -16,80 +16,81 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// gone counts removals, which are on both topics.
-func gone(name string) View[string, count] {
+// removalCounts returns a view that counts removals, which are on both topics.
+func removalCounts(name string) View[string, count] {
 	return View[string, count]{Name: name, Version: 1, Events: testEvents, Folds: []Fold[string, count]{On(ByStream, count.removed)}}
 }
 
-// R-RW02: a token of an event that the projection never sees is met: by heads, which the relay sends, or, when the
-// broker is away, by asking the store.
-func TestStreamTokenOfAnEventNotOnTheTopic(t *testing.T) {
+// A wait succeeds for an event that is not on the projection's topic. The checkpoint advances through the relay's head
+// messages or, if the broker is silent, by polling the store.
+func TestWaitForEventOutsideTopic(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		silence time.Duration
 		relay   bool
-	}{"heads": {far, true}, "silence": {200 * time.Millisecond, false}} {
+	}{"heads": {longInterval, true}, "silence": {200 * time.Millisecond, false}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			v := gone("gone")
-			w := newStreamWorld(t, v)
+			v := removalCounts("gone")
+			w := newTopicFixture(t, v)
 			if c.relay {
 				w.run(w.relay(w.channel, outbox.Config{}))
 			}
 			s := w.subscription(w.channel, outbox.SubscriptionConfig{Topic: topicSome, Silence: c.silence})
 			w.follow(s, Config{}, v)
-			for n := range int64(5) { // it has never handled any event
+			for n := range int64(5) { // the view has not handled any event yet
 				began := time.Now()
 				w.wait(w.append("s", added{n}), v)
 				if took := time.Since(began); took > 10*time.Second {
 					t.Errorf("the wait took %v", took)
 				}
 			}
-			if n := len(rowsOf(w.world, v)); n != 0 {
-				t.Errorf("%d rows", n)
+			if n := len(rowsOf(w.fixture, v)); n != 0 {
+				t.Errorf("got %d rows, want none", n)
 			}
 			w.wait(w.append("s", removed{7}, added{1}), v)
-			if diff := rowsOf(w.world, v)["s"]; diff != (count{Sum: -7, Events: 1, Last: 6}) {
-				t.Errorf("the row is %+v", diff)
+			if diff := rowsOf(w.fixture, v)["s"]; diff != (count{Sum: -7, Events: 1, Last: 6}) {
+				t.Errorf("got row %+v, want only the removal applied", diff)
 			}
 			if stats := s.Stats(); c.relay && (stats.Silences > 0 || stats.Filled > 0) {
-				t.Errorf("the broker did not do: %+v", stats)
+				t.Errorf("got stats %+v, want no reads from the store", stats)
 			}
 			w.wait(eventstore.Token{}, v)
 		})
 	}
 }
 
-// R-RW03: a handler that waits for its own projection is told so at once, and does not block it.
-func TestStreamWaitInsideAHandler(t *testing.T) {
+// A handler that waits for its own projection gets an error immediately instead of deadlocking.
+func TestTopicWaitInsideHandler(t *testing.T) {
 	t.Parallel()
-	var w *streamWorld
+	var w *topicFixture
 	var p Projection
 	var token atomic.Pointer[eventstore.Token]
-	told := make(chan error, 10)
-	p = logged("inside", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
+	waitErr := make(chan error, 10)
+	p = loggingProjection("inside", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N == 2 {
-			told <- NewWaiter(w.pool, WaiterConfig{}).WaitFor(ctx, *token.Load(), p)
+			waitErr <- NewWaiter(w.pool, WaiterConfig{}).WaitFor(ctx, *token.Load(), p)
 		}
 		return nil
 	})
-	w = newStreamWorld(t, p)
+	w = newTopicFixture(t, p)
 	w.run(w.relay(w.channel, outbox.Config{}))
-	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Silence: far}), Config{}, p)
+	w.follow(w.subscription(w.channel, outbox.SubscriptionConfig{Silence: longInterval}), Config{}, p)
 	first := w.append("s", added{1})
 	token.Store(&first)
 	w.wait(first, p)
 	w.wait(w.append("s", added{2}), p)
-	if err := <-told; !errors.Is(err, ErrInsideHandler) {
-		t.Errorf("the handler is told %v", err)
+	if err := <-waitErr; !errors.Is(err, ErrInsideHandler) {
+		t.Errorf("the handler got %v, want ErrInsideHandler", err)
 	}
 }
 
-// Everything ends within two seconds under load, and leaves no goroutine. Not parallel: it counts.
-func TestStreamShutdown(t *testing.T) {
+// The runner and the relay stop within two seconds under load, and leak no goroutine. The test is not parallel, because
+// it counts goroutines.
+func TestTopicShutdownUnderLoad(t *testing.T) {
 	testscale.Long(t)
-	watching := logged("watching", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
+	watching := loggingProjection("watching", func(ctx context.Context, _ pgx.Tx, _ Event[added]) error {
 		timer := time.NewTimer(10 * time.Millisecond)
 		defer timer.Stop()
 		select {
@@ -100,7 +101,7 @@ func TestStreamShutdown(t *testing.T) {
 		}
 	})
 	entered, release := make(chan struct{}, 1), make(chan struct{})
-	deafTo := logged("deaf_handler", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
+	stuck := loggingProjection("deaf_handler", func(_ context.Context, _ pgx.Tx, e Event[added]) error {
 		select {
 		case entered <- struct{}{}:
 		default:
@@ -109,8 +110,8 @@ func TestStreamShutdown(t *testing.T) {
 		return nil
 	})
 	v := counts("ended_view")
-	w := newStreamWorld(t, watching, deafTo, v)
-	w.append("s", added{1}) // warms up what lives as long as the pool
+	w := newTopicFixture(t, watching, stuck, v)
+	w.append("s", added{1}) // starts the goroutines that live as long as the pool
 	before := goleak.IgnoreCurrent()
 	ctx, endLoad := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -130,8 +131,8 @@ func TestStreamShutdown(t *testing.T) {
 		stopRelay := w.run(w.relay(w.channel, outbox.Config{BatchSize: 20}))
 		s := w.subscription(w.channel, outbox.SubscriptionConfig{Buffer: 50})
 		stop := w.follow(s, Config{BatchSize: 50}, watching, v)
-		was := w.floorOf(v.Name)
-		livetest.Eventually(t, "it works", func() bool { return w.floorOf(v.Name) > was && s.Stats().Received > 0 })
+		was := w.checkpointOf(v.Name)
+		livetest.Eventually(t, "the view advances", func() bool { return w.checkpointOf(v.Name) > was && s.Stats().Received > 0 })
 		livetest.StopWithin(t, 2*time.Second, stop) // the relay is still publishing
 		livetest.StopWithin(t, 2*time.Second, stopRelay)
 	}
@@ -139,31 +140,31 @@ func TestStreamShutdown(t *testing.T) {
 	stopRelay := w.run(w.relay(w.channel, outbox.Config{}))
 	running, end := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	r := w.reader(w.subscription(w.channel, outbox.SubscriptionConfig{CatchUp: w.store.Log()}), Config{}, deafTo)
+	r := w.runnerOn(w.subscription(w.channel, outbox.SubscriptionConfig{CatchUp: w.store.Log()}), Config{}, stuck)
 	go func() { done <- r.Run(running) }()
 	select {
 	case <-entered:
-	case <-time.After(patience / 3):
-		t.Fatalf("the handler is not reached: %+v", r.Health(t.Context()))
+	case <-time.After(waitTimeout / 3):
+		t.Fatalf("the handler was not called: %+v", r.Health(t.Context()))
 	}
 	end()
 	began := time.Now()
 	select {
 	case err := <-done:
 		if late := mustBe[*ShutdownError](t, err); len(late.Consumers) != 1 || time.Since(began) > 2500*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(began), late)
+			t.Errorf("after %v: got %v, want one projection within 2.5s", time.Since(began), late)
 		}
-	case <-time.After(patience):
-		t.Fatal("Run does not return")
+	case <-time.After(waitTimeout):
+		t.Fatal("Run did not return")
 	}
 	close(release)
 	stopRelay()
 	endLoad()
 	<-ended
-	if err := goleak.Find(before, readerOfPgx); err != nil {
+	if err := goleak.Find(before, ignorePgxReader); err != nil {
 		t.Error(err)
 	}
-	if n := len(values(w.world, "deaf_handler")); n != 0 {
-		t.Errorf("what did not end in time has committed %d rows", n)
+	if n := len(loggedValues(w.fixture, "deaf_handler")); n != 0 {
+		t.Errorf("the abandoned handler committed %d rows, want none", n)
 	}
 }

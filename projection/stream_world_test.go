@@ -21,43 +21,43 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Topics of these tests: every event, and the removals only.
+// topicAll carries every event, and topicSome only the removals.
 const (
 	topicAll  = "all"
 	topicSome = "some"
 )
 
-// far is longer than any test takes: what arrives while the store is asked so seldom was brought by the broker.
-const far = 10 * time.Minute
+// longInterval is longer than any test takes. With it as the polling interval, messages can only arrive through the broker.
+const longInterval = 10 * time.Minute
 
-// streamWorld is a world whose store publishes, with a channel as its broker.
-type streamWorld struct {
-	*world
+// topicFixture is a test store that publishes its events to an in-process broker.
+type topicFixture struct {
+	*fixture
 	channel *gochannel.GoChannel
 }
 
-func newStreamWorld(t testing.TB, defs ...Definition) *streamWorld {
+func newTopicFixture(t testing.TB, defs ...Definition) *topicFixture {
 	t.Helper()
-	return openStreamWorld(t, postgrestest.New(t), defs...)
+	return openTopicFixture(t, postgrestest.New(t), defs...)
 }
 
-func openStreamWorld(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *streamWorld {
+func openTopicFixture(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *topicFixture {
 	t.Helper()
-	return openRoutedWorld(t, pool, []eventstore.Route{{Topic: topicAll}, {Topic: topicSome, Types: []string{"test.removed"}}}, defs...)
+	return openRoutedFixture(t, pool, []eventstore.Route{{Topic: topicAll}, {Topic: topicSome, Types: []string{"test.removed"}}}, defs...)
 }
 
-func openRoutedWorld(t testing.TB, pool *pgxpool.Pool, routes []eventstore.Route, defs ...Definition) *streamWorld {
+func openRoutedFixture(t testing.TB, pool *pgxpool.Pool, routes []eventstore.Route, defs ...Definition) *topicFixture {
 	t.Helper()
 	store := livetest.Store(t, pool, postgres.Config{Routes: routes})
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	t.Cleanup(func() { _ = channel.Close() }) // it has no error to give
-	w := &streamWorld{&world{t, pool, store}, channel}
+	t.Cleanup(func() { _ = channel.Close() }) // Close cannot fail
+	w := &topicFixture{&fixture{t, pool, store}, channel}
 	w.install(defs...)
 	return w
 }
 
-// expect makes the outbox wait for consumers that begin to follow later.
-func (w *streamWorld) expect(group string, consumers ...Definition) {
+// registerGroup registers consumers in advance, so that the outbox retains their messages until they start.
+func (w *topicFixture) registerGroup(group string, consumers ...Definition) {
 	w.t.Helper()
 	for _, c := range consumers {
 		w.exec("INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ($1, $2, $3, 1)", topicAll, group, c.ConsumerRef().Name)
@@ -65,12 +65,12 @@ func (w *streamWorld) expect(group string, consumers ...Definition) {
 }
 
 // run runs a runner or a relay until stop is called, or the test ends.
-func (w *streamWorld) run(what interface{ Run(context.Context) error }) (stop func()) {
+func (w *topicFixture) run(component interface{ Run(context.Context) error }) (stop func()) {
 	w.t.Helper()
-	return livetest.Start(w.t, what.Run)
+	return livetest.Start(w.t, component.Run)
 }
 
-func (w *streamWorld) relay(p message.Publisher, cfg outbox.Config) *outbox.Relay {
+func (w *topicFixture) relay(p message.Publisher, cfg outbox.Config) *outbox.Relay {
 	w.t.Helper()
 	r, err := outbox.NewRelay(w.pool, w.store.Outbox(), p, cfg)
 	if err != nil {
@@ -79,7 +79,7 @@ func (w *streamWorld) relay(p message.Publisher, cfg outbox.Config) *outbox.Rela
 	return r
 }
 
-func (w *streamWorld) subscription(from message.Subscriber, cfg outbox.SubscriptionConfig) *outbox.Subscription {
+func (w *topicFixture) subscription(from message.Subscriber, cfg outbox.SubscriptionConfig) *outbox.Subscription {
 	w.t.Helper()
 	cfg.Topic, cfg.Group = cmp.Or(cfg.Topic, topicAll), cmp.Or(cfg.Group, "tests")
 	s, err := outbox.NewSubscription(w.store.Outbox(), from, cfg)
@@ -89,8 +89,8 @@ func (w *streamWorld) subscription(from message.Subscriber, cfg outbox.Subscript
 	return s
 }
 
-// reader is a runner that reads any source.
-func (w *streamWorld) reader(from Source, cfg Config, defs ...Definition) *Runner {
+// runnerOn returns a runner that reads from the given source.
+func (w *topicFixture) runnerOn(from Source, cfg Config, defs ...Definition) *Runner {
 	w.t.Helper()
 	r, err := NewRunner(w.pool, from, cfg, defs...)
 	if err != nil {
@@ -99,27 +99,27 @@ func (w *streamWorld) reader(from Source, cfg Config, defs ...Definition) *Runne
 	return r
 }
 
-// follow runs projections on a subscription, and returns when the broker can reach them.
-func (w *streamWorld) follow(s *outbox.Subscription, cfg Config, defs ...Definition) (stop func()) {
+// follow runs projections on a subscription, and returns when they have subscribed.
+func (w *topicFixture) follow(s *outbox.Subscription, cfg Config, defs ...Definition) (stop func()) {
 	w.t.Helper()
-	stop = w.run(w.reader(s, cfg, defs...))
-	w.following(s)
+	stop = w.run(w.runnerOn(s, cfg, defs...))
+	w.awaitFollowing(s)
 	return stop
 }
 
-func (w *streamWorld) following(s *outbox.Subscription) {
+func (w *topicFixture) awaitFollowing(s *outbox.Subscription) {
 	w.t.Helper()
 	livetest.Eventually(w.t, "the subscription follows", func() bool { return s.Health(context.Background()).State == "following" })
 }
 
-// sent waits until everything is published, and the cursor says so.
-func (w *streamWorld) sent() {
+// awaitPublished waits until the relay's checkpoint has reached the head of the log.
+func (w *topicFixture) awaitPublished() {
 	w.t.Helper()
 	head := w.head()
-	livetest.Eventually(w.t, "all is published", func() bool { return w.floorOf("outbox-relay") >= head })
+	livetest.Eventually(w.t, "all messages are published", func() bool { return w.checkpointOf("outbox-relay") >= head })
 }
 
-func (w *streamWorld) head() int64 {
+func (w *topicFixture) head() int64 {
 	w.t.Helper()
 	head, err := w.store.SafeHead(context.Background())
 	if err != nil {
@@ -128,20 +128,20 @@ func (w *streamWorld) head() int64 {
 	return head.Ordinal()
 }
 
-func (w *streamWorld) floorOf(consumer string) int64 {
+func (w *topicFixture) checkpointOf(consumer string) int64 {
 	w.t.Helper()
-	return ask[int64](w.world, "SELECT coalesce((SELECT min(floor) FROM daybook.segments WHERE consumer = $1), 0)", consumer)
+	return queryValue[int64](w.fixture, "SELECT coalesce((SELECT min(floor) FROM daybook.segments WHERE consumer = $1), 0)", consumer)
 }
 
-// passed waits until a consumer has passed everything, in all partitions.
-func (w *streamWorld) passed(consumer string) {
+// awaitCaughtUp waits until a consumer's checkpoint has reached the head in all partitions.
+func (w *topicFixture) awaitCaughtUp(consumer string) {
 	w.t.Helper()
 	head := w.head()
-	livetest.Eventually(w.t, consumer+" has passed everything", func() bool { return w.floorOf(consumer) >= head })
+	livetest.Eventually(w.t, consumer+" has caught up", func() bool { return w.checkpointOf(consumer) >= head })
 }
 
-// reason waits until a projection has stopped, and returns why.
-func (w *streamWorld) reason(r *Runner) string {
+// awaitStopReason waits until the runner's first projection has stopped, and returns the reason.
+func (w *topicFixture) awaitStopReason(r *Runner) string {
 	w.t.Helper()
 	var reason string
 	livetest.Eventually(w.t, "the projection stops", func() bool {
@@ -152,8 +152,8 @@ func (w *streamWorld) reason(r *Runner) string {
 	return reason
 }
 
-// strict is a handler projection whose tables refuse what comes twice and show what was lost or reordered.
-func strict(name string) Projection {
+// strictProjection returns a handler projection whose tables reject duplicates and reveal lost or reordered events.
+func strictProjection(name string) Projection {
 	return Projection{
 		Name: name, Version: 1, Events: testEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -174,17 +174,17 @@ CREATE TABLE IF NOT EXISTS %[1]s_counter (stream text PRIMARY KEY, events bigint
 	}
 }
 
-// traffic appends numbers to several streams, one goroutine at a time, and knows what read models must become.
+// traffic appends numbers to several streams and tracks the expected read models. It is not safe for concurrent use.
 type traffic struct {
-	*streamWorld
+	*topicFixture
 	n     int64
 	order map[string][]int64
 	rows  map[string]count
-	token eventstore.Token // of all
+	token eventstore.Token // covers all appends
 }
 
-func (w *streamWorld) traffic() *traffic {
-	return &traffic{streamWorld: w, order: map[string][]int64{}, rows: map[string]count{}}
+func (w *topicFixture) traffic() *traffic {
+	return &traffic{topicFixture: w, order: map[string][]int64{}, rows: map[string]count{}}
 }
 
 // append stores n events in appends of one to three.
@@ -202,7 +202,7 @@ func (f *traffic) append(n int) {
 			c := f.rows[id]
 			f.rows[id] = count{c.Sum + f.n, c.Events + 1, c.Last + 1}
 		}
-		token, err := f.token.Merge(f.world.append(id, events...))
+		token, err := f.token.Merge(f.fixture.append(id, events...))
 		if err != nil {
 			f.t.Fatal(err)
 		}
@@ -210,8 +210,8 @@ func (f *traffic) append(n int) {
 	}
 }
 
-// applied waits for all of it, and checks it.
-func (f *traffic) applied(p Projection, v View[string, count]) {
+// awaitAndCheck waits until p and v have applied all events, and checks their rows.
+func (f *traffic) awaitAndCheck(p Projection, v View[string, count]) {
 	f.t.Helper()
 	f.wait(f.token, p, v)
 	f.check(p)
@@ -220,7 +220,7 @@ func (f *traffic) applied(p Projection, v View[string, count]) {
 
 func (f *traffic) checkRows(v View[string, count]) {
 	f.t.Helper()
-	if diff := gocmp.Diff(f.rows, rowsOf(f.world, v)); diff != "" {
+	if diff := gocmp.Diff(f.rows, rowsOf(f.fixture, v)); diff != "" {
 		f.t.Errorf("rows of %s: %s", v.Name, diff)
 	}
 }
@@ -240,13 +240,13 @@ func (f *traffic) check(p Projection) {
 	if diff := gocmp.Diff(f.order, got); diff != "" {
 		f.t.Errorf("%s, by stream: %s", p.Name, diff)
 	}
-	counted := ask[int64](f.world, "SELECT coalesce(sum(sum), 0)::bigint FROM "+p.Name+"_counter")
+	counted := queryValue[int64](f.fixture, "SELECT coalesce(sum(sum), 0)::bigint FROM "+p.Name+"_counter")
 	if want := f.n * (f.n + 1) / 2; counted != want {
-		f.t.Errorf("the counters of %s say %d, want %d", p.Name, counted, want)
+		f.t.Errorf("the counters of %s sum to %d, want %d", p.Name, counted, want)
 	}
 }
 
-// sorted is for numbers of several streams, which come in any order.
+// sorted sorts list in place, to compare numbers from several streams, which arrive in any order.
 func sorted(list []int64) []int64 {
 	slices.Sort(list)
 	return list

@@ -47,19 +47,19 @@ func tallyHandlers(version int) Projection {
 	}
 }
 
-// deployment is a projection "tally" that its owner installs and a role without DDL rights runs.
+// deployment runs the projection "tally". Its owner installs it, and a role without DDL privileges runs it.
 type deployment struct {
-	*world
-	owner *world
+	*fixture
+	owner *fixture
 	stop  func()
 }
 
 // deployTally runs a first version, which has applied the amounts 1, 2 and 7.
 func deployTally(t *testing.T, first Definition) deployment {
 	t.Parallel()
-	owner := newWorld(t, first)
+	owner := newFixture(t, first)
 	pool := livetest.RuntimeRole(t, owner.pool, "", tallyGrants(first)...)
-	d := deployment{world: &world{t, pool, livetest.Store(t, pool, postgres.Config{})}, owner: owner}
+	d := deployment{fixture: &fixture{t, pool, livetest.Store(t, pool, postgres.Config{})}, owner: owner}
 	d.append("a", added{1}, added{2})
 	token := d.append("b", added{7})
 	d.stop = d.run(first)
@@ -89,30 +89,30 @@ func (d deployment) deploy(p Definition) (stop func()) {
 
 const tallySQL = "SELECT coalesce(sum(sum), 0)::int FROM readmodels.tally"
 
-// sees reads the SQL view until its sum is want. Until then, only the sum before is allowed.
-func (d deployment) sees(before, want int) {
+// awaitSum polls the SQL view until its sum is want. It fails on any sum other than before or want.
+func (d deployment) awaitSum(before, want int) {
 	d.t.Helper()
 	livetest.Eventually(d.t, fmt.Sprint("the sum is ", want), func() bool {
-		got := ask[int](d.world, tallySQL)
+		got := queryValue[int](d.fixture, tallySQL)
 		if got != before && got != want {
 			d.t.Fatalf("SQL readers see %d, want %d or %d", got, before, want)
 		}
 		return got == want
-	}, func() string { return fmt.Sprintf("%#v", d.stored()) })
+	}, func() string { return fmt.Sprintf("%#v", d.storedBuilds()) })
 }
 
-func (d deployment) stored() []versions.Build {
+func (d deployment) storedBuilds() []versions.Build {
 	builds, err := versions.List(d.t.Context(), d.pool, "daybook", "tally")
 	livetest.Check(d.t, err)
 	return builds
 }
 
-func (d deployment) reports(problem string) {
+func (d deployment) awaitProblem(problem string) {
 	d.t.Helper()
 	livetest.Eventually(d.t, "the problem is "+problem, func() bool {
-		b, _ := versions.Pending(d.stored())
+		b, _ := versions.Pending(d.storedBuilds())
 		return strings.Contains(b.Problem, problem)
-	}, func() string { return fmt.Sprintf("%#v", d.stored()) })
+	}, func() string { return fmt.Sprintf("%#v", d.storedBuilds()) })
 }
 
 func (d deployment) rebuild() {
@@ -122,7 +122,7 @@ func (d deployment) rebuild() {
 
 func (d deployment) hasSumIndex(table string) {
 	d.t.Helper()
-	if n := ask[int](d.owner, "SELECT count(*)::int FROM pg_index WHERE indrelid = $1::text::regclass AND pg_get_indexdef(indexrelid) LIKE '%(sum DESC)%'", table); n != 1 {
+	if n := queryValue[int](d.owner, "SELECT count(*)::int FROM pg_index WHERE indrelid = $1::text::regclass AND pg_get_indexdef(indexrelid) LIKE '%(sum DESC)%'", table); n != 1 {
 		d.t.Errorf("%s has %d indexes on sum, want 1", table, n)
 	}
 }
@@ -145,15 +145,15 @@ func TestSwitchKeepsSQLReadersOnCompleteRows(t *testing.T) {
 	d.owner.exec("CREATE INDEX ON readmodels.tally_v1 (sum DESC) WHERE sum > 0")
 	read := d.oldSnapshot()
 	d.owner.install(tallyView(2))
-	d.sees(10, 10)
+	d.awaitSum(10, 10)
 	d.run(tallyView(2))
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 	d.hasSumIndex("readmodels.tally_v2")
 	if sum, err := read(); !pgsql.Is(err, "DB008") {
 		t.Errorf("a snapshot from before the build reads %d, %v, want DB008", sum, err)
 	}
 	d.owner.install(tallyView(1)) // an old replica restarts
-	d.sees(20, 20)
+	d.awaitSum(20, 20)
 }
 
 func TestSwitchBackWhenTheOldVersionIsDeployedAgain(t *testing.T) {
@@ -161,26 +161,26 @@ func TestSwitchBackWhenTheOldVersionIsDeployedAgain(t *testing.T) {
 	d := deployTally(t, tallyView(1))
 	d.stop()
 	stop := d.deploy(tallyView(2))
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 	d.wait(d.append("c", added{5}), tallyView(2))
 	stop()
 	d.deploy(tallyView(1))
-	d.sees(30, 15)
+	d.awaitSum(30, 15)
 	d.deploy(tallyView(2))
-	d.sees(15, 30)
+	d.awaitSum(15, 30)
 }
 
 func TestSwitchBackToAHandlerThatWritesNoTables(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	d := deployment{world: w, owner: w}
+	w := newFixture(t)
+	d := deployment{fixture: w, owner: w}
 	for _, version := range []int{1, 2, 1} {
 		p := Projection{Name: "tally", Version: version, Events: testEvents, Handlers: []Handler{
 			Handle(func(context.Context, pgx.Tx, Event[added]) error { return nil }),
 		}}
 		stop := d.deploy(p)
-		livetest.Eventually(t, fmt.Sprint("version ", version, " is active"), func() bool { return d.stored()[version-1].Role == versions.Active })
+		livetest.Eventually(t, fmt.Sprint("version ", version, " is active"), func() bool { return d.storedBuilds()[version-1].Role == versions.Active })
 		d.wait(d.append("a", added{1}), p)
 		stop()
 	}
@@ -192,17 +192,17 @@ func TestSwitchOnRequestAndRollback(t *testing.T) {
 	next := tallyView(2)
 	next.ManualSwitch = true
 	d.deploy(next)
-	livetest.Eventually(t, "version 2 is complete", func() bool { return d.stored()[1].Complete })
+	livetest.Eventually(t, "version 2 is complete", func() bool { return d.storedBuilds()[1].Complete })
 	stays := func(sum int) {
-		_, err := new(versions.Switcher).Step(t.Context(), d.pool, d.stored())
+		_, err := new(versions.Switcher).Step(t.Context(), d.pool, d.storedBuilds())
 		livetest.Check(t, err)
-		d.sees(sum, sum)
+		d.awaitSum(sum, sum)
 	}
 	stays(10)
 	livetest.Check(t, versions.Request(t.Context(), d.pool, registry.Ref(next.ConsumerRef())))
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 	livetest.Check(t, versions.Rollback(t.Context(), d.pool, "daybook", "tally"))
-	d.sees(20, 10)
+	d.awaitSum(20, 10)
 	stays(10)
 }
 
@@ -215,11 +215,11 @@ func TestSwitchWaitsForAFailedEvent(t *testing.T) {
 			panic("unsupported amount")
 		}
 	}))
-	d.reports("at position 3 failed")
-	d.sees(10, 10)
+	d.awaitProblem("at position 3 failed")
+	d.awaitSum(10, 10)
 	fixed.Store(true)
 	d.rebuild()
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 }
 
 func TestSwitchToOtherColumnsMovesDependentViews(t *testing.T) {
@@ -228,11 +228,11 @@ func TestSwitchToOtherColumnsMovesDependentViews(t *testing.T) {
 	d.owner.exec(`CREATE VIEW fits AS SELECT max(sum) FROM readmodels.tally; CREATE VIEW "too wide" AS SELECT events FROM readmodels.tally;
 		CREATE INDEX ON readmodels.tally_v1 (events)`)
 	d.deploy(tallyView(2))
-	d.reports(`public."too wide" depends on readmodels.tally`)
-	d.sees(10, 10)
+	d.awaitProblem(`public."too wide" depends on readmodels.tally`)
+	d.awaitSum(10, 10)
 	d.owner.exec(`DROP VIEW "too wide"`)
-	d.sees(10, 20)
-	if got := ask[int](d.owner, "TABLE fits"); got != 14 {
+	d.awaitSum(10, 20)
+	if got := queryValue[int](d.owner, "TABLE fits"); got != 14 {
 		t.Errorf("the dependent view shows %d, want 14", got)
 	}
 }
@@ -243,9 +243,9 @@ func TestSwitchFromAnAdoptedVersion(t *testing.T) {
 	d.owner.exec(`DELETE FROM daybook.projection_versions; DROP FUNCTION readmodels."tally_v1$ddl";
 		CREATE OR REPLACE VIEW readmodels.tally AS TABLE readmodels.tally_v1`)
 	d.deploy(tallyView(2))
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 	livetest.Check(t, versions.Rollback(t.Context(), d.pool, "daybook", "tally"))
-	d.sees(20, 10)
+	d.awaitSum(20, 10)
 }
 
 func TestSwitchToAShadowRepairsAView(t *testing.T) {
@@ -256,14 +256,14 @@ func TestSwitchToAShadowRepairsAView(t *testing.T) {
 		d.exec(`UPDATE readmodels.tally_v1 SET sum = 100 WHERE key = 'a'; UPDATE readmodels.tally_v1 SET key = 'extra' WHERE key = 'b'`)
 		read := d.oldSnapshot()
 		d.rebuild()
-		d.sees(107, 10)
+		d.awaitSum(107, 10)
 		if sum, err := read(); sum != 107 {
 			t.Errorf("an older snapshot reads %d, %v, want 107", sum, err)
 		}
 	}
 	d.wait(d.append("b", added{1}), tallyView(1))
-	if got := fmt.Sprint(rowsOf(d.world, tallyView(1))); got != "map[a:{3} b:{8}]" || len(d.stored()) != 1 {
-		t.Errorf("rows %s, builds %#v", got, d.stored())
+	if got := fmt.Sprint(rowsOf(d.fixture, tallyView(1))); got != "map[a:{3} b:{8}]" || len(d.storedBuilds()) != 1 {
+		t.Errorf("got rows %s and builds %#v, want repaired rows and one build", got, d.storedBuilds())
 	}
 	d.hasSumIndex("readmodels.tally_v1")
 }
@@ -273,33 +273,33 @@ func TestSwitchOfHandlersWithoutDDLRights(t *testing.T) {
 	d := deployTally(t, tallyHandlers(1))
 	d.owner.exec("CREATE INDEX ON tally_v1.tally (sum DESC)")
 	d.deploy(tallyHandlers(2))
-	d.sees(10, 20)
+	d.awaitSum(10, 20)
 
 	d.owner.exec("DELETE FROM tally_v2.tally WHERE key = 'a'; CREATE TABLE archive (r tally_v2.tally)")
 	read := d.oldSnapshot()
 	d.rebuild()
-	d.reports("call projection.Install")
+	d.awaitProblem("call projection.Install")
 	d.owner.install(tallyHandlers(2))
-	d.reports("table public.archive depends on schema")
+	d.awaitProblem("table public.archive depends on schema")
 	d.owner.exec("DROP TABLE archive")
-	d.sees(14, 20)
+	d.awaitSum(14, 20)
 	d.hasSumIndex("tally_v2.tally")
 	if sum, err := read(); !pgsql.Is(err, "DB008") {
 		t.Errorf("a snapshot from before the rebuild reads %d, %v, want DB008", sum, err)
 	}
 	d.append("c", added{1})
-	d.sees(20, 22)
+	d.awaitSum(20, 22)
 }
 
 func TestSwitchFunctionRefusesReaders(t *testing.T) {
 	d := deployTally(t, tallyView(1))
 	d.stop()
-	d.owner.exec("REVOKE UPDATE ON daybook.consumers FROM " + pgsql.Quote(ask[string](d.world, "SELECT current_user")))
+	d.owner.exec("REVOKE UPDATE ON daybook.consumers FROM " + pgsql.Quote(queryValue[string](d.fixture, "SELECT current_user")))
 	if _, err := d.pool.Exec(t.Context(), `SELECT readmodels."tally_v1$ddl"('shadow', 1)`); !pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want permission denied", err)
 	}
-	d.owner.exec("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM " + pgsql.Quote(ask[string](d.world, "SELECT current_user")))
-	d.sees(10, 10)
+	d.owner.exec("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM " + pgsql.Quote(queryValue[string](d.fixture, "SELECT current_user")))
+	d.awaitSum(10, 10)
 }
 
 func TestSwitchFunctionCopiesNothingFromAWorkersTable(t *testing.T) {
@@ -308,7 +308,7 @@ func TestSwitchFunctionCopiesNothingFromAWorkersTable(t *testing.T) {
 	d.owner.exec("GRANT CREATE ON SCHEMA readmodels TO PUBLIC")
 	d.exec(`CREATE TABLE readmodels.tally_v99 (sum bigint); CREATE INDEX ON readmodels.tally_v99 (sum);
 		SELECT readmodels."tally_v1$ddl"('grants', 99), readmodels."tally_v1$ddl"('indexes', 99)`)
-	if ask[bool](d.world, "SELECT has_table_privilege('readmodels.tally_v1', 'TRIGGER') OR count(*) > 1 FROM pg_indexes WHERE tablename = 'tally_v1'") {
+	if queryValue[bool](d.fixture, "SELECT has_table_privilege('readmodels.tally_v1', 'TRIGGER') OR count(*) > 1 FROM pg_indexes WHERE tablename = 'tally_v1'") {
 		t.Error("a grant or an index was copied")
 	}
 }

@@ -55,8 +55,8 @@ type (
 
 func mustDecimal(s string) decimal.Decimal { return decimal.MustParse(s) }
 
-// Every type of column gives back what was stored, also its extremes, however the pool sends its statements: behind a
-// transaction pooler it may not cache them.
+// Every column type round-trips, including extreme values, in every query mode. Behind a transaction pooler, statements
+// may not be cached.
 func TestColumnsRoundTrip(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -91,12 +91,12 @@ func TestColumnsRoundTrip(t *testing.T) {
 			Name: fmt.Sprint("everything_", int(mode)), Version: 1, Events: testEvents,
 			Folds: []Fold[string, everything]{
 				On(ByStream, func(_ everything, e Event[other]) everything { return states[e.Payload.Text].in }),
-				// What is loaded must be storable again, and equal.
+				// A loaded row must be storable again without change.
 				On(ByStream, func(s everything, e Event[removed]) everything { return s }),
 			},
 		}
 	}
-	w := newWorld(t)
+	w := newFixture(t)
 	var token eventstore.Token
 	for name := range states {
 		token = w.append(name, other{name}, removed{1})
@@ -107,7 +107,7 @@ func TestColumnsRoundTrip(t *testing.T) {
 		cfg := w.pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
 		pool := livetest.Connect(t, cfg)
-		sends := &world{t, pool, w.store} // for the runner, the waiter and the reads
+		sends := &fixture{t, pool, w.store} // for the runner, the waiter and the reads
 		stop := sends.start(sends.runner(Config{BatchSize: 1}, v))
 		sends.wait(token, v)
 		rows := rowsOf(sends, v)
@@ -118,8 +118,8 @@ func TestColumnsRoundTrip(t *testing.T) {
 				t.Errorf("%s, %s: %s", mode, name, diff)
 			}
 		}
-		if got := ask[string](sends, "SELECT balance::text FROM readmodels."+v.Name+" WHERE key = 'full'"); got != "1234567890123456.780" {
-			t.Errorf("%s: the balance is stored as %s", mode, got)
+		if got := queryValue[string](sends, "SELECT balance::text FROM readmodels."+v.Name+" WHERE key = 'full'"); got != "1234567890123456.780" {
+			t.Errorf("%s: the balance is stored as %s, want its exact digits and scale", mode, got)
 		}
 		stop()
 	}
@@ -144,27 +144,27 @@ func TestScalarKeysAndStates(t *testing.T) {
 		Name: "seen", Version: 1, Events: testEvents,
 		Folds: []Fold[int64, struct{}]{On(func(e Event[added]) int64 { return -e.Payload.N }, func(struct{}, Event[added]) struct{} { return struct{}{} })},
 	}
-	w := newWorld(t, perDay, seen)
+	w := newFixture(t, perDay, seen)
 	w.start(w.runner(Config{BatchSize: 2}, perDay, seen))
 	w.append("a", added{10}, added{15}, added{10})
 	w.wait(w.append("b", added{9}), perDay, seen)
 	rows := rowsOf(w, perDay)
 	today := time.Now().UTC().Truncate(24 * time.Hour)
-	if got := rows[today]; got.String() != "0.44" && len(rows) == 1 { // two days at midnight
-		t.Errorf("%s is %s, rows are %v", today, got, rows)
+	if got := rows[today]; got.String() != "0.44" && len(rows) == 1 { // a run across midnight has two rows
+		t.Errorf("the sum for %s is %s, want 0.44; rows: %v", today, got, rows)
 	}
 	if s, err := perDay.Get(t.Context(), w.pool, today.In(time.Local)); err == nil && s.String() != rows[today].String() {
-		t.Errorf("Get says %s", s)
+		t.Errorf("Get returned %s, want the same sum as All", s)
 	}
 	if diff := cmp.Diff(map[int64]struct{}{-10: {}, -15: {}, -9: {}}, rowsOf(w, seen)); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestTypesThatAreRefused(t *testing.T) {
+func TestUnstorableTypesAreRejected(t *testing.T) {
 	t.Parallel()
 	type hidden struct{ secret int }
-	_ = hidden{}.secret // it is there to be refused
+	_ = hidden{}.secret // the field exists only to be rejected
 	type deep struct{ Inner []hidden }
 	for want, types := range map[string][2]reflect.Type{
 		"secret: the field is unexported and would be lost: export it": {reflect.TypeFor[string](), reflect.TypeFor[hidden]()},
@@ -197,7 +197,7 @@ func TestTypesThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestSnake(t *testing.T) {
+func TestColumnNamesUseSnakeCase(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
 		"A": "a", "AccountID": "account_id", "HTTPStatus": "http_status", "ID": "id", "Some_Thing": "some_thing", "V2Count": "v2_count", "Äpfel": "äpfel",
@@ -214,7 +214,7 @@ func TestTooManyKeys(t *testing.T) {
 		Name: "wide", Version: 1, Events: testEvents,
 		Folds: []Fold[string, int]{OnEach(func(e Event[listed]) []string { return e.Payload.Keys }, func(_ string, n int, _ Event[listed]) int { return n + 1 })},
 	}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	keys := make([]string, maxKeys+1)
 	for i := range keys {
 		keys[i] = fmt.Sprint(i)
@@ -223,11 +223,11 @@ func TestTooManyKeys(t *testing.T) {
 	w.append("s", listed{keys})
 	r := w.runner(Config{OnFailure: Stop, Attempts: 1}, v)
 	w.start(r)
-	if reason := stopped(t, r, 0); !strings.Contains(reason, "names 1001 keys, more than 1000") || !strings.Contains(reason, `"test-s" version 2`) {
-		t.Errorf("reason is %q", reason)
+	if reason := awaitStopped(t, r, 0); !strings.Contains(reason, "names 1001 keys, more than 1000") || !strings.Contains(reason, `"test-s" version 2`) {
+		t.Errorf("got reason %q, want the key limit and the failed event", reason)
 	}
 	w.wait(token, v)
 	if n := len(rowsOf(w, v)); n != maxKeys {
-		t.Errorf("%d rows", n)
+		t.Errorf("got %d rows, want 1000", n)
 	}
 }

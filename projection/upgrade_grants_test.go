@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// viewRole connects as a new role with the given rights on future views, and with what script grants.
+// viewRole connects as a new role that has the given privileges on future views, and the grants in script.
 func viewRole(t *testing.T, owner *pgxpool.Pool, rights, script string) *pgxpool.Pool {
 	cfg := owner.Config()
 	cfg.ConnConfig.User, cfg.ConnConfig.Password = rand.Text(), rand.Text()
@@ -45,7 +45,7 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 				async, inline := counts("read"), inlineTally(int(n))
 				async.Version = int(n)
 				livetest.Check(t, Install(t.Context(), owner, async, inline))
-				w := (&world{t: t, pool: runtime}).withHook(Inline(inline))
+				w := (&fixture{t: t, pool: runtime}).withHook(Inline(inline))
 				stop := w.start(w.runner(Config{Inline: []Definition{inline}}, async))
 				token := w.append("a", added{1})
 				livetest.Until(t, owner, "the switch", "SELECT bool_and(role = 'active') FROM daybook.projection_versions WHERE version = $1", n)

@@ -26,11 +26,11 @@ import (
 
 // checks runs the checks of one view directly, without waiting for a runner's poll.
 type checks struct {
-	*world
+	*fixture
 	worker viewcheck.Worker
 }
 
-func checksOf[K comparable, S any](w *world, v View[K, S]) *checks {
+func checksOf[K comparable, S any](w *fixture, v View[K, S]) *checks {
 	c, err := v.compile()
 	livetest.Check(w.t, err)
 	pool, err := service.Open(w.pool, w.pool.Config(), service.MinConns)
@@ -73,11 +73,11 @@ func (c *checks) repair(key string) {
 }
 
 // centsPerKey fills a view with n rows of 100 cents.
-func centsPerKey(t *testing.T, n int) (*world, View[string, int64]) {
+func centsPerKey(t *testing.T, n int) (*fixture, View[string, int64]) {
 	v := View[string, int64]{Name: "cents", Version: 1, Events: testEvents, Folds: []Fold[string, int64]{
 		OnEach(func(e Event[listed]) []string { return e.Payload.Keys }, func(_ string, cents int64, _ Event[listed]) int64 { return cents + 100 }),
 	}}
-	w := newWorld(t)
+	w := newFixture(t)
 	for next := 0; next < n; {
 		var events []any
 		for ; next < n && len(events) < 500; next++ {
@@ -109,14 +109,14 @@ func TestVerifyFindsOneWrongCentInAMillionRows(t *testing.T) {
 		t.Fatalf("got %+v, %v; want %+v", got, err, want)
 	}
 	if last.Applied != want.Position || last.Head != want.Position || last.Rate <= 0 {
-		t.Errorf("last progress: %+v", last)
+		t.Errorf("got last progress %+v, want it complete with a rate", last)
 	}
 	livetest.Check(t, ops.Repair(t.Context(), "cents", key))
-	if right := ask[int](w, "SELECT count(*) FROM readmodels.cents WHERE value = 100"); right != n {
+	if right := queryValue[int](w, "SELECT count(*) FROM readmodels.cents WHERE value = 100"); right != n {
 		t.Errorf("%d of %d rows are right after the repair", right, n)
 	}
-	if left := ask[int](w, "SELECT count(*) FROM daybook.projection_checks"); left != 0 {
-		t.Errorf("%d requests are left", left)
+	if left := queryValue[int](w, "SELECT count(*) FROM daybook.projection_checks"); left != 0 {
+		t.Errorf("got %d remaining requests, want none", left)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestVerifyInSeveralPassesCountsEachKeyOnce(t *testing.T) {
 	w.exec("DELETE FROM readmodels.cents_v1; INSERT INTO readmodels.cents_v1 VALUES ('stray', 1)")
 	passes = 0
 	if r := c.run(nil).Report; r.Different != 1201 || len(r.Differences) != 1000 || passes < 3 {
-		t.Errorf("%d differences, %d listed, in %d passes", r.Different, len(r.Differences), passes)
+		t.Errorf("got %d differences, %d listed, in %d passes; want 1201, 1000 and at least 3", r.Different, len(r.Differences), passes)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestVerifyAndRepairUnderLoad(t *testing.T) {
 			t.Parallel()
 			v := counts("loaded")
 			v.Inline, v.Segments = segments == 0, segments
-			w := newWorld(t, v)
+			w := newFixture(t, v)
 			if v.Inline {
 				var cfg postgres.Config
 				cfg.Hooks = append(cfg.Hooks, Inline(v))
@@ -208,7 +208,7 @@ func TestRepairTakesTheKeysThatVerifyReports(t *testing.T) {
 				return state{X: map[string]float64{"n": s.X["n"] + float64(e.Payload.N), "big": 1e21}}
 			}),
 	}}
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.start(w.runner(Config{}, v))
 	w.append(`a"'`, added{1})
 	w.append("b", added{2})
@@ -223,7 +223,7 @@ func TestRepairTakesTheKeysThatVerifyReports(t *testing.T) {
 	}
 	for _, bad := range []string{"b", `["b"]`, `["b", "noon", 1, 1]`} {
 		if s := c.run(&bad); !strings.Contains(s.Error, "JSON array") {
-			t.Errorf("key %s: %+v", bad, s)
+			t.Errorf("key %s: got %+v, want an error that asks for a JSON array", bad, s)
 		}
 	}
 	if after := rowsOf(w, v); !reflect.DeepEqual(after, before) {
@@ -236,7 +236,7 @@ func TestChecksOmitBlockedAndDiscardedEvents(t *testing.T) {
 	testscale.Long(t)
 	v := counts("blocked")
 	v.Folds[1] = On(ByStream, func(count, Event[removed]) count { panic("faulty fold") })
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", added{1}, removed{1}, added{10})
 	stop := w.start(w.runner(Config{Attempts: 1}, v))
 	livetest.Until(t, w.pool, "the key is parked", "SELECT min(floor) = 3 FROM daybook.segments")
@@ -255,7 +255,7 @@ func TestChecksOmitBlockedAndDiscardedEvents(t *testing.T) {
 	c = checksOf(w, v)
 	stop()
 	if s := c.run(nil); !strings.Contains(s.Error, "position 1") {
-		t.Errorf("a failing fold: %+v", s)
+		t.Errorf("with a failing fold: got %+v, want an error that names position 1", s)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestChecksOmitQueuedInlineEvents(t *testing.T) {
 	t.Parallel()
 	v := counts("queued")
 	v.Inline = true
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append("a", added{1})
 	w.install(v)
 	w.append("a", added{10}) // this store lacks the hook
@@ -291,7 +291,7 @@ func TestAnInterruptedCheckIsTakenOver(t *testing.T) {
 	w.exec("UPDATE daybook.projection_checks SET expires_at = '-infinity'")
 	livetest.Check(t, second.Serve(t.Context()))
 	if s, err := request.State(t.Context(), w.pool); err != nil || s.Report == nil || s.Report.Rows != 3 || s.Report.Different != 0 {
-		t.Errorf("got %+v, %v", s, err)
+		t.Errorf("got %+v, %v; want a report of 3 correct rows", s, err)
 	}
 }
 
@@ -307,14 +307,14 @@ func TestRepairRejectsABatchThatLoadedTheWrongRow(t *testing.T) {
 		<-repaired.Done()
 		return c.removed(e)
 	})
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.start(w.runner(Config{}, v))
 	w.wait(w.append("a", added{10}), v)
 	w.exec("UPDATE readmodels.raced_v1 SET sum = 99")
 	token := w.append("a", removed{1})
 	<-loaded.Done()
 	limited := livetest.RuntimeRole(t, w.pool, "daybook", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON readmodels.raced_v1")
-	checksOf(&world{t, limited, w.store}, v).repair("a")
+	checksOf(&fixture{t, limited, w.store}, v).repair("a")
 	proceed()
 	if w.wait(token, v); rowsOf(w, v)["a"].Sum != 9 {
 		t.Errorf("got %v, want the sum 9", rowsOf(w, v))

@@ -12,11 +12,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A wait that ends before it has asked the database says what the worker of this process has told.
+// A wait that ends before its first successful query reports the progress of the worker in this process.
 func TestStaleErrorBeforeTheFirstQuery(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
-	p := logged("told", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
+	p := loggingProjection("told", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 		if e.Payload.N == 2 {
 			select {
 			case <-release:
@@ -26,7 +26,7 @@ func TestStaleErrorBeforeTheFirstQuery(t *testing.T) {
 		}
 		return nil
 	})
-	w := newWorld(t, p)
+	w := newFixture(t, p)
 	w.start(w.runner(Config{}, p))
 	first := w.append("s", added{1})
 	w.wait(first, p)
@@ -35,25 +35,25 @@ func TestStaleErrorBeforeTheFirstQuery(t *testing.T) {
 	cancel()
 	e := mustBe[*StaleError](t, NewWaiter(noDatabase{}, WaiterConfig{}).WaitFor(ctx, second, p))
 	if e.Have != first.Marks()[0].Position || e.Behind != 1 || e.Idle || !errors.Is(e, context.Canceled) {
-		t.Errorf("%+v", e)
+		t.Errorf("got %+v, want the local worker's progress and context.Canceled", e)
 	}
 	close(release)
 	w.wait(second, p)
 }
 
-// noDatabase answers nothing.
+// noDatabase is a Querier whose queries always fail.
 type noDatabase struct{}
 
 func (noDatabase) Query(context.Context, string, ...any) (pgx.Rows, error) {
 	return nil, errors.New("there is no database")
 }
 
-// A worker that moves all the time does not keep a wait from asking the database what the worker cannot say.
-func TestWaitForeverWhileTheWorkerMoves(t *testing.T) {
+// Constant progress of the local worker must not postpone the query that detects a token beyond the log.
+func TestWaitPollsWhileWorkerAdvances(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("moving")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	var last eventstore.Token
 	for range 20 {
 		events := make([]any, 200)
@@ -64,13 +64,13 @@ func TestWaitForeverWhileTheWorkerMoves(t *testing.T) {
 	}
 	end := last.Marks()[0].Position.Ordinal()
 	beyond := eventstore.MakeToken(last.Epoch(), eventstore.Mark{Partition: 3, Position: eventstore.PositionAt(1 << 40)})
-	floor := func() int64 { return ask[int64](w, "SELECT floor FROM daybook.segments") }
-	w.start(w.runner(Config{BatchSize: 1}, v)) // moves at each event
-	livetest.Eventually(t, "it moves", func() bool { return floor() > 0 })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	floor := func() int64 { return queryValue[int64](w, "SELECT floor FROM daybook.segments") }
+	w.start(w.runner(Config{BatchSize: 1}, v)) // signals progress after each event
+	livetest.Eventually(t, "the view advances", func() bool { return floor() > 0 })
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	mustBe[*eventstore.HistoryError](t, w.waiter().WaitFor(ctx, beyond, v))
 	if at := floor(); at >= end {
-		t.Errorf("answered when the worker was at %d of %d and had come to rest", at, end)
+		t.Errorf("the wait failed only when the worker was idle, at position %d of %d", at, end)
 	}
 }

@@ -13,7 +13,7 @@ func TestWaiterDoesNotTrustProgressThatTheDatabaseLost(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := counts("recovered")
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.start(w.runner(Config{Lease: time.Minute}, v))
 	token := w.append("s", added{1})
 	w.wait(token, v)
