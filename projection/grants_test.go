@@ -1,10 +1,18 @@
 package projection
 
 import (
+	"crypto/rand"
+	"os"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestViewWaitsForMissingGrantsWithoutDeadLetters(t *testing.T) {
@@ -24,5 +32,52 @@ func TestViewWaitsForMissingGrantsWithoutDeadLetters(t *testing.T) {
 	w.wait(token, v)
 	if n := livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
 		t.Errorf("%d dead letters, want none", n)
+	}
+}
+
+// viewRole connects as a new role that has the given privileges on future views, and the grants in script.
+func viewRole(t *testing.T, owner *pgxpool.Pool, rights, script string) *pgxpool.Pool {
+	cfg := owner.Config()
+	cfg.ConnConfig.User, cfg.ConnConfig.Password = rand.Text(), rand.Text()
+	expand := strings.NewReplacer("{schema}", "daybook", "{role}", pgsql.Quote(cfg.ConnConfig.User)).Replace
+	livetest.Exec(t, owner, expand("CREATE ROLE {role} LOGIN PASSWORD '"+cfg.ConnConfig.Password+`';
+		GRANT USAGE ON SCHEMA readmodels TO {role};
+		ALTER DEFAULT PRIVILEGES IN SCHEMA readmodels GRANT `+rights+" ON TABLES TO {role};"+script))
+	t.Cleanup(func() { livetest.Exec(t, owner, expand("DROP OWNED BY {role}; DROP ROLE {role}")) })
+	return livetest.Connect(t, cfg)
+}
+
+func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	script, err := postgres.MigrationScript(postgres.MigrateConfig{})
+	livetest.Check(t, err)
+	grants, err := os.ReadFile("testdata/grants_schema8.sql")
+	livetest.Check(t, err)
+	for next, extra := range map[string]string{"009": "", "010": "GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"} {
+		t.Run("granted before "+next, func(t *testing.T) {
+			t.Parallel()
+			owner := postgrestest.Empty(t)
+			livetest.Exec(t, owner, script[:strings.Index(script, "\n-- "+next+"_")]+"CREATE SCHEMA IF NOT EXISTS readmodels")
+			runtime, reader := viewRole(t, owner, "SELECT, INSERT, UPDATE, DELETE", string(grants)+extra), viewRole(t, owner, "SELECT", "")
+			livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))
+			for n := int64(1); n <= 2; n++ {
+				async, inline := counts("read"), inlineTally(int(n))
+				async.Version = int(n)
+				livetest.Check(t, Install(t.Context(), owner, async, inline))
+				w := (&fixture{t: t, pool: runtime}).withHook(Inline(inline))
+				stop := w.start(w.runner(Config{Inline: []Definition{inline}}, async))
+				token := w.append("a", added{1})
+				livetest.Until(t, owner, "the switch", "SELECT bool_and(role = 'active') FROM daybook.projection_versions WHERE version = $1", n)
+				for _, v := range []View[string, count]{async, inline} {
+					wantRow(t, runtime, v, count{n, n, n}, AtLeast(token))
+					wantRow(t, reader, v, count{n, n, n})
+					if sum := livetest.QueryValue[int64](t, reader, "SELECT sum FROM readmodels."+v.Name); sum != n {
+						t.Errorf("%s: SQL reads %d, want %d", v.Name, sum, n)
+					}
+				}
+				stop()
+			}
+		})
 	}
 }
