@@ -68,8 +68,8 @@ func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	return upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 }
 
-// isLocalFailure reports whether err is specific to this process. Another process may succeed, so the view is not marked as
-// stalled.
+// isLocalFailure reports whether err is specific to this process. Another process may succeed, so the view is not
+// marked as stalled.
 func isLocalFailure(err error) bool {
 	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
 }

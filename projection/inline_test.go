@@ -133,7 +133,7 @@ func TestInlineHandlerRejectsExistingEvents(t *testing.T) {
 	Inline(counts("async"))
 }
 
-func TestInlineViewWorksAfterAMoveWithoutItsTrigger(t *testing.T) {
+func TestSetEpochRestoresInlineTrigger(t *testing.T) {
 	t.Parallel()
 	w, v := newFixture(t), inlineTally(1)
 	w.append("s0", added{1})

@@ -14,8 +14,9 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// TestReadYourWriteLatency measures the time from an append until a read sees it, on an idle store. It logs that time relative
-// to a SELECT 1. The limit is generous because other tests share the machine; the benchmarks give the real figure.
+// TestReadYourWriteLatency measures the time from an append until a read sees it, on an idle store. It logs that time
+// relative to a SELECT 1. The limit is generous because other tests share the machine; the benchmarks give the real
+// figure.
 func TestReadYourWriteLatency(t *testing.T) {
 	v := counts("soon")
 	w := newFixture(t, v)

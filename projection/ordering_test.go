@@ -46,8 +46,8 @@ func TestViewFollowsTheLog(t *testing.T) {
 	}
 }
 
-// loggingProjection returns a handler projection that records each event in a table, in call order, and then calls the functions
-// in also.
+// loggingProjection returns a handler projection that records each event in a table, in call order, and then calls the
+// functions in also.
 func loggingProjection(name string, also ...func(context.Context, pgx.Tx, Event[added]) error) Projection {
 	return Projection{
 		Name: name, Version: 1, Events: testEvents,

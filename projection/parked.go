@@ -93,8 +93,8 @@ func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
 	return err != nil || slices.Contains(m.Streams, eventstore.StreamHash(id))
 }
 
-// checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. It reports a draining key as lag, and
-// any other as a [*ParkedError]. A wait that includes retries treats a retrying key as lag too.
+// checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. It reports a draining key as
+// lag, and any other as a [*ParkedError]. A wait that includes retries treats a retrying key as lag too.
 func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consumer.Ref) (*laggard, error) {
 	marks := make(map[int]eventstore.Mark, len(q.partitions))
 	var hashed []int32 // with hashes, one pair of partition and hash for each stream of the token

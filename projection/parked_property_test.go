@@ -30,7 +30,7 @@ type trial struct {
 	v      View[string, count]
 	order  map[string][]int64 // by partition key, in the order of the log
 	keys   map[int64]string
-	places sync.Map         // event number to place, because the messages of a mapped topic carry no stream
+	places sync.Map         // event number to stream and version, because the messages of a mapped topic carry no stream
 	held   int              // the most rows seen in daybook.held
 	rows   map[string]count // by stream
 	n      int64

@@ -13,7 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// asRuntimeRole connects to the same database as a role that has only the standard runtime grants and write access to table.
+// asRuntimeRole connects to the same database as a role that has only the standard runtime grants and write access to
+// table.
 func (w *fixture) asRuntimeRole(table string) *fixture {
 	w.t.Helper()
 	pool := livetest.RuntimeRole(w.t, w.pool, "", "GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT ON "+table)

@@ -220,7 +220,7 @@ func TestBlockedKeyQueuesLaterEvents(t *testing.T) {
 func TestOutageUsesNoAttempts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	errAway := errors.New("away")
+	errUnavailable := errors.New("away")
 	var now atomic.Int64
 	start := time.Date(2031, 1, 1, 0, 0, 0, 0, time.UTC)
 	var probes atomic.Int64
@@ -228,7 +228,7 @@ func TestOutageUsesNoAttempts(t *testing.T) {
 		if time.Duration(now.Load()) < 30*time.Minute {
 			probes.Add(1)
 			now.Add(int64(7 * time.Minute)) // advance the simulated clock faster than the real backoff
-			return fmt.Errorf("look up: %w", errAway)
+			return fmt.Errorf("look up: %w", errUnavailable)
 		}
 		return nil
 	})
@@ -240,7 +240,7 @@ func TestOutageUsesNoAttempts(t *testing.T) {
 	r := w.runner(Config{
 		Clock:    func() time.Time { return start.Add(time.Duration(now.Load())) },
 		Attempts: 2, Classify: func(err error) eventstore.FailureKind {
-			if errors.Is(err, errAway) {
+			if errors.Is(err, errUnavailable) {
 				return eventstore.Environment
 			}
 			return eventstore.Permanent

@@ -11,9 +11,9 @@ type batcher interface {
 	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
-// queryByIndex runs a query with sequential scans disabled. Otherwise a plan that was cached while a table was empty would
-// keep scanning the table after it has grown. The setting applies to this query only and costs no extra round trip. If
-// db cannot send batches, the query runs without the setting.
+// queryByIndex runs a query with sequential scans disabled. Otherwise a plan that was cached while a table was empty
+// would keep scanning the table after it has grown. The setting applies to this query only and costs no extra round
+// trip. If db cannot send batches, the query runs without the setting.
 func queryByIndex(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
 	send, ok := db.(batcher)
 	if !ok {

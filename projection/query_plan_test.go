@@ -82,8 +82,8 @@ func TestQueriesUseIndexes(t *testing.T) {
 	}
 }
 
-// checkNoSeqScan fails the test if the plan of a statement scans a table that is not listed in may. If values is empty, all
-// parameters are NULL.
+// checkNoSeqScan fails the test if the plan of a statement scans a table that is not listed in may. If values is empty,
+// all parameters are NULL.
 func checkNoSeqScan(t *testing.T, w *fixture, name, sql, settings, values string, scannable []string) {
 	t.Helper()
 	tx, err := w.pool.Begin(t.Context())

@@ -209,7 +209,7 @@ func TestFailedBulkFoldIsRetriedInBatches(t *testing.T) {
 	f.checkRows(view)
 }
 
-func TestEventsParkedByThePredecessorRunLiveUnderStop(t *testing.T) {
+func TestSuccessorAppliesParkedEventsLive(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v1, v2 := replayLog(1), replayLog(2)

@@ -66,7 +66,7 @@ func TestDefinitionChangesThatNeedANewVersion(t *testing.T) {
 	}
 }
 
-func TestDefinitionOnAnOldLogIsUnreadableUntilComplete(t *testing.T) {
+func TestFirstVersionIsUnreadableUntilComplete(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w, v := newFixture(t), tallyView(1)
@@ -93,7 +93,7 @@ func TestDefinitionCannotTakeTheNameOfATable(t *testing.T) {
 	}
 }
 
-func TestDefinitionExchangesAnUnusedFold(t *testing.T) {
+func TestUnusedFoldCanBeReplaced(t *testing.T) {
 	testscale.Long(t)
 	before, after := tallyView(1), tallyWithAddedFold()
 	before.Folds = append(before.Folds, On(ByStream, func(s tallyRow, _ Event[other]) tallyRow { return s }))
@@ -135,7 +135,7 @@ func TestDefinitionInstalledAgainAfterALateDeployment(t *testing.T) {
 	w.wantTally(2)
 }
 
-func TestDefinitionReportsTheRateOfAFirstVersion(t *testing.T) {
+func TestFirstBuildReportsItsRate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newFixture(t, tallyView(1))

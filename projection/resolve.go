@@ -162,8 +162,8 @@ func (r *reader) choose(found resolution, err error) error {
 	return nil
 }
 
-// explainDecodeError turns a decoding error into a [*RebuildingError] if the row came from another version. Equal column types
-// do not guarantee that such a row fits the reader's Go types.
+// explainDecodeError turns a decoding error into a [*RebuildingError] if the row came from another version. Equal
+// column types do not guarantee that such a row fits the reader's Go types.
 func (r *reader) explainDecodeError(err error) error {
 	if err == nil || r.fallback == 0 {
 		return err

@@ -16,7 +16,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// ignorePgxReader ignores the background reader of a pgx connection, which may be idle in a pool that outlives the runner.
+// ignorePgxReader ignores the background reader of a pgx connection, which may be idle in a pool that outlives the
+// runner.
 var ignorePgxReader = goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")
 
 // Run returns within two seconds under load, and leaks no goroutine or connection. The test is not parallel, because it

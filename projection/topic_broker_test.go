@@ -20,8 +20,8 @@ import (
 
 var errBrokerDown = errors.New("the broker is unavailable")
 
-// outageBroker is a broker that can be taken down. An outage closes its subscriptions or, if silent is set, leaves them open
-// without messages.
+// outageBroker is a broker that can be taken down. An outage closes its subscriptions or, if silent is set, leaves them
+// open without messages.
 type outageBroker struct {
 	*topicFixture
 	silent bool
@@ -126,7 +126,8 @@ func TestTopicSurvivesBrokerOutage(t *testing.T) {
 	}
 }
 
-// closingSubscriber is a subscriber that closes each subscription after a few messages, and fails every second Subscribe.
+// closingSubscriber is a subscriber that closes each subscription after a few messages, and fails every second
+// Subscribe.
 type closingSubscriber struct {
 	*topicFixture
 	after    int

@@ -101,8 +101,8 @@ func followInChild(ctx context.Context, c livetest.Worker) error {
 	return r.Run(ctx)
 }
 
-// pipeBroker is a broker whose subscribers are child processes. Each process gets every message or, if shared is set, the
-// processes take turns. Messages that a process does not read are lost.
+// pipeBroker is a broker whose subscribers are child processes. Each process gets every message or, if shared is set,
+// the processes take turns. Messages that a process does not read are lost.
 type pipeBroker struct {
 	shared bool
 

@@ -27,7 +27,8 @@ const (
 	topicSome = "some"
 )
 
-// longInterval is longer than any test takes. With it as the polling interval, messages can only arrive through the broker.
+// longInterval is longer than any test takes. With it as the polling interval, messages can only arrive through the
+// broker.
 const longInterval = 10 * time.Minute
 
 // topicFixture is a test store that publishes its events to an in-process broker.

@@ -33,7 +33,8 @@ func (w *topicFixture) groupState(group string) string {
 	return queryValue[string](w.fixture, "SELECT coalesce((SELECT state FROM daybook.subscribers WHERE group_name = $1), '')", group)
 }
 
-// appendNumbers appends one event for each number from first to last, spread over 20 streams, and returns their merged token.
+// appendNumbers appends one event for each number from first to last, spread over 20 streams, and returns their merged
+// token.
 func (w *topicFixture) appendNumbers(first, last int64) (all eventstore.Token) {
 	w.t.Helper()
 	for n := first; n <= last; n++ {

@@ -56,10 +56,12 @@ import (
 // `db:"state,text"` lets [View.Find] sort by the stored text.
 //
 // After each event, the state is normalized to the value that the table would return; for example, times lose their
-// nanoseconds. Only the changed elements of lists and maps are encoded for this. The whole row is encoded once per batch.
+// nanoseconds. Only the changed elements of lists and maps are encoded for this. The whole row is encoded once per
+// batch.
 //
-// [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next to
-// an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its stored form.
+// [Install] rejects a new view whose types would lose data: a field that is unexported, tagged "-", shadowed, or next
+// to an embedded type whose marshal methods the struct inherits. A type with its own marshal methods controls its
+// stored form.
 type View[K comparable, S any] struct {
 	// Name identifies the view. It is also the name of the SQL view that shows the active version.
 	Name string
