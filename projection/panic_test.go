@@ -28,7 +28,7 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 			return strings.Contains(l.String(), "partition key parked") && strings.Contains(l.String(), "handler panicked")
 		})
 		text := l.String()
-		if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "projection.runsIntoIt") != 1 || !strings.Contains(text, "level=ERROR") {
+		if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "projection.panicWithSecret") != 1 || !strings.Contains(text, "level=ERROR") {
 			t.Errorf("want one error with the stack, got: %s", text)
 		}
 		if strings.Contains(text, "hunter2") {
