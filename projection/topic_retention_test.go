@@ -136,7 +136,7 @@ func TestTopicGroupIsLostAfterRetention(t *testing.T) {
 		r := w.runnerOn(s, Config{}, p)
 		w.run(r)
 		reason := w.awaitStopReason(r)
-		for _, want := range []string{"outbox:", `"of_` + p.Name + `"`, `"` + p.Name + `"`, `"` + topicAll + `"`, "retention"} {
+		for _, want := range []string{"outbox:", `"of_` + p.Name + `"`, `"` + p.Name + `"`, `"` + topicAll + `"`, "cleanup removed"} {
 			if !strings.Contains(reason, want) {
 				t.Errorf("%s: the reason lacks %s: %s", p.Name, want, reason)
 			}
