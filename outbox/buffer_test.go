@@ -15,20 +15,20 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// A producer that could send 50 in each tick, a consumer that does 20, for 10 ticks.
-func TestBufferCredit(t *testing.T) {
+// For 10 ticks, a producer offers 50 entries per tick and a consumer reads 20.
+func TestBufferCapacity(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name             string
-		credit           int
+		capacity         int
 		sent, peak, left int
 	}{
-		{"credit 40", 40, 220, 40, 20},
+		{"capacity 40", 40, 220, 40, 20},
 		{"no bound", 1000, 500, 320, 300},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			b := newBuffer[int](c.credit)
+			b := newBuffer[int](c.capacity)
 			r := b.reader()
 			batch := make([]int, 20)
 			sent, peak, done := 0, 0, 0
@@ -39,26 +39,26 @@ func TestBufferCredit(t *testing.T) {
 					}
 					sent++
 				}
-				peak = max(peak, b.held())
+				peak = max(peak, b.count())
 				n, overrun := r.take(batch)
 				if overrun {
 					t.Fatal("the only reader was overrun")
 				}
 				for i, got := range batch[:n] {
 					if got != done+i {
-						t.Fatalf("entry %d is %d", done+i, got)
+						t.Fatalf("want entry %d, got %d", done+i, got)
 					}
 				}
 				done += n
 			}
-			if left := b.held(); sent != c.sent || peak != c.peak || left != c.left || done != 200 {
+			if left := b.count(); sent != c.sent || peak != c.peak || left != c.left || done != 200 {
 				t.Errorf("sent %d, peak %d, left %d, done %d; want sent %d, peak %d, left %d, done 200", sent, peak, left, done, c.sent, c.peak, c.left)
 			}
 		})
 	}
 }
 
-func TestBufferHoldsTheReceiverBack(t *testing.T) {
+func TestBufferBlocksWriterWhenFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBuffer[int](2)
@@ -74,11 +74,11 @@ func TestBufferHoldsTheReceiverBack(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-put:
-			t.Fatalf("a full buffer took an entry: %v", err)
+			t.Fatalf("put into a full buffer returned %v, want it to block", err)
 		default:
 		}
 		if n, overrun := r.take(make([]int, 1)); n != 1 || overrun {
-			t.Fatalf("took %d, overrun %v", n, overrun)
+			t.Fatalf("got %d entries, overrun %v; want 1, false", n, overrun)
 		}
 		if err := <-put; err != nil {
 			t.Fatal(err)
@@ -86,16 +86,16 @@ func TestBufferHoldsTheReceiverBack(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := b.put(ctx, 9); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("put into a full buffer until its context ends: %v", err)
+			t.Errorf("put into a full buffer: got %v, want DeadlineExceeded", err)
 		}
 		batch := make([]int, 9)
 		if n, _ := r.take(batch); !slices.Equal(batch[:n], []int{1, 2}) {
-			t.Errorf("took %v, want [1 2]: what was given up is not in it", batch[:n])
+			t.Errorf("got %v, want [1 2] without the canceled entry", batch[:n])
 		}
 	})
 }
 
-// The reader that keeps up is never held by one that stands still, and gets its entries in batches.
+// A stalled reader never delays a fast one, and the fast reader still receives batches.
 func TestBufferOverrunsTheSlowReader(t *testing.T) {
 	t.Parallel()
 	b := newBuffer[int](8)
@@ -105,7 +105,7 @@ func TestBufferOverrunsTheSlowReader(t *testing.T) {
 		t.Fatal("an empty buffer is full")
 	}
 	if n, _ := slow.take(batch); n != 1 {
-		t.Fatal("no entry")
+		t.Fatal("the slow reader got no entry")
 	}
 	got, batches := []int(nil), 0
 	for i := 1; i < 80; {
@@ -120,28 +120,28 @@ func TestBufferOverrunsTheSlowReader(t *testing.T) {
 	}
 	for i, n := range got {
 		if n != i {
-			t.Fatalf("the fast reader got %v", got)
+			t.Fatalf("the fast reader got %v, want consecutive entries", got)
 		}
 	}
 	if len(got) != 80 || batches > 41 {
-		t.Errorf("the fast reader got %d entries in %d batches", len(got), batches)
+		t.Errorf("the fast reader got %d entries in %d batches, want 80 in at most 41", len(got), batches)
 	}
 	n, overrun := slow.take(batch)
-	if want := 80 - b.held(); !overrun || n == 0 || batch[0] != 80-n || n > 8 {
+	if want := 80 - b.count(); !overrun || n == 0 || batch[0] != 80-n || n > 8 {
 		t.Errorf("the slow reader got %v, overrun %v, want the newest, from %d on", batch[:n], overrun, want)
 	}
 	if n, overrun := slow.take(batch); n != 0 || overrun {
-		t.Errorf("then %d, overrun %v: it is told once", n, overrun)
+		t.Errorf("second read: got %d entries, overrun %v; want 0, false", n, overrun)
 	}
-	if b.held() != 0 {
-		t.Errorf("%d entries are held that everybody had", b.held())
+	if b.count() != 0 {
+		t.Errorf("%d entries are retained after all readers read them", b.count())
 	}
 }
 
-func TestBufferReadersComeAndGo(t *testing.T) {
+func TestBufferReadersOpenAndClose(t *testing.T) {
 	t.Parallel()
 	b := newBuffer[int](4)
-	for i := range 10 { // nobody reads: the oldest go, nobody waits
+	for i := range 10 { // without readers, the oldest entries are evicted
 		if !b.tryPut(i) {
 			t.Fatal("a buffer without readers was full")
 		}
@@ -151,35 +151,35 @@ func TestBufferReadersComeAndGo(t *testing.T) {
 	if n, overrun := first.take(batch); overrun || !slices.Equal(batch[:n], []int{6, 7, 8, 9}) {
 		t.Errorf("a new reader got %v, overrun %v", batch[:n], overrun)
 	}
-	if b.held() != 4 {
-		t.Errorf("%d held, while the second reader has seen none", b.held())
+	if b.count() != 4 {
+		t.Errorf("got %d retained entries, want 4 for the second reader", b.count())
 	}
 	second.close()
 	second.close()
-	if n, _ := second.take(batch); b.held() != 0 || n != 0 {
-		t.Errorf("%d held, %d read after the second reader left", b.held(), n)
+	if n, _ := second.take(batch); b.count() != 0 || n != 0 {
+		t.Errorf("after the second reader closed: %d entries retained and %d read, want none", b.count(), n)
 	}
 	for i := range 4 {
 		b.tryPut(i)
 	}
 	if b.tryPut(4) {
-		t.Error("a full buffer took an entry")
+		t.Error("a full buffer accepted an entry")
 	}
 	first.close()
-	if !b.tryPut(4) || b.held() != 4 {
-		t.Error("the last reader left, and the buffer still waits for it")
+	if !b.tryPut(4) || b.count() != 4 {
+		t.Error("the buffer still blocks after its last reader closed")
 	}
 }
 
-// A receiver that waits goes on when the reader that holds it leaves, and when a new one has read everything.
-func TestBufferWakesTheReceiver(t *testing.T) {
+// A blocked put returns when a reader makes room or the buffer is closed.
+func TestBufferWakesBlockedWriter(t *testing.T) {
 	t.Parallel()
 	for name, act := range map[string]func(b *buffer[int], slow *reader[int]){
-		"the reader leaves":  func(_ *buffer[int], slow *reader[int]) { slow.close() },
-		"it reads":           func(_ *buffer[int], slow *reader[int]) { slow.take(make([]int, 1)) },
-		"another reads all":  func(b *buffer[int], _ *reader[int]) { b.reader().take(make([]int, 9)) },
-		"the buffer closes":  func(b *buffer[int], _ *reader[int]) { b.close() },
-		"the buffer closes2": func(b *buffer[int], _ *reader[int]) { b.close(); b.close() },
+		"reader closes":               func(_ *buffer[int], slow *reader[int]) { slow.close() },
+		"reader reads":                func(_ *buffer[int], slow *reader[int]) { slow.take(make([]int, 1)) },
+		"new reader reads everything": func(b *buffer[int], _ *reader[int]) { b.reader().take(make([]int, 9)) },
+		"buffer closes":               func(b *buffer[int], _ *reader[int]) { b.close() },
+		"buffer closes twice":         func(b *buffer[int], _ *reader[int]) { b.close(); b.close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -214,22 +214,22 @@ func TestBufferClose(t *testing.T) {
 		synctest.Wait()
 		b.close()
 		if err := <-ended; !errors.Is(err, errBufferClosed) {
-			t.Errorf("a reader that waits: %v", err)
+			t.Errorf("blocked reader: got %v, want errBufferClosed", err)
 		}
 		if err := b.put(t.Context(), 8); !errors.Is(err, errBufferClosed) || b.tryPut(8) {
 			t.Errorf("put into a closed buffer: %v", err)
 		}
 		batch := make([]int, 2)
 		if n, _, err := r.next(t.Context(), batch); err != nil || n != 1 || batch[0] != 7 {
-			t.Errorf("what was held is still read: %d, %v", n, err)
+			t.Errorf("read after close: got %d entries, %v; want the remaining entry", n, err)
 		}
 		if _, _, err := r.next(t.Context(), batch); !errors.Is(err, errBufferClosed) {
-			t.Errorf("then: %v", err)
+			t.Errorf("read at the end: got %v, want errBufferClosed", err)
 		}
 		r = newBuffer[int](2).reader()
 		r.close()
 		if _, _, err := r.next(t.Context(), batch); !errors.Is(err, errBufferClosed) {
-			t.Errorf("a reader that left: %v", err)
+			t.Errorf("closed reader: got %v, want errBufferClosed", err)
 		}
 	})
 }
@@ -242,16 +242,16 @@ func TestBufferNextEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, _, err := r.next(ctx, make([]int, 1)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("an empty buffer: %v", err)
+			t.Errorf("empty buffer: got %v, want DeadlineExceeded", err)
 		}
 		b.tryPut(3)
 		if n, _, err := r.next(ctx, make([]int, 1)); n != 1 || err != nil {
-			t.Errorf("what is there is given even now: %d, %v", n, err)
+			t.Errorf("read with an expired context: got %d entries, %v; want the available entry", n, err)
 		}
 	})
 }
 
-// Many entries pass, and only what is unread stays in memory.
+// Only unread entries stay in memory.
 func TestBufferRetainsNothing(t *testing.T) {
 	t.Parallel()
 	b := newBuffer[*int](64)
@@ -270,41 +270,41 @@ func TestBufferRetainsNothing(t *testing.T) {
 				retained++
 			}
 		}
-		if retained != b.held() || len(b.ring) != 64 {
-			t.Fatalf("%d of %d places keep an entry, %d are held", retained, len(b.ring), b.held())
+		if retained != b.count() || len(b.ring) != 64 {
+			t.Fatalf("%d of %d slots hold an entry, want %d", retained, len(b.ring), b.count())
 		}
 		most = max(most, retained)
 	}
-	if most != 14 || b.held() != 0 {
-		t.Errorf("at most %d were kept after a read, want 14; %d in the end", most, b.held())
+	if most != 14 || b.count() != 0 {
+		t.Errorf("retained at most %d entries after a read and %d at the end, want 14 and 0", most, b.count())
 	}
 }
 
-// Whatever is done in whatever order: a reader gets a rising run of the entries, and is told of every gap.
+// In any sequence of operations, a reader receives entries in order and every gap is reported as an overrun.
 func TestBufferProperty(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		credit := rapid.IntRange(1, 9).Draw(t, "credit")
-		b := newBuffer[int](credit)
-		type place struct {
+		capacity := rapid.IntRange(1, 9).Draw(t, "credit")
+		b := newBuffer[int](capacity)
+		type trackedReader struct {
 			*reader[int]
 			next int
 		}
-		var readers []*place
+		var readers []*trackedReader
 		sent := 0
-		choose := func() *place { return readers[rapid.IntRange(0, len(readers)-1).Draw(t, "reader")] }
+		choose := func() *trackedReader { return readers[rapid.IntRange(0, len(readers)-1).Draw(t, "reader")] }
 		t.Repeat(map[string]func(*rapid.T){
 			"put": func(t *rapid.T) {
-				caughtUp := slices.ContainsFunc(readers, func(p *place) bool { return p.next == sent })
-				want := b.held() < credit || len(readers) == 0 || caughtUp
+				caughtUp := slices.ContainsFunc(readers, func(p *trackedReader) bool { return p.next == sent })
+				want := b.count() < capacity || len(readers) == 0 || caughtUp
 				if got := b.tryPut(sent); got != want {
-					t.Fatalf("put is %v, want %v", got, want)
+					t.Fatalf("tryPut = %v, want %v", got, want)
 				} else if got {
 					sent++
 				}
 			},
 			"join": func(*rapid.T) {
-				p := &place{reader: b.reader(), next: sent - b.held()}
+				p := &trackedReader{reader: b.reader(), next: sent - b.count()}
 				readers = append(readers, p)
 			},
 			"leave": func(t *rapid.T) {
@@ -313,7 +313,7 @@ func TestBufferProperty(t *testing.T) {
 				}
 				p := choose()
 				p.close()
-				readers = slices.DeleteFunc(readers, func(o *place) bool { return o == p })
+				readers = slices.DeleteFunc(readers, func(o *trackedReader) bool { return o == p })
 			},
 			"take": func(t *rapid.T) {
 				if len(readers) == 0 {
@@ -323,36 +323,36 @@ func TestBufferProperty(t *testing.T) {
 				batch := make([]int, rapid.IntRange(1, 5).Draw(t, "size"))
 				n, overrun := p.take(batch)
 				if n == 0 && p.next != sent {
-					t.Fatalf("nothing, though %d of %d are read", p.next, sent)
+					t.Fatalf("got no entries after reading %d of %d", p.next, sent)
 				}
 				if n > 0 && overrun != (batch[0] != p.next) {
 					t.Fatalf("got %v after %d, overrun %v", batch[:n], p.next, overrun)
 				}
 				for i := range n {
 					if i > 0 && batch[i] != batch[i-1]+1 {
-						t.Fatalf("got %v", batch[:n])
+						t.Fatalf("got %v, want consecutive entries", batch[:n])
 					}
 					p.next = batch[i] + 1
 				}
 			},
 			"": func(t *rapid.T) {
-				if b.held() > credit {
-					t.Fatalf("%d held with credit %d", b.held(), credit)
+				if b.count() > capacity {
+					t.Fatalf("the buffer holds %d entries, more than its capacity %d", b.count(), capacity)
 				}
 			},
 		})
 	})
 }
 
-// Readers of different speed, some of which come and go, and two receivers, for the race detector; nobody hangs.
+// Two writers and readers of different speeds, some of which reconnect, neither race nor deadlock.
 func TestBufferConcurrent(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	b := newBuffer[int](16)
 	var receivers, readers sync.WaitGroup
 	const each = 20_000
-	keeper := b.reader() // holds at the end what the last reader left
+	keeper := b.reader() // stays attached until the buffer is closed
 	for range 2 {
 		receivers.Go(func() {
 			for i := range each {
@@ -399,12 +399,12 @@ func TestBufferConcurrent(t *testing.T) {
 	b.close()
 	readers.Wait()
 	if ctx.Err() != nil {
-		t.Error("not within patience")
+		t.Error("timed out")
 	}
 }
 
-// held returns how many entries the buffer holds.
-func (b *buffer[T]) held() int {
+// count returns how many entries the buffer holds.
+func (b *buffer[T]) count() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return int(b.next - b.first)

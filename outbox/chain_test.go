@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func TestJudge(t *testing.T) {
+func TestCheckChain(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		applied, previous, position int64
@@ -17,26 +17,26 @@ func TestJudge(t *testing.T) {
 	}{
 		{0, 0, 5, apply, "the first message of a chain"},
 		{0, 3, 5, gap, "a first message that is not the first of its chain"},
-		{5, 0, 5, drop, "a repeat of the last one"},
-		{9, 3, 5, drop, "an old one"},
-		{3, 3, 5, apply, "the next one"},
-		{4, 3, 5, apply, "applied was moved by a head between the two"},
-		{2, 3, 5, gap, "the one before is missing"},
-		{5, 6, 5, drop, "a position that is applied is dropped whatever else it says"},
-		{3, 5, 5, gap, "no message is its own previous: never applied unasked"},
+		{5, 0, 5, drop, "a duplicate of the last message"},
+		{9, 3, 5, drop, "an old message"},
+		{3, 3, 5, apply, "the next message"},
+		{4, 3, 5, apply, "a head advanced the applied position"},
+		{2, 3, 5, gap, "the predecessor is missing"},
+		{5, 6, 5, drop, "an applied position with an invalid predecessor"},
+		{3, 5, 5, gap, "a message that is its own predecessor"},
 	} {
 		got := checkChain(eventstore.PositionAt(c.applied), eventstore.PositionAt(c.previous), eventstore.PositionAt(c.position))
 		if got != c.want {
-			t.Errorf("%s: judge(%d, %d, %d) = %v, want %v", c.why, c.applied, c.previous, c.position, got, c.want)
+			t.Errorf("%s: checkChain(%d, %d, %d) = %v, want %v", c.why, c.applied, c.previous, c.position, got, c.want)
 		}
 	}
 	if got := verdict(9).String(); got != "verdict(?)" {
-		t.Errorf("an unknown verdict calls itself %q", got)
+		t.Errorf("String of an unknown verdict = %q", got)
 	}
 }
 
-// A consumer that follows the rule applies each message of a chain once and in order, whatever arrives.
-func TestJudgeAppliesEachOnce(t *testing.T) {
+// A consumer that uses checkChain applies each message once and in order, in any order of arrival.
+func TestCheckChainAppliesEachMessageOnce(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		chain := []int64{0}

@@ -11,10 +11,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsInvalidHeaders(t *testing.T) {
 	t.Parallel()
 	const absent = "\x00"
-	good := newEncoder(testEpoch, "daybook").encode(ordinary(), at(1200))
+	good := newEncoder(testEpoch, "daybook").encode(typicalEvent(), at(1200))
 	for _, c := range []struct{ header, value, reason string }{
 		{HeaderSpecVersion, absent, "is missing"},
 		{HeaderSpecVersion, "2.0", "is not the supported"},
@@ -65,10 +65,10 @@ func TestDecodeRefuses(t *testing.T) {
 		_, err := Decode(bad)
 		var he *HeaderError
 		if !errors.As(err, &he) || !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%s %q: %v", c.header, c.value, err)
+			t.Errorf("%s %q: got %v, want a HeaderError", c.header, c.value, err)
 			continue
 		}
-		// Which of two headers of one name is found twice is chance.
+		// Map order decides which of two duplicate headers is reported.
 		if he.Header != c.header && c.reason != "written in two ways" || !strings.Contains(he.Reason, c.reason) || he.Remedy == "" || he.Message != "the-uuid" {
 			t.Errorf("%s %q: %v", c.header, c.value, err)
 		}
@@ -86,43 +86,43 @@ func TestHeaderErrorText(t *testing.T) {
 	}
 	long := (&HeaderError{Header: "h", Value: strings.Repeat("x", 1000)}).Error()
 	if len(long) > 200 {
-		t.Errorf("a long value makes a text of %d bytes", len(long))
+		t.Errorf("got an error text of %d bytes, want at most 200", len(long))
 	}
 }
 
-// A message that carries traces of another program: what tracing added replaces nothing that was recorded with it.
-func TestDecodeTraces(t *testing.T) {
+// A trace header that is added in transit does not replace the one recorded with the event.
+func TestDecodeKeepsRecordedTraceHeaders(t *testing.T) {
 	t.Parallel()
-	m := ordinary()
+	m := typicalEvent()
 	m.Metadata.Headers = map[string]string{eventstore.HeaderTracestate: "a=1, b=x%2Cy", eventstore.HeaderTraceparent: "bad\nvalue"}
 	msg := newEncoder(testEpoch, "daybook").encode(m, at(3))
 	if got := msg.Metadata["tracestate"]; got != "a=1, b=x%2Cy" {
-		t.Errorf("tracestate is published as %q, which no tracer reads", got)
+		t.Errorf("got tracestate %q, want it without percent-encoding", got)
 	}
 	msg.Metadata["traceparent"] = "00-added-on-the-way-01"
 	got, err := Decode(msg)
 	if err != nil || !maps.Equal(got.Metadata.Headers, m.Metadata.Headers) {
-		t.Errorf("headers %q, %v", got.Metadata.Headers, err)
+		t.Errorf("got headers %q, %v; want the recorded headers", got.Metadata.Headers, err)
 	}
 }
 
 func TestPartitionKey(t *testing.T) {
 	t.Parallel()
-	msg := newEncoder(testEpoch, "daybook").encode(ordinary(), at(1200))
+	msg := newEncoder(testEpoch, "daybook").encode(typicalEvent(), at(1200))
 	if key, err := PartitionKey("ledger", msg); key != "17" || err != nil {
-		t.Errorf("key %q, %v", key, err)
+		t.Errorf("got key %q, %v; want 17", key, err)
 	}
 	head := newEncoder(testEpoch, "daybook").encodeHead("ledger", 17, at(1300), at(1234))
 	if key, err := PartitionKey("ledger", head); key != "17" || err != nil {
-		t.Errorf("key %q, %v: a head follows its messages", key, err)
+		t.Errorf("head: got key %q, %v; want 17", key, err)
 	}
 	var he *HeaderError
 	if _, err := PartitionKey("ledger", message.NewMessage("x", nil)); !errors.As(err, &he) || he.Header != HeaderPartition {
-		t.Errorf("a message of nobody: %v", err)
+		t.Errorf("message without headers: got %v, want a HeaderError", err)
 	}
 }
 
-func TestPercent(t *testing.T) {
+func TestPercentEncoding(t *testing.T) {
 	t.Parallel()
 	for plain, want := range map[string]string{
 		"": "", "abc~!": "abc~!", " ": "%20", `"`: "%22", "%": "%25", "\x7f": "%7F", "€": "%E2%82%AC", "a\nb": "a%0Ab", "ü": "%C3%BC",
@@ -135,17 +135,17 @@ func TestPercent(t *testing.T) {
 		}
 	}
 	if got, ok := unescape("%c3%bc%41+"); got != "üA+" || !ok {
-		t.Errorf("lower case digits, and letters that need none: %q, %v", got, ok)
+		t.Errorf("unescape of lower-case digits and needless escapes = %q, %v", got, ok)
 	}
 	if got := escapeName("a:b c(d)é"); got != "a%3Ab%20c%28d%29%C3%A9" {
-		t.Errorf("name %q", got)
+		t.Errorf("escapeName = %q", got)
 	}
 }
 
-// Whatever a broker delivers: decode answers or says what is wrong, and what it answers can be published again.
+// For any input, Decode returns a HeaderError or a message that survives another round trip.
 func FuzzDecode(f *testing.F) {
 	e := newEncoder(testEpoch, "daybook")
-	for _, msg := range []*message.Message{e.encode(ordinary(), at(1200)), e.encodeHead("ledger", 1, at(2), at(1)), e.encodeSkip(ordinary(), at(1200))} {
+	for _, msg := range []*message.Message{e.encode(typicalEvent(), at(1200)), e.encodeHead("ledger", 1, at(2), at(1)), e.encodeSkip(typicalEvent(), at(1200))} {
 		var lines []string
 		for name, value := range msg.Metadata {
 			lines = append(lines, name+"\t"+value)
@@ -163,7 +163,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			var he *HeaderError
 			if !errors.As(err, &he) || he.Remedy == "" {
-				t.Fatalf("error %v", err)
+				t.Fatalf("got %v, want a HeaderError with a remedy", err)
 			}
 			return
 		}

@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Where no relay has ever run, commands that their dispatcher has passed go, and nothing else; the first relay begins
-// behind what is gone.
-func TestCleaningWithoutARelay(t *testing.T) {
+// Before any relay has run, cleanup removes only commands that the dispatcher has processed. The first relay starts
+// after them.
+func TestCleanupWithoutRelay(t *testing.T) {
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	w.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('commands', 1, 'dispatcher')`)
 	w.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition) VALUES ('commands', 1, 0, 0, 63)`)
 	w.exec(`INSERT INTO daybook.subscribers (topic, group_name, consumer, version) VALUES ('commands', 'g', 'commands', 1)`)
@@ -22,7 +22,7 @@ func TestCleaningWithoutARelay(t *testing.T) {
 		if _, err := w.store.Outbox().Clean(t.Context(), 100*24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		return relayAsk[int64](w, "SELECT outbox_cleaned FROM daybook.store")
+		return relayQuery[int64](w, "SELECT outbox_cleaned FROM daybook.store")
 	}
 	pass := func() int64 {
 		head := w.head()
@@ -31,7 +31,7 @@ func TestCleaningWithoutARelay(t *testing.T) {
 	}
 	w.send(5, "commands", 1)
 	if got := clean(); got != 0 {
-		t.Errorf("cleaned up to %d before the dispatcher has passed anything", got)
+		t.Errorf("cleaned up to %d before the dispatcher processed any command", got)
 	}
 	head := pass()
 	if got := clean(); got != head {
@@ -43,29 +43,29 @@ func TestCleaningWithoutARelay(t *testing.T) {
 	if got := clean(); got != head {
 		t.Errorf("cleaned up to %d, beyond a message that waits for a relay at %d", got, head+1)
 	}
-	if n := relayAsk[int](w, "SELECT count(*) FROM daybook.outbox"); n != 6 {
-		t.Errorf("%d rows are left, want the message and the commands behind it", n)
+	if n := relayQuery[int](w, "SELECT count(*) FROM daybook.outbox"); n != 6 {
+		t.Errorf("got %d rows, want 6: the message and the commands after it", n)
 	}
-	b := &tape{}
+	b := &recordingBroker{}
 	stop := w.start(w.relay(b, Config{}))
-	w.sent()
+	w.waitPublished()
 	stop()
 	if n := len(b.messages()); n != 6 {
-		t.Errorf("the first relay sent %d messages, want 6", n)
+		t.Errorf("the first relay published %d messages, want 6", n)
 	}
 }
 
-// A Direct is a topic read from the outbox: the messages of that topic, for as long as they are there.
+// A Direct reads the messages of its topic and no others.
 func TestDirect(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	d, err := NewDirect(w.store.Outbox(), SubscriptionConfig{Topic: "t", Group: "g"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d.Carries() != "topic t" || d.StartsAt() != AtBeginning {
-		t.Errorf("it carries %q and starts at %d", d.Carries(), d.StartsAt())
+		t.Errorf("Carries = %q, StartsAt = %d", d.Carries(), d.StartsAt())
 	}
 	w.send(3, "t", 1)
 	w.send(2, "other", 1)
@@ -82,9 +82,9 @@ func TestDirect(t *testing.T) {
 		got = append(got, string(e.Data))
 	}
 	if fmt.Sprint(got) != "[1 2 3 1]" {
-		t.Errorf("read %v", got)
+		t.Errorf("got %v, want [1 2 3 1]", got)
 	}
 	if _, err := NewDirect(nil, SubscriptionConfig{}); err == nil {
-		t.Error("a Direct without rows, topic and group was made")
+		t.Error("NewDirect accepted missing rows, topic and group")
 	}
 }

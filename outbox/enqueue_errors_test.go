@@ -10,11 +10,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// noTx is a transaction that is never used: bad input is refused before.
+// noTx is a nil transaction. Enqueue rejects invalid input before using it.
 type noTx struct{ pgx.Tx }
 
-// A message that is refused is spoken of as a message, with the field, its value and the remedy.
-func TestEnqueueErrorsSpeakOfMessages(t *testing.T) {
+// Validation errors name the message, the field, its value and the remedy.
+func TestEnqueueValidationErrorTexts(t *testing.T) {
 	t.Parallel()
 	good := Message{Topic: "mail", Key: "k", Type: "mail.send"}
 	long, untyped, large := good, good, good
@@ -34,11 +34,11 @@ func TestEnqueueErrorsSpeakOfMessages(t *testing.T) {
 	} {
 		err := c.schema.Enqueue(t.Context(), c.tx, c.messages...)
 		if err == nil || err.Error() != c.want || !errors.Is(err, eventstore.ErrInvalid) {
-			t.Errorf("%v\nwant %s", err, c.want)
+			t.Errorf("got %v\nwant %s", err, c.want)
 		}
 	}
 	bad := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "\xff"})
 	if err := Enqueue(bad, noTx{}, good); err == nil || !strings.HasPrefix(err.Error(), `outbox: enqueue: context.Metadata.Tenant "\xff" is not`) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error about the tenant of the context", err)
 	}
 }

@@ -1,8 +1,8 @@
 package outbox
 
-// What the model shares with the product: the rule of the chain.
+// The protocol model uses the real chain check through these names.
 
-// Verdict is what the chain says about a message.
+// Verdict is the result of CheckChain.
 type Verdict = verdict
 
 // The verdicts.
@@ -10,8 +10,8 @@ const (
 	ChainDrop, ChainApply, ChainGap = drop, apply, gap
 )
 
-// JudgeChain is the rule of the chain.
-var JudgeChain = checkChain
+// CheckChain exports checkChain.
+var CheckChain = checkChain
 
 // String names the verdict, for logs and tests.
 func (v verdict) String() string {
@@ -21,7 +21,7 @@ func (v verdict) String() string {
 	case apply:
 		return "apply"
 	case gap:
-		return "hole"
+		return "gap"
 	}
 	return "verdict(?)"
 }

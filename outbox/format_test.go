@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// The page on the stored format shows a message as it is published.
+// The example message in docs/format.md matches the encoder's output.
 func TestFormatPageShowsAMessage(t *testing.T) {
 	t.Parallel()
 	block := formatBlock(t)
@@ -25,16 +25,16 @@ func TestFormatPageShowsAMessage(t *testing.T) {
 		name, value, _ := strings.Cut(line, " ")
 		shown[name] = strings.TrimSpace(value)
 	}
-	m := ordinary()
+	m := typicalEvent()
 	m.Partition = eventstore.PartitionOf(m.PartitionKey, 64)
 	msg := newEncoder(testEpoch, "day book").encode(m, at(1200))
-	compare(t, msg.Metadata, shown)
+	compareHeaders(t, msg.Metadata, shown)
 	if string(msg.Payload) != strings.TrimSpace(payload) || msg.UUID != shown[HeaderID] {
 		t.Errorf("the payload of %s is %s, the page says %s", msg.UUID, msg.Payload, payload)
 	}
 }
 
-// Its table names every header that a message can have, and no other.
+// The table in docs/format.md lists exactly the headers that exist.
 func TestFormatPageNamesTheHeaders(t *testing.T) {
 	t.Parallel()
 	page := formatPage(t)
@@ -59,7 +59,7 @@ func TestFormatPageNamesTheHeaders(t *testing.T) {
 	slices.Sort(named)
 	slices.Sort(known)
 	if !slices.Equal(named, known) {
-		t.Errorf("the page names\n%v\nand there are\n%v", named, known)
+		t.Errorf("the page lists\n%v\nwant\n%v", named, known)
 	}
 }
 
@@ -72,7 +72,7 @@ func formatPage(t *testing.T) string {
 	return string(text)
 }
 
-// formatBlock is the block that begins with the first header.
+// formatBlock returns the code block with the example message.
 func formatBlock(t *testing.T) string {
 	t.Helper()
 	_, rest, found := strings.Cut(formatPage(t), "```text\n"+HeaderSpecVersion)

@@ -21,8 +21,8 @@ var (
 
 func at(n int64) eventstore.Position { return eventstore.PositionAt(n) }
 
-// ordinary is an event as most are.
-func ordinary() eventstore.OutboxMessage {
+// typicalEvent returns a typical event.
+func typicalEvent() eventstore.OutboxMessage {
 	return eventstore.OutboxMessage{
 		Topic: "ledger",
 		RecordedEvent: eventstore.RecordedEvent{
@@ -42,10 +42,10 @@ func ordinary() eventstore.OutboxMessage {
 	}
 }
 
-// The published form is read by programs that are not ours. It does not change.
-func TestEncodeKnownForm(t *testing.T) {
+// Other programs parse the wire format, so it must not change.
+func TestEncodeWireFormat(t *testing.T) {
 	t.Parallel()
-	msg := newEncoder(testEpoch, "day book").encode(ordinary(), at(1200))
+	msg := newEncoder(testEpoch, "day book").encode(typicalEvent(), at(1200))
 	want := message.Metadata{
 		"ce_specversion": "1.0", "ce_id": "0193f2a4-7c1e-7b60-8a7d-3f1d5f0e9c42",
 		"ce_source": "urn:daybook:0f8b9a52-6d5a-4c0e-9b3e-0d6f2b1c7a11/day%2520book",
@@ -56,19 +56,19 @@ func TestEncodeKnownForm(t *testing.T) {
 		"ce_tenant": "acme", "ce_correlationid": "request-17", "ce_causationid": "command-4", "ce_actor": "ada",
 		"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "header_Region": "K%C3%B6ln%2050%25",
 	}
-	compare(t, msg.Metadata, want)
+	compareHeaders(t, msg.Metadata, want)
 	if msg.UUID != testID.String() || string(msg.Payload) != `{"amount":"12.50","currency":"EUR"}` {
 		t.Errorf("id %s, payload %s", msg.UUID, msg.Payload)
 	}
 }
 
-func TestEncodeMessageOfItsOwn(t *testing.T) {
+func TestEncodeMessageWithoutStream(t *testing.T) {
 	t.Parallel()
 	m := eventstore.OutboxMessage{Topic: "commands", RecordedEvent: eventstore.RecordedEvent{
 		EventData: eventstore.EventData{ID: testID, Type: "mail.send", SchemaVersion: 1, Flags: -3}, Position: at(9), PartitionKey: "ada",
 		RecordedAt: time.Date(2026, 3, 4, 5, 6, 7, 0, time.FixedZone("", 3600)),
 	}}
-	compare(t, newEncoder(testEpoch, "daybook").encode(m, at(0)).Metadata, message.Metadata{
+	compareHeaders(t, newEncoder(testEpoch, "daybook").encode(m, at(0)).Metadata, message.Metadata{
 		"ce_specversion": "1.0", "ce_id": testID.String(), "ce_source": "urn:daybook:" + testEpoch.String() + "/daybook",
 		"ce_type": "mail.send", "ce_time": "2026-03-04T04:06:07.000000Z", "ce_partitionkey": "ada", "ce_kind": "message",
 		"ce_epoch": testEpoch.String(), "ce_topic": "commands", "ce_partition": "0", "ce_position": "9", "ce_previous": "0",
@@ -80,7 +80,7 @@ func TestEncodeHead(t *testing.T) {
 	t.Parallel()
 	e := newEncoder(testEpoch, "daybook")
 	head := e.encodeHead("ledger", 3, at(90), at(70))
-	compare(t, head.Metadata, message.Metadata{
+	compareHeaders(t, head.Metadata, message.Metadata{
 		"ce_specversion": "1.0", "ce_id": head.UUID, "ce_source": "urn:daybook:" + testEpoch.String() + "/daybook",
 		"ce_type": "daybook.head", "ce_kind": "head", "ce_epoch": testEpoch.String(), "ce_topic": "ledger", "ce_partition": "3",
 		"ce_position": "90", "ce_previous": "70",
@@ -89,7 +89,7 @@ func TestEncodeHead(t *testing.T) {
 		t.Errorf("id %s (%v), payload %q", head.UUID, err, head.Payload)
 	}
 	if again := e.encodeHead("ledger", 3, at(90), at(70)); !again.Equals(head) {
-		t.Error("a head that is sent again is another one")
+		t.Error("encoding the same head twice gave different messages")
 	}
 	ids := map[string]bool{head.UUID: true}
 	for _, other := range []*message.Message{
@@ -99,7 +99,7 @@ func TestEncodeHead(t *testing.T) {
 		ids[other.UUID] = true
 	}
 	if len(ids) != 5 {
-		t.Errorf("%d ids for 5 heads", len(ids))
+		t.Errorf("got %d distinct IDs for 5 heads", len(ids))
 	}
 	got, err := Decode(head)
 	if err != nil || got.Kind != KindHead || got.Topic != "ledger" || got.Partition != 3 || got.Position != at(90) || got.Previous != at(70) {
@@ -107,8 +107,8 @@ func TestEncodeHead(t *testing.T) {
 	}
 }
 
-// compare names each header that differs.
-func compare(t *testing.T, got, want message.Metadata) {
+// compareHeaders reports each header that differs.
+func compareHeaders(t *testing.T, got, want message.Metadata) {
 	t.Helper()
 	all := maps.Clone(got)
 	maps.Copy(all, want)
@@ -121,25 +121,25 @@ func compare(t *testing.T, got, want message.Metadata) {
 	}
 }
 
-// hostile is text that brokers and header rules like to change.
-func hostile(most int) *rapid.Generator[string] {
+// hostileText generates text that brokers and header rules tend to mangle.
+func hostileText(maxLen int) *rapid.Generator[string] {
 	return rapid.OneOf(
 		rapid.Just(""), rapid.Just(" "), rapid.Just("\r\nX-Evil: 1"), rapid.Just("😀é\u2028"), rapid.Just("%"), rapid.Just("%41%"),
-		rapid.Just(`"quoted", a=b; c`), rapid.Just("\x01\x7f\t"), rapid.Just(" trimmed? "), rapid.Just(strings.Repeat("ö%", most/3)),
-		rapid.StringN(0, 40, most),
-	).Filter(func(s string) bool { return !strings.Contains(s, "\x00") && len(s) <= most })
+		rapid.Just(`"quoted", a=b; c`), rapid.Just("\x01\x7f\t"), rapid.Just(" trimmed? "), rapid.Just(strings.Repeat("ö%", maxLen/3)),
+		rapid.StringN(0, 40, maxLen),
+	).Filter(func(s string) bool { return !strings.Contains(s, "\x00") && len(s) <= maxLen })
 }
 
 func drawMessage(t *rapid.T) eventstore.OutboxMessage {
-	text := hostile(1 << 10)
-	some := func(name string, most int) string {
-		return hostile(most).Filter(func(s string) bool { return s != "" }).Draw(t, name)
+	text := hostileText(1 << 10)
+	some := func(name string, maxLen int) string {
+		return hostileText(maxLen).Filter(func(s string) bool { return s != "" }).Draw(t, name)
 	}
 	m := eventstore.OutboxMessage{Topic: some("topic", 200)}
 	copy(m.ID[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "id"))
 	m.Type = some("type", 128)
 	m.SchemaVersion = rapid.IntRange(0, 1<<30).Draw(t, "schema version")
-	m.ContentType = hostile(128).Draw(t, "content type")
+	m.ContentType = hostileText(128).Draw(t, "content type")
 	m.Data = rapid.SliceOf(rapid.Byte()).Draw(t, "data")
 	m.Flags = eventstore.Flags(rapid.Int32().Draw(t, "flags"))
 	m.Metadata = eventstore.Metadata{
@@ -147,13 +147,13 @@ func drawMessage(t *rapid.T) eventstore.OutboxMessage {
 	}
 	names := rapid.OneOf(rapid.SampledFrom([]string{
 		"traceparent", "tracestate", "Traceparent", "ce_id", "content-type", "header_", "a:b", "A", "a", "%41", "", " ", "Ä\n",
-	}), hostile(1<<10))
-	if headers := rapid.MapOfN(names, hostile(8<<10), 0, 6).Draw(t, "headers"); len(headers) > 0 {
+	}), hostileText(1<<10))
+	if headers := rapid.MapOfN(names, hostileText(8<<10), 0, 6).Draw(t, "headers"); len(headers) > 0 {
 		m.Metadata.Headers = headers
 	}
 	m.Position = at(rapid.Int64Range(1, 1<<62).Draw(t, "position"))
 	m.Partition = rapid.IntRange(0, 4095).Draw(t, "partition")
-	m.PartitionKey = hostile(512).Draw(t, "key")
+	m.PartitionKey = hostileText(512).Draw(t, "key")
 	m.RecordedAt = time.UnixMicro(rapid.Int64Range(-1<<50, 1<<55).Draw(t, "time")).UTC()
 	if rapid.Bool().Draw(t, "event") {
 		category := strings.ReplaceAll(some("category", 100), "-", "_")
@@ -163,8 +163,8 @@ func drawMessage(t *rapid.T) eventstore.OutboxMessage {
 	return m
 }
 
-// What is decoded is what was encoded, whatever is in it; and encoding that again gives the same message.
-func TestEncodeDecodeIsTheIdentity(t *testing.T) {
+// Any message survives encoding and decoding, and encodes to the same bytes again.
+func TestEncodeDecodeRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawMessage(t)
@@ -173,11 +173,11 @@ func TestEncodeDecodeIsTheIdentity(t *testing.T) {
 		msg := e.encode(m, previous)
 		for name, value := range msg.Metadata {
 			if strings.ContainsFunc(name, func(r rune) bool { return r >= 128 || needsNameEscape(byte(r)) && r != '%' }) {
-				t.Fatalf("header name %q", name)
+				t.Fatalf("invalid header name %q", name)
 			}
 			raw := name == HeaderContentType || name == eventstore.HeaderTraceparent || name == eventstore.HeaderTracestate
 			if strings.ContainsFunc(value, func(r rune) bool { return r > '~' || r < ' ' || r == ' ' && !raw }) || strings.TrimSpace(value) != value {
-				t.Fatalf("header %s: %q", name, value)
+				t.Fatalf("header %s has the unsafe value %q", name, value)
 			}
 		}
 		got, err := Decode(msg)
@@ -194,13 +194,13 @@ func TestEncodeDecodeIsTheIdentity(t *testing.T) {
 		}
 		again := e.encode(eventstore.OutboxMessage{RecordedEvent: got.RecordedEvent, Topic: got.Topic}, got.Previous)
 		if !again.Equals(msg) {
-			t.Fatalf("published again it is\n%v\nwant\n%v", again.Metadata, msg.Metadata)
+			t.Fatalf("encoded again:\n%v\nwant\n%v", again.Metadata, msg.Metadata)
 		}
 	})
 }
 
 func BenchmarkEncode(b *testing.B) {
-	e, m := newEncoder(testEpoch, "daybook"), ordinary()
+	e, m := newEncoder(testEpoch, "daybook"), typicalEvent()
 	b.ReportAllocs()
 	for b.Loop() {
 		e.encode(m, at(1200))
@@ -208,7 +208,7 @@ func BenchmarkEncode(b *testing.B) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	msg := newEncoder(testEpoch, "daybook").encode(ordinary(), at(1200))
+	msg := newEncoder(testEpoch, "daybook").encode(typicalEvent(), at(1200))
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := Decode(msg); err != nil {

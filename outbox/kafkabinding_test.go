@@ -19,7 +19,7 @@ func TestKafkaBindingDecodesLikeTheDefaultForm(t *testing.T) {
 		m.Metadata = eventstore.Metadata{Tenant: text, Headers: map[string]string{text: text, "empty": "", "tracestate": text}}
 		e, none := newEncoder(uuid.New(), text), eventstore.Position{}
 		sent := []*message.Message{e.encode(m, none), e.encodeRedriven(m, none), e.encodeSkip(m, none), e.encodeHead(text, 0, m.Position, none)}
-		b := &tape{}
+		b := &recordingBroker{}
 		if err := KafkaBinding(KafkaBinding(b)).Publish(text, sent...); err != nil { // wrapping twice must not decode twice
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// listener runs Live until stop is called, and remembers what it got.
+// listener runs Live until stop is called, and records the versions that it receives.
 type listener struct {
 	t      *testing.T
 	stop   context.CancelFunc
@@ -26,13 +26,13 @@ type listener struct {
 	handle func(Received) error
 }
 
-// subscribed says when Subscribe has returned, from when on nothing that is published is missed.
-type subscribed struct {
+// notifyingSubscriber closes done when Subscribe has returned, after which no message is missed.
+type notifyingSubscriber struct {
 	message.Subscriber
 	done chan struct{}
 }
 
-func (s subscribed) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+func (s notifyingSubscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	defer close(s.done)
 	return s.Subscriber.Subscribe(ctx, topic)
 }
@@ -43,7 +43,7 @@ func listen(t *testing.T, sub message.Subscriber, l *listener) {
 	l.t, l.stop, l.ended = t, stop, make(chan error, 1)
 	ready := make(chan struct{})
 	go func() {
-		l.ended <- Live(ctx, subscribed{sub, ready}, "orders", func(_ context.Context, r Received) error {
+		l.ended <- Live(ctx, notifyingSubscriber{sub, ready}, "orders", func(_ context.Context, r Received) error {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.got = append(l.got, int64(r.Version))
@@ -53,18 +53,18 @@ func listen(t *testing.T, sub message.Subscriber, l *listener) {
 			return nil
 		})
 	}()
-	within(t, ready)
+	receiveWithin(t, ready)
 }
 
 func (l *listener) end() {
 	l.t.Helper()
 	l.stop()
-	if err := within(l.t, l.ended); err != nil {
-		l.t.Errorf("Live ended with %v", err)
+	if err := receiveWithin(l.t, l.ended); err != nil {
+		l.t.Errorf("Live returned %v, want nil", err)
 	}
 }
 
-func (l *listener) saw(want ...int64) {
+func (l *listener) check(want ...int64) {
 	l.t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,18 +73,18 @@ func (l *listener) saw(want ...int64) {
 	}
 }
 
-func within[T any](t *testing.T, c <-chan T) T {
+func receiveWithin[T any](t *testing.T, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
-		t.Fatal("not within patience")
+	case <-time.After(testTimeout):
+		t.Fatal("timed out")
 		panic("unreachable")
 	}
 }
 
-// orders publishes order after order. With the channel below Publish returns when every listener has acknowledged.
+// orders publishes numbered orders. Publishing returns when every listener has acknowledged the message.
 type orders struct {
 	t       *testing.T
 	channel *gochannel.GoChannel
@@ -105,7 +105,7 @@ func newOrders(t *testing.T) *orders {
 func (o *orders) publish(numbers ...int64) {
 	o.t.Helper()
 	for _, n := range numbers {
-		m := ordinary()
+		m := typicalEvent()
 		m.Topic, m.Version, m.Position = "orders", eventstore.Version(n), at(n)
 		o.send(o.encoder.encode(m, at(o.last)))
 		o.last = n
@@ -119,7 +119,7 @@ func (o *orders) send(msg *message.Message) {
 	}
 }
 
-// Eight orders; the search listener is down for 3 to 6. It does not get them later, and the other one notices nothing.
+// The search listener is down for orders 3 to 6 and never receives them. The mail listener receives all eight.
 func TestLiveIsLossy(t *testing.T) {
 	t.Parallel()
 	o := newOrders(t)
@@ -133,38 +133,38 @@ func TestLiveIsLossy(t *testing.T) {
 	o.publish(7, 8)
 	search.end()
 	mail.end()
-	search.saw(1, 2, 7, 8)
-	mail.saw(1, 2, 3, 4, 5, 6, 7, 8)
+	search.check(1, 2, 7, 8)
+	mail.check(1, 2, 3, 4, 5, 6, 7, 8)
 }
 
-func TestLiveHandsOverWhatWasPublished(t *testing.T) {
+func TestLiveDeliversOnlyMessages(t *testing.T) {
 	t.Parallel()
 	o := newOrders(t)
 	var got []Received
 	l := &listener{handle: func(r Received) error { got = append(got, r); return nil }}
 	listen(t, o.channel, l)
 	o.publish(4, 9)
-	o.send(o.encoder.encodeHead("orders", 17, at(20), at(9))) // tells a listener nothing
-	late := ordinary()
+	o.send(o.encoder.encodeHead("orders", 17, at(20), at(9))) // Live skips heads
+	late := typicalEvent()
 	late.Topic, late.Version, late.Position = "orders", 10, at(10)
-	o.send(o.encoder.encodeSkip(late, at(9))) // nor does a marker
+	o.send(o.encoder.encodeSkip(late, at(9))) // and markers
 	o.publish(11)
 	o.send(o.encoder.encodeSkip(late, at(9)))
 	o.send(o.encoder.encodeRedriven(late, at(9)))
 	o.send(o.encoder.encodeDiscarded(late, at(9)))
 	l.end()
-	l.saw(4, 9, 11, 10)
+	l.check(4, 9, 11, 10)
 	if r := got[3]; !r.Redriven || r.Kind != KindEvent || got[2].Redriven {
-		t.Errorf("redriven is\n%+v", r)
+		t.Errorf("got\n%+v\nwant only this event to be redriven", r)
 	}
-	m := ordinary()
+	m := typicalEvent()
 	m.Topic, m.Version, m.Position = "orders", 9, at(9)
 	if r := got[1]; r.Epoch != testEpoch || r.Previous != at(4) || !r.IsEvent() || fmt.Sprint(r.OutboxMessage) != fmt.Sprint(m) {
 		t.Errorf("got\n%+v\nwant\n%+v", r, m)
 	}
 }
 
-// A message that failed is acknowledged: listening again goes on with the next one.
+// A message whose handler failed is acknowledged, so the next listener continues after it.
 func TestLiveEndsWithTheFirstError(t *testing.T) {
 	t.Parallel()
 	o := newOrders(t)
@@ -177,19 +177,19 @@ func TestLiveEndsWithTheFirstError(t *testing.T) {
 	}}
 	listen(t, o.channel, l)
 	o.publish(1, 2)
-	if err := within(t, l.ended); !errors.Is(err, cause) || !strings.HasPrefix(err.Error(), `outbox: listen to topic "orders": `) {
-		t.Errorf("Live ended with %v", err)
+	if err := receiveWithin(t, l.ended); !errors.Is(err, cause) || !strings.HasPrefix(err.Error(), `outbox: listen to topic "orders": `) {
+		t.Errorf("Live returned %v, want the handler's error", err)
 	}
 	l.stop()
 	listen(t, o.channel, l)
 	o.publish(3)
-	o.send(message.NewMessage("a stranger's", nil))
+	o.send(message.NewMessage("foreign", nil))
 	var he *HeaderError
-	if err := within(t, l.ended); !errors.As(err, &he) || he.Message != "a stranger's" {
-		t.Errorf("Live ended with %v", err)
+	if err := receiveWithin(t, l.ended); !errors.As(err, &he) || he.Message != "foreign" {
+		t.Errorf("Live returned %v, want a HeaderError", err)
 	}
 	l.stop()
-	l.saw(1, 2, 3)
+	l.check(1, 2, 3)
 }
 
 func TestLiveEndsWithTheSubscriber(t *testing.T) {
@@ -200,42 +200,42 @@ func TestLiveEndsWithTheSubscriber(t *testing.T) {
 	if err := o.channel.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := within(t, l.ended); !errors.Is(err, ErrSubscriberClosed) {
-		t.Errorf("Live ended with %v", err)
+	if err := receiveWithin(t, l.ended); !errors.Is(err, ErrSubscriberClosed) {
+		t.Errorf("Live returned %v, want ErrSubscriberClosed", err)
 	}
 	l.stop()
 	handle := func(context.Context, Received) error { return nil }
 	if err := Live(t.Context(), o.channel, "orders", handle); err == nil || !strings.Contains(err.Error(), "closed") {
-		t.Errorf("listening at a closed subscriber: %v", err)
+		t.Errorf("closed subscriber: got %v, want an error", err)
 	}
 }
 
-// A handler that watches its context ends Live as quickly, and as well, as one that returns by itself.
-func TestLiveEndsWithinAHandler(t *testing.T) {
+// Live returns nil if its context is canceled and the handler returns the context's error.
+func TestLiveCanceledDuringHandler(t *testing.T) {
 	t.Parallel()
 	o := newOrders(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
-		ended <- Live(ctx, subscribed{o.channel, ready}, "orders", func(ctx context.Context, _ Received) error {
+		ended <- Live(ctx, notifyingSubscriber{o.channel, ready}, "orders", func(ctx context.Context, _ Received) error {
 			cancel()
 			<-ctx.Done()
 			return fmt.Errorf("push: %w", ctx.Err())
 		})
 	}()
-	within(t, ready)
+	receiveWithin(t, ready)
 	o.publish(1)
-	if err := within(t, ended); err != nil {
-		t.Errorf("Live ended with %v", err)
+	if err := receiveWithin(t, ended); err != nil {
+		t.Errorf("Live returned %v, want nil", err)
 	}
 }
 
-func TestLiveRefuses(t *testing.T) {
+func TestLiveRejectsNilArguments(t *testing.T) {
 	t.Parallel()
 	if err := Live(t.Context(), nil, "orders", func(context.Context, Received) error { return nil }); err == nil {
-		t.Error("no subscriber is refused")
+		t.Error("Live accepted a nil subscriber")
 	}
 	if err := Live(t.Context(), newOrders(t).channel, "orders", nil); err == nil {
-		t.Error("no handler is refused")
+		t.Error("Live accepted a nil handler")
 	}
 }

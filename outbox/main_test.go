@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// patience bounds every wait of these tests; none is expected to come near it.
-const patience = 30 * time.Second
+// testTimeout limits every wait in these tests. No wait should come close to it.
+const testTimeout = 30 * time.Second
 
 func TestMain(m *testing.M) {
 	livetest.RunChild(relayChild)

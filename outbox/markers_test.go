@@ -14,20 +14,20 @@ import (
 func TestEncodeMarkers(t *testing.T) {
 	t.Parallel()
 	e := newEncoder(testEpoch, "daybook")
-	m := ordinary()
+	m := typicalEvent()
 	skip := e.encodeSkip(m, at(1200))
 	want := message.Metadata{
 		"ce_specversion": "1.0", "ce_id": skip.UUID, "ce_source": "urn:daybook:" + testEpoch.String() + "/daybook",
 		"ce_type": "daybook.skip", "ce_kind": "skip", "ce_epoch": testEpoch.String(), "ce_topic": "ledger", "ce_partition": "17",
 		"ce_position": "1234", "ce_previous": "1200", "ce_partitionkey": "account-42",
 	}
-	compare(t, skip.Metadata, want)
+	compareHeaders(t, skip.Metadata, want)
 	if again := e.encodeSkip(m, at(1200)); !again.Equals(skip) {
-		t.Error("a marker that is sent again is another one")
+		t.Error("encoding the same marker twice gave different messages")
 	}
 	gone := e.encodeDiscarded(m, at(1200))
 	want["ce_id"], want["ce_redriven"] = gone.UUID, "1"
-	compare(t, gone.Metadata, want)
+	compareHeaders(t, gone.Metadata, want)
 	other := m
 	other.Position = at(1235)
 	ids := map[string]bool{}
@@ -41,7 +41,7 @@ func TestEncodeMarkers(t *testing.T) {
 		}
 	}
 	if len(ids) != 6 {
-		t.Errorf("%d ids for 6 messages", len(ids))
+		t.Errorf("got %d distinct IDs for 6 messages", len(ids))
 	}
 	for _, msg := range []*message.Message{skip, gone} {
 		got, err := Decode(msg)
@@ -52,43 +52,43 @@ func TestEncodeMarkers(t *testing.T) {
 	}
 }
 
-// A message that is redriven is the same in everything but the one header.
+// A redriven message differs from the original only in HeaderRedriven.
 func TestEncodeRedriven(t *testing.T) {
 	t.Parallel()
 	e := newEncoder(testEpoch, "daybook")
-	plain, again := e.encode(ordinary(), at(1200)), e.encodeRedriven(ordinary(), at(1200))
+	plain, again := e.encode(typicalEvent(), at(1200)), e.encodeRedriven(typicalEvent(), at(1200))
 	if again.UUID != plain.UUID || string(again.Payload) != string(plain.Payload) {
 		t.Errorf("id %s, payload %s", again.UUID, again.Payload)
 	}
 	plain.Metadata[HeaderRedriven] = "1"
-	compare(t, again.Metadata, plain.Metadata)
+	compareHeaders(t, again.Metadata, plain.Metadata)
 	got, err := Decode(again)
-	if err != nil || !got.Redriven || got.Kind != KindEvent || got.ID != testID || got.Stream != ordinary().Stream {
+	if err != nil || !got.Redriven || got.Kind != KindEvent || got.ID != testID || got.Stream != typicalEvent().Stream {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
 	head := e.encodeHead("ledger", 1, at(2), at(1))
 	head.Metadata[HeaderRedriven] = "1"
 	if _, err := Decode(head); err == nil {
-		t.Error("a redriven head is decoded")
+		t.Error("Decode accepted a redriven head")
 	}
-	bare := e.encodeSkip(ordinary(), at(1200))
+	bare := e.encodeSkip(typicalEvent(), at(1200))
 	delete(bare.Metadata, HeaderPartitionKey)
 	if _, err := Decode(bare); err == nil {
-		t.Error("a marker of no key is decoded")
+		t.Error("Decode accepted a marker without a partition key")
 	}
 }
 
-// The key of a stream without one of its own is the stream, in a marker too.
+// The partition key of a marker defaults to the stream ID.
 func TestMarkerOfAStreamWithoutKey(t *testing.T) {
 	t.Parallel()
-	m := ordinary()
+	m := typicalEvent()
 	m.PartitionKey = ""
 	if key := newEncoder(testEpoch, "daybook").encodeSkip(m, at(1200)).Metadata[HeaderPartitionKey]; key != "account-42" {
-		t.Errorf("the key is %q", key)
+		t.Errorf("got key %q, want account-42", key)
 	}
 }
 
-// The page on the stored format shows a marker as it is published.
+// The example marker in docs/format.md matches the encoder's output.
 func TestFormatPageShowsAMarker(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../docs/format.md")
@@ -106,7 +106,7 @@ func TestFormatPageShowsAMarker(t *testing.T) {
 		name, value, _ := strings.Cut(line, " ")
 		shown[name] = strings.TrimSpace(value)
 	}
-	m := ordinary()
+	m := typicalEvent()
 	m.Partition = eventstore.PartitionOf(m.PartitionKey, 64)
-	compare(t, newEncoder(testEpoch, "day book").encodeSkip(m, at(1200)).Metadata, shown)
+	compareHeaders(t, newEncoder(testEpoch, "day book").encodeSkip(m, at(1200)).Metadata, shown)
 }

@@ -42,7 +42,7 @@ func commit(t *testing.T, tx pgx.Tx) {
 	}
 }
 
-func askFor[T any](t *testing.T, q pgsql.DB, sql string, args ...any) T {
+func queryValue[T any](t *testing.T, q pgsql.DB, sql string, args ...any) T {
 	t.Helper()
 	return livetest.QueryValue[T](t, q, sql, args...)
 }
@@ -50,7 +50,7 @@ func askFor[T any](t *testing.T, q pgsql.DB, sql string, args ...any) T {
 // stored returns the payloads of the outbox in order of position.
 func stored(t *testing.T, q pgsql.DB, schema string) []string {
 	t.Helper()
-	return askFor[[]string](t, q, `SELECT coalesce(array_agg(convert_from(data, 'UTF8') ORDER BY first_position), '{}') FROM `+
+	return queryValue[[]string](t, q, `SELECT coalesce(array_agg(convert_from(data, 'UTF8') ORDER BY first_position), '{}') FROM `+
 		pgx.Identifier{schema, "outbox"}.Sanitize()+` WHERE first_position = last_position AND stream_id IS NULL`)
 }
 
@@ -88,7 +88,7 @@ func TestEnqueueStoresEveryField(t *testing.T) {
 			&v.tenant, &v.corr, &v.caus, &v.actor, &v.sql, &v.id, &v.headers, &v.data)
 	})
 	if err != nil || len(got) != 2 {
-		t.Fatalf("%d rows, %v", len(got), err)
+		t.Fatalf("got %d rows, %v; want 2", len(got), err)
 	}
 	headers, err := eventstore.DecodeHeaders(got[0].headers)
 	if err != nil || headers["a"] != "own" || headers["b"] != "ctx" || len(headers) != 2 {
@@ -152,7 +152,7 @@ func TestEnqueueKeepsOrderAndFollowsTheTransaction(t *testing.T) {
 	}
 	commit(t, tx)
 	if got := stored(t, pool, "daybook"); !slices.Equal(got, append(want, "500")) {
-		t.Errorf("stored %v", got)
+		t.Errorf("stored %v, want 0 to 500", got)
 	}
 
 	lost := begin(t, pool, pgx.TxOptions{})
@@ -163,18 +163,18 @@ func TestEnqueueKeepsOrderAndFollowsTheTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := stored(t, pool, "daybook"); len(got) != 501 {
-		t.Errorf("%d stored after a rollback", len(got))
+		t.Errorf("got %d messages after a rollback, want 501", len(got))
 	}
 }
 
-// The first statement of a transaction, within a savepoint that is undone: the next one must register again, or a reader
-// could pass over its position.
-func TestEnqueueRegistersWhateverSavepointsDo(t *testing.T) {
+// Rolling back a savepoint undoes the writer's registration. The next Enqueue must register again, or a reader could
+// skip its position.
+func TestEnqueueRegistersAgainAfterSavepointRollback(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	ctx := t.Context()
 	locks := func(tx pgx.Tx) int {
-		return askFor[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`)
+		return queryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`)
 	}
 	tx := begin(t, pool, pgx.TxOptions{})
 	point, err := tx.Begin(ctx)
@@ -185,25 +185,25 @@ func TestEnqueueRegistersWhateverSavepointsDo(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := locks(tx); n != 1 {
-		t.Errorf("%d registrations within the savepoint", n)
+		t.Errorf("got %d registrations inside the savepoint, want 1", n)
 	}
 	if err := point.Rollback(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if n := locks(tx); n != 0 {
-		t.Errorf("%d registrations after it", n)
+		t.Errorf("got %d registrations after the rollback, want 0", n)
 	}
 	for i := range 2 {
 		if err := Enqueue(ctx, tx, mail("a", 2+i)); err != nil {
 			t.Fatal(err)
 		}
 		if n := locks(tx); n != 1 {
-			t.Errorf("%d registrations of one transaction", n)
+			t.Errorf("got %d registrations for one transaction, want 1", n)
 		}
 	}
 }
 
-func TestEnqueueRefuses(t *testing.T) {
+func TestEnqueueRejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	good := mail("key", 1)
@@ -217,20 +217,20 @@ func TestEnqueueRefuses(t *testing.T) {
 		m     Message
 		field string
 	}{
-		"no topic":         {with(func(m *Message) { m.Topic = "" }), "messages[1].Topic"},
-		"a long topic":     {with(func(m *Message) { m.Topic = strings.Repeat("x", 201) }), "messages[1].Topic"},
-		"a topic's tab":    {with(func(m *Message) { m.Topic = "a\tb" }), "messages[1].Topic"},
-		"no key":           {with(func(m *Message) { m.Key = "" }), "messages[1].Key"},
-		"a long key":       {with(func(m *Message) { m.Key = strings.Repeat("x", 513) }), "messages[1].Key"},
-		"a key's zero":     {with(func(m *Message) { m.Key = "a\x00" }), "messages[1].Key"},
-		"a key's bytes":    {with(func(m *Message) { m.Key = "\xff" }), "messages[1].Key"},
-		"no type":          {with(func(m *Message) { m.Type = "" }), "messages[1].Type"},
-		"a type's bytes":   {with(func(m *Message) { m.Type = "\xff" }), "messages[1].Type"},
-		"a content type":   {with(func(m *Message) { m.ContentType = "\x00" }), "messages[1].ContentType"},
-		"a schema version": {with(func(m *Message) { m.SchemaVersion = -1 }), "messages[1].SchemaVersion"},
-		"a tenant":         {with(func(m *Message) { m.Metadata.Tenant = "\xff" }), "messages[1].Metadata.Tenant"},
-		"a header":         {with(func(m *Message) { m.Metadata.Headers = map[string]string{"h": "\x00"} }), "messages[1].Metadata.Headers[h]"},
-		"large data":       {with(func(m *Message) { m.Data = make([]byte, 64<<20+1) }), "messages[1].Data"},
+		"no topic":                {with(func(m *Message) { m.Topic = "" }), "messages[1].Topic"},
+		"long topic":              {with(func(m *Message) { m.Topic = strings.Repeat("x", 201) }), "messages[1].Topic"},
+		"tab in topic":            {with(func(m *Message) { m.Topic = "a\tb" }), "messages[1].Topic"},
+		"no key":                  {with(func(m *Message) { m.Key = "" }), "messages[1].Key"},
+		"long key":                {with(func(m *Message) { m.Key = strings.Repeat("x", 513) }), "messages[1].Key"},
+		"zero byte in key":        {with(func(m *Message) { m.Key = "a\x00" }), "messages[1].Key"},
+		"invalid UTF-8 in key":    {with(func(m *Message) { m.Key = "\xff" }), "messages[1].Key"},
+		"no type":                 {with(func(m *Message) { m.Type = "" }), "messages[1].Type"},
+		"invalid UTF-8 in type":   {with(func(m *Message) { m.Type = "\xff" }), "messages[1].Type"},
+		"invalid content type":    {with(func(m *Message) { m.ContentType = "\x00" }), "messages[1].ContentType"},
+		"negative schema version": {with(func(m *Message) { m.SchemaVersion = -1 }), "messages[1].SchemaVersion"},
+		"invalid tenant":          {with(func(m *Message) { m.Metadata.Tenant = "\xff" }), "messages[1].Metadata.Tenant"},
+		"invalid header":          {with(func(m *Message) { m.Metadata.Headers = map[string]string{"h": "\x00"} }), "messages[1].Metadata.Headers[h]"},
+		"large data":              {with(func(m *Message) { m.Data = make([]byte, 64<<20+1) }), "messages[1].Data"},
 	} {
 		err := Enqueue(t.Context(), tx, good, c.m)
 		var invalid *eventstore.InvalidError
@@ -244,21 +244,21 @@ func TestEnqueueRefuses(t *testing.T) {
 		t.Errorf("metadata of the context: %v", err)
 	}
 	if err := Enqueue(t.Context(), tx, make([]Message, 10_001)...); !errors.As(err, &invalid) || invalid.Field != "messages" {
-		t.Errorf("too many: %v", err)
+		t.Errorf("too many messages: %v", err)
 	}
 	if err := Enqueue(t.Context(), nil, good); !errors.As(err, &invalid) || invalid.Field != "tx" {
 		t.Errorf("no transaction: %v", err)
 	}
 	if err := Schema("a\x00b").Enqueue(t.Context(), tx, good); !errors.As(err, &invalid) || invalid.Field != "Schema" {
-		t.Errorf("a schema's name: %v", err)
+		t.Errorf("invalid schema name: %v", err)
 	}
-	// The transaction has seen nothing of all this.
+	// The transaction is still usable.
 	if err := Enqueue(t.Context(), tx, good); err != nil {
 		t.Fatal(err)
 	}
 	commit(t, tx)
 	if got := stored(t, pool, "daybook"); len(got) != 1 {
-		t.Errorf("stored %v", got)
+		t.Errorf("stored %v, want one message", got)
 	}
 }
 
@@ -272,9 +272,9 @@ func TestEnqueueIntoAnotherSchema(t *testing.T) {
 	}
 	commit(t, tx)
 	if got := stored(t, pool, schema); len(got) != 1 {
-		t.Errorf("stored %v", got)
+		t.Errorf("stored %v, want one message", got)
 	}
-	if got, want := askFor[int](t, pool, `SELECT partition FROM "Other-Store".outbox`), eventstore.PartitionOf("key", 3); got != want {
+	if got, want := queryValue[int](t, pool, `SELECT partition FROM "Other-Store".outbox`), eventstore.PartitionOf("key", 3); got != want {
 		t.Errorf("partition %d, want %d", got, want)
 	}
 	tx = begin(t, pool, pgx.TxOptions{})
@@ -283,8 +283,8 @@ func TestEnqueueIntoAnotherSchema(t *testing.T) {
 	}
 }
 
-// Whatever the transaction is like, its settings stay, and its commit waits for the disk.
-func TestEnqueueLeavesSettings(t *testing.T) {
+// At every isolation level, Enqueue changes no setting except to make the commit synchronous.
+func TestEnqueuePreservesSettings(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	const settings = `SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_settings
@@ -293,29 +293,29 @@ func TestEnqueueLeavesSettings(t *testing.T) {
 		for _, mode := range []string{"off", "local", "on"} {
 			tx := begin(t, pool, opts)
 			livetest.Exec(t, tx, `SET LOCAL synchronous_commit = `+mode)
-			before := askFor[string](t, tx, settings)
+			before := queryValue[string](t, tx, settings)
 			if err := Enqueue(t.Context(), tx, mail("key", 1)); err != nil {
 				t.Fatal(err)
 			}
-			if after := askFor[string](t, tx, settings); after != before {
+			if after := queryValue[string](t, tx, settings); after != before {
 				t.Errorf("%v: settings were\n%s\nand are\n%s", opts, before, after)
 			}
 			want := mode
 			if mode == "off" {
 				want = "on"
 			}
-			if got := askFor[string](t, tx, `SELECT current_setting('synchronous_commit')`); got != want {
+			if got := queryValue[string](t, tx, `SELECT current_setting('synchronous_commit')`); got != want {
 				t.Errorf("synchronous_commit was %s and is %s, want %s", mode, got, want)
 			}
 			commit(t, tx)
 		}
 	}
 	if got := stored(t, pool, "daybook"); len(got) != 9 {
-		t.Errorf("stored %v", got)
+		t.Errorf("stored %v, want 9 messages", got)
 	}
 }
 
-// With a driver that prepares nothing, as behind a pooler, texts and bytes arrive as they are.
+// Text and bytes are stored unchanged in every query mode, including those used behind a pooler.
 func TestEnqueueInEveryQueryMode(t *testing.T) {
 	t.Parallel()
 	shared := postgrestest.New(t)
@@ -330,13 +330,13 @@ func TestEnqueueInEveryQueryMode(t *testing.T) {
 			continue
 		}
 		commit(t, tx)
-		if n := askFor[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE key = $1 AND type = $2 AND data = $3`, m.Key, m.Type, m.Data); n != 1 {
-			t.Errorf("%v: %d rows as they were given", mode, n)
+		if n := queryValue[int](t, pool, `SELECT count(*) FROM daybook.outbox WHERE key = $1 AND type = $2 AND data = $3`, m.Key, m.Type, m.Data); n != 1 {
+			t.Errorf("%v: got %d matching rows, want 1", mode, n)
 		}
 	}
 }
 
-func TestEnqueueSaysWhatToDo(t *testing.T) {
+func TestEnqueueExplainsDatabaseErrors(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -350,6 +350,6 @@ func TestEnqueueSaysWhatToDo(t *testing.T) {
 	tx := begin(t, pool, pgx.TxOptions{})
 	livetest.Exec(t, tx, `SET LOCAL lock_timeout = '10ms'`)
 	if err := Enqueue(t.Context(), tx, mail("key", 1)); !errors.Is(err, eventstore.ErrBusy) || !eventstore.IsRetryable(err) {
-		t.Errorf("behind a lock: %v", err)
+		t.Errorf("locked table: got %v, want a retryable ErrBusy", err)
 	}
 }

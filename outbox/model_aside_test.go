@@ -2,65 +2,65 @@ package outbox_test
 
 import "slices"
 
-// What the relay of the model sets aside: the sequence of a message that the broker refused, from that message on.
+// This file models how a relay blocks the partition key of a rejected message.
 
-// modelAside is a sequence that is set aside.
-type modelAside struct {
+// modelBlockedKey is a blocked partition key.
+type modelBlockedKey struct {
 	topic, stream int
-	letter        bool // at is the position of the message that was refused; otherwise all up to it is done
-	discarded     bool // the letter
+	deadLetter    bool // at is the position of the rejected message; otherwise everything up to at is published
+	discarded     bool // an operator discarded the dead letter
 	at            int64
-	previous      int64 // a message of the chain before what comes next
+	previous      int64 // an earlier message of the chain than the next one to redrive
 }
 
-// needed is how far rows may go.
-func (a modelAside) needed() int64 {
-	if a.letter {
+// cleanableUpTo returns the position up to which cleanup may remove rows.
+func (a modelBlockedKey) cleanableUpTo() int64 {
+	if a.deadLetter {
 		return a.at - 1
 	}
 	return a.at
 }
 
-// modelAgain is a message on its way for another time.
-type modelAgain struct {
-	of     int // of aside
+// modelRedrive is a redrive in progress.
+type modelRedrive struct {
+	of     int // index into the relay's blocked keys
 	sent   bool
 	marker modelEnvelope
 }
 
 func (r *modelRelay) find(e modelEnvelope) int {
-	return slices.IndexFunc(r.aside, func(a modelAside) bool { return a.topic == e.topic && a.stream == e.stream })
+	return slices.IndexFunc(r.blocked, func(a modelBlockedKey) bool { return a.topic == e.topic && a.stream == e.stream })
 }
 
-// send publishes what is in hand, or what stands in its place.
+// send publishes e, or its skip marker if its key is blocked or the broker rejects it.
 func (r *modelRelay) send(e modelEnvelope) {
 	rules := r.run.rules
 	if e.head {
 		r.run.broker.publish(e)
 		return
 	}
-	if at := r.find(e); at >= 0 && (e.position >= r.aside[at].at || rules.asideByKey) && !rules.nothingQueues {
+	if at := r.find(e); at >= 0 && (e.position >= r.blocked[at].at || rules.blockedByKeyOnly) && !rules.nothingQueues {
 		r.mark(e)
 		return
 	}
 	if r.run.broker.publish(e) {
 		return
 	}
-	if at := r.find(e); at < 0 { // else a letter of its own, which stands behind the first
-		r.aside = append(r.aside, modelAside{topic: e.topic, stream: e.stream, letter: true, at: e.position, previous: e.previous})
+	if at := r.find(e); at < 0 { // the key is not blocked yet
+		r.blocked = append(r.blocked, modelBlockedKey{topic: e.topic, stream: e.stream, deadLetter: true, at: e.position, previous: e.previous})
 	} else if rules.nothingQueues {
-		r.hand = slices.Insert(r.hand, 1, e) // tried in its place, without end
+		r.page = slices.Insert(r.page, 1, e) // retry in place, indefinitely
 		return
 	}
-	r.run.note("%s sets aside stream %d of topic %d from %d on", r.name, e.stream, e.topic, e.position)
+	r.run.note("%s blocks stream %d of topic %d from position %d", r.name, e.stream, e.topic, e.position)
 	r.mark(e)
 }
 
 func (r *modelRelay) mark(e modelEnvelope) {
 	e.skip = true
-	if r.run.rules.chainRelinked && r.again == nil {
-		for i := range r.hand {
-			if h := &r.hand[i]; h.topic == e.topic && h.partition == e.partition && h.previous == e.position {
+	if r.run.rules.chainRelinked && r.redriving == nil {
+		for i := range r.page {
+			if h := &r.page[i]; h.topic == e.topic && h.partition == e.partition && h.previous == e.position {
 				h.previous = e.previous
 			}
 		}
@@ -74,13 +74,13 @@ func (r *modelRelay) mark(e modelEnvelope) {
 	}
 }
 
-// resume takes up one of the sequences: its letter, or what is queued behind.
+// resume picks a blocked key and starts to redrive its dead letter or its next queued message.
 func (r *modelRelay) resume() {
 	run := r.run
-	at := run.random(len(r.aside))
-	a := &r.aside[at]
-	query := modelQuery{topic: a.topic, partition: a.stream % modelPartitions, after: a.at, upTo: r.cursor, rows: 1 + run.random(3), limit: 1 + run.random(3)}
-	if a.letter {
+	at := run.random(len(r.blocked))
+	a := &r.blocked[at]
+	query := modelQuery{topic: a.topic, partition: a.stream % modelPartitions, after: a.at, upTo: r.checkpoint, rows: 1 + run.random(3), limit: 1 + run.random(3)}
+	if a.deadLetter {
 		query.after, query.upTo, query.rows, query.limit = a.at-1, a.at, 1, 1
 	}
 	if query.after >= query.upTo {
@@ -90,8 +90,8 @@ func (r *modelRelay) resume() {
 	page := run.store.page(query)
 	if page.cleaned > query.after {
 		if run.store.relay.fence == r.fence && run.store.epoch == r.epoch {
-			run.faults.robbed++
-			run.note("FAULT %s has %v set aside, and %d is cleaned", r.name, *a, page.cleaned)
+			run.faults.cleanedEarly++
+			run.note("FAULT %s has blocked %v, but the outbox is cleaned up to %d", r.name, *a, page.cleaned)
 			r.release(at)
 			return
 		}
@@ -100,34 +100,34 @@ func (r *modelRelay) resume() {
 	}
 	for _, m := range page.messages {
 		if m.stream == a.stream {
-			r.again = &modelAgain{of: at, marker: modelEnvelope{modelMessage: m, epoch: r.epoch, previous: a.previous, skip: true}}
+			r.redriving = &modelRedrive{of: at, marker: modelEnvelope{modelMessage: m, epoch: r.epoch, previous: a.previous, skip: true}}
 			return
 		}
 		a.previous = m.position
 	}
-	if a.at = page.through; a.at >= r.cursor {
+	if a.at = page.through; a.at >= r.checkpoint {
 		r.release(at)
 	}
 }
 
 func (r *modelRelay) release(at int) {
-	r.run.note("%s releases %v", r.name, r.aside[at])
-	r.aside = slices.Delete(r.aside, at, at+1)
-	r.keep()
+	r.run.note("%s releases %v", r.name, r.blocked[at])
+	r.blocked = slices.Delete(r.blocked, at, at+1)
+	r.commitBlocked()
 }
 
-// keep commits what is set aside, at the same cursor.
-func (r *modelRelay) keep() {
-	r.again = nil
-	r.through, r.changed = r.cursor, [modelTopics][modelPartitions]bool{}
+// commitBlocked commits the blocked keys without moving the checkpoint.
+func (r *modelRelay) commitBlocked() {
+	r.redriving = nil
+	r.through, r.changed = r.checkpoint, [modelTopics][modelPartitions]bool{}
 	r.commit()
 }
 
 // redrive publishes the marker, then the message, then commits.
 func (r *modelRelay) redrive() {
-	a, e := &r.aside[r.again.of], r.again.marker
-	if !r.again.sent {
-		r.again.sent = true
+	a, e := &r.blocked[r.redriving.of], r.redriving.marker
+	if !r.redriving.sent {
+		r.redriving.sent = true
 		r.mark(e)
 		return
 	}
@@ -136,36 +136,36 @@ func (r *modelRelay) redrive() {
 	}
 	r.run.redriven++
 	switch {
-	case e.skip && r.run.rules.discardUntold:
+	case e.skip && r.run.rules.discardUnannounced:
 	case r.run.broker.publish(e):
-	default: // the letter goes on, or a new one begins
-		a.letter, a.at, a.previous = true, e.position, e.previous
-		r.keep()
+	default: // rejected: the message is the key's dead letter
+		a.deadLetter, a.at, a.previous = true, e.position, e.previous
+		r.commitBlocked()
 		return
 	}
-	*a = modelAside{topic: a.topic, stream: a.stream, at: e.position, previous: e.position}
+	*a = modelBlockedKey{topic: a.topic, stream: a.stream, at: e.position, previous: e.position}
 	if r.run.rules.releasedAtOnce {
-		r.release(r.again.of)
+		r.release(r.redriving.of)
 		return
 	}
-	r.keep()
+	r.commitBlocked()
 }
 
-// operate is what people do: mend what a message is refused for, or give the message up.
+// operate simulates an operator, who fixes the cause of a rejection or discards a dead letter.
 func (r *modelRun) operate() {
 	switch n := r.random(1000); {
 	case n < 6:
 		first := int64(0)
-		for content := range r.bad {
+		for content := range r.rejected {
 			if first == 0 || content < first {
 				first = content
 			}
 		}
-		delete(r.bad, first)
-	case n < 10 && len(r.store.relay.aside) > 0:
-		at := r.random(len(r.store.relay.aside))
-		a := r.store.relay.aside[at]
-		if !a.letter {
+		delete(r.rejected, first)
+	case n < 10 && len(r.store.relay.blocked) > 0:
+		at := r.random(len(r.store.relay.blocked))
+		a := r.store.relay.blocked[at]
+		if !a.deadLetter {
 			return
 		}
 		for _, m := range r.store.written {
@@ -175,7 +175,7 @@ func (r *modelRun) operate() {
 			}
 		}
 		r.store.relay.rev++
-		r.store.relay.aside = slices.Clone(r.store.relay.aside)
-		r.store.relay.aside[at].discarded = true
+		r.store.relay.blocked = slices.Clone(r.store.relay.blocked)
+		r.store.relay.blocked[at].discarded = true
 	}
 }

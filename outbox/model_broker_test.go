@@ -1,7 +1,7 @@
 package outbox_test
 
-// The broker of the model: a queue for each group, in partitions of its own. The hostile one loses, repeats and shuffles,
-// and is dead at times; the perfect one keeps the order of every key.
+// This file models the broker, which has partitioned queues for each group. By default it loses, duplicates and
+// reorders messages, and has outages. A perfect broker delivers every key in order.
 
 const modelBrokerPartitions = 3
 
@@ -11,14 +11,15 @@ type modelBroker struct {
 	queues map[string]*[modelBrokerPartitions][]modelEnvelope // by group
 }
 
-// publish reports whether the broker took a message. It may lose what it took, and deliver what it refused.
+// publish reports whether the broker accepted a message. The broker may still lose an accepted message, or deliver a
+// rejected one.
 func (b *modelBroker) publish(e modelEnvelope) (taken bool) {
 	run := b.run
-	if !e.head && !e.skip && run.bad[e.content] {
+	if !e.head && !e.skip && run.rejected[e.content] {
 		if !run.chance(20) {
 			return false
 		}
-		run.note("the broker refuses %v and delivers it", e)
+		run.note("the broker rejects %v but delivers it", e)
 		b.deliver(e)
 		return false
 	}
@@ -31,7 +32,7 @@ func (b *modelBroker) deliver(e modelEnvelope) {
 	b.deliverInboxes(e)
 	key := e.partition
 	if run.rules.keyIsStream {
-		key = e.stream + e.stream/modelPartitions // the streams of one partition of ours lie in several of the broker
+		key = e.stream + e.stream/modelPartitions // spreads one store partition over several broker partitions
 	}
 	for _, c := range run.consumers {
 		queues := b.queues[c.group]
@@ -61,14 +62,14 @@ func (b *modelBroker) deliver(e modelEnvelope) {
 	}
 }
 
-// subscribe makes the group's queues, if it has none: what was published before does not come.
+// subscribe creates the group's queues if they do not exist. Earlier messages are not delivered.
 func (b *modelBroker) subscribe(group string) {
 	if b.queues[group] == nil {
 		b.queues[group] = &[modelBrokerPartitions][]modelEnvelope{}
 	}
 }
 
-// receive takes a message from one of the group's partitions, by chance.
+// receive takes a message from a random partition of the group.
 func (b *modelBroker) receive(group string) (modelEnvelope, bool) {
 	queues := b.queues[group]
 	first := b.run.random(modelBrokerPartitions)

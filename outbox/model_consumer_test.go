@@ -5,12 +5,12 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// The consumer of the model: a process with a bounded buffer in front of a group's committed state. What it has
-// acknowledged and not committed is lost when it crashes, and filled from the outbox afterwards.
+// This file models a consumer: a process with a bounded buffer and a group's committed state. A crash loses the
+// messages that it has acknowledged but not committed, and it then reads them from the outbox.
 
 const (
 	modelBuffer  = 8
-	modelSilence = 25 // attempts to receive, after which the consumer asks the store
+	modelSilence = 25 // empty receives after which the consumer polls the store
 )
 
 type modelConsumer struct {
@@ -21,15 +21,15 @@ type modelConsumer struct {
 	begins  int  // step of its first start
 	up      bool
 	epoch   int
-	quiet   int // steps without anything to do
+	quiet   int // consecutive empty receives
 	buffer  []modelEnvelope
 	applied [modelPartitions]int64
-	loaded  [modelPartitions]int64 // what is committed, as far as the process knows
+	loaded  [modelPartitions]int64 // the committed checkpoints, as far as the process knows
 	begun   [modelPartitions]bool
 
 	pending []modelMessage // effects of the open transaction
 	gaps    []modelGap
-	half    bool // effects are committed, places are not: must never be
+	half    bool // effects are committed but checkpoints are not; the protocol forbids this
 }
 
 func (c *modelConsumer) stored() *modelGroup {
@@ -41,7 +41,7 @@ func (c *modelConsumer) stored() *modelGroup {
 	panic("no group " + c.group)
 }
 
-// start loads what is committed. A first start is at 0 or, when asked for, at the safe head.
+// start loads the committed state. A new group starts at 0 or at the safe head.
 func (c *modelConsumer) start() {
 	store, g := c.run.store, c.stored()
 	c.run.broker.subscribe(c.group)
@@ -67,7 +67,7 @@ func (c *modelConsumer) crash() {
 	c.up, c.buffer, c.pending, c.gaps, c.half = false, nil, nil, nil, false
 }
 
-// step does one of the things that its process does in threads of their own.
+// step performs one of the activities that run concurrently in a real process.
 func (c *modelConsumer) step() {
 	if !c.up {
 		return
@@ -96,7 +96,7 @@ func (c *modelConsumer) step() {
 	}
 }
 
-// receive takes a message into the buffer and acknowledges it. When the buffer is full the oldest may go.
+// receive buffers a message and acknowledges it. A full buffer may evict its oldest message.
 func (c *modelConsumer) receive() {
 	if len(c.buffer) >= modelBuffer {
 		if c.run.world.perfect || c.run.chance(50) {
@@ -111,7 +111,7 @@ func (c *modelConsumer) receive() {
 	}
 }
 
-// process is the chain rule.
+// process checks a message against the chain, fills any gap, and applies the message.
 func (c *modelConsumer) process(e modelEnvelope) {
 	if e.epoch != c.epoch && !c.run.rules.noEpoch {
 		c.run.note("%s drops %v of epoch %d", c.group, e, e.epoch)
@@ -121,11 +121,11 @@ func (c *modelConsumer) process(e modelEnvelope) {
 	if c.run.rules.startAnywhere && c.atHead && !c.begun[e.partition] {
 		*applied, c.begun[e.partition] = max(*applied, e.previous), true
 	}
-	verdict := c.judge(e)
-	if verdict == outbox.ChainGap && !c.run.rules.holesDropped {
+	verdict := c.check(e)
+	if verdict == outbox.ChainGap && !c.run.rules.droppedAfterGap {
 		c.run.fills++
-		c.fill(e.partition, c.needs(e))
-		verdict = c.judge(e)
+		c.fill(e.partition, c.prerequisite(e))
+		verdict = c.check(e)
 	}
 	c.run.note("%s at %d: %v after %d: %v", c.group, *applied, e.modelMessage, e.previous, verdict)
 	if verdict != outbox.ChainApply {
@@ -137,11 +137,11 @@ func (c *modelConsumer) process(e modelEnvelope) {
 	*applied = e.position
 }
 
-func (c *modelConsumer) judge(e modelEnvelope) outbox.Verdict {
+func (c *modelConsumer) check(e modelEnvelope) outbox.Verdict {
 	applied, rules := c.applied[e.partition], c.run.rules
-	v := outbox.JudgeChain(eventstore.PositionAt(applied), eventstore.PositionAt(c.needs(e)), eventstore.PositionAt(e.position))
+	v := outbox.CheckChain(eventstore.PositionAt(applied), eventstore.PositionAt(c.prerequisite(e)), eventstore.PositionAt(e.position))
 	switch {
-	case v == outbox.ChainGap && rules.holesIgnored, v == outbox.ChainDrop && rules.nothingDropped:
+	case v == outbox.ChainGap && rules.gapsIgnored, v == outbox.ChainDrop && rules.nothingDropped:
 		return outbox.ChainApply
 	case v == outbox.ChainApply && e.previous != applied && rules.onlyExact:
 		return outbox.ChainDrop
@@ -149,15 +149,15 @@ func (c *modelConsumer) judge(e modelEnvelope) outbox.Verdict {
 	return v
 }
 
-// needs: a marker is a hole that ends with its own position.
-func (c *modelConsumer) needs(e modelEnvelope) int64 {
-	if e.skip && !c.run.rules.markersPassed {
+// prerequisite returns the position that must be applied before e. A skip marker is a gap that includes its own position.
+func (c *modelConsumer) prerequisite(e modelEnvelope) int64 {
+	if e.skip && !c.run.rules.markersIgnored {
 		return e.position
 	}
 	return e.previous
 }
 
-// fill applies what the rows say of (applied, upTo], in pages.
+// fill applies the outbox rows in (applied, upTo], page by page.
 func (c *modelConsumer) fill(partition int, upTo int64) {
 	store, rules := c.run.store, c.run.rules
 	applied := &c.applied[partition]
@@ -171,7 +171,7 @@ func (c *modelConsumer) fill(partition int, upTo int64) {
 		})
 		switch {
 		case page.cleaned > *applied && !rules.cleanedUnread:
-			c.heal(partition, page.cleaned)
+			c.skipCleaned(partition, page.cleaned)
 		case page.through <= *applied:
 			return
 		default:
@@ -183,13 +183,13 @@ func (c *modelConsumer) fill(partition int, upTo int64) {
 
 func (c *modelConsumer) take(messages []modelMessage) { c.pending = append(c.pending, messages...) }
 
-// heal goes on where rows may be gone: from the log when it has all that the topic had, else as the group's owner has
-// settled it. To a group that cleaning has to wait for it must not happen.
-func (c *modelConsumer) heal(partition int, cleaned int64) {
+// skipCleaned continues past cleaned rows. It reads them from the log if the topic carries every event, and otherwise records
+// an accepted loss. It is a fault if cleanup should have waited for the group.
+func (c *modelConsumer) skipCleaned(partition int, cleaned int64) {
 	store, g := c.run.store, c.stored()
 	if !g.lost && cleaned > g.excused && c.epoch == store.epoch {
-		c.run.faults.robbed++
-		c.run.note("%s was not waited for: %d is cleaned", c.group, cleaned)
+		c.run.faults.cleanedEarly++
+		c.run.note("cleanup did not wait for %s and reached %d", c.group, cleaned)
 	}
 	if g.lost {
 		store.register(g)
@@ -204,12 +204,12 @@ func (c *modelConsumer) heal(partition int, cleaned int64) {
 	*applied = cleaned
 }
 
-// commit makes effects and places durable together, if the places are where the process found them, in the history that
-// it has read.
+// commit stores effects and checkpoints together. It fails if the checkpoints or the epoch changed since the process
+// loaded them.
 func (c *modelConsumer) commit() {
 	g, rules := c.stored(), c.run.rules
 	if g.applied != c.loaded || c.epoch != c.run.store.epoch && !rules.commitWithoutEpoch {
-		c.run.note("%s is refused: at %v of epoch %d", c.group, c.loaded, c.epoch)
+		c.run.note("%s is fenced at %v of epoch %d", c.group, c.loaded, c.epoch)
 		c.crash()
 		c.start()
 		return
@@ -217,7 +217,7 @@ func (c *modelConsumer) commit() {
 	if !c.half {
 		g.effects, g.gaps = append(g.effects, c.pending...), append(g.gaps, c.gaps...)
 		c.pending, c.gaps = nil, nil
-		if rules.placesApart {
+		if rules.checkpointsApart {
 			c.half = true
 			return
 		}

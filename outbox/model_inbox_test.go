@@ -7,8 +7,8 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// The inbox of the model: a consumer in a database of its own, which has nothing but what the broker brings. The broker
-// delivers to it at least once: it repeats and shuffles, and loses nothing that it took.
+// This file models an inbox: a consumer with a separate database and no access to the outbox. The broker duplicates and
+// reorders its messages, but loses none that it accepted.
 
 type modelInbox struct {
 	run     *modelRun
@@ -18,13 +18,13 @@ type modelInbox struct {
 	applied [modelPartitions]int64
 	rows    []modelSkipped
 	effects []modelMessage
-	late    []modelSkipped // rows that are written in a transaction of their own, where a rule says so
+	late    []modelSkipped // rows written in a separate transaction, if the rules say so
 }
 
-// modelSkipped is a row of a message that has not had its turn.
+// modelSkipped is the row of a skipped or waiting message.
 type modelSkipped struct {
 	modelMessage
-	bytes bool
+	hasPayload bool
 }
 
 func newModelInbox(run *modelRun, name string, topic int) *modelInbox {
@@ -46,7 +46,7 @@ func (b *modelBroker) deliverInboxes(e modelEnvelope) {
 	}
 }
 
-// put queues a message, at its place or before others.
+// put queues a message and, with a chance of shuffled percent, moves it forward.
 func (i *modelInbox) put(e modelEnvelope, shuffled int) {
 	queue := append(i.queues[e.partition], e)
 	if last := len(queue) - 1; i.run.chance(shuffled) {
@@ -56,7 +56,7 @@ func (i *modelInbox) put(e modelEnvelope, shuffled int) {
 	i.queues[e.partition] = queue
 }
 
-// step takes a message and commits what the rules say, or crashes before, or after.
+// step processes and commits one message. It may crash before or after the commit.
 func (i *modelInbox) step() {
 	partition := i.run.random(modelPartitions)
 	if len(i.queues[partition]) == 0 {
@@ -74,15 +74,15 @@ func (i *modelInbox) step() {
 		i.put(e, 50)
 		return
 	}
-	if !i.take(e) || i.run.chance(5) { // or before it acknowledges
+	if !i.take(e) || i.run.chance(5) { // or crashes before it acknowledges
 		i.put(e, 50)
 	}
 }
 
-// take reports whether the message is done with.
+// take processes a message and reports whether it can be acknowledged.
 func (i *modelInbox) take(e modelEnvelope) bool {
 	applied := &i.applied[e.partition]
-	verdict := i.judge(e)
+	verdict := i.check(e)
 	i.run.note("%s at %d: %v after %d, skip %v, redriven %v: %v", i.name, *applied, e.modelMessage, e.previous, e.skip, e.redriven, verdict)
 	switch verdict {
 	case inbox.Apply:
@@ -107,7 +107,7 @@ func (i *modelInbox) take(e modelEnvelope) bool {
 		if i.run.chance(50) {
 			return false
 		}
-		i.rows[i.find(e)].bytes = true
+		i.rows[i.find(e)].hasPayload = true
 	case inbox.Early:
 		return false
 	}
@@ -118,7 +118,7 @@ func (i *modelInbox) find(e modelEnvelope) int {
 	return slices.IndexFunc(i.rows, func(s modelSkipped) bool { return s.position == e.position && s.stream == e.stream })
 }
 
-// lowest is the first row of a key.
+// lowest returns the index of a key's first row, or -1.
 func (i *modelInbox) lowest(stream int) int {
 	lowest := -1
 	for at, s := range i.rows {
@@ -129,18 +129,18 @@ func (i *modelInbox) lowest(stream int) int {
 	return lowest
 }
 
-// remove deletes a row and applies those behind it that have their bytes.
+// remove deletes a row, and applies the key's following rows whose payloads have arrived.
 func (i *modelInbox) remove(e modelEnvelope) {
 	if at := i.find(e); at >= 0 {
 		i.rows = slices.Delete(i.rows, at, at+1)
 	}
-	for at := i.lowest(e.stream); at >= 0 && i.rows[at].bytes; at = i.lowest(e.stream) {
+	for at := i.lowest(e.stream); at >= 0 && i.rows[at].hasPayload; at = i.lowest(e.stream) {
 		i.effects = append(i.effects, i.rows[at].modelMessage)
 		i.rows = slices.Delete(i.rows, at, at+1)
 	}
 }
 
-func (i *modelInbox) judge(e modelEnvelope) inbox.Verdict {
+func (i *modelInbox) check(e modelEnvelope) inbox.Verdict {
 	rules := i.run.rules
 	known := inbox.Known{Applied: eventstore.PositionAt(i.applied[e.partition]), Own: i.find(e) >= 0}
 	if at := i.lowest(e.stream); at >= 0 {
@@ -165,7 +165,8 @@ func (i *modelInbox) judge(e modelEnvelope) inbox.Verdict {
 	return v
 }
 
-// countInbox compares an inbox with the rows of its topic. What was discarded may be missing, and the order is that of keys.
+// countInbox compares an inbox with the messages of its topic. Order is checked per key, and discarded messages may be
+// missing.
 func (f *modelFaults) countInbox(i *modelInbox) {
 	r := i.run
 	seen := map[int64]bool{}
@@ -173,7 +174,7 @@ func (f *modelFaults) countInbox(i *modelInbox) {
 	for _, m := range i.effects {
 		switch {
 		case m.topic != i.topic:
-			f.ghosts++
+			f.phantoms++
 		case seen[m.content]:
 			f.twice++
 			r.note("FAULT %s applied %v twice", i.name, m)
@@ -197,7 +198,7 @@ func (f *modelFaults) countInbox(i *modelInbox) {
 			r.note("FAULT %s never reached %v, it is at %v", i.name, m, i.applied)
 		case !slices.ContainsFunc(i.rows, func(s modelSkipped) bool { return s.content == m.content }):
 			f.lost++
-			r.note("FAULT %s passed over %v, it is at %v", i.name, m, i.applied)
+			r.note("FAULT %s skipped %v, it is at %v", i.name, m, i.applied)
 		}
 	}
 }

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// The log of the model: appends that draw their positions between those of others and commit late, the rows that say
-// what was published where, and the safe head.
+// This file models the log: appends that interleave their positions and commit late, the outbox rows, and the safe
+// head.
 
 const (
 	modelPartitions = 3
 	modelStreams    = 7 // a stream lies in partition stream % modelPartitions
-	modelKinds      = 4 // of events; routes choose by it
-	modelBlock      = 8 // positions; a row of the outbox never crosses its border
+	modelKinds      = 4 // event kinds, by which routes filter
+	modelBlock      = 8 // positions per block; an outbox row never spans two blocks
 )
 
-// The topics. Everything carries every event, so that the log can stand in for it. Chosen has a content filter that
-// changes in the middle of a run, and messages of its own that are not in the log.
+// modelEverything is a topic with every event, so the log can replace it. modelChosen has a filter that changes during
+// a run, and also enqueued messages that are not in the log.
 const (
 	modelEverything = iota
 	modelChosen
@@ -27,7 +27,7 @@ const (
 // modelChains has one number for each topic and partition.
 type modelChains [modelTopics][modelPartitions]int64
 
-// modelMessage is a message as its row says. No two messages of any history have the same content.
+// modelMessage is a message in the outbox. Its content is unique, even across restores.
 type modelMessage struct {
 	position, content        int64
 	topic, partition, stream int
@@ -38,12 +38,12 @@ type modelEvent struct {
 	kind              int
 }
 
-// modelRow says that versions from..to of a stream were published on a topic; or it has its own content.
+// modelRow is an outbox row. It refers to the versions from..to of a stream, or holds an enqueued message.
 type modelRow struct {
 	first, last              int64
 	topic, partition, stream int
 	from, to                 int
-	own                      int64
+	enqueued                 int64
 }
 
 // modelRoute has a bit for each kind of event that it accepts.
@@ -51,27 +51,27 @@ type modelRoute uint
 
 func (r modelRoute) accepts(kind int) bool { return r>>kind&1 == 1 }
 
-// modelAppend is an open transaction: it has registered where the sequence stood, and draws one position at a time.
+// modelAppend is an open transaction. It has registered the sequence's value, and draws one position at a time.
 type modelAppend struct {
 	registered       int64
 	stream           int
 	events, commands int // still to be drawn
 	routes           [modelTopics]modelRoute
-	drawn, own       []modelEvent
+	drawn, enqueued  []modelEvent
 }
 
-// modelLog holds what is committed, and what is not yet.
+// modelLog holds the committed state and the open transactions.
 type modelLog struct {
 	streams  [modelStreams][]modelEvent // version v is at v-1
 	rows     []modelRow                 // by first position, then topic
-	written  []modelMessage             // what the rows ever said, also those that are gone
+	written  []modelMessage             // every message ever written, including cleaned ones
 	highest  int64                      // committed position
 	sequence int64
 	routes   [modelTopics]modelRoute
 	open     []*modelAppend
 }
 
-// begin registers an append, unless another one holds the head of its stream.
+// begin starts an append, unless another append has locked the stream.
 func (l *modelLog) begin(stream, events, commands int) {
 	if slices.ContainsFunc(l.open, func(a *modelAppend) bool { return a.stream == stream }) {
 		return
@@ -81,8 +81,8 @@ func (l *modelLog) begin(stream, events, commands int) {
 	})
 }
 
-// draw gives the append its next position: of an event while there are any, then of a message of its own. It reports
-// whether there was one to draw.
+// draw assigns the next position to the append: first to its events, then to its enqueued messages. It reports false if
+// none is left.
 func (l *modelLog) draw(a *modelAppend, content int64, kind int) bool {
 	e := modelEvent{position: l.sequence + 1, content: content, kind: kind}
 	switch {
@@ -91,7 +91,7 @@ func (l *modelLog) draw(a *modelAppend, content int64, kind int) bool {
 		a.drawn = append(a.drawn, e)
 	case a.commands > 0:
 		a.commands--
-		a.own = append(a.own, e)
+		a.enqueued = append(a.enqueued, e)
 	default:
 		return false
 	}
@@ -99,7 +99,7 @@ func (l *modelLog) draw(a *modelAppend, content int64, kind int) bool {
 	return true
 }
 
-// end forgets a transaction, which gives its positions up unless it was committed.
+// end removes a transaction. Unless it has committed, its positions stay unused.
 func (l *modelLog) end(a *modelAppend) {
 	l.open = slices.DeleteFunc(l.open, func(o *modelAppend) bool { return o == a })
 }
@@ -128,13 +128,13 @@ func (l *modelLog) commit(a *modelAppend, rules modelRules) {
 			l.write(e, topic, a.stream)
 		}
 	}
-	for _, e := range a.own {
+	for _, e := range a.enqueued {
 		l.rows = append(l.rows, modelRow{
-			first: e.position, last: e.position, topic: modelChosen, partition: partition, stream: a.stream, own: e.content,
+			first: e.position, last: e.position, topic: modelChosen, partition: partition, stream: a.stream, enqueued: e.content,
 		})
 		l.write(e, modelChosen, a.stream)
 	}
-	for _, e := range slices.Concat(a.drawn, a.own) {
+	for _, e := range slices.Concat(a.drawn, a.enqueued) {
 		l.highest = max(l.highest, e.position)
 	}
 	slices.SortFunc(l.rows, func(a, b modelRow) int {
@@ -149,7 +149,7 @@ func (l *modelLog) write(e modelEvent, topic, stream int) {
 	})
 }
 
-// safe is the position at or below which nothing can still appear.
+// safe returns the safe head.
 func (l *modelLog) safe(rules modelRules) int64 {
 	safe := l.highest
 	if rules.unsafeHead {
@@ -161,7 +161,7 @@ func (l *modelLog) safe(rules modelRules) int64 {
 	return safe
 }
 
-// between reads the events of a partition from the log itself, as if all of them were on the topic that accepts them.
+// between reads a partition's events from the log, and returns those that route accepts as messages of topic.
 func (l *modelLog) between(after, upTo int64, topic, partition int, route modelRoute) []modelMessage {
 	var found []modelMessage
 	for stream := partition; stream < modelStreams; stream += modelPartitions {

@@ -1,23 +1,23 @@
 package outbox_test
 
-// Openings: what chance brings about too seldom, played before everything else.
+// This file has scripted openings for situations that random schedules rarely produce.
 
-// appends lets so many steps of appends happen, and ends them all.
+// appends runs the given number of append steps, and then commits all open transactions.
 func (r *modelRun) appends(steps int) {
 	for range steps {
 		r.append()
 	}
-	r.settle()
+	r.commitOpen()
 }
 
-// work lets the relay do so many steps.
+// work runs the given number of relay steps.
 func (r *modelRelay) work(steps int) {
 	for range steps {
 		r.step()
 	}
 }
 
-// thaw lets a frozen relay end the page that it has in hand, and then crash.
+// thaw lets a frozen relay finish its current page and then crash.
 func (r *modelRelay) thaw() {
 	r.frozen = false
 	for r.owner && r.reading {
@@ -26,7 +26,7 @@ func (r *modelRelay) thaw() {
 	r.crash()
 }
 
-// subscribe starts the consumers that are there from the beginning; they have no turn yet.
+// subscribe starts the consumers that begin at step 0, without running them.
 func (r *modelRun) subscribe() {
 	for _, c := range r.consumers {
 		if c.begins == 0 {
@@ -35,17 +35,17 @@ func (r *modelRun) subscribe() {
 	}
 }
 
-// frozenOverTakeover: a relay stands still with a page in hand. The next one is far ahead when the first goes on, of which
-// the broker brings nothing, and crashes after it has moved its cursor once more.
+// frozenOverTakeover freezes a relay in the middle of a page. Its successor gets far ahead while the broker loses every
+// message. The first relay then resumes, and the successor crashes after one more commit.
 func (r *modelRun) frozenOverTakeover() {
 	frozen, next := r.relays[0], r.relays[1]
 	r.subscribe()
 	r.appends(50)
-	frozen.take()
+	frozen.takeOver()
 	frozen.read()
 	frozen.frozen = true
 	r.appends(100)
-	next.take()
+	next.takeOver()
 	r.broker.dead = true
 	next.work(100)
 	r.broker.dead = false
@@ -55,33 +55,33 @@ func (r *modelRun) frozenOverTakeover() {
 	next.crash()
 }
 
-// frozenOverRestore: a relay takes over after a backup, reads a page and stands still while the database goes back. The
-// next takeover then has the number of its own, at the cursor that it has read from.
+// frozenOverRestore freezes a relay that took over after a backup and read a page. After the restore, the next relay
+// gets the same fencing token and the same checkpoint.
 func (r *modelRun) frozenOverRestore() {
 	frozen, next := r.relays[0], r.relays[1]
 	r.appends(150)
-	frozen.take()
+	frozen.takeOver()
 	frozen.work(100)
 	r.backup = r.store.clone()
 	r.appends(150)
-	frozen.take()
+	frozen.takeOver()
 	frozen.read()
 	frozen.frozen = true
 	r.restore()
 	r.appends(150)
-	next.take()
+	next.takeOver()
 	frozen.thaw()
 	next.crash()
 }
 
-// frozenOverCleaning: a relay stands still with nothing in hand. When it goes on, what its page would begin with has been
-// sent by another and cleaned, and groups have come that were not waited for.
+// frozenOverCleaning freezes a relay between pages. Before it resumes, another relay publishes its next page, cleanup
+// removes those rows, and new groups subscribe.
 func (r *modelRun) frozenOverCleaning() {
 	frozen, next := r.relays[0], r.relays[1]
-	frozen.take()
+	frozen.takeOver()
 	frozen.frozen = true
 	r.appends(100)
-	next.take()
+	next.takeOver()
 	next.work(100)
 	r.store.raiseCleaned()
 	r.store.dropRows()

@@ -8,15 +8,14 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The model is the protocol of the published stream in memory: how rows are written and read (model_log, model_store), how
-// they are published (model_relay, model_broker), how they are applied (model_consumer), and what can happen meanwhile
-// (model_run, model_openings). The rules are named in model_rules; model_truth says what right is. The rule of the chain is
-// the product's own, judge.
+// The model simulates the outbox protocol in memory. model_log and model_store write and read rows, model_relay and
+// model_broker publish them, and model_consumer applies them. model_run and model_openings inject failures. model_rules
+// lists the protocol's rules, and model_faults checks the outcome. The model uses the real checkChain.
 
-var modelSeed = flag.Uint64("model.seed", 0, "replay the model's run of this seed only, and show all of it if it goes wrong")
+var modelSeed = flag.Uint64("model.seed", 0, "run the model with this seed only, and print the full trace on failure")
 
-// modelSeeds are those of a test of so many runs at full size, and of so few at the usual scale, or the one that is to be
-// replayed. They are the same in each run of the test.
+// modelSeeds returns the seeds of a test: runs of them at full scale, and few at the default scale. The flag model.seed
+// selects a single seed. The seeds are the same in every test run.
 func modelSeeds(runs, few int) []uint64 {
 	if *modelSeed != 0 {
 		return []uint64{*modelSeed}
@@ -32,42 +31,42 @@ func modelSeeds(runs, few int) []uint64 {
 	return seeds
 }
 
-func modelRunOf(seed uint64, rules modelRules, world modelWorld, loud bool) *modelRun {
-	r := newModelRun(seed, rules, world, loud)
+func runModel(seed uint64, rules modelRules, world modelWorld, tracing bool) *modelRun {
+	r := newModelRun(seed, rules, world, tracing)
 	r.run()
 	return r
 }
 
-// replay shows what led to the faults of a run.
+// replay repeats a run and logs its trace.
 func replay(t *testing.T, seed uint64, rules modelRules, world modelWorld) {
 	t.Helper()
-	r := modelRunOf(seed, rules, world, true)
+	r := runModel(seed, rules, world, true)
 	shown := r.trace
 	if *modelSeed == 0 {
 		shown = shown[max(0, len(shown)-40):]
 	}
-	t.Logf("seed %d: %v; it ended with\n\t%s\nall of it: go test ./outbox -v -run '^%s$' -model.seed %d",
+	t.Logf("seed %d: %v; the trace ends with\n\t%s\nfull trace: go test ./outbox -v -run '^%s$' -model.seed %d",
 		seed, r.faults, strings.Join(shown, "\n\t"), t.Name(), seed)
 }
 
-// TestModel: with all rules nothing is lost, doubled or reordered, whatever happens.
+// With all rules in force, no message is lost, duplicated or reordered.
 func TestModel(t *testing.T) {
 	t.Parallel()
-	modelHolds(t, usualWorld)
+	checkModel(t, usualWorld)
 }
 
-// TestModelRefused: nor when the broker refuses messages, and takes them later or never.
-func TestModelRefused(t *testing.T) {
+// The protocol also holds when the broker rejects messages temporarily or permanently.
+func TestModelWithRejections(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	modelHolds(t, refusedWorld)
+	checkModel(t, refusedWorld)
 }
 
-func modelHolds(t *testing.T, world modelWorld) {
+func checkModel(t *testing.T, world modelWorld) {
 	t.Helper()
 	runs, messages, fills, redriven, wrong := 0, 0, 0, 0, 0
 	for _, seed := range modelSeeds(10_000, 300) {
-		r := modelRunOf(seed, modelRules{}, world, false)
+		r := runModel(seed, modelRules{}, world, false)
 		runs, messages, fills, redriven = runs+1, messages+len(r.store.written), fills+r.fills, redriven+r.redriven
 		if r.faults.none() {
 			continue
@@ -82,52 +81,51 @@ func modelHolds(t *testing.T, world modelWorld) {
 	t.Logf("%d runs, %.0f messages, %.1f fills and %.1f redriven each", runs, each(messages), each(fills), each(redriven))
 }
 
-// TestModelRules: the model notices every rule that is left out, but those that only save work.
+// Removing a rule causes faults, unless the rule is only an optimization.
 func TestModelRules(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, v := range modelVariants() {
 		t.Run(v.name, func(t *testing.T) {
 			few := 40
-			if v.least > 0 { // ten of them must go wrong, if they are not too many
-				few = min(max(20, 1000/v.least), 100)
+			if v.minFaultPercent > 0 { // enough runs to expect ten failures, within limits
+				few = min(max(20, 1000/v.minFaultPercent), 100)
 			}
 			seeds := modelSeeds(1_000, few)
-			enough := float64(v.least*len(seeds)) / 100
+			enough := float64(v.minFaultPercent*len(seeds)) / 100
 			var rules modelRules
-			v.leave(&rules)
+			v.breakRule(&rules)
 			var sum modelFaults
 			wrong, fills := 0, 0
 			runs := 0
 			for _, seed := range seeds {
-				if v.least > 0 && float64(wrong) >= enough && testscale.Factor() < 1 {
-					break // whatever the others are, it is the share of all that is wanted
+				if v.minFaultPercent > 0 && float64(wrong) >= enough && testscale.Factor() < 1 {
+					break // the required share is reached, whatever the remaining seeds yield
 				}
-				r := modelRunOf(seed, rules, v.world, false)
+				r := runModel(seed, rules, v.world, false)
 				runs, fills = runs+1, fills+r.fills
 				if r.faults.none() {
 					continue
 				}
 				wrong++
 				sum.add(r.faults)
-				if v.least == 0 && wrong <= 3 {
+				if v.minFaultPercent == 0 && wrong <= 3 {
 					t.Errorf("seed %d: %v", seed, r.faults)
 				}
-				if v.least == 0 && wrong <= 3 || *modelSeed != 0 {
+				if v.minFaultPercent == 0 && wrong <= 3 || *modelSeed != 0 {
 					replay(t, seed, rules, v.world)
 				}
 			}
 			t.Logf("%5.1f %% of %d runs (%v), %.1f fills each: %s", 100*float64(wrong)/float64(runs), runs, sum, float64(fills)/float64(runs), v.name)
 			if float64(wrong) < enough && *modelSeed == 0 {
-				t.Errorf("only %d of %d runs notice it, want %d %%", wrong, runs, v.least)
+				t.Errorf("only %d of %d runs found a fault, want %d %%", wrong, runs, v.minFaultPercent)
 			}
 		})
 	}
 }
 
-// TestModelRulesKept: in each world of the table nothing goes wrong with all rules, so that what goes wrong there is due to
-// the one that is left out.
-func TestModelRulesKept(t *testing.T) {
+// With all rules in force, no scenario has faults. So a fault in TestModelRules is due to the removed rule.
+func TestModelScenariosHaveNoFaults(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, world := range map[string]modelWorld{
@@ -136,7 +134,7 @@ func TestModelRulesKept(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, seed := range modelSeeds(1_000, 40) {
-				if r := modelRunOf(seed, modelRules{}, world, false); !r.faults.none() {
+				if r := runModel(seed, modelRules{}, world, false); !r.faults.none() {
 					replay(t, seed, modelRules{}, world)
 					t.Fatalf("seed %d: %v", seed, r.faults)
 				}
@@ -145,16 +143,16 @@ func TestModelRulesKept(t *testing.T) {
 	}
 }
 
-// TestModelKey: the chain needs the partition as the broker's key. With it a perfect broker leaves no hole; with the
-// stream as key the messages of a partition overtake each other, and each time the consumer asks the store.
-func TestModelKey(t *testing.T) {
+// The broker must partition by the store's partition. A perfect broker then leaves no gaps. With the stream as key, the
+// messages of a partition overtake each other, and each time the consumer reads the outbox.
+func TestModelBrokerKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	seeds := modelSeeds(1_000, 40)
 	fills := func(rules modelRules) float64 {
 		sum := 0
 		for _, seed := range seeds {
-			r := modelRunOf(seed, rules, modelWorld{perfect: true}, false)
+			r := runModel(seed, rules, modelWorld{perfect: true}, false)
 			if !r.faults.none() {
 				replay(t, seed, rules, modelWorld{perfect: true})
 				t.Errorf("seed %d: %v", seed, r.faults)
@@ -164,11 +162,11 @@ func TestModelKey(t *testing.T) {
 		return float64(sum) / float64(len(seeds))
 	}
 	partition, stream := fills(modelRules{}), fills(modelRules{keyIsStream: true})
-	t.Logf("fills a run: %.1f with the partition as key, %.1f with the stream", partition, stream)
+	t.Logf("gap fills per run: %.1f with the partition as key, %.1f with the stream", partition, stream)
 	if partition != 0 {
-		t.Errorf("%.1f fills a run with the partition as key, want none", partition)
+		t.Errorf("got %.1f gap fills per run with the partition as key, want none", partition)
 	}
 	if stream < 20 && *modelSeed == 0 {
-		t.Errorf("only %.1f fills a run with the stream as key", stream)
+		t.Errorf("got %.1f gap fills per run with the stream as key, want at least 20", stream)
 	}
 }

@@ -2,44 +2,44 @@ package outbox_test
 
 import "slices"
 
-// The relay of the model: one process of several. It owns the stream by a lease that it may lose without noticing,
-// publishes a page message by message, and then moves its cursor and its tails together.
+// This file models one of several relays. A relay holds a lease that it may lose without noticing. It publishes a page
+// message by message, and then commits its checkpoint and chain tails together.
 
-// modelEnvelope is a message as it is published. Epoch, position and previous are facts of the log: whoever publishes it
-// again sends the same.
+// modelEnvelope is a published message. Its epoch, position and previous come from the log, so they are the same when
+// it is republished.
 type modelEnvelope struct {
 	modelMessage
 	epoch    int
 	previous int64
-	head     bool // no message, but nothing lies between previous and position
-	skip     bool // no message, but what stands in the place of one that is set aside
-	redriven bool // later than in its place; of a marker: it never comes
+	head     bool // a head: the chain has no message in (previous, position]
+	skip     bool // a skip marker for a blocked message
+	redriven bool // published out of order; on a marker, the message was discarded
 }
 
 type modelRelay struct {
 	run    *modelRun
 	name   string
-	frozen bool // stands still, and goes on later as if nothing had happened
-	owner  bool // as it believes
+	frozen bool // paused, and unaware of it when it resumes
+	owner  bool // the relay believes that it holds the lease
 	epoch  int
 	fence  int
 
-	cursor  int64
-	tails   modelChains // position of the last message of each chain
-	known   modelChains // what messages and heads have told so far
-	changed [modelTopics][modelPartitions]bool
+	checkpoint int64
+	tails      modelChains // position of the last message of each chain
+	known      modelChains // position of the last message or head of each chain
+	changed    [modelTopics][modelPartitions]bool
 
-	reading bool // a page is in hand
-	hand    []modelEnvelope
+	reading bool // a page is being published
+	page    []modelEnvelope
 	through int64
 
-	aside []modelAside // with what is not committed yet
-	rev   int
-	again *modelAgain // what is redriven
+	blocked   []modelBlockedKey // includes uncommitted changes
+	rev       int
+	redriving *modelRedrive // the redrive in progress, or nil
 }
 
-// take is the takeover: a new fence first, then the place as it was committed.
-func (r *modelRelay) take() {
+// takeOver acquires the lease: it increments the fencing token and then loads the committed state.
+func (r *modelRelay) takeOver() {
 	store := r.run.store
 	store.relay.fence++
 	tails := store.relay.tails
@@ -48,15 +48,15 @@ func (r *modelRelay) take() {
 	}
 	*r = modelRelay{
 		run: r.run, name: r.name, owner: true, epoch: store.epoch, fence: store.relay.fence,
-		cursor: store.relay.cursor, tails: tails, known: tails, aside: slices.Clone(store.relay.aside), rev: store.relay.rev,
+		checkpoint: store.relay.checkpoint, tails: tails, known: tails, blocked: slices.Clone(store.relay.blocked), rev: store.relay.rev,
 	}
-	if r.run.rules.asideForgotten {
-		r.aside = nil
+	if r.run.rules.blockedForgotten {
+		r.blocked = nil
 	}
-	r.run.note("%s takes over at %d with fence %d", r.name, r.cursor, r.fence)
+	r.run.note("%s takes over at %d with fence %d", r.name, r.checkpoint, r.fence)
 }
 
-// lead takes the lease if nobody renews it. To renew it is to have the fence.
+// lead takes over unless a running relay holds the current fencing token.
 func (r *modelRelay) lead() {
 	row := r.run.store.relay
 	for _, other := range r.run.relays {
@@ -65,52 +65,53 @@ func (r *modelRelay) lead() {
 		}
 	}
 	if !r.frozen {
-		r.take()
+		r.takeOver()
 	}
 }
 
 func (r *modelRelay) crash() {
-	r.run.note("%s crashes with %d in hand", r.name, len(r.hand))
+	r.run.note("%s crashes with %d unpublished", r.name, len(r.page))
 	*r = modelRelay{run: r.run, name: r.name}
 }
 
-// step goes on for a while, and may stop anywhere.
+// step performs a random number of actions, so that a relay can be interrupted anywhere.
 func (r *modelRelay) step() {
 	for range 1 + r.run.random(8) {
 		switch {
 		case r.frozen || !r.owner:
 			return
-		case r.again != nil:
+		case r.redriving != nil:
 			r.redrive()
-		case !r.reading && len(r.aside) > 0 && r.run.chance(30):
+		case !r.reading && len(r.blocked) > 0 && r.run.chance(30):
 			r.resume()
 		case !r.reading:
 			r.read()
-		case len(r.hand) > 0:
-			r.send(r.hand[0])
-			r.hand = r.hand[1:]
+		case len(r.page) > 0:
+			r.send(r.page[0])
+			r.page = r.page[1:]
 		default:
 			r.reading = false
-			if !r.run.rules.cursorFirst {
+			if !r.run.rules.checkpointFirst {
 				r.commit()
 			}
 		}
 	}
 }
 
-// read takes the next page in hand, each message with the position of the one before it in its chain.
+// read loads the next page and links each message to its predecessor.
 func (r *modelRelay) read() {
 	run := r.run
 	page := run.store.page(modelQuery{
-		topic: modelAny, partition: modelAny, after: r.cursor, rows: 1 + run.random(4), limit: 1 + run.random(6),
+		topic: modelAny, partition: modelAny, after: r.checkpoint, rows: 1 + run.random(4), limit: 1 + run.random(6),
 	})
-	if page.cleaned > r.cursor && !run.rules.relayTrustsRows {
-		// Cleaning never passes the owner's cursor: another relay works, and rows are missing that the chain needs.
-		run.note("%s steps down: at %d, and %d is cleaned", r.name, r.cursor, page.cleaned)
+	if page.cleaned > r.checkpoint && !run.rules.relayTrustsRows {
+		// Cleanup never passes the owner's checkpoint, so another relay has taken over, and rows of the chain are
+		// missing.
+		run.note("%s steps down: at %d, and %d is cleaned", r.name, r.checkpoint, page.cleaned)
 		*r = modelRelay{run: run, name: r.name, tails: r.tails}
 		return
 	}
-	if page.through <= r.cursor {
+	if page.through <= r.checkpoint {
 		return
 	}
 	r.reading, r.through, r.changed = true, page.through, [modelTopics][modelPartitions]bool{}
@@ -118,24 +119,24 @@ func (r *modelRelay) read() {
 		previous := r.tails[m.topic][m.partition]
 		switch {
 		case run.rules.previousFromPage:
-			previous = r.cursor
-		case run.rules.previousFromCursor:
-			previous = max(previous, r.cursor)
+			previous = r.checkpoint
+		case run.rules.previousFromCheckpoint:
+			previous = max(previous, r.checkpoint)
 		}
-		r.hand = append(r.hand, modelEnvelope{modelMessage: m, epoch: r.epoch, previous: previous})
+		r.page = append(r.page, modelEnvelope{modelMessage: m, epoch: r.epoch, previous: previous})
 		r.tails[m.topic][m.partition], r.known[m.topic][m.partition] = m.position, m.position
 		r.changed[m.topic][m.partition] = true
 	}
-	run.note("%s reads (%d, %d]: %d messages", r.name, r.cursor, r.through, len(page.messages))
+	run.note("%s reads (%d, %d]: %d messages", r.name, r.checkpoint, r.through, len(page.messages))
 	if !run.rules.noHeads && run.chance(30) {
 		r.heads()
 	}
-	if run.rules.cursorFirst {
+	if run.rules.checkpointFirst {
 		r.commit()
 	}
 }
 
-// heads says of every chain that it has nothing more up to the end of the page.
+// heads queues a head at the end of the page for every chain that is behind it.
 func (r *modelRelay) heads() {
 	position := r.through
 	if r.run.rules.headsBeyondSent {
@@ -146,7 +147,7 @@ func (r *modelRelay) heads() {
 			if known >= position {
 				continue
 			}
-			r.hand = append(r.hand, modelEnvelope{
+			r.page = append(r.page, modelEnvelope{
 				modelMessage: modelMessage{position: position, topic: topic, partition: partition, stream: partition},
 				epoch:        r.epoch, previous: r.tails[topic][partition], head: true,
 			})
@@ -158,21 +159,20 @@ func (r *modelRelay) heads() {
 	}
 }
 
-// commit moves cursor and tails in one transaction that only the owner can commit. Of the tails only those are written
-// that have changed.
+// commit stores the checkpoint and the changed tails in one transaction, which fails unless the relay is the owner.
 func (r *modelRelay) commit() {
 	store, rules := r.run.store, r.run.rules
 	row := &store.relay
-	fenced := row.fence != r.fence || row.cursor != r.cursor || row.cursor > r.through || row.rev != r.rev
+	fenced := row.fence != r.fence || row.checkpoint != r.checkpoint || row.checkpoint > r.through || row.rev != r.rev
 	if store.epoch != r.epoch && !rules.fenceWithoutEpoch {
 		fenced = true
 	}
 	if fenced && !rules.noFence {
-		r.run.note("%s is refused: fence %d, cursor %d", r.name, r.fence, r.cursor)
+		r.run.note("%s is fenced: token %d, checkpoint %d", r.name, r.fence, r.checkpoint)
 		*r = modelRelay{run: r.run, name: r.name, tails: r.tails}
 		return
 	}
-	row.cursor = r.through
+	row.checkpoint = r.through
 	for topic := range r.changed {
 		for partition, changed := range r.changed[topic] {
 			if changed {
@@ -180,5 +180,5 @@ func (r *modelRelay) commit() {
 			}
 		}
 	}
-	r.cursor, row.aside = r.through, slices.Clone(r.aside)
+	r.checkpoint, row.blocked = r.through, slices.Clone(r.blocked)
 }

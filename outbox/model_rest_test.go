@@ -1,25 +1,25 @@
 package outbox_test
 
-// The end of a run: no more appends, nothing more goes wrong, and everything comes to rest or is stuck.
+// This file ends a run: appends and failures stop, and the system runs until it makes no more progress.
 
-// rest lets everything finish that can: the broker stays as it is.
-func (r *modelRun) rest() {
+// finish runs all processes until nothing changes. The broker's outage and rejections end, but it still loses and
+// reorders messages.
+func (r *modelRun) finish() {
 	r.broker.dead = false
-	clear(r.bad)
-	r.settle()
+	clear(r.rejected)
+	r.commitOpen()
 	r.note("no more appends; the safe head is %d", r.store.highest)
 	for _, relay := range r.relays {
 		relay.frozen = false
 	}
-	// A consumer that receives nothing asks the store after a dozen of these.
+	// An idle consumer polls the store after about a dozen iterations.
 	for still, last := 0, (modelProgress{}); still < 50; still++ {
 		for _, relay := range r.relays {
 			relay.step()
 		}
 		r.relays[0].lead()
 		for _, i := range r.inboxes {
-			for range 20 { // what comes too early goes to the end, or not quite
-
+			for range 20 { // early messages are requeued, so several steps are needed
 				i.step()
 			}
 		}
@@ -40,8 +40,8 @@ func (r *modelRun) rest() {
 	}
 }
 
-// settle commits what is open.
-func (r *modelRun) settle() {
+// commitOpen commits all open transactions.
+func (r *modelRun) commitOpen() {
 	for len(r.store.open) > 0 {
 		a := r.store.open[0]
 		for r.store.draw(a, r.contents+1, r.random(modelKinds)) {
@@ -51,16 +51,16 @@ func (r *modelRun) settle() {
 	}
 }
 
-// modelProgress changes whenever something moves that is not for ever.
+// modelProgress summarizes the state of a run. It stops changing when the run has finished or is stuck.
 type modelProgress struct {
-	cursor  int64
-	waiting int
-	applied [4][modelPartitions]int64
-	aside   int64
+	checkpoint int64
+	waiting    int
+	applied    [4][modelPartitions]int64
+	blocked    int64
 }
 
 func (r *modelRun) progress() modelProgress {
-	p := modelProgress{cursor: r.store.relay.cursor}
+	p := modelProgress{checkpoint: r.store.relay.checkpoint}
 	for i, c := range r.consumers {
 		for _, queue := range r.broker.queues[c.group] {
 			p.waiting += len(queue)
@@ -69,10 +69,10 @@ func (r *modelRun) progress() modelProgress {
 		p.applied[i] = c.stored().applied
 	}
 	for _, relay := range r.relays {
-		p.waiting += len(relay.hand)
+		p.waiting += len(relay.page)
 	}
-	for _, a := range r.store.relay.aside {
-		p.aside += 1 + a.at
+	for _, a := range r.store.relay.blocked {
+		p.blocked += 1 + a.at
 	}
 	for _, i := range r.inboxes {
 		p.waiting += len(i.rows) + 1000*len(i.effects)

@@ -5,18 +5,18 @@ import (
 	"math/rand/v2"
 )
 
-// One run of the model: a schedule of everything that can happen, drawn from a seed. Nothing runs at the same time; the
-// order of the steps is what concurrency would have made of them.
+// This file runs the model on a random schedule derived from a seed. Steps run one at a time, and their order simulates
+// concurrency.
 
 const (
-	modelSteps = 900 // with new appends; afterwards everything comes to rest
+	modelSteps = 900 // steps with appends and failures; the run then finishes its remaining work
 )
 
 type modelRun struct {
-	rng   *rand.Rand
-	rules modelRules
-	world modelWorld
-	loud  bool // trace
+	rng     *rand.Rand
+	rules   modelRules
+	world   modelWorld
+	tracing bool // record a trace
 
 	store, backup *modelStore
 	backupAt      int
@@ -27,8 +27,8 @@ type modelRun struct {
 	broker        *modelBroker
 	consumers     []*modelConsumer
 	inboxes       []*modelInbox
-	bad           map[int64]bool // contents that the broker refuses
-	discarded     map[int64]bool // contents that somebody has given up
+	rejected      map[int64]bool // contents that the broker rejects
+	discarded     map[int64]bool // contents that an operator has discarded
 
 	fills    int
 	redriven int
@@ -39,14 +39,14 @@ type modelRun struct {
 func (r *modelRun) random(n int) int        { return r.rng.IntN(n) }
 func (r *modelRun) chance(percent int) bool { return r.rng.IntN(100) < percent }
 func (r *modelRun) note(f string, a ...any) {
-	if r.loud {
+	if r.tracing {
 		r.trace = append(r.trace, fmt.Sprintf(f, a...))
 	}
 }
 
-// newModelRun sets the scene: two relays, a broker, and two groups for each topic, one of which comes later.
-func newModelRun(seed uint64, rules modelRules, world modelWorld, loud bool) *modelRun {
-	r := &modelRun{rng: rand.New(rand.NewPCG(seed, 1)), rules: rules, world: world, loud: loud}
+// newModelRun creates two relays, a broker, and two groups per topic, one of which starts late.
+func newModelRun(seed uint64, rules modelRules, world modelWorld, tracing bool) *modelRun {
+	r := &modelRun{rng: rand.New(rand.NewPCG(seed, 1)), rules: rules, world: world, tracing: tracing}
 	r.store = &modelStore{rules: rules, pause: r.pause}
 	r.store.routes = [modelTopics]modelRoute{modelEverything: 1<<modelKinds - 1, modelChosen: 0b0110}
 	r.broker = &modelBroker{run: r, queues: map[string]*[modelBrokerPartitions][]modelEnvelope{}}
@@ -67,12 +67,12 @@ func newModelRun(seed uint64, rules modelRules, world modelWorld, loud bool) *mo
 		c.run = r
 		r.store.groups = append(r.store.groups, &modelGroup{name: c.group, topic: c.topic})
 	}
-	r.bad, r.discarded = map[int64]bool{}, map[int64]bool{}
+	r.rejected, r.discarded = map[int64]bool{}, map[int64]bool{}
 	r.backupAt = r.random(modelSteps / 2)
 	if r.chance(world.restores) {
 		r.restoreAt = r.backupAt + 1 + r.random(modelSteps/3)
 	}
-	if r.world.refuses > 0 {
+	if r.world.rejects > 0 {
 		r.inboxes = []*modelInbox{newModelInbox(r, "mail", modelEverything), newModelInbox(r, "stock", modelChosen)}
 	}
 	return r
@@ -97,7 +97,7 @@ func (r *modelRun) run() {
 		}
 		r.step(step)
 	}
-	r.rest()
+	r.finish()
 	r.faults.count(r)
 }
 
@@ -120,7 +120,7 @@ func (r *modelRun) step(step int) {
 	}
 }
 
-// disturb is what goes wrong, or changes, beside the work.
+// disturb randomly injects failures, cleanup, operator actions and route changes.
 func (r *modelRun) disturb(step int) {
 	if r.chance(r.world.disturbs) {
 		r.disturbRelay()
@@ -128,7 +128,7 @@ func (r *modelRun) disturb(step int) {
 	if r.chance(r.world.cleans) {
 		r.clean()
 	}
-	if r.world.refuses > 0 {
+	if r.world.rejects > 0 {
 		r.operate()
 	}
 	switch n := r.random(1000); {
@@ -162,12 +162,12 @@ func (r *modelRun) append() {
 		store.end(a)
 	case store.draw(a, r.contents+1, r.random(modelKinds)):
 		r.contents++
-		if r.world.refuses > 0 && r.chance(r.world.refuses) {
-			r.bad[r.contents] = true
+		if r.world.rejects > 0 && r.chance(r.world.rejects) {
+			r.rejected[r.contents] = true
 		}
 	case r.chance(50):
 		store.commit(a, r.rules)
-		r.note("committed: stream %d, events %v, own %v", a.stream, a.drawn, a.own)
+		r.note("committed: stream %d, events %v, enqueued %v", a.stream, a.drawn, a.enqueued)
 	}
 }
 
@@ -179,12 +179,12 @@ func (r *modelRun) disturbRelay() {
 			relay.frozen = false
 		}
 	case n < 5:
-		relay.take()
+		relay.takeOver()
 	case n < 7:
 		relay.crash()
 	case relay.owner:
 		relay.frozen = true
-		r.note("%s is frozen with %d in hand", relay.name, len(relay.hand))
+		r.note("%s is frozen with %d unpublished", relay.name, len(relay.page))
 	}
 }
 
@@ -200,7 +200,7 @@ func (r *modelRun) clean() {
 	}
 }
 
-// pause is a turn of the others between two statements of a reader.
+// pause lets cleanup run between two statements of a reader.
 func (r *modelRun) pause() {
 	if !r.world.perfect && r.chance(5*r.world.cleans) {
 		for range 3 {
@@ -209,8 +209,8 @@ func (r *modelRun) pause() {
 	}
 }
 
-// restore brings the database back to the backup, as a new epoch. Processes start again, but one that stands still does
-// not know of it, and one that was only cut off for a while does not either.
+// restore returns the database to the backup and starts a new epoch. Processes restart, except for frozen relays and
+// some consumers, which do not notice the restore.
 func (r *modelRun) restore() {
 	r.epochs++
 	r.store = r.backup.clone()

@@ -5,43 +5,43 @@ import (
 	"slices"
 )
 
-// The store of the model: everything that one database holds and that a restore takes back together. Its readers' pages
-// and its cleaning are here.
+// This file models the store: the state of one database, which a restore rolls back as a whole. It includes page reads
+// and cleanup.
 
 type modelStore struct {
 	modelLog
 	rules   modelRules
 	epoch   int
-	cleaned int64 // sent and passed messages at or below it may be gone
+	cleaned int64 // the cleanup watermark: rows at or below it may be removed
 	relay   modelRelayRow
 	groups  []*modelGroup
-	// pause is called between two statements of one reader: others get a turn.
+	// pause is called between two statements of a reader, to let other processes run.
 	pause func()
 }
 
-// modelRelayRow is the relay's place: who may move it, what is sent, and the last message of each chain.
+// modelRelayRow is the relay's stored state: the fencing token, the checkpoint and the last message of each chain.
 type modelRelayRow struct {
-	fence  int
-	cursor int64
-	tails  modelChains
-	rev    int          // raised by whoever else changes what is set aside
-	aside  []modelAside // committed with the cursor
+	fence      int
+	checkpoint int64
+	tails      modelChains
+	rev        int               // incremented when an operator changes the blocked keys
+	blocked    []modelBlockedKey // committed with the checkpoint
 }
 
-// modelGroup is a consumer's side of the store: what is committed. Effects and places move together.
+// modelGroup is the committed state of a consumer. Effects and checkpoints change together.
 type modelGroup struct {
 	name       string
 	topic      int
 	registered bool
-	lost       bool  // declared lost: cleaning waits for it no longer
-	excused    int64 // cleaned before it registered, which it has to know
-	start      int64 // StartAt: it never asked for anything at or below it
+	lost       bool  // cleanup does not wait for the group
+	excused    int64 // the cleanup watermark when the group registered
+	start      int64 // the start position; the group needs nothing at or below it
 	applied    [modelPartitions]int64
 	effects    []modelMessage
 	gaps       []modelGap
 }
 
-// modelGap is what the owner of a lost group has settled by other means: it knows that these never come.
+// modelGap is a range of messages whose loss the owner of a lost group has accepted.
 type modelGap struct {
 	partition   int
 	after, upTo int64
@@ -92,9 +92,9 @@ func (s *modelStore) page(q modelQuery) modelPage {
 	return page
 }
 
-// openRows returns the rows of a page and how far they are complete. Those that are open at the cursor begin in its block
-// and are taken whatever their number; of those that begin beyond it as many as the page may hold, and those that begin
-// at the same position as the last of them. Where the next one begins, the page ends.
+// openRows returns the rows of a page and the position up to which they are complete. It includes all rows that span
+// q.after, which begin in the same block. It then adds up to q.rows later rows, plus any that begin at the same
+// position as the last. The page ends where the next row begins.
 func (s *modelStore) openRows(q modelQuery) ([]modelRow, int64) {
 	block := q.after / modelBlock * modelBlock
 	if s.rules.openForgotten {
@@ -127,11 +127,11 @@ func (s *modelStore) openRows(q modelQuery) ([]modelRow, int64) {
 }
 
 func (s *modelStore) expand(r modelRow, after, upTo int64) []modelMessage {
-	if r.own != 0 {
+	if r.enqueued != 0 {
 		if r.first <= after || r.first > upTo {
 			return nil
 		}
-		return []modelMessage{{r.first, r.own, r.topic, r.partition, r.stream}}
+		return []modelMessage{{r.first, r.enqueued, r.topic, r.partition, r.stream}}
 	}
 	var messages []modelMessage
 	for _, e := range s.streams[r.stream][r.from-1 : r.to] {
@@ -142,54 +142,55 @@ func (s *modelStore) expand(r modelRow, after, upTo int64) []modelMessage {
 	return messages
 }
 
-// mayGo is the position that the relay has sent and every following group has passed.
-func (s *modelStore) mayGo() int64 {
-	least := s.relay.cursor
+// cleanableUpTo returns the position up to which the relay has published and every registered group has applied.
+func (s *modelStore) cleanableUpTo() int64 {
+	least := s.relay.checkpoint
 	for _, g := range s.groups {
 		if g.registered && !g.lost && !s.rules.droppedOnceSent {
 			least = min(least, g.floor())
 		}
 	}
-	for _, a := range s.relay.aside {
-		if !s.rules.asideCleaned {
-			least = min(least, a.needed())
+	for _, a := range s.relay.blocked {
+		if !s.rules.blockedCleaned {
+			least = min(least, a.cleanableUpTo())
 		}
 	}
 	return least
 }
 
-// raiseCleaned and dropRows are transactions of their own, in this order: who misses a row then also sees why.
-func (s *modelStore) raiseCleaned() { s.cleaned = max(s.cleaned, s.mayGo()) }
+// raiseCleaned and dropRows are separate transactions, in this order, so a reader that misses a row also sees the
+// watermark.
+func (s *modelStore) raiseCleaned() { s.cleaned = max(s.cleaned, s.cleanableUpTo()) }
 
 func (s *modelStore) dropRows() {
 	upTo := s.cleaned
 	if s.rules.droppedBeforeRaised {
-		upTo = max(upTo, s.mayGo())
+		upTo = max(upTo, s.cleanableUpTo())
 	}
-	last := len(s.rows) - 1 // stays, so that the highest position does not fall
+	last := len(s.rows) - 1 // retained, so that the highest position does not decrease
 	s.rows = slices.DeleteFunc(slices.Clone(s.rows), func(r modelRow) bool { return r.last <= upTo && r != s.rows[last] })
 }
 
-// declareLost gives up the groups that are further behind than the retention.
+// declareLost marks the groups that are further behind than the retention as lost.
 func (s *modelStore) declareLost(retention int64) {
 	for _, g := range s.groups {
-		if g.registered && g.floor()+retention < s.relay.cursor {
+		if g.registered && g.floor()+retention < s.relay.checkpoint {
 			g.lost = true
 		}
 	}
 }
 
-// register makes the group one that cleaning waits for (again).
+// register makes cleanup wait for the group, even if it was lost.
 func (s *modelStore) register(g *modelGroup) {
 	g.registered, g.lost, g.excused = true, false, s.cleaned
 }
 
-// clone is a backup: everything that is committed.
+// clone returns a backup of the committed state.
 func (s *modelStore) clone() *modelStore {
 	c := *s
 	c.modelLog = s.modelLog.clone()
 	c.groups = nil
-	c.relay.aside = slices.Clone(s.relay.aside)
+	c.relay.blocked = slices.Clone(s.relay.blocked)
 	for _, g := range s.groups {
 		copied := *g
 		copied.effects, copied.gaps = slices.Clone(g.effects), slices.Clone(g.gaps)

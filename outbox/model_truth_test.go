@@ -2,34 +2,34 @@ package outbox_test
 
 import "fmt"
 
-// The truth of the model: each group has applied exactly the messages that the rows of its topic said, each once, in the
-// order of their positions in each partition.
+// This file checks the outcome of a run. Each group must have applied exactly the messages of its topic, once each, in
+// position order within each partition.
 
 type modelFaults struct {
-	lost   int // passed over without a word
-	stuck  int // never reached
-	twice  int
-	order  int // behind one with a higher position of its partition
-	ghosts int // never on the topic in this history
-	robbed int // rows were gone although the group had to be waited for
+	lost         int // skipped silently
+	stuck        int // never reached
+	twice        int
+	order        int // applied after a later message of its partition
+	phantoms     int // never on the topic in this history
+	cleanedEarly int // rows were removed although cleanup had to wait for them
 }
 
 func (f modelFaults) none() bool { return f == modelFaults{} }
 
 func (f modelFaults) String() string {
-	return fmt.Sprintf("lost %d, stuck %d, twice %d, order %d, ghosts %d, robbed %d",
-		f.lost, f.stuck, f.twice, f.order, f.ghosts, f.robbed)
+	return fmt.Sprintf("lost %d, stuck %d, duplicated %d, reordered %d, phantom %d, cleaned early %d",
+		f.lost, f.stuck, f.twice, f.order, f.phantoms, f.cleanedEarly)
 }
 
 // count compares what every group has committed with the rows.
 func (f *modelFaults) count(r *modelRun) {
-	if at := r.store.relay.cursor; at < r.store.highest {
+	if at := r.store.relay.checkpoint; at < r.store.highest {
 		f.stuck++
 		r.note("the relay has stopped at %d of %d", at, r.store.highest)
 	}
-	if n := len(r.store.relay.aside); n > 0 {
+	if n := len(r.store.relay.blocked); n > 0 {
 		f.stuck++
-		r.note("FAULT %d sequences are still set aside: %v", n, r.store.relay.aside)
+		r.note("FAULT %d keys are still blocked: %v", n, r.store.relay.blocked)
 	}
 	for _, i := range r.inboxes {
 		f.countInbox(i)
@@ -55,7 +55,7 @@ func (f *modelFaults) count(r *modelRun) {
 		for _, m := range g.effects {
 			switch {
 			case !expected[m]:
-				f.ghosts++
+				f.phantoms++
 				r.note("FAULT %s applied %v, which is not on its topic", g.name, m)
 			case seen[m]:
 				f.twice++
@@ -74,7 +74,7 @@ func (f *modelFaults) count(r *modelRun) {
 				r.note("FAULT %s never reached %v, it is at %v", g.name, m, g.applied)
 			default:
 				f.lost++
-				r.note("FAULT %s passed over %v, it is at %v", g.name, m, g.applied)
+				r.note("FAULT %s skipped %v, it is at %v", g.name, m, g.applied)
 			}
 		}
 	}
@@ -82,5 +82,5 @@ func (f *modelFaults) count(r *modelRun) {
 
 func (f *modelFaults) add(g modelFaults) {
 	f.lost, f.stuck, f.twice = f.lost+g.lost, f.stuck+g.stuck, f.twice+g.twice
-	f.order, f.ghosts, f.robbed = f.order+g.order, f.ghosts+g.ghosts, f.robbed+g.robbed
+	f.order, f.phantoms, f.cleanedEarly = f.order+g.order, f.phantoms+g.phantoms, f.cleanedEarly+g.cleanedEarly
 }

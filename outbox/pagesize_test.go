@@ -23,7 +23,7 @@ func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 	for b.tryPut(half) {
 	}
 	const capacity = 2 * pagesize.BufferBytes / pagesize.Bytes
-	if n := b.held(); n != capacity {
+	if n := b.count(); n != capacity {
 		t.Fatalf("the buffer holds %d messages, want %d", n, capacity)
 	}
 	batch := make([]item, 500)
@@ -32,11 +32,11 @@ func TestSubscriptionBuffersAreLimitedByBytes(t *testing.T) {
 			t.Fatalf("a batch has %d messages, want 2", n)
 		}
 	}
-	if !b.tryPut(half) || b.held() > capacity {
-		t.Errorf("no room was made for the fast reader: %d messages", b.held())
+	if !b.tryPut(half) || b.count() > capacity {
+		t.Errorf("no room was made for the fast reader: %d messages", b.count())
 	}
 	if _, overrun := slow.take(batch); !overrun {
-		t.Error("the slow reader was not told of dropped messages")
+		t.Error("the slow reader got no overrun")
 	}
 
 	var early reorderBuffer
@@ -66,7 +66,7 @@ func (r twoPerPage) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eve
 func TestRelayAndDirectPagesAreLimitedByBytes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	messages := slices.Repeat([]Message{{Topic: "t", Key: "k", Type: "saved", Data: make([]byte, pagesize.Bytes/2)}}, 5)
 	if err := pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error { return Enqueue(t.Context(), tx, messages...) }); err != nil {
 		t.Fatal(err)
@@ -79,13 +79,13 @@ func TestRelayAndDirectPagesAreLimitedByBytes(t *testing.T) {
 	if err != nil || len(page.Events) != 2 {
 		t.Errorf("a direct page has %d messages, want 2: %v", len(page.Events), err)
 	}
-	published := &tape{}
+	published := &recordingBroker{}
 	relay, err := NewRelay(w.pool, twoPerPage{w.store.Outbox(), t}, published, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	livetest.Start(t, relay.Run)
-	w.sent()
+	w.waitPublished()
 	if n := checkChains(t, published.all()); n != len(messages) {
 		t.Errorf("published %d messages, want %d", n, len(messages))
 	}

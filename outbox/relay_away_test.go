@@ -13,27 +13,27 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// PostgreSQL killed and started again under the relay, at the named places: everything arrives.
-func TestRelaySurvivesPostgres(t *testing.T) {
+// Every message arrives although PostgreSQL is killed and restarted at each probe point.
+func TestRelaySurvivesPostgresCrash(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	server, pool := livetest.Server(t)
-	w := openRelayWorld(t, pool)
-	w.keep()
-	b := &tape{}
+	w := openRelayFixture(t, pool)
+	w.preventCleanup()
+	b := &recordingBroker{}
 	at, crash := make(chan string), atomic.Pointer[string]{}
-	cfg := Config{BatchSize: 20, probe: func(place string) {
-		if want := crash.Load(); want != nil && *want == place && crash.CompareAndSwap(want, nil) {
-			at <- place
+	cfg := Config{BatchSize: 20, probe: func(point string) {
+		if want := crash.Load(); want != nil && *want == point && crash.CompareAndSwap(want, nil) {
+			at <- point
 			<-at // the server is gone
 		}
 	}}
 	r := w.relay(b, cfg)
 	w.start(r)
-	for _, place := range []string{probePublished, probeCommitted, probePublished} {
+	for _, point := range []string{probePublished, probeCommitted, probePublished} {
 		w.send(5, "t", 1)
-		w.sent()
-		crash.Store(&place)
+		w.waitPublished()
+		crash.Store(&point)
 		w.send(100, "t", 1)
 		w.send(100, "t", 2)
 		<-at
@@ -41,7 +41,7 @@ func TestRelaySurvivesPostgres(t *testing.T) {
 			t.Fatal(err)
 		}
 		at <- ""
-		livetest.Eventually(t, "health says that the database is away", func() bool {
+		livetest.Eventually(t, "health reports the database outage", func() bool {
 			h := r.Health(t.Context())
 			return !h.Ready && h.State == "waiting" && h.Reason != ""
 		})
@@ -50,10 +50,10 @@ func TestRelaySurvivesPostgres(t *testing.T) {
 		}
 		livetest.Eventually(t, "the database is back", func() bool { return pool.Ping(t.Context()) == nil })
 		pool.Reset()
-		w.sent()
+		w.waitPublished()
 	}
 	livetest.Eventually(t, "health is ready", func() bool { return r.Health(t.Context()).Ready })
-	if got, want := checkRepeats(t, b.all()), w.stored(); got != want || want != 615 {
+	if got, want := checkWithDuplicates(t, b.all()), w.storedCount(); got != want || want != 615 {
 		t.Errorf("%d messages arrived, want %d", got, want)
 	}
 }
@@ -75,7 +75,7 @@ func (c *countedRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (e
 	return page, err
 }
 
-// manyMessages are far more than may be in memory: a hundred pages.
+// manyMessages returns the size of a backlog of at least a hundred pages.
 func manyMessages() int {
 	if testscale.Factor() < 1 {
 		return 100 * defaultBatchSize
@@ -83,8 +83,8 @@ func manyMessages() int {
 	return testscale.N(1_000_000)
 }
 
-// seldom looks twenty times a second at most, since a collection is needed to look.
-func seldom(is func() bool) func() bool {
+// throttled evaluates a condition at most every 50 ms, because each evaluation runs the garbage collector.
+func throttled(is func() bool) func() bool {
 	var next time.Time
 	return func() bool {
 		if time.Now().Before(next) {
@@ -95,19 +95,19 @@ func seldom(is func() bool) func() bool {
 	}
 }
 
-// However long the backlog is, a page is published and one is read ahead; nothing else is kept. With a broker that
-// blocks, not one page more is read.
+// A relay holds only the current page and one prefetched page, however long the backlog is. It reads no further while
+// the broker blocks.
 func TestRelayMemoryIsFlat(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	n := manyMessages()
 	for left := n; left > 0; left -= 25_000 {
 		w.send(min(left, 25_000), "t", left%64)
 	}
 	var accepted atomic.Int64
 	entered, release := make(chan struct{}), make(chan struct{})
-	b := broker(func(got Received) error {
+	b := funcBroker(func(got Received) error {
 		if got.Kind != KindHead && accepted.Add(1) == int64(n/2) {
 			close(entered)
 			<-release
@@ -125,15 +125,15 @@ func TestRelayMemoryIsFlat(t *testing.T) {
 		runtime.GC()
 		return rows.alive.Load()
 	}
-	livetest.Eventually(t, "only two pages are in memory while the broker blocks", seldom(func() bool { return alive() <= 2 }))
+	livetest.Eventually(t, "only two pages are in memory while the broker blocks", throttled(func() bool { return alive() <= 2 }))
 	close(release)
-	livetest.Eventually(t, "all is sent", seldom(func() bool {
-		if at := alive(); at > 50 { // two, and what became garbage since the collector looked
-			t.Fatalf("%d pages are in memory", at)
+	livetest.Eventually(t, "everything is published", throttled(func() bool {
+		if at := alive(); at > 50 { // two, plus pages that became garbage since the collection
+			t.Fatalf("got %d pages in memory, want at most 50", at)
 		}
-		return w.cursor() >= w.head()
+		return w.checkpoint() >= w.head()
 	}))
-	livetest.Eventually(t, "no page is in memory at the end", seldom(func() bool { return alive() == 0 }))
+	livetest.Eventually(t, "no page is in memory at the end", throttled(func() bool { return alive() == 0 }))
 	if accepted.Load() < int64(n) {
 		t.Errorf("%d messages arrived, want %d", accepted.Load(), n)
 	}
@@ -143,13 +143,13 @@ func TestRelayMemoryIsFlat(t *testing.T) {
 	t.Logf("%d messages: at most %d pages seen at once, heap at the end %d MiB", n, rows.most.Load(), m.HeapAlloc>>20)
 }
 
-// A read that fails because the store is unwell is waited out.
+// The relay retries failed reads of the outbox.
 func TestRelayWaitsForTheStore(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	rows := &failingRows{Rows: w.store.Outbox()}
-	b := &tape{}
+	b := &recordingBroker{}
 	r, err := NewRelay(w.pool, rows, b, Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -157,11 +157,11 @@ func TestRelayWaitsForTheStore(t *testing.T) {
 	rows.fail.Store(true)
 	w.start(r)
 	w.send(3, "t", 1)
-	livetest.Eventually(t, "health says so", func() bool { return r.Health(t.Context()).State == "waiting" })
+	livetest.Eventually(t, "health reports the failure", func() bool { return r.Health(t.Context()).State == "waiting" })
 	rows.fail.Store(false)
-	w.sent()
-	if n := checkRepeats(t, b.all()); n != 3 {
-		t.Errorf("%d messages arrived", n)
+	w.waitPublished()
+	if n := checkWithDuplicates(t, b.all()); n != 3 {
+		t.Errorf("%d messages arrived, want 3", n)
 	}
 }
 
@@ -172,7 +172,7 @@ type failingRows struct {
 
 func (f *failingRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (eventstore.OutboxPage, error) {
 	if f.fail.Load() {
-		return eventstore.OutboxPage{}, errors.New("the store is unwell")
+		return eventstore.OutboxPage{}, errors.New("the store is unavailable")
 	}
 	return f.Rows.ReadPage(ctx, q)
 }

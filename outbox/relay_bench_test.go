@@ -10,7 +10,7 @@ import (
 // BenchmarkRelay publishes a backlog of events; an operation is one message.
 func BenchmarkRelay(b *testing.B) {
 	for name, open := range map[string]func(b *testing.B) message.Publisher{
-		"free": func(*testing.B) message.Publisher { return freeBroker{} },
+		"free": func(*testing.B) message.Publisher { return nopBroker{} },
 		"GoChannel": func(b *testing.B) message.Publisher {
 			c := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true, OutputChannelBuffer: 100}, nil)
 			b.Cleanup(func() {
@@ -31,7 +31,7 @@ func BenchmarkRelay(b *testing.B) {
 		},
 	} {
 		b.Run(name, func(b *testing.B) {
-			w := newRelayWorld(b)
+			w := newRelayFixture(b)
 			for left := b.N; left > 0; left -= 10 {
 				w.append("routed", string(rune('a'+left/10%26)), min(left, 10))
 			}
@@ -39,15 +39,15 @@ func BenchmarkRelay(b *testing.B) {
 			b.ReportAllocs()
 			b.ResetTimer()
 			stop := w.start(r)
-			w.sent()
+			w.waitPublished()
 			b.StopTimer()
 			stop()
 		})
 	}
 }
 
-// freeBroker takes everything and costs nothing.
-type freeBroker struct{}
+// nopBroker accepts and discards every message.
+type nopBroker struct{}
 
-func (freeBroker) Publish(string, ...*message.Message) error { return nil }
-func (freeBroker) Close() error                              { return nil }
+func (nopBroker) Publish(string, ...*message.Message) error { return nil }
+func (nopBroker) Close() error                              { return nil }

@@ -14,28 +14,28 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// atBroker is the place within Publish, before the broker has the message.
+// atBroker is the probe point inside Publish, before the broker has the message.
 const atBroker = "broker"
 
-// wireMessage is a line of the child: a message that the broker has.
+// wireMessage is a published message, as the child process prints it.
 type wireMessage struct {
 	Topic, UUID string
 	Payload     []byte
 	Metadata    message.Metadata
 }
 
-// wireBroker writes each message in one piece, so that a process that is killed leaves whole lines.
+// wireBroker prints each message with a single write, so that a killed process leaves whole lines.
 type wireBroker struct {
-	reached func(place string)
-	refuses string // a payload
+	reached func(point string)
+	rejects string // the payload to reject
 }
 
 func (b wireBroker) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		if m.Metadata[HeaderKind] != string(KindHead) { // heads go in lanes of their own, and would be counted by chance
+		if m.Metadata[HeaderKind] != string(KindHead) { // counting heads would be nondeterministic, because they use other queues
 			b.reached(atBroker)
 		}
-		if b.refuses != "" && string(m.Payload) == b.refuses {
+		if b.rejects != "" && string(m.Payload) == b.rejects {
 			return errTooLarge
 		}
 		line, err := json.Marshal(wireMessage{topic, m.UUID, m.Payload, m.Metadata})
@@ -51,7 +51,8 @@ func (b wireBroker) Publish(topic string, messages ...*message.Message) error {
 
 func (wireBroker) Close() error { return nil }
 
-// relayChild runs a relay in the process of a crash test. Its broker is standard output, and refuses the payload c.Extra.
+// relayChild runs a relay in the child process of a crash test. It publishes to standard output and rejects the payload
+// c.Extra.
 func relayChild(ctx context.Context, c livetest.Worker) error {
 	run := Config{Logger: slog.New(slog.NewTextHandler(os.Stdout, nil)), Classify: permanent}
 	run.Lease, run.BatchSize = c.Lease, c.BatchSize
@@ -66,7 +67,7 @@ func relayChild(ctx context.Context, c livetest.Worker) error {
 }
 
 // spawnRelay starts a child whose messages go to b.
-func (w *relayWorld) spawnRelay(t *testing.T, b *tape, at, opts string) *livetest.Process {
+func (w *relayFixture) spawnRelay(t *testing.T, b *recordingBroker, at, opts string) *livetest.Process {
 	t.Helper()
 	return livetest.Spawn(t, livetest.Child{
 		DB: w.pool, At: at, Options: opts,
@@ -82,7 +83,7 @@ func (w *relayWorld) spawnRelay(t *testing.T, b *tape, at, opts string) *livetes
 				err = b.Publish(m.Topic, msg)
 			}
 			if err != nil {
-				t.Errorf("a message of the child: %v: %s", err, line)
+				t.Errorf("parse a message of the child: %v: %s", err, line)
 			}
 			return true
 		},

@@ -14,15 +14,15 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// A relay that waits because too much is set aside learns what operators do about it.
-func TestRelayWaitsUntilThereIsRoom(t *testing.T) {
+// A relay that waits at Config.MaxParked still processes discards and redrives.
+func TestRelayRedrivesAtKeyLimit(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	keys := keysOf(11, 64, 4)
-	var mended atomic.Bool
-	b := newPicky(func(got Received) error {
-		if got.Kind.IsMessage() && (got.PartitionKey != keys[1] || !mended.Load()) {
+	w := newRelayFixture(t)
+	keys := keysIn(11, 64, 4)
+	var fixed atomic.Bool
+	b := newRejectingBroker(func(got Received) error {
+		if got.Kind.IsMessage() && (got.PartitionKey != keys[1] || !fixed.Load()) {
 			return errTooLarge
 		}
 		return nil
@@ -32,41 +32,41 @@ func TestRelayWaitsUntilThereIsRoom(t *testing.T) {
 	}
 	r := w.relay(b, Config{Classify: permanent, MaxParked: 2})
 	w.start(r)
-	livetest.Eventually(t, "two keys are set aside", func() bool { return w.aside("") == 2 })
+	livetest.Eventually(t, "two keys are blocked", func() bool { return w.blockedKeys("") == 2 })
 	w.enqueue("t", keys[2], 1, 2)
 	waits := func() bool { h := r.Health(t.Context()); return !h.Ready && h.State == "waiting" }
 	livetest.Eventually(t, "the relay waits", waits)
-	letter := relayAsk[uuid.UUID](w, "SELECT letter FROM daybook.letters WHERE sequence = $1", keys[0])
-	discarded := relayAsk[int64](w, "SELECT position FROM daybook.letters WHERE letter = $1", letter)
-	if _, err := w.letters().Discard(context.Background(), deadletter.One(letter), deadletter.Options{Actor: "ada", Reason: "too large"}); err != nil {
+	letter := relayQuery[uuid.UUID](w, "SELECT letter FROM daybook.letters WHERE sequence = $1", keys[0])
+	discarded := relayQuery[int64](w, "SELECT position FROM daybook.letters WHERE letter = $1", letter)
+	if _, err := w.deadLetters().Discard(context.Background(), deadletter.One(letter), deadletter.Options{Actor: "ada", Reason: "too large"}); err != nil {
 		t.Fatal(err)
 	}
-	// What is behind it is refused as well, and takes its place.
-	livetest.Eventually(t, "the next of the key is tried", func() bool {
-		return relayAsk[int](w, "SELECT count(*)::int FROM daybook.letters WHERE sequence = $1 AND position > $2", keys[0], discarded) == 1
+	// The key's next message is rejected too, and becomes its dead letter.
+	livetest.Eventually(t, "the key's next message is attempted", func() bool {
+		return relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE sequence = $1 AND position > $2", keys[0], discarded) == 1
 	})
-	mended.Store(true)
+	fixed.Store(true)
 	w.redrive("t", keys[1])
-	livetest.Eventually(t, "one key is released, and another has its place", func() bool {
-		return w.aside("") == 2 && relayAsk[int](w, "SELECT count(*)::int FROM daybook.parked WHERE sequence = $1", keys[2]) == 1
+	livetest.Eventually(t, "one key is released and another is blocked", func() bool {
+		return w.blockedKeys("") == 2 && relayQuery[int](w, "SELECT count(*)::int FROM daybook.parked WHERE sequence = $1", keys[2]) == 1
 	})
-	same(t, "the key that is mended", b.effects(keys[1]), []string{"1 again", "2 again"})
+	checkEqual(t, "the redriven key", b.payloads(keys[1]), []string{"1 again", "2 again"})
 	w.enqueue("t", keys[3], 1, 2)
 	livetest.Eventually(t, "the relay waits again", waits)
-	b.mend()
-	w.sent()
-	same(t, "the last key", b.effects(keys[3]), []string{"1", "2"})
+	b.acceptAll()
+	w.waitPublished()
+	checkEqual(t, "the last key", b.payloads(keys[3]), []string{"1", "2"})
 }
 
-// What a page has set aside is written when there is no room any more, also when all of it is in one page: operators can do
-// something about it.
-func TestRelayWritesWhatItHasSetAsideBeforeItWaits(t *testing.T) {
+// A relay commits its blocked keys before it waits at Config.MaxParked, even in the middle of a page, so that operators
+// can act on them.
+func TestRelayCommitsBlockedKeysBeforeWaiting(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	const room = 3
-	keys := keysOf(11, 64, 8)
-	b := newPicky(func(got Received) error {
+	keys := keysIn(11, 64, 8)
+	b := newRejectingBroker(func(got Received) error {
 		if got.Kind.IsMessage() && got.PartitionKey != keys[1] {
 			return errTooLarge
 		}
@@ -81,37 +81,37 @@ func TestRelayWritesWhatItHasSetAsideBeforeItWaits(t *testing.T) {
 	w.start(r)
 	livetest.Eventually(t, "the relay waits", func() bool { h := r.Health(t.Context()); return !h.Ready && h.State == "waiting" })
 	open := func() int {
-		return relayAsk[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked'")
+		return relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked'")
 	}
-	livetest.Eventually(t, "what is set aside is written", func() bool { return open() == room && w.aside("parked") == room })
-	same(t, "a key between them", b.effects(keys[1]), []string{"1", "2", "1", "2"}[:len(b.effects(keys[1]))])
-	// The relay goes on in the same way when there is room, until all have been refused.
+	livetest.Eventually(t, "the blocked keys are committed", func() bool { return open() == room && w.blockedKeys("parked") == room })
+	checkEqual(t, "the accepted key", b.payloads(keys[1]), []string{"1", "2", "1", "2"}[:len(b.payloads(keys[1]))])
+	// Each discard makes room for more keys, until every message has been rejected.
 	for range 40 {
 		if open() == 0 {
 			break
 		}
-		if _, err := w.letters().Discard(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: relayName, State: deadletter.Parked}),
+		if _, err := w.deadLetters().Discard(context.Background(), deadletter.Matching(deadletter.Filter{Consumer: relayName, State: deadletter.Parked}),
 			deadletter.Options{Actor: "ada", Reason: "too large"}); err != nil {
 			t.Fatal(err)
 		}
-		livetest.Eventually(t, "the next take their places, or all is done", func() bool {
-			return open() > 0 || relayAsk[int](w, "SELECT count(*)::int FROM daybook.parked") == 0
+		livetest.Eventually(t, "more keys are parked or none is left", func() bool {
+			return open() > 0 || relayQuery[int](w, "SELECT count(*)::int FROM daybook.parked") == 0
 		})
 	}
-	w.sent()
-	if n := relayAsk[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'discarded'"); n != 20 {
-		t.Errorf("%d messages were discarded, want those of seven keys, three of them on two topics: 20", n)
+	w.waitPublished()
+	if n := relayQuery[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'discarded'"); n != 20 {
+		t.Errorf("discarded %d messages, want 20: those of seven keys, three of them on two topics", n)
 	}
 }
 
-// A head that was refused for its topic's sake is published when the topic works, also when nothing new comes.
-func TestHeadsThatWereRefusedComeLater(t *testing.T) {
+// A head that was rejected because of its topic is published when the topic recovers, even without new messages.
+func TestRelayRetriesRejectedHeads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	var works atomic.Bool
 	var refused atomic.Int32
-	b := newPicky(func(got Received) error {
+	b := newRejectingBroker(func(got Received) error {
 		if got.Topic == "followed" && !works.Load() {
 			refused.Add(1)
 			return errTooLarge
@@ -120,17 +120,17 @@ func TestHeadsThatWereRefusedComeLater(t *testing.T) {
 	})
 	w.start(w.relay(b, Config{HeadTopics: []string{"followed"}}))
 	w.send(1, "other", 11)
-	w.sent()
-	livetest.Eventually(t, "heads are refused", func() bool { return refused.Load() > 0 })
+	w.waitPublished()
+	livetest.Eventually(t, "heads are rejected", func() bool { return refused.Load() > 0 })
 	head := w.head()
 	works.Store(true)
-	w.everybodyTold(&b.tape, "followed", head)
+	w.waitAllPartitions(&b.recordingBroker, "followed", head)
 }
 
-// What was taken before is no proof that the broker is there now, whenever that is noted.
-func TestWhatWasTakenBeforeProvesNothing(t *testing.T) {
+// A message counts from the time the broker accepted it, not from the time that was recorded.
+func TestAcceptTimesIgnoreEarlierMessages(t *testing.T) {
 	t.Parallel()
-	l := newQueueSet(1, newEncoder(uuid.New(), "daybook"), &tape{})
+	l := newQueueSet(1, newEncoder(uuid.New(), "daybook"), &recordingBroker{})
 	var took acceptTimes
 	l.add(job{topic: "other", position: eventstore.PositionAt(7)})
 	if _, _, err := l.publishRound(t.Context()); err != nil {
@@ -139,9 +139,9 @@ func TestWhatWasTakenBeforeProvesNothing(t *testing.T) {
 	began := time.Now()
 	took.record(l)
 	if took.otherTopicSince("refused", began) {
-		t.Error("it counts as taken since")
+		t.Error("an earlier message counts as accepted since began")
 	}
 	if !took.otherTopicSince("refused", began.Add(-time.Minute)) || took.otherTopicSince("other", began.Add(-time.Minute)) {
-		t.Error("it does not count as taken on another topic")
+		t.Error("want the message to count only for other topics")
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The default schedule on a simulated clock, with messages in random partitions and an idle day after them.
+// The test runs the default head schedule on a simulated clock, with messages in random partitions followed by an idle
+// day.
 func TestHeadCounts(t *testing.T) {
 	t.Parallel()
 	const partitions = 64
@@ -58,7 +59,7 @@ func TestHeadCounts(t *testing.T) {
 				t.Errorf("no round reached partition %d", s.partition)
 			}
 			if n := wait(24 * time.Hour); n != 0 {
-				t.Errorf("%d heads while idle", n)
+				t.Errorf("got %d heads while idle, want none", n)
 			}
 		})
 	}
@@ -68,22 +69,22 @@ func TestHeadCounts(t *testing.T) {
 func TestHeadFollowsTheLastMessage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, b := newRelayWorld(t), &tape{}
-	w.listened("t")
+	w, b := newRelayFixture(t), &recordingBroker{}
+	w.subscribeTo("t")
 	stop := w.start(w.relay(b, Config{}))
 	w.send(1, "t", 3)
-	w.sent()
+	w.waitPublished()
 	stop()
 	w.start(w.relay(b, Config{}))
 	w.send(1, "t", 40)
 	w.append("foreign", "f", 1)
-	w.sent()
+	w.waitPublished()
 	for _, m := range b.messages() {
 		livetest.Eventually(t, "a head names the message", func() bool {
-			return slices.ContainsFunc(b.heads(), func(h taken) bool { return h.Partition == m.Partition && h.Previous == m.Position })
+			return slices.ContainsFunc(b.heads(), func(h record) bool { return h.Partition == m.Partition && h.Previous == m.Position })
 		})
 	}
 	if messages, heads := checkChains(t, b.all()), len(b.heads()); messages != 2 || heads != 2 {
-		t.Errorf("%d messages and %d heads, want 2 of each", messages, heads)
+		t.Errorf("got %d messages and %d heads, want 2 of each", messages, heads)
 	}
 }

@@ -19,51 +19,51 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// A relay stands still with a message in hand. Another takes over, and the broker refuses that message: its key is set aside.
-// Then the first goes on, and publishes what it had in hand, from before the parking. After the redrive a subscription has
-// everything once and in order, however the broker shuffles, and a plain subscriber has the late one in addition.
-func TestRelayFrozenSinceBeforeTheParking(t *testing.T) {
+// A relay is frozen while publishing a message. Another takes over, and parks the key when the broker rejects that
+// message. The first relay then resumes and publishes its stale copy. After a redrive, a subscription applies
+// everything once and in order, and a plain subscriber has one duplicate.
+func TestRelayFrozenWhileKeyIsParked(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	w.keep()
-	key := keysOf(9, 64, 1)[0]
-	b, late := newPicky(isNumber(key, "2")), &tape{}
+	w := newRelayFixture(t)
+	w.preventCleanup()
+	key := keysIn(9, 64, 1)[0]
+	b, late := newRejectingBroker(rejectPayload(key, "2")), &recordingBroker{}
 	w.enqueue("t", key, 1, 5)
 	frozen := w.spawnRelay(t, late, atBroker+":2:stop", "1s 100")
 	frozen.WaitForLine("at " + atBroker)
 	w.start(w.relay(b, Config{Classify: permanent, Lease: time.Second}))
-	livetest.Eventually(t, "the sequence is parked", func() bool { return w.aside("parked") == 1 })
+	livetest.Eventually(t, "the key is parked", func() bool { return w.blockedKeys("parked") == 1 })
 	before := len(late.messages())
 	frozen.Resume()
 	frozen.WaitForLine("awake")
-	livetest.Eventually(t, "its message in hand arrives late", func() bool { return len(late.messages()) > before })
+	livetest.Eventually(t, "the frozen relay's message arrives late", func() bool { return len(late.messages()) > before })
 	frozen.Kill()
 	frozen.Wait()
-	b.mend()
+	b.acceptAll()
 	w.redrive("t", key)
-	livetest.Eventually(t, "the sequence is released", func() bool { return w.aside("") == 0 })
+	livetest.Eventually(t, "the key is released", func() bool { return w.blockedKeys("") == 0 })
 	w.enqueue("t", key, 6, 6)
-	w.sent()
-	got := b.effects(key)
+	w.waitPublished()
+	got := b.payloads(key)
 	if want := []string{"2 again", "3 again", "4 again", "5 again", "6"}; len(got) < len(want) || !slices.Equal(got[len(got)-len(want):], want) {
-		t.Errorf("the second has sent %v", got)
+		t.Errorf("the second relay published %v, want it to end with the redrive and 6", got)
 	}
 	for range 5 {
-		w.followed(append(b.all(), late.all()...), 6, rand.Uint64())
+		w.checkSubscription(append(b.all(), late.all()...), 6, rand.Uint64())
 	}
 }
 
-// touched is an event of a stream.
+// touched is a test event.
 type touched struct{ N int }
 
-// One message is refused, of a hundred of one partition. All others reach a projection that follows the topic, and a plain
-// listener, at once: nobody waits for the redrive. The projection has what is set aside as well.
-func TestOneRefusedMessageHoldsNobody(t *testing.T) {
+// The broker rejects one of a hundred messages in a partition. A projection receives all hundred without waiting for
+// the redrive, and a plain listener receives those of the other keys.
+func TestRejectedMessageBlocksOnlyItsKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const streams, each = 20, 5
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() { _ = channel.Close() })
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[touched]("account.touched"))
@@ -100,12 +100,12 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	beside(t, func(ctx context.Context) {
+	runInBackground(t, func(ctx context.Context) {
 		if err := runner.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
-	beside(t, func(ctx context.Context) {
+	runInBackground(t, func(ctx context.Context) {
 		err := Live(ctx, channel, "events", func(_ context.Context, r Received) error {
 			e, err := catalog.Decode(r.RecordedEvent)
 			if err == nil {
@@ -117,10 +117,10 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	livetest.Eventually(t, "the projection follows", func() bool { return s.Health(t.Context()).State == "following" })
+	livetest.Eventually(t, "the projection is subscribed", func() bool { return s.Health(t.Context()).State == "following" })
 
-	ids := idsOf(3, streams)
-	b := newPicky(func(got Received) error {
+	ids := streamIDsIn(3, streams)
+	b := newRejectingBroker(func(got Received) error {
 		if got.Kind.IsMessage() && got.Stream.ID == ids[0] && got.Version == 2 {
 			return errTooLarge
 		}
@@ -138,15 +138,15 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	w.start(w.relay(forward{b, channel}, Config{Classify: permanent}))
+	w.start(w.relay(forwardingBroker{b, channel}, Config{Classify: permanent}))
 	livetest.Eventually(t, "the projection has everything", func() bool { return count(applied) >= streams*each })
 	livetest.Eventually(t, "the listener has the other keys", func() bool { return count(heard) >= streams*each-4 })
 	t.Logf("after %v", time.Since(began))
-	w.sent() // the parking commits with the cursor, after the page is published
-	if n := w.aside("parked"); n != 1 {
-		t.Errorf("%d sequences are parked", n)
+	w.waitPublished() // the parked key is committed with the checkpoint, after the page is published
+	if n := w.blockedKeys("parked"); n != 1 {
+		t.Errorf("got %d parked keys, want 1", n)
 	}
-	b.mend()
+	b.acceptAll()
 	w.redrive("events", "routed-"+ids[0])
 	livetest.Eventually(t, "the listener has everything", func() bool { return count(heard) >= streams*each })
 	mu.Lock()
@@ -154,14 +154,14 @@ func TestOneRefusedMessageHoldsNobody(t *testing.T) {
 	for _, id := range ids {
 		for who, of := range map[string]map[string][]int{"projection": applied, "listener": heard} {
 			if want := []int{1, 2, 3, 4, 5}; !slices.Equal(of[id], want) {
-				t.Errorf("the %s has %v of %s", who, of[id], id)
+				t.Errorf("the %s got %v for stream %s, want 1 to 5", who, of[id], id)
 			}
 		}
 	}
 }
 
-// idsOf are of streams of category routed in one partition.
-func idsOf(partition, n int) (ids []string) {
+// streamIDsIn returns the IDs of n streams of category "routed" in a partition.
+func streamIDsIn(partition, n int) (ids []string) {
 	for i := 0; len(ids) < n; i++ {
 		if eventstore.PartitionOf(fmt.Sprint("routed-s", i), 64) == partition {
 			ids = append(ids, fmt.Sprint("s", i))
@@ -170,27 +170,27 @@ func idsOf(partition, n int) (ids []string) {
 	return ids
 }
 
-// forward publishes on a second broker what the first takes.
-type forward struct {
-	*picky
+// forwardingBroker passes the messages that one broker accepts on to a second broker.
+type forwardingBroker struct {
+	*rejectingBroker
 	to message.Publisher
 }
 
-// Publish asks the picky one first.
-func (f forward) Publish(topic string, messages ...*message.Message) error {
-	if err := f.picky.Publish(topic, messages...); err != nil {
+func (f forwardingBroker) Publish(topic string, messages ...*message.Message) error {
+	if err := f.rejectingBroker.Publish(topic, messages...); err != nil {
 		return err
 	}
 	return f.to.Publish(topic, messages...)
 }
 
-// When too much is set aside it is the broker's set-up and not the messages: the relay waits, says so, and goes on by itself.
-func TestRelayWaitsWhenTooMuchIsSetAside(t *testing.T) {
+// At Config.MaxParked the relay treats rejections as an outage. It reports that it is waiting, and continues when the
+// broker recovers.
+func TestRelayWaitsAtKeyLimit(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	keys := keysOf(11, 64, 3)
-	b := newPicky(func(got Received) error {
+	w := newRelayFixture(t)
+	keys := keysIn(11, 64, 3)
+	b := newRejectingBroker(func(got Received) error {
 		if got.Kind.IsMessage() {
 			return errTooLarge
 		}
@@ -203,17 +203,17 @@ func TestRelayWaitsWhenTooMuchIsSetAside(t *testing.T) {
 	w.start(r)
 	livetest.Eventually(t, "the relay waits", func() bool { h := r.Health(t.Context()); return !h.Ready && h.State == "waiting" })
 	if n := len(b.messages()); n > 4 {
-		t.Errorf("%d markers, for two keys of two messages", n)
+		t.Errorf("got %d markers, want at most 4 for two keys with two messages each", n)
 	}
-	b.mend()
-	w.sent()
-	if w.aside("parked") != 2 {
-		t.Error("two sequences should be parked")
+	b.acceptAll()
+	w.waitPublished()
+	if w.blockedKeys("parked") != 2 {
+		t.Error("want two parked keys")
 	}
-	same(t, "the third key", b.effects(keys[2]), []string{"1", "2"})
+	checkEqual(t, "the third key", b.payloads(keys[2]), []string{"1", "2"})
 	for _, key := range keys[:2] {
 		w.redrive("t", key)
 	}
-	livetest.Eventually(t, "the sequences are released", func() bool { return w.aside("") == 0 })
-	same(t, "the first key", b.effects(keys[0]), []string{"1 again", "2 again"})
+	livetest.Eventually(t, "the keys are released", func() bool { return w.blockedKeys("") == 0 })
+	checkEqual(t, "the first key", b.payloads(keys[0]), []string{"1 again", "2 again"})
 }

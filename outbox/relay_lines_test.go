@@ -8,55 +8,55 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// The relay logs a line when a partition key parked, with its topic, and one when it is released.
-func TestRelayLogsWhatItParks(t *testing.T) {
+// The relay logs one line, with the topic, when it parks a partition key, and one when it releases the key.
+func TestRelayLogsParkedKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	key := keysOf(3, 64, 1)[0]
-	b := newPicky(isNumber(key, "2"))
-	var l relayLines
+	w := newRelayFixture(t)
+	key := keysIn(3, 64, 1)[0]
+	b := newRejectingBroker(rejectPayload(key, "2"))
+	var l logBuffer
 	for i := 1; i <= 3; i++ {
 		w.enqueue("t", key, i, i)
 	}
 	w.start(w.relay(b, Config{Classify: permanent, Logger: l.logger()}))
-	w.sent()
-	livetest.Eventually(t, "the parked sequence is logged", func() bool { return strings.Contains(l.String(), "partition key parked") })
+	w.waitPublished()
+	livetest.Eventually(t, "the parked key is logged", func() bool { return strings.Contains(l.String(), "partition key parked") })
 	if text := l.String(); strings.Count(text, "partition key parked") != 1 || !strings.Contains(text, "topic=t ") || !strings.Contains(text, "attempts=1 ") {
-		t.Errorf("the log is %s", text)
+		t.Errorf("want one line about the parked key, got %s", text)
 	}
-	b.mend()
+	b.acceptAll()
 	w.redrive("t", key)
 	livetest.Eventually(t, "the release is logged", func() bool { return strings.Contains(l.String(), "partition key released") })
 	if text := l.String(); strings.Count(text, "partition key parked")+strings.Count(text, "partition key released") != 2 {
-		t.Errorf("the log is %s", text)
+		t.Errorf("want one line each for parking and release, got %s", text)
 	}
 }
 
 //go:noinline
-func runsIntoIt() { panic("hunter2") }
+func panicInPublisher() { panic("hunter2") }
 
-// A publisher that panics at one message: where that came from is logged once, and not what it said.
+// A panic of the publisher is logged once, with its stack but without its value.
 func TestRelayLogsAPanicOfThePublisher(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	key := keysOf(3, 64, 1)[0]
-	b := newPicky(func(r Received) error {
-		if isNumber(key, "2")(r) != nil {
-			runsIntoIt()
+	w := newRelayFixture(t)
+	key := keysIn(3, 64, 1)[0]
+	b := newRejectingBroker(func(r Received) error {
+		if rejectPayload(key, "2")(r) != nil {
+			panicInPublisher()
 		}
 		return nil
 	})
-	var l relayLines
+	var l logBuffer
 	for i := 1; i <= 3; i++ {
 		w.enqueue("t", key, i, i)
 	}
 	w.start(w.relay(b, Config{Classify: permanent, Logger: l.logger()}))
-	w.sent()
+	w.waitPublished()
 	const panicked = `msg="handler panicked"`
-	livetest.Eventually(t, "it is logged", func() bool { return strings.Contains(l.String(), panicked) })
-	if text := l.String(); strings.Count(text, panicked) != 1 || !strings.Contains(text, "outbox.runsIntoIt") || strings.Contains(text, "hunter2") {
-		t.Errorf("the log is %s", text)
+	livetest.Eventually(t, "the panic is logged", func() bool { return strings.Contains(l.String(), panicked) })
+	if text := l.String(); strings.Count(text, panicked) != 1 || !strings.Contains(text, "outbox.panicInPublisher") || strings.Contains(text, "hunter2") {
+		t.Errorf("want one line with the stack and without the panic value, got %s", text)
 	}
 }

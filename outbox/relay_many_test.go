@@ -8,19 +8,19 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-OB09: five relays under load. Four share the work, nobody fights: without a fault each message is sent once, and nothing
-// is logged but who works and who waits.
-func TestRelaysAreManyAndFourWork(t *testing.T) {
+// Five relays run under load, and four of them share the segments. Without failures, each message is published once and
+// no warning is logged.
+func TestFiveRelaysShareFourSegments(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	w.keep()
-	b := &tape{}
-	var lines relayLines
+	w := newRelayFixture(t)
+	w.preventCleanup()
+	b := &recordingBroker{}
+	var lines logBuffer
 	for range 5 {
 		w.start(w.relay(b, Config{Logger: lines.logger()}))
 	}
-	w.balanced(5)
+	w.waitBalanced(5)
 	// 400 messages a second, in transactions of 20.
 	every := time.NewTicker(50 * time.Millisecond)
 	defer every.Stop()
@@ -32,11 +32,11 @@ func TestRelaysAreManyAndFourWork(t *testing.T) {
 		<-every.C
 		w.send(20, "t", i%64)
 	}
-	w.sent()
-	if got, sent, want := checkChains(t, b.all()), len(b.messages()), w.stored(); got != want || sent != want {
-		t.Errorf("%d messages were sent, %d of them different, want %d once each", sent, got, want)
+	w.waitPublished()
+	if got, sent, want := checkChains(t, b.all()), len(b.messages()), w.storedCount(); got != want || sent != want {
+		t.Errorf("published %d messages, %d of them distinct; want %d, once each", sent, got, want)
 	}
 	if text := lines.String(); strings.Contains(text, "level=WARN") || strings.Contains(text, "level=ERROR") {
-		t.Errorf("the log says\n%s", text)
+		t.Errorf("the log has warnings or errors:\n%s", text)
 	}
 }

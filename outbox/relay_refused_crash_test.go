@@ -11,21 +11,21 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// Relays are killed at the broker, each a message further, while it refuses one of two keys of a partition; and then while
-// that is redriven and what queues behind it goes on. Everything arrives: of each key in order, with markers in between, and
-// a subscription has all of it once.
-func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
+// The broker rejects one of two keys in a partition. Relays are killed at successive messages, first while the key is
+// being blocked and then while it is redriven. Each key's messages arrive in order, and a subscription applies each
+// once.
+func TestRelayKilledWhileKeyIsBlocked(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const each, refused = 12, 4
-	w := newRelayWorld(t)
-	w.keep()
-	keys := keysOf(7, 64, 2)
-	for i := 1; i <= each; i++ { // the payloads of the first key are below 100, those of the other one are not
+	w := newRelayFixture(t)
+	w.preventCleanup()
+	keys := keysIn(7, 64, 2)
+	for i := 1; i <= each; i++ { // the first key has payloads below 100, the second above
 		w.enqueue("t", keys[0], i, i)
 		w.enqueue("t", keys[1], 100+i, 100+i)
 	}
-	var tapes relayTapes
+	var tapes recorders
 	last := func(opts, what string, is func() bool) {
 		t.Helper()
 		p := w.spawnRelay(t, tapes.add(), "", opts)
@@ -33,8 +33,8 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 		p.Kill()
 		p.Wait()
 	}
-	const mended = "300ms 8"
-	refusing := fmt.Sprint(mended, " ", refused)
+	const accepting = "300ms 8"
+	refusing := fmt.Sprint(accepting, " ", refused)
 	at, redriven := []int{3, 2*refused - 1, 2 * refused, 2*refused + 1, 2*refused + 3}, []int{1, 2, 3, 4, 5} // the marker, the message, and so on
 	if testscale.Factor() < 1 {
 		at, redriven = []int{2*refused - 1, 2*refused + 1}, []int{1, 2, 4}
@@ -43,26 +43,26 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 		w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), refusing).Wait()
 	}
 	head := w.head()
-	last(refusing, "all is sent or set aside", func() bool { return w.cursor() >= head })
-	if w.aside("parked") != 1 || w.aside("") != 1 {
-		t.Fatalf("%d sequences are set aside, %d wait for people, want 1", w.aside(""), w.aside("parked"))
+	last(refusing, "everything is published or blocked", func() bool { return w.checkpoint() >= head })
+	if w.blockedKeys("parked") != 1 || w.blockedKeys("") != 1 {
+		t.Fatalf("got %d blocked keys, %d of them parked; want 1 and 1", w.blockedKeys(""), w.blockedKeys("parked"))
 	}
 
 	w.redrive("t", keys[0])
 	for _, visit := range redriven {
-		p := w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), mended)
+		p := w.spawnRelay(t, tapes.add(), fmt.Sprintf("%s:%d:kill", atBroker, visit), accepting)
 		p.Wait()
-		if w.aside("") != 1 {
-			t.Fatalf("the sequence is released by a relay that was killed at message %d", visit)
+		if w.blockedKeys("") != 1 {
+			t.Fatalf("the key was released by a relay that was killed at message %d", visit)
 		}
 	}
-	last(mended, "the sequence is released", func() bool { return w.aside("") == 0 })
-	if n := relayAsk[int](w, "SELECT count(*)::int FROM daybook.redrives WHERE state = 'done'"); n != 1 {
-		t.Error("the plan is not done")
+	last(accepting, "the key is released", func() bool { return w.blockedKeys("") == 0 })
+	if n := relayQuery[int](w, "SELECT count(*)::int FROM daybook.redrives WHERE state = 'done'"); n != 1 {
+		t.Error("the redrive is not done")
 	}
 
-	// In the order in which the relays published: a plain subscriber gets each message, and for the first time in order.
-	var sent []taken
+	// Ignoring duplicates, a plain subscriber receives each key's messages in order.
+	var sent []record
 	for _, tape := range tapes.all() {
 		sent = append(sent, tape...)
 	}
@@ -93,9 +93,9 @@ func TestRelayKilledWhileMessagesAreRefused(t *testing.T) {
 		}
 	}
 	if markers < 2*(each-refused+1) {
-		t.Errorf("%d markers, want one in the place of each message and one before each redriven one", markers)
+		t.Errorf("got %d markers, want two per blocked message: one in its place and one before its redrive", markers)
 	}
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	w.followed(sent, 2*each, seed)
+	w.checkSubscription(sent, 2*each, seed)
 }

@@ -20,15 +20,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// R-OB02: a message that the broker refused is repeated before those that follow it, and others are not held back.
-func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
+// A failed message is retried before its successors, and does not delay other partitions.
+func TestRelayRetriesBeforeSuccessors(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	var failed atomic.Bool
-	b := &tape{before: func(_ string, got Received) error {
+	b := &recordingBroker{before: func(_ string, got Received) error {
 		if got.Partition == 3 && got.Kind != KindHead && failed.CompareAndSwap(false, true) {
-			return errors.New("the broker is not itself")
+			return errors.New("temporary broker failure")
 		}
 		return nil
 	}}
@@ -37,9 +37,9 @@ func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
 		w.send(1, "t", 4)
 	}
 	w.start(w.relay(b, Config{}))
-	w.sent()
+	w.waitPublished()
 	if n := checkChains(t, b.all()); n != 10 || !failed.Load() {
-		t.Errorf("%d messages arrived, want 10, and one was refused: %v", n, failed.Load())
+		t.Errorf("%d messages arrived, want 10; a publish failed: %v, want true", n, failed.Load())
 	}
 }
 
@@ -47,37 +47,37 @@ func TestRelayRepeatsBeforeSuccessors(t *testing.T) {
 func TestRelayPublishesEverything(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	w.keep()
+	w := newRelayFixture(t)
+	w.preventCleanup()
 	for i := range 40 {
 		w.append("routed", fmt.Sprint("s", i%7), 1+i%5)
 		w.append("foreign", "f", 2)
 		w.send(1+i%3, []string{"t", "u"}[i%2], i%9)
 	}
-	b := &tape{}
+	b := &recordingBroker{}
 	w.start(w.relay(b, Config{BatchSize: 13, Lanes: 3}))
 	for i := range 40 {
 		w.append("routed", fmt.Sprint("s", i%7), 1+i%5)
 	}
-	w.sent()
-	if got, want := checkChains(t, b.all()), w.stored(); got != want || want == 0 {
+	w.waitPublished()
+	if got, want := checkChains(t, b.all()), w.storedCount(); got != want || want == 0 {
 		t.Errorf("%d messages arrived, want %d", got, want)
 	}
 }
 
-// Through the Go channel of Watermill, which confirms when it is told to, messages arrive as they were published.
+// Messages arrive in order through Watermill's Go channel when it waits for acknowledgements.
 func TestRelayThroughGoChannel(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	w.keep()
+	w := newRelayFixture(t)
+	w.preventCleanup()
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	defer func() {
 		if err := channel.Close(); err != nil {
 			t.Error(err)
 		}
 	}()
-	b := &tape{}
+	b := &recordingBroker{}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var listening sync.WaitGroup
@@ -102,24 +102,24 @@ func TestRelayThroughGoChannel(t *testing.T) {
 		w.append("routed", fmt.Sprint("s", i%7), 1+i%5)
 		w.send(1, "t", i%5)
 	}
-	w.sent()
+	w.waitPublished()
 	stop()
-	if got, want := checkChains(t, b.all()), w.stored(); got != want {
+	if got, want := checkChains(t, b.all()), w.storedCount(); got != want {
 		t.Errorf("%d messages arrived, want %d", got, want)
 	}
 }
 
-// A transaction that writes only a message tells nobody, and is published within the poll bound of an idle system.
+// Enqueue does not wake the relay, so an idle relay finds the message at its next poll.
 func TestRelayPolls(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	b := &tape{}
+	w := newRelayFixture(t)
+	b := &recordingBroker{}
 	w.start(w.relay(b, Config{}))
 	w.send(1, "t", 0)
-	w.sent()
+	w.waitPublished()
 	for range 3 {
-		<-time.After(300 * time.Millisecond) // the polling becomes rare
+		<-time.After(300 * time.Millisecond) // let the polling back off
 		began := time.Now()
 		tx, err := w.pool.Begin(t.Context())
 		if err != nil {
@@ -132,14 +132,14 @@ func TestRelayPolls(t *testing.T) {
 		if err := tx.Commit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		livetest.Eventually(t, "it arrives", func() bool { return len(b.messages()) > before })
+		livetest.Eventually(t, "the message arrives", func() bool { return len(b.messages()) > before })
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("it took %v, and the poll bound is 1 s", took)
+			t.Errorf("publishing took %v, want at most 2s with a poll interval of 1s", took)
 		}
 	}
 }
 
-// Errors and panics of the broker are waited out, without a word of the payload; Health says so while it lasts.
+// The relay waits out errors and panics of the publisher. Health reports them, and the log omits the payload.
 func TestRelayWaitsForTheBroker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -149,9 +149,9 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newRelayWorld(t)
+			w := newRelayFixture(t)
 			var down, recovering atomic.Bool
-			b := &tape{before: func(_ string, got Received) error {
+			b := &recordingBroker{before: func(_ string, got Received) error {
 				// One case recovers at the relay's probe, the other at the message itself.
 				if recovering.Load() && got.Kind == map[string]Kind{"error": KindMessage, "panic": KindSkip}[name] {
 					down.Store(false)
@@ -161,23 +161,23 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 				}
 				return nil
 			}}
-			var lines relayLines
+			var lines logBuffer
 			r := w.relay(b, Config{Logger: lines.logger()})
 			if h := r.Health(t.Context()); h.Ready || h.State != "not running" {
-				t.Errorf("before Run the health is %+v", h)
+				t.Errorf("health before Run: got %+v, want not running", h)
 			}
 			w.start(r)
 			w.send(1, "t", 5)
-			w.sent()
+			w.waitPublished()
 			if h := r.Health(t.Context()); !h.Ready || h.State != "running" || h.Reason != "" {
-				t.Errorf("the health is %+v", h)
+				t.Errorf("got health %+v, want running", h)
 			}
 			down.Store(true)
 			w.exec(`WITH n AS (SELECT nextval('daybook.log_position') AS p)
 				INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, id, type, content_type, data)
 				SELECT p, p, 5, 't', 'k', gen_random_uuid(), 'test.secret', 'text/plain', 'payload-secret' FROM n`)
 			position := w.head()
-			livetest.Eventually(t, "health says so", func() bool { h := r.Health(t.Context()); return !h.Ready && strings.Contains(h.Reason, "attempt 3") })
+			livetest.Eventually(t, "health reports the third attempt", func() bool { h := r.Health(t.Context()); return !h.Ready && strings.Contains(h.Reason, "attempt 3") })
 			h := r.Health(t.Context())
 			for _, want := range []string{`topic "t"`, fmt.Sprintf("position %d ", position), "no route to the broker"} {
 				if !strings.Contains(h.Reason, want) {
@@ -185,36 +185,36 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 				}
 			}
 			if h.State != "waiting" || h.Since.IsZero() {
-				t.Errorf("the health is %+v", h)
+				t.Errorf("got health %+v, want waiting", h)
 			}
 			if lag, err := r.Lag(t.Context()); err != nil || lag.Behind < 1 || lag.Age <= 0 || lag.Owner == "" || lag.Head.Ordinal() != position {
-				t.Errorf("the lag is %+v, %v", lag, err)
+				t.Errorf("lag during the outage: got %+v, %v", lag, err)
 			}
 			recovering.Store(true)
-			w.sent()
+			w.waitPublished()
 			livetest.Eventually(t, "health is ready", func() bool { return r.Health(t.Context()).Ready })
 			if n := checkChains(t, b.all()); n != 2 {
-				t.Errorf("%d messages arrived", n)
+				t.Errorf("%d messages arrived, want 2", n)
 			}
 			if lag, err := r.Lag(t.Context()); err != nil || lag.Behind != 0 || lag.Age != 0 || lag.Cursor != lag.Head {
-				t.Errorf("the lag is %+v, %v", lag, err)
+				t.Errorf("lag after the outage: got %+v, %v", lag, err)
 			}
 			if text := lines.String(); strings.Contains(text, "payload-secret") || !strings.Contains(text, "waits for the broker") {
-				t.Errorf("the log says:\n%s", text)
+				t.Errorf("want a log with the outage and without the payload, got:\n%s", text)
 			}
 		})
 	}
 }
 
-// R-OB12: while a broker blocks, no transaction is open, the lease is kept and nobody else publishes.
+// While Publish blocks, the relay has no open transaction and keeps its lease, and no other relay publishes.
 func TestRelayHoldsNoTransaction(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	w := newRelayFixture(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["application_name"] = "relay"
 	}))
 	entered, release := make(chan struct{}, 100), make(chan struct{})
-	b := &tape{before: func(string, Received) error {
+	b := &recordingBroker{before: func(string, Received) error {
 		entered <- struct{}{}
 		<-release
 		return nil
@@ -222,7 +222,7 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 	const lease = time.Second // one slow renewal must not lose it
 	w.start(w.relay(b, Config{Lease: lease, Lanes: 2}))
 	w.start(w.relay(b, Config{Lease: lease, Lanes: 2}))
-	w.balanced(2)
+	w.waitBalanced(2)
 	w.send(5, "t", 1)
 	<-entered
 	watcher, err := pgxpool.New(t.Context(), w.pool.Config().ConnString())
@@ -230,12 +230,12 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer watcher.Close()
-	type sight struct {
+	type snapshot struct {
 		Open    int
 		Expires time.Time
 		Epoch   int64
 	}
-	look := func() (s sight) {
+	observe := func() (s snapshot) {
 		t.Helper()
 		err := watcher.QueryRow(t.Context(), `
 			SELECT (SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'relay'
@@ -246,50 +246,50 @@ func TestRelayHoldsNoTransaction(t *testing.T) {
 		}
 		return s
 	}
-	first := look()
-	livetest.Eventually(t, "the lease is renewed for ten leases", func() bool {
-		s := look()
+	first := observe()
+	livetest.Eventually(t, "the lease is renewed for ten times its duration", func() bool {
+		s := observe()
 		if s.Open > 0 {
 			t.Fatalf("%d transactions of the relay are open while the broker blocks", s.Open)
 		}
 		return s.Expires.Sub(first.Expires) > 10*lease
 	})
-	if s := look(); s.Epoch != first.Epoch {
+	if s := observe(); s.Epoch != first.Epoch {
 		t.Errorf("the lease was lost: epoch %d became %d", first.Epoch, s.Epoch)
 	}
 	if len(entered) > 0 {
-		t.Error("another message of the partition is on its way")
+		t.Error("a second message of the partition is being published")
 	}
 	close(release)
-	w.sent()
+	w.waitPublished()
 	if n := checkChains(t, b.all()); n != 5 {
-		t.Errorf("%d messages arrived", n)
+		t.Errorf("%d messages arrived, want 5", n)
 	}
 }
 
-// A relay that takes over goes on with the chains of the one before it.
+// A relay that takes over continues the chains of its predecessor.
 func TestRelayTailsSurviveTakeover(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	b := &tape{}
+	w := newRelayFixture(t)
+	b := &recordingBroker{}
 	for round := range 4 {
 		stop := w.start(w.relay(b, Config{}))
 		w.send(2, "t", 1)
 		w.send(1, "u", round)
-		w.sent()
+		w.waitPublished()
 		stop()
 	}
-	if n := checkRepeats(t, b.all()); n != 12 || len(b.messages()) != 12 {
+	if n := checkWithDuplicates(t, b.all()); n != 12 || len(b.messages()) != 12 {
 		t.Errorf("%d messages arrived, %d different, want 12", len(b.messages()), n)
 	}
 }
 
-// Run ends within two seconds under load, and leaves no goroutine. Not parallel: it counts.
+// Under load, Run returns within two seconds and leaks no goroutine. The test counts goroutines, so it is not parallel.
 func TestRelayShutdownUnderLoad(t *testing.T) {
 	testscale.Long(t)
-	w := newRelayWorld(t)
-	w.keep()
+	w := newRelayFixture(t)
+	w.preventCleanup()
 	w.send(1, "t", 0)
 	before := goleak.IgnoreCurrent()
 	ctx, end := context.WithCancel(t.Context())
@@ -302,37 +302,37 @@ func TestRelayShutdownUnderLoad(t *testing.T) {
 			}
 		}
 	}()
-	b := &tape{}
+	b := &recordingBroker{}
 	for range 5 {
 		stop := w.start(w.relay(b, Config{BatchSize: 50}))
-		from := w.cursor()
-		livetest.Eventually(t, "it works", func() bool { return w.cursor() > from })
+		from := w.checkpoint()
+		livetest.Eventually(t, "the checkpoint advances", func() bool { return w.checkpoint() > from })
 		livetest.StopWithin(t, 2*time.Second, stop)
-		if owner := relayAsk[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" {
-			t.Errorf("the lease is still %q after the stop", owner)
+		if owner := relayQuery[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" {
+			t.Errorf("the lease is still held by %q after the stop", owner)
 		}
 	}
 	end()
 	<-ended
-	// The driver reads ahead on a connection of the pool that was slow to write to.
+	// pgx starts a background reader on a pooled connection after a slow write.
 	if err := goleak.Find(before, goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")); err != nil {
 		t.Error(err)
 	}
 	w.start(w.relay(b, Config{}))
-	w.sent()
-	if got, want := checkRepeats(t, b.all()), w.stored(); got != want {
+	w.waitPublished()
+	if got, want := checkWithDuplicates(t, b.all()), w.storedCount(); got != want {
 		t.Errorf("%d messages arrived, want %d", got, want)
 	}
 }
 
-// R-RL05: a publisher that ignores the end of its context cannot keep Run, nor move the cursor afterwards.
-func TestRelayWithADeafPublisher(t *testing.T) {
+// A publisher that ignores cancellation cannot block Run, or move the checkpoint afterwards.
+func TestRelayShutdownWithHungPublisher(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	entered, release := make(chan struct{}), make(chan struct{})
 	var first atomic.Bool
-	b := &tape{before: func(string, Received) error {
+	b := &recordingBroker{before: func(string, Received) error {
 		if first.CompareAndSwap(false, true) {
 			close(entered)
 			<-release
@@ -351,41 +351,41 @@ func TestRelayWithADeafPublisher(t *testing.T) {
 	case err := <-done:
 		var late *ShutdownError
 		if !errors.As(err, &late) || !strings.Contains(err.Error(), relayName) {
-			t.Errorf("Run returns %v", err)
+			t.Errorf("Run returned %v, want a ShutdownError", err)
 		}
 		if took := time.Since(began); took > 3*time.Second {
-			t.Errorf("Run took %v", took)
+			t.Errorf("Run took %v, want at most 3s", took)
 		}
-	case <-time.After(relayPatience):
-		t.Fatal("Run does not return")
+	case <-time.After(relayTimeout):
+		t.Fatal("Run did not return")
 	}
 	close(release)
-	if c := w.cursor(); c != 0 {
-		t.Errorf("the cursor is at %d", c)
+	if c := w.checkpoint(); c != 0 {
+		t.Errorf("got checkpoint %d, want 0", c)
 	}
 	w.start(w.relay(b, Config{}))
-	w.sent()
-	if n := checkRepeats(t, b.all()); n != 3 {
-		t.Errorf("%d messages arrived", n)
+	w.waitPublished()
+	if n := checkWithDuplicates(t, b.all()); n != 3 {
+		t.Errorf("%d messages arrived, want 3", n)
 	}
 }
 
-// The context of a message ends with the relay, so that a publisher can give up in time.
-func TestRelayWithAnAttentivePublisher(t *testing.T) {
+// Stopping the relay cancels the context of its messages, so that a publisher can return in time.
+func TestRelayShutdownCancelsPublish(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	entered := make(chan struct{})
 	w.send(1, "t", 1)
 	stop := w.start(w.relay(waitingBroker{entered}, Config{}))
 	<-entered
 	livetest.StopWithin(t, 2*time.Second, stop)
-	if owner := relayAsk[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" || w.cursor() != 0 {
-		t.Errorf("the lease is %q and the cursor at %d", owner, w.cursor())
+	if owner := relayQuery[string](w, "SELECT string_agg(owner, '') FROM daybook.segments WHERE consumer = 'outbox-relay'"); owner != "" || w.checkpoint() != 0 {
+		t.Errorf("got lease owner %q and checkpoint %d, want none and 0", owner, w.checkpoint())
 	}
 }
 
-// waitingBroker takes nothing, and gives up when the message's context ends.
+// waitingBroker blocks until the message's context ends.
 type waitingBroker struct{ entered chan struct{} }
 
 func (b waitingBroker) Publish(_ string, messages ...*message.Message) error {
@@ -403,22 +403,22 @@ func (waitingBroker) Close() error { return nil }
 func TestRelayRunTwice(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	b := &tape{}
+	w := newRelayFixture(t)
+	b := &recordingBroker{}
 	r := w.relay(b, Config{})
 	stop := w.start(r)
 	w.send(1, "t", 0)
-	w.sent()
+	w.waitPublished()
 	if err := r.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "runs already") {
-		t.Errorf("a second Run gives %v", err)
+		t.Errorf("a second Run returned %v, want an error", err)
 	}
 	stop()
-	stop = w.start(r) // again, after it has ended
+	stop = w.start(r) // Run may be called again after it has returned
 	w.send(1, "t", 0)
-	w.sent()
+	w.waitPublished()
 	stop()
-	if n := checkRepeats(t, b.all()); n != 2 {
-		t.Errorf("%d messages arrived", n)
+	if n := checkWithDuplicates(t, b.all()); n != 2 {
+		t.Errorf("%d messages arrived, want 2", n)
 	}
 }
 
@@ -439,30 +439,30 @@ func TestRelayConfig(t *testing.T) {
 
 func TestRelayWithoutTables(t *testing.T) {
 	t.Parallel()
-	w := newRelayWorld(t)
-	r := w.relay(&tape{}, Config{})
+	w := newRelayFixture(t)
+	r := w.relay(&recordingBroker{}, Config{})
 	var missing *NotInstalledError
 	if lag, err := r.Lag(t.Context()); err != nil || lag.State != "not started" || !lag.Cursor.IsZero() {
 		t.Errorf("the lag before any relay has run: %+v, %v", lag, err)
 	}
 	w.exec("DROP TABLE daybook.outbox_tails")
 	if err := r.Run(t.Context()); !errors.As(err, &missing) || missing.Missing != "table outbox_tails" {
-		t.Errorf("Run gives %v", err)
+		t.Errorf("Run returned %v, want a NotInstalledError", err)
 	}
 }
 
-// A history that changed under the program stops the relay, and Health says what to do.
-func TestRelayStopsAtAnotherHistory(t *testing.T) {
+// A change of the store's epoch stops the relay, and Health gives the remedy.
+func TestRelayStopsOnEpochChange(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
-	b := &tape{}
+	w := newRelayFixture(t)
+	b := &recordingBroker{}
 	r := w.relay(b, Config{})
 	w.start(r)
 	w.send(1, "t", 0)
-	w.sent()
+	w.waitPublished()
 	w.exec("UPDATE daybook.store SET epoch = gen_random_uuid()")
-	livetest.Eventually(t, "it stops", func() bool {
+	livetest.Eventually(t, "the relay stops", func() bool {
 		h := r.Health(t.Context())
 		return !h.Ready && h.State == "stopped" && strings.Contains(h.Reason, "restart the program")
 	})

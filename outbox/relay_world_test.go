@@ -19,32 +19,32 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// relayPatience bounds every wait of these tests; none is expected to come near it.
-const relayPatience = livetest.Timeout
+// relayTimeout limits every wait in the relay tests. No wait should come close to it.
+const relayTimeout = livetest.Timeout
 
-// relayWorld is a store in a database of its own.
-type relayWorld struct {
+// relayFixture is a store in a separate test database.
+type relayFixture struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
 }
 
-func newRelayWorld(t testing.TB, opts ...postgrestest.Option) *relayWorld {
+func newRelayFixture(t testing.TB, opts ...postgrestest.Option) *relayFixture {
 	t.Helper()
-	return openRelayWorld(t, postgrestest.New(t, opts...))
+	return openRelayFixture(t, postgrestest.New(t, opts...))
 }
 
-// openRelayWorld opens a store that publishes the events of category "routed" on topic "events".
-func openRelayWorld(t testing.TB, pool *pgxpool.Pool) *relayWorld {
+// openRelayFixture opens a store that publishes the events of category "routed" on topic "events".
+func openRelayFixture(t testing.TB, pool *pgxpool.Pool) *relayFixture {
 	t.Helper()
 	store := livetest.Store(t, pool, postgres.Config{
 		Routes: []eventstore.Route{{Topic: "events", Categories: []string{"routed"}}},
 	})
-	return &relayWorld{t, pool, store}
+	return &relayFixture{t, pool, store}
 }
 
-// send writes n messages of one partition and topic in a transaction, and wakes nobody.
-func (w *relayWorld) send(n int, topic string, partition int) {
+// send writes n messages of one topic and partition in a transaction, without waking the relay.
+func (w *relayFixture) send(n int, topic string, partition int) {
 	w.t.Helper()
 	w.exec(relaySendSQL, n, topic, partition)
 }
@@ -56,7 +56,7 @@ SELECT p, p, $3::int, $2::text, 'k' || $3::int, gen_random_uuid(), 'test.sent', 
   FROM (SELECT nextval('daybook.log_position') AS p, i FROM generate_series(1, $1::int) i) x`
 
 // append stores n events of one stream.
-func (w *relayWorld) append(category, id string, n int) eventstore.AppendResult {
+func (w *relayFixture) append(category, id string, n int) eventstore.AppendResult {
 	w.t.Helper()
 	events := make([]eventstore.EventData, n)
 	for i := range events {
@@ -69,7 +69,7 @@ func (w *relayWorld) append(category, id string, n int) eventstore.AppendResult 
 	return r
 }
 
-func (w *relayWorld) relay(p message.Publisher, cfg Config) *Relay {
+func (w *relayFixture) relay(p message.Publisher, cfg Config) *Relay {
 	w.t.Helper()
 	r, err := NewRelay(w.pool, w.store.Outbox(), p, cfg)
 	if err != nil {
@@ -79,36 +79,36 @@ func (w *relayWorld) relay(p message.Publisher, cfg Config) *Relay {
 }
 
 // start runs r until stop is called, or the test ends.
-func (w *relayWorld) start(r *Relay) (stop func()) {
+func (w *relayFixture) start(r *Relay) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, r.Run)
 }
 
-func (w *relayWorld) exec(sql string, args ...any) int64 {
+func (w *relayFixture) exec(sql string, args ...any) int64 {
 	w.t.Helper()
 	return livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-func relayAsk[T any](w *relayWorld, sql string, args ...any) T {
+func relayQuery[T any](w *relayFixture, sql string, args ...any) T {
 	w.t.Helper()
 	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
-// cursor is what the relays have committed in all segments.
-func (w *relayWorld) cursor() int64 {
+// checkpoint returns the lowest checkpoint of the relay's segments.
+func (w *relayFixture) checkpoint() int64 {
 	w.t.Helper()
-	return relayAsk[int64](w, "SELECT coalesce((SELECT min(floor) FROM daybook.segments WHERE consumer = 'outbox-relay'), 0)")
+	return relayQuery[int64](w, "SELECT coalesce((SELECT min(floor) FROM daybook.segments WHERE consumer = 'outbox-relay'), 0)")
 }
 
-// owners are the living owners of the segments, from 0; empty where there is none.
-func (w *relayWorld) owners() []string {
+// owners returns the owner of each segment, or "" where the lease has expired.
+func (w *relayFixture) owners() []string {
 	w.t.Helper()
-	return relayAsk[[]string](w, `SELECT coalesce(array_agg(CASE WHEN expires_at > clock_timestamp() THEN owner ELSE '' END ORDER BY segment), '{}')
+	return relayQuery[[]string](w, `SELECT coalesce(array_agg(CASE WHEN expires_at > clock_timestamp() THEN owner ELSE '' END ORDER BY segment), '{}')
 		FROM daybook.segments WHERE consumer = 'outbox-relay'`)
 }
 
-// balanced waits until n relays share the segments, none of them with two more than another, and returns the owners.
-func (w *relayWorld) balanced(n int) (owners []string) {
+// waitBalanced waits until n relays share the segments evenly, and returns the owners.
+func (w *relayFixture) waitBalanced(n int) (owners []string) {
 	w.t.Helper()
 	livetest.Eventually(w.t, fmt.Sprintf("%d relays share the segments", n), func() bool {
 		owners = w.owners()
@@ -129,8 +129,8 @@ func (w *relayWorld) balanced(n int) (owners []string) {
 	return owners
 }
 
-// head is the safe head, once it can be asked for: after a crash of the server connections are dead.
-func (w *relayWorld) head() int64 {
+// head returns the safe head. It retries, because a server crash leaves dead connections in the pool.
+func (w *relayFixture) head() int64 {
 	w.t.Helper()
 	var head eventstore.Position
 	livetest.Eventually(w.t, "the safe head is read", func() (ok bool) {
@@ -141,43 +141,43 @@ func (w *relayWorld) head() int64 {
 	return head.Ordinal()
 }
 
-// sent waits until everything is published and the cursor says so.
-func (w *relayWorld) sent() {
+// waitPublished waits until the relay's checkpoint reaches the safe head.
+func (w *relayFixture) waitPublished() {
 	w.t.Helper()
 	head := w.head()
-	livetest.Eventually(w.t, fmt.Sprintf("the cursor reaches %d", head), func() bool { return w.cursor() >= head })
+	livetest.Eventually(w.t, fmt.Sprintf("the checkpoint reaches %d", head), func() bool { return w.checkpoint() >= head })
 }
 
-// stored are the messages of the outbox by position and topic, as they must arrive.
-func (w *relayWorld) stored() int {
+// storedCount returns the number of messages in the outbox.
+func (w *relayFixture) storedCount() int {
 	w.t.Helper()
-	return relayAsk[int](w, "SELECT coalesce(sum(coalesce(to_version - from_version + 1, 1)), 0)::int FROM daybook.outbox")
+	return relayQuery[int](w, "SELECT coalesce(sum(coalesce(to_version - from_version + 1, 1)), 0)::int FROM daybook.outbox")
 }
 
-// tape is a broker that keeps what it gets, in the order in which it accepted it.
-type tape struct {
-	before func(topic string, got Received) error // decides whether the broker takes it; may block
+// recordingBroker is a broker that records the messages it accepts, in order.
+type recordingBroker struct {
+	before func(topic string, got Received) error // an error rejects the message; may block
 
-	mu    sync.Mutex
-	taken []taken
+	mu      sync.Mutex
+	records []record
 }
 
-// taken is a message as the broker got it.
-type taken struct {
+// record is a message that a broker accepted.
+type record struct {
 	Received
 	id      string
 	payload string
 	headers message.Metadata
 }
 
-func (p *tape) Publish(topic string, messages ...*message.Message) error {
+func (p *recordingBroker) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
 		got, err := Decode(m)
 		if err != nil {
 			return err
 		}
 		if got.Topic != topic {
-			return fmt.Errorf("published on %q what says %q", topic, got.Topic)
+			return fmt.Errorf("published on topic %q, but the header says %q", topic, got.Topic)
 		}
 		if p.before != nil {
 			if err := p.before(topic, got); err != nil {
@@ -185,18 +185,18 @@ func (p *tape) Publish(topic string, messages ...*message.Message) error {
 			}
 		}
 		p.mu.Lock()
-		p.taken = append(p.taken, taken{got, m.UUID, string(m.Payload), m.Metadata})
+		p.records = append(p.records, record{got, m.UUID, string(m.Payload), m.Metadata})
 		p.mu.Unlock()
 	}
 	return nil
 }
 
-func (p *tape) Close() error { return nil }
+func (p *recordingBroker) Close() error { return nil }
 
-// broker takes messages and forgets them.
-type broker func(Received) error
+// funcBroker passes each message to a function, and retains none.
+type funcBroker func(Received) error
 
-func (b broker) Publish(_ string, messages ...*message.Message) error {
+func (b funcBroker) Publish(_ string, messages ...*message.Message) error {
 	for _, m := range messages {
 		got, err := Decode(m)
 		if err == nil {
@@ -209,16 +209,16 @@ func (b broker) Publish(_ string, messages ...*message.Message) error {
 	return nil
 }
 
-func (broker) Close() error { return nil }
+func (funcBroker) Close() error { return nil }
 
-// all are messages and heads.
-func (p *tape) all() []taken {
+// all returns the recorded messages, markers and heads.
+func (p *recordingBroker) all() []record {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]taken(nil), p.taken...)
+	return append([]record(nil), p.records...)
 }
 
-func (p *tape) messages() (m []taken) {
+func (p *recordingBroker) messages() (m []record) {
 	for _, g := range p.all() {
 		if g.Kind != KindHead {
 			m = append(m, g)
@@ -227,7 +227,7 @@ func (p *tape) messages() (m []taken) {
 	return m
 }
 
-func (p *tape) heads() (h []taken) {
+func (p *recordingBroker) heads() (h []record) {
 	for _, g := range p.all() {
 		if g.Kind == KindHead {
 			h = append(h, g)
@@ -236,19 +236,19 @@ func (p *tape) heads() (h []taken) {
 	return h
 }
 
-type relayPlace struct {
+type chainKey struct {
 	topic     string
 	partition int
 }
 
-// checkChains holds what a broker took, from one relay without a crash, against the rules: each partition in order, each
-// message linked to the one before it, a head saying what is true. It returns the number of messages.
-func checkChains(t testing.TB, all []taken) (messages int) {
+// checkChains checks the output of a relay that did not crash. Each partition must be in order, and each message and
+// head must name the correct predecessor. It returns the number of messages.
+func checkChains(t testing.TB, all []record) (messages int) {
 	t.Helper()
-	last := map[relayPlace]Received{}
-	tail := map[relayPlace]eventstore.Position{}
+	last := map[chainKey]Received{}
+	tail := map[chainKey]eventstore.Position{}
 	for _, g := range all {
-		at := relayPlace{g.Topic, g.Partition}
+		at := chainKey{g.Topic, g.Partition}
 		if probe := last[at]; probe.Kind == KindSkip && (g.Kind == KindEvent || g.Kind == KindMessage) && !g.Redriven &&
 			g.Position == probe.Position && g.Previous == probe.Previous {
 			last[at] = g.Received // the broker recovered at the relay's probe, and the message replaces that marker
@@ -258,7 +258,7 @@ func checkChains(t testing.TB, all []taken) (messages int) {
 			t.Errorf("%s at %s of %v comes after %s", g.Kind, g.Position, at, last[at].Position)
 		}
 		if g.Previous != tail[at] {
-			t.Errorf("%s at %s of %v names %s as the one before, and that is %s", g.Kind, g.Position, at, g.Previous, tail[at])
+			t.Errorf("%s at %s of %v has predecessor %s, want %s", g.Kind, g.Position, at, g.Previous, tail[at])
 		}
 		last[at] = g.Received
 		if g.Kind != KindHead {
@@ -269,28 +269,28 @@ func checkChains(t testing.TB, all []taken) (messages int) {
 	return messages
 }
 
-// checkRepeats holds what brokers took from relays that died or stood still against the rules: what comes twice is the
-// same, what comes first on one tape is in order, and all of it is linked. It returns the number of different messages.
-func checkRepeats(t testing.TB, tapes ...[]taken) (messages int) {
+// checkWithDuplicates checks the output of relays that crashed or were frozen. Duplicates must be identical, each tape's first
+// deliveries must be in order, and the chains must be complete. It returns the number of distinct messages.
+func checkWithDuplicates(t testing.TB, tapes ...[]record) (messages int) {
 	t.Helper()
 	type key struct {
-		relayPlace
+		chainKey
 		position eventstore.Position
 	}
-	seen := map[key]taken{}
-	var all []taken
+	seen := map[key]record{}
+	var all []record
 	for n, tape := range tapes {
-		last := map[relayPlace]eventstore.Position{}
+		last := map[chainKey]eventstore.Position{}
 		here := map[key]bool{}
 		for _, g := range tape {
-			at := relayPlace{g.Topic, g.Partition}
+			at := chainKey{g.Topic, g.Partition}
 			k := key{at, g.Position}
 			if g.Kind == KindHead || here[k] && sameMessage(t, seen[k], g) {
 				continue
 			}
 			here[k] = true
 			if g.Position.Before(last[at]) {
-				t.Errorf("tape %d: the message at %s of %v comes first after %s", n, g.Position, at, last[at])
+				t.Errorf("tape %d: the message at %s of %v was first published after %s", n, g.Position, at, last[at])
 			}
 			last[at] = g.Position
 			if was, again := seen[k]; !again || !sameMessage(t, was, g) {
@@ -299,35 +299,35 @@ func checkRepeats(t testing.TB, tapes ...[]taken) (messages int) {
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b taken) int { return a.Position.Compare(b.Position) })
+	slices.SortStableFunc(all, func(a, b record) int { return a.Position.Compare(b.Position) })
 	return checkChains(t, all)
 }
 
-// sameMessage is true, or has failed the test.
-func sameMessage(t testing.TB, was, is taken) bool {
+// sameMessage fails the test if two copies of a message differ. It always returns true.
+func sameMessage(t testing.TB, was, is record) bool {
 	t.Helper()
 	if was.id != is.id || was.payload != is.payload || !maps.Equal(was.headers, is.headers) {
-		t.Errorf("the message at %s was repeated otherwise:\n%v %v %q\n%v %v %q", is.Position, was.id, was.headers, was.payload, is.id, is.headers, is.payload)
+		t.Errorf("the two copies of the message at %s differ:\n%v %v %q\n%v %v %q", is.Position, was.id, was.headers, was.payload, is.id, is.headers, is.payload)
 	}
 	return true
 }
 
-// relayLines is a logger whose lines a test can look at.
-type relayLines struct {
+// logBuffer captures log output. It is safe for concurrent use.
+type logBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
 }
 
-func (l *relayLines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-func (l *relayLines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
-func (l *relayLines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }

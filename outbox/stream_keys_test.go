@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// queues is a broker with several queues, one chosen by what PartitionKey says.
+// queues is a broker that selects one of several queues by PartitionKey.
 type queues []chan *message.Message
 
 func (q queues) Publish(topic string, messages ...*message.Message) error {
@@ -31,18 +31,18 @@ func (q queues) Publish(topic string, messages ...*message.Message) error {
 
 func (queues) Close() error { return nil }
 
-// Twelve events of four users, three queues chosen by the key, and a worker for each: every user's events are done in
-// their order, although the first of each takes longest.
-func TestStreamOrderByKey(t *testing.T) {
+// Twelve events of four users are spread over three queues by key, with one worker per queue. Each user's events are
+// processed in order, although the first takes longest.
+func TestPartitionKeyKeepsStreamOrder(t *testing.T) {
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	const workers, each = 3, 3
 	users := []string{"ann", "bob", "cid", "dee"}
 	q := make(queues, workers)
 	for i := range q {
-		q[i] = make(chan *message.Message, 10_000) // with heads
+		q[i] = make(chan *message.Message, 10_000) // leaves room for heads
 	}
-	for n := range each { // one after the other, all users by turns
+	for n := range each { // interleave the users
 		for _, user := range users {
 			_, err := w.store.Append(t.Context(), eventstore.To(eventstore.NewStreamID("routed", user), eventstore.AnyVersion,
 				eventstore.EventData{Type: "test.stored", ContentType: "text/plain", Data: fmt.Append(nil, n+1)}))
@@ -52,7 +52,7 @@ func TestStreamOrderByKey(t *testing.T) {
 		}
 	}
 	stop := w.start(w.relay(q, Config{}))
-	w.sent()
+	w.waitPublished()
 	stop()
 	var mu sync.Mutex
 	done := map[string][]string{}
@@ -88,6 +88,6 @@ func TestStreamOrderByKey(t *testing.T) {
 		t.Error(diff)
 	}
 	if len(busy) < 2 {
-		t.Errorf("%d workers had something to do: the keys do not spread", len(busy))
+		t.Errorf("only %d workers received events, want at least 2", len(busy))
 	}
 }

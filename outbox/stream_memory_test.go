@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// timedPublisher knows how long the broker was held by one message.
+// timedPublisher records the longest call of Publish.
 type timedPublisher struct {
 	message.Publisher
 	longest atomic.Int64
@@ -32,8 +32,8 @@ func (p *timedPublisher) Publish(topic string, messages ...*message.Message) err
 	}
 }
 
-// drain reads a feed until it has had n events, and calls look now and then.
-func drain(t *testing.T, f consumer.Feed, n int, look func()) {
+// drain reads n events from a feed, and calls sample every 20 batches.
+func drain(t *testing.T, f consumer.Feed, n int, sample func()) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
@@ -53,61 +53,61 @@ func drain(t *testing.T, f consumer.Feed, n int, look func()) {
 			t.Fatalf("%d events, want %d", got, n)
 		}
 		if batches%20 == 0 {
-			look()
+			sample()
 		}
 	}
 }
 
-func heap() int {
+func heapMiB() int {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int(m.HeapAlloc >> 20)
 }
 
-// However long the backlog is, a consumer that reads it, while the relay publishes it, has two pages and a buffer in
-// memory. Not parallel: it measures the heap.
-func TestStreamMemoryIsFlat(t *testing.T) {
+// A consumer holds only two pages and a buffer in memory, however long the backlog is. The test measures the heap, so
+// it is not parallel.
+func TestSubscriptionMemoryIsFlat(t *testing.T) {
 	testscale.Long(t)
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	n := manyMessages()
 	for left := n; left > 0; left -= 25_000 {
 		w.send(min(left, 25_000), "t", left%64)
 	}
 	w.exec("UPDATE daybook.outbox SET data = data || convert_to(repeat('x', 300), 'UTF8') WHERE first_position % 2 = 0")
-	w.follow("reader", 0) // the outbox waits for it
+	w.addSubscriber("reader", 0) // prevent cleanup
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	defer func() { _ = channel.Close() }()
 	s, err := NewSubscription(w.store.Outbox(), channel, SubscriptionConfig{Topic: "t", Group: "tests", Buffer: 500})
 	if err != nil {
 		t.Fatal(err)
 	}
-	base := heap()
+	base := heapMiB()
 	f := s.follow(t.Context(), consumer.Follower{Ref: consumer.Ref{Store: "daybook", Name: "reader", Version: 7}, Limit: 500})
 	defer f.Close()
 	w.start(w.relay(channel, Config{}))
 	most, held := 0, 0
 	drain(t, f, n, func() {
-		most = max(most, heap()-base)
+		most = max(most, heapMiB()-base)
 		s.mu.Lock()
-		held = max(held, s.receiver.buffer.held(), len(f.early.items))
+		held = max(held, s.receiver.buffer.count(), len(f.early.items))
 		s.mu.Unlock()
 	})
-	t.Logf("%d messages: at most %d MiB beyond the %d MiB before, %d in the buffer, %+v", n, most, base, held, s.Stats())
+	t.Logf("%d messages: the heap grew by at most %d MiB from %d MiB, %d in the buffer, %+v", n, most, base, held, s.Stats())
 	if most > 20 || held > 500 {
-		t.Errorf("memory grew by %d MiB, and %d messages waited", most, held)
+		t.Errorf("the heap grew by %d MiB and %d messages were buffered, want at most 20 and 500", most, held)
 	}
 }
 
-// A consumer that stands still holds the broker for about a second, once, and nobody else on the same channel after
-// that. When it goes on, it finds what passed by.
-func TestStreamConsumerThatStandsStill(t *testing.T) {
+// A stalled consumer blocks the broker once, for about a second, and then no longer delays other subscribers. When it
+// resumes, it reads the missed messages from the outbox.
+func TestStalledConsumerBlocksBrokerOnce(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayWorld(t)
+	w := newRelayFixture(t)
 	const n = 2000
-	w.follow("still", 0)
-	w.follow("quick", 0)
+	w.addSubscriber("still", 0)
+	w.addSubscriber("quick", 0)
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() { _ = channel.Close() })
 	feeds := map[string]*feed{}
@@ -130,16 +130,16 @@ func TestStreamConsumerThatStandsStill(t *testing.T) {
 	w.send(n, "t", 3)
 	drain(t, feeds["quick"], n, func() {})
 	took := time.Since(began)
-	t.Logf("the other took %v; the longest that a message was held is %v", took, time.Duration(p.longest.Load()))
+	t.Logf("the quick consumer took %v; the longest Publish took %v", took, time.Duration(p.longest.Load()))
 	if took < backpressureLimit {
-		t.Errorf("the broker was not held back: %v", took)
+		t.Errorf("the quick consumer took only %v, so there was no backpressure", took)
 	}
 	if took > backpressureLimit+15*time.Second || time.Duration(p.longest.Load()) > 2*backpressureLimit {
-		t.Errorf("the other took %v, and a message was held for %v", took, time.Duration(p.longest.Load()))
+		t.Errorf("the quick consumer took %v, and one Publish took %v", took, time.Duration(p.longest.Load()))
 	}
 	if stats := feeds["quick"].sub.Stats(); stats.Filled > 0 {
-		t.Errorf("the other missed something: %+v", stats)
+		t.Errorf("the quick consumer missed messages: %+v", stats)
 	}
-	w.send(10, "t", 3) // shows the hole
+	w.send(10, "t", 3) // reveals the gap
 	drain(t, feeds["still"], n+10, func() {})
 }

@@ -56,7 +56,7 @@ func position(t *testing.T, m *message.Message) eventstore.Position {
 	return p
 }
 
-// clean removes what is at or below a position.
+// clean removes the messages at or below a position.
 func (r *fakeRows) clean(upTo int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +127,7 @@ func (r *fakeRows) Epochs(context.Context) (uuid.UUID, []uuid.UUID, error) {
 func (r *fakeRows) Partitions() int { return r.partitions }
 func (r *fakeRows) Schema() string  { return "daybook" }
 
-// someMessages makes n messages of a topic with growing positions, in random partitions, with holes between.
+// someMessages returns n messages of a topic in random partitions, with increasing but not consecutive positions.
 func someMessages(random *rand.Rand, topic string, partitions, n int) []eventstore.OutboxMessage {
 	messages := make([]eventstore.OutboxMessage, n)
 	versions := make([]eventstore.Version, partitions)
@@ -146,7 +146,7 @@ func someMessages(random *rand.Rand, topic string, partitions, n int) []eventsto
 	return messages
 }
 
-// published is what a relay sends of messages: each with the one before it in its partition, and heads at the end.
+// published encodes messages as a relay does, and appends a head for each partition that is behind the last message.
 func published(rows *fakeRows, messages []eventstore.OutboxMessage) []*message.Message {
 	encoder := newEncoder(rows.epoch, rows.Schema())
 	tails := make([]eventstore.Position, rows.partitions)
@@ -164,7 +164,7 @@ func published(rows *fakeRows, messages []eventstore.OutboxMessage) []*message.M
 	return all
 }
 
-// fakeBroker hands to its subscriber what is sent to it. Messages are delivered one at a time, as they are acknowledged.
+// fakeBroker delivers the messages passed to send, one at a time.
 type fakeBroker struct {
 	out  chan *message.Message
 	subs chan struct{} // a token for each subscription
@@ -197,7 +197,7 @@ func (b *fakeBroker) Subscribe(ctx context.Context, _ string) (<-chan *message.M
 
 func (b *fakeBroker) Close() error { return nil }
 
-// send delivers and waits until the message was taken, or ctx ends.
+// send returns when the subscription has received the messages or ctx ends.
 func (b *fakeBroker) send(ctx context.Context, messages ...*message.Message) {
 	for _, m := range messages {
 		select {
@@ -208,8 +208,8 @@ func (b *fakeBroker) send(ctx context.Context, messages ...*message.Message) {
 	}
 }
 
-// worsened loses a tenth of the messages, doubles a tenth, and shuffles within a window.
-func worsened(random *rand.Rand, messages []*message.Message) []*message.Message {
+// unreliably drops a tenth of the messages, duplicates a tenth, and shuffles them within a window.
+func unreliably(random *rand.Rand, messages []*message.Message) []*message.Message {
 	var all []*message.Message
 	for _, m := range messages {
 		switch n := random.IntN(10); n {

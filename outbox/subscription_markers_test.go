@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// withKeys gives the messages of each partition to several keys.
+// withKeys spreads the messages of each partition over several keys.
 func withKeys(random *rand.Rand, messages []eventstore.OutboxMessage, keys int) []eventstore.OutboxMessage {
 	for i := range messages {
 		messages[i].PartitionKey = fmt.Sprintf("key %d of %d", random.IntN(keys), messages[i].Partition)
@@ -24,20 +24,20 @@ func withKeys(random *rand.Rand, messages []eventstore.OutboxMessage, keys int) 
 	return messages
 }
 
-// blockKey is what relays send of messages when the broker refuses one and takes it later: markers from there on, the
-// redriven ones, the key as before; and what a relay sends that had stood still since before that.
-func setAside(random *rand.Rand, rows *fakeRows, messages []eventstore.OutboxMessage) []*message.Message {
-	type place struct {
+// publishedWithBlocking encodes messages as relays do when the broker rejects some of them. A blocked key gets skip markers, and
+// later redriven messages or discard markers. Stale copies from a frozen relay are mixed in.
+func publishedWithBlocking(random *rand.Rand, rows *fakeRows, messages []eventstore.OutboxMessage) []*message.Message {
+	type link struct {
 		eventstore.OutboxMessage
 		previous eventstore.Position
 	}
 	encoder := newEncoder(rows.epoch, rows.Schema())
 	tails := make([]eventstore.Position, rows.partitions)
-	aside := map[string][]place{}
+	blocked := map[string][]link{}
 	var all []*message.Message
-	frozen := place{}
+	frozen := link{}
 	release := func(key string) {
-		for _, p := range aside[key] {
+		for _, p := range blocked[key] {
 			all = append(all, encoder.encodeSkip(p.OutboxMessage, p.previous))
 			if random.IntN(10) == 0 {
 				all = append(all, encoder.encodeDiscarded(p.OutboxMessage, p.previous))
@@ -45,14 +45,14 @@ func setAside(random *rand.Rand, rows *fakeRows, messages []eventstore.OutboxMes
 				all = append(all, encoder.encodeRedriven(p.OutboxMessage, p.previous))
 			}
 		}
-		delete(aside, key)
+		delete(blocked, key)
 	}
 	for _, m := range messages {
-		p := place{m, tails[m.Partition]}
+		p := link{m, tails[m.Partition]}
 		tails[m.Partition] = m.Position
-		_, waits := aside[m.PartitionKey]
+		_, waits := blocked[m.PartitionKey]
 		if waits || random.IntN(20) == 0 {
-			aside[m.PartitionKey] = append(aside[m.PartitionKey], p)
+			blocked[m.PartitionKey] = append(blocked[m.PartitionKey], p)
 			all = append(all, encoder.encodeSkip(m, p.previous))
 			if frozen.Position.IsZero() || random.IntN(3) == 0 {
 				frozen = p
@@ -67,14 +67,14 @@ func setAside(random *rand.Rand, rows *fakeRows, messages []eventstore.OutboxMes
 			all = append(all, encoder.encode(frozen.OutboxMessage, frozen.previous))
 		}
 	}
-	for key := range aside {
+	for key := range blocked {
 		release(key)
 	}
 	return all
 }
 
-// Markers, redriven messages and what a frozen relay sends, lost, doubled and shuffled: each message is applied once, in the
-// order of its partition, from buffers and batches of any size.
+// The broker loses, duplicates and reorders markers, redriven messages and stale copies. Each message is still applied
+// once and in partition order, for any buffer and batch size.
 func TestSubscriptionFillsMarkers(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(testscale.N(400)) {
@@ -86,10 +86,10 @@ func TestSubscriptionFillsMarkers(t *testing.T) {
 				messages := withKeys(random, someMessages(random, "test", 4, 300), 3)
 				s := newTestSubscription(t, rows, broker, SubscriptionConfig{Buffer: 1 + random.IntN(50)})
 				f := &follower{t: t, partitions: 4}
-				beside(t, func(ctx context.Context) {
+				runInBackground(t, func(ctx context.Context) {
 					<-broker.subs
 					left := messages
-					for i, m := range worsened(random, setAside(random, rows, messages)) {
+					for i, m := range unreliably(random, publishedWithBlocking(random, rows, messages)) {
 						for len(left) > 0 && position(t, m).After(rows.end()) {
 							rows.add(left[0]) // committed before it is published
 							left = left[1:]
@@ -104,15 +104,15 @@ func TestSubscriptionFillsMarkers(t *testing.T) {
 				if err := f.follow(t.Context(), s, 1+random.IntN(40), f.has(messages)); err != nil {
 					t.Fatal(err)
 				}
-				f.complete(messages)
+				f.checkEvents(messages)
 			})
 		})
 	}
 }
 
-// One message of one key is refused, and a hundred of that partition follow, of which every tenth is of the same key. All are
-// applied without a wait, with few queries.
-func TestSubscriptionOfOneRefusedMessage(t *testing.T) {
+// Every tenth of 101 messages in a partition is replaced by a skip marker. All are applied without waiting, and with
+// few queries.
+func TestSubscriptionReadsSkippedMessagesAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(1), newFakeBroker()
@@ -141,7 +141,7 @@ func TestSubscriptionOfOneRefusedMessage(t *testing.T) {
 			f.events = append(f.events, batch.Events...)
 			f.applied = f.applied.Raise(1, batch.Floor, batch.Marks)
 		}
-		take() // looks where it is
+		take() // the first call reads the safe head
 		rows.add(messages...)
 		began := time.Now()
 		broker.send(t.Context(), sent...)
@@ -149,12 +149,12 @@ func TestSubscriptionOfOneRefusedMessage(t *testing.T) {
 		for !f.has(messages)() {
 			take()
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if waited := time.Since(began); waited > 0 || rows.reads > 10 {
-			t.Errorf("it took %v and %d queries", waited, rows.reads)
+			t.Errorf("took %v and %d queries, want no wait and at most 10", waited, rows.reads)
 		}
 		if stats := s.Stats(); stats.Silences != 0 {
-			t.Errorf("%+v", stats)
+			t.Errorf("got %+v, want no silences", stats)
 		}
 		reads := rows.reads
 		for _, m := range []*message.Message{sent[0], encoder.encodeRedriven(messages[0], eventstore.Position{}), sent[10]} {
@@ -163,7 +163,7 @@ func TestSubscriptionOfOneRefusedMessage(t *testing.T) {
 		synctest.Wait()
 		take()
 		if len(f.events) != len(messages) || rows.reads != reads {
-			t.Errorf("%d events and %d queries after repeats", len(f.events), rows.reads-reads)
+			t.Errorf("after duplicates: got %d events and %d more queries, want no change", len(f.events), rows.reads-reads)
 		}
 	})
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// run follows a subscription as a worker does, and checks each batch: events of a partition rise, none lies at or below
-// what was applied, none beyond what the batch says. It ends when done says so.
+// follower reads a subscription as a worker does, and checks each batch. The events of a partition must be in order,
+// after the applied position, and covered by the batch's progress.
 type follower struct {
 	t          *testing.T
 	partitions int
@@ -48,7 +48,7 @@ func (f *follower) follow(ctx context.Context, s *Subscription, limit int, done 
 				}
 			}
 			if !e.Position.After(before) || e.Position.After(next.At(e.Partition)) {
-				f.t.Errorf("partition %d: position %s comes after %s, and the batch leads to %s", e.Partition, e.Position, before, next.At(e.Partition))
+				f.t.Errorf("partition %d: got position %s, want it in (%s, %s]", e.Partition, e.Position, before, next.At(e.Partition))
 			}
 		}
 		if len(batch.Events) > limit {
@@ -60,14 +60,14 @@ func (f *follower) follow(ctx context.Context, s *Subscription, limit int, done 
 	return nil
 }
 
-// has reports whether everything up to the end of messages is applied.
+// has returns a condition that holds when the last of messages is applied.
 func (f *follower) has(messages []eventstore.OutboxMessage) func() bool {
 	end := messages[len(messages)-1].Position
 	return func() bool { return !f.applied.Floor().Before(end) }
 }
 
-// complete checks that the events are exactly those of messages.
-func (f *follower) complete(messages []eventstore.OutboxMessage) {
+// checkEvents checks that the events are exactly those of messages.
+func (f *follower) checkEvents(messages []eventstore.OutboxMessage) {
 	f.t.Helper()
 	want, got := map[int][]string{}, map[int][]string{}
 	for _, m := range messages {
@@ -83,8 +83,8 @@ func (f *follower) complete(messages []eventstore.OutboxMessage) {
 	}
 }
 
-// beside runs f in a goroutine that is told to end, and has ended, when the test ends.
-func beside(t *testing.T, f func(ctx context.Context)) {
+// runInBackground runs f in a goroutine. When the test ends, it cancels f and waits for it.
+func runInBackground(t *testing.T, f func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { f(ctx) })
@@ -104,7 +104,7 @@ func newTestSubscription(t *testing.T, rows Rows, subscriber message.Subscriber,
 	return s
 }
 
-func TestSubscriptionMakesGoodWhatABrokerDoes(t *testing.T) {
+func TestSubscriptionToleratesUnreliableBroker(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(testscale.N(400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -115,10 +115,10 @@ func TestSubscriptionMakesGoodWhatABrokerDoes(t *testing.T) {
 				messages := someMessages(random, "test", 4, 300)
 				s := newTestSubscription(t, rows, broker, SubscriptionConfig{Buffer: 1 + random.IntN(50)})
 				f := &follower{t: t, partitions: 4}
-				beside(t, func(ctx context.Context) {
+				runInBackground(t, func(ctx context.Context) {
 					<-broker.subs
 					left := messages
-					for i, m := range worsened(random, published(rows, messages)) {
+					for i, m := range unreliably(random, published(rows, messages)) {
 						for len(left) > 0 && position(t, m).After(rows.end()) {
 							rows.add(left[0]) // committed before it is published
 							left = left[1:]
@@ -133,20 +133,20 @@ func TestSubscriptionMakesGoodWhatABrokerDoes(t *testing.T) {
 				if err := f.follow(t.Context(), s, 1+random.IntN(40), f.has(messages)); err != nil {
 					t.Fatal(err)
 				}
-				f.complete(messages)
+				f.checkEvents(messages)
 			})
 		})
 	}
 }
 
-func TestSubscriptionReadsNothingFromAPerfectBroker(t *testing.T) {
+func TestSubscriptionFillsNothingWithReliableBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(4), newFakeBroker()
 		messages := someMessages(rand.New(rand.NewPCG(1, 1)), "test", 4, 500)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 		f := &follower{t: t, partitions: 4}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			rows.add(messages...)
 			broker.send(ctx, published(rows, messages)...)
@@ -154,14 +154,14 @@ func TestSubscriptionReadsNothingFromAPerfectBroker(t *testing.T) {
 		if err := f.follow(t.Context(), s, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if stats := s.Stats(); stats.Filled != 0 || stats.Silences != 0 || stats.Overruns != 0 {
-			t.Errorf("of a perfect broker: %+v", stats)
+			t.Errorf("got %+v, want no fills, silences or overruns", stats)
 		}
 	})
 }
 
-// TestSubscriptionWithoutABroker: a broker that never says anything costs latency only.
+// A broker that delivers nothing only adds latency.
 func TestSubscriptionWithoutABroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestSubscriptionWithoutABroker(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(1, 1)), "test", 4, 200)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 		f := &follower{t: t, partitions: 4}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			for _, m := range messages {
 				rows.add(m)
@@ -180,17 +180,17 @@ func TestSubscriptionWithoutABroker(t *testing.T) {
 		if err := f.follow(t.Context(), s, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if took := time.Since(began); took > 12*time.Second {
-			t.Errorf("what was written within 10 s was applied after %v", took)
+			t.Errorf("messages written within 10s were applied after %v, want at most 12s", took)
 		}
 		if s.Stats().Silences == 0 {
-			t.Error("no silence was noticed")
+			t.Error("got no silences, want some")
 		}
 	})
 }
 
-// TestSubscriptionFindsTheLastMessage: nothing comes after it that would show the hole.
+// The last message is lost, and no later message reveals the gap.
 func TestSubscriptionFindsTheLastMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestSubscriptionFindsTheLastMessage(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(2, 1)), "test", 2, 20)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 		f := &follower{t: t, partitions: 2}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			rows.add(messages...)
 			broker.send(ctx, published(rows, messages)[:19]...)
@@ -206,7 +206,7 @@ func TestSubscriptionFindsTheLastMessage(t *testing.T) {
 		if err := f.follow(t.Context(), s, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 	})
 }
 
@@ -217,31 +217,31 @@ func TestSubscriptionStartsAtTheHead(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(3, 1)), "test", 4, 100)
 		rows.add(messages[:60]...)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{StartAt: AtHead})
-		f := &follower{t: t, partitions: 4, applied: lease.ProgressAt(rows.end())} // as Begin has it
+		f := &follower{t: t, partitions: 4, applied: lease.ProgressAt(rows.end())} // the start that Begin returns
 		var ready atomic.Bool
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			backoff.Sleep(ctx, time.Second/2)
 			ready.Store(true)
-			// What was sent before and comes late must not be taken for what is new.
+			// Late messages from before the start position must be dropped.
 			rows.add(messages[60:]...)
 			broker.send(ctx, published(rows, messages)[50:]...)
 		})
 		if err := f.follow(t.Context(), s, 50, func() bool { return ready.Load() && f.has(messages)() }); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages[60:])
+		f.checkEvents(messages[60:])
 
 		again := &follower{t: t, partitions: 4, applied: lease.ProgressAt(messages[9].Position)}
 		if err := again.follow(t.Context(), s, 50, again.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		again.complete(messages[10:]) // it had begun before: it goes on where it was
+		again.checkEvents(messages[10:]) // a consumer that has run before resumes from its checkpoint
 	})
 }
 
-// TestSubscriptionSwitchesBetweenLogAndStream: partitions that are ahead stay ahead, the others come up.
-func TestSubscriptionSwitchesBetweenLogAndStream(t *testing.T) {
+// A consumer can switch between the log and the broker, even while some partitions are ahead of others.
+func TestSubscriptionSwitchesBetweenLogAndBroker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for seed := range uint64(50) {
@@ -251,7 +251,7 @@ func TestSubscriptionSwitchesBetweenLogAndStream(t *testing.T) {
 			messages := someMessages(random, "test", 4, 200)
 			s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 			f := &follower{t: t, partitions: 4}
-			beside(t, func(ctx context.Context) {
+			runInBackground(t, func(ctx context.Context) {
 				sent := published(rows, messages)
 				for i, m := range messages {
 					rows.add(m)
@@ -275,12 +275,12 @@ func TestSubscriptionSwitchesBetweenLogAndStream(t *testing.T) {
 				}
 				log.Close()
 			}
-			f.complete(messages)
+			f.checkEvents(messages)
 		})
 	}
 }
 
-func TestSubscriptionOfALostGroup(t *testing.T) {
+func TestSubscriptionReportsLostMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(2), newFakeBroker()
@@ -293,28 +293,28 @@ func TestSubscriptionOfALostGroup(t *testing.T) {
 		var lost *LostError
 		if !errors.Is(err, ErrLost) || !errors.As(err, &lost) || lost.Group != "tests" || lost.Consumer != "test" ||
 			lost.Applied != messages[10].Position || lost.Cleaned != messages[20].Position {
-			t.Errorf("the error is %v", err)
+			t.Errorf("got %v, want a LostError", err)
 		}
 
-		// A topic that carries the whole log is caught up with from there.
+		// With CatchUp, the consumer reads the cleaned messages from the log.
 		log := newFakeRows(2)
 		log.add(messages...)
 		whole := newTestSubscription(t, rows, broker, SubscriptionConfig{CatchUp: newTestSubscription(t, log, broker, SubscriptionConfig{})})
 		if err := f.follow(t.Context(), whole, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages[11:])
+		f.checkEvents(messages[11:])
 	})
 }
 
-func TestSubscriptionOfARemovedRow(t *testing.T) {
+func TestSubscriptionReportsRemovedRow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(1), newFakeBroker()
 		messages := someMessages(rand.New(rand.NewPCG(4, 1)), "test", 1, 5)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 		f := &follower{t: t, partitions: 1}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			backoff.Sleep(ctx, time.Millisecond)
 			rows.add(messages[0], messages[1], messages[2], messages[4]) // the fourth was deleted by hand
@@ -322,12 +322,12 @@ func TestSubscriptionOfARemovedRow(t *testing.T) {
 		})
 		err := f.follow(t.Context(), s, 50, f.has(messages))
 		if err == nil || !strings.Contains(err.Error(), "removed by hand") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("got %v, want an error about removed rows", err)
 		}
 	})
 }
 
-func TestSubscriptionAndEpochs(t *testing.T) {
+func TestSubscriptionChecksEpochs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(1), newFakeBroker()
@@ -336,37 +336,37 @@ func TestSubscriptionAndEpochs(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(4, 1)), "test", 1, 5)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 		f := &follower{t: t, partitions: 1}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
-			broker.send(ctx, published(old, messages)...) // taken back
+			broker.send(ctx, published(old, messages)...) // from before a restore
 			rows.add(messages...)
 			broker.send(ctx, published(rows, messages)...)
 		})
 		if err := f.follow(t.Context(), s, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if s.Stats().Refused != 5 {
-			t.Errorf("%d messages were refused", s.Stats().Refused)
+			t.Errorf("got %d refused messages, want 5", s.Stats().Refused)
 		}
 
-		beside(t, func(ctx context.Context) { broker.send(ctx, published(newFakeRows(1), messages)[0]) })
+		runInBackground(t, func(ctx context.Context) { broker.send(ctx, published(newFakeRows(1), messages)[0]) })
 		err := f.follow(t.Context(), s, 50, func() bool { return false })
 		if !errors.Is(err, eventstore.ErrHistory) || !strings.Contains(err.Error(), "daybook epoch new") {
-			t.Errorf("a message of an unknown epoch gives %v", err)
+			t.Errorf("unknown epoch: got %v, want a HistoryError", err)
 		}
 	})
 }
 
-// TestSubscriptionOfASlowConsumer: it does not hold one that keeps up, nor the broker for long.
-func TestSubscriptionOfASlowConsumer(t *testing.T) {
+// A slow consumer does not delay a fast one, and blocks the broker only briefly.
+func TestSlowConsumerDoesNotDelayOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(2), newFakeBroker()
 		messages := someMessages(rand.New(rand.NewPCG(5, 1)), "test", 2, 500)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{Buffer: 20})
 		slow := s.follow(t.Context(), consumer.Follower{Limit: 10})
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			rows.add(messages...)
 			broker.send(ctx, published(rows, messages)...)
@@ -376,18 +376,18 @@ func TestSubscriptionOfASlowConsumer(t *testing.T) {
 		if err := f.follow(t.Context(), s, 50, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("beside a consumer that stands still it took %v", took)
+			t.Errorf("the fast consumer took %v next to a stalled one, want at most 1s", took)
 		}
 		slow.Close()
 
-		// Alone, it gets everything in the end, and the broker was held for a moment only.
+		// A consumer that starts afterwards still receives every message.
 		late := &follower{t: t, partitions: 2}
 		if err := late.follow(t.Context(), s, 50, late.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		late.complete(messages)
+		late.checkEvents(messages)
 	})
 }
 
@@ -401,8 +401,8 @@ func TestSubscriptionConfig(t *testing.T) {
 	}
 }
 
-// TestSubscriptionHoldsWhatComesEarly: of one key comes 2, 1, 3, 1. The outbox is not needed for that.
-func TestSubscriptionHoldsWhatComesEarly(t *testing.T) {
+// Messages 2, 1, 3 and 1 of one key are put in order without reading the outbox.
+func TestSubscriptionReordersEarlyMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rows, broker := newFakeRows(1), newFakeBroker()
@@ -426,22 +426,22 @@ func TestSubscriptionHoldsWhatComesEarly(t *testing.T) {
 				got = append(got, int(e.Version))
 			}
 			if fmt.Sprint(got) != fmt.Sprint(want) {
-				t.Errorf("%v is handed out, want %v", got, want)
+				t.Errorf("got %v, want %v", got, want)
 			}
 		}
 		step(nil)
 		rows.add(messages...)
-		step(sent[1])       // held
-		step(sent[0], 1, 2) // with what was held
+		step(sent[1])       // waits for its predecessor
+		step(sent[0], 1, 2) // releases the early message
 		step(sent[2], 3)
-		step(sent[0]) // skipped
+		step(sent[0]) // duplicate
 		if stats := s.Stats(); rows.reads != 0 || stats.Repeated != 1 || stats.Filled != 0 {
-			t.Errorf("%d reads of the outbox, %+v", rows.reads, stats)
+			t.Errorf("got %d reads of the outbox and %+v, want no reads and one duplicate", rows.reads, stats)
 		}
 	})
 }
 
-// TestSubscriptionWaitsForTheHead: a hole that this process may not read yet is waited for, not asked for again and again.
+// If a gap is beyond this process's safe head, the feed waits instead of querying in a tight loop.
 func TestSubscriptionWaitsForTheHead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -449,7 +449,7 @@ func TestSubscriptionWaitsForTheHead(t *testing.T) {
 		messages := someMessages(rand.New(rand.NewPCG(6, 1)), "test", 1, 3)
 		s := newTestSubscription(t, rows, broker, SubscriptionConfig{Silence: time.Hour})
 		f := &follower{t: t, partitions: 1}
-		beside(t, func(ctx context.Context) {
+		runInBackground(t, func(ctx context.Context) {
 			<-broker.subs
 			backoff.Sleep(ctx, time.Millisecond)
 			rows.late.Store(true)
@@ -461,14 +461,14 @@ func TestSubscriptionWaitsForTheHead(t *testing.T) {
 		if err := f.follow(t.Context(), s, 10, f.has(messages)); err != nil {
 			t.Fatal(err)
 		}
-		f.complete(messages)
+		f.checkEvents(messages)
 		if n := rows.refused.Load(); n == 0 || n > 100 {
-			t.Errorf("the outbox was asked %d times within a second", n)
+			t.Errorf("got %d reads within a second, want 1 to 100", n)
 		}
 	})
 }
 
-// lateRows knows less of the log, for a while, than what a relay has published.
+// lateRows simulates a safe head that lags behind the relay while late is set.
 type lateRows struct {
 	*fakeRows
 	late    atomic.Bool
@@ -484,21 +484,21 @@ func (r *lateRows) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (even
 }
 
 func (r *lateRows) Wait(ctx context.Context, _ eventstore.Position) error {
-	backoff.Sleep(ctx, 50*time.Millisecond) // as a log does that is not woken
+	backoff.Sleep(ctx, 50*time.Millisecond) // the poll interval of a log without wake-ups
 	return ctx.Err()
 }
 
-// TestSubscriptionRefusesTheFuture: what lies beyond the end of the log stops the consumer by name, whatever it says comes
-// before it.
-func TestSubscriptionRefusesTheFuture(t *testing.T) {
+// A message beyond the end of the log stops the consumer with an error that names its position, whatever its
+// predecessor is.
+func TestSubscriptionRejectsPositionBeyondLog(t *testing.T) {
 	t.Parallel()
-	for name, previous := range map[string]int64{"with a hole": 999_999, "without": 0} {
+	for name, previous := range map[string]int64{"with a gap": 999_999, "without a gap": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			rows, broker := newFakeRows(1), newFakeBroker()
 			messages := someMessages(rand.New(rand.NewPCG(7, 1)), "test", 1, 3)
 			s := newTestSubscription(t, rows, broker, SubscriptionConfig{})
 			f := &follower{t: t, partitions: 1}
-			beside(t, func(ctx context.Context) {
+			runInBackground(t, func(ctx context.Context) {
 				<-broker.subs
 				rows.add(messages...)
 				broker.send(ctx, published(rows, messages)...)
@@ -508,9 +508,9 @@ func TestSubscriptionRefusesTheFuture(t *testing.T) {
 			})
 			err := f.follow(t.Context(), s, 10, func() bool { return false })
 			if !errors.Is(err, eventstore.ErrHistory) || !strings.Contains(err.Error(), "1000000") {
-				t.Errorf("%s: the error is %v", name, err)
+				t.Errorf("%s: got %v, want a HistoryError with the position", name, err)
 			}
-			f.complete(messages)
+			f.checkEvents(messages)
 		})
 	}
 }
