@@ -52,8 +52,10 @@
 //     in one partition.
 //   - Each message carries its position and its predecessor's, so consumers can detect lost, duplicated and reordered
 //     messages. A head message ([KindHead]) reveals the loss of a partition's last message.
-//   - A message that the broker rejects blocks only its own topic and partition key. During an outage the relay waits.
-//   - A message is removed after it is published and every subscriber has processed it, or exceeded [Config.Retention].
+//   - A message that the broker rejects delays only its own topic and partition key, which other keys overtake. During
+//     an outage the relay waits.
+//   - A message is removed after it is published and every subscriber has processed it. A subscriber can hold it
+//     back for at most [Config.Retention].
 //
 // [Relay] describes failures and publisher settings. Package [github.com/daybook-go/daybook/outbox/deadletter] redrives
 // and discards rejected messages.

@@ -46,7 +46,7 @@ func (e *PublishError) Unwrap() error { return e.Err }
 //	Consumers []string // "outbox-relay"
 type ShutdownError = consumer.ShutdownError
 
-// lateError words a ShutdownError for a relay.
+// lateError replaces the text of a ShutdownError with a remedy for publishers.
 type lateError struct{ *consumer.ShutdownError }
 
 func (e *lateError) Error() string {

@@ -38,8 +38,8 @@ type feed struct {
 	catchUpTo   eventstore.Position
 	gap         *gapRange
 
-	lastMinRead eventstore.Position // the lowest position in read, as of advancedAt
-	advancedAt  time.Time
+	lastLowest eventstore.Position // the lowest position in read, as of advancedAt
+	advancedAt time.Time
 }
 
 // gapRange describes the messages of one partition that the broker has not delivered.
@@ -116,8 +116,8 @@ func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error
 
 // startCatchUp starts reading the topic from the store, unless all partitions have reached head.
 func (f *feed) startCatchUp(head eventstore.Position) {
-	f.advancedAt, f.lastMinRead = time.Now(), f.lowest()
-	if !head.After(f.lastMinRead) {
+	f.advancedAt, f.lastLowest = time.Now(), f.lowest()
+	if !head.After(f.lastLowest) {
 		return
 	}
 	marks := make([]eventstore.Mark, len(f.read))
@@ -125,7 +125,7 @@ func (f *feed) startCatchUp(head eventstore.Position) {
 		marks[p] = eventstore.Mark{Partition: p, Position: at}
 	}
 	behind := f.follower
-	behind.Applied = lease.ProgressAt(f.lastMinRead).Raise(len(f.read), f.lastMinRead, marks)
+	behind.Applied = lease.ProgressAt(f.lastLowest).Raise(len(f.read), f.lastLowest, marks)
 	// The feed's goroutine ends with Close, not with the context of one call.
 	f.catchUpFeed, f.catchUpTo = consumer.FollowLog(context.Background(), f.sub, behind), head
 }
@@ -150,7 +150,7 @@ func (f *feed) advanceAll(checkpoint eventstore.Position) {
 			f.read[p], f.marks.reported[p] = checkpoint, checkpoint
 		}
 	}
-	f.lastMinRead, f.advancedAt = f.lowest(), time.Now()
+	f.lastLowest, f.advancedAt = f.lowest(), time.Now()
 }
 
 func (f *feed) lowest() eventstore.Position {
@@ -161,8 +161,8 @@ func (f *feed) lowest() eventstore.Position {
 // it polls the store instead.
 func (f *feed) receive(ctx context.Context, until time.Time) error {
 	now := time.Now()
-	if lowest := f.lowest(); lowest.After(f.lastMinRead) {
-		f.lastMinRead, f.advancedAt = lowest, now
+	if lowest := f.lowest(); lowest.After(f.lastLowest) {
+		f.lastLowest, f.advancedAt = lowest, now
 	}
 	due := f.advancedAt.Add(f.sub.cfg.Silence)
 	if !due.After(now) {
@@ -295,10 +295,10 @@ func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
 
 // fillGap reads the next page of the current gap from the outbox.
 func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
-	m := f.gap
-	after := f.read[m.partition]
+	missing := f.gap
+	after := f.read[missing.partition]
 	page, err := f.sub.rows.ReadPage(ctx, eventstore.OutboxQuery{
-		Topic: f.sub.cfg.Topic, Partition: m.partition, After: after, UpTo: m.upTo, Limit: f.follower.Limit, PageBytes: pagesize.Bytes,
+		Topic: f.sub.cfg.Topic, Partition: missing.partition, After: after, UpTo: missing.upTo, Limit: f.follower.Limit, PageBytes: pagesize.Bytes,
 	})
 	if err != nil {
 		return consumer.Batch{}, err
@@ -308,25 +308,25 @@ func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
 	}
 	f.sub.counts.filled.Add(int64(len(page.Messages)))
 	if n := len(page.Messages); n > 0 {
-		m.found = page.Messages[n-1].Position
+		missing.found = page.Messages[n-1].Position
 	}
 	if !page.Through.After(after) {
 		// The missing messages were published, so they are committed. But a writer has just registered below them, and
 		// this process's safe head has not reached them yet.
 		return consumer.Batch{}, f.sub.rows.Wait(ctx, after)
 	}
-	f.read[m.partition], f.marks.active[m.partition] = page.Through, true
-	if !page.Through.Before(m.upTo) {
-		if m.found != m.upTo && m.upTo.After(timelineStart(f.sub.rows)) {
+	f.read[missing.partition], f.marks.active[missing.partition] = page.Through, true
+	if !page.Through.Before(missing.upTo) {
+		if missing.found != missing.upTo && missing.upTo.After(timelineStart(f.sub.rows)) {
 			return consumer.Batch{}, consumer.Stop(fmt.Errorf("outbox: %s: the message at position %s of partition %d of topic %q was published, "+
 				"but is missing from the outbox: find out which rows were removed by hand, then rebuild the consumer",
-				f.follower.Ref, m.upTo, m.partition, f.sub.cfg.Topic))
+				f.follower.Ref, missing.upTo, missing.partition, f.sub.cfg.Topic))
 		}
 		f.gap = nil
 	}
 	batch := consumer.Batch{Events: filterEvents(page.Messages, f.follower.Filter)}
 	if f.gap == nil {
-		f.releaseEarly(m.partition, &batch)
+		f.releaseEarly(missing.partition, &batch)
 	}
 	return f.withMarks(batch), nil
 }

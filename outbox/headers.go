@@ -2,7 +2,7 @@ package outbox
 
 // These are the headers of a published message, as keys of Watermill's Metadata. They are CloudEvents 1.0 attributes,
 // with the prefix ce_ of the Kafka protocol binding. CloudEvents defines the first group, partitionkey in its
-// Partitioning extension. The second group are Daybook's extension attributes.
+// Partitioning extension. The second group holds Daybook's extension attributes.
 //
 // Values are percent-encoded as in the HTTP protocol binding (§3.1.3.2), so that they survive the header rules of any
 // broker: a space, a double quote, a percent sign and every byte outside printable ASCII become %XX. A header with an

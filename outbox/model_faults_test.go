@@ -21,7 +21,7 @@ func (f modelFaults) String() string {
 		f.lost, f.stuck, f.twice, f.order, f.phantoms, f.cleanedEarly)
 }
 
-// count compares what every group has committed with the rows.
+// count compares the committed effects of every group with the outbox rows.
 func (f *modelFaults) count(r *modelRun) {
 	if at := r.store.relay.checkpoint; at < r.store.highest {
 		f.stuck++

@@ -108,7 +108,7 @@ func modelVariants() []modelVariant {
 		{"checkpoint and tails are not fenced", func(r *modelRules) { r.noFence = true }, takenWorld, 15},
 		{"the fence ignores the epoch", func(r *modelRules) { r.fenceWithoutEpoch = true }, frozenWorld, 5},
 		{"the relay ignores the cleanup watermark", func(r *modelRules) { r.relayTrustsRows = true }, lateWorld, 40},
-		{"heads go beyond what was sent", func(r *modelRules) { r.headsBeyondSent = true }, usualWorld, 50},
+		{"heads go beyond the published messages", func(r *modelRules) { r.headsBeyondSent = true }, usualWorld, 50},
 
 		{"duplicates are applied", func(r *modelRules) { r.nothingDropped = true }, usualWorld, 50},
 		{"gaps are ignored", func(r *modelRules) { r.gapsIgnored = true }, usualWorld, 50},

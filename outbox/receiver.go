@@ -144,8 +144,7 @@ func (r *receiver) checkEpoch(ctx context.Context, epoch uuid.UUID) (item, bool)
 	}
 	return item{err: &eventstore.HistoryError{
 		Reason: fmt.Sprintf("topic %q carries a message of epoch %s, but the store's epoch is %s", r.sub.cfg.Topic, epoch, current),
-		Remedy: "find out which store publishes on this topic, or whether this database was restored without " +
-			"`daybook epoch new`",
+		Remedy: "find out which store publishes on this topic, or whether this database was restored without `daybook epoch new`",
 	}}, true
 }
 

@@ -163,7 +163,7 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	w.waitPublished()
 	w.send(5, "t", 1)
 	w.waitPublished()
-	cursor, tail := w.checkpoint(), relayQuery[int64](w, "SELECT position FROM daybook.outbox_tails")
+	checkpoint, tail := w.checkpoint(), relayQuery[int64](w, "SELECT position FROM daybook.outbox_tails")
 	frozen.Resume()
 	frozen.WaitForLine("awake")
 	// Segment 0 has the page. The other segments are fenced too, and may report it while the page is still being published.
@@ -173,11 +173,11 @@ func TestRelayOvertakenIsFenced(t *testing.T) {
 	if n := len(late.messages()); n != 30 {
 		t.Errorf("the frozen relay published %d messages of its page, want 30", n)
 	}
-	if now := w.checkpoint(); now != cursor {
-		t.Errorf("the checkpoint moved from %d to %d", cursor, now)
+	if now := w.checkpoint(); now != checkpoint {
+		t.Errorf("the checkpoint moved from %d to %d", checkpoint, now)
 	}
-	if now := relayQuery[int64](w, "SELECT position FROM daybook.outbox_tails"); now != tail || tail != cursor {
-		t.Errorf("the tail moved from %d to %d, with the checkpoint at %d", tail, now, cursor)
+	if now := relayQuery[int64](w, "SELECT position FROM daybook.outbox_tails"); now != tail || tail != checkpoint {
+		t.Errorf("the tail moved from %d to %d, with the checkpoint at %d", tail, now, checkpoint)
 	}
 	if got, want := checkWithDuplicates(t, b.all(), late.all()), w.storedCount(); got != want {
 		t.Errorf("%d messages arrived, want %d", got, want)

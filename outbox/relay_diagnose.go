@@ -12,10 +12,10 @@ import (
 type fault uint8
 
 const (
-	faultNone   fault = iota // a retry succeeded
-	faultBroker              // the broker is unavailable, so the segment waits
-	faultTopic               // the broker rejects everything on this topic
-	faultMessage
+	faultNone    fault = iota // a retry succeeded
+	faultBroker               // the broker is unavailable, so the segment waits
+	faultTopic                // the broker rejects everything on this topic
+	faultMessage              // the broker rejects this message
 )
 
 // topicAccept records when the broker last accepted a job on a topic.
@@ -30,16 +30,16 @@ type acceptTimes struct {
 	at map[string]time.Time
 }
 
-func (t *acceptTimes) record(l *queueSet) {
+func (t *acceptTimes) record(queues *queueSet) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, q := range l.all {
-		for _, on := range q.accepted {
+	for _, q := range queues.all {
+		for _, accept := range q.accepted {
 			if t.at == nil {
 				t.at = map[string]time.Time{}
 			}
-			if on.at.After(t.at[on.topic]) {
-				t.at[on.topic] = on.at
+			if accept.at.After(t.at[accept.topic]) {
+				t.at[accept.topic] = accept.at
 			}
 		}
 	}
@@ -134,13 +134,13 @@ func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time
 	if l.accepted.otherTopicSince(j.topic, began) {
 		return true
 	}
-	asked := 0
-	for i := q.next + 1; i < len(q.jobs) && asked < maxProbeTopics; i++ {
+	probes := 0
+	for i := q.next + 1; i < len(q.jobs) && probes < maxProbeTopics; i++ {
 		other := &q.jobs[i]
 		if other.done || other.topic == j.topic || !l.firstOfChain(q, i) {
 			continue
 		}
-		asked++
+		probes++
 		if l.queues.send(q, *other) == nil {
 			other.done = true
 			return true

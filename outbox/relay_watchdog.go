@@ -21,11 +21,11 @@ type watchdog struct {
 }
 
 // watchQueues attaches the segment's watchdog to the queues of a new lease term.
-func (s *segment) watchQueues(l *queueSet) {
+func (s *segment) watchQueues(queues *queueSet) {
 	w := s.watchdog
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.queues, l.watchdog = l, w
+	w.queues, queues.watchdog = queues, w
 }
 
 // slowCall returns the longest-running call and reports whether it has exceeded the limit.
