@@ -58,8 +58,7 @@ func (e *lateError) Unwrap() error { return e.ShutdownError }
 
 // wrapShutdown wraps a ShutdownError in a lateError. It returns other errors unchanged.
 func wrapShutdown(err error) error {
-	var shutdown *consumer.ShutdownError
-	if errors.As(err, &shutdown) {
+	if shutdown, ok := errors.AsType[*consumer.ShutdownError](err); ok {
 		return &lateError{shutdown}
 	}
 	return err
@@ -76,8 +75,7 @@ func (e *enqueueError) Unwrap() error { return e.InvalidError }
 
 // wrapEnqueue adds the prefix of Enqueue to err.
 func wrapEnqueue(err error) error {
-	var invalid *eventstore.InvalidError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok {
 		return &enqueueError{invalid}
 	}
 	return fmt.Errorf("outbox: enqueue: %w", err)

@@ -344,8 +344,7 @@ func (f *feed) handleCleanedGap(ctx context.Context, after, cleaned eventstore.P
 // stopIfLost adds the consumer's name to a LostError and makes the error stop the consumer. It returns other errors
 // unchanged.
 func (f *feed) stopIfLost(err error) error {
-	var lost *LostError
-	if errors.As(err, &lost) {
+	if lost, ok := errors.AsType[*LostError](err); ok {
 		lost.Consumer = f.follower.Name
 		return consumer.Stop(lost)
 	}

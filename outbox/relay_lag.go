@@ -56,10 +56,10 @@ func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 			return Lag{}, missing
 		}
 	}
-	if err != nil {
-		return Lag{}, fmt.Errorf("outbox: read relay lag: %w", err)
+	if err == nil {
+		l.Head, err = r.rows.SafeHead(ctx)
 	}
-	if l.Head, err = r.rows.SafeHead(ctx); err != nil {
+	if err != nil {
 		return Lag{}, fmt.Errorf("outbox: read relay lag: %w", err)
 	}
 	l.Behind = max(l.Head.Ordinal()-l.Cursor.Ordinal(), 0)
@@ -73,22 +73,21 @@ func (r *Relay) Lag(ctx context.Context) (Lag, error) {
 // collect scans the result of lagSQL: one row per segment, or a single row if no relay has registered.
 func (l *Lag) collect(rows pgx.Rows) error {
 	var (
-		s           SegmentLag
-		number      *int
-		first, last int
-		cursor      int64
-		age         float64
-		owners      []string
+		s      SegmentLag
+		number *int
+		cursor int64
+		age    float64
+		owners []string
 	)
 	lowest := int64(-1)
-	_, err := pgx.ForEachRow(rows, []any{&l.State, &l.Reason, &number, &first, &last, &s.Owner, &cursor, &age}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&l.State, &l.Reason, &number, &s.FirstPartition, &s.LastPartition, &s.Owner, &cursor, &age}, func() error {
 		s.Cursor, s.Age = eventstore.PositionAt(cursor), time.Duration(age*float64(time.Second))
 		if lowest < 0 || cursor < lowest {
 			lowest = cursor
 		}
 		l.Age = max(l.Age, s.Age)
 		if number != nil {
-			s.Segment, s.FirstPartition, s.LastPartition = *number, first, last
+			s.Segment = *number
 			l.Segments = append(l.Segments, s)
 		}
 		if s.Owner != "" && !slices.Contains(owners, s.Owner) {

@@ -57,15 +57,9 @@ type publishCall struct {
 	began    time.Time // zero if there is no call
 }
 
-func (q *publishQueue) beginCall(j job) {
+func (q *publishQueue) setInFlight(c publishCall) {
 	q.mu.Lock()
-	q.inFlight = publishCall{j.topic, j.position, time.Now()}
-	q.mu.Unlock()
-}
-
-func (q *publishQueue) endCall() {
-	q.mu.Lock()
-	q.inFlight = publishCall{}
+	q.inFlight = c
 	q.mu.Unlock()
 }
 
@@ -183,9 +177,9 @@ func (s *queueSet) publishNext(q *publishQueue) *PublishError {
 
 // send publishes j, which need not be the next job, and counts it in q.
 func (s *queueSet) send(q *publishQueue, j job) error {
-	q.beginCall(j)
+	q.setInFlight(publishCall{j.topic, j.position, time.Now()})
 	err := s.publish(j)
-	q.endCall()
+	q.setInFlight(publishCall{})
 	if err != nil {
 		return err
 	}

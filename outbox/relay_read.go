@@ -27,7 +27,7 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 		l.remainder = eventstore.OutboxPage{}
 		return page, nil
 	}
-	if l.prefetch == nil && l.atEnd {
+	if l.atEnd {
 		if due, err := l.wait(ctx); err != nil || due {
 			return eventstore.OutboxPage{Through: l.through}, err
 		}
