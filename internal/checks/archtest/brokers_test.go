@@ -17,7 +17,7 @@ var brokerClients = map[string]string{
 	"outbox/sqlqueue":    "github.com/ThreeDotsLabs/watermill-sql/v4",
 }
 
-func TestOnlyBrokerPackagesLinkClientsAndNoneLinksAServer(t *testing.T) {
+func TestBrokerDependencies(t *testing.T) {
 	t.Parallel()
 	servers := []string{"github.com/nats-io/nats-server", "github.com/twmb/franz-go/pkg/kfake", module + "internal/testkit/pgserver"}
 	for _, p := range packages(t) {

@@ -29,8 +29,8 @@ func TestExportedNamesAreDocumented(t *testing.T) {
 			return nil
 		}
 		seen++
-		bare, err := undocumented(path, nil)
-		for _, fault := range bare {
+		faults, err := findUndocumented(path, nil)
+		for _, fault := range faults {
 			t.Error(fault)
 		}
 		return err
@@ -43,14 +43,14 @@ func TestExportedNamesAreDocumented(t *testing.T) {
 	}
 }
 
-// undocumented returns the place of each exported name of a file that has no comment. Names of a group may share one.
-func undocumented(path string, text any) ([]string, error) {
+// findUndocumented returns the place of each exported name of a file that has no comment. Names of a group may share one.
+func findUndocumented(path string, text any) ([]string, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, path, text, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		return nil, err
 	}
-	var bare []string
+	var faults []string
 	report := func(name *ast.Ident, docs ...*ast.CommentGroup) {
 		for _, d := range docs {
 			if d != nil {
@@ -58,7 +58,7 @@ func undocumented(path string, text any) ([]string, error) {
 			}
 		}
 		if name.IsExported() {
-			bare = append(bare, files.Position(name.Pos()).String()+": "+name.Name+" is exported and has no comment")
+			faults = append(faults, files.Position(name.Pos()).String()+": "+name.Name+" is exported and has no comment")
 		}
 	}
 	for _, d := range file.Decls {
@@ -78,7 +78,7 @@ func undocumented(path string, text any) ([]string, error) {
 			}
 		}
 	}
-	return bare, nil
+	return faults, nil
 }
 
 func receiverExported(e ast.Expr) bool {
@@ -123,15 +123,15 @@ const Four = 4
 
 func Function() {}
 `
-	bare, err := undocumented("p.go", text)
+	faults, err := findUndocumented("p.go", text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var names []string
-	for _, b := range bare {
+	for _, b := range faults {
 		names = append(names, strings.Fields(b)[1])
 	}
 	if got := strings.Join(names, " "); got != "Bare Method Method Four Function" {
-		t.Errorf("found %s:\n%s", got, strings.Join(bare, "\n"))
+		t.Errorf("found %s:\n%s", got, strings.Join(faults, "\n"))
 	}
 }

@@ -23,8 +23,8 @@ var unwanted = []struct {
 	{"FIX", regexp.MustCompile(`\bFIX` + `ME\b`), "finish it, or file it"},
 }
 
-// textual are the files whose text is ours; data may contain what it likes.
-func textual(path string) bool {
+// isTextFile are the files whose text is ours; data may contain what it likes.
+func isTextFile(path string) bool {
 	switch filepath.Ext(path) {
 	case ".go", ".md", ".sql", ".sh", ".yml", ".yaml", ".mod":
 		return true
@@ -36,7 +36,7 @@ func textual(path string) bool {
 	return false
 }
 
-func TestFiles(t *testing.T) {
+func TestFilesHaveNoUnwantedText(t *testing.T) {
 	t.Parallel()
 	seen := 0
 	err := filepath.WalkDir(root(t), func(path string, e fs.DirEntry, err error) error {
@@ -49,7 +49,7 @@ func TestFiles(t *testing.T) {
 			}
 			return nil
 		}
-		if !textual(path) {
+		if !isTextFile(path) {
 			return nil
 		}
 		text, err := os.ReadFile(path)

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// listed is what go list says of a package.
-type listed struct {
+// listedPackage is what go list says of a package.
+type listedPackage struct {
 	ImportPath, Dir                    string
 	Imports, TestImports, XTestImports []string
 	Deps                               []string
@@ -20,7 +20,7 @@ type listed struct {
 }
 
 // name is the path inside the module, "" for the root.
-func (p listed) name() string {
+func (p listedPackage) name() string {
 	return strings.TrimSuffix(strings.TrimPrefix(p.ImportPath+"/", module), "/")
 }
 
@@ -33,7 +33,7 @@ func root(t *testing.T) string {
 	return dir
 }
 
-func packages(t *testing.T) []listed {
+func packages(t *testing.T) []listedPackage {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-e", "-json=ImportPath,Dir,Imports,TestImports,XTestImports,Deps,Error", "./...")
 	cmd.Dir = root(t)
@@ -41,9 +41,9 @@ func packages(t *testing.T) []listed {
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	var all []listed
+	var all []listedPackage
 	for d := json.NewDecoder(strings.NewReader(string(out))); ; {
-		var p listed
+		var p listedPackage
 		switch err := d.Decode(&p); {
 		case errors.Is(err, io.EOF):
 			if len(all) == 0 {
@@ -62,14 +62,14 @@ func packages(t *testing.T) []listed {
 
 func TestImports(t *testing.T) {
 	for _, p := range packages(t) {
-		for _, fault := range check(p) {
+		for _, fault := range checkImports(p) {
 			t.Error(fault)
 		}
 	}
 }
 
-// check returns the faults of one package.
-func check(p listed) []string {
+// checkImports returns the faults of one package.
+func checkImports(p listedPackage) []string {
 	name := p.name()
 	var faults []string
 	fault := func(parts ...string) {
@@ -80,23 +80,23 @@ func check(p listed) []string {
 		fault("has no rule: add one to internal/checks/archtest/rules.go")
 	}
 	for _, path := range p.Imports {
-		if ok && !standard(path) && !r.allows(path) {
+		if ok && !isStandard(path) && !r.allows(path) {
 			fault("must not import ", path)
 		}
 	}
-	for _, o := range ownedBy {
-		owned := func(paths []string, by ...string) {
+	for _, o := range restrictedModules {
+		checkRestricted := func(paths []string, allowed ...string) {
 			for _, path := range paths {
-				if within(path, o.prefix) && !slices.ContainsFunc(by, func(pkg string) bool { return within(name, pkg) }) {
-					fault("must not import ", path, ": only ", displayAll(by), " may")
+				if within(path, o.prefix) && !slices.ContainsFunc(allowed, func(pkg string) bool { return within(name, pkg) }) {
+					fault("must not import ", path, ": only ", displayAll(allowed), " may")
 				}
 			}
 		}
-		owned(p.Imports, o.pkgs...)
-		owned(append(p.TestImports, p.XTestImports...), append(o.tests, o.pkgs...)...)
+		checkRestricted(p.Imports, o.pkgs...)
+		checkRestricted(append(p.TestImports, p.XTestImports...), append(o.tests, o.pkgs...)...)
 	}
 	for _, path := range p.Deps {
-		if path == "testing" && !forTests(name) {
+		if path == "testing" && !isTestKit(name) {
 			fault("reaches testing, which is for packages whose name ends in test")
 		}
 		for _, n := range neverReach {
@@ -126,7 +126,7 @@ func display(name string) string {
 // The checks must see what they are for.
 func TestCheckFindsFaults(t *testing.T) {
 	t.Parallel()
-	for text, p := range map[string]listed{
+	for text, p := range map[string]listedPackage{
 		"has no rule":                             {ImportPath: module + "novelty"},
 		"must not import github.com/jackc/pgx":    {ImportPath: module + "aggregate", Imports: []string{"github.com/jackc/pgx/v5/pgconn"}},
 		"must not import github.com/spf13/cobra":  {ImportPath: module + "eventstore", Imports: []string{"github.com/spf13/cobra"}},
@@ -137,11 +137,11 @@ func TestCheckFindsFaults(t *testing.T) {
 		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"postgrestest may":    {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
-		if got := strings.Join(check(p), "\n"); !strings.Contains(got, text) {
+		if got := strings.Join(checkImports(p), "\n"); !strings.Contains(got, text) {
 			t.Errorf("%s: want %q, got %q", p.ImportPath, text, got)
 		}
 	}
-	for _, p := range []listed{
+	for _, p := range []listedPackage{
 		{ImportPath: strings.TrimSuffix(module, "/"), Imports: []string{"fmt"}},
 		{ImportPath: module + "eventstore", Imports: []string{"context", "github.com/google/uuid"}},
 		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/testkit/pgserver", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
@@ -151,7 +151,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "examples/ledger", Imports: []string{"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"}},
 		{ImportPath: module + "eventstore/eventstoretest", Imports: []string{"testing"}, Deps: []string{"testing"}},
 	} {
-		if got := check(p); len(got) > 0 {
+		if got := checkImports(p); len(got) > 0 {
 			t.Errorf("%s: %q", p.ImportPath, got)
 		}
 	}

@@ -144,16 +144,16 @@ func checkTables(texts map[string][]string, rules map[string]tableRule) (faults 
 			pkg = "eventstore/postgres"
 		}
 		for _, a := range store.accesses(strings.Join(all, ";")) {
-			needs := permit{pkg, a.table}
+			required := permit{pkg, a.table}
 			if a.insert {
-				needs.name = "INSERT INTO " + a.table
+				required.name = "INSERT INTO " + a.table
 			} else if a.write {
-				needs.name = a.via
+				required.name = a.via
 			}
-			switch _, permitted := used[needs]; {
+			switch _, permitted := used[required]; {
 			case owners[a.table] == pkg:
 			case permitted:
-				used[needs] = true
+				used[required] = true
 			case a.via != "":
 				fault("%s writes %s through %s(): call %s instead", file, a.table, a.via, owners[a.table])
 			case a.write:

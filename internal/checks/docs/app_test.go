@@ -149,7 +149,7 @@ func TestCommandsGuide(t *testing.T) {
 	}
 }
 
-func TestKeyOfARepositoryIsRejectedBySend(t *testing.T) {
+func TestSendRejectsKeyUsedByRepository(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, registerTrips)
 	_, err := aggregate.NewRepository(app.Store(), ResourceType).Handle(t.Context(), "12A", Reserve{"7"}.Decide,

@@ -14,12 +14,12 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// rows returns the cells of the table in a page whose header begins with first.
-func rows(t *testing.T, name, first string) [][]string {
+// tableRows returns the cells of the table in a page whose header begins with first.
+func tableRows(t *testing.T, name, first string) [][]string {
 	t.Helper()
 	var all [][]string
 	inside := false
-	for _, l := range parse(name, read(t, name)).prose {
+	for _, l := range parsePage(name, read(t, name)).prose {
 		text := strings.TrimSpace(l.text)
 		if !strings.HasPrefix(text, "|") {
 			inside = false
@@ -46,7 +46,7 @@ func rows(t *testing.T, name, first string) [][]string {
 func TestFormatPartitions(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	for _, row := range rows(t, "docs/format.md", "partition key") {
+	for _, row := range tableRows(t, "docs/format.md", "partition key") {
 		key := row[0]
 		if key == "(empty)" {
 			key = ""
@@ -80,7 +80,7 @@ func TestFormatToken(t *testing.T) {
 	}
 	text := read(t, "docs/format.md")
 	var want string
-	for _, row := range rows(t, "docs/format.md", "bytes") {
+	for _, row := range tableRows(t, "docs/format.md", "bytes") {
 		want += row[0]
 	}
 	if got := hex.EncodeToString(binary); got != strings.ReplaceAll(want, " ", "") {
@@ -100,7 +100,7 @@ func TestFormatCodecRules(t *testing.T) {
 			want.WriteString(rule)
 		}
 	}
-	for _, b := range parse("", read(t, "docs/format.md")).blocks {
+	for _, b := range parsePage("", read(t, "docs/format.md")).blocks {
 		if b.lang == "text" && strings.HasPrefix(b.text, "what ") {
 			if b.text != want.String() {
 				t.Errorf("docs/format.md:%d differs from the comment in eventstore/codec.go, which is:\n%s", b.line, want.String())

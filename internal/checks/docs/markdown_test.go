@@ -31,9 +31,9 @@ type line struct {
 	text   string
 }
 
-var marker = regexp.MustCompile(`^<!-- from: (.+) -->$`)
+var sourceMarker = regexp.MustCompile(`^<!-- from: (.+) -->$`)
 
-func parse(name, text string) page {
+func parsePage(name, text string) page {
 	p := page{name: name}
 	from := ""
 	var open *block
@@ -52,7 +52,7 @@ func parse(name, text string) page {
 			from = ""
 		default:
 			p.prose = append(p.prose, line{i + 1, l})
-			if m := marker.FindStringSubmatch(strings.TrimSpace(l)); m != nil {
+			if m := sourceMarker.FindStringSubmatch(strings.TrimSpace(l)); m != nil {
 				from = m[1]
 			} else if strings.TrimSpace(l) != "" {
 				from = ""
@@ -84,7 +84,7 @@ func read(t testing.TB, name string) string {
 }
 
 // files returns the files of the repository with that ending, test data aside.
-func files(t testing.TB, ending string) []string {
+func files(t testing.TB, suffix string) []string {
 	t.Helper()
 	dir := root(t)
 	var names []string
@@ -94,7 +94,7 @@ func files(t testing.TB, ending string) []string {
 			return err
 		case e.IsDir() && path != dir && (strings.HasPrefix(e.Name(), ".") || e.Name() == "testdata" || e.Name() == "node_modules"):
 			return filepath.SkipDir
-		case e.IsDir() || !strings.HasSuffix(path, ending):
+		case e.IsDir() || !strings.HasSuffix(path, suffix):
 			return nil
 		}
 		rel, err := filepath.Rel(dir, path)
@@ -111,7 +111,7 @@ func pages(t testing.TB) []page {
 	t.Helper()
 	var all []page
 	for _, name := range files(t, ".md") {
-		all = append(all, parse(name, read(t, name)))
+		all = append(all, parsePage(name, read(t, name)))
 	}
 	if len(all) < 10 {
 		t.Fatalf("only %d pages were found", len(all))
@@ -119,14 +119,14 @@ func pages(t testing.TB) []page {
 	return all
 }
 
-var links = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+var linkTarget = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	seen := 0
 	for _, p := range pages(t) {
 		for _, l := range p.prose {
-			for _, m := range links.FindAllStringSubmatch(l.text, -1) {
+			for _, m := range linkTarget.FindAllStringSubmatch(l.text, -1) {
 				seen++
 				if fault := checkLink(t, p.name, m[1]); fault != "" {
 					t.Errorf("%s:%d: link %q %s", p.name, l.number, m[1], fault)
@@ -156,7 +156,7 @@ func checkLink(t testing.TB, from, target string) string {
 	case anchor == "" || info.IsDir() || !strings.HasSuffix(name, ".md"):
 		return ""
 	}
-	for _, l := range parse(name, read(t, name)).prose {
+	for _, l := range parsePage(name, read(t, name)).prose {
 		if title, ok := heading(l.text); ok && slug(title) == anchor {
 			return ""
 		}

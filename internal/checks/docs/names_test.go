@@ -11,15 +11,15 @@ import (
 	"testing"
 )
 
-// functions holds the test functions of the tree by folder, and the text of the Go files of each folder.
-type functions struct {
+// testIndex holds the test functions of the tree by folder, and the text of the Go files of each folder.
+type testIndex struct {
 	byFolder map[string]map[string]bool
 	texts    map[string]string
 }
 
-func testFunctions(t testing.TB) functions {
+func indexTests(t testing.TB) testIndex {
 	t.Helper()
-	f := functions{byFolder: map[string]map[string]bool{}, texts: map[string]string{}}
+	f := testIndex{byFolder: map[string]map[string]bool{}, texts: map[string]string{}}
 	for _, name := range files(t, ".go") {
 		folder := path.Dir(name)
 		text := read(t, name)
@@ -44,15 +44,15 @@ func testFunctions(t testing.TB) functions {
 }
 
 var (
-	spans    = regexp.MustCompile("`([^`]+)`")
+	codeSpan = regexp.MustCompile("`([^`]+)`")
 	testName = regexp.MustCompile(`^(?:([a-z0-9/]+)\.)?((?:Test|Fuzz|Benchmark|Example)[A-Z_]\w*)(?:/(.+))?$`)
 )
 
 // suiteFolder has the topics that every engine runs as subtests.
 const suiteFolder = "eventstore/eventstoretest"
 
-// missing says what a name in a page lacks, or "". ok is false for a text that names no test.
-func (f functions) missing(name string) (fault string, ok bool) {
+// lookUp says what a name in a page lacks, or "". ok is false for a text that names no test.
+func (f testIndex) lookUp(name string) (fault string, ok bool) {
 	m := testName.FindStringSubmatch(name)
 	if m == nil {
 		return "", false
@@ -76,12 +76,12 @@ func (f functions) missing(name string) (fault string, ok bool) {
 // Pages name tests as `TestName`, `folder.TestName` or `folder.TestName/part`.
 func TestNamedTestsExist(t *testing.T) {
 	t.Parallel()
-	all := testFunctions(t)
+	all := indexTests(t)
 	seen := 0
 	for _, p := range pages(t) {
 		for _, l := range p.prose {
-			for _, span := range spans.FindAllStringSubmatch(l.text, -1) {
-				fault, ok := all.missing(span[1])
+			for _, span := range codeSpan.FindAllStringSubmatch(l.text, -1) {
+				fault, ok := all.lookUp(span[1])
 				if !ok {
 					continue
 				}
@@ -103,7 +103,7 @@ func TestNamedTestsExist(t *testing.T) {
 		"TestNamedTestsExist/absent part":          true,
 		"eventstore/memory.TestStore/Races":        false,
 	} {
-		if got, ok := all.missing(name); !ok || (got != "") != fault {
+		if got, ok := all.lookUp(name); !ok || (got != "") != fault {
 			t.Errorf("%s: %q, want a fault: %v", name, got, fault)
 		}
 	}
@@ -112,17 +112,17 @@ func TestNamedTestsExist(t *testing.T) {
 // Every promise names what proves it.
 func TestEveryGuaranteeNamesATest(t *testing.T) {
 	t.Parallel()
-	all := testFunctions(t)
+	all := indexTests(t)
 	rows := 0
-	for _, l := range parse("", read(t, "docs/guarantees.md")).prose {
+	for _, l := range parsePage("", read(t, "docs/guarantees.md")).prose {
 		text := strings.TrimSpace(l.text)
 		if !strings.HasPrefix(text, "|") || strings.HasPrefix(text, "|--") || strings.HasPrefix(text, "| Guarantee ") {
 			continue
 		}
 		rows++
 		named := false
-		for _, span := range spans.FindAllStringSubmatch(text, -1) {
-			_, ok := all.missing(span[1])
+		for _, span := range codeSpan.FindAllStringSubmatch(text, -1) {
+			_, ok := all.lookUp(span[1])
 			named = named || ok
 		}
 		if !named {

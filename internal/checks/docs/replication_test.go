@@ -9,14 +9,14 @@ import (
 )
 
 // Who moves to another server by logical replication follows a list of tables. One that is missing there stays behind.
-func TestEveryTableMovesToAnotherServer(t *testing.T) {
+func TestReplicationGuideListsEveryTable(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../../docs/operations/postgresql.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, moving, found := strings.Cut(string(text), "## By logical replication")
-	moving, _, _ = strings.Cut(moving, "\n## ")
+	_, section, found := strings.Cut(string(text), "## By logical replication")
+	section, _, _ = strings.Cut(section, "\n## ")
 	if !found {
 		t.Fatal("docs/operations/postgresql.md has no part on logical replication")
 	}
@@ -25,9 +25,9 @@ func TestEveryTableMovesToAnotherServer(t *testing.T) {
 		t.Fatalf("%d migrations: %v", len(files), err)
 	}
 	table := regexp.MustCompile(`CREATE TABLE \{schema\}\.([a-z_]*[a-z])\b`)
-	numbered := regexp.MustCompile(`(?m)^\s+([a-z_]+) +bigint GENERATED ALWAYS AS IDENTITY`)
-	missing := func(name string) {
-		if !strings.Contains(moving, "`"+name+"`") && !strings.Contains(moving, "'"+name+"'") {
+	identityColumn := regexp.MustCompile(`(?m)^\s+([a-z_]+) +bigint GENERATED ALWAYS AS IDENTITY`)
+	wantMentioned := func(name string) {
+		if !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, "'"+name+"'") {
 			t.Errorf("docs/operations/postgresql.md does not say what becomes of %s", name)
 		}
 	}
@@ -39,10 +39,10 @@ func TestEveryTableMovesToAnotherServer(t *testing.T) {
 		}
 		for _, m := range table.FindAllStringSubmatch(string(sql), -1) {
 			tables++
-			missing(m[1])
+			wantMentioned(m[1])
 		}
-		for _, m := range numbered.FindAllStringSubmatch(string(sql), -1) {
-			missing(m[1])
+		for _, m := range identityColumn.FindAllStringSubmatch(string(sql), -1) {
+			wantMentioned(m[1])
 		}
 	}
 	if tables < 30 {

@@ -33,7 +33,7 @@ func TestSnippets(t *testing.T) {
 					t.Errorf("%s: %v", where, fault)
 				}
 			case b.lang == "go":
-				if err := parses(b.text); err != nil {
+				if err := checkSyntax(b.text); err != nil {
 					t.Errorf("%s: the block is no Go: %v", where, err)
 				}
 			}
@@ -69,9 +69,9 @@ func region(file, text, name string) (string, error) {
 	case name == "":
 		return regionComment.ReplaceAllString(text, ""), nil
 	case strings.HasSuffix(file, ".sql"):
-		return statement(text, name)
+		return cutCreateTable(text, name)
 	case strings.HasPrefix(name, "Example"):
-		return body(text, name)
+		return cutFunctionBody(text, name)
 	}
 	var parts []string
 	var open []string
@@ -101,8 +101,8 @@ func region(file, text, name string) (string, error) {
 	return strings.Join(parts, "\n\n"), nil
 }
 
-// statement returns the statement that creates a table. It ends with the line that closes its parenthesis.
-func statement(text, table string) (string, error) {
+// cutCreateTable returns the statement that creates a table. It ends with the line that closes its parenthesis.
+func cutCreateTable(text, table string) (string, error) {
 	begin := "CREATE TABLE {schema}." + table + " ("
 	_, rest, found := strings.Cut("\n"+text, "\n"+begin+"\n")
 	if !found {
@@ -118,10 +118,10 @@ func statement(text, table string) (string, error) {
 	return "", errors.New("the statement has no end")
 }
 
-var output = regexp.MustCompile(`(?i)^\s*// (unordered )?output:`)
+var outputComment = regexp.MustCompile(`(?i)^\s*// (unordered )?output:`)
 
-// body returns the inside of a function, without the output that an example has.
-func body(text, function string) (string, error) {
+// cutFunctionBody returns the inside of a function, without the output that an example has.
+func cutFunctionBody(text, function string) (string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "", text, parser.ParseComments)
 	if err != nil {
@@ -135,7 +135,7 @@ func body(text, function string) (string, error) {
 		inside := text[fset.Position(f.Body.Lbrace).Offset+1 : fset.Position(f.Body.Rbrace).Offset]
 		var lines []string
 		for l := range strings.Lines(strings.Trim(inside, "\n")) {
-			if output.MatchString(l) {
+			if outputComment.MatchString(l) {
 				break
 			}
 			lines = append(lines, strings.TrimRight(l, "\n"))
@@ -163,8 +163,8 @@ func dedent(lines []string) string {
 	return strings.Trim(strings.Join(out, "\n"), "\n")
 }
 
-// parses reports whether text is a Go file, declarations, or statements.
-func parses(text string) error {
+// checkSyntax reports whether text is a Go file, declarations, or statements.
+func checkSyntax(text string) error {
 	var faults []error
 	for _, form := range []string{"%s", "package p\n%s", "package p\nfunc f() {\n%s\n}"} {
 		_, err := parser.ParseFile(token.NewFileSet(), "", fmt.Sprintf(form, text), parser.SkipObjectResolution)
@@ -228,7 +228,7 @@ func ExampleF() {
 		t.Fatal(err)
 	}
 	const text = "<!-- from: x.go#ExampleF -->\n\n```go\nc()\n```\n\n<!-- from: x.go#ExampleF -->\n```go\nd()\n```\n\n<!-- from: y.go -->\n```go\n```\n"
-	blocks := parse("x.md", text).blocks
+	blocks := parsePage("x.md", text).blocks
 	if len(blocks) != 3 {
 		t.Fatalf("%d blocks, want 3", len(blocks))
 	}
@@ -240,7 +240,7 @@ func ExampleF() {
 	for text, fault := range map[string]bool{
 		"package p": false, "type T struct{}": false, "x, err := f()": false, "x := := 1": true, "f(…)": true,
 	} {
-		if err := parses(text); (err != nil) != fault {
+		if err := checkSyntax(text); (err != nil) != fault {
 			t.Errorf("%q: %v, want a fault: %v", text, err, fault)
 		}
 	}

@@ -30,23 +30,23 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-func TestBaggageReachesEveryHandler(t *testing.T) { followBaggage(t, newTraces(t).provider) }
+func TestBaggageReachesEveryHandler(t *testing.T) { testBaggagePropagation(t, newTraces(t).provider) }
 
-func TestBaggageNeedsNoSpans(t *testing.T) {
+func TestBaggagePropagatesWithoutSpans(t *testing.T) {
 	testscale.Long(t)
-	followBaggage(t, tracenoop.NewTracerProvider())
+	testBaggagePropagation(t, tracenoop.NewTracerProvider())
 }
 
-func followBaggage(t *testing.T, spans trace.TracerProvider) {
+func testBaggagePropagation(t *testing.T, spans trace.TracerProvider) {
 	var mu sync.Mutex
 	seen := map[string]string{}
-	see := func(ctx context.Context, handler, order string) error {
+	record := func(ctx context.Context, handler, order string) error {
 		mu.Lock()
 		defer mu.Unlock()
 		seen[handler+" "+order] = baggage.FromContext(ctx).String()
 		return nil
 	}
-	want := func(handlers ...string) {
+	awaitBaggage := func(handlers ...string) {
 		t.Helper()
 		expected := map[string]string{}
 		for _, handler := range handlers {
@@ -67,14 +67,14 @@ func followBaggage(t *testing.T, spans trace.TracerProvider) {
 		Telemetry: telemetry.New(telemetry.Config{TracerProvider: spans, MeterProvider: metricnoop.NewMeterProvider(), Baggage: "origin, tier"}),
 		Middleware: []bus.Middleware{func(next bus.Handler) bus.Handler {
 			return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
-				_ = see(ctx, c.Type, strings.TrimPrefix(c.Target, "order-"))
+				_ = record(ctx, c.Type, strings.TrimPrefix(c.Target, "order-"))
 				return next(ctx, c)
 			}
 		}},
 	}, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
-		inline := onPlaced("inline", func(ctx context.Context, id string) error { return see(ctx, "inline", id) })
-		audit := onPlaced("audit", func(ctx context.Context, id string) error { return see(ctx, "audit", id) })
+		inline := onPlaced("inline", func(ctx context.Context, id string) error { return record(ctx, "inline", id) })
+		audit := onPlaced("audit", func(ctx context.Context, id string) error { return record(ctx, "audit", id) })
 		inline.Inline, audit.Tables = true, []string{"audit"}
 		audit.Setup = func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE audit ()")
@@ -84,15 +84,15 @@ func followBaggage(t *testing.T, spans trace.TracerProvider) {
 		app.Sagas(apptest.Checkout)
 		app.Publish("orders", channel)
 		app.Inbox(channel, inbox.Config{Name: "mail", Topic: "orders"}, func(ctx context.Context, _ pgx.Tx, m inbox.Message) error {
-			return see(ctx, "inbox "+m.Type, m.Stream.ID)
+			return record(ctx, "inbox "+m.Type, m.Stream.ID)
 		})
 	})
-	f := newFront(t, app.App)
-	commandhttp.Command(f.API, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
-	f.want(204, "", "POST /1", `{"Cents": 5}`, "Baggage", "secret=x, origin=web%20shop, broken")
-	f.want(202, "", "POST /2", `{"Cents": 5}`, "Baggage", "origin=till,tier="+strings.Repeat("x", 300), "Prefer", "respond-async")
+	client := newAPIClient(t, app.App)
+	commandhttp.Command(client.API, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
+	client.want(204, "", "POST /1", `{"Cents": 5}`, "Baggage", "secret=x, origin=web%20shop, broken")
+	client.want(202, "", "POST /2", `{"Cents": 5}`, "Baggage", "origin=till,tier="+strings.Repeat("x", 300), "Prefer", "respond-async")
 	apptest.PlaceOrder(t, app.App, "3")
-	want("order.place", "order.pay", "order.ship", "inline", "audit", "inbox order.placed", "inbox order.paid", "inbox order.shipped")
+	awaitBaggage("order.place", "order.pay", "order.ship", "inline", "audit", "inbox order.placed", "inbox order.paid", "inbox order.shipped")
 
 	messages, err := channel.Subscribe(t.Context(), "orders")
 	livetest.Check(t, err)
@@ -110,7 +110,7 @@ func followBaggage(t *testing.T, spans trace.TracerProvider) {
 		t.Errorf("the broker received the baggage %q", sent)
 	}
 	livetest.Check(t, admin.New(app.Pool, "").Rebuild(t.Context(), "audit"))
-	want("audit")
+	awaitBaggage("audit")
 }
 
 func TestBaggageKeysAreChecked(t *testing.T) {

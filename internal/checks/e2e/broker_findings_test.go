@@ -55,7 +55,7 @@ func (b unreachableBroker) Audit(ctx context.Context, topic string) ([]daybook.F
 	return b.lossyBroker.Audit(ctx, topic)
 }
 
-func TestFailedAuditErasesAndHidesNoFinding(t *testing.T) {
+func TestFailedAuditKeepsOtherFindings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool, down := postgrestest.New(t), map[string]*bool{"orders": new(false), "parcels": new(true)}

@@ -34,7 +34,7 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	})
 	letters, err := deadletter.New(app.Pool, deadletter.Config{})
 	livetest.Check(t, err)
-	ctx, by := t.Context(), deadletter.Options{Actor: "ann", Reason: "test"}
+	ctx, opts := t.Context(), deadletter.Options{Actor: "ann", Reason: "test"}
 	apptest.PlaceOrder(t, app.App, "1")
 	livetest.Until(t, app.Pool, "both fail", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
 	page, err := letters.List(ctx, deadletter.Filter{})
@@ -46,7 +46,7 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	}
 	discardAndSend := func(command any) {
 		for _, l := range page.Letters {
-			_, err := letters.Discard(ctx, deadletter.One(l.ID), by)
+			_, err := letters.Discard(ctx, deadletter.One(l.ID), opts)
 			livetest.Check(t, err)
 		}
 		_, err := app.Send(ctx, "1", command)
@@ -56,12 +56,12 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 
 	discardAndSend(apptest.Pay{})
 	for _, l := range page.Letters {
-		if err := letters.Undo(ctx, l.ID, by); err != nil {
+		if err := letters.Undo(ctx, l.ID, opts); err != nil {
 			t.Fatalf("%s: %v", l.Consumer, err)
 		}
 	}
 	discardAndSend(apptest.Ship{})
 	for _, l := range page.Letters {
-		apptest.WantError(t, letters.Undo(ctx, l.ID, by), "has taken effect since")
+		apptest.WantError(t, letters.Undo(ctx, l.ID, opts), "has taken effect since")
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// localServer returns a server and the URL on which it listens.
-func localServer(handler http.Handler) (*http.Server, <-chan string) {
+// newLocalServer returns a server and the URL on which it listens.
+func newLocalServer(handler http.Handler) (*http.Server, <-chan string) {
 	url := make(chan string, 1)
 	return &http.Server{Addr: "127.0.0.1:0", Handler: handler, BaseContext: func(l net.Listener) context.Context {
 		url <- "http://" + l.Addr().String()
@@ -29,11 +29,11 @@ func localServer(handler http.Handler) (*http.Server, <-chan string) {
 	}}, url
 }
 
-func TestServeAnswersDuringTheDrainPeriod(t *testing.T) {
+func TestServeRespondsDuringDrainPeriod(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	app := configuredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, apptest.RegisterShop)
+	app := newConfiguredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
 	mux := http.NewServeMux()
 	mux.Handle("POST /ready", app.Readiness())
@@ -41,7 +41,7 @@ func TestServeAnswersDuringTheDrainPeriod(t *testing.T) {
 		_, err := app.Send(r.Context(), "1", apptest.Place{500})
 		fmt.Fprint(w, errors.Join(err, apptest.WaitIdle(t, app)))
 	})
-	server, listening := localServer(mux)
+	server, listening := newLocalServer(mux)
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
 	ctx, terminate := context.WithCancel(t.Context())
@@ -69,8 +69,8 @@ func TestFailureAndCloseSkipTheDrainPeriod(t *testing.T) {
 	t.Parallel()
 	pool, failure := postgrestest.New(t), errors.New("the import failed")
 	for _, want := range []error{failure, nil} {
-		app := configuredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, func(*daybook.App) {})
-		server, listening := localServer(nil)
+		app := newConfiguredApp(t, pool, daybook.Config{DrainPeriod: time.Hour}, func(*daybook.App) {})
+		server, listening := newLocalServer(nil)
 		err := app.Run(t.Context(), daybook.Serve(server), func(context.Context) error {
 			if <-listening; want == nil {
 				go app.Close()
@@ -86,9 +86,9 @@ func TestFailureAndCloseSkipTheDrainPeriod(t *testing.T) {
 func TestDefaultDrainPeriodDependsOnTheSignal(t *testing.T) {
 	testscale.Long(t)
 	pool := postgrestest.New(t)
-	for stop, least := range map[os.Signal]time.Duration{syscall.SIGTERM: 5 * time.Second, os.Interrupt: time.Second} {
+	for stop, minimum := range map[os.Signal]time.Duration{syscall.SIGTERM: 5 * time.Second, os.Interrupt: time.Second} {
 		ctx, release := signal.NotifyContext(t.Context(), stop)
-		server, listening := localServer(nil)
+		server, listening := newLocalServer(nil)
 		var sent time.Time
 		livetest.Check(t, apptest.New(t, pool, func(*daybook.App) {}).Run(ctx, daybook.Serve(server), func(context.Context) error {
 			<-listening
@@ -98,8 +98,8 @@ func TestDefaultDrainPeriodDependsOnTheSignal(t *testing.T) {
 			}
 			return self.Signal(stop)
 		}))
-		if release(); time.Since(sent) < least {
-			t.Errorf("%v: stopped after %v, want at least %v", stop, time.Since(sent), least)
+		if release(); time.Since(sent) < minimum {
+			t.Errorf("%v: stopped after %v, want at least %v", stop, time.Since(sent), minimum)
 		}
 	}
 }

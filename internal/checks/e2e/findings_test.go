@@ -31,8 +31,8 @@ func registerCards(opts ...eventstore.TypeOption) func(*daybook.App) {
 	}
 }
 
-// admit migrates and opens an App, and returns its log.
-func admit(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) (string, error) {
+// migrateAndOpen migrates and opens an App, and returns its log.
+func migrateAndOpen(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) (string, error) {
 	var log strings.Builder
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	app := daybook.New(pool, cfg)
@@ -63,26 +63,26 @@ func TestFindingsAreLoggedStoredRefusedAndAccepted(t *testing.T) {
 	const id = "json-hidden-field:card.added"
 	pool := postgrestest.New(t)
 
-	log, err := admit(t, pool, daybook.Config{}, registerCards())
+	log, err := migrateAndOpen(t, pool, daybook.Config{}, registerCards())
 	if err != nil || strings.Count(log, "code=json-hidden-field subject=card.added") != 1 {
 		t.Errorf("error %v, log:\n%s", err, log)
 	}
 	wantStoredFindings(t, pool, id)
 
-	_, err = admit(t, pool, daybook.Config{Strict: true, Accept: []string{"json-hidden-field:other"}}, registerCards())
+	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true, Accept: []string{"json-hidden-field:other"}}, registerCards())
 	if apptest.WantError(t, err, "[Number]", "MsgpackJSONTags", `add "`+id+`" to Config.Accept`); !errors.Is(err, daybook.ErrFinding) {
 		t.Errorf("the error does not match ErrFinding: %v", err)
 	}
 
 	for _, accepted := range []string{"json-hidden-field", id} {
-		log, err := admit(t, pool, daybook.Config{Strict: true, Accept: []string{accepted}}, registerCards())
+		log, err := migrateAndOpen(t, pool, daybook.Config{Strict: true, Accept: []string{accepted}}, registerCards())
 		if err != nil || strings.Contains(log, "finding") {
 			t.Errorf("accepting %s: error %v, log:\n%s", accepted, err, log)
 		}
 		wantStoredFindings(t, pool, id+" accepted")
 	}
 
-	_, err = admit(t, pool, daybook.Config{Strict: true}, registerCards(eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
+	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true}, registerCards(eventstore.EncodedAs(eventstore.MsgpackJSONTags)))
 	livetest.Check(t, err)
 	wantStoredFindings(t, pool)
 }
@@ -94,42 +94,42 @@ func TestStrictAllowsARollback(t *testing.T) {
 	inline.Inline = true
 	old := func(app *daybook.App) { apptest.RegisterOrders(app) }
 	next := func(app *daybook.App) { old(app); app.Project(inline) }
-	forgetful := func(app *daybook.App) { old(app); app.Project(apptest.OrderStatus) }
+	withoutInline := func(app *daybook.App) { old(app); app.Project(apptest.OrderStatus) }
 
 	for _, release := range []func(*daybook.App){old, next, old} {
-		_, err := admit(t, pool, strict, release)
+		_, err := migrateAndOpen(t, pool, strict, release)
 		livetest.Check(t, err)
 	}
 	wantStoredFindings(t, pool, "inline-projection-unregistered:inline_status")
 
 	app := daybook.New(pool, strict)
 	defer app.Close()
-	forgetful(app)
+	withoutInline(app)
 	apptest.WantError(t, app.Migrate(t.Context()), "Config.Strict", `"inline_status" will miss`)
 	if livetest.QueryValue[bool](t, pool, "SELECT to_regclass('readmodels.order_status') IS NOT NULL") {
 		t.Error("the refused release was installed")
 	}
 
-	_, err := admit(t, pool, daybook.Config{}, forgetful)
+	_, err := migrateAndOpen(t, pool, daybook.Config{}, withoutInline)
 	livetest.Check(t, err)
-	if _, err := admit(t, pool, strict, forgetful); !errors.Is(err, daybook.ErrFinding) {
+	if _, err := migrateAndOpen(t, pool, strict, withoutInline); !errors.Is(err, daybook.ErrFinding) {
 		t.Errorf("turning Strict on passes for a rollback: %v", err)
 	}
-	_, err = admit(t, pool, strict, old) // it restarts after the rollback
+	_, err = migrateAndOpen(t, pool, strict, old) // it restarts after the rollback
 	livetest.Check(t, err)
 }
 
-func TestFindingsListsTheCurrentOnes(t *testing.T) {
+func TestFindingsReflectCurrentState(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	quiet := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
-	if found, err := quiet.Findings(t.Context()); err != nil || len(found) != 0 {
+	nonPublisher := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
+	if found, err := nonPublisher.Findings(t.Context()); err != nil || len(found) != 0 {
 		t.Fatalf("found %v, error %v", found, err)
 	}
 	apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app); app.Publish("orders", apptest.NewRecorder()) }))
 	livetest.Eventually(t, "the relay is noticed", func() bool {
-		found, err := quiet.Findings(t.Context())
+		found, err := nonPublisher.Findings(t.Context())
 		livetest.Check(t, err)
 		return len(found) == 1 && found[0].Code == "events-not-published"
 	})

@@ -17,36 +17,36 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-func (c club) wantFindings(app *daybook.App, want string) {
-	c.Helper()
-	if got := strings.Join(c.findingIDs(app), " "); got != want {
-		c.Errorf("findings %q, want %q", got, want)
+func (fx privacyFixture) wantErasureFindings(app *daybook.App, want string) {
+	fx.Helper()
+	if got := strings.Join(fx.erasureFindingIDs(app), " "); got != want {
+		fx.Errorf("findings %q, want %q", got, want)
 	}
 }
 
 func TestForgetRepeatsTheErasureOfAnEarlierRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.start(c.app(cardView("async", 1, false), visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
+	fx := newPrivacyFixture(t)
+	app := fx.start(fx.newApp(cardView("async", 1, false), visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
 		visitLog("unrelated", true, "NULL")))
-	c.enrol(app, "ann")
-	c.visit(app, "ann")
-	first := c.forget(app, "ann")
-	if again := c.forget(app, "ann"); !again.CompletedAt.Equal(first.CompletedAt) {
+	fx.enrol(app, "ann")
+	fx.visit(app, "ann")
+	first := fx.forget(app, "ann")
+	if again := fx.forget(app, "ann"); !again.CompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("a current erasure was repeated: %+v", again)
 	}
-	livetest.Exec(t, c.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, scanned_tags = NULL, checked_tags = NULL")
-	livetest.Exec(t, c.pool, "UPDATE joined_v1.joined SET email = $1", emailOf("ann"))
-	c.wantFindings(app.App, "erasure-outdated erasure-unchecked:unrelated")
+	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, scanned_tags = NULL, checked_tags = NULL")
+	livetest.Exec(t, fx.pool, "UPDATE joined_v1.joined SET email = $1", emailOf("ann"))
+	fx.wantErasureFindings(app.App, "erasure-outdated erasure-unchecked:unrelated")
 
 	var list bytes.Buffer
 	livetest.Check(t, app.Erasures().Export(t.Context(), &list))
 	_, err := app.Erasures().Import(t.Context(), &list)
 	livetest.Check(t, err)
-	livetest.Check(t, app.WaitIdle(c.patient()))
-	c.wantLeaks(c.copyTables(), "ann", "")
-	c.wantFindings(app.App, "erasure-unchecked:unrelated")
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
+	fx.wantEmailIn(fx.dumpTables(), "ann", "")
+	fx.wantErasureFindings(app.App, "erasure-unchecked:unrelated")
 }
 
 func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
@@ -62,36 +62,36 @@ func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
 		Name   string `privacy:"personal"`
 		Email  string `privacy:"personal"`
 	}
-	c := newClub(t)
-	app, members := deployMembers(c, func(e before) Card { return Card{Email: e.Email} })
+	fx := newPrivacyFixture(t)
+	app, members := deployMembers(fx, func(e before) Card { return Card{Email: e.Email} })
 	_, err := members.Handle(t.Context(), "1", func(Card) ([]before, error) { return []before{{"ann", "Ann", emailOf("ann")}}, nil })
 	livetest.Check(t, err)
-	first := c.forget(app, "ann")
+	first := fx.forget(app, "ann")
 	livetest.Check(t, members.Snapshots().Rebuild(t.Context(), "1"))
-	c.wantLeaks(c.copyTables(), "ann", "events.data members_v1.email stream_snapshots.data")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "events.data members_v1.email stream_snapshots.data")
 	app.Close()
 
-	app, _ = deployMembers(c, func(e after) Card { return Card{Email: e.Email} })
-	c.wantFindings(app.App, "erasure-outdated")
-	again, err := app.Forget(c.patient(), "ann", "another", "again")
+	app, _ = deployMembers(fx, func(e after) Card { return Card{Email: e.Email} })
+	fx.wantErasureFindings(app.App, "erasure-outdated")
+	again, err := app.Forget(fx.longContext(), "ann", "another", "again")
 	if !errors.Is(err, daybook.ErrFinding) || !strings.HasPrefix(fmt.Sprint(again.NotErased), "[field Email of") {
 		t.Errorf("%+v, %v", again, err)
 	}
 	if again.Request != first.Request || !again.FirstCompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("the audit record is %+v, and was %+v", again, first)
 	}
-	c.wantLeaks(c.copyTables(), "ann", "events.data")
-	c.wantFindings(app.App, "erasure-incomplete")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "events.data")
+	fx.wantErasureFindings(app.App, "erasure-incomplete")
 }
 
 // deployMembers starts a strict App with an aggregate and a view of the event E.
-func deployMembers[E any](c club, card func(E) Card) (clubApp, *aggregate.Repository[Card, E]) {
-	app := daybook.New(c.pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(c.keyset)}})
-	c.Cleanup(app.Close)
+func deployMembers[E any](fx privacyFixture, card func(E) Card) (cardApp, *aggregate.Repository[Card, E]) {
+	app := daybook.New(fx.pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}})
+	fx.Cleanup(app.Close)
 	events := eventstore.NewCatalog(eventstore.TypeOf[E]("member.joined"))
 	members := daybook.Aggregate(app, aggregate.Define("member", func(_ Card, e E) Card { return card(e) }, events), app.Snapshots(snapshot.Every(1)))
 	app.Project(projection.View[string, Card]{Name: "members", Version: 1, Events: events, Folds: []projection.Fold[string, Card]{
 		projection.On(projection.ByStream, func(_ Card, e projection.Event[E]) Card { return card(e.Payload) }),
 	}})
-	return c.start(clubApp{App: app}), members
+	return fx.start(cardApp{App: app}), members
 }

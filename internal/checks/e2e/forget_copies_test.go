@@ -31,20 +31,20 @@ type Visited struct{ Card string }
 
 var visitEvents = eventstore.NewCatalog(eventstore.TypeOf[Visited]("club.visited"))
 
-func (c club) visit(app clubApp, people ...string) {
-	c.Helper()
-	livetest.Check(c, app.WaitIdle(c.patient()))
+func (fx privacyFixture) visit(app cardApp, people ...string) {
+	fx.Helper()
+	livetest.Check(fx, app.WaitIdle(fx.longContext()))
 	for _, person := range people {
 		data, err := visitEvents.Encode(Visited{"of-" + person})
-		livetest.Check(c, err)
-		_, err = app.Store().Append(c.Context(), eventstore.To(eventstore.NewStreamID("visit", person), eventstore.AnyVersion, data))
-		livetest.Check(c, err)
+		livetest.Check(fx, err)
+		_, err = app.Store().Append(fx.Context(), eventstore.To(eventstore.NewStreamID("visit", person), eventstore.AnyVersion, data))
+		livetest.Check(fx, err)
 	}
-	livetest.Check(c, app.WaitIdle(c.patient()))
+	livetest.Check(fx, app.WaitIdle(fx.longContext()))
 }
 
 // visitLog stores, for each visit, the address that the SQL expression email selects for the card $1.
-func visitLog(name string, tables bool, email string) projection.Projection {
+func visitLog(name string, declareTables bool, emailSQL string) projection.Projection {
 	p := projection.Projection{
 		Name: name, Version: 1, Events: visitEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -52,31 +52,31 @@ func visitLog(name string, tables bool, email string) projection.Projection {
 			return err
 		},
 		Handlers: []projection.Handler{projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Visited]) error {
-			projection.Queue(ctx, "INSERT INTO "+name+" VALUES ($1, ("+email+"))", e.Payload.Card)
+			projection.Queue(ctx, "INSERT INTO "+name+" VALUES ($1, ("+emailSQL+"))", e.Payload.Card)
 			return nil
 		})},
 	}
-	if tables {
+	if declareTables {
 		p.Tables = []string{name}
 	}
 	return p
 }
 
 // lookupLog is a visitLog that gets the address in Go, outside its transaction.
-func lookupLog(name string, email func(ctx context.Context, card string) (string, error)) projection.Projection {
+func lookupLog(name string, lookUpEmail func(ctx context.Context, card string) (string, error)) projection.Projection {
 	p := visitLog(name, true, "")
 	p.Handlers[0] = projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Visited]) error {
-		address, err := email(ctx, e.Payload.Card)
+		address, err := lookUpEmail(ctx, e.Payload.Card)
 		projection.Queue(ctx, "INSERT INTO "+name+" VALUES ($1, $2)", e.Payload.Card, address)
 		return err
 	})
 	return p
 }
 
-func (c club) findingIDs(app *daybook.App) (ids []string) {
-	c.Helper()
-	found, err := app.Findings(c.Context())
-	livetest.Check(c, err)
+func (fx privacyFixture) erasureFindingIDs(app *daybook.App) (ids []string) {
+	fx.Helper()
+	found, err := app.Findings(fx.Context())
+	livetest.Check(fx, err)
 	for _, f := range found {
 		if strings.HasPrefix(f.Code, "eras") {
 			ids = append(ids, f.ID())
@@ -89,11 +89,11 @@ func (c club) findingIDs(app *daybook.App) (ids []string) {
 func TestForgetFollowsCopiesBetweenReadModels(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c, view := newClub(t), cardView("async", 1, false)
-	var app clubApp
-	app = c.app(view, visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
+	fx, view := newPrivacyFixture(t), cardView("async", 1, false)
+	var app cardApp
+	app = fx.newApp(view, visitLog("joined", true, "SELECT email FROM readmodels.async WHERE key = $1"),
 		lookupLog("fetched", func(ctx context.Context, card string) (string, error) {
-			row, err := view.Get(ctx, c.pool, card)
+			row, err := view.Get(ctx, fx.pool, card)
 			return row.Email, err
 		}),
 		lookupLog("loaded", func(ctx context.Context, card string) (string, error) {
@@ -101,19 +101,19 @@ func TestForgetFollowsCopiesBetweenReadModels(t *testing.T) {
 			return loaded.State.Email, err
 		}),
 		visitLog("a_chained", true, "SELECT max(email) FROM readmodels.joined WHERE key = $1"), visitLog("unrelated", true, "NULL"))
-	c.enrol(c.start(app), "ann", "bob")
-	c.visit(app, "ann", "bob")
-	c.visit(app, "ann", "bob") // now the chained log is certain to find an address
+	fx.enrol(fx.start(app), "ann", "bob")
+	fx.visit(app, "ann", "bob")
+	fx.visit(app, "ann", "bob") // now the chained log is certain to find an address
 	const copies = "async_v1.email joined.email fetched.email loaded.email a_chained.email stream_snapshots.data"
-	c.wantLeaks(c.copyTables(), "ann", copies)
-	livetest.Exec(t, c.pool, "UPDATE unrelated_v1.unrelated SET email = 'kept'") // a rebuild undoes it
-	livetest.Exec(t, c.pool, "CREATE MATERIALIZED VIEW report AS SELECT count(*) FROM readmodels.async")
+	fx.wantEmailIn(fx.dumpTables(), "ann", copies)
+	livetest.Exec(t, fx.pool, "UPDATE unrelated_v1.unrelated SET email = 'kept'") // a rebuild undoes it
+	livetest.Exec(t, fx.pool, "CREATE MATERIALIZED VIEW report AS SELECT count(*) FROM readmodels.async")
 
-	status := c.forget(app, "ann")
-	dump := c.copyTables()
-	c.wantLeaks(dump, "ann", "")
-	c.wantLeaks(dump, "bob", copies)
-	if got := fmt.Sprint(c.findingIDs(app.App)); got != "[erasure-unchecked:report erasure-unchecked:unrelated]" || len(status.Unchecked) != 2 || !strings.Contains(dump, "kept") {
+	status := fx.forget(app, "ann")
+	dump := fx.dumpTables()
+	fx.wantEmailIn(dump, "ann", "")
+	fx.wantEmailIn(dump, "bob", copies)
+	if got := fmt.Sprint(fx.erasureFindingIDs(app.App)); got != "[erasure-unchecked:report erasure-unchecked:unrelated]" || len(status.Unchecked) != 2 || !strings.Contains(dump, "kept") {
 		t.Errorf("findings %s, status %+v", got, status)
 	}
 }
@@ -121,20 +121,20 @@ func TestForgetFollowsCopiesBetweenReadModels(t *testing.T) {
 func TestForgetWaitsForReadersThatCannotBeRebuilt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
+	fx := newPrivacyFixture(t)
 	const join = "SELECT email FROM readmodels.inline WHERE key = $1"
 	logs := []projection.Projection{visitLog("joined", false, join), visitLog("joined_inline", false, join), visitLog("unrelated", false, "NULL"), visitLog("unrelated_inline", false, "NULL")}
 	logs[1].Inline, logs[3].Inline = true, true
 	visits := projection.View[string, Card]{Name: "visits", Version: 1, Inline: true, Events: visitEvents, Folds: []projection.Fold[string, Card]{
 		projection.On(projection.ByStream, func(c Card, _ projection.Event[Visited]) Card { return c }),
 	}}
-	deploy := func() clubApp {
-		return c.start(c.app(cardView("inline", 1, true), visits, logs[0], logs[1], logs[2], logs[3]))
+	deploy := func() cardApp {
+		return fx.start(fx.newApp(cardView("inline", 1, true), visits, logs[0], logs[1], logs[2], logs[3]))
 	}
 	app := deploy()
-	c.enrol(app, "ann")
-	c.visit(app, "ann")
-	status, err := app.Forget(c.patient(), "ann", "support", "test")
+	fx.enrol(app, "ann")
+	fx.visit(app, "ann")
+	status, err := app.Forget(fx.longContext(), "ann", "support", "test")
 	if !errors.Is(err, erasure.ErrPending) || len(status.Pending) != 2 || strings.Count(err.Error(), "reads inline and cannot be rebuilt") != 2 {
 		t.Fatalf("%+v, %v", status, err)
 	}
@@ -149,22 +149,22 @@ func TestForgetWaitsForReadersThatCannotBeRebuilt(t *testing.T) {
 		app = deploy()
 	}
 	addCallbacks(logs[:2])
-	if status := c.forget(app, "ann"); len(status.Unchecked) != 2 {
+	if status := fx.forget(app, "ann"); len(status.Unchecked) != 2 {
 		t.Errorf("unchecked: %q", status.Unchecked)
 	}
-	c.wantLeaks(c.copyTables(), "ann", "")
+	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 
 	addCallbacks(logs[2:])
-	livetest.Until(t, c.pool, "OnForget is called for the completed erasure", "SELECT NOT EXISTS (TABLE unrelated UNION ALL TABLE unrelated_inline)")
-	if status := c.forget(app, "ann"); len(status.Unchecked) != 0 {
+	livetest.Until(t, fx.pool, "OnForget is called for the completed erasure", "SELECT NOT EXISTS (TABLE unrelated UNION ALL TABLE unrelated_inline)")
+	if status := fx.forget(app, "ann"); len(status.Unchecked) != 0 {
 		t.Errorf("unchecked: %q", status.Unchecked)
 	}
 }
 
-func TestForgetNamesAHandlerThatWritesOutsideItsTables(t *testing.T) {
+func TestForgetReportsWritesToUndeclaredTables(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
+	fx := newPrivacyFixture(t)
 	list := mailingList("list", true, false)
 	list.Handlers = append(list.Handlers, projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Enrolled]) error {
 		if !projection.Replaying(ctx) {
@@ -172,14 +172,14 @@ func TestForgetNamesAHandlerThatWritesOutsideItsTables(t *testing.T) {
 		}
 		return nil
 	}))
-	livetest.Exec(t, c.pool, "CREATE TABLE sent (email text)")
-	app := c.start(c.app(list))
-	c.enrol(app, "ann", "bob")
-	livetest.Check(t, app.WaitIdle(c.patient()))
-	c.forget(app, "ann")
-	livetest.Check(t, admin.New(c.pool, "").Rebuild(t.Context(), "list"))
-	livetest.Until(t, c.pool, "the rebuild ends", "SELECT min(version) > 0 FROM daybook.projection_versions")
-	if status := c.forget(app, "ann"); len(status.Unchecked) != 1 {
+	livetest.Exec(t, fx.pool, "CREATE TABLE sent (email text)")
+	app := fx.start(fx.newApp(list))
+	fx.enrol(app, "ann", "bob")
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
+	fx.forget(app, "ann")
+	livetest.Check(t, admin.New(fx.pool, "").Rebuild(t.Context(), "list"))
+	livetest.Until(t, fx.pool, "the rebuild ends", "SELECT min(version) > 0 FROM daybook.projection_versions")
+	if status := fx.forget(app, "ann"); len(status.Unchecked) != 1 {
 		t.Errorf("a table outside Tables is not named: %+v", status)
 	}
 }
@@ -187,17 +187,17 @@ func TestForgetNamesAHandlerThatWritesOutsideItsTables(t *testing.T) {
 func TestForgetWithTheGrantsOfAnEarlierRelease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	c.enrol(c.app(), "ann", "bob")
-	worker := livetest.RuntimeRole(t, c.pool, "daybook")
+	fx := newPrivacyFixture(t)
+	fx.enrol(fx.newApp(), "ann", "bob")
+	worker := livetest.RuntimeRole(t, fx.pool, "daybook")
 	role := pgx.Identifier{livetest.QueryValue[string](t, worker, "SELECT current_user")}.Sanitize()
-	livetest.Exec(t, c.pool, "REVOKE UPDATE (projections, readers, not_erased) ON daybook.erasures FROM "+role)
-	livetest.Exec(t, c.pool, "REVOKE EXECUTE ON FUNCTION daybook.erase_all_copies FROM "+role)
-	_, err := erasure.New(worker, "").Forget(c.patient(), erasure.Request{Subject: "bob", Actor: "support", Reason: "test"})
+	livetest.Exec(t, fx.pool, "REVOKE UPDATE (projections, readers, not_erased) ON daybook.erasures FROM "+role)
+	livetest.Exec(t, fx.pool, "REVOKE EXECUTE ON FUNCTION daybook.erase_all_copies FROM "+role)
+	_, err := erasure.New(worker, "").Forget(fx.longContext(), erasure.Request{Subject: "bob", Actor: "support", Reason: "test"})
 	livetest.Check(t, err)
-	dump := c.copyTables()
-	c.wantLeaks(dump, "bob", "")
-	c.wantLeaks(dump, "ann", "stream_snapshots.data")
+	dump := fx.dumpTables()
+	fx.wantEmailIn(dump, "bob", "")
+	fx.wantEmailIn(dump, "ann", "stream_snapshots.data")
 }
 
 type (
@@ -231,9 +231,9 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 	for _, codec := range []eventstore.Codec{eventstore.Msgpack, eventstore.JSON} {
 		t.Run(codec.ContentType(), func(t *testing.T) {
 			t.Parallel()
-			c, cfg := newClub(t), daybook.Config{}
-			cfg.Privacy.KMS = privacy.LocalKeyset(c.keyset)
-			first := daybook.New(c.pool, cfg)
+			fx, cfg := newPrivacyFixture(t), daybook.Config{}
+			cfg.Privacy.KMS = privacy.LocalKeyset(fx.keyset)
+			first := daybook.New(fx.pool, cfg)
 			members := daybook.Aggregate(first, aggregate.Define("member", func(n int, _ signedUp) int { return n },
 				eventstore.NewCatalog(eventstore.TypeOf[signedUp]("signed_up", eventstore.EncodedAs(codec)))))
 			livetest.Check(t, first.Migrate(t.Context()))
@@ -247,7 +247,7 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 			first.Close()
 
 			cfg.Strict = true
-			app := daybook.New(c.pool, cfg)
+			app := daybook.New(fx.pool, cfg)
 			t.Cleanup(app.Close)
 			renamed := map[bool]string{true: "number", false: "Phone"}[codec == eventstore.JSON]
 			events := eventstore.NewCatalog(eventstore.TypeOf[signedUpTagged]("signed_up", eventstore.EncodedAs(codec), eventstore.RenameField(1, "Tel", renamed)))
@@ -255,23 +255,23 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 			app.Project(projection.View[string, Card]{Name: "phones", Version: 1, Events: events, Folds: []projection.Fold[string, Card]{
 				projection.On(projection.ByStream, func(_ Card, e projection.Event[signedUpTagged]) Card { return Card{Email: e.Payload.Phone} }),
 			}})
-			livetest.Check(t, c.start(clubApp{App: app}).WaitIdle(c.patient()))
+			livetest.Check(t, fx.start(cardApp{App: app}).WaitIdle(fx.longContext()))
 
 			want := map[string]string{"ann": "field Tel of", "300": "field Pupils.*.Details.Nick of", "bob": "", "301": ""}
 			for subject := range want {
 				livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: subject, Actor: "support", Reason: "test"}))
 			}
 			for subject, field := range want {
-				status, err := app.Forget(c.patient(), subject, "support", "test")
+				status, err := app.Forget(fx.longContext(), subject, "support", "test")
 				if field == "" && (err != nil || status.Unencrypted != 0) ||
 					field != "" && (!errors.Is(err, daybook.ErrFinding) || status.Unencrypted != 1 || len(status.NotErased) != 1 || !strings.HasPrefix(status.NotErased[0], field)) {
 					t.Errorf("%+v, %v, want %q", status, err, field)
 				}
 			}
-			if got := livetest.QueryValue[string](t, c.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.Erased {
+			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.phones WHERE key = 'of-ann'"); got != privacy.Erased {
 				t.Errorf("the view has %q", got)
 			}
-			if got := fmt.Sprint(c.findingIDs(app)); got != "[erasure-incomplete]" {
+			if got := fmt.Sprint(fx.erasureFindingIDs(app)); got != "[erasure-incomplete]" {
 				t.Errorf("findings %s", got)
 			}
 		})
@@ -281,16 +281,16 @@ func TestForgetFindsFieldsThatWereTaggedLater(t *testing.T) {
 func TestPendingErasuresShareOneScanAndOneRebuild(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.start(c.app(cardView("async", 1, false)))
+	fx := newPrivacyFixture(t)
+	app := fx.start(fx.newApp(cardView("async", 1, false)))
 	var people []string
 	for i := range 30 {
 		people = append(people, fmt.Sprint("person", i))
 	}
-	c.enrol(app, append(people, "bob")...)
-	livetest.Check(t, app.WaitIdle(c.patient()))
+	fx.enrol(app, append(people, "bob")...)
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
 	app.Close()
-	livetest.Exec(t, c.pool, `
+	livetest.Exec(t, fx.pool, `
 CREATE TABLE steps (step text, tx xid8 DEFAULT pg_current_xact_id());
 CREATE FUNCTION count_step() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.steps VALUES (TG_ARGV[0]); RETURN NULL; END $$;
 CREATE TRIGGER scan AFTER UPDATE OF events ON daybook.erasures FOR EACH ROW EXECUTE FUNCTION count_step('scan');
@@ -299,20 +299,20 @@ CREATE TRIGGER copies AFTER UPDATE ON daybook.schedule_firings EXECUTE FUNCTION 
 	for _, person := range people {
 		livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: person, Actor: "support", Reason: "test"}))
 	}
-	c.start(c.app(cardView("async", 1, false)))
-	c.start(c.app(cardView("async", 1, false)))
-	c.awaitErasures()
-	got := livetest.QueryColumn[string](t, c.pool, `
+	fx.start(fx.newApp(cardView("async", 1, false)))
+	fx.start(fx.newApp(cardView("async", 1, false)))
+	fx.awaitErasures()
+	got := livetest.QueryColumn[string](t, fx.pool, `
 SELECT step || ' ' || CASE step WHEN 'scan' THEN count(DISTINCT tx) ELSE count(*) END FROM steps GROUP BY step ORDER BY step`)
 	if want := "[copies 2 rebuild 1 scan 1]"; fmt.Sprint(got) != want {
 		t.Errorf("%v, want %s", got, want)
 	}
-	dump := c.copyTables()
+	dump := fx.dumpTables()
 	for _, person := range people {
-		c.wantLeaks(dump, person, "")
+		fx.wantEmailIn(dump, person, "")
 	}
-	c.wantLeaks(dump, "bob", "async_v1.email stream_snapshots.data")
-	if !livetest.QueryValue[bool](t, c.pool, "SELECT bool_and(events = 1) FROM daybook.erasures") {
+	fx.wantEmailIn(dump, "bob", "async_v1.email stream_snapshots.data")
+	if !livetest.QueryValue[bool](t, fx.pool, "SELECT bool_and(events = 1) FROM daybook.erasures") {
 		t.Error("the events were not counted per subject")
 	}
 }
@@ -320,25 +320,25 @@ SELECT step || ' ' || CASE step WHEN 'scan' THEN count(DISTINCT tx) ELSE count(*
 func TestForgetWaitsForMissingHistory(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.app()
-	c.enrol(app, "ann")
-	table := livetest.QueryValue[string](t, c.pool, "SELECT tableoid::regclass::text FROM daybook.events")
-	bounds := livetest.QueryValue[string](t, c.pool, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1::text::regclass", table)
-	livetest.Exec(t, c.pool, "ALTER TABLE daybook.events DETACH PARTITION "+table)
-	if _, err := app.Forget(c.patient(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !errors.Is(err, eventstore.ErrHistory) {
+	fx := newPrivacyFixture(t)
+	app := fx.newApp()
+	fx.enrol(app, "ann")
+	table := livetest.QueryValue[string](t, fx.pool, "SELECT tableoid::regclass::text FROM daybook.events")
+	bounds := livetest.QueryValue[string](t, fx.pool, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1::text::regclass", table)
+	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.events DETACH PARTITION "+table)
+	if _, err := app.Forget(fx.longContext(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !errors.Is(err, eventstore.ErrHistory) {
 		t.Errorf("without the subject's events: %v", err)
 	}
-	livetest.Exec(t, c.pool, "ALTER TABLE daybook.events ATTACH PARTITION "+table+" "+bounds)
-	if status := c.forget(app, "ann"); status.Events != 1 {
+	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.events ATTACH PARTITION "+table+" "+bounds)
+	if status := fx.forget(app, "ann"); status.Events != 1 {
 		t.Errorf("%+v", status)
 	}
 }
 
-func TestForgetNamesCopiesOutsideReadModels(t *testing.T) {
+func TestForgetReportsCopiesOutsideReadModels(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
+	fx := newPrivacyFixture(t)
 	type invite struct{ Guest, Contact string }
 	type taggedInvite struct {
 		Guest   string `privacy:"subject"`
@@ -346,26 +346,26 @@ func TestForgetNamesCopiesOutsideReadModels(t *testing.T) {
 	}
 	logins := func(name string, onFire func(context.Context, pgx.Tx, window.Row[int]) error) projection.Definition {
 		return window.New(window.Config[int]{
-			Name: name, Version: 1, Events: clubEvents, Windows: window.Tumbling(time.Hour), OnFire: onFire,
+			Name: name, Version: 1, Events: cardEvents, Windows: window.Tumbling(time.Hour), OnFire: onFire,
 			Folds: []window.Fold[int]{window.On(
 				func(e projection.Event[Enrolled]) (string, time.Time) { return e.Payload.Email, time.Unix(1, 0) },
 				func(n int, _ projection.Event[Enrolled]) (int, error) { return n + 1, nil })},
 		})
 	}
 	windows := []projection.Definition{logins("quiet", nil), logins("firing", func(context.Context, pgx.Tx, window.Row[int]) error { return nil })}
-	first := c.app(windows...)
+	first := fx.newApp(windows...)
 	first.Relay(apptest.NewRecorder())
 	registerInvites(first, func(e Enrolled) invite { return invite{e.Person, e.Email} })
-	c.enrol(c.start(first), "ann")
-	livetest.Check(t, pgx.BeginFunc(t.Context(), c.pool, func(tx pgx.Tx) error {
+	fx.enrol(fx.start(first), "ann")
+	livetest.Check(t, pgx.BeginFunc(t.Context(), fx.pool, func(tx pgx.Tx) error {
 		return outbox.Enqueue(t.Context(), tx, outbox.Message{Topic: "crm", Key: "ann", Type: "contact", Data: []byte(emailOf("ann"))})
 	}))
-	livetest.Check(t, first.WaitIdle(c.patient()))
+	livetest.Check(t, first.WaitIdle(fx.longContext()))
 	first.Close()
 
-	app := c.app(windows...)
+	app := fx.newApp(windows...)
 	registerInvites(app, func(e Enrolled) taggedInvite { return taggedInvite{e.Person, e.Email} })
-	status := c.forget(c.start(app), "ann")
+	status := fx.forget(fx.start(app), "ann")
 	notErased := strings.Join(status.NotErased, "; ")
 	if status.Unencrypted != 0 || !strings.Contains(notErased, `field Contact of command "card.invite"`) || !strings.Contains(notErased, `field Contact of saga state "invites v1"`) {
 		t.Errorf("%+v", status)
@@ -380,10 +380,10 @@ func TestForgetNamesCopiesOutsideReadModels(t *testing.T) {
 }
 
 // registerInvites adds a saga that stores an invitation as its state, and sends it as a command.
-func registerInvites[I any](app clubApp, invite func(Enrolled) I) {
+func registerInvites[I any](app cardApp, invite func(Enrolled) I) {
 	daybook.Command(app.App, "card.invite", app.cards, func(I, Card) ([]Enrolled, error) { return nil, nil })
 	app.Sagas(saga.Define(saga.Process[I]{
-		Name: "invites", Version: 1, Events: clubEvents,
+		Name: "invites", Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) I { return invite(e.Payload) }),
 		Steps: []saga.Step[I]{{Name: "invite", Send: saga.Send(func(s I) (string, I) { return "desk", s }), Pivot: true}},
 	}))

@@ -13,19 +13,19 @@ import (
 func TestForgetReachesGroupedAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c, ctx := newClub(t), t.Context()
-	app := c.start(c.app())
+	fx, ctx := newPrivacyFixture(t), t.Context()
+	app := fx.start(fx.newApp())
 	store, err := app.Open(ctx)
 	livetest.Check(t, err)
 	count := func(from string, args ...any) (n int) {
-		livetest.Check(t, c.pool.QueryRow(ctx, "SELECT count(*) FROM "+from, args...).Scan(&n))
+		livetest.Check(t, fx.pool.QueryRow(ctx, "SELECT count(*) FROM "+from, args...).Scan(&n))
 		return n
 	}
-	livetest.Exec(t, c.pool, `ALTER TABLE daybook.events ADD grouped boolean DEFAULT current_setting('daybook.group_heads', true) <> ''`)
+	livetest.Exec(t, fx.pool, `ALTER TABLE daybook.events ADD grouped boolean DEFAULT current_setting('daybook.group_heads', true) <> ''`)
 
 	// Four blocked appends make the next one join a group.
 	write := eventstore.To(eventstore.NewStreamID("busy", "1"), eventstore.AnyVersion, eventstore.EventData{Type: "busy"})
-	tx, err := c.pool.Begin(ctx)
+	tx, err := fx.pool.Begin(ctx)
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(ctx) }()
 	_, err = store.WithTx(tx).Append(ctx, write)
@@ -37,7 +37,7 @@ func TestForgetReachesGroupedAppends(t *testing.T) {
 	livetest.Eventually(t, "four blocked appends", func() bool {
 		return count(`pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%streams%'`) >= 4
 	})
-	_, err = app.Send(c.patient(), "of-ann", Enrol{"ann", emailOf("ann")})
+	_, err = app.Send(fx.longContext(), "of-ann", Enrol{"ann", emailOf("ann")})
 	livetest.Check(t, err)
 	livetest.Check(t, tx.Rollback(ctx))
 	livetest.Check(t, blocked.Wait())
@@ -45,7 +45,7 @@ func TestForgetReachesGroupedAppends(t *testing.T) {
 	if n := count(`daybook.events WHERE grouped AND position($1::bytea IN data) = 0`, []byte(emailOf("ann"))); n != 1 {
 		t.Errorf("%d encrypted events were stored by a group, want 1", n)
 	}
-	if status := c.forget(app, "ann"); status.Events != 1 {
+	if status := fx.forget(app, "ann"); status.Events != 1 {
 		t.Errorf("the erasure found %d events, want 1", status.Events)
 	}
 }

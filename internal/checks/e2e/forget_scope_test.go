@@ -30,10 +30,10 @@ type (
 
 func (renewCard) decide(c Card) ([]Enrolled, error) { return nil, fmt.Errorf("%s owes fees", c.Email) }
 
-// referrals fails, quoting its state, when someone enrols with the key of an instance as address.
-func referrals(name string) saga.Definition {
+// referralSaga fails, quoting its state, when someone enrols with the key of an instance as address.
+func referralSaga(name string) saga.Definition {
 	return saga.Define(saga.Flow[Enrolled]{
-		Name: name, Version: 1, Events: clubEvents,
+		Name: name, Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) Enrolled { return e.Payload }),
 		Reactions: []saga.Reaction[Enrolled]{saga.ReactKey(saga.KeyOf(func(e saga.Event[Enrolled]) string { return e.Payload.Email }),
 			func(s Enrolled, e saga.Event[Enrolled], _ *saga.Effects) Enrolled {
@@ -48,20 +48,20 @@ func referrals(name string) saga.Definition {
 func TestForgetKeepsTheErrorTextsOfOtherSubjects(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.app()
-	app.Sagas(referrals("referrals"))
+	fx := newPrivacyFixture(t)
+	app := fx.newApp()
+	app.Sagas(referralSaga("referrals"))
 	daybook.Command(app.App, "card.renew", app.cards, renewCard.decide)
 	daybook.Handle(app.App, "card.inspect", func(ctx context.Context, _ string, i inspectCard) (bus.Reply, error) {
 		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error { return app.cards.In(w, i.Card).Decide(renewCard{}.decide) })
 		return bus.Reply{}, err
 	})
-	c.start(app)
+	fx.start(app)
 	const escaped = `zoë\"` // as part of a saga's key
-	c.enrol(app, "ann", "anna")
+	fx.enrol(app, "ann", "anna")
 	_, err := app.Send(t.Context(), escaped, Enrol{"ann", emailOf("ann")})
 	livetest.Check(t, err)
-	livetest.Check(t, app.WaitIdle(c.patient()))
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
 	for i, card := range []string{"of-ann", "of-anna", escaped} {
 		_, err = app.Send(t.Context(), card, renewCard{}, bus.WithKey(fmt.Sprint("renew", i)))
 		apptest.WantError(t, err, "owes fees")
@@ -72,27 +72,27 @@ func TestForgetKeepsTheErrorTextsOfOtherSubjects(t *testing.T) {
 		_, err = app.Send(t.Context(), fmt.Sprint("guest", i), Enrol{"guest", card})
 		livetest.Check(t, err)
 	}
-	livetest.Until(t, c.pool, "all failures are stored", `
+	livetest.Until(t, fx.pool, "all failures are stored", `
 SELECT (SELECT count(*) = 3 FROM daybook.letters) AND (SELECT count(*) = 6 FROM daybook.operations WHERE state = 'refused')`)
 	app.Close()
-	livetest.Exec(t, c.pool, "DELETE FROM daybook.outbox WHERE type = 'card.renew'") // as cleaning does
-	livetest.Exec(t, c.pool, "UPDATE daybook.consumers SET state = 'stopped', reason = 'disk full'")
+	livetest.Exec(t, fx.pool, "DELETE FROM daybook.outbox WHERE type = 'card.renew'") // as cleaning does
+	livetest.Exec(t, fx.pool, "UPDATE daybook.consumers SET state = 'stopped', reason = 'disk full'")
 	const copies = "letters.errors letters.first_errors operations.reason outcomes.reason stream_snapshots.data"
-	before := c.copyTables()
-	c.wantLeaks(before, "ann", copies)
+	before := fx.dumpTables()
+	fx.wantEmailIn(before, "ann", copies)
 	forget := func(subject string, kept ...string) string {
-		c.forget(app, subject)
-		after := c.copyTables()
+		fx.forget(app, subject)
+		after := fx.dumpTables()
 		for _, text := range kept {
 			if got, want := strings.Count(after, text), strings.Count(before, text); got != want || want == 0 {
 				t.Errorf("after forgetting %s, %q occurs %d times, want %d", subject, text, got, want)
 			}
 		}
-		c.wantLeaks(after, "anna", copies)
+		fx.wantEmailIn(after, "anna", copies)
 		return after
 	}
 	forget("desk", emailOf("ann"), emailOf("anna"), "disk full") // a target, but no subject
-	c.wantLeaks(forget("ann", emailOf("anna")), "ann", "")
+	fx.wantEmailIn(forget("ann", emailOf("anna")), "ann", "")
 }
 
 func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
@@ -101,34 +101,34 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 	for _, catchUp := range []bool{true, false} {
 		t.Run(fmt.Sprint("CatchUp=", catchUp), func(t *testing.T) {
 			t.Parallel()
-			c, channel := newClub(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+			fx, channel := newPrivacyFixture(t), gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 			t.Cleanup(func() { livetest.Check(t, channel.Close()) })
-			app, cfg := c.app(), outbox.SubscriptionConfig{Topic: "cards", Group: "club"}
+			app, cfg := fx.newApp(), outbox.SubscriptionConfig{Topic: "cards", Group: "club"}
 			app.Publish("cards", channel)
-			store, err := c.start(app).Open(t.Context())
+			store, err := fx.start(app).Open(t.Context())
 			if livetest.Check(t, err); catchUp {
 				cfg.CatchUp = store.Log()
 			}
 			topic, err := outbox.NewSubscription(store.Outbox(), channel, cfg)
 			livetest.Check(t, err)
-			fed := []projection.Definition{cardView("async", 1, false), mailingList("called", true, true), mailingList("rebuilt", true, false)}
-			livetest.Check(t, projection.Install(t.Context(), c.pool, fed...))
-			runner, err := projection.NewRunner(c.pool, topic, projection.Config{}, fed...)
+			projections := []projection.Definition{cardView("async", 1, false), mailingList("called", true, true), mailingList("rebuilt", true, false)}
+			livetest.Check(t, projection.Install(t.Context(), fx.pool, projections...))
+			runner, err := projection.NewRunner(fx.pool, topic, projection.Config{}, projections...)
 			livetest.Check(t, err)
 			livetest.Start(t, runner.Run)
-			c.enrol(app, "ann", "bob")
-			livetest.Until(t, c.pool, "all copies exist", `
+			fx.enrol(app, "ann", "bob")
+			livetest.Until(t, fx.pool, "all copies exist", `
 SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodels.called) + (SELECT count(*) FROM readmodels.rebuilt) = 6`)
 
-			livetest.Exec(t, c.pool, "UPDATE readmodels.async_v1 SET visits = 7") // a rebuild undoes it
-			if c.forget(app, "unknown"); livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels.async WHERE visits = 7") != 2 {
+			livetest.Exec(t, fx.pool, "UPDATE readmodels.async_v1 SET visits = 7") // a rebuild undoes it
+			if fx.forget(app, "unknown"); livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels.async WHERE visits = 7") != 2 {
 				t.Error("an unknown subject caused a rebuild")
 			}
-			c.forget(app, "ann")
-			dump := c.copyTables()
-			c.wantLeaks(dump, "ann", "")
-			c.wantLeaks(dump, "bob", "async_v1.email called.email rebuilt.email stream_snapshots.data")
-			if got := livetest.QueryValue[string](t, c.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.Erased {
+			fx.forget(app, "ann")
+			dump := fx.dumpTables()
+			fx.wantEmailIn(dump, "ann", "")
+			fx.wantEmailIn(dump, "bob", "async_v1.email called.email rebuilt.email stream_snapshots.data")
+			if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.async WHERE key = 'of-ann'"); got != privacy.Erased {
 				t.Errorf("the view has %q", got)
 			}
 		})
@@ -138,19 +138,19 @@ SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodel
 func TestEraseCopiesChangesOnlyAForgottenSubject(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.app()
+	fx := newPrivacyFixture(t)
+	app := fx.newApp()
 	subjects := []string{"bob", "ann", strings.Repeat("x", 127), strings.Repeat("é", 64), strings.Repeat("x", 512)} // lengths of one and two bytes
-	c.enrol(app, "bob")
+	fx.enrol(app, "bob")
 	for i, subject := range subjects {
 		_, err := app.Send(t.Context(), "of-bob", Greet{subject, "address"}, bus.WithKey(fmt.Sprint(i)))
 		apptest.WantError(t, err, "bounces")
 	}
-	if !livetest.QueryValue[bool](t, c.pool, `
+	if !livetest.QueryValue[bool](t, fx.pool, `
 SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_privilege('public', oid, 'EXECUTE') FROM pg_proc WHERE proname = 'erase_copies'`) {
 		t.Error("the function is public, or uses the caller's search_path")
 	}
-	worker := livetest.RuntimeRole(t, c.pool, "daybook")
+	worker := livetest.RuntimeRole(t, fx.pool, "daybook")
 	livetest.Exec(t, worker, "INSERT INTO daybook.erasures (subject, number, actor, reason, requested_at) VALUES ('bob', 1, '', '', now())")
 	for _, subject := range []any{"ann", "bob", "", nil} {
 		_, err := worker.Exec(t.Context(), "SELECT daybook.erase_copies($1)", subject)
@@ -161,7 +161,7 @@ SELECT 'search_path=pg_catalog, pg_temp' = ANY (proconfig) AND NOT has_function_
 		livetest.Exec(t, worker, "UPDATE daybook.erasures SET streams = '{card-of-bob}'")
 		livetest.Exec(t, worker, "SELECT daybook.erase_copies($1)", subject)
 	}
-	if kept := livetest.QueryColumn[string](t, c.pool, "SELECT key FROM daybook.outcomes WHERE reason LIKE '%bounces%'"); !slices.Equal(kept, []string{"0"}) {
+	if kept := livetest.QueryColumn[string](t, fx.pool, "SELECT key FROM daybook.outcomes WHERE reason LIKE '%bounces%'"); !slices.Equal(kept, []string{"0"}) {
 		t.Errorf("refusals %q are kept, want only that of bob", kept)
 	}
 }

@@ -34,7 +34,7 @@ import (
 type Lookup Enrolled
 
 // registerWelcome adds a saga that gets stuck on a refusal which quotes the address.
-func registerWelcome(app clubApp) {
+func registerWelcome(app cardApp) {
 	daybook.Handle(app.App, "card.lookup", func(ctx context.Context, _ string, c Lookup) (bus.Reply, error) {
 		commands.Progress(ctx, 0.5, "looking up "+c.Email)
 		_, err := aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
@@ -44,7 +44,7 @@ func registerWelcome(app clubApp) {
 		return bus.Reply{Result: c.Email}, err
 	})
 	app.Sagas(saga.Define(saga.Process[Enrolled]{
-		Name: "welcome", Version: 1, Events: clubEvents,
+		Name: "welcome", Version: 1, Events: cardEvents,
 		Start: saga.StartOn(func(e saga.Event[Enrolled]) Enrolled { return e.Payload }),
 		Steps: []saga.Step[Enrolled]{
 			{Name: "lookup", Send: saga.Send(func(s Enrolled) (string, Lookup) { return "desk", Lookup(s) }), Pivot: true},
@@ -56,18 +56,18 @@ func registerWelcome(app clubApp) {
 func TestForgetLeavesNothingInADump(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	testForgetEverywhere(t, func(c club) string { return c.client("pg_dump") })
+	testForgetEverywhere(t, func(fx privacyFixture) string { return fx.runPGClient("pg_dump") })
 }
 
 // This variant needs no PostgreSQL client programs.
 func TestForgetLeavesNothingInAnyTable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	testForgetEverywhere(t, club.copyTables)
+	testForgetEverywhere(t, privacyFixture.dumpTables)
 }
 
-func testForgetEverywhere(t *testing.T, dumpOf func(club) string) {
-	c := newClub(t)
+func testForgetEverywhere(t *testing.T, dumpOf func(privacyFixture) string) {
+	fx := newPrivacyFixture(t)
 	byEmail, inlineList, failing := cardView("by_email", 1, false), mailingList("inline_list", false, true), mailingList("failing", false, true)
 	byEmail.Folds[0] = projection.On(func(e projection.Event[Enrolled]) string { return e.Payload.Email }, foldCard)
 	inlineList.Inline = true
@@ -75,11 +75,11 @@ func testForgetEverywhere(t *testing.T, dumpOf func(club) string) {
 		return fmt.Errorf("cannot mail %s", e.Payload.Email)
 	})
 	async, inline := cardView("async", 1, false), cardView("inline", 1, true)
-	app, other := c.app(async, inline, byEmail, inlineList, failing, mailingList("called", true, true), mailingList("rebuilt", true, false)), c.app()
+	app, other := fx.newApp(async, inline, byEmail, inlineList, failing, mailingList("called", true, true), mailingList("rebuilt", true, false)), fx.newApp()
 	registerWelcome(app)
 	app.Publish("cards", apptest.NewRecorder())
-	c.enrol(c.start(app), "ann", "bob")
-	livetest.Until(t, c.pool, "all copies exist", `
+	fx.enrol(fx.start(app), "ann", "bob")
+	livetest.Until(t, fx.pool, "all copies exist", `
 SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked')
    AND (SELECT count(*) = 2 FROM readmodels.async) AND (SELECT count(*) = 2 FROM readmodels.by_email)
    AND (SELECT count(*) = 2 FROM readmodels.called) AND (SELECT count(*) = 2 FROM readmodels.rebuilt)
@@ -87,91 +87,91 @@ SELECT (SELECT count(*) = 2 FROM daybook.sagas WHERE stuck <> '') AND (SELECT co
 	const copies = `async_v1.email inline_v1.email by_email_v1.key by_email_v1.email inline_list.email called.email rebuilt.email
 		stream_snapshots.data letters.errors letters.first_errors operations.note operations.reason operations.result outcomes.result outbox.data
 		sagas.stuck_text sagas.progress saga_history.text saga_commands.reason outcomes.reason`
-	c.wantLeaks(dumpOf(c), "ann", copies)
-	c.wantCard(other, "ann", Card{emailOf("ann"), 1})
+	fx.wantEmailIn(dumpOf(fx), "ann", copies)
+	fx.wantCard(other, "ann", Card{emailOf("ann"), 1})
 
-	status := c.forget(app, "ann")
+	status := fx.forget(app, "ann")
 	if status.Actor != "support" || status.Reason != "ticket 7" || status.Events != 1 || !status.CompletedAt.After(status.RequestedAt) {
 		t.Errorf("audit record %+v", status)
 	}
-	dump := dumpOf(c)
-	c.wantLeaks(dump, "ann", "")
-	c.wantLeaks(dump, "bob", copies)
+	dump := dumpOf(fx)
+	fx.wantEmailIn(dump, "ann", "")
+	fx.wantEmailIn(dump, "bob", copies)
 	for person, want := range map[string]Card{"ann": {privacy.Erased, 1}, "bob": {emailOf("bob"), 1}} {
-		c.wantCard(app, person, want)
-		c.wantCard(other, person, want)
+		fx.wantCard(app, person, want)
+		fx.wantCard(other, person, want)
 		for _, view := range []string{"async", "inline"} {
-			if !livetest.QueryValue[bool](t, c.pool, "SELECT email = $2 AND visits = 1 FROM readmodels."+view+" WHERE key = $1", "of-"+person, want.Email) {
+			if !livetest.QueryValue[bool](t, fx.pool, "SELECT email = $2 AND visits = 1 FROM readmodels."+view+" WHERE key = $1", "of-"+person, want.Email) {
 				t.Errorf("view %s lacks %+v", view, want)
 			}
 		}
 	}
-	for _, data := range livetest.QueryColumn[[]byte](t, c.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
+	for _, data := range livetest.QueryColumn[[]byte](t, fx.pool, "SELECT data FROM daybook.outbox WHERE type = $1", commands.ReplyType) {
 		livetest.Check(t, eventstore.Msgpack.Unmarshal(data, new(commands.Reply)))
 	}
 
-	_, err := sagaadmin.Operator{DB: c.pool, Actor: "support", Reason: "test"}.Retry(t.Context(), sagaadmin.Of("welcome", "of-ann"), "greet")
+	_, err := sagaadmin.Operator{DB: fx.pool, Actor: "support", Reason: "test"}.Retry(t.Context(), sagaadmin.Of("welcome", "of-ann"), "greet")
 	livetest.Check(t, err)
-	livetest.Until(t, c.pool, "the saga continues with the erased value", `SELECT count(*) > 0 FROM daybook.saga_history WHERE text LIKE '%"[erased]" bounces%'`)
+	livetest.Until(t, fx.pool, "the saga continues with the erased value", `SELECT count(*) > 0 FROM daybook.saga_history WHERE text LIKE '%"[erased]" bounces%'`)
 }
 
 func TestForgetEmptiesRetiredViewsWithRuntimeGrants(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
+	fx := newPrivacyFixture(t)
 	views := func(version int) []projection.Definition {
 		return []projection.Definition{cardView("async", version, false), cardView("inline", version, true)}
 	}
 	for version := 1; version <= 2; version++ {
-		app := c.start(c.app(views(version)...))
-		c.enrol(app, "ann", "bob")
-		livetest.Check(t, app.WaitIdle(c.patient()))
+		app := fx.start(fx.newApp(views(version)...))
+		fx.enrol(app, "ann", "bob")
+		livetest.Check(t, app.WaitIdle(fx.longContext()))
 		app.Close()
 	}
 	const active = "async_v2.email inline_v2.email stream_snapshots.data"
-	c.wantLeaks(c.client("pg_dump"), "ann", active+" async_v1.email inline_v1.email")
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", active+" async_v1.email inline_v1.email")
 
-	restricted := c
-	restricted.pool = livetest.RuntimeRole(t, c.pool, "daybook",
+	restricted := fx
+	restricted.pool = livetest.RuntimeRole(t, fx.pool, "daybook",
 		"GRANT USAGE ON SCHEMA readmodels", "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
-	app := restricted.app(views(2)...)
+	app := restricted.newApp(views(2)...)
 	stop := livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
-	c.forget(app, "ann")
+	fx.forget(app, "ann")
 	stop()
-	dump := c.client("pg_dump")
-	c.wantLeaks(dump, "ann", "")
-	c.wantLeaks(dump, "bob", active)
+	dump := fx.runPGClient("pg_dump")
+	fx.wantEmailIn(dump, "ann", "")
+	fx.wantEmailIn(dump, "bob", active)
 
 	for _, name := range []string{"async", "inline"} {
-		livetest.Check(t, admin.New(c.pool, "").Rollback(t.Context(), name))
+		livetest.Check(t, admin.New(fx.pool, "").Rollback(t.Context(), name))
 	}
-	livetest.Check(t, c.start(c.app(views(1)...)).WaitIdle(c.patient()))
-	got := livetest.QueryColumn[string](t, c.pool, "SELECT email || visits FROM (TABLE readmodels.async_v1 UNION ALL TABLE readmodels.inline_v1) v ORDER BY key")
+	livetest.Check(t, fx.start(fx.newApp(views(1)...)).WaitIdle(fx.longContext()))
+	got := livetest.QueryColumn[string](t, fx.pool, "SELECT email || visits FROM (TABLE readmodels.async_v1 UNION ALL TABLE readmodels.inline_v1) v ORDER BY key")
 	if want := fmt.Sprintf("[%[1]s2 %[1]s2 %[2]s2 %[2]s2]", privacy.Erased, emailOf("bob")); fmt.Sprint(got) != want {
 		t.Errorf("after a rollback: %v, want %s", got, want)
 	}
 }
 
-func TestForgetReportsWhatIsPendingAndResumes(t *testing.T) {
+func TestForgetReportsPendingStepsAndResumes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.start(c.app(mailingList("list", false, false)))
-	c.enrol(app, "ann")
-	livetest.Check(t, app.WaitIdle(c.patient()))
-	open, err := c.pool.Begin(t.Context())
+	fx := newPrivacyFixture(t)
+	app := fx.start(fx.newApp(mailingList("list", false, false)))
+	fx.enrol(app, "ann")
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
+	open, err := fx.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer open.Rollback(t.Context())
 	livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: "ann", Actor: "first", Reason: "test"}))
-	c.awaitPending(fmt.Sprint(open.Conn().PgConn().PID()))
+	fx.awaitPending(fmt.Sprint(open.Conn().PgConn().PID()))
 	livetest.Check(t, open.Rollback(t.Context()))
 
-	status, err := app.Forget(c.patient(), "ann", "second", "test")
+	status, err := app.Forget(fx.longContext(), "ann", "second", "test")
 	if !errors.Is(err, erasure.ErrPending) || !strings.Contains(err.Error(), "deploy it with Projection.OnForget") || status.Actor != "first" {
 		t.Fatalf("%+v, %v", status, err)
 	}
 	app.Close()
-	c.wantLeaks(c.client("pg_dump"), "ann", "list.email")
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "list.email")
 
 	var fixed atomic.Bool
 	list := mailingList("list", false, true)
@@ -182,57 +182,57 @@ func TestForgetReportsWhatIsPendingAndResumes(t *testing.T) {
 		}
 		return erase(ctx, tx, subject)
 	}
-	c.start(c.app(list))
-	c.awaitPending("OnForget, which failed: cannot remove")
+	fx.start(fx.newApp(list))
+	fx.awaitPending("OnForget, which failed: cannot remove")
 	fixed.Store(true)
-	c.awaitErasures()
-	c.wantLeaks(c.client("pg_dump"), "ann", "")
+	fx.awaitErasures()
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "")
 }
 
 func TestForgetRepeatsARebuildThatBeganBeforeIt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c, view := newClub(t), cardView("async", 1, false)
-	app := c.start(c.app(view))
-	c.enrol(app, "ann")
-	livetest.Check(t, app.WaitIdle(c.patient()))
+	fx, view := newPrivacyFixture(t), cardView("async", 1, false)
+	app := fx.start(fx.newApp(view))
+	fx.enrol(app, "ann")
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
 	app.Close()
-	livetest.Check(t, admin.New(c.pool, "").Rebuild(t.Context(), "async"))
-	livetest.Exec(t, c.pool, "UPDATE daybook.projection_versions SET intent = 'manual' WHERE version = -1") // delays the merge
-	app = c.start(c.app(view))
-	livetest.Until(t, c.pool, "the shadow has the address", `SELECT count(*) = 1 FROM readmodels."async_v1$next"`)
+	livetest.Check(t, admin.New(fx.pool, "").Rebuild(t.Context(), "async"))
+	livetest.Exec(t, fx.pool, "UPDATE daybook.projection_versions SET intent = 'manual' WHERE version = -1") // delays the merge
+	app = fx.start(fx.newApp(view))
+	livetest.Until(t, fx.pool, "the shadow has the address", `SELECT count(*) = 1 FROM readmodels."async_v1$next"`)
 	livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: "ann", Actor: "support", Reason: "test"}))
-	c.awaitPending("is rebuilding")
-	livetest.Check(t, admin.New(c.pool, "").Switch(t.Context(), "async", 0))
-	c.awaitErasures()
-	c.wantLeaks(c.client("pg_dump"), "ann", "")
+	fx.awaitPending("is rebuilding")
+	livetest.Check(t, admin.New(fx.pool, "").Switch(t.Context(), "async", 0))
+	fx.awaitErasures()
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "")
 }
 
 func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c, view, backup := newClub(t), cardView("inline", 1, true), filepath.Join(t.TempDir(), "backup")
-	app := c.start(c.app(view))
-	c.enrol(app, "ann", "bob")
-	c.client("pg_dump", "--format=custom", "--file="+backup)
-	original := c.forget(app, "ann")
+	fx, view, backup := newPrivacyFixture(t), cardView("inline", 1, true), filepath.Join(t.TempDir(), "backup")
+	app := fx.start(fx.newApp(view))
+	fx.enrol(app, "ann", "bob")
+	fx.runPGClient("pg_dump", "--format=custom", "--file="+backup)
+	original := fx.forget(app, "ann")
 	var list bytes.Buffer
 	livetest.Check(t, app.Erasures().Export(t.Context(), &list))
 	app.Close()
 
-	c.pool = postgrestest.Empty(t)
-	c.client("pg_restore", backup)
-	_, err := postgres.SetEpoch(t.Context(), c.pool, "daybook", postgres.EpochNew)
+	fx.pool = postgrestest.Empty(t)
+	fx.runPGClient("pg_restore", backup)
+	_, err := postgres.SetEpoch(t.Context(), fx.pool, "daybook", postgres.EpochNew)
 	livetest.Check(t, err)
-	if added, err := erasure.New(c.pool, "").Import(t.Context(), &list); added != 1 || err != nil {
+	if added, err := erasure.New(fx.pool, "").Import(t.Context(), &list); added != 1 || err != nil {
 		t.Fatalf("imported %d: %v", added, err)
 	}
-	app = c.start(c.app(view))
-	c.wantCard(app, "ann", Card{privacy.Erased, 1})
-	c.awaitErasures()
-	c.wantLeaks(c.client("pg_dump"), "ann", "")
-	c.wantCard(app, "bob", Card{emailOf("bob"), 1})
-	if again := c.forget(app, "ann"); again.Request != original.Request {
+	app = fx.start(fx.newApp(view))
+	fx.wantCard(app, "ann", Card{privacy.Erased, 1})
+	fx.awaitErasures()
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "")
+	fx.wantCard(app, "bob", Card{emailOf("bob"), 1})
+	if again := fx.forget(app, "ann"); again.Request != original.Request {
 		t.Errorf("audit record %+v, want %+v", again.Request, original.Request)
 	}
 }
@@ -241,11 +241,11 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 func TestForgetRedactsTransientErrorTexts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.app(apptest.OrderStatus)
+	fx := newPrivacyFixture(t)
+	app := fx.newApp(apptest.OrderStatus)
 	registerWelcome(app)
-	c.enrol(c.start(app), "ann")
-	livetest.Until(t, c.pool, "the saga is stuck", "SELECT count(*) = 1 FROM daybook.sagas WHERE stuck <> ''")
+	fx.enrol(fx.start(app), "ann")
+	livetest.Until(t, fx.pool, "the saga is stuck", "SELECT count(*) = 1 FROM daybook.sagas WHERE stuck <> ''")
 	app.Close()
 	for _, sql := range []string{
 		"UPDATE daybook.consumers SET state = 'stopped', reason = $1",
@@ -257,16 +257,16 @@ func TestForgetRedactsTransientErrorTexts(t *testing.T) {
 		"INSERT INTO daybook.timers (queue, name, due_at, visible_at, error) VALUES ('saga:welcome', '6:of-ann:1:greet', now(), now(), $1)",
 		"INSERT INTO daybook.schedule_firings (job, tenant, slot, state, failures, error) VALUES ('mail', '', now(), 'failed', 1, $1)",
 	} {
-		livetest.Exec(t, c.pool, sql, emailOf("ann"))
+		livetest.Exec(t, fx.pool, sql, emailOf("ann"))
 	}
 	for _, padding := range []int{0, 100, 1000, 70_000} { // one for each string format of MessagePack
 		reply, err := eventstore.Msgpack.Marshal(map[string]string{"code": "c", "reason": strings.Repeat("x", padding) + emailOf("ann"), "state": "s"})
 		livetest.Check(t, err)
-		livetest.Exec(t, c.pool, "INSERT INTO daybook.saga_inputs (saga, key, run, kind, body) VALUES ('welcome', 'of-ann', 1, 'reply', $1)", reply)
+		livetest.Exec(t, fx.pool, "INSERT INTO daybook.saga_inputs (saga, key, run, kind, body) VALUES ('welcome', 'of-ann', 1, 'reply', $1)", reply)
 	}
-	c.forget(app, "ann")
-	c.wantLeaks(c.client("pg_dump"), "ann", "")
-	for _, body := range livetest.QueryColumn[[]byte](t, c.pool, "SELECT body FROM daybook.saga_inputs") {
+	fx.forget(app, "ann")
+	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "")
+	for _, body := range livetest.QueryColumn[[]byte](t, fx.pool, "SELECT body FROM daybook.saga_inputs") {
 		var reply map[string]string
 		if err := eventstore.Msgpack.Unmarshal(body, &reply); err != nil || fmt.Sprint(reply) != "map[code:c reason:[erased] state:s]" {
 			t.Errorf("redacted reply %.40q: %v", reply, err)

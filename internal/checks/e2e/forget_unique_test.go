@@ -30,8 +30,8 @@ type identified struct {
 
 var identityEvents = eventstore.NewCatalog(eventstore.TypeOf[identified]("identified"))
 
-// register has a table with the given columns, besides person. write stores one event in it.
-func register(name, columns string, write func(context.Context, pgx.Tx, identified) error) projection.Projection {
+// identityProjection has a table with the given columns, besides person. write stores one event in it.
+func identityProjection(name, columns string, write func(context.Context, pgx.Tx, identified) error) projection.Projection {
 	return projection.Projection{
 		Name: name, Version: 1, Events: identityEvents, Tables: []string{name},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -47,21 +47,21 @@ func register(name, columns string, write func(context.Context, pgx.Tx, identifi
 func TestErasedValuesDoNotCollide(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	contacts := register("contacts", "name text, email varchar(30) UNIQUE, erased boolean", func(ctx context.Context, tx pgx.Tx, e identified) error {
+	fx := newPrivacyFixture(t)
+	contacts := identityProjection("contacts", "name text, email varchar(30) UNIQUE, erased boolean", func(ctx context.Context, tx pgx.Tx, e identified) error {
 		_, err := tx.Exec(ctx, "INSERT INTO contacts VALUES ($1, $2, $3, $4)", e.Person, e.Name, e.Email, e.Email == privacy.Erased)
 		return err
 	})
-	papers := register("papers", "number int UNIQUE, passport uuid UNIQUE, born date UNIQUE, email text UNIQUE DEFERRABLE INITIALLY DEFERRED, name text",
+	papers := identityProjection("papers", "number int UNIQUE, passport uuid UNIQUE, born date UNIQUE, email text UNIQUE DEFERRABLE INITIALLY DEFERRED, name text",
 		func(ctx context.Context, _ pgx.Tx, e identified) error {
 			projection.Queue(ctx, "INSERT INTO papers VALUES ($1, $2, $3, $4, $5, $6)", e.Person, e.Number, e.Passport, e.Born, &e.Email, e.Name)
 			return nil
 		})
-	hashes := register("hashes", "hash text PRIMARY KEY", func(ctx context.Context, tx pgx.Tx, e identified) error {
+	hashes := identityProjection("hashes", "hash text PRIMARY KEY", func(ctx context.Context, tx pgx.Tx, e identified) error {
 		_, err := tx.CopyFrom(ctx, pgx.Identifier{"hashes"}, []string{"person", "hash"}, pgx.CopyFromRows([][]any{{e.Person, uuid.NewSHA1(uuid.Nil, []byte(e.Email)).String()}}))
 		return err
 	})
-	called := register("called", "email text UNIQUE, login text UNIQUE", func(ctx context.Context, _ pgx.Tx, e identified) error {
+	called := identityProjection("called", "email text UNIQUE, login text UNIQUE", func(ctx context.Context, _ pgx.Tx, e identified) error {
 		projection.Queue(ctx, "INSERT INTO called VALUES ($1, $2, $3)", e.Person, e.Email, e.Login)
 		return nil
 	})
@@ -69,7 +69,7 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 		_, err := tx.Exec(ctx, "UPDATE called SET email = $2, login = '[erased]' WHERE person = $1", subject, privacy.Erased)
 		return err
 	}
-	inline := register("inline", "email text UNIQUE", func(ctx context.Context, tx pgx.Tx, e identified) error {
+	inline := identityProjection("inline", "email text UNIQUE", func(ctx context.Context, tx pgx.Tx, e identified) error {
 		return tx.QueryRow(ctx, "INSERT INTO inline VALUES (@person, @email) RETURNING 1", pgx.NamedArgs{"person": e.Person, "email": e.Email}).Scan(nil)
 	})
 	inline.Inline, inline.OnForget = true, func(ctx context.Context, tx pgx.Tx, subject string) error {
@@ -82,11 +82,11 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 				func(c Card, _ projection.Event[identified]) Card { return Card{Visits: c.Visits + 1} }),
 		}}
 	}
-	upserted := register("upserted", "email text UNIQUE", func(ctx context.Context, _ pgx.Tx, e identified) error {
+	upserted := identityProjection("upserted", "email text UNIQUE", func(ctx context.Context, _ pgx.Tx, e identified) error {
 		projection.Queue(ctx, "INSERT INTO upserted VALUES ($1, $2) ON CONFLICT (email) DO UPDATE SET person = $1", e.Person, e.Email)
 		return nil
 	})
-	app := c.start(c.app(contacts, papers, hashes, called, inline, upserted,
+	app := fx.start(fx.newApp(contacts, papers, hashes, called, inline, upserted,
 		keyedBy("by_login", func(e identified) string { return e.Login }), keyedBy("by_name", func(e identified) string { return e.Name })))
 	people := []string{"ann", "bob", "cat", "dan"}
 	add := func(e identified) {
@@ -98,22 +98,22 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 	for i, p := range people {
 		add(identified{p, emailOf(p), emailOf(p), int64(i + 1), uuid.New(), time.Date(1980, 1, i+1, 0, 0, 0, 0, time.UTC), emailOf(p)})
 	}
-	livetest.Check(t, app.WaitIdle(c.patient()))
+	livetest.Check(t, app.WaitIdle(fx.longContext()))
 	for _, p := range people[:3] {
 		livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: p, Actor: "support", Reason: "test"}))
 	}
-	c.forget(app, "cat")
-	c.awaitErasures()
+	fx.forget(app, "cat")
+	fx.awaitErasures()
 	for _, rebuilt := range []bool{false, true} {
 		if rebuilt {
 			for _, name := range []string{"contacts", "papers", "hashes", "called"} {
-				livetest.Check(t, admin.New(c.pool, "").Rebuild(t.Context(), name))
+				livetest.Check(t, admin.New(fx.pool, "").Rebuild(t.Context(), name))
 			}
-			livetest.Until(t, c.pool, "the rebuilds end", "SELECT min(version) > 0 FROM daybook.projection_versions")
+			livetest.Until(t, fx.pool, "the rebuilds end", "SELECT min(version) > 0 FROM daybook.projection_versions")
 		}
-		dump := c.copyTables()
+		dump := fx.dumpTables()
 		for _, p := range people[:3] {
-			c.wantLeaks(dump, p, "")
+			fx.wantEmailIn(dump, p, "")
 		}
 		for _, from := range []string{
 			"contacts WHERE erased AND name = '[erased]' AND email LIKE '[erased]%'",
@@ -121,19 +121,19 @@ func TestErasedValuesDoNotCollide(t *testing.T) {
 			"hashes WHERE person <> 'dan'", "called WHERE email LIKE '[erased]%' AND login LIKE '[erased]%'",
 			"by_login WHERE key LIKE '[erased]_%' AND visits = 1",
 		} {
-			if n := livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels."+from); n != 3 {
+			if n := livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels."+from); n != 3 {
 				t.Errorf("rebuilt %t: %d rows in %s, want 3", rebuilt, n, from)
 			}
 		}
 	}
 	want := "[erased-key-shared:by_name erased-key-shared:upserted]"
-	if got := fmt.Sprint(c.findingIDs(app.App)); got != want {
+	if got := fmt.Sprint(fx.erasureFindingIDs(app.App)); got != want {
 		t.Errorf("findings %s, want %s", got, want)
 	}
 	for _, p := range people[:3] {
 		add(identified{Person: p, Email: privacy.Erased})
 	}
-	if n := livetest.QueryValue[int](t, c.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 3 {
+	if n := livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels.inline WHERE email LIKE '[erased]%'"); n != 3 {
 		t.Errorf("the inline projection has %d erased rows, want 3", n)
 	}
 }

@@ -51,14 +51,14 @@ func (c Greet) Decide(Card) ([]Enrolled, error) {
 }
 
 var (
-	clubEvents = eventstore.NewCatalog(eventstore.TypeOf[Enrolled]("card.enrolled"))
-	cardType   = aggregate.Define("card", Card.Evolve, clubEvents)
+	cardEvents = eventstore.NewCatalog(eventstore.TypeOf[Enrolled]("card.enrolled"))
+	cardType   = aggregate.Define("card", Card.Evolve, cardEvents)
 )
 
 func emailOf(person string) string { return "PII-7f3a-" + person + "@example.com" }
 
 func cardView(name string, version int, inline bool) projection.View[string, Card] {
-	return projection.View[string, Card]{Name: name, Version: version, Inline: inline, Events: clubEvents, Folds: []projection.Fold[string, Card]{
+	return projection.View[string, Card]{Name: name, Version: version, Inline: inline, Events: cardEvents, Folds: []projection.Fold[string, Card]{
 		projection.On(projection.ByStream, foldCard),
 	}}
 }
@@ -66,9 +66,9 @@ func cardView(name string, version int, inline bool) projection.View[string, Car
 func foldCard(c Card, e projection.Event[Enrolled]) Card { return c.Evolve(e.Payload) }
 
 // mailingList copies addresses to a table of its name.
-func mailingList(name string, tables, callback bool) projection.Projection {
+func mailingList(name string, declareTables, withOnForget bool) projection.Projection {
 	p := projection.Projection{
-		Name: name, Version: 1, Events: clubEvents,
+		Name: name, Version: 1, Events: cardEvents,
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE "+name+" (person text, email text)")
 			return err
@@ -78,10 +78,10 @@ func mailingList(name string, tables, callback bool) projection.Projection {
 			return nil
 		})},
 	}
-	if tables {
+	if declareTables {
 		p.Tables = []string{name}
 	}
-	if callback {
+	if withOnForget {
 		p.OnForget = func(ctx context.Context, _ pgx.Tx, subject string) error {
 			projection.Queue(ctx, "DELETE FROM "+name+" WHERE person = $1", subject)
 			return nil
@@ -90,120 +90,120 @@ func mailingList(name string, tables, callback bool) projection.Projection {
 	return p
 }
 
-// club is a database with a keyset.
-type club struct {
+// privacyFixture is a database with a keyset.
+type privacyFixture struct {
 	*testing.T
 	pool   *pgxpool.Pool
 	keyset string
 }
 
-func newClub(t *testing.T) club {
-	c := club{t, postgrestest.New(t), filepath.Join(t.TempDir(), "keyset.json")}
+func newPrivacyFixture(t *testing.T) privacyFixture {
+	c := privacyFixture{t, postgrestest.New(t), filepath.Join(t.TempDir(), "keyset.json")}
 	livetest.Check(t, privacy.AddLocalKey(c.keyset))
 	return c
 }
 
 // Write receives the log, which no erasure can reach.
-func (c club) Write(line []byte) (int, error) {
+func (fx privacyFixture) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), emailOf("ann")) {
-		c.Errorf("the log has an address: %s", line)
+		fx.Errorf("the log has an address: %s", line)
 	}
-	return c.Output().Write(line)
+	return fx.Output().Write(line)
 }
 
-type clubApp struct {
+type cardApp struct {
 	*daybook.App
 	cards *aggregate.Repository[Card, Enrolled]
 }
 
-func (c club) app(projections ...projection.Definition) clubApp {
-	app := daybook.New(c.pool, daybook.Config{
-		Privacy: privacy.Config{KMS: privacy.LocalKeyset(c.keyset)}, Logger: slog.New(slog.NewTextHandler(c, nil)),
+func (fx privacyFixture) newApp(projections ...projection.Definition) cardApp {
+	app := daybook.New(fx.pool, daybook.Config{
+		Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}, Logger: slog.New(slog.NewTextHandler(fx, nil)),
 		Projections: projection.Config{Attempts: 1},
 	})
-	c.Cleanup(app.Close)
+	fx.Cleanup(app.Close)
 	cards := daybook.Aggregate(app, cardType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))
 	daybook.Command(app, "card.enrol", cards, Enrol.Decide)
 	daybook.Command(app, "card.greet", cards, Greet.Decide)
 	app.Project(projections...)
-	return clubApp{app, cards}
+	return cardApp{app, cards}
 }
 
-func (c club) start(app clubApp) clubApp {
-	livetest.Check(c, app.Migrate(c.Context()))
-	livetest.Start(c, func(ctx context.Context) error { return app.Run(ctx) })
+func (fx privacyFixture) start(app cardApp) cardApp {
+	livetest.Check(fx, app.Migrate(fx.Context()))
+	livetest.Start(fx, func(ctx context.Context) error { return app.Run(ctx) })
 	return app
 }
 
-func (c club) patient() context.Context {
-	ctx, cancel := context.WithTimeout(c.Context(), 2*time.Minute)
-	c.Cleanup(cancel)
+func (fx privacyFixture) longContext() context.Context {
+	ctx, cancel := context.WithTimeout(fx.Context(), 2*time.Minute)
+	fx.Cleanup(cancel)
 	return ctx
 }
 
 // enrol gives each person a card whose ID differs from the subject.
-func (c club) enrol(app clubApp, people ...string) {
+func (fx privacyFixture) enrol(app cardApp, people ...string) {
 	for _, person := range people {
-		_, err := app.Send(c.Context(), "of-"+person, Enrol{person, emailOf(person)})
-		livetest.Check(c, errors.Join(err, app.cards.Snapshots().Rebuild(c.Context(), "of-"+person)))
+		_, err := app.Send(fx.Context(), "of-"+person, Enrol{person, emailOf(person)})
+		livetest.Check(fx, errors.Join(err, app.cards.Snapshots().Rebuild(fx.Context(), "of-"+person)))
 	}
 }
 
-func (c club) forget(app clubApp, person string) erasure.Status {
-	c.Helper()
-	status, err := app.Forget(c.patient(), person, "support", "ticket 7")
-	livetest.Check(c, err)
+func (fx privacyFixture) forget(app cardApp, person string) erasure.Status {
+	fx.Helper()
+	status, err := app.Forget(fx.longContext(), person, "support", "ticket 7")
+	livetest.Check(fx, err)
 	return status
 }
 
 // awaitPending waits until an erasure reports text. The cause must last.
-func (c club) awaitPending(text string) {
-	c.Helper()
+func (fx privacyFixture) awaitPending(text string) {
+	fx.Helper()
 	var last string
-	livetest.Eventually(c, "an erasure reports "+text, func() bool {
-		for s, err := range erasure.New(c.pool, "").All(c.Context()) {
-			livetest.Check(c, err)
+	livetest.Eventually(fx, "an erasure reports "+text, func() bool {
+		for s, err := range erasure.New(fx.pool, "").All(fx.Context()) {
+			livetest.Check(fx, err)
 			last = strings.Join(s.Pending, "; ")
 		}
 		return strings.Contains(last, text)
 	}, func() string { return last })
 }
 
-func (c club) awaitErasures() {
-	c.Helper()
-	livetest.Until(c, c.pool, "the workers finish the erasures", "SELECT bool_and(completed_at IS NOT NULL) FROM daybook.erasures")
+func (fx privacyFixture) awaitErasures() {
+	fx.Helper()
+	livetest.Until(fx, fx.pool, "the workers finish the erasures", "SELECT bool_and(completed_at IS NOT NULL) FROM daybook.erasures")
 }
 
-func (c club) wantCard(app clubApp, person string, want Card) {
-	c.Helper()
-	if got, err := app.cards.Load(c.Context(), "of-"+person); err != nil || got.State != want {
-		c.Errorf("card of %s: %+v, %v, want %+v", person, got.State, err, want)
+func (fx privacyFixture) wantCard(app cardApp, person string, want Card) {
+	fx.Helper()
+	if got, err := app.cards.Load(fx.Context(), "of-"+person); err != nil || got.State != want {
+		fx.Errorf("card of %s: %+v, %v, want %+v", person, got.State, err, want)
 	}
 }
 
 // client runs a PostgreSQL client program on the database.
-func (c club) client(program string, args ...string) string {
-	c.Helper()
-	found, err := pgserver.FindBinaries(c.Context())
-	livetest.Check(c, err)
-	out, err := exec.CommandContext(c.Context(), filepath.Join(found[0].Dir, program), append(args, "--dbname="+postgrestest.URL(c.pool))...).CombinedOutput()
+func (fx privacyFixture) runPGClient(program string, args ...string) string {
+	fx.Helper()
+	found, err := pgserver.FindBinaries(fx.Context())
+	livetest.Check(fx, err)
+	out, err := exec.CommandContext(fx.Context(), filepath.Join(found[0].Dir, program), append(args, "--dbname="+postgrestest.URL(fx.pool))...).CombinedOutput()
 	if err != nil {
-		c.Fatalf("%s: %v\n%s", program, err, out)
+		fx.Fatalf("%s: %v\n%s", program, err, out)
 	}
 	return string(out)
 }
 
-// copyTables returns the rows of all tables in the format of pg_dump.
-func (c club) copyTables() string {
+// dumpTables returns the rows of all tables in the format of pg_dump.
+func (fx privacyFixture) dumpTables() string {
 	var dump strings.Builder
-	for _, table := range livetest.QueryColumn[string](c, c.pool, `
+	for _, table := range livetest.QueryColumn[string](fx, fx.pool, `
 SELECT format('COPY %s.%I (%s)', relnamespace::regnamespace, relname, string_agg(quote_ident(attname), ', '))
   FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
  WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')
  GROUP BY relnamespace, relname`) {
 		dump.WriteString(table + " FROM stdin;\n")
-		livetest.Check(c, c.pool.AcquireFunc(c.Context(), func(conn *pgxpool.Conn) error {
-			_, err := conn.Conn().PgConn().CopyTo(c.Context(), &dump, table+" TO stdout")
+		livetest.Check(fx, fx.pool.AcquireFunc(fx.Context(), func(conn *pgxpool.Conn) error {
+			_, err := conn.Conn().PgConn().CopyTo(fx.Context(), &dump, table+" TO stdout")
 			return err
 		}))
 	}
@@ -212,8 +212,8 @@ SELECT format('COPY %s.%I (%s)', relnamespace::regnamespace, relname, string_agg
 
 var copyStatement = regexp.MustCompile(`^COPY \S+\.(\S+?)(?:_\d+)? \((.*)\) FROM stdin;`)
 
-// leaks lists the columns in which a dump has the person's address, as text or hex.
-func leaks(dump, person string) []string {
+// columnsWithEmail lists the columns in which a dump has the person's address, as text or hex.
+func columnsWithEmail(dump, person string) []string {
 	found, table, columns := map[string]bool{}, "", []string{""}
 	for line := range strings.Lines(dump) {
 		if m := copyStatement.FindStringSubmatch(line); m != nil {
@@ -228,9 +228,9 @@ func leaks(dump, person string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-func (c club) wantLeaks(dump, person, columns string) {
-	c.Helper()
-	if got, want := leaks(dump, person), slices.Sorted(strings.FieldsSeq(columns)); !slices.Equal(got, want) {
-		c.Errorf("the address of %s is in\n%v, want\n%v", person, got, want)
+func (fx privacyFixture) wantEmailIn(dump, person, columns string) {
+	fx.Helper()
+	if got, want := columnsWithEmail(dump, person), slices.Sorted(strings.FieldsSeq(columns)); !slices.Equal(got, want) {
+		fx.Errorf("the address of %s is in\n%v, want\n%v", person, got, want)
 	}
 }

@@ -115,15 +115,15 @@ func (g goldenFile) content() []byte {
 	return data
 }
 
-// accepts expects check to fail with want until the file is updated.
-func (g goldenFile) accepts(check goldenCheck, want string) {
+// wantAccepted expects check to fail with want until the file is updated.
+func (g goldenFile) wantAccepted(check goldenCheck, want string) {
 	g.t.Helper()
 	apptest.WantError(g.t, g.run(check, false), want, "DAYBOOK_UPDATE_SHAPES=1")
 	livetest.Check(g.t, g.run(check, true))
 	livetest.Check(g.t, g.run(check, false))
 }
 
-func (g goldenFile) refuses(check goldenCheck, want string) {
+func (g goldenFile) wantRefused(check goldenCheck, want string) {
 	g.t.Helper()
 	before := g.content()
 	apptest.WantError(g.t, g.run(check, false), want)
@@ -138,29 +138,29 @@ func TestGoldenFileRefusesUndeclaredChanges(t *testing.T) {
 	for use, first := range goldenUses[goldenAmount]() {
 		t.Run(use, func(t *testing.T) {
 			g := newGoldenFile(t)
-			g.accepts(first, "does not exist")
-			g.refuses(goldenUses[goldenSum]()[use], `RenameField(1, "Amount", "Sum")`)
-			g.refuses(goldenUses[goldenText]()[use], "Upcast(1,")
-			g.accepts(goldenUses[goldenNote]()[use], ".Note string (version 1")
+			g.wantAccepted(first, "does not exist")
+			g.wantRefused(goldenUses[goldenSum]()[use], `RenameField(1, "Amount", "Sum")`)
+			g.wantRefused(goldenUses[goldenText]()[use], "Upcast(1,")
+			g.wantAccepted(goldenUses[goldenNote]()[use], ".Note string (version 1")
 			if use == "view" { // a consumer may read fewer fields
-				g.accepts(first, `- projection paid: "paid".Note string`)
+				g.wantAccepted(first, `- projection paid: "paid".Note string`)
 			} else {
-				g.refuses(first, `DropField(1, "Note")`)
+				g.wantRefused(first, `DropField(1, "Note")`)
 			}
-			g.accepts(goldenUses[goldenSum](rename, drop)[use], ".Sum int64 (version 2")
-			g.refuses(goldenUses[goldenSum](drop)[use], `"Amount" would be lost`)
-			g.refuses(goldenUses[goldenNote]()[use], "version 2")
+			g.wantAccepted(goldenUses[goldenSum](rename, drop)[use], ".Sum int64 (version 2")
+			g.wantRefused(goldenUses[goldenSum](drop)[use], `"Amount" would be lost`)
+			g.wantRefused(goldenUses[goldenNote]()[use], "version 2")
 		})
 	}
 }
 
 func TestGoldenFileRemembersFormerNames(t *testing.T) {
 	g := newGoldenFile(t)
-	g.accepts(goldenEvents[goldenAmount]("paid"), "does not exist")
-	g.accepts(goldenEvents[goldenAlias]("paid"), ".Sum int64")
-	g.refuses(goldenEvents[goldenSum]("paid"), `"Amount" would be lost`)
-	g.accepts(goldenEvents[goldenAlias]("settled", eventstore.RenamedFrom("paid")), `"settled"`)
-	g.refuses(goldenEvents[goldenAlias]("settled"), `RenamedFrom("paid")`)
+	g.wantAccepted(goldenEvents[goldenAmount]("paid"), "does not exist")
+	g.wantAccepted(goldenEvents[goldenAlias]("paid"), ".Sum int64")
+	g.wantRefused(goldenEvents[goldenSum]("paid"), `"Amount" would be lost`)
+	g.wantAccepted(goldenEvents[goldenAlias]("settled", eventstore.RenamedFrom("paid")), `"settled"`)
+	g.wantRefused(goldenEvents[goldenAlias]("settled"), `RenamedFrom("paid")`)
 }
 
 // A json tag keeps the name of new payloads, but not of those from before the switch.
@@ -175,24 +175,24 @@ func TestGoldenFileRemembersFormerCodecs(t *testing.T) {
 		Sum int64 `json:"amount" msgpack:"Amount"`
 	}
 	g, tags := newGoldenFile(t), eventstore.EncodedAs(eventstore.MsgpackJSONTags)
-	g.accepts(goldenEvents[before]("paid"), "does not exist")
-	g.accepts(goldenEvents[before]("paid", tags), ".amount int64")
-	g.refuses(goldenEvents[renamed]("paid", tags), `msgpack:"Amount"`)
+	g.wantAccepted(goldenEvents[before]("paid"), "does not exist")
+	g.wantAccepted(goldenEvents[before]("paid", tags), ".amount int64")
+	g.wantRefused(goldenEvents[renamed]("paid", tags), `msgpack:"Amount"`)
 	livetest.Check(t, g.run(goldenEvents[pinned]("paid", tags), false))
-	g.accepts(goldenEvents[renamed]("paid", tags, eventstore.RenameField(1, "Amount", "Sum")), "version 2")
+	g.wantAccepted(goldenEvents[renamed]("paid", tags, eventstore.RenameField(1, "Amount", "Sum")), "version 2")
 }
 
 func TestGoldenFileReportsMissingRegistrations(t *testing.T) {
 	g := newGoldenFile(t)
 	apptest.WantError(t, g.run(goldenApp(func(*daybook.App) {}), true), "nothing to check")
-	g.accepts(goldenUses[goldenAmount]()["saga"], "does not exist")
-	g.refuses(goldenApp(apptest.WithSagas()), `"saga state refund v1" is no longer registered`)
-	g.refuses(goldenApp(func(app *daybook.App) { app.Project(nil) }), "argument 1 is nil")
+	g.wantAccepted(goldenUses[goldenAmount]()["saga"], "does not exist")
+	g.wantRefused(goldenApp(apptest.WithSagas()), `"saga state refund v1" is no longer registered`)
+	g.wantRefused(goldenApp(func(app *daybook.App) { app.Project(nil) }), "argument 1 is nil")
 }
 
 func TestGoldenFileAfterEditing(t *testing.T) {
 	g, check := newGoldenFile(t), goldenEvents[goldenTree]("tree")
-	g.accepts(check, "does not exist")
+	g.wantAccepted(check, "does not exist")
 	original := g.content()
 	save := func(text string) { livetest.Check(t, os.WriteFile(g.path, []byte(text), 0o644)) }
 
@@ -210,6 +210,6 @@ func TestGoldenFileAfterEditing(t *testing.T) {
 		`[{"shape": 3}]`:     "malformed",
 	} {
 		save(text)
-		g.refuses(check, want)
+		g.wantRefused(check, want)
 	}
 }

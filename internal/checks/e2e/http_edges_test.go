@@ -25,37 +25,37 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// front sends requests to an API on an App.
-type front struct {
+// apiClient sends requests to an API on an App.
+type apiClient struct {
 	*commandhttp.API
 	t *testing.T
 }
 
-func newFront(t *testing.T, app *daybook.App) front {
+func newAPIClient(t *testing.T, app *daybook.App) apiClient {
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue(), Logger: slog.New(slog.DiscardHandler)})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
-	return front{api, t}
+	return apiClient{api, t}
 }
 
 // want sends a request such as "POST /a", with headers as names and values, and checks the response.
-func (f front) want(status int, text, request, body string, headers ...string) http.Header {
-	f.t.Helper()
+func (client apiClient) want(status int, text, request, body string, headers ...string) http.Header {
+	client.t.Helper()
 	method, target, _ := strings.Cut(request, " ")
 	w, r := httptest.NewRecorder(), httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/json")
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	if f.ServeHTTP(w, r); w.Code != status || !strings.Contains(w.Body.String(), text) {
-		f.t.Errorf("%s %s: status %d, want %d with %q: %s", request, body, w.Code, status, text, w.Body)
+	if client.ServeHTTP(w, r); w.Code != status || !strings.Contains(w.Body.String(), text) {
+		client.t.Errorf("%s %s: status %d, want %d with %q: %s", request, body, w.Code, status, text, w.Body)
 	}
 	return w.Header()
 }
 
 func pathID[C any](r *http.Request, _ C) string { return r.PathValue("id") }
 
-func TestStatusesOfARunningApp(t *testing.T) {
+func TestHTTPStatusesOfARunningApp(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type note struct {
@@ -76,61 +76,61 @@ func TestStatusesOfARunningApp(t *testing.T) {
 			}),
 		}})
 	})
-	f := newFront(t, app.App)
-	commandhttp.Command(f.API, "POST /orders/{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
-	commandhttp.Command(f.API, "POST /notes/{id}", commandhttp.Endpoint[note]{To: pathID[note], Key: commandhttp.KeyOptional,
+	client := newAPIClient(t, app.App)
+	commandhttp.Command(client.API, "POST /orders/{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
+	commandhttp.Command(client.API, "POST /notes/{id}", commandhttp.Endpoint[note]{To: pathID[note], Key: commandhttp.KeyOptional,
 		Fill: func(r *http.Request, n *note) error {
 			n.Tags = map[string][]string{"tag": {r.URL.Query().Get("tag"), r.Header.Get("Tag")}}
 			return nil
 		}})
-	commandhttp.Query(f.API, "GET /order", commandhttp.Read[apptest.Order]{Load: func(ctx context.Context, r *http.Request) (apptest.Order, error) {
+	commandhttp.Query(client.API, "GET /order", commandhttp.Read[apptest.Order]{Load: func(ctx context.Context, r *http.Request) (apptest.Order, error) {
 		token, _ := eventstore.ParseToken(r.Header.Get(commandhttp.TokenHeader)) // the API has checked it
 		return apptest.OrderStatus.Get(ctx, app.Pool, r.URL.Query().Get("id"), projection.AtLeast(token))
 	}})
-	commandhttp.Query(f.API, "GET /orders", commandhttp.Read[any]{Load: func(ctx context.Context, r *http.Request) (any, error) {
+	commandhttp.Query(client.API, "GET /orders", commandhttp.Read[any]{Load: func(ctx context.Context, r *http.Request) (any, error) {
 		query := projection.Query{After: r.URL.Query().Get("after"), Where: map[string]any{"status": r.URL.Query().Get("status")}}
 		return apptest.OrderStatus.Find(ctx, app.Pool, query)
 	}})
 	const key, replayed = commandhttp.KeyHeader, commandhttp.ReplayedHeader
 
 	t.Run("reads", func(t *testing.T) {
-		f := front{f.API, t}
-		f.want(404, "not-found", "GET /order?id=missing", "")
+		client := apiClient{client.API, t}
+		client.want(404, "not-found", "GET /order?id=missing", "")
 		foreign := eventstore.MakeToken(uuid.New(), eventstore.Mark{Position: eventstore.PositionAt(9)})
-		f.want(410, "other-history", "GET /order?id=1", "", commandhttp.TokenHeader, foreign.String())
-		f.want(400, "is not a cursor", "GET /orders?after=nonsense", "")
+		client.want(410, "other-history", "GET /order?id=1", "", commandhttp.TokenHeader, foreign.String())
+		client.want(400, "is not a cursor", "GET /orders?after=nonsense", "")
 		for _, target := range []string{"/order?id=a%00", "/order?id=%ff", "/orders?status=a%00", "/orders?status=%ff"} {
-			f.want(400, "syntax", "GET "+target, "")
+			client.want(400, "syntax", "GET "+target, "")
 		}
 	})
 	t.Run("inline refusal", func(t *testing.T) {
-		f := front{f.API, t}
+		client := apiClient{client.API, t}
 		for _, want := range []string{"", "true"} {
-			if h := f.want(422, `"detail":"sold out until May"`, "POST /orders/1", `{"Cents": 13}`, key, "a"); h.Get(replayed) != want {
+			if h := client.want(422, `"detail":"sold out until May"`, "POST /orders/1", `{"Cents": 13}`, key, "a"); h.Get(replayed) != want {
 				t.Errorf("headers %v, want %s: %q", h, replayed, want)
 			}
 		}
-		f.want(422, "sold out until May", "POST /orders/1", `{"Cents": 13}`, "Prefer", "respond-async, wait=30")
-		f.want(500, "fault", "POST /orders/1", `{"Cents": 14}`)
+		client.want(422, "sold out until May", "POST /orders/1", `{"Cents": 13}`, "Prefer", "respond-async, wait=30")
+		client.want(500, "fault", "POST /orders/1", `{"Cents": 14}`)
 		if reply, err := app.Send(t.Context(), "1", apptest.Place{13}); !errors.Is(err, errSoldOut) || !reply.Refused || reply.Code != "sold_out" {
 			t.Errorf("reply %+v, error %v", reply, err)
 		}
 		livetest.Until(t, app.Pool, "nothing was appended", "SELECT count(*) = 0 FROM daybook.events")
 	})
 	t.Run("invalid text", func(t *testing.T) {
-		f := front{f.API, t}
+		client := apiClient{client.API, t}
 		for _, text := range []string{`a\u0000`, `\\\u0000`, `\ud83d`, `\ude00\ud83d`, `\ud83d\u0041`} {
-			f.want(400, `"field":"Text"`, "POST /notes/2", `{"Tags": {}, "Text": "`+text+`"}`)
+			client.want(400, `"field":"Text"`, "POST /notes/2", `{"Tags": {}, "Text": "`+text+`"}`)
 		}
-		f.want(400, `"field":"Tags"`, "POST /notes/2", `{"Tags": {"\u0000": []}}`, "Prefer", "respond-async")
-		f.want(400, `"field":"tag"`, "POST /notes/2?tag=%00", `{}`)
-		f.want(400, `"field":"Tag"`, "POST /notes/2", `{}`, "Tag", "caf\xe9")
-		f.want(204, "", "POST /notes/2?unused=%ff", `{"Text": "\\u0000 \ud83d\ude00 \u00e9\n\\"}`)
+		client.want(400, `"field":"Tags"`, "POST /notes/2", `{"Tags": {"\u0000": []}}`, "Prefer", "respond-async")
+		client.want(400, `"field":"tag"`, "POST /notes/2?tag=%00", `{}`)
+		client.want(400, `"field":"Tag"`, "POST /notes/2", `{}`, "Tag", "caf\xe9")
+		client.want(204, "", "POST /notes/2?unused=%ff", `{"Text": "\\u0000 \ud83d\ude00 \u00e9\n\\"}`)
 	})
 	t.Run("own handler", func(t *testing.T) {
-		f := front{f.API, t}
+		client := apiClient{client.API, t}
 		for _, want := range []string{"", "true"} {
-			if h := f.want(204, "", "POST /notes/3", `{}`, key, "b"); h.Get(replayed) != want {
+			if h := client.want(204, "", "POST /notes/3", `{}`, key, "b"); h.Get(replayed) != want {
 				t.Errorf("headers %v, want %s: %q", h, replayed, want)
 			}
 			if reply, err := app.Send(t.Context(), "4", note{}, bus.WithKey("c")); err != nil || reply.Repeated != (want == "true") {
@@ -139,18 +139,18 @@ func TestStatusesOfARunningApp(t *testing.T) {
 		}
 	})
 	t.Run("full disk", func(t *testing.T) {
-		f := front{f.API, t}
+		client := apiClient{client.API, t}
 		livetest.Exec(t, app.Pool, `
 CREATE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$;
 CREATE TRIGGER full_disk BEFORE INSERT ON daybook.events FOR EACH ROW EXECUTE FUNCTION full_disk();
 CREATE TRIGGER full_disk BEFORE INSERT ON daybook.operations FOR EACH ROW EXECUTE FUNCTION full_disk()`)
 		for _, prefer := range []string{"", "respond-async"} {
-			if h := f.want(503, "unavailable", "POST /orders/5", `{"Cents": 1}`, key, "d", "Prefer", prefer); h.Get("Retry-After") == "" {
+			if h := client.want(503, "unavailable", "POST /orders/5", `{"Cents": 1}`, key, "d", "Prefer", prefer); h.Get("Retry-After") == "" {
 				t.Errorf("no Retry-After in %v", h)
 			}
 		}
 		// Dropping the triggers would lock the table and its partitions, which can deadlock with the workers' reads.
 		livetest.Exec(t, app.Pool, "CREATE OR REPLACE FUNCTION full_disk() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$")
-		f.want(204, "", "POST /orders/5", `{"Cents": 1}`, key, "d")
+		client.want(204, "", "POST /orders/5", `{"Cents": 1}`, key, "d")
 	})
 }

@@ -219,7 +219,7 @@ func exportedErrors(t *testing.T) (names []string) {
 	return slices.Compact(names)
 }
 
-func TestEveryExportedErrorHasItsStatus(t *testing.T) {
+func TestEveryExportedErrorHasAnHTTPStatus(t *testing.T) {
 	t.Parallel()
 	type fail struct{}
 	var failure error

@@ -38,16 +38,16 @@ func importValues(t *testing.T, store *postgres.Store, category string, catalog 
 }
 
 func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	current := finePaid[paidAmount]()
 	f.deploy(current)
 	importValues(t, f.store, "fine", current, slices.Repeat([]any{paidAmount{1}}, 1100)...) // more than a usual check reads
 	importValues(t, f.store, "fine", finePaid[paidNoted](), paidNoted{1, "late"})
-	f.refuse(current, `"Note"`)
+	f.wantRefused(current, `"Note"`)
 	f.deploy(finePaid[paidNoted]())
 
-	checked := f.recorded()
-	if f.deploy(finePaid[paidNoted]()); f.recorded() != checked {
+	checked := f.recordedShapes()
+	if f.deploy(finePaid[paidNoted]()); f.recordedShapes() != checked {
 		t.Error("the import was checked twice")
 	}
 	importValues(t, f.store, "fine", current, paidAmount{1})
@@ -55,7 +55,7 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 }
 
 func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	shapes := daybook.Shapes{Projections: []projection.Definition{fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })}}
 	livetest.Check(t, daybook.CheckShapes(t.Context(), f.pool, shapes))
 	importValues(t, f.store, "fine", finePaid[paidAmount](), paidAmount{1})
@@ -67,11 +67,11 @@ func TestImportedPayloadsAreCheckedForConsumers(t *testing.T) {
 func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	contacts := clubContacts
+	contacts := contactsView
 	contacts.Inline = true
 	open := func() (*daybooktest.App, *postgres.Store) {
 		app := daybooktest.Start(t, daybook.Config{MaxConns: 6}, func(app *daybook.App) {
-			daybook.Aggregate(app, clubMembers)
+			daybook.Aggregate(app, memberType)
 			app.Project(contacts)
 		})
 		store, err := app.Open(t.Context())
@@ -103,9 +103,9 @@ func TestImportEncryptsWithTheTargetsKeys(t *testing.T) {
 	}
 }
 
-func TestRunChecksWhatItsAppImported(t *testing.T) {
+func TestRunChecksImportedPayloads(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	app := apptest.New(t, f.pool, func(app *daybook.App) {
 		app.Project(fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum }))
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func TestDuplicateWithoutARequestIsReported(t *testing.T) {
+func TestIdempotencyKeyWithoutRequestIsReported(t *testing.T) {
 	t.Parallel()
 	app, warnings := apptest.NewLogged(t, postgrestest.New(t))
 	orders := apptest.RegisterOrders(app)

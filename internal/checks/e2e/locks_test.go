@@ -24,16 +24,16 @@ func TestStoreTimeoutsUseNoAttempts(t *testing.T) {
 	t.Parallel()
 	t.Run("statement_timeout", func(t *testing.T) {
 		t.Parallel()
-		outageUsesNoAttempts(t, "57014")
+		testOutageUsesNoAttempts(t, "57014")
 	})
 	t.Run("lock_timeout", func(t *testing.T) {
 		testscale.Long(t)
 		t.Parallel()
-		outageUsesNoAttempts(t, "55P03")
+		testOutageUsesNoAttempts(t, "55P03")
 	})
 }
 
-func TestCommandOutlastsALock(t *testing.T) {
+func TestQueuedCommandSucceedsAfterLockIsReleased(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for name, lock := range map[string]string{
@@ -59,7 +59,7 @@ SELECT EXISTS (SELECT FROM daybook.operations WHERE state = 'failed') OR EXISTS 
   SELECT FROM pg_stat_activity, daybook.operations o
    WHERE datname = current_database() AND wait_event_type = 'Lock' AND query_start > o.started_at + interval '5 s')`)
 			livetest.Check(t, tx.Rollback(t.Context()))
-			if o := lastState(t, app, operation); o.State != bus.OperationDone {
+			if o := awaitOperation(t, app, operation); o.State != bus.OperationDone {
 				t.Errorf("%+v, want it done", o)
 			}
 		})
@@ -67,7 +67,7 @@ SELECT EXISTS (SELECT FROM daybook.operations WHERE state = 'failed') OR EXISTS 
 }
 
 // Every connection has the timeout, and each table is locked for longer than it while workers need the table.
-func TestWorkersOutlastLocksWithTimeouts(t *testing.T) {
+func TestWorkersRetryAfterLockTimeouts(t *testing.T) {
 	testscale.Long(t)
 	for _, setting := range []string{"statement_timeout", "lock_timeout"} {
 		t.Run(setting, func(t *testing.T) {
@@ -126,15 +126,15 @@ func TestSlowInlineProjectionFailsItsCommand(t *testing.T) {
 			app := daybooktest.Start(t, cfg, apptest.RegisterShop)
 			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
 			livetest.Check(t, err)
-			if o := lastState(t, app, operation); o.Code != code {
+			if o := awaitOperation(t, app, operation); o.Code != code {
 				t.Errorf("%+v, want code %s", o, code)
 			}
 		})
 	}
 }
 
-// lastState waits for the end of an operation.
-func lastState(t *testing.T, app *daybooktest.App, id uuid.UUID) (last bus.Operation) {
+// awaitOperation waits for the end of an operation.
+func awaitOperation(t *testing.T, app *daybooktest.App, id uuid.UUID) (last bus.Operation) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)
 	defer cancel()

@@ -26,10 +26,10 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// part registers a part of a release.
-type part = func(*daybook.App)
+// registration registers a part of a release.
+type registration = func(*daybook.App)
 
-func (f fineLog) release(cfg daybook.Config, parts ...part) *daybook.App {
+func (f deployFixture) newApp(cfg daybook.Config, parts ...registration) *daybook.App {
 	cfg.Logger = f.log.Logger()
 	app := daybook.New(f.pool, cfg)
 	f.Cleanup(app.Close)
@@ -39,15 +39,15 @@ func (f fineLog) release(cfg daybook.Config, parts ...part) *daybook.App {
 	return app
 }
 
-func (f fineLog) migrate(parts ...part) error {
-	return f.release(daybook.Config{}, parts...).Migrate(f.Context())
+func (f deployFixture) migrate(parts ...registration) error {
+	return f.newApp(daybook.Config{}, parts...).Migrate(f.Context())
 }
 
-// refuseRelease expects a refusal that records and installs nothing.
-func (f fineLog) refuseRelease(remedy string, parts ...part) {
+// wantMigrateRefused expects a refusal that records and installs nothing.
+func (f deployFixture) wantMigrateRefused(remedy string, parts ...registration) {
 	f.Helper()
 	state := func() string {
-		return f.recorded() + livetest.QueryValue[string](f, f.pool, "SELECT count(*)::text FROM daybook.consumers")
+		return f.recordedShapes() + livetest.QueryValue[string](f, f.pool, "SELECT count(*)::text FROM daybook.consumers")
 	}
 	before, err := state(), f.migrate(parts...)
 	if !errors.Is(err, daybook.ErrIncompatibleChange) || state() != before {
@@ -56,10 +56,10 @@ func (f fineLog) refuseRelease(remedy string, parts ...part) {
 	apptest.WantError(f.T, err, remedy)
 }
 
-// wantFindings deploys a release, and compares the IDs of its findings.
-func (f fineLog) wantFindings(want string, parts ...part) {
+// wantErasureFindings deploys a release, and compares the IDs of its findings.
+func (f deployFixture) wantFindings(want string, parts ...registration) {
 	f.Helper()
-	app := f.release(daybook.Config{}, parts...)
+	app := f.newApp(daybook.Config{}, parts...)
 	defer app.Close()
 	livetest.Check(f, app.Migrate(f.Context()))
 	found, err := app.Findings(f.Context())
@@ -73,61 +73,61 @@ func (f fineLog) wantFindings(want string, parts ...part) {
 	}
 }
 
-// forgetNames makes the store look as releases without the check of names leave it.
-func (f fineLog) forgetNames() {
+// deleteRecordedNames makes the store look as releases without the check of names leave it.
+func (f deployFixture) deleteRecordedNames() {
 	livetest.Exec(f, f.pool, "DELETE FROM daybook.shapes WHERE scope = 'names'")
 }
 
-func category[E any](name, event string) part {
+func withAggregate[E any](name, event string) registration {
 	return func(app *daybook.App) {
 		daybook.Aggregate(app, aggregate.Define(name, func(_, e E) E { return e }, eventstore.NewCatalog(eventstore.TypeOf[E](event))))
 	}
 }
 
-func orders(app *daybook.App) { apptest.RegisterOrders(app) }
+func withOrders(app *daybook.App) { apptest.RegisterOrders(app) }
 
 func TestRenamedCategoryIsRefused(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	const remedy = "`aggregate.Define(\"fine\", ...)`"
-	fines, penalties := category[paidAmount]("fine", "fine.paid"), category[paidAmount]("penalty", "fine.paid")
+	fines, penalties := withAggregate[paidAmount]("fine", "fine.paid"), withAggregate[paidAmount]("penalty", "fine.paid")
 	f.write(finePaid[paidAmount](), paidAmount{1})
-	f.refuseRelease(remedy, penalties) // no shapes are recorded yet
+	f.wantMigrateRefused(remedy, penalties) // no shapes are recorded yet
 
 	livetest.Check(t, f.migrate(fines))
-	f.refuseRelease(remedy, category[paidAmount]("penalty", "penalty.paid"))
-	f.forgetNames()
-	f.refuseRelease(remedy, penalties)
+	f.wantMigrateRefused(remedy, withAggregate[paidAmount]("penalty", "penalty.paid"))
+	f.deleteRecordedNames()
+	f.wantMigrateRefused(remedy, penalties)
 	renamed := f
 	renamed.category = "penalty"
 	apptest.WantError(t, renamed.check(finePaid[paidAmount]()), remedy)
-	_, err := f.release(daybook.Config{}, penalties).Open(t.Context())
+	_, err := f.newApp(daybook.Config{}, penalties).Open(t.Context())
 	apptest.WantError(t, err, remedy, `"renamed-aggregate:fine"`)
 
-	livetest.Check(t, f.release(daybook.Config{Strict: true, Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true, Accept: []string{"renamed-aggregate:fine"}}, penalties).Migrate(t.Context()))
 }
 
 func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	fines, tolls := category[paidAmount]("fine", "fine.paid"), category[paidNoted]("toll", "toll.paid")
-	f.wantFindings("", orders, fines)
+	f := newDeployFixture(t)
+	fines, tolls := withAggregate[paidAmount]("fine", "fine.paid"), withAggregate[paidNoted]("toll", "toll.paid")
+	f.wantFindings("", withOrders, fines)
 	f.write(finePaid[paidAmount](), paidAmount{1})
 	f.category = "note" // appended to without an aggregate
 	f.write(apptest.Events, apptest.Shipped{})
 
-	if err := f.release(daybook.Config{Strict: true}, orders, tolls).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
+	if err := f.newApp(daybook.Config{Strict: true}, withOrders, tolls).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
 		t.Errorf("a strict release swaps a category: %v", err)
 	}
-	f.wantFindings("renamed-aggregate:fine", orders, tolls)
+	f.wantFindings("renamed-aggregate:fine", withOrders, tolls)
 	f.category = "toll"
 	f.write(eventstore.NewCatalog(eventstore.TypeOf[paidNoted]("toll.paid")), paidNoted{})
-	livetest.Check(t, f.release(daybook.Config{Strict: true}, orders, fines).Migrate(t.Context()))
-	f.wantFindings("unclaimed-aggregate:toll", orders, fines)
-	f.wantFindings("", orders, fines, tolls)
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, withOrders, fines).Migrate(t.Context()))
+	f.wantFindings("unclaimed-aggregate:toll", withOrders, fines)
+	f.wantFindings("", withOrders, fines, tolls)
 }
 
-func mailer(name string, more ...projection.Handler) part {
+func withMailer(name string, more ...projection.Handler) registration {
 	return func(app *daybook.App) {
 		app.Project(projection.Projection{Name: name, Version: 1, Events: apptest.Events, Handlers: append(more,
 			projection.Handle(func(ctx context.Context, tx pgx.Tx, e projection.Event[apptest.Placed]) error {
@@ -136,13 +136,13 @@ func mailer(name string, more ...projection.Handler) part {
 	}
 }
 
-func nightly(name string) part {
+func withNightlyJob(name string) registration {
 	return func(app *daybook.App) {
 		app.Schedule(schedule.Job{Name: name, Cron: "0 0 * * *", Run: func(context.Context, schedule.Firing) error { return nil }})
 	}
 }
 
-func channelBroker(t *testing.T) *gochannel.GoChannel {
+func newChannelBroker(t *testing.T) *gochannel.GoChannel {
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
 	return broker
@@ -150,70 +150,72 @@ func channelBroker(t *testing.T) *gochannel.GoChannel {
 
 func TestRenamedWorkersAreRefused(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	broker := channelBroker(t)
-	stock := func(name string) part {
+	f := newDeployFixture(t)
+	broker := newChannelBroker(t)
+	stock := func(name string) registration {
 		return func(app *daybook.App) {
 			app.Inbox(broker, inbox.Config{Name: name, Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 		}
 	}
-	old := apptest.Start(t, f.release(daybook.Config{}, orders, mailer("mail"), nightly("report"), stock("stock")))
+	old := apptest.Start(t, f.newApp(daybook.Config{}, withOrders, withMailer("mail"), withNightlyJob("report"), stock("stock")))
 	apptest.PlaceOrder(t, old, "1")
 	livetest.Until(t, f.pool, "all have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
 	for range 2 { // beside the old release, and after one that recorded no names
-		f.refuseRelease("`Name: \"mail\"`", orders, mailer("letters"), nightly("report"), stock("stock"))
-		f.refuseRelease("`Name: \"report\"`", orders, mailer("mail"), nightly("summary"), stock("stock"))
-		f.refuseRelease("`Name: \"stock\"`", orders, mailer("mail"), nightly("report"), stock("inventory"))
+		f.wantMigrateRefused("`Name: \"mail\"`", withOrders, withMailer("letters"), withNightlyJob("report"), stock("stock"))
+		f.wantMigrateRefused("`Name: \"report\"`", withOrders, withMailer("mail"), withNightlyJob("summary"), stock("stock"))
+		f.wantMigrateRefused("`Name: \"stock\"`", withOrders, withMailer("mail"), withNightlyJob("report"), stock("inventory"))
 		old.Close()
-		f.forgetNames()
+		f.deleteRecordedNames()
 		livetest.Exec(t, f.pool, "UPDATE daybook.schedules SET seen_at = seen_at - interval '10 minutes'")
 	}
-	apptest.WantError(t, f.release(daybook.Config{Roles: []daybook.Role{daybook.API}}, orders, stock("inventory")).Migrate(t.Context()), "renamed-inbox:stock")
+	apptest.WantError(t, f.newApp(daybook.Config{Roles: []daybook.Role{daybook.API}}, withOrders, stock("inventory")).Migrate(t.Context()), "renamed-inbox:stock")
 
-	f.wantFindings("", orders, mailer("mail"), mailer("letters"), nightly("report"), stock("stock"))
-	f.wantFindings("unclaimed-inbox:stock unclaimed-job:report unclaimed-projection:letters", orders, mailer("mail"))
+	f.wantFindings("", withOrders, withMailer("mail"), withMailer("letters"), withNightlyJob("report"), stock("stock"))
+	f.wantFindings("unclaimed-inbox:stock unclaimed-job:report unclaimed-projection:letters", withOrders, withMailer("mail"))
 	_, _, err := registry.Retire(t.Context(), f.pool, "daybook", "stock", "ann", "replaced")
 	livetest.Check(t, err)
-	f.wantFindings("", orders, mailer("mail"), mailer("letters"), nightly("report"), stock("inventory"))
+	f.wantFindings("", withOrders, withMailer("mail"), withMailer("letters"), withNightlyJob("report"), stock("inventory"))
 }
 
-func TestReplacedProjectionIsAFindingUnlessItRepeatsAllEvents(t *testing.T) {
+func TestReplacedProjectionIsAFinding(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	onPaid := projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Paid]) error { return nil })
-	view := func(name string) part { return func(app *daybook.App) { app.Project(apptest.StatusView(name)) } }
-	f.wantFindings("", mailer("mail", onPaid), view("status"))
-	f.wantFindings("unclaimed-projection:status", mailer("mail", onPaid), view("state"))
-	f.wantFindings("renamed-projection:mail unclaimed-projection:status", mailer("letters"), view("state"))
+	view := func(name string) registration {
+		return func(app *daybook.App) { app.Project(apptest.StatusView(name)) }
+	}
+	f.wantFindings("", withMailer("mail", onPaid), view("status"))
+	f.wantFindings("unclaimed-projection:status", withMailer("mail", onPaid), view("state"))
+	f.wantFindings("renamed-projection:mail unclaimed-projection:status", withMailer("letters"), view("state"))
 }
 
 func TestApplicationsThatShareAStoreKeepTheirNames(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	shop := apptest.Start(t, f.release(daybook.Config{}, orders, mailer("mail"), nightly("report")))
+	f := newDeployFixture(t)
+	shop := apptest.Start(t, f.newApp(daybook.Config{}, withOrders, withMailer("mail"), withNightlyJob("report")))
 	apptest.PlaceOrder(t, shop, "1")
 	livetest.Until(t, f.pool, "the job is stored", "SELECT EXISTS (SELECT FROM daybook.schedules)")
 	shop.Close()
-	fines := category[paidAmount]("fine", "fine.paid")
+	fines := withAggregate[paidAmount]("fine", "fine.paid")
 	f.wantFindings("", fines)
-	f.wantFindings("", fines, mailer("letters"), nightly("summary"))
-	f.wantFindings("", orders, mailer("mail"), nightly("report"))
+	f.wantFindings("", fines, withMailer("letters"), withNightlyJob("summary"))
+	f.wantFindings("", withOrders, withMailer("mail"), withNightlyJob("report"))
 
 	livetest.Exec(t, f.pool, `UPDATE daybook.shapes SET record = jsonb_set(record, '{aggregate order,seen}', '"2000-01-01T00:00:00Z"') WHERE scope = 'names'`)
-	f.wantFindings("unclaimed-aggregate:order", fines, mailer("letters"), nightly("summary"))
+	f.wantFindings("unclaimed-aggregate:order", fines, withMailer("letters"), withNightlyJob("summary"))
 }
 
 func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	broker := channelBroker(t)
-	program := func(name string) part {
+	f := newDeployFixture(t)
+	broker := newChannelBroker(t)
+	program := func(name string) registration {
 		return func(app *daybook.App) {
-			orders(app)
-			mailer(name)(app)
-			nightly(name + "-report")(app)
+			withOrders(app)
+			withMailer(name)(app)
+			withNightlyJob(name + "-report")(app)
 			app.Inbox(broker, inbox.Config{Name: name + "-inbox", Topic: "orders"}, func(context.Context, pgx.Tx, inbox.Message) error { return nil })
 		}
 	}
@@ -222,58 +224,58 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 			CASE WHEN key LIKE '% mail%' THEN value || '{"application": 1, "programs": ["example.com/mail"]}' || jsonb_build_object('seen', now()) ELSE value END)
 			FROM jsonb_each(record)) WHERE scope = 'names'`)
 	}
-	apptest.PlaceOrder(t, apptest.Start(t, f.release(daybook.Config{}, program("mail"))), "1")
+	apptest.PlaceOrder(t, apptest.Start(t, f.newApp(daybook.Config{}, program("mail"))), "1")
 	livetest.Until(t, f.pool, "all run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND
 		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
 	recordAsAnotherProgram()
 	f.wantFindings("", program("billing"))
-	f.refuseRelease("`Name: \"billing\"`", program("invoices"))
+	f.wantMigrateRefused("`Name: \"billing\"`", program("invoices"))
 
-	f.forgetNames() // the running program is not known
-	if err := f.release(daybook.Config{Strict: true}, program("audit"), mailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
+	f.deleteRecordedNames() // the running program is not known
+	if err := f.newApp(daybook.Config{Strict: true}, program("audit"), withMailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
 		t.Errorf("a strict release: %v", err)
 	}
-	both := []part{program("audit"), mailer("billing")}
+	both := []registration{program("audit"), withMailer("billing")}
 	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)
 	recordAsAnotherProgram()
 	f.wantFindings("", both...)
 }
 
-func command[C any](name string) part {
+func withCommand[C any](name string) registration {
 	return func(app *daybook.App) {
 		daybook.Handle(app, name, func(context.Context, string, C) (bus.Reply, error) { return bus.Reply{}, nil }, bus.WithoutKey())
 	}
 }
 
-func TestRenamedCommandIsNoticed(t *testing.T) {
+func TestRenamedCommandIsDetected(t *testing.T) {
 	testscale.Long(t)
 	type settle paidAmount
-	f, ctx := newFineLog(t), t.Context()
-	old := f.release(daybook.Config{}, orders, command[paidAmount]("fine.pay"))
+	f, ctx := newDeployFixture(t), t.Context()
+	old := f.newApp(daybook.Config{}, withOrders, withCommand[paidAmount]("fine.pay"))
 	livetest.Check(t, old.Migrate(ctx))
 	apptest.PlaceOrder(t, old, "1") // stores an idempotency key
 	_, err := old.Enqueue(ctx, "1", paidAmount{500})
 	livetest.Check(t, err)
-	f.refuseRelease("`daybook.Command(app, \"fine.pay\", ...)`", orders, command[settle]("fine.settle"))
-	apptest.WantError(t, f.release(daybook.Config{Strict: true}, orders, command[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
-	f.wantFindings("unclaimed-command:fine.pay", orders)
+	f.wantMigrateRefused("`daybook.Command(app, \"fine.pay\", ...)`", withOrders, withCommand[settle]("fine.settle"))
+	apptest.WantError(t, f.newApp(daybook.Config{Strict: true}, withOrders, withCommand[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
+	f.wantFindings("unclaimed-command:fine.pay", withOrders)
 
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
 	old.Close()
-	f.wantFindings("renamed-command:fine.pay", orders, command[settle]("fine.settle"))
+	f.wantFindings("renamed-command:fine.pay", withOrders, withCommand[settle]("fine.settle"))
 	apptest.WantError(t, errors.New(f.log.String()), "idempotency key")
 	livetest.Exec(t, f.pool, "UPDATE daybook.outcome_turn SET turn = turn + 2")
-	f.wantFindings("", orders, command[settle]("fine.settle"))
+	f.wantFindings("", withOrders, withCommand[settle]("fine.settle"))
 }
 
 func TestAuditsNeedOnlyTheRuntimeGrants(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	f.wantFindings("", apptest.RegisterShop, mailer("mail"))
+	f := newDeployFixture(t)
+	f.wantFindings("", apptest.RegisterShop, withMailer("mail"))
 	f.pool = livetest.RuntimeRole(t, f.pool, "daybook")
-	app := f.release(daybook.Config{Strict: true}, apptest.RegisterShop)
+	app := f.newApp(daybook.Config{Strict: true}, apptest.RegisterShop)
 	apptest.PlaceOrder(t, app, "1")
 	if found, err := app.Findings(t.Context()); err != nil || len(found) != 1 || found[0].ID() != "unclaimed-projection:mail" {
 		t.Errorf("findings %v, error %v", found, err)
@@ -282,9 +284,9 @@ func TestAuditsNeedOnlyTheRuntimeGrants(t *testing.T) {
 
 func TestRenamedTopicAndGroupAreFindings(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	broker := channelBroker(t)
-	wiring := func(topic, group string) part {
+	f := newDeployFixture(t)
+	broker := newChannelBroker(t)
+	wiring := func(topic, group string) registration {
 		return func(app *daybook.App) {
 			apptest.RegisterOrders(app)
 			app.Project(apptest.OrderStatus)
@@ -294,22 +296,22 @@ func TestRenamedTopicAndGroupAreFindings(t *testing.T) {
 		}
 	}
 	for id, group := range []string{"shop", "store"} {
-		app := apptest.Start(t, f.release(daybook.Config{}, wiring("orders", group)))
+		app := apptest.Start(t, f.newApp(daybook.Config{}, wiring("orders", group)))
 		apptest.PlaceOrder(t, app, string(rune('1'+id)))
 		livetest.Check(t, apptest.WaitIdle(t, app))
 		app.Close()
 	}
 	wantPayments(t, f.pool, "1 2") // checkpoints do not depend on the group
 	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
-	f.forgetNames()
+	f.deleteRecordedNames()
 	f.wantFindings("renamed-topic:orders unclaimed-group:shop", wiring("sales", "store"))
 	f.wantFindings("unclaimed-group:shop", wiring("orders", "store"))
 }
 
 func TestChangedStepsAndRemovedSagasAreFindings(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	app := apptest.Start(t, f.release(daybook.Config{}, apptest.WithSagas(payUntilShipped("pay"), saga.NewReactor("idle", apptest.Events,
+	f := newDeployFixture(t)
+	app := apptest.Start(t, f.newApp(daybook.Config{}, apptest.WithSagas(payUntilShipped("pay"), saga.NewReactor("idle", apptest.Events,
 		saga.When(func(e saga.Event[apptest.Shipped]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} })))))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Check(t, apptest.WaitIdle(t, app))

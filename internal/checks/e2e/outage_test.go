@@ -34,7 +34,7 @@ func oneAttempt() daybook.Config {
 
 // failWrites makes inserts into table fail with code if the row meets condition. The function that it returns waits for
 // several failures, and then ends them.
-func failWrites(t *testing.T, pool *pgxpool.Pool, name, table, condition, code string) (mend func()) {
+func failWrites(t *testing.T, pool *pgxpool.Pool, name, table, condition, code string) (endOutage func()) {
 	livetest.Exec(t, pool, fmt.Sprintf(`
 CREATE SEQUENCE %[1]s_failures;
 CREATE TABLE %[1]s_mended ();
@@ -54,7 +54,7 @@ CREATE TRIGGER %[1]s BEFORE INSERT ON %[2]s FOR EACH ROW WHEN (%[3]s) EXECUTE FU
 func TestFullDiskUsesNoAttempts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	outageUsesNoAttempts(t, "53100")
+	testOutageUsesNoAttempts(t, "53100")
 }
 
 func TestOtherOutagesUseNoAttempts(t *testing.T) {
@@ -63,13 +63,13 @@ func TestOtherOutagesUseNoAttempts(t *testing.T) {
 	for _, code := range []string{"53200", "53300", "25006", "57P01", "58030", "08006"} {
 		t.Run(code, func(t *testing.T) {
 			t.Parallel()
-			outageUsesNoAttempts(t, code)
+			testOutageUsesNoAttempts(t, code)
 		})
 	}
 }
 
 // The rest of the database works during these outages, as it does while only some tables need a new page.
-func outageUsesNoAttempts(t *testing.T, code string) {
+func testOutageUsesNoAttempts(t *testing.T, code string) {
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		apptest.RegisterShop(app)
 		app.Project(projection.Projection{Name: "sender", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
@@ -90,7 +90,7 @@ func outageUsesNoAttempts(t *testing.T, code string) {
 	if code == "57014" { // a consumer's transaction sets a lock_timeout below its statement_timeout, so a lock ends as 55P03
 		instanceCode = "55P03"
 	}
-	mends := []func(){
+	endOutages := []func(){
 		fail("command", "NEW.type = 'order.placed'"),
 		failWrites(t, app.Pool, "instance", "daybook.sagas", "true", instanceCode),
 		fail("step", "NEW.stream_id = 'order-1' AND NEW.type = 'order.shipped'"),
@@ -102,8 +102,8 @@ func outageUsesNoAttempts(t *testing.T, code string) {
 	}
 	_, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
 	livetest.Check(t, err)
-	for _, mend := range mends {
-		mend()
+	for _, endOutage := range endOutages {
+		endOutage()
 	}
 
 	livetest.Until(t, app.Pool, "all work is done", `
@@ -118,22 +118,22 @@ SELECT 'job ' || job FROM daybook.schedule_firings WHERE failures > 0`)
 	}
 }
 
-func TestOnlyTheStoresOutagesAreWaitedFor(t *testing.T) {
+func TestErrorsOfOtherDatabasesUseAttempts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type Charge struct{}
 	var app *daybooktest.App
-	elsewhere := &pgconn.PgError{Code: "53100", Message: "the disk of another database is full"}
+	otherDatabaseErr := &pgconn.PgError{Code: "53100", Message: "the disk of another database is full"}
 	app = daybooktest.Start(t, oneAttempt(), func(a *daybook.App) {
 		daybook.Handle(a, "charge", func(ctx context.Context, id string, _ Charge) (_ bus.Reply, err error) {
-			if err = elsewhere; id != "elsewhere" {
+			if err = otherDatabaseErr; id != "elsewhere" {
 				_, err = app.Pool.Exec(ctx, "INSERT INTO "+id+" DEFAULT VALUES")
 			}
 			return bus.Reply{}, err
 		}, bus.WithoutKey())
-		a.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Attempts: 1, Run: func(context.Context, schedule.Firing) error { return elsewhere }})
+		a.Schedule(schedule.Job{Name: "job", Cron: "* * * * * *", Attempts: 1, Run: func(context.Context, schedule.Firing) error { return otherDatabaseErr }})
 	})
-	result := func(id string) func() bus.Operation {
+	enqueue := func(id string) func() bus.Operation {
 		operation, err := app.Enqueue(t.Context(), id, Charge{})
 		livetest.Check(t, err)
 		return func() (last bus.Operation) {
@@ -146,7 +146,7 @@ func TestOnlyTheStoresOutagesAreWaitedFor(t *testing.T) {
 		}
 	}
 	for _, id := range []string{"elsewhere", "no_such_table"} {
-		if o := result(id)(); o.Code != commands.CodeExhausted {
+		if o := enqueue(id)(); o.Code != commands.CodeExhausted {
 			t.Errorf("%s: %+v, want its attempts exhausted", id, o)
 		}
 	}
@@ -154,13 +154,13 @@ func TestOnlyTheStoresOutagesAreWaitedFor(t *testing.T) {
 
 	// The same error from the handler's own pool is an outage if the store cannot write either.
 	livetest.Exec(t, app.Pool, "CREATE TABLE charges ()")
-	mendStore := failWrites(t, app.Pool, "store", "daybook.operations", "NEW.type <> 'charge'", "53100")
+	endStoreOutage := failWrites(t, app.Pool, "store", "daybook.operations", "NEW.type <> 'charge'", "53100")
 	failWrites(t, app.Pool, "charge", "charges", "true", "53100")
-	done := result("charges")
+	awaitResult := enqueue("charges")
 	livetest.Until(t, app.Pool, "the handler fails", "SELECT is_called FROM charge_failures")
 	livetest.Exec(t, app.Pool, "INSERT INTO charge_mended DEFAULT VALUES")
-	mendStore()
-	if o := done(); o.State != bus.OperationDone {
+	endStoreOutage()
+	if o := awaitResult(); o.State != bus.OperationDone {
 		t.Errorf("%+v, want it done", o)
 	}
 }

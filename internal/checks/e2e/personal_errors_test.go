@@ -48,18 +48,18 @@ func TestUnrelatedPrivacyTagsAreRefusedOnlyByApp(t *testing.T) {
 	})
 	livetest.Check(t, notes.Validate())
 
-	app := newClub(t).app()
+	app := newPrivacyFixture(t).newApp()
 	daybook.Handle(app.App, "note", func(context.Context, string, command) (r bus.Reply, _ error) { return r, nil })
 	app.Sagas(notes)
 	apptest.WantError(t, app.Migrate(t.Context()), `event "noted": field Email has the invalid tag`, `command "note": field Email`, `saga "notes": field Email`)
 }
 
-func TestKeysCountTowardsMaxConns(t *testing.T) {
-	c := newClub(t)
-	t.Setenv(privacy.KeysetEnv, c.keyset)
-	apptest.WantError(t, daybook.New(c.pool, daybook.Config{MaxConns: 7}).Migrate(t.Context()), "Config.MaxConns: 7", "at least 8")
+func TestKeyringConnectionsCountTowardsMaxConns(t *testing.T) {
+	fx := newPrivacyFixture(t)
+	t.Setenv(privacy.KeysetEnv, fx.keyset)
+	apptest.WantError(t, daybook.New(fx.pool, daybook.Config{MaxConns: 7}).Migrate(t.Context()), "Config.MaxConns: 7", "at least 8")
 
-	pool, conns := apptest.CountConns(t, c.pool)
+	pool, conns := apptest.CountConns(t, fx.pool)
 	app := daybook.New(pool, daybook.Config{MaxConns: 8, Roles: []daybook.Role{daybook.API}})
 	defer app.Close()
 	cards := daybook.Aggregate(app, cardType)
@@ -79,9 +79,9 @@ func TestKeysCountTowardsMaxConns(t *testing.T) {
 func TestPrivacyErrorsOverHTTP(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	writer, app := c.app(), c.app()
-	c.enrol(writer, "bob", "eve")
+	fx := newPrivacyFixture(t)
+	writer, app := fx.newApp(), fx.newApp()
+	fx.enrol(writer, "bob", "eve")
 	writer.Close()
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
 	livetest.Check(t, err)
@@ -99,17 +99,17 @@ func TestPrivacyErrorsOverHTTP(t *testing.T) {
 			}
 		}
 	}
-	_, err = keyring.Destroy(t.Context(), c.pool, "", "ann")
+	_, err = keyring.Destroy(t.Context(), fx.pool, "", "ann")
 	livetest.Check(t, err)
 	want("ann", 422)
 	if state := bus.StateOf(app.Send(t.Context(), "of-ann", Enrol{"ann", "address"})); state != bus.OperationRefused {
 		t.Errorf("a write for a forgotten subject is %v", state)
 	}
-	livetest.Exec(t, c.pool, "UPDATE daybook.subject_keys SET wrapped = 'damaged' WHERE subject = 'eve'")
+	livetest.Exec(t, fx.pool, "UPDATE daybook.subject_keys SET wrapped = 'damaged' WHERE subject = 'eve'")
 	want("eve", 500)
-	livetest.Exec(t, c.pool, "ALTER TABLE daybook.subject_keys RENAME wrapped TO away")
+	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.subject_keys RENAME wrapped TO away")
 	want("bob", 503)
-	livetest.Exec(t, c.pool, "ALTER TABLE daybook.subject_keys RENAME away TO wrapped")
+	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.subject_keys RENAME away TO wrapped")
 	_, err = app.Send(t.Context(), "of-bob", Enrol{"bob", emailOf("bob")}, bus.WithKey("bob"))
 	livetest.Check(t, err)
 }
@@ -119,7 +119,7 @@ func TestSagaDoesNotActOnSwappedCiphertext(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{Sagas: saga.Config{Attempts: 1}}, func(app *daybook.App) {
 		daybook.Command(app, "card.enrol", daybook.Aggregate(app, cardType), Enrol.Decide)
-		app.Sagas(referrals("a"), referrals("b"), saga.After("later", time.Hour, clubEvents,
+		app.Sagas(referralSaga("a"), referralSaga("b"), saga.After("later", time.Hour, cardEvents,
 			saga.When(func(e saga.Event[Enrolled]) (string, Enrol) { return e.Payload.Person, Enrol(e.Payload) }), saga.Unless()))
 	})
 	enrol := func(person, address string) {
@@ -157,7 +157,7 @@ func TestResultThatCannotBeEncryptedIsLeftOut(t *testing.T) {
 		})
 	})
 	for i := range results {
-		if o := finishQueued(t, app, lookUp{i}, fmt.Sprint(i)); o.State != bus.OperationDone || len(o.Result) > 0 || !strings.Contains(o.Reason, "cannot be encrypted") {
+		if o := enqueueAndWait(t, app, lookUp{i}, fmt.Sprint(i)); o.State != bus.OperationDone || len(o.Result) > 0 || !strings.Contains(o.Reason, "cannot be encrypted") {
 			t.Errorf("%T: %+v", results[i], o)
 		}
 	}

@@ -43,11 +43,11 @@ func (c joinClub) decide(clubMember) ([]any, error) { return []any{memberJoined(
 var (
 	annJoins     = joinClub{"ann", "PII-ann@example.com"}
 	joinEvents   = eventstore.NewCatalog(eventstore.TypeOf[memberJoined]("member.joined"))
-	clubMembers  = aggregate.Define("member", func(_ clubMember, e any) clubMember { return clubMember{e.(memberJoined).Email} }, joinEvents)
-	clubContacts = projection.View[string, clubMember]{Name: "contacts", Version: 1, Events: joinEvents, Folds: []projection.Fold[string, clubMember]{
+	memberType   = aggregate.Define("member", func(_ clubMember, e any) clubMember { return clubMember{e.(memberJoined).Email} }, joinEvents)
+	contactsView = projection.View[string, clubMember]{Name: "contacts", Version: 1, Events: joinEvents, Folds: []projection.Fold[string, clubMember]{
 		projection.On(projection.ByStream, func(_ clubMember, e projection.Event[memberJoined]) clubMember { return clubMember{e.Payload.Email} }),
 	}}
-	clubWelcome = greetingSaga(func(e memberJoined) greetMember { return greetMember(e) }, func(s greetMember) greetMember { return s })
+	welcomeSaga = greetingSaga(func(e memberJoined) greetMember { return greetMember(e) }, func(s greetMember) greetMember { return s })
 )
 
 func greetingSaga[S any](begin func(memberJoined) S, greet func(S) greetMember) saga.Definition {
@@ -68,13 +68,13 @@ func (c *greeter) register(app *daybook.App) {
 	greet := func(to string) saga.Trigger {
 		return saga.When(func(e saga.Event[memberJoined]) (string, greetMember) { return to, greetMember(e.Payload) })
 	}
-	app.Project(clubContacts)
-	app.Sagas(clubWelcome, saga.NewReactor("react", joinEvents, greet("reactor")),
+	app.Project(contactsView)
+	app.Sagas(welcomeSaga, saga.NewReactor("react", joinEvents, greet("reactor")),
 		saga.After("remind", time.Millisecond, joinEvents, greet("after"), saga.Unless()))
 }
 
 func (c *greeter) registerCommands(app *daybook.App) {
-	members := daybook.Aggregate(app, clubMembers)
+	members := daybook.Aggregate(app, memberType)
 	daybook.Command(app, "member.join", members, joinClub.decide)
 	daybook.Handle(app, "member.greet", func(ctx context.Context, id string, g greetMember) (bus.Reply, error) {
 		c.greeted.Store(id, g.Email)
@@ -90,7 +90,7 @@ func (c *greeter) wantGreeted(t *testing.T, email string, ids ...string) {
 	}
 }
 
-func finishQueued(t *testing.T, app *daybooktest.App, command any, key string) bus.Operation {
+func enqueueAndWait(t *testing.T, app *daybooktest.App, command any, key string) bus.Operation {
 	t.Helper()
 	id, err := app.Enqueue(t.Context(), "ann", command, bus.WithKey(key))
 	livetest.Check(t, err)
@@ -105,15 +105,15 @@ func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 	t.Parallel()
 	var c greeter
 	app := daybooktest.Start(t, daybook.Config{MaxConns: 6}, c.register)
-	finishQueued(t, app, annJoins, "join")
-	finishQueued(t, app, annJoins, "join")
+	enqueueAndWait(t, app, annJoins, "join")
+	enqueueAndWait(t, app, annJoins, "join")
 	if reply, err := app.Send(t.Context(), "ann", annJoins, bus.WithKey("join")); err != nil || !reply.Repeated {
 		t.Errorf("retry: %+v, %v", reply, err)
 	}
 	_, err := app.Enqueue(t.Context(), "ann", joinClub{"ann", "other"}, bus.WithKey("join"))
 	apptest.WantError(t, err, "another request")
 	c.wantGreeted(t, annJoins.Email, "first", "second", "reactor", "after")
-	if o := finishQueued(t, app, greetMember(annJoins), "greet"); !strings.Contains(string(o.Result), annJoins.Email) {
+	if o := enqueueAndWait(t, app, greetMember(annJoins), "greet"); !strings.Contains(string(o.Result), annJoins.Email) {
 		t.Errorf("result: %+v", o)
 	}
 	for _, table := range livetest.QueryColumn[string](t, app.Pool, `SELECT tablename::text FROM pg_tables WHERE schemaname = 'daybook'`) {
@@ -161,11 +161,11 @@ func TestSagaContinuesAfterItsSubjectIsForgotten(t *testing.T) {
 func TestQueuedWriteForAForgottenSubjectIsRefused(t *testing.T) {
 	t.Parallel()
 	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) {
-		daybook.Command(app, "pay", daybook.Aggregate(app, clubMembers), func(_ apptest.Pay, m clubMember) ([]any, error) { return annJoins.decide(m) })
+		daybook.Command(app, "pay", daybook.Aggregate(app, memberType), func(_ apptest.Pay, m clubMember) ([]any, error) { return annJoins.decide(m) })
 	})
 	_, err := keyring.Destroy(t.Context(), app.Pool, "", "ann")
 	livetest.Check(t, err)
-	if o := finishQueued(t, app, apptest.Pay{}, "pay"); o.Code != commands.CodeForgotten {
+	if o := enqueueAndWait(t, app, apptest.Pay{}, "pay"); o.Code != commands.CodeForgotten {
 		t.Errorf("%+v", o)
 	}
 }
@@ -206,7 +206,7 @@ func TestWorkersWaitForUnavailableKeys(t *testing.T) {
 	livetest.Exec(t, pool, `ALTER TABLE daybook.subject_keys RENAME away TO wrapped`)
 	c.wantGreeted(t, annJoins.Email, "queued", "second", "reactor", "after")
 	livetest.Check(t, apptest.WaitIdle(t, workers))
-	if row, err := clubContacts.Get(t.Context(), pool, "ann"); row.Email != annJoins.Email || livetest.QueryValue[int](t, pool, `SELECT count(*) FROM daybook.letters`) > 0 {
+	if row, err := contactsView.Get(t.Context(), pool, "ann"); row.Email != annJoins.Email || livetest.QueryValue[int](t, pool, `SELECT count(*) FROM daybook.letters`) > 0 {
 		t.Errorf("row %+v, %v\n%s", row, err, log.String())
 	}
 }
@@ -240,7 +240,7 @@ type fatalRecorder struct {
 
 func (r *fatalRecorder) Fatalf(format string, args ...any) { r.err = fmt.Errorf(format, args...) }
 
-func TestCopyUnderAnotherNameIsReported(t *testing.T) {
+func TestUntaggedCopyOfPersonalValueIsReported(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type letter struct{ Text string }
@@ -251,7 +251,7 @@ func TestCopyUnderAnotherNameIsReported(t *testing.T) {
 	apptest.WantError(t, scenario.err, want)
 
 	var log livetest.LogBuffer
-	finishQueued(t, daybooktest.Start(t, daybook.Config{Logger: log.Logger()}, func(app *daybook.App) {
+	enqueueAndWait(t, daybooktest.Start(t, daybook.Config{Logger: log.Logger()}, func(app *daybook.App) {
 		new(greeter).registerCommands(app)
 		app.Sagas(leaky)
 	}), annJoins, "join")
@@ -260,18 +260,18 @@ func TestCopyUnderAnotherNameIsReported(t *testing.T) {
 	}
 }
 
-func TestKitsNeedNoKeys(t *testing.T) {
+func TestTestKitsNeedNoEncryptionKeys(t *testing.T) {
 	joined := memberJoined(annJoins)
-	aggregatetest.For(t, clubMembers).When(annJoins.decide).Then(joined)
-	sagatest.For(t, clubWelcome).When(joined).ThenSends(greetMember(joined))
-	if rows := projectiontest.Fold(t, clubContacts, projectiontest.In("member-ann", joined)); rows["ann"].Email != joined.Email {
+	aggregatetest.For(t, memberType).When(annJoins.decide).Then(joined)
+	sagatest.For(t, welcomeSaga).When(joined).ThenSends(greetMember(joined))
+	if rows := projectiontest.Fold(t, contactsView, projectiontest.In("member-ann", joined)); rows["ann"].Email != joined.Email {
 		t.Error(rows)
 	}
 }
 
 func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
 	testscale.Long(t)
-	sagatest.CrashEverywhere(t, clubWelcome, sagatest.Crashes{
+	sagatest.CrashEverywhere(t, welcomeSaga, sagatest.Crashes{
 		Bus: func(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
 			b := bus.New(bus.Config{}, append(middleware, bus.Idempotent(w.Store))...)
 			greetings := aggregate.Define("greeting", func(n int, _ any) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[greetMember]("greeted")))
@@ -280,7 +280,7 @@ func TestEncryptedSagaSurvivesCrashes(t *testing.T) {
 			return b
 		},
 		Start: func(ctx context.Context, w sagatest.World) error {
-			_, err := aggregate.NewRepository(w.Store, clubMembers).Handle(ctx, "ann", annJoins.decide)
+			_, err := aggregate.NewRepository(w.Store, memberType).Handle(ctx, "ann", annJoins.decide)
 			return err
 		},
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-func TestOneOffJobsRetryASwitchAndSwitchBack(t *testing.T) {
+func TestOneOffJobRetriesVersionSwitchAndRollsBack(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
 	pool, next := postgrestest.New(t), reshapedStatus(func() {})

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-func projecting(p projection.Definition) func(*daybook.App) {
+func withProjection(p projection.Definition) func(*daybook.App) {
 	return func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		app.Project(p)
@@ -41,7 +41,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
 	pool := postgrestest.New(t)
-	old := apptest.Start(t, apptest.New(t, pool, projecting(apptest.OrderStatus)))
+	old := apptest.Start(t, apptest.New(t, pool, withProjection(apptest.OrderStatus)))
 	apptest.PlaceOrder(t, old, "1")
 	livetest.Check(t, apptest.WaitIdle(t, old))
 
@@ -49,9 +49,9 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	release := sync.OnceFunc(func() { close(gate) })
 	defer release()
 	next := reshapedStatus(func() { <-gate })
-	api := apptest.Start(t, apptest.New(t, pool, projecting(next), daybook.API))
+	api := apptest.Start(t, apptest.New(t, pool, withProjection(next), daybook.API))
 	awaitHealth(t, api, true, "degraded", "no worker")
-	worker := apptest.Start(t, apptest.New(t, pool, projecting(next), daybook.Workers))
+	worker := apptest.Start(t, apptest.New(t, pool, withProjection(next), daybook.Workers))
 	awaitHealth(t, api, false, "unavailable", "reads fail")
 	awaitHealth(t, old, true, "running", "")
 	if _, err := next.Get(t.Context(), pool, "1"); !errors.As(err, new(*projection.RebuildingError)) {
@@ -72,7 +72,7 @@ func TestAFailedRebuildDegradesTheApp(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
 	pool := postgrestest.New(t)
-	old := apptest.Start(t, apptest.New(t, pool, projecting(apptest.OrderStatus)))
+	old := apptest.Start(t, apptest.New(t, pool, withProjection(apptest.OrderStatus)))
 	apptest.PlaceOrder(t, old, "1")
 	livetest.Check(t, apptest.WaitIdle(t, old))
 
@@ -89,7 +89,7 @@ func TestAppRebuildsAnInlineView(t *testing.T) {
 	testscale.Long(t)
 	pool, view := postgrestest.New(t), apptest.StatusView("inline_status")
 	view.Inline = true
-	app := apptest.Start(t, apptest.New(t, pool, projecting(view)))
+	app := apptest.Start(t, apptest.New(t, pool, withProjection(view)))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Exec(t, pool, "UPDATE readmodels.inline_status_v1 SET status = 'wrong'")
 	ops := admin.New(pool, "")

@@ -23,7 +23,7 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error { return result }),
 		}}
 	}
-	catchUp := func(r *receipts, p projection.Projection, token eventstore.Token) error {
+	catchUp := func(r *receiptFixture, p projection.Projection, token eventstore.Token) error {
 		livetest.Check(r.t, projection.Install(r.t.Context(), r.pool, p))
 		runner, err := projection.NewRunner(r.pool, r.store.Log(), projection.Config{Attempts: 1}, p)
 		livetest.Check(r.t, err)
@@ -31,13 +31,13 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 	}
 	fixed, manual := version(2, nil), version(2, nil)
 	manual.ManualSwitch = true
-	deploy := func(r *receipts) *daybook.App {
+	deploy := func(r *receiptFixture) *daybook.App {
 		return apptest.Start(r.t, apptest.New(r.t, r.pool, func(app *daybook.App) { app.Project(fixed) }))
 	}
-	for name, wait := range map[string]func(*receipts, eventstore.Token) error{
-		"CatchUp":  func(r *receipts, token eventstore.Token) error { return catchUp(r, fixed, token) },
-		"WaitIdle": func(r *receipts, _ eventstore.Token) error { return apptest.WaitIdle(r.t, deploy(r)) },
-		"WaitFor": func(r *receipts, token eventstore.Token) error {
+	for name, wait := range map[string]func(*receiptFixture, eventstore.Token) error{
+		"CatchUp":  func(r *receiptFixture, token eventstore.Token) error { return catchUp(r, fixed, token) },
+		"WaitIdle": func(r *receiptFixture, _ eventstore.Token) error { return apptest.WaitIdle(r.t, deploy(r)) },
+		"WaitFor": func(r *receiptFixture, token eventstore.Token) error {
 			deploy(r)
 			ctx, cancel := context.WithTimeout(r.t.Context(), livetest.Timeout)
 			defer cancel()
@@ -45,7 +45,7 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newReceipts(t)
+			r := newReceiptFixture(t)
 			token := apptest.PlaceOrder(t, r.app, "a").Token
 			for _, p := range []projection.Projection{version(1, errors.New("bug")), manual} { // both need an operator
 				if err := catchUp(r, p, token); !errors.Is(err, projection.ErrParked) {
@@ -61,11 +61,11 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 }
 
 func TestDeferredEventResumesInARetiredVersion(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	var fixed atomic.Bool
 	r.deploy(1, nil)
 	r.deploy(2, func(string) bool { return !fixed.Load() })
-	r.want(2, 0, 4)
+	r.wantActive(2, 0, 4)
 	r.place("a", "a")
 	livetest.Until(t, r.pool, "both versions block the key", "SELECT count(*) = 2 FROM daybook.parked")
 	fixed.Store(true)
@@ -75,5 +75,5 @@ func TestDeferredEventResumesInARetiredVersion(t *testing.T) {
 		return errors.Join(registry.Fence(t.Context(), tx, registry.Ref{Name: "receipts", Version: 2}), tx.SendBatch(t.Context(), retry).Close())
 	}))
 	livetest.Until(t, r.pool, "the retired version catches up", "SELECT count(*) = 2 FROM receipts_v1.receipts")
-	r.want(2, 2, 4)
+	r.wantActive(2, 2, 4)
 }

@@ -27,8 +27,8 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// receipts runs versions of a projection that stores a row and calls emit for each placed order.
-type receipts struct {
+// receiptFixture runs versions of a projection that stores a row and calls emit for each placed order.
+type receiptFixture struct {
 	t      *testing.T
 	pool   *pgxpool.Pool
 	store  *postgres.Store
@@ -38,18 +38,18 @@ type receipts struct {
 	placed int
 }
 
-func newReceipts(t *testing.T) *receipts {
+func newReceiptFixture(t *testing.T) *receiptFixture {
 	testscale.Long(t)
 	t.Parallel()
 	pool := postgrestest.New(t)
-	r := &receipts{t: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), ops: admin.New(pool, "")}
+	r := &receiptFixture{t: t, pool: pool, store: livetest.Store(t, pool, postgres.Config{}), ops: admin.New(pool, "")}
 	r.app = apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	r.emit = r.emitInTx
 	return r
 }
 
 // emitInTx writes two outbox rows and two events.
-func (r *receipts) emitInTx(ctx context.Context, tx pgx.Tx, key string) error {
+func (r *receiptFixture) emitInTx(ctx context.Context, tx pgx.Tx, key string) error {
 	message := pgx.BeginFunc(ctx, tx, func(sp pgx.Tx) error {
 		return outbox.Enqueue(context.Background(), sp, outbox.Message{Topic: "mail", Key: key, Type: "receipt"})
 	})
@@ -69,7 +69,7 @@ func receiptEvent(category, key string) eventstore.Write {
 	return eventstore.To(eventstore.StreamID{Category: category, ID: key}, eventstore.NoStream, data)
 }
 
-func (r *receipts) place(ids ...string) {
+func (r *receiptFixture) place(ids ...string) {
 	for _, id := range ids {
 		apptest.PlaceOrder(r.t, r.app, id)
 		r.placed++
@@ -77,7 +77,7 @@ func (r *receipts) place(ids ...string) {
 }
 
 // deploy runs a version, which fails at the orders for which broken, if set, is true.
-func (r *receipts) deploy(version int, broken func(id string) bool) (stop func()) {
+func (r *receiptFixture) deploy(version int, broken func(id string) bool) (stop func()) {
 	p := projection.Projection{Name: "receipts", Version: version, Events: apptest.Events, Tables: []string{"receipts"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, "CREATE TABLE receipts (replayed boolean)")
@@ -97,21 +97,21 @@ func (r *receipts) deploy(version int, broken func(id string) bool) (stop func()
 	return livetest.Start(r.t, runner.Run)
 }
 
-func (r *receipts) state() string {
+func (r *receiptFixture) dumpState() string {
 	return livetest.QueryValue[string](r.t, r.pool, `SELECT concat_ws(E'\n', ARRAY(SELECT v FROM daybook.projection_versions v), ARRAY(SELECT c FROM daybook.consumers c),
 		ARRAY(SELECT s FROM daybook.segments s), ARRAY(SELECT (version, state, errors) FROM daybook.letters))`)
 }
 
-func (r *receipts) isActive(version int) bool {
+func (r *receiptFixture) isActive(version int) bool {
 	return livetest.QueryValue[bool](r.t, r.pool, "SELECT bool_and(version > 0 AND (role = 'active') = (version = $1)) FROM daybook.projection_versions", version)
 }
 
-// want waits until a version is active with the given rows, and checks that no effect is missing or repeated.
-func (r *receipts) want(version, rows, effectsPerRow int) {
+// wantActive waits until a version is active with the given rows, and checks that no effect is missing or repeated.
+func (r *receiptFixture) wantActive(version, rows, effectsPerRow int) {
 	r.t.Helper()
 	livetest.Eventually(r.t, fmt.Sprintf("version %d is active with %d rows", version, rows), func() bool {
 		return r.isActive(version) && livetest.QueryValue[int](r.t, r.pool, fmt.Sprintf("SELECT count(*) FROM receipts_v%d.receipts", version)) == rows
-	}, r.state)
+	}, r.dumpState)
 	got := livetest.QueryValue[[2]int](r.t, r.pool, `SELECT ARRAY[count(*), count(DISTINCT e)] FROM (
 		SELECT topic, key FROM daybook.outbox UNION ALL SELECT type, stream_id FROM daybook.events WHERE type <> 'order.placed') e`)
 	if n := rows * effectsPerRow; got != [2]int{n, n} {
@@ -120,18 +120,18 @@ func (r *receipts) want(version, rows, effectsPerRow int) {
 }
 
 func TestHandlerEffectsOnceWithBothVersionsRunning(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	writeUntilActive := func(version int) {
 		livetest.Eventually(t, "the switch", func() bool {
 			r.place(strconv.Itoa(r.placed))
 			return r.isActive(version)
-		}, r.state)
+		}, r.dumpState)
 		r.place("after")
-		r.want(version, r.placed, 4)
+		r.wantActive(version, r.placed, 4)
 	}
 	r.place("history")
 	r.deploy(1, nil)
-	r.want(1, 1, 4)
+	r.wantActive(1, 1, 4)
 	r.deploy(2, nil)
 	writeUntilActive(2)
 	livetest.Check(t, r.ops.Rollback(t.Context(), "receipts"))
@@ -141,14 +141,14 @@ func TestHandlerEffectsOnceWithBothVersionsRunning(t *testing.T) {
 }
 
 func TestHandlerEffectsOnceWithTheOldWorkerGone(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	for i, version := range []int{1, 2, 1} {
 		r.place("a", "b") // while no version runs
 		stop := r.deploy(version, nil)
 		if i == 2 {
 			livetest.Check(t, r.ops.Rollback(t.Context(), "receipts"))
 		}
-		r.want(version, r.placed, 4)
+		r.wantActive(version, r.placed, 4)
 		stop()
 		if got := livetest.QueryValue[int](t, r.pool, "SELECT count(*) FROM readmodels.receipts WHERE replayed"); got != min(i, 1)*2 {
 			t.Errorf("deployment %d has replayed %d events, want only those of the other version", i+1, got)
@@ -157,37 +157,37 @@ func TestHandlerEffectsOnceWithTheOldWorkerGone(t *testing.T) {
 }
 
 func TestHandlerEffectsOnceWithAParkedEvent(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	r.place("a", "bad", "bad", "b")
 	r.deploy(1, func(id string) bool { return id == "bad" })
-	r.want(1, 2, 4)
+	r.wantActive(1, 2, 4)
 	var fixed atomic.Bool
 	r.deploy(2, func(id string) bool { return id == "worse" && !fixed.Load() })
-	r.want(2, 4, 4)
+	r.wantActive(2, 4, 4)
 
 	r.place("worse", "worse", "c")
-	r.want(2, 5, 4)
+	r.wantActive(2, 5, 4)
 	fixed.Store(true)
 	livetest.Check(t, r.ops.Rebuild(t.Context(), "receipts"))
-	r.want(2, 7, 4)
+	r.wantActive(2, 7, 4)
 	if open := livetest.QueryValue[int](t, r.pool, "SELECT count(*) FROM daybook.letters WHERE abs(version) = 2 AND closed_at IS NULL"); open != 0 {
-		t.Errorf("%d dead letters stay open after the rebuild:\n%s", open, r.state())
+		t.Errorf("%d dead letters stay open after the rebuild:\n%s", open, r.dumpState())
 	}
 }
 
 func TestHandlerEffectsOnceAfterRollbackFromAParkedEvent(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	r.deploy(1, nil)
 	r.deploy(2, func(id string) bool { return id == "bad" })
-	r.want(2, 0, 4)
+	r.wantActive(2, 0, 4)
 	r.place("bad", "bad", "a")
-	r.want(2, 1, 4)
+	r.wantActive(2, 1, 4)
 	livetest.Check(t, r.ops.Rollback(t.Context(), "receipts"))
-	r.want(1, 3, 4)
+	r.wantActive(1, 3, 4)
 }
 
 func TestHandlerEffectsOutsideTheTransactionAreNotReplayed(t *testing.T) {
-	r := newReceipts(t)
+	r := newReceiptFixture(t)
 	r.emit = func(ctx context.Context, _ pgx.Tx, key string) error {
 		_, sent := r.app.Send(ctx, key, apptest.Pay{})
 		_, enqueued := r.app.Enqueue(ctx, key, apptest.Ship{})
@@ -206,7 +206,7 @@ func TestHandlerEffectsOutsideTheTransactionAreNotReplayed(t *testing.T) {
 	for version := 1; version <= 2; version++ {
 		r.place("a")
 		stop := r.deploy(version, nil)
-		r.want(version, r.placed, 7)
+		r.wantActive(version, r.placed, 7)
 		stop()
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // The payment is in another stream than the order, so it is not blocked with the start event.
-func TestRedrivenStartReceivesItsAnswerAndItsCancellation(t *testing.T) {
+func TestRedrivenSagaStartReceivesLaterEvents(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type state struct{ Order string }

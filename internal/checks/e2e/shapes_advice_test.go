@@ -14,7 +14,7 @@ import (
 )
 
 func TestRollbackDoesNotAdviseDiscardingNewerData(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	waived := eventstore.NewCatalog(eventstore.TypeOf[paidSum]("fine.waived"))
 	f.deploy(finePaid[paidAmount](), paidAmount{1})
 	f.deploy(eventstore.Join(finePaid[paidNoted](), waived), paidNoted{1, "late"}, paidSum{2})
@@ -25,11 +25,11 @@ func TestRollbackDoesNotAdviseDiscardingNewerData(t *testing.T) {
 		t.Errorf("the warning advises data loss:\n%s", log)
 	}
 	type hotfix struct{ Amount, Fee int64 } // based on the old release
-	f.refuse(finePaid[hotfix](), "restore the field", "restore its TypeOf")
+	f.wantRefused(finePaid[hotfix](), "restore the field", "restore its TypeOf")
 }
 
 func TestRenamedEventDoesNotAskForARebuild(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	migrate := func(name string, opts ...eventstore.TypeOption) error {
 		catalog := eventstore.NewCatalog(eventstore.TypeOf[paidSum](name, opts...))
 		return apptest.New(t, f.pool, func(app *daybook.App) {
@@ -64,10 +64,10 @@ func TestSecondRenameAsksForTheNextVersion(t *testing.T) {
 }
 
 func TestIntegerBecomesFloatOnlyIfStoredValuesAreExact(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1<<53 + 1})
 	f.deploy(finePaid[paidNoted]()) // later checks start after that event
-	f.refuse(finePaid[paidAs[float64]](), "Amount", "Upcast(1, ")
+	f.wantRefused(finePaid[paidAs[float64]](), "Amount", "Upcast(1, ")
 
 	f.category = "small"
 	f.deploy(finePaid[paidAmount](), paidAmount{1 << 53})

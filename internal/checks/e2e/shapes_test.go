@@ -43,12 +43,12 @@ func finePaid[E any](opts ...eventstore.TypeOption) *eventstore.Catalog {
 	return eventstore.NewCatalog(eventstore.TypeOf[E]("fine.paid", opts...))
 }
 
-const renameLine = `eventstore.RenameField(1, "Amount", "Sum")`
+const renameAdvice = `eventstore.RenameField(1, "Amount", "Sum")`
 
 var renameAmount = eventstore.RenameField(1, "Amount", "Sum")
 
-// fineLog is a store that successive releases use.
-type fineLog struct {
+// deployFixture is a store that successive releases use.
+type deployFixture struct {
 	*testing.T
 	pool     *pgxpool.Pool
 	store    *postgres.Store
@@ -56,13 +56,13 @@ type fineLog struct {
 	category string
 }
 
-func newFineLog(t *testing.T) fineLog {
+func newDeployFixture(t *testing.T) deployFixture {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	return fineLog{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.LogBuffer), "fine"}
+	return deployFixture{t, pool, livetest.Store(t, pool, postgres.Config{}), new(livetest.LogBuffer), "fine"}
 }
 
-func (f fineLog) encode(catalog *eventstore.Catalog, events ...any) eventstore.Write {
+func (f deployFixture) encode(catalog *eventstore.Catalog, events ...any) eventstore.Write {
 	w := eventstore.Write{Stream: eventstore.NewStreamID(f.category, uuid.NewString()), Expected: eventstore.NoStream}
 	for _, e := range events {
 		data, err := catalog.Encode(e)
@@ -73,25 +73,25 @@ func (f fineLog) encode(catalog *eventstore.Catalog, events ...any) eventstore.W
 }
 
 // write appends as a program that records no shapes.
-func (f fineLog) write(catalog *eventstore.Catalog, events ...any) {
+func (f deployFixture) write(catalog *eventstore.Catalog, events ...any) {
 	_, err := f.store.Append(f.Context(), f.encode(catalog, events...))
 	livetest.Check(f, err)
 }
 
-// repeat adds copies of the first event.
-func (f fineLog) repeat(n int) {
+// copyFirstEvent adds copies of the first event.
+func (f deployFixture) copyFirstEvent(n int) {
 	livetest.Exec(f, f.pool, `
 INSERT INTO daybook.events (version, id, partition, stream_id, type, content_type, data)
 SELECT 1, gen_random_uuid(), 0, 'fine-' || gen_random_uuid(), type, content_type, data
   FROM (SELECT * FROM daybook.events ORDER BY position LIMIT 1) e, generate_series(1, $1)`, n)
 }
 
-func (f fineLog) check(catalog *eventstore.Catalog, allow ...string) error {
+func (f deployFixture) check(catalog *eventstore.Catalog, allow ...string) error {
 	return daybook.CheckShapes(f.Context(), f.pool, daybook.Shapes{
 		Aggregates: map[string]*eventstore.Catalog{f.category: catalog}, Logger: f.log.Logger(), AllowDataLoss: allow})
 }
 
-func (f fineLog) deploy(catalog *eventstore.Catalog, events ...any) {
+func (f deployFixture) deploy(catalog *eventstore.Catalog, events ...any) {
 	f.Helper()
 	livetest.Check(f, f.check(catalog))
 	if len(events) > 0 {
@@ -99,14 +99,14 @@ func (f fineLog) deploy(catalog *eventstore.Catalog, events ...any) {
 	}
 }
 
-func (f fineLog) recorded() string {
+func (f deployFixture) recordedShapes() string {
 	return livetest.QueryValue[string](f, f.pool, "SELECT coalesce(string_agg(s::text, '' ORDER BY scope), '') FROM daybook.shapes s")
 }
 
-func (f fineLog) refuse(catalog *eventstore.Catalog, parts ...string) {
+func (f deployFixture) wantRefused(catalog *eventstore.Catalog, parts ...string) {
 	f.Helper()
-	before, err := f.recorded(), f.check(catalog)
-	if !errors.Is(err, daybook.ErrIncompatibleChange) || f.recorded() != before {
+	before, err := f.recordedShapes(), f.check(catalog)
+	if !errors.Is(err, daybook.ErrIncompatibleChange) || f.recordedShapes() != before {
 		f.Fatalf("want a refusal that records nothing, got %v", err)
 	}
 	apptest.WantError(f.T, err, parts...)
@@ -121,7 +121,7 @@ func fineTotal[E any](catalog *eventstore.Catalog, amount func(E) int64) project
 
 func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.write(finePaid[paidAmount](), paidAmount{290_000}, paidAmount{6_000}, paidAmount{803})
 	fines := func(pool *pgxpool.Pool, catalog *eventstore.Catalog, views ...projection.Definition) *daybook.App {
 		return apptest.New(t, pool, func(app *daybook.App) {
@@ -131,15 +131,15 @@ func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
 	}
 	total := fineTotal(finePaid[paidSum](), func(p paidSum) int64 { return p.Sum })
 	runtime := livetest.RuntimeRole(t, f.pool, "daybook")
-	apptest.WantError(t, fines(f.pool, total.Events, total).Migrate(t.Context()), "fine.paid", renameLine, "`msgpack:\"Amount\"`")
-	apptest.WantError(t, fines(runtime, total.Events).Run(t.Context(), func(context.Context) error { return nil }), renameLine)
-	if f.recorded() != "" || livetest.QueryValue[int](t, f.pool, "SELECT count(*) FROM daybook.consumers") > 0 {
+	apptest.WantError(t, fines(f.pool, total.Events, total).Migrate(t.Context()), "fine.paid", renameAdvice, "`msgpack:\"Amount\"`")
+	apptest.WantError(t, fines(runtime, total.Events).Run(t.Context(), func(context.Context) error { return nil }), renameAdvice)
+	if f.recordedShapes() != "" || livetest.QueryValue[int](t, f.pool, "SELECT count(*) FROM daybook.consumers") > 0 {
 		t.Fatal("the refused release recorded or installed something")
 	}
 
 	total.Events = finePaid[paidSum](renameAmount)
-	if _, err := fines(runtime, total.Events).Open(t.Context()); err != nil || !strings.Contains(f.recorded(), "Amount") {
-		t.Fatalf("the runtime role recorded %q: %v", f.recorded(), err)
+	if _, err := fines(runtime, total.Events).Open(t.Context()); err != nil || !strings.Contains(f.recordedShapes(), "Amount") {
+		t.Fatalf("the runtime role recorded %q: %v", f.recordedShapes(), err)
 	}
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, fines(f.pool, total.Events, total))))
 	if got, err := total.Get(t.Context(), f.pool, "all"); err != nil || got.Sum != 296_803 {
@@ -149,35 +149,35 @@ func TestAppRefusesARenamedFieldUntilItIsDeclared(t *testing.T) {
 
 func TestShapesAllowRollingDeploysAndRollbacks(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	old := finePaid[paidAs[int32]]()
 	f.deploy(old, paidAs[int32]{1})
 	wider := eventstore.Join(finePaid[paidNoted](), apptest.Events)
 	f.deploy(wider, paidNoted{1 << 40, "late"}, apptest.Shipped{})
 	f.deploy(old, paidAs[int32]{2})
 	apptest.WantError(t, errors.New(f.log.String()), "WARN", "Note", "order.shipped")
-	f.refuse(finePaid[paidAmount](), `eventstore.DropField(1, "Note")`, `eventstore.Retired("order.shipped")`)
+	f.wantRefused(finePaid[paidAmount](), `eventstore.DropField(1, "Note")`, `eventstore.Retired("order.shipped")`)
 
 	f.deploy(eventstore.NewCatalog(
 		eventstore.TypeOf[paidSum]("fine.paid", renameAmount, eventstore.DropField(1, "Note")), eventstore.Retired("order.shipped")), paidSum{3})
 	f.deploy(wider)
 	f.deploy(old)
-	f.refuse(finePaid[paidSum](), renameLine, "stored in version 2")
+	f.wantRefused(finePaid[paidSum](), renameAdvice, "stored in version 2")
 }
 
 func TestShapesOfUnstoredTypesMayChange(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(eventstore.Join(finePaid[paidAs[string]](), apptest.Events))
 	f.deploy(finePaid[paidSum]())
 	f.deploy(finePaid[paidNoted](), paidNoted{Amount: 1})
 	f.deploy(finePaid[paidAmount]())
-	f.refuse(finePaid[paidSum](), renameLine) // it was accepted only because nothing was stored
+	f.wantRefused(finePaid[paidSum](), renameAdvice) // it was accepted only because nothing was stored
 }
 
 // Both releases would run at once, and read the other's field as zero.
 func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	old := finePaid[paidAmount]()
 	f.deploy(old)
 	total := fineTotal(old, func(p paidAmount) int64 { return p.Amount })
@@ -186,7 +186,7 @@ func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 	livetest.Check(t, err)
 	stop := livetest.Start(t, runner.Run)
 	livetest.Until(t, f.pool, "the old release runs", "SELECT bool_or(owner <> '') FROM daybook.segments")
-	f.refuse(finePaid[paidSum](), "a running process", renameLine, "stop all processes")
+	f.wantRefused(finePaid[paidSum](), "a running process", renameAdvice, "stop all processes")
 	f.deploy(finePaid[paidNoted]())
 	stop()
 	f.deploy(finePaid[paidSum]())
@@ -194,15 +194,15 @@ func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 
 func TestShapesCatchChangedTypes(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1})
-	f.refuse(finePaid[paidAs[int32]](), "from int64 to int32", "eventstore.Upcast(1, ")
+	f.wantRefused(finePaid[paidAs[int32]](), "from int64 to int32", "eventstore.Upcast(1, ")
 	settled := func(opts ...eventstore.TypeOption) *eventstore.Catalog {
 		return eventstore.NewCatalog(eventstore.TypeOf[paidAmount]("fine.settled", opts...))
 	}
-	f.refuse(settled(), `eventstore.RenamedFrom("fine.paid") to the TypeOf of "fine.settled"`)
+	f.wantRefused(settled(), `eventstore.RenamedFrom("fine.paid") to the TypeOf of "fine.settled"`)
 	f.deploy(settled(eventstore.RenamedFrom("fine.paid")))
-	f.refuse(settled(), "RenamedFrom")
+	f.wantRefused(settled(), "RenamedFrom")
 
 	for category, value := range map[string]string{"ids": uuid.NewString(), "words": "ten"} {
 		f.category = category
@@ -214,19 +214,19 @@ func TestShapesCatchChangedTypes(t *testing.T) {
 	}
 }
 
-func TestShapesFindARareFieldOfAProgramThatRecordsNothing(t *testing.T) {
-	f := newFineLog(t)
+func TestShapesFindARareUnrecordedField(t *testing.T) {
+	f := newDeployFixture(t)
 	f.write(finePaid[paidNoted](), paidNoted{Amount: 1})
-	f.repeat(1500)
+	f.copyFirstEvent(1500)
 	f.write(finePaid[paidNoted](), paidNoted{1, "rare"})
-	f.repeat(1500)
-	f.refuse(finePaid[paidAmount](), `DropField(1, "Note")`)
+	f.copyFirstEvent(1500)
+	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
 	livetest.Check(t, f.check(finePaid[paidAmount](), "fine.paid"))
-	f.refuse(finePaid[paidAmount](), `DropField(1, "Note")`)
+	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Note")`)
 }
 
 func TestShapesCoverAnAppendInFlight(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	tx, err := f.pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()
@@ -235,7 +235,7 @@ func TestShapesCoverAnAppendInFlight(t *testing.T) {
 	f.write(finePaid[paidAmount](), paidAmount{2})
 	f.deploy(finePaid[paidNoted]())
 	livetest.Check(t, tx.Commit(t.Context()))
-	f.refuse(finePaid[paidAmount](), "Note")
+	f.wantRefused(finePaid[paidAmount](), "Note")
 }
 
 // rowCounter counts the rows that queries return.
@@ -250,9 +250,9 @@ func (c *rowCounter) TraceQueryEnd(_ context.Context, _ *pgx.Conn, data pgx.Trac
 }
 
 func TestShapesCheckDoesNotGrowWithTheLog(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1})
-	f.repeat(4000)
+	f.copyFirstEvent(4000)
 	cfg, rows := f.pool.Config(), new(rowCounter)
 	cfg.ConnConfig.Tracer = rows
 	f.pool = livetest.Connect(t, cfg)
@@ -265,7 +265,7 @@ func TestShapesCheckDoesNotGrowWithTheLog(t *testing.T) {
 }
 
 func TestShapesOfConcurrentStartsAreAllRecorded(t *testing.T) {
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.write(finePaid[paidAmount](), paidAmount{1})
 	var starts errgroup.Group
 	for range 2 {
@@ -278,25 +278,25 @@ func TestShapesOfConcurrentStartsAreAllRecorded(t *testing.T) {
 	}
 }
 
-func checkReader[E any](f fineLog, opts ...eventstore.TypeOption) error {
+func checkReader[E any](f deployFixture, opts ...eventstore.TypeOption) error {
 	view := fineTotal(finePaid[E](opts...), func(E) int64 { return 0 })
 	return daybook.CheckShapes(f.Context(), f.pool, daybook.Shapes{Projections: []projection.Definition{view}})
 }
 
-func TestShapesOfOtherApplicationsStayApart(t *testing.T) {
+func TestShapesOfOtherApplicationsAreIndependent(t *testing.T) {
 	testscale.Long(t)
 	type (
 		paid    struct{ Amount, Fee int64 }
 		renamed struct{ Sum, Fee int64 }
 		fee     struct{ Fee int64 }
 	)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(finePaid[paid](), paid{1, 2})
-	apptest.WantError(t, checkReader[renamed](f), renameLine)
+	apptest.WantError(t, checkReader[renamed](f), renameAdvice)
 	livetest.Check(t, cmp.Or(checkReader[paid](f), checkReader[fee](f), checkReader[paidAmount](f), checkReader[paidNoted](f)))
-	apptest.WantError(t, checkReader[paidSum](f), renameLine)
+	apptest.WantError(t, checkReader[paidSum](f), renameAdvice)
 	apptest.WantError(t, checkReader[paidAs[string]](f), "from int64 to string")
-	f.refuse(finePaid[paidAmount](), "Fee")
+	f.wantRefused(finePaid[paidAmount](), "Fee")
 
 	other := f
 	other.category = "finer"
@@ -304,7 +304,7 @@ func TestShapesOfOtherApplicationsStayApart(t *testing.T) {
 	f.deploy(finePaid[paid](eventstore.EncodedAs(eventstore.JSON)))
 }
 
-func refundSaga[S any](steps ...eventstore.TypeOption) func(*daybook.App) {
+func withRefundSaga[S any](steps ...eventstore.TypeOption) func(*daybook.App) {
 	return apptest.WithSagas(saga.Define(saga.Process[S]{
 		Name: "refund", Version: 1, Events: apptest.Events, StateUpcasters: steps,
 		Start: saga.StartOn(func(saga.Event[apptest.Placed]) (state S) { return state }),
@@ -314,20 +314,20 @@ func refundSaga[S any](steps ...eventstore.TypeOption) func(*daybook.App) {
 
 func TestShapesOfUnfinishedSagas(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	migrate := func(register func(*daybook.App)) error { return apptest.New(t, f.pool, register).Migrate(t.Context()) }
-	livetest.Check(t, migrate(refundSaga[paidAmount]()))
+	livetest.Check(t, migrate(withRefundSaga[paidAmount]()))
 	livetest.Exec(t, f.pool, `
 INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by)
 VALUES ('refund', '1', 1, 1, 'process', 'running', '{}', 'application/msgpack', $1, gen_random_uuid())`,
 		f.encode(finePaid[paidAmount](), paidAmount{500}).Events[0].Data)
-	apptest.WantError(t, migrate(refundSaga[paidSum]()), "refund", renameLine, "StateUpcasters")
-	livetest.Check(t, migrate(refundSaga[paidSum](renameAmount)))
+	apptest.WantError(t, migrate(withRefundSaga[paidSum]()), "refund", renameAdvice, "StateUpcasters")
+	livetest.Check(t, migrate(withRefundSaga[paidSum](renameAmount)))
 	livetest.Exec(t, f.pool, "UPDATE daybook.sagas SET state = 'completed', ended_at = now()")
-	livetest.Check(t, migrate(refundSaga[paidSum]()))
+	livetest.Check(t, migrate(withRefundSaga[paidSum]()))
 }
 
-func handling[C any](f fineLog, name string, opts ...bus.TypeOption) *daybook.App {
+func newAppWithCommand[C any](f deployFixture, name string, opts ...bus.TypeOption) *daybook.App {
 	return apptest.New(f.T, f.pool, func(app *daybook.App) {
 		daybook.Handle(app, name, func(context.Context, string, C) (bus.Reply, error) { return bus.Reply{}, nil }, append(opts, bus.WithoutKey())...)
 	})
@@ -335,17 +335,17 @@ func handling[C any](f fineLog, name string, opts ...bus.TypeOption) *daybook.Ap
 
 func TestShapesOfQueuedCommands(t *testing.T) {
 	testscale.Long(t)
-	f, ctx := newFineLog(t), t.Context()
-	old := handling[paidAmount](f, "fine.pay")
+	f, ctx := newDeployFixture(t), t.Context()
+	old := newAppWithCommand[paidAmount](f, "fine.pay")
 	livetest.Check(t, old.Migrate(ctx))
 	_, err := old.Enqueue(ctx, "1", paidAmount{500})
 	livetest.Check(t, err)
-	livetest.Check(t, handling[apptest.Ship](f, "other.application").Migrate(ctx))
-	apptest.WantError(t, handling[paidSum](f, "fine.pay").Migrate(ctx), "bus.Upcasters("+renameLine+")")
-	apptest.WantError(t, handling[paidAmount](f, "fine.settle").Migrate(ctx), `"fine.pay" is stored, but no longer registered`)
-	livetest.Check(t, handling[paidSum](f, "fine.pay", bus.Upcasters(renameAmount)).Migrate(ctx))
+	livetest.Check(t, newAppWithCommand[apptest.Ship](f, "other.application").Migrate(ctx))
+	apptest.WantError(t, newAppWithCommand[paidSum](f, "fine.pay").Migrate(ctx), "bus.Upcasters("+renameAdvice+")")
+	apptest.WantError(t, newAppWithCommand[paidAmount](f, "fine.settle").Migrate(ctx), `"fine.pay" is stored, but no longer registered`)
+	livetest.Check(t, newAppWithCommand[paidSum](f, "fine.pay", bus.Upcasters(renameAmount)).Migrate(ctx))
 	livetest.Check(t, apptest.WaitIdle(t, apptest.Start(t, old)))
-	livetest.Check(t, handling[paidSum](f, "fine.pay").Migrate(ctx))
+	livetest.Check(t, newAppWithCommand[paidSum](f, "fine.pay").Migrate(ctx))
 }
 
 func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
@@ -353,7 +353,7 @@ func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
 		Amount int64  `json:"amount"`
 		Card   string `json:"-"`
 	}
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	f.deploy(finePaid[tagged](), tagged{1, "4111"})
 	before := f.log.String()
 	apptest.WantError(t, errors.New(before), "WARN", "[Card]", "code=json-hidden-field subject=fine.paid", "events=[fine.paid]", "MsgpackJSONTags")
@@ -362,8 +362,8 @@ func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
 	}
 }
 
-func TestShapesCheckNamesBadArguments(t *testing.T) {
-	f := newFineLog(t)
+func TestShapesCheckRejectsInvalidArguments(t *testing.T) {
+	f := newDeployFixture(t)
 	apptest.WantError(t, daybook.CheckShapes(t.Context(), nil, daybook.Shapes{}), "pool is nil")
 	for want, shapes := range map[string]daybook.Shapes{
 		"nothing to check":        {},
@@ -381,18 +381,18 @@ func TestShapesOfEncryptedFieldsNeedNoKeys(t *testing.T) {
 		Email string `privacy:"personal"`
 		Parts []T    `privacy:"personal"`
 	}
-	f, keyset := newFineLog(t), filepath.Join(t.TempDir(), "keyset")
+	f, keyset := newDeployFixture(t), filepath.Join(t.TempDir(), "keyset")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	keys, err := privacy.Open(t.Context(), f.pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
 	livetest.Check(t, err)
 	f.write(finePaid[private[paidAmount]](), private[paidAmount]{"marker", "marker@example.com", []paidAmount{{1}}})
 	keys.Close()
 
-	f.refuse(finePaid[paidAmount](), `DropField(1, "Email")`)
+	f.wantRefused(finePaid[paidAmount](), `DropField(1, "Email")`)
 	f.deploy(finePaid[private[paidAmount]]())
-	f.refuse(finePaid[private[paidSum]](), `RenameField(1, "Parts.Amount", "Sum")`)
+	f.wantRefused(finePaid[private[paidSum]](), `RenameField(1, "Parts.Amount", "Sum")`)
 	f.deploy(finePaid[private[paidNoted]]())
-	if recorded := f.recorded(); strings.Contains(recorded, "marker") {
+	if recorded := f.recordedShapes(); strings.Contains(recorded, "marker") {
 		t.Errorf("a value was recorded: %s", recorded)
 	}
 }

@@ -16,9 +16,9 @@ import (
 
 // method is a text enum, optionally after an amount. Each test has its own members, which it changes between releases
 // while all types stay the same.
-type method[M members] string
+type method[M enumMembers] string
 
-type members interface{ list() *[]string }
+type enumMembers interface{ list() *[]string }
 
 func (m method[M]) MarshalText() ([]byte, error) { return []byte(m), nil }
 
@@ -37,25 +37,25 @@ type (
 	removedMembers  struct{}
 	nestedMembers   struct{}
 	rollbackMembers struct{}
-	queuedMembers   struct{}
-	distantMembers  struct{}
+	sagaMembers     struct{}
+	largeLogMembers struct{}
 )
 
 func (removedMembers) list() *[]string  { return &methodLists[0] }
 func (nestedMembers) list() *[]string   { return &methodLists[1] }
 func (rollbackMembers) list() *[]string { return &methodLists[2] }
-func (queuedMembers) list() *[]string   { return &methodLists[3] }
-func (distantMembers) list() *[]string  { return &methodLists[4] }
+func (sagaMembers) list() *[]string     { return &methodLists[3] }
+func (largeLogMembers) list() *[]string { return &methodLists[4] }
 
 func TestShapesCatchARemovedEnumMember(t *testing.T) {
 	testscale.Long(t)
 	type paid = paidAs[method[removedMembers]]
-	f, known, catalog := newFineLog(t), removedMembers{}.list(), finePaid[paid]()
+	f, known, catalog := newDeployFixture(t), removedMembers{}.list(), finePaid[paid]()
 	*known = []string{"card", "cheque"}
 	f.deploy(catalog, paid{"card"})
-	f.repeat(1200)
+	f.copyFirstEvent(1200)
 	f.write(catalog, paid{"cheque"})
-	f.repeat(1200)
+	f.copyFirstEvent(1200)
 	f.deploy(catalog)
 
 	cfg, rows := f.pool.Config(), new(rowCounter)
@@ -65,8 +65,8 @@ func TestShapesCatchARemovedEnumMember(t *testing.T) {
 		t.Errorf("a restart read %d rows, want one window and the sample", rows.Load())
 	}
 	*known = []string{"card"}
-	f.refuse(catalog, `field "Amount"`, "position 1202", "unmarshal method")
-	if strings.Contains(f.recorded()+f.check(catalog).Error(), "cheque") {
+	f.wantRefused(catalog, `field "Amount"`, "position 1202", "unmarshal method")
+	if strings.Contains(f.recordedShapes()+f.check(catalog).Error(), "cheque") {
 		t.Error("a stored value was recorded or printed")
 	}
 	livetest.Check(t, f.check(catalog, "fine.paid"))
@@ -74,17 +74,17 @@ func TestShapesCatchARemovedEnumMember(t *testing.T) {
 
 func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
 	testscale.Long(t)
-	type paid = paidAs[method[distantMembers]]
-	f, known, catalog := newFineLog(t), distantMembers{}.list(), finePaid[paid]()
-	fines := category[paid]("fine", "fine.paid")
+	type paid = paidAs[method[largeLogMembers]]
+	f, known, catalog := newDeployFixture(t), largeLogMembers{}.list(), finePaid[paid]()
+	fines := withAggregate[paid]("fine", "fine.paid")
 	*known = []string{"card", "cash", "cheque"}
 	livetest.Check(t, f.migrate(fines))
 	f.write(catalog, paid{"card"})
-	f.repeat(110_000)
+	f.copyFirstEvent(110_000)
 	f.write(catalog, paid{"cash"})
 	upgrade := func() { livetest.Exec(t, f.pool, "DELETE FROM daybook.shapes WHERE scope ~ '^(values|builds) '") }
 	open := func() (*daybook.App, error) {
-		app := f.release(daybook.Config{}, fines)
+		app := f.newApp(daybook.Config{}, fines)
 		_, err := app.Open(t.Context())
 		return app, err
 	}
@@ -97,7 +97,7 @@ func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
 		t.Error("a start that failed saved no progress")
 	}
 
-	f.repeat(100_000)
+	f.copyFirstEvent(100_000)
 	f.write(catalog, paid{"cheque"})
 	upgrade()
 	*known = []string{"card", "cash"}
@@ -126,7 +126,7 @@ func TestShapesSampleEveryFormOfAValue(t *testing.T) {
 		Fees  map[feeKey]int
 	}
 	price := func(text string) paid { return paid{Lines: []struct{ Price *value }{{new(value(text))}}} }
-	f, known := newFineLog(t), nestedMembers{}.list()
+	f, known := newDeployFixture(t), nestedMembers{}.list()
 	for name, codec := range map[string]eventstore.Codec{"packed": eventstore.Msgpack, "json": eventstore.JSON} {
 		f.category, *known = name, []string{"EUR", "DEM", "fee"}
 		catalog := eventstore.NewCatalog(eventstore.TypeOf[paid](name+".paid", eventstore.EncodedAs(codec)))
@@ -140,17 +140,17 @@ func TestShapesSampleEveryFormOfAValue(t *testing.T) {
 			t.Errorf("the sample has %d events", n)
 		}
 		*known = []string{"EUR", "fee"}
-		f.refuse(catalog, `"Lines.Price"`)
+		f.wantRefused(catalog, `"Lines.Price"`)
 		*known = []string{"EUR", "DEM"}
-		f.refuse(catalog, `"Fees"`)
+		f.wantRefused(catalog, `"Fees"`)
 	}
 }
 
 func TestRollbackPastAnEnumMemberStartsWithAFinding(t *testing.T) {
 	testscale.Long(t)
 	type paid = paidAs[method[rollbackMembers]]
-	f, known := newFineLog(t), rollbackMembers{}.list()
-	old := category[paid]("fine", "fine.paid")
+	f, known := newDeployFixture(t), rollbackMembers{}.list()
+	old := withAggregate[paid]("fine", "fine.paid")
 	*known = []string{"card"}
 	f.wantFindings("", old)
 
@@ -161,22 +161,22 @@ func TestRollbackPastAnEnumMemberStartsWithAFinding(t *testing.T) {
 
 	*known = []string{"card"}
 	f.wantFindings("unreadable-events:fine.paid", old)
-	livetest.Check(t, f.release(daybook.Config{Strict: true}, old).Migrate(t.Context()))
-	f.refuse(next, "unmarshal method")
+	livetest.Check(t, f.newApp(daybook.Config{Strict: true}, old).Migrate(t.Context()))
+	f.wantRefused(next, "unmarshal method")
 }
 
 func TestShapesCatchARemovedEnumMemberOfASagaState(t *testing.T) {
 	testscale.Long(t)
-	type state = paidAs[method[queuedMembers]]
-	f, known := newFineLog(t), queuedMembers{}.list()
+	type state = paidAs[method[sagaMembers]]
+	f, known := newDeployFixture(t), sagaMembers{}.list()
 	*known = []string{"", "cheque"}
-	livetest.Check(t, f.migrate(refundSaga[state]()))
+	livetest.Check(t, f.migrate(withRefundSaga[state]()))
 	livetest.Exec(t, f.pool, `
 INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by)
 VALUES ('refund', '1', 1, 1, 'process', 'running', '{}', 'application/msgpack', $1, gen_random_uuid())`,
 		f.encode(finePaid[state](), state{"cheque"}).Events[0].Data)
 	*known = []string{""}
-	f.refuseRelease("unmarshal method", refundSaga[state]())
+	f.wantMigrateRefused("unmarshal method", withRefundSaga[state]())
 }
 
 // grade is an enum that reads unknown members as its zero value.
@@ -191,7 +191,7 @@ func (g *grade) UnmarshalText(text []byte) error {
 
 func TestEnumMemberThatDecodesToZeroIsAFinding(t *testing.T) {
 	testscale.Long(t)
-	f, graded := newFineLog(t), category[paidAs[grade]]("fine", "fine.paid")
+	f, graded := newDeployFixture(t), withAggregate[paidAs[grade]]("fine", "fine.paid")
 	f.write(finePaid[paidAs[grade]](), paidAs[grade]{0}, paidAs[grade]{1})
 	f.wantFindings("", graded)
 	f.write(finePaid[paidAs[string]](), paidAs[string]{"major"})
@@ -209,9 +209,9 @@ func TestExcludedEmbeddedStructIsRefusedOrReported(t *testing.T) {
 		paidAmount `msgpack:"-"`
 		Note       string `msgpack:"-"`
 	}
-	f := newFineLog(t)
-	apptest.WantError(t, f.migrate(command[state]("fine.pay")), "state.paidAmount")
-	apptest.WantError(t, f.migrate(refundSaga[worse]()), "worse.Note")
-	apptest.WantError(t, f.release(daybook.Config{Strict: true}, refundSaga[state]()).Migrate(t.Context()), "saga-state-excluded-field:refund", "state.paidAmount")
-	livetest.Check(t, f.migrate(refundSaga[state]()))
+	f := newDeployFixture(t)
+	apptest.WantError(t, f.migrate(withCommand[state]("fine.pay")), "state.paidAmount")
+	apptest.WantError(t, f.migrate(withRefundSaga[worse]()), "worse.Note")
+	apptest.WantError(t, f.newApp(daybook.Config{Strict: true}, withRefundSaga[state]()).Migrate(t.Context()), "saga-state-excluded-field:refund", "state.paidAmount")
+	livetest.Check(t, f.migrate(withRefundSaga[state]()))
 }

@@ -29,8 +29,8 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// delayed returns a pool on the database of direct, behind a local proxy that delays every answer.
-func delayed(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pgxpool.Pool {
+// newDelayedPool returns a pool on the database of direct, behind a local proxy that delays every answer.
+func newDelayedPool(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pgxpool.Pool {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	livetest.Check(t, err)
 	cfg := direct.Config()
@@ -49,7 +49,7 @@ func delayed(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pgxpool.P
 				defer context.AfterFunc(ctx, func() { client.Close() })()
 				if server, err := net.Dial(network, address); err == nil {
 					all.Go(func() { _, _ = io.Copy(server, client); server.Close() })
-					copyLate(client, server, delay)
+					copyDelayed(client, server, delay)
 				}
 			})
 		}
@@ -59,8 +59,8 @@ func delayed(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pgxpool.P
 	return livetest.Connect(t, cfg)
 }
 
-// copyLate writes each chunk a fixed time after it was read, so the delays of one answer do not add up.
-func copyLate(to io.Writer, from io.Reader, delay time.Duration) {
+// copyDelayed writes each chunk a fixed time after it was read, so the delays of one answer do not add up.
+func copyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
 	type chunk struct {
 		data []byte
 		due  time.Time
@@ -81,7 +81,7 @@ func copyLate(to io.Writer, from io.Reader, delay time.Duration) {
 	}
 }
 
-func TestRequestThatDoesNotWaitSeesACurrentViewOnASlowDatabase(t *testing.T) {
+func TestZeroWaitQueryOnASlowDatabase(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	direct := postgrestest.New(t)
@@ -89,10 +89,10 @@ func TestRequestThatDoesNotWaitSeesACurrentViewOnASlowDatabase(t *testing.T) {
 	current := apptest.PlaceOrder(t, app, "1").Token
 	livetest.Check(t, apptest.WaitIdle(t, app))
 	app.Close()
-	missing := apptest.PlaceOrder(t, apptest.New(t, direct, orders), "2").Token
+	missing := apptest.PlaceOrder(t, apptest.New(t, direct, withOrders), "2").Token
 
-	waiter := projection.NewWaiter(delayed(t, direct, 100*time.Millisecond), projection.WaiterConfig{})
-	api := newFront(t, app)
+	waiter := projection.NewWaiter(newDelayedPool(t, direct, 100*time.Millisecond), projection.WaiterConfig{})
+	api := newAPIClient(t, app)
 	commandhttp.Query(api.API, "GET /view", commandhttp.Read[string]{
 		Load: func(context.Context, *http.Request) (string, error) { return "current", nil },
 		Wait: func(ctx context.Context, token eventstore.Token) error {
@@ -129,7 +129,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 	livetest.Check(t, apptest.New(t, direct, register).Migrate(t.Context()))
 
 	var log livetest.LogBuffer
-	pool := delayed(t, direct, 300*time.Millisecond)
+	pool := newDelayedPool(t, direct, 300*time.Millisecond)
 	app := daybook.New(pool, daybook.Config{Logger: log.Logger()})
 	register(app)
 	until := func(what, sql string) {

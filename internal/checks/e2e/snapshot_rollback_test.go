@@ -14,7 +14,7 @@ import (
 func TestSnapshotOfARolledBackReleaseIsNotUsed(t *testing.T) {
 	testscale.Long(t)
 	type paidWithFee struct{ Amount, Fee int64 }
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	var old *aggregate.Repository[int64, paidAmount]
 	var next *aggregate.Repository[int64, paidWithFee]
 	livetest.Check(t, apptest.New(t, f.pool, func(app *daybook.App) {

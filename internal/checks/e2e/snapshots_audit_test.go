@@ -17,14 +17,14 @@ import (
 
 // fineRelease is a release of an aggregate that takes a snapshot after every command.
 type fineRelease struct {
-	fineLog
+	deployFixture
 	app   *daybook.App
 	fines *aggregate.Repository[int64, paidAmount]
 }
 
-func (f fineLog) evolving(evolve func(int64, paidAmount) int64, roles ...daybook.Role) fineRelease {
-	r := fineRelease{fineLog: f}
-	r.app = f.release(daybook.Config{Roles: roles}, func(app *daybook.App) {
+func (f deployFixture) newRelease(evolve func(int64, paidAmount) int64, roles ...daybook.Role) fineRelease {
+	r := fineRelease{deployFixture: f}
+	r.app = f.newApp(daybook.Config{Roles: roles}, func(app *daybook.App) {
 		r.fines = daybook.Aggregate(app, aggregate.Define("fine", evolve, finePaid[paidAmount]()), app.Snapshots(snapshot.Every(1)))
 	})
 	return r
@@ -36,28 +36,28 @@ func (r fineRelease) pay(id int, amounts ...paidAmount) {
 	livetest.Check(r, r.fines.Snapshots().Drain(r.Context()))
 }
 
-func (r fineRelease) want(id int, total int64) {
+func (r fineRelease) wantTotal(id int, total int64) {
 	r.Helper()
 	if got, err := r.fines.Load(r.Context(), strconv.Itoa(id)); err != nil || got.State != total {
 		r.Errorf("fine %d is %d (error %v), want %d", id, got.State, err, total)
 	}
 }
 
-func (f fineLog) snapshots() int {
+func (f deployFixture) countSnapshots() int {
 	return livetest.QueryValue[int](f, f.pool, "SELECT count(*) FROM daybook.stream_snapshots")
 }
 
 func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	old := f.evolving(func(sum int64, e paidAmount) int64 { return sum - e.Amount }, daybook.API)
-	next := f.evolving(func(sum int64, e paidAmount) int64 { return sum + e.Amount }, daybook.API)
+	f := newDeployFixture(t)
+	old := f.newRelease(func(sum int64, e paidAmount) int64 { return sum - e.Amount }, daybook.API)
+	next := f.newRelease(func(sum int64, e paidAmount) int64 { return sum + e.Amount }, daybook.API)
 	for id := range 3 {
 		old.pay(id, paidAmount{5})
 	}
 	// Earlier releases name no build.
 	livetest.Exec(t, f.pool, "UPDATE daybook.stream_snapshots SET content_type = split_part(content_type, ';', 1) WHERE stream_id = 'fine-0'")
-	if next.want(0, 5); f.snapshots() > 0 {
+	if next.wantTotal(0, 5); f.countSnapshots() > 0 {
 		t.Error("snapshots that were not sampled remain")
 	}
 	wantStored := func() {
@@ -73,41 +73,41 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	wantStored()
 	for total := int64(6); total < 10; total += 2 { // a rolling deployment, or a rollback
 		old.pay(1, paidAmount{1})
-		next.want(1, total)
+		next.wantTotal(1, total)
 		next.pay(1, paidAmount{1})
-		old.want(1, -total-1)
+		old.wantTotal(1, -total-1)
 	}
 }
 
 func TestRunningAppDiscardsStaleSnapshots(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	var sign atomic.Int64
 	evolve := func(sum int64, e paidAmount) int64 { return sum + sign.Load()*e.Amount }
 	sign.Store(-1)
-	old := f.evolving(evolve)
+	old := f.newRelease(evolve)
 	for id := range 3 {
 		old.pay(id, paidAmount{5})
 	}
-	if found, err := old.app.Findings(t.Context()); err != nil || len(found) > 0 || f.snapshots() != 3 {
-		t.Fatalf("correct snapshots: %d remain, findings %v, error %v", f.snapshots(), found, err)
+	if found, err := old.app.Findings(t.Context()); err != nil || len(found) > 0 || f.countSnapshots() != 3 {
+		t.Fatalf("correct snapshots: %d remain, findings %v, error %v", f.countSnapshots(), found, err)
 	}
 	sign.Store(1)
-	next := f.evolving(evolve)
+	next := f.newRelease(evolve)
 	apptest.Start(t, next.app)
 	livetest.Until(t, f.pool, "the finding is stored", "SELECT EXISTS (SELECT FROM daybook.findings f WHERE f::text LIKE '%stale-snapshots%')")
 	for id := range 3 {
-		next.want(id, 5)
+		next.wantTotal(id, 5)
 	}
 }
 
-func TestStreamThatCannotBeReplayedDoesNotEndTheAudits(t *testing.T) {
+func TestSnapshotAuditSkipsStreamThatPanics(t *testing.T) {
 	testscale.Long(t)
-	f := newFineLog(t)
-	f.evolving(func(int64, paidAmount) int64 { return 1 }).pay(1, paidAmount{})
-	broken := f.evolving(func(int64, paidAmount) int64 { panic("bug") })
-	if found, err := broken.app.Findings(t.Context()); err != nil || len(found) > 0 || f.snapshots() != 1 {
-		t.Errorf("%d snapshots remain, findings %v, error %v", f.snapshots(), found, err)
+	f := newDeployFixture(t)
+	f.newRelease(func(int64, paidAmount) int64 { return 1 }).pay(1, paidAmount{})
+	broken := f.newRelease(func(int64, paidAmount) int64 { panic("bug") })
+	if found, err := broken.app.Findings(t.Context()); err != nil || len(found) > 0 || f.countSnapshots() != 1 {
+		t.Errorf("%d snapshots remain, findings %v, error %v", f.countSnapshots(), found, err)
 	}
 	apptest.WantError(t, errors.New(f.log.String()), "could not be audited", "fine-1")
 }
@@ -115,22 +115,22 @@ func TestStreamThatCannotBeReplayedDoesNotEndTheAudits(t *testing.T) {
 func TestSnapshotAuditsOfANewBuildAreBounded(t *testing.T) {
 	testscale.Long(t)
 	const streams, length = 40, 1000
-	f := newFineLog(t)
+	f := newDeployFixture(t)
 	var folded atomic.Int64
-	old := f.evolving(func(sum int64, _ paidAmount) int64 { return sum + 1 })
-	next := f.evolving(func(sum int64, _ paidAmount) int64 { folded.Add(1); return sum + 1 })
+	old := f.newRelease(func(sum int64, _ paidAmount) int64 { return sum + 1 })
+	next := f.newRelease(func(sum int64, _ paidAmount) int64 { folded.Add(1); return sum + 1 })
 	var ids []string
 	for id := range streams {
 		old.pay(id, make([]paidAmount, length)...)
 		ids = append(ids, strconv.Itoa(id), strconv.Itoa(id))
 	}
 	for id := range streams {
-		next.want(id, length)
+		next.wantTotal(id, length)
 	}
 	if n := folded.Swap(0); n != 10_000 {
 		t.Errorf("loads replayed %d events, want 10000", n)
 	}
-	if stale, err := next.fines.Snapshots().Audit(t.Context(), ids...); stale || err != nil || folded.Load() != 50_000 || f.snapshots() != streams {
-		t.Errorf("the audit replayed %d events and left %d snapshots: stale %t, error %v", folded.Load(), f.snapshots(), stale, err)
+	if stale, err := next.fines.Snapshots().Audit(t.Context(), ids...); stale || err != nil || folded.Load() != 50_000 || f.countSnapshots() != streams {
+		t.Errorf("the audit replayed %d events and left %d snapshots: stale %t, error %v", folded.Load(), f.countSnapshots(), stale, err)
 	}
 }

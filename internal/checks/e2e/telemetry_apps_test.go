@@ -76,7 +76,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 	const bothKeys = "east=1,west=1"
 
 	t.Run("token waits", func(t *testing.T) {
-		ctx := shards[0].traces.mark(t.Context(), "GET")
+		ctx := shards[0].traces.recordSpan(t.Context(), "GET")
 		read := func(app *daybook.App, db projection.Querier, id string) {
 			_, err := apptest.OrderStatus.Get(ctx, db, id, projection.AtLeast(apptest.PlaceOrder(t, app, id).Token))
 			livetest.Check(t, err)
@@ -88,7 +88,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 		}
 		for _, s := range shards {
 			s.wantCount(t, "projection.wait.duration", 2)
-			if got := len(s.traces.named("daybook.wait order_status")); got != 2 {
+			if got := len(s.traces.spansNamed("daybook.wait order_status")); got != 2 {
 				t.Errorf("wait spans of App %s: got %d, want 2", s.name, got)
 			}
 		}
@@ -106,7 +106,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 			livetest.Check(t, err)
 			defer api.Close()
 			commandhttp.Command(api, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
-			front{api, t}.want(http.StatusServiceUnavailable, "", "POST /3", `{"Cents": 5}`)
+			apiClient{api, t}.want(http.StatusServiceUnavailable, "", "POST /3", `{"Cents": 5}`)
 
 			_, err = s.gate.Admit(t.Context(), admission.Request{}) // names no App, so it is not counted
 			apptest.WantError(t, err, string(admission.WaitedTooLong))
@@ -119,15 +119,15 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 	t.Run("HTTP baggage", func(t *testing.T) {
 		for _, s := range shards {
 			var got string
-			f := newFront(t, s.App)
-			commandhttp.Command(f.API, "POST /{id}", commandhttp.Endpoint[apptest.Place]{
+			client := newAPIClient(t, s.App)
+			commandhttp.Command(client.API, "POST /{id}", commandhttp.Endpoint[apptest.Place]{
 				Key: commandhttp.KeyOptional,
 				To: func(r *http.Request, _ apptest.Place) string {
 					got = baggage.FromContext(r.Context()).String()
 					return r.PathValue("id")
 				},
 			})
-			f.want(http.StatusNoContent, "", "POST /4", `{"Cents": 5}`, "Baggage", bothKeys)
+			client.want(http.StatusNoContent, "", "POST /4", `{"Cents": 5}`, "Baggage", bothKeys)
 			if want := s.name + "=1"; got != want {
 				t.Errorf("baggage of a request to App %s: got %q, want %q", s.name, got, want)
 			}

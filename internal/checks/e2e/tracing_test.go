@@ -50,14 +50,14 @@ const (
 	callerParent = "00-" + callerTrace + "-0123456789abcdef-"
 )
 
-func configuredApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) *daybook.App {
+func newConfiguredApp(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) *daybook.App {
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
 	register(app)
 	return app
 }
 
-func orderAPI(t *testing.T, app *daybook.App) http.Handler {
+func newOrderAPI(t *testing.T, app *daybook.App) http.Handler {
 	api, err := commandhttp.New(commandhttp.Config{Bus: app.Bus(), Operations: app.Queue()})
 	livetest.Check(t, err)
 	t.Cleanup(api.Close)
@@ -107,15 +107,15 @@ func TestTraceFollowsARequestAcrossApps(t *testing.T) {
 	t.Cleanup(func() { livetest.Check(t, channel.Close()) })
 	register := func(app *daybook.App) {
 		apptest.RegisterShop(app)
-		app.Project(onPlaced("audit", func(ctx context.Context, _ string) error { tr.mark(ctx, "handler"); return nil }))
+		app.Project(onPlaced("audit", func(ctx context.Context, _ string) error { tr.recordSpan(ctx, "handler"); return nil }))
 		app.Publish("orders", channel)
 		app.Subscribe(channel, outbox.SubscriptionConfig{Topic: "orders"})
 		app.Inbox(channel, inbox.Config{Name: "mail", Topic: "orders"}, func(ctx context.Context, tx pgx.Tx, _ inbox.Message) error {
-			return outbox.Enqueue(tr.mark(ctx, "handler"), tx, outbox.Message{Topic: "mails", Key: "1", Type: "mail"})
+			return outbox.Enqueue(tr.recordSpan(ctx, "handler"), tx, outbox.Message{Topic: "mails", Key: "1", Type: "mail"})
 		})
 	}
-	apptest.Start(t, configuredApp(t, pool, tr.config(daybook.Workers), register))
-	api := otelhttp.NewHandler(orderAPI(t, configuredApp(t, pool, tr.config(daybook.API), register)), "",
+	apptest.Start(t, newConfiguredApp(t, pool, tr.config(daybook.Workers), register))
+	api := otelhttp.NewHandler(newOrderAPI(t, newConfiguredApp(t, pool, tr.config(daybook.API), register)), "",
 		otelhttp.WithTracerProvider(tr.provider), otelhttp.WithSpanNameFormatter(func(string, *http.Request) string { return "POST" }))
 	postOrder(t, api, "812", http.Header{})
 
@@ -141,7 +141,7 @@ func TestTraceContinuesAnIncomingTraceparent(t *testing.T) {
 	t.Parallel()
 	tr := newTraces(t)
 	app := daybooktest.Start(t, tr.config(), apptest.RegisterShop)
-	api := orderAPI(t, app.App)
+	api := newOrderAPI(t, app.App)
 	startMetered(t, app.Pool, apptest.RegisterShop, daybook.API) // a newer App without a tracer
 
 	postOrder(t, api, "unsampled", http.Header{"Traceparent": {callerParent + "00"}})
@@ -167,11 +167,11 @@ func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	tr, pool := newTraces(t), postgrestest.New(t)
-	api, workers := apptest.New(t, pool, apptest.RegisterShop, daybook.API), configuredApp(t, pool, tr.config(daybook.Workers), apptest.RegisterShop)
+	api, workers := apptest.New(t, pool, apptest.RegisterShop, daybook.API), newConfiguredApp(t, pool, tr.config(daybook.Workers), apptest.RegisterShop)
 	livetest.Check(t, workers.Migrate(t.Context()))
-	livetest.Start(t, func(ctx context.Context) error { return workers.Run(tr.mark(ctx, "main")) })
+	livetest.Start(t, func(ctx context.Context) error { return workers.Run(tr.recordSpan(ctx, "main")) })
 	for id, headers := range map[string]map[string]string{"none": nil, "malformed": {"traceparent": "00-xyz"}} {
-		_, err := api.Send(tr.mark(t.Context(), "request"), id, apptest.Place{5}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
+		_, err := api.Send(tr.recordSpan(t.Context(), "request"), id, apptest.Place{5}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
 		livetest.Check(t, err)
 		tr.await(checkoutPath+" > process order_status", "daybook.stream.id="+id)
 	}
@@ -185,11 +185,11 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 	t.Parallel()
 	tr := newTraces(t)
 	plain := daybooktest.Start(t, daybook.Config{}, apptest.RegisterShop)
-	traced := configuredApp(t, plain.Pool, tr.config(daybook.API), apptest.RegisterShop)
+	traced := newConfiguredApp(t, plain.Pool, tr.config(daybook.API), apptest.RegisterShop)
 	write := placedEvents(t, "appended", 1)
 	write.Events[0].ID = uuid.New()
 	for i, app := range []*daybook.App{traced, traced, plain.App} {
-		ctx := tr.mark(t.Context(), "request")
+		ctx := tr.recordSpan(t.Context(), "request")
 		reply, sendErr := app.Send(ctx, "sent", apptest.Place{5}, bus.WithKey("a"))
 		_, enqueueErr := app.Enqueue(ctx, "enqueued", apptest.Place{5}, bus.WithKey("b"))
 		result, err := app.Store().Append(ctx, write)
@@ -202,7 +202,7 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 		t.Errorf("%d events, want 3 for each of 3 orders", n)
 	}
 	tr.await("request > command order.place", "daybook.command.outcome=duplicate")
-	if len(tr.named("process commands")) > 0 {
+	if len(tr.spansNamed("process commands")) > 0 {
 		t.Errorf("the App without telemetry has spans:\n%s", tr)
 	}
 }
@@ -210,7 +210,7 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 func TestTraceOfEachAppendInAGroupCommit(t *testing.T) {
 	t.Parallel()
 	tr, pool := newTraces(t), postgrestest.New(t)
-	app := configuredApp(t, pool, tr.config(daybook.API), func(*daybook.App) {})
+	app := newConfiguredApp(t, pool, tr.config(daybook.API), func(*daybook.App) {})
 	livetest.Eventually(t, "appends share a transaction", func() bool {
 		var writers sync.WaitGroup
 		for range 32 {
@@ -237,7 +237,7 @@ func TestTraceOfFailingCommands(t *testing.T) {
 	t.Parallel()
 	tr := newTraces(t)
 	var orders *aggregate.Repository[apptest.Order, apptest.Event]
-	app := configuredApp(t, postgrestest.New(t), tr.config(daybook.API), func(app *daybook.App) {
+	app := newConfiguredApp(t, postgrestest.New(t), tr.config(daybook.API), func(app *daybook.App) {
 		orders = daybook.Aggregate(app, apptest.OrderType)
 		broken := daybook.Aggregate(app, aggregate.Define("broken", func(apptest.Order, apptest.Event) apptest.Order { panic(cardNumber) }, apptest.Events))
 		daybook.Command(app, "refused", orders, func(apptest.Pay, apptest.Order) ([]apptest.Event, error) { return nil, errors.New(cardNumber) })
@@ -268,7 +268,7 @@ func TestTraceOfFailingCommands(t *testing.T) {
 	tr.await("command conflicts", "daybook.command.attempts=2", "error.type=")
 	tr.await("command conflicts > append order", "error.type=conflict")
 
-	_, err = orders.Handle(tr.mark(t.Context(), "locked"), "2", apptest.Pay{}.Decide, aggregate.Exclusive())
+	_, err = orders.Handle(tr.recordSpan(t.Context(), "locked"), "2", apptest.Pay{}.Decide, aggregate.Exclusive())
 	livetest.Check(t, err)
 	tr.await("locked > append order", "daybook.event.types=[order.paid]")
 }
@@ -350,7 +350,7 @@ func TestTraceOmitsHistoryRebuildsAndMostOfALargeAppend(t *testing.T) {
 	app := daybooktest.Start(t, tr.config(), func(app *daybook.App) { app.Project(apptest.OrderStatus) })
 	past := tr.config(daybook.API)
 	past.Clock = func() time.Time { return time.Now().AddDate(0, -3, 0) }
-	_, oldErr := configuredApp(t, app.Pool, past, func(*daybook.App) {}).Store().Append(t.Context(), placedEvents(t, "old", 1))
+	_, oldErr := newConfiguredApp(t, app.Pool, past, func(*daybook.App) {}).Store().Append(t.Context(), placedEvents(t, "old", 1))
 	_, smallErr := app.Store().Append(t.Context(), placedEvents(t, "small", 1))
 	_, err := app.Store().Append(t.Context(), placedEvents(t, "large", 500))
 	livetest.Check(t, errors.Join(oldErr, smallErr, err))
@@ -359,7 +359,7 @@ func TestTraceOmitsHistoryRebuildsAndMostOfALargeAppend(t *testing.T) {
 	app.Settle(t)
 	app.Close()
 	spans := map[string]int{}
-	for _, s := range tr.named("process order_status") {
+	for _, s := range tr.spansNamed("process order_status") {
 		spans[attributeOf(s, "daybook.stream.id")]++
 	}
 	if spans["old"] != 0 || spans["small"] != 1 || spans["large"] != 32 {
@@ -375,7 +375,7 @@ type countingObserver struct {
 func (o *countingObserver) ObserveAppend(eventstore.AppendObservation) { o.calls.Add(1) }
 func (o *countingObserver) ObserveLoad(eventstore.LoadObservation)     { o.calls.Add(1) }
 
-func TestTraceOfATokenWaitBesideOwnObservers(t *testing.T) {
+func TestTracingWorksWithCustomObservers(t *testing.T) {
 	t.Parallel()
 	tr := newTraces(t)
 	var appends, loads countingObserver
@@ -386,7 +386,7 @@ func TestTraceOfATokenWaitBesideOwnObservers(t *testing.T) {
 		app.Project(apptest.OrderStatus)
 	})
 	token := apptest.PlaceOrder(t, app.App, "1").Token
-	_, err := apptest.OrderStatus.Get(tr.mark(t.Context(), "GET"), app.Pool, "1", projection.AtLeast(token))
+	_, err := apptest.OrderStatus.Get(tr.recordSpan(t.Context(), "GET"), app.Pool, "1", projection.AtLeast(token))
 	livetest.Check(t, err)
 	tr.await("GET > wait order_status")
 	tr.await("command order.place > load order")

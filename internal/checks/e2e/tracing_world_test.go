@@ -51,8 +51,8 @@ func (tr *traces) config(roles ...daybook.Role) daybook.Config {
 	}
 }
 
-// mark records a span of the application, and returns its context.
-func (tr *traces) mark(ctx context.Context, name string) context.Context {
+// recordSpan records a span of the application, and returns its context.
+func (tr *traces) recordSpan(ctx context.Context, name string) context.Context {
 	ctx, span := tr.provider.Tracer("test").Start(ctx, name)
 	span.End()
 	return ctx
@@ -103,8 +103,8 @@ func (tr *traces) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// named returns the ended spans with a name.
-func (tr *traces) named(name string) tracetest.SpanStubs {
+// spansNamed returns the ended spans with a name.
+func (tr *traces) spansNamed(name string) tracetest.SpanStubs {
 	return slices.DeleteFunc(tr.GetSpans(), func(s tracetest.SpanStub) bool { return s.Name != name })
 }
 

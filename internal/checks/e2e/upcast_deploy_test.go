@@ -79,7 +79,7 @@ func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 	}
 }
 
-func TestANewDeploymentGetsPastAWaitingProjection(t *testing.T) {
+func TestNewDeploymentUnblocksWaitingProjection(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
 	for _, version := range []int{1, 2} { // the database fences the old worker only within its own version

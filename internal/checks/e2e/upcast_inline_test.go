@@ -14,77 +14,77 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// inlineTabs is a store with an inline view of charges. bare appends without the view.
-type inlineTabs struct {
+// inlineFixture is a store with an inline view of charges. bare appends without the view.
+type inlineFixture struct {
 	*testing.T
-	pool *pgxpool.Pool
-	bare eventstore.Appender
+	pool       *pgxpool.Pool
+	plainStore eventstore.Appender
 }
 
-// newInlineTabs stores a first event, so that the view gets a queue.
-func newInlineTabs(t *testing.T, events *eventstore.Catalog, first any) inlineTabs {
+// newInlineFixture stores a first event, so that the view gets a queue.
+func newInlineFixture(t *testing.T, events *eventstore.Catalog, first any) inlineFixture {
 	t.Parallel()
 	pool := postgrestest.New(t)
-	w := inlineTabs{t, pool, livetest.Store(t, pool, postgres.Config{})}
-	appendTab(t, w.bare, "1", encodeTab(t, events, first))
-	return w
+	f := inlineFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
+	appendTab(t, f.plainStore, "1", encodeTab(t, events, first))
+	return f
 }
 
-func (w inlineTabs) app(version int, events *eventstore.Catalog) *daybook.App {
+func (f inlineFixture) app(version int, events *eventstore.Catalog) *daybook.App {
 	view := tabView("tabs", events, tabFold[charged]())
 	if events == oldTabEvents {
 		view.Folds[0] = tabFold[chargedV1]()
 	}
 	view.Inline, view.Version = true, version
-	return apptest.New(w.T, w.pool, func(app *daybook.App) { app.Project(view) }, daybook.API)
+	return apptest.New(f.T, f.pool, func(app *daybook.App) { app.Project(view) }, daybook.API)
 }
 
-func (w inlineTabs) deploy(version int, events *eventstore.Catalog) eventstore.Appender {
-	w.Helper()
-	app := w.app(version, events)
-	livetest.Check(w, app.Migrate(w.Context()))
+func (f inlineFixture) deploy(version int, events *eventstore.Catalog) eventstore.Appender {
+	f.Helper()
+	app := f.app(version, events)
+	livetest.Check(f, app.Migrate(f.Context()))
 	return app.Store()
 }
 
 // want checks the queue of version 1 and the row of the active version.
-func (w inlineTabs) want(queued int, events ...any) {
-	w.Helper()
-	if n := livetest.QueryValue[int](w, w.pool, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != queued {
-		w.Errorf("%d events are queued, want %d", n, queued)
+func (f inlineFixture) want(queued int, events ...any) {
+	f.Helper()
+	if n := livetest.QueryValue[int](f, f.pool, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != queued {
+		f.Errorf("%d events are queued, want %d", n, queued)
 	}
-	wantTab(w.T, "the view", tab{livetest.QueryValue[string](w, w.pool, "SELECT lines FROM readmodels.tabs")}, tabOf(events...))
+	wantTab(f.T, "the view", tab{livetest.QueryValue[string](f, f.pool, "SELECT lines FROM readmodels.tabs")}, tabOf(events...))
 }
 
 func TestInlineViewWaitsAtARenamedEventOfAnotherAppender(t *testing.T) {
 	testscale.Long(t)
-	w := newInlineTabs(t, oldTabEvents, chargedV1{1})
-	old := w.deploy(1, oldTabEvents)
-	appendTab(t, w.bare, "1", encodeTab(t, newTabEvents, charged{2}))
+	f := newInlineFixture(t, oldTabEvents, chargedV1{1})
+	old := f.deploy(1, oldTabEvents)
+	appendTab(t, f.plainStore, "1", encodeTab(t, newTabEvents, charged{2}))
 	appendTab(t, old, "1", encodeTab(t, oldTabEvents, chargedV1{3}))
-	w.want(2, chargedV1{1})
-	w.deploy(1, newTabEvents)
-	w.want(0, chargedV1{1}, charged{2}, charged{300})
+	f.want(2, chargedV1{1})
+	f.deploy(1, newTabEvents)
+	f.want(0, chargedV1{1}, charged{2}, charged{300})
 }
 
 func TestInlineViewQueuesRenamedEventsOfItsNextVersion(t *testing.T) {
 	testscale.Long(t)
-	w := newInlineTabs(t, oldTabEvents, chargedV1{1})
-	old, next := w.deploy(1, oldTabEvents), w.deploy(2, newTabEvents)
+	f := newInlineFixture(t, oldTabEvents, chargedV1{1})
+	old, next := f.deploy(1, oldTabEvents), f.deploy(2, newTabEvents)
 	appendTab(t, next, "1", encodeTab(t, newTabEvents, charged{2}))
 	appendTab(t, old, "1", encodeTab(t, oldTabEvents, chargedV1{3}))
 	appendTab(t, next, "1", encodeTab(t, newTabEvents, charged{4}))
-	w.want(3, charged{100}, charged{2}, charged{300}, charged{4})
+	f.want(3, charged{100}, charged{2}, charged{300}, charged{4})
 }
 
 func TestInlineViewSkipsUnhandledPartsOfASplit(t *testing.T) {
-	w := newInlineTabs(t, newTabEvents, tipped{1})
-	store := w.deploy(1, newTabEvents)
-	appendTab(t, w.bare, "1", encodeTab(t, newTabEvents, tipped{2}, charged{3}))
+	f := newInlineFixture(t, newTabEvents, tipped{1})
+	store := f.deploy(1, newTabEvents)
+	appendTab(t, f.plainStore, "1", encodeTab(t, newTabEvents, tipped{2}, charged{3}))
 	appendTab(t, store, "1", encodeTab(t, newTabEvents, tipped{4}))
-	w.want(0, charged{3})
+	f.want(0, charged{3})
 }
 
 func TestInlineViewIsNotBuiltPastARenamedEvent(t *testing.T) {
-	w := newInlineTabs(t, newTabEvents, charged{1})
-	apptest.WantError(t, w.app(1, oldTabEvents).Migrate(t.Context()), "needs a fold")
+	f := newInlineFixture(t, newTabEvents, charged{1})
+	apptest.WantError(t, f.app(1, oldTabEvents).Migrate(t.Context()), "needs a fold")
 }

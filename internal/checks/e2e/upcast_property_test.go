@@ -28,37 +28,37 @@ type chargeRelease struct {
 	version, factor, offset int
 }
 
-// before is a charge one Upcast before T.
-type before[T any] charged
+// predecessor is a charge one Upcast before T.
+type predecessor[T any] charged
 
 func doubleInto[T ~struct{ Cents int }](from, plus int) eventstore.TypeOption {
-	return eventstore.Upcast(from, func(c before[T]) (T, error) { return T{2*c.Cents + plus}, nil })
+	return eventstore.Upcast(from, func(c predecessor[T]) (T, error) { return T{2*c.Cents + plus}, nil })
 }
 
 // doublings lists Upcast steps from the last to the first.
 var doublings = []func(from, plus int) eventstore.TypeOption{
-	doubleInto[charged], doubleInto[before[charged]], doubleInto[before[before[charged]]],
-	doubleInto[before[before[before[charged]]]], doubleInto[before[before[before[before[charged]]]]],
+	doubleInto[charged], doubleInto[predecessor[charged]], doubleInto[predecessor[predecessor[charged]]],
+	doubleInto[predecessor[predecessor[predecessor[charged]]]], doubleInto[predecessor[predecessor[predecessor[predecessor[charged]]]]],
 }
 
 // randomChain goes back from the current release, one random change at a time.
 func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
-	at := chargeRelease{name: "tab.charged", field: "Cents", version: 2 + r.IntN(5), factor: 1}
-	releases := []chargeRelease{at}
+	release := chargeRelease{name: "tab.charged", field: "Cents", version: 2 + r.IntN(5), factor: 1}
+	releases := []chargeRelease{release}
 	var opts []eventstore.TypeOption
-	for at.version--; at.version > 0; at.version-- {
-		if k := r.IntN(9); at.field == "Cents" && r.IntN(3) > 0 {
-			opts = append(opts, doublings[len(releases)-1](at.version, k))
-			at.factor, at.offset = 2*at.factor, at.offset+k*at.factor
+	for release.version--; release.version > 0; release.version-- {
+		if k := r.IntN(9); release.field == "Cents" && r.IntN(3) > 0 {
+			opts = append(opts, doublings[len(releases)-1](release.version, k))
+			release.factor, release.offset = 2*release.factor, release.offset+k*release.factor
 		} else {
-			earlier := fmt.Sprint("Amount", at.version)
-			opts, at.field = append(opts, eventstore.RenameField(at.version, earlier, at.field)), earlier
+			earlier := fmt.Sprint("Amount", release.version)
+			opts, release.field = append(opts, eventstore.RenameField(release.version, earlier, release.field)), earlier
 		}
 		if r.IntN(2) == 0 {
-			at.name = fmt.Sprint("tab.charged", at.version)
-			opts = append(opts, eventstore.RenamedFrom(at.name))
+			release.name = fmt.Sprint("tab.charged", release.version)
+			opts = append(opts, eventstore.RenamedFrom(release.name))
 		}
-		releases = append(releases, at)
+		releases = append(releases, release)
 	}
 	r.Shuffle(len(opts), func(i, j int) { opts[i], opts[j] = opts[j], opts[i] })
 	return tabEvents(eventstore.TypeOf[charged]("tab.charged", opts...)), releases
@@ -78,11 +78,11 @@ func randomHistory(t *testing.T, r *rand.Rand, events *eventstore.Catalog, relea
 			parts, _ := bill.split()
 			history, state.Lines = append(history, encodeTab(t, oldTabEvents, bill)...), state.Lines+tabOf(parts...).Lines
 		default:
-			at, codec := releases[r.IntN(len(releases))], []eventstore.Codec{eventstore.Msgpack, eventstore.JSON}[r.IntN(2)]
-			data, err := codec.Marshal(map[string]int{at.field: n})
+			release, codec := releases[r.IntN(len(releases))], []eventstore.Codec{eventstore.Msgpack, eventstore.JSON}[r.IntN(2)]
+			data, err := codec.Marshal(map[string]int{release.field: n})
 			livetest.Check(t, err)
-			history = append(history, eventstore.EventData{Type: at.name, SchemaVersion: at.version, ContentType: codec.ContentType(), Data: data})
-			state = state.add(charged{n*at.factor + at.offset})
+			history = append(history, eventstore.EventData{Type: release.name, SchemaVersion: release.version, ContentType: codec.ContentType(), Data: data})
+			state = state.add(charged{n*release.factor + release.offset})
 		}
 		states = append(states, state)
 	}
@@ -97,7 +97,7 @@ func TestRandomHistoriesReadTheSameInMemory(t *testing.T) {
 			events, releases := randomChain(r)
 			history, states := randomHistory(t, r, events, releases)
 			cached := aggregate.NewRepository(store, tabType(events), aggregate.WithCache(1<<20))
-			snapped := aggregate.NewRepository(store, tabType(events), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(5)))
+			withSnapshots := aggregate.NewRepository(store, tabType(events), aggregate.WithSnapshots(store.Snapshots(), snapshot.Every(5)))
 			check := func(reader string, tabs *aggregate.Repository[tab, any], i int, opts ...aggregate.LoadOption) {
 				got, err := tabs.Load(t.Context(), "1", opts...)
 				if err != nil || int(got.Version) != i+1 {
@@ -109,10 +109,10 @@ func TestRandomHistoriesReadTheSameInMemory(t *testing.T) {
 			for i := range history {
 				appendTab(t, store, "1", history[i:i+1])
 				if given = append(given, history[i]); r.IntN(5) == 0 {
-					livetest.Check(t, snapped.Snapshots().Rebuild(t.Context(), "1"))
+					livetest.Check(t, withSnapshots.Snapshots().Rebuild(t.Context(), "1"))
 				}
 				check("cache", cached, i)
-				check("snapshot", snapped, i)
+				check("snapshot", withSnapshots, i)
 				check("AtVersion", cached, i/2, aggregate.AtVersion(eventstore.Version(i/2+1)))
 			}
 			want := states[len(states)-1]

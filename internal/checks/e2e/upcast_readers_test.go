@@ -37,7 +37,7 @@ func TestAnUpcasterInvalidatesSnapshots(t *testing.T) {
 	wantTab(t, "the new code", got.State, tabOf(charged{500}))
 }
 
-func TestUnaffectedJudgesEveryUpcastPart(t *testing.T) {
+func TestUnaffectedChecksEveryPartOfASplit(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		concurrent any
@@ -114,7 +114,7 @@ func TestOverwrittenMetadataKeepsARenameVisible(t *testing.T) {
 	}
 }
 
-func TestGoneIsAskedAfterEachPartOfASplit(t *testing.T) {
+func TestGoneIsCalledAfterEachPartOfASplit(t *testing.T) {
 	t.Parallel()
 	view := tabView("tabs", newTabEvents, tabFold[charged](), tabFold[tipped]())
 	view.Gone = func(s tab) bool { return s == tabOf(charged{1}) }

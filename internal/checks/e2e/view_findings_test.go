@@ -45,7 +45,7 @@ func wantCurrentFindings(t *testing.T, app *daybook.App, want ...string) {
 	}
 }
 
-func TestMergingKeysAndThursdayWeeksAreFoundAtStart(t *testing.T) {
+func TestKeyCollisionsAndWeekAlignmentAreReportedAtStart(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const week = 7 * 24 * time.Hour
@@ -59,10 +59,10 @@ func TestMergingKeysAndThursdayWeeksAreFoundAtStart(t *testing.T) {
 			amountWindow("weekly", window.Tumbling(week), func(e projection.Event[amountSet]) string { return e.Stream.ID }),
 			amountWindow("thursdays", window.Tumbling(week).Offset(0), projection.ByStreamName))
 	}
-	_, err := admit(t, pool, daybook.Config{}, register)
+	_, err := migrateAndOpen(t, pool, daybook.Config{}, register)
 	livetest.Check(t, err)
 	wantStoredFindings(t, pool, "key-merges-aggregates:merged", "key-merges-aggregates:weekly", "window-starts-on-thursday:weekly")
-	_, err = admit(t, pool, daybook.Config{Strict: true}, register)
+	_, err = migrateAndOpen(t, pool, daybook.Config{Strict: true}, register)
 	apptest.WantError(t, err, `projection "merged"`, `["invoice" "order"]`, "ByStreamName")
 }
 
@@ -108,13 +108,13 @@ func TestRebuildClearsTheFindingOfAView(t *testing.T) {
 	livetest.Until(t, pool, "the finding is cleared", "SELECT NOT "+stored)
 }
 
-func TestErasureIsNoAuditFinding(t *testing.T) {
+func TestErasureCausesNoAuditFinding(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	c := newClub(t)
-	app := c.start(c.app(cardView("cards", 1, false), cardView("inline_cards", 1, true)))
-	c.enrol(app, "ann", "bob")
-	ctx, forgotten := c.patient(), make(chan error, 1)
+	fx := newPrivacyFixture(t)
+	app := fx.start(fx.newApp(cardView("cards", 1, false), cardView("inline_cards", 1, true)))
+	fx.enrol(app, "ann", "bob")
+	ctx, forgotten := fx.longContext(), make(chan error, 1)
 	go func() {
 		_, err := app.Forget(ctx, "ann", "test", "test")
 		forgotten <- err

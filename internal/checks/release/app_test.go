@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const shopFinished = `still forgotten: true
+const wantShopOutput = `still forgotten: true
 forgotten: true
 1 {[erased] 100 1 true} true true
 2 {[erased] 200 1 true} true true
@@ -52,8 +52,8 @@ func TestUpgradeOfAnApp(t *testing.T) {
 			run(c.begins, "seed")
 			run(c.begins, "begin")
 			run(current, "migrate")
-			if got := run(c.finishes, "finish"); got != shopFinished {
-				t.Errorf("got:\n%swant:\n%s", got, shopFinished)
+			if got := run(c.finishes, "finish"); got != wantShopOutput {
+				t.Errorf("got:\n%swant:\n%s", got, wantShopOutput)
 			}
 		})
 	}

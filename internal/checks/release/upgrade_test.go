@@ -16,11 +16,11 @@ import (
 
 const (
 	root = "../../.."
-	// unoptimised halves the time to compile a release.
-	unoptimised = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
+	// unoptimizedFlags halves the time to compile a release.
+	unoptimizedFlags = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
 )
 
-const finished = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
+const wantBankOutput = `loaded: {560 4 [100 200 300 -40]} from a snapshot: true
 repeated: [true true true]
 at the token: {25 3 [13 7 5]}
 checking: {1559 6 [100 200 300 -40 -1 1000]} 1559
@@ -36,14 +36,14 @@ func TestUpgrade(t *testing.T) {
 	for _, commit := range []string{release.First, release.Commit} {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			upgradeBank(t, commit)
+			testBankUpgrade(t, commit)
 		})
 	}
 }
 
-func upgradeBank(t *testing.T, commit string) {
+func testBankUpgrade(t *testing.T, commit string) {
 	released, current := buildBoth(t, commit, "bank")
-	t.Run("version raise beside the release", func(t *testing.T) { raiseVersion(t, released, current) })
+	t.Run("version raise beside the release", func(t *testing.T) { testVersionRaise(t, released, current) })
 	t.Run("rollback with open offers", func(t *testing.T) {
 		t.Parallel()
 		pool := postgrestest.Empty(t)
@@ -73,8 +73,8 @@ func upgradeBank(t *testing.T, commit string) {
 			token := run(c.begins, "begin")
 			run(current, "migrate")
 			run(c.finishes, "migrate") // applications commonly migrate at every start
-			if got := run(c.finishes, "finish", token); got != finished {
-				t.Errorf("got:\n%swant:\n%s", got, finished)
+			if got := run(c.finishes, "finish", token); got != wantBankOutput {
+				t.Errorf("got:\n%swant:\n%s", got, wantBankOutput)
 			}
 		})
 	}
@@ -125,7 +125,7 @@ func buildBoth(t *testing.T, commit, name string) (released, current string) {
 	}
 	build := func(module string) string {
 		program := filepath.Join(t.TempDir(), name+".exe") // Windows requires the suffix
-		output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, unoptimised, "-ldflags=-w", "-o", program, pkg))
+		output(t, exec.CommandContext(t.Context(), "go", "build", "-C", module, unoptimizedFlags, "-ldflags=-w", "-o", program, pkg))
 		return program
 	}
 	return build(source), build(root)

@@ -11,7 +11,7 @@ import (
 )
 
 // The released program runs version 1 of a view throughout. The working tree migrates, deploys version 2, and rolls back.
-func raiseVersion(t *testing.T, released, current string) {
+func testVersionRaise(t *testing.T, released, current string) {
 	t.Parallel()
 	pool := postgrestest.Empty(t)
 	url := postgrestest.URL(pool)

@@ -33,8 +33,8 @@ type places uint
 const (
 	event places = 1 << iota
 	jsonEvent
-	snap
-	jsonSnap
+	msgpackSnapshot
+	jsonSnapshot
 	cache
 	column   // of a view
 	document // inside a view's jsonb column
@@ -42,14 +42,14 @@ const (
 	command
 	outcome
 
-	everywhere = outcome<<1 - 1
-	copies     = snap | jsonSnap | cache
-	inJSON     = jsonEvent | jsonSnap | document | outcome
-	inMsgpack  = event | sagaState | command
+	everywhere  = outcome<<1 - 1
+	stateCopies = msgpackSnapshot | jsonSnapshot | cache
+	inJSON      = jsonEvent | jsonSnapshot | document | outcome
+	inMsgpack   = event | sagaState | command
 )
 
 var placeNames = map[places]string{
-	event: "event", jsonEvent: "JSON event", snap: "snapshot", jsonSnap: "JSON snapshot", cache: "cache", column: "view column",
+	event: "event", jsonEvent: "JSON event", msgpackSnapshot: "snapshot", jsonSnapshot: "JSON snapshot", cache: "cache", column: "view column",
 	document: "view document", sagaState: "saga state", command: "command", outcome: "outcome",
 }
 
@@ -57,8 +57,8 @@ type tick struct{}
 
 var ticks = eventstore.NewCatalog(eventstore.TypeOf[tick]("tick"))
 
-// world is a database with a running dispatcher, whose one command returns result.
-type world struct {
+// fixture is a database with a running dispatcher, whose one command returns result.
+type fixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
 	bus   *bus.Bus
@@ -69,34 +69,34 @@ type world struct {
 	result any
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, pool: postgrestest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
-	store, err := postgres.New(t.Context(), w.pool, postgres.Config{})
-	w.must(err)
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{t: t, pool: postgrestest.New(t), bus: bus.New(bus.Config{}), views: map[string]string{}}
+	store, err := postgres.New(t.Context(), f.pool, postgres.Config{})
+	f.must(err)
 	t.Cleanup(store.Close)
-	bus.Handle(w.bus, bus.TypeOf[tick]("tick", bus.WithoutKey()), func(context.Context, tick) (bus.Reply, error) {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		return bus.Reply{Result: w.result}, nil
+	bus.Handle(f.bus, bus.TypeOf[tick]("tick", bus.WithoutKey()), func(context.Context, tick) (bus.Reply, error) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return bus.Reply{Result: f.result}, nil
 	})
-	w.queue, err = commands.NewQueue(w.pool, commands.QueueConfig{Wake: store.Wake})
-	w.must(err)
-	dispatcher, err := commands.NewDispatcher(w.pool, commands.Local(store.Outbox()), w.bus, commands.Config{})
-	w.must(err)
+	f.queue, err = commands.NewQueue(f.pool, commands.QueueConfig{Wake: store.Wake})
+	f.must(err)
+	dispatcher, err := commands.NewDispatcher(f.pool, commands.Local(store.Outbox()), f.bus, commands.Config{})
+	f.must(err)
 	livetest.Start(t, dispatcher.Run)
-	return w
+	return f
 }
 
-func (w *world) must(err error) {
-	w.t.Helper()
+func (f *fixture) must(err error) {
+	f.t.Helper()
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 }
 
-// through stores v in one place and reads it back. The error is a refusal or a warning that came before anything was
+// roundTrip stores v in one place and reads it back. The error is a refusal or a warning that came before anything was
 // stored. A failure to read fails the test.
-func through[T any](w *world, place places, v T) (back T, err error) {
+func roundTrip[T any](f *fixture, place places, v T) (got T, err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -112,137 +112,137 @@ func through[T any](w *world, place places, v T) (back T, err error) {
 	}
 	switch place {
 	case event, jsonEvent:
-		return throughEvent(w, codec, v)
-	case snap, jsonSnap, cache:
-		return throughAggregate(w, codec, place == cache, v)
+		return roundTripEvent(f, codec, v)
+	case msgpackSnapshot, jsonSnapshot, cache:
+		return roundTripAggregate(f, codec, place == cache, v)
 	case column:
-		return throughView(w, v)
+		return roundTripView(f, v)
 	case document:
-		list, err := throughView(w, []T{v})
+		list, err := roundTripView(f, []T{v})
 		if err != nil {
-			return back, err
+			return got, err
 		}
 		return list[0], nil
 	case sagaState:
-		return throughSaga(w, v)
+		return roundTripSaga(f, v)
 	case command:
-		return throughCommand(w, v)
+		return roundTripCommand(f, v)
 	default:
-		err = w.throughOutcome(v, &back)
-		return back, err
+		err = f.roundTripOutcome(v, &got)
+		return got, err
 	}
 }
 
-func throughEvent[T any](w *world, codec eventstore.Codec, v T) (back T, err error) {
+func roundTripEvent[T any](f *fixture, codec eventstore.Codec, v T) (got T, err error) {
 	catalog := eventstore.NewCatalog(eventstore.TypeOf[T]("value", eventstore.EncodedAs(codec)))
 	data, err := catalog.Encode(v)
 	if err != nil {
-		return back, err
+		return got, err
 	}
 	e, err := eventstore.DecodeAs[T](catalog, eventstore.RecordedEvent{EventData: data})
-	w.must(err)
+	f.must(err)
 	return e.Payload, nil
 }
 
-func throughAggregate[T any](w *world, codec eventstore.Codec, cached bool, v T) (back T, err error) {
+func roundTripAggregate[T any](f *fixture, codec eventstore.Codec, cached bool, v T) (got T, err error) {
 	var log bytes.Buffer
 	policy, cacheBytes := snapshot.Every(1), 0
 	if cached {
 		policy, cacheBytes = snapshot.Never, 1<<20
 	}
 	policy.Codec, policy.Logger = codec, slog.New(slog.NewTextHandler(&log, nil))
-	ctx, store, folds := w.t.Context(), memory.New(memory.Config{}), 0
+	ctx, store, folds := f.t.Context(), memory.New(memory.Config{}), 0
 	r := aggregate.NewRepository(store, aggregate.Define("value", func(T, tick) T { folds++; return v }, ticks),
 		aggregate.WithSnapshots(store.Snapshots(), policy), aggregate.WithCache(cacheBytes))
 	_, err = r.Handle(ctx, "a", func(T) ([]tick, error) { return []tick{{}}, nil })
-	w.must(errors.Join(err, r.Snapshots().Drain(ctx)))
+	f.must(errors.Join(err, r.Snapshots().Drain(ctx)))
 	for range 2 { // the first load fills the cache
 		folds = 0
 		loaded, err := r.Load(ctx, "a")
-		w.must(err)
-		back = loaded.State
+		f.must(err)
+		got = loaded.State
 	}
 	if folds > 0 {
-		return back, errors.New(log.String())
+		return got, errors.New(log.String())
 	}
-	return back, nil
+	return got, nil
 }
 
-func throughView[T any](w *world, v T) (back T, err error) {
-	ctx, typ := w.t.Context(), fmt.Sprintf("%T", v)
-	if w.views[typ] == "" {
-		w.views[typ] = fmt.Sprint("view", len(w.views))
+func roundTripView[T any](f *fixture, v T) (got T, err error) {
+	ctx, typ := f.t.Context(), fmt.Sprintf("%T", v)
+	if f.views[typ] == "" {
+		f.views[typ] = fmt.Sprint("view", len(f.views))
 	}
 	view := projection.View[string, T]{
-		Name: w.views[typ], Version: 1, Events: ticks, Inline: true,
+		Name: f.views[typ], Version: 1, Events: ticks, Inline: true,
 		Folds: []projection.Fold[string, T]{projection.On(projection.ByStream, func(T, projection.Event[tick]) T { return v })},
 	}
-	if err := projection.Install(ctx, w.pool, view); err != nil {
-		return back, err
+	if err := projection.Install(ctx, f.pool, view); err != nil {
+		return got, err
 	}
 	data, err := ticks.Encode(tick{})
-	w.must(err)
+	f.must(err)
 	e := eventstore.RecordedEvent{EventData: data, Stream: eventstore.NewStreamID("value", "a")}
 	inMemory, err := view.Replay(func(yield func(eventstore.RecordedEvent, error) bool) { yield(e, nil) })
 	if err != nil {
-		return back, err
+		return got, err
 	}
-	w.must(pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) error { return projection.Inline(view)(ctx, tx, []eventstore.RecordedEvent{e}) }))
-	back, err = view.Get(ctx, w.pool, "a")
-	w.must(err)
-	if d := diff(inMemory["a"], back); d != "" {
-		w.t.Errorf("the next fold's input depends on batch borders (-same batch +next batch):\n%s", d)
+	f.must(pgx.BeginFunc(ctx, f.pool, func(tx pgx.Tx) error { return projection.Inline(view)(ctx, tx, []eventstore.RecordedEvent{e}) }))
+	got, err = view.Get(ctx, f.pool, "a")
+	f.must(err)
+	if d := diff(inMemory["a"], got); d != "" {
+		f.t.Errorf("the next fold's input depends on batch borders (-same batch +next batch):\n%s", d)
 	}
-	return back, nil
+	return got, nil
 }
 
-func throughSaga[T any](w *world, v T) (back T, err error) {
+func roundTripSaga[T any](f *fixture, v T) (got T, err error) {
 	parts, err := saga.Define(saga.Process[T]{
 		Name: "value", Version: 1, Events: ticks, Start: saga.StartOn(func(saga.Event[tick]) T { return v }),
 		Steps: []saga.Step[T]{{Name: "tick", NothingToUndo: "no effect", Send: saga.Send(func(T) (string, tick) { return "a", tick{} })}},
 	}).Parts()
 	if err != nil {
-		return back, err
+		return got, err
 	}
 	data, contentType, progress, err := parts.Machine.Encode(&flow.Instance{Data: v})
 	if err != nil {
-		return back, err
+		return got, err
 	}
 	var restored flow.Instance
-	w.must(parts.Machine.Restore(&restored, data, contentType, progress))
+	f.must(parts.Machine.Restore(&restored, data, contentType, progress))
 	return restored.Data.(T), nil
 }
 
-func throughCommand[T any](w *world, v T) (back T, err error) {
+func roundTripCommand[T any](f *fixture, v T) (got T, err error) {
 	b := bus.New(bus.Config{})
-	bus.Handle(b, bus.TypeOf[T]("value"), func(_ context.Context, c T) (bus.Reply, error) { back = c; return bus.Reply{}, nil })
-	c, err := b.Prepare(w.t.Context(), v)
+	bus.Handle(b, bus.TypeOf[T]("value"), func(_ context.Context, c T) (bus.Reply, error) { got = c; return bus.Reply{}, nil })
+	c, err := b.Prepare(f.t.Context(), v)
 	if err != nil {
-		return back, err
+		return got, err
 	}
 	c.Payload = nil // only Data is stored
-	_, err = b.Dispatch(w.t.Context(), c)
-	w.must(err)
-	return back, nil
+	_, err = b.Dispatch(f.t.Context(), c)
+	f.must(err)
+	return got, nil
 }
 
-func (w *world) throughOutcome(v, back any) error {
-	w.mu.Lock()
-	w.result = v
-	w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(w.t.Context(), livetest.Timeout)
+func (f *fixture) roundTripOutcome(v, got any) error {
+	f.mu.Lock()
+	f.result = v
+	f.mu.Unlock()
+	ctx, cancel := context.WithTimeout(f.t.Context(), livetest.Timeout)
 	defer cancel()
-	c, err := w.bus.Prepare(ctx, tick{}, bus.InScope("test"))
-	w.must(err)
-	id, err := w.queue.Enqueue(ctx, c)
-	w.must(err)
+	c, err := f.bus.Prepare(ctx, tick{}, bus.InScope("test"))
+	f.must(err)
+	id, err := f.queue.Enqueue(ctx, c)
+	f.must(err)
 	var last bus.Operation
-	for last, err = range w.queue.Watch(ctx, "test", id) {
-		w.must(err)
+	for last, err = range f.queue.Watch(ctx, "test", id) {
+		f.must(err)
 	}
 	if last.Reason != "" {
 		return errors.New(last.Reason)
 	}
-	w.must(json.Unmarshal(last.Result, back))
+	f.must(json.Unmarshal(last.Result, got))
 	return nil
 }

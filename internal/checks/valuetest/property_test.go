@@ -42,7 +42,7 @@ var commonValues = rapid.Custom(func(t *rapid.T) common {
 
 func TestValuesReadBackOrAreRefused(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	for seed := range max(testscale.N(200), 15) {
 		v := commonValues.Example(seed)
 		var refused places
@@ -55,6 +55,6 @@ func TestValuesReadBackOrAreRefused(t *testing.T) {
 		if math.IsNaN(v.Float) || math.IsInf(v.Float, 0) {
 			refused |= inJSON
 		}
-		check(w, fmt.Sprint("seed ", seed), v, refused, nil)
+		check(f, fmt.Sprint("seed ", seed), v, refused, nil)
 	}
 }

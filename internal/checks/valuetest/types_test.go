@@ -104,8 +104,8 @@ var remedy = regexp.MustCompile(`: (use|give|export|remove|call|convert|clone|st
 
 // check passes v through every place. It must be refused, with a remedy, in exactly the given places. Elsewhere it must
 // read back unchanged, or as the documented form in becomes.
-func check[T any](w *world, name string, v T, refused places, becomes map[places]T) {
-	w.t.Helper()
+func check[T any](f *fixture, name string, v T, refused places, becomes map[places]T) {
+	f.t.Helper()
 	for place := event; place <= outcome; place <<= 1 {
 		want := v
 		for in, other := range becomes {
@@ -113,23 +113,23 @@ func check[T any](w *world, name string, v T, refused places, becomes map[places
 				want = other
 			}
 		}
-		got, err := through(w, place, v)
+		got, err := roundTrip(f, place, v)
 		switch {
 		case (err != nil) != (refused&place != 0):
-			w.t.Errorf("%s, %s: error %v, want refused: %v", name, placeNames[place], err, err == nil)
+			f.t.Errorf("%s, %s: error %v, want refused: %v", name, placeNames[place], err, err == nil)
 		case err == nil:
 			if d := diff(want, got); d != "" {
-				w.t.Errorf("%s, %s (-want +got):\n%s", name, placeNames[place], d)
+				f.t.Errorf("%s, %s (-want +got):\n%s", name, placeNames[place], d)
 			}
 		case !remedy.MatchString(err.Error()):
-			w.t.Errorf("%s, %s: no remedy in %q", name, placeNames[place], err)
+			f.t.Errorf("%s, %s: no remedy in %q", name, placeNames[place], err)
 		}
 	}
 }
 
 func TestCommonTypes(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	f := newFixture(t)
 	at, id := time.Date(2024, 2, 29, 12, 0, 0, 123_456_000, time.UTC), uuid.UUID{1, 2, 15: 255}
 	dec, shop := decimal.MustParse("-1234567890123456.780"), shopspring.RequireFromString("123456789012345678901234567890.01")
 	huge := func() *big.Int { return new(big.Int).Lsh(big.NewInt(-3), 200) }
@@ -165,36 +165,36 @@ func TestCommonTypes(t *testing.T) {
 		{name: "NaN", value: common{Float: math.NaN()}, refused: inJSON},
 		{name: "infinity", value: common{Float: math.Inf(-1)}, refused: inJSON},
 		{name: "nanoseconds", value: common{Time: at.Add(789)}, becomes: forms{column: {Time: at}}},
-		{name: "time zone", value: common{Time: at.In(time.FixedZone("CET", 3600))}, refused: copies, becomes: forms{inMsgpack | jsonEvent | column: {Time: at}}},
-		{name: "zone with seconds", value: common{Time: at.In(time.FixedZone("LMT", 3208))}, refused: copies | inJSON, becomes: forms{everywhere: {Time: at}}},
+		{name: "time zone", value: common{Time: at.In(time.FixedZone("CET", 3600))}, refused: stateCopies, becomes: forms{inMsgpack | jsonEvent | column: {Time: at}}},
+		{name: "zone with seconds", value: common{Time: at.In(time.FixedZone("LMT", 3208))}, refused: stateCopies | inJSON, becomes: forms{everywhere: {Time: at}}},
 		{name: "year 12024", value: common{Time: at.AddDate(10_000, 0, 0)}, refused: inJSON},
 		{name: "year 402024", value: common{Time: at.AddDate(400_000, 0, 0)}, refused: inJSON | column},
-		{name: "shared memory", value: common{List: list, Other: list[1:]}, refused: copies},
-		{name: "shopspring scale", value: common{Shop: shopspring.New(150, -2)}, refused: jsonSnap},
+		{name: "shared memory", value: common{List: list, Other: list[1:]}, refused: stateCopies},
+		{name: "shopspring scale", value: common{Shop: shopspring.New(150, -2)}, refused: jsonSnapshot},
 	} {
-		check(w, c.name, c.value, c.refused, c.becomes)
+		check(f, c.name, c.value, c.refused, c.becomes)
 	}
 }
 
 func TestTypesThatSomePlacesRefuse(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	check(w, "promoted marshaler", field[money]{money{decimal.One, "EUR"}}, everywhere, nil)
-	check(w, "unexported field", field[[]unexported]{[]unexported{{1}}}, everywhere, nil)
-	check(w, "shadowed field", field[[]shadowed]{[]shadowed{{Base{1}, 2}}}, everywhere, nil)
-	check(w, "struct keys", field[map[Base]int]{map[Base]int{{1}: 2}}, everywhere, nil)
-	check(w, "any", field[any]{"text"}, everywhere&^outcome, nil)
-	check(w, "loss inside any", field[any]{unexported{1}}, everywhere, nil)
-	check(w, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome),
+	f := newFixture(t)
+	check(f, "promoted marshaler", field[money]{money{decimal.One, "EUR"}}, everywhere, nil)
+	check(f, "unexported field", field[[]unexported]{[]unexported{{1}}}, everywhere, nil)
+	check(f, "shadowed field", field[[]shadowed]{[]shadowed{{Base{1}, 2}}}, everywhere, nil)
+	check(f, "struct keys", field[map[Base]int]{map[Base]int{{1}: 2}}, everywhere, nil)
+	check(f, "any", field[any]{"text"}, everywhere&^outcome, nil)
+	check(f, "loss inside any", field[any]{unexported{1}}, everywhere, nil)
+	check(f, "skipped field", field[[]skipped]{[]skipped{{1}}}, everywhere&^(event|jsonEvent|outcome),
 		map[places]field[[]skipped]{everywhere: {[]skipped{{}}}})
-	check(w, "omitempty", omitted{[]int{}}, copies, map[places]omitted{everywhere &^ column: {}})
-	check(w, "Valuer", field[cents]{cents{sql.NullInt64{Int64: 5, Valid: true}}}, everywhere&^column, nil)
-	check(w, "null Valuer", field[cents]{}, everywhere&^(column|outcome), nil)
-	check(w, "URL", field[url.URL]{url.URL{Scheme: "https", User: url.User("ada"), Host: "example.com", Path: "/a b"}}, inJSON, nil)
-	check(w, "pgtype.Numeric", field[pgtype.Numeric]{pgtype.Numeric{Int: big.NewInt(1050), Exp: -2, Valid: true}}, 0, nil)
+	check(f, "omitempty", omitted{[]int{}}, stateCopies, map[places]omitted{everywhere &^ column: {}})
+	check(f, "Valuer", field[cents]{cents{sql.NullInt64{Int64: 5, Valid: true}}}, everywhere&^column, nil)
+	check(f, "null Valuer", field[cents]{}, everywhere&^(column|outcome), nil)
+	check(f, "URL", field[url.URL]{url.URL{Scheme: "https", User: url.User("ada"), Host: "example.com", Path: "/a b"}}, inJSON, nil)
+	check(f, "pgtype.Numeric", field[pgtype.Numeric]{pgtype.Numeric{Int: big.NewInt(1050), Exp: -2, Valid: true}}, 0, nil)
 	type raw = field[json.RawMessage]
-	check(w, "raw JSON", raw{[]byte(`{"aa":[1.50,"<"],"b":null}`)}, 0, nil)
-	check(w, "raw JSON, respelled", raw{[]byte(`{"b": 1.50e1,"aa":-0}`)}, jsonSnap,
+	check(f, "raw JSON", raw{[]byte(`{"aa":[1.50,"<"],"b":null}`)}, 0, nil)
+	check(f, "raw JSON, respelled", raw{[]byte(`{"b": 1.50e1,"aa":-0}`)}, jsonSnapshot,
 		map[places]raw{jsonEvent | outcome: {[]byte(`{"b":1.50e1,"aa":-0}`)}, document: {[]byte(`{"aa":0,"b":15.0}`)}})
-	check(w, "raw JSON, nil", raw{}, jsonSnap, map[places]raw{inJSON: {[]byte("null")}, column: {[]byte{}}})
+	check(f, "raw JSON, nil", raw{}, jsonSnapshot, map[places]raw{inJSON: {[]byte("null")}, column: {[]byte{}}})
 }

@@ -88,7 +88,7 @@ func (s *service) finish(ctx context.Context, token eventstore.Token) {
 	s.awaitCount(ctx, 11, "audited")
 	s.awaitCount(ctx, 13, "(SELECT DISTINCT id FROM received) r")
 	stop()
-	fmt.Println("audited:", s.number(ctx, "SELECT sum(cents) FROM audited"), "received:", s.number(ctx, "SELECT count(*) FROM received"))
+	fmt.Println("audited:", s.queryInt(ctx, "SELECT sum(cents) FROM audited"), "received:", s.queryInt(ctx, "SELECT count(*) FROM received"))
 	check(s.accounts.Snapshots().Drain(ctx))
 }
 
@@ -105,7 +105,7 @@ func (s *service) record(ctx context.Context, id string, e event) eventstore.Tok
 	return must(s.accounts.Handle(ctx, id, func(account) ([]event, error) { return []event{e}, nil })).Token
 }
 
-func (s *service) number(ctx context.Context, query string) (n int64) {
+func (s *service) queryInt(ctx context.Context, query string) (n int64) {
 	if err := s.pool.QueryRow(ctx, query).Scan(&n); err != nil {
 		panic(fmt.Errorf("%s: %w", query, err))
 	}
@@ -113,7 +113,7 @@ func (s *service) number(ctx context.Context, query string) (n int64) {
 }
 
 func (s *service) awaitCount(ctx context.Context, want int64, from string) {
-	await(ctx, fmt.Sprint(want, " rows in ", from), func() bool { return s.number(ctx, "SELECT count(*) FROM "+from) == want })
+	await(ctx, fmt.Sprint(want, " rows in ", from), func() bool { return s.queryInt(ctx, "SELECT count(*) FROM "+from) == want })
 }
 
 func await(ctx context.Context, what string, done func() bool) {

@@ -104,10 +104,10 @@ func (s shop) finish(ctx context.Context) error {
 		check(err)
 		fmt.Println(row.Start.UTC().Format(time.DateOnly), row.Value)
 	}
-	fmt.Println("fired:", s.text(ctx, "array_agg(cents ORDER BY cents) FROM public.fired"))
-	fmt.Println("sagas:", s.text(ctx, "count(ended_at) || ' of ' || count(*) FROM daybook.sagas"))
-	fmt.Println("active:", s.text(ctx, "version FROM daybook.projection_versions WHERE consumer = 'orders' AND role = 'active'"))
-	fmt.Println("segments:", s.text(ctx, "count(*) FROM daybook.segments WHERE consumer = 'orders' AND version = 2"))
+	fmt.Println("fired:", s.queryText(ctx, "array_agg(cents ORDER BY cents) FROM public.fired"))
+	fmt.Println("sagas:", s.queryText(ctx, "count(ended_at) || ' of ' || count(*) FROM daybook.sagas"))
+	fmt.Println("active:", s.queryText(ctx, "version FROM daybook.projection_versions WHERE consumer = 'orders' AND role = 'active'"))
+	fmt.Println("segments:", s.queryText(ctx, "count(*) FROM daybook.segments WHERE consumer = 'orders' AND version = 2"))
 	return nil
 }
 
@@ -117,8 +117,8 @@ func (s shop) place(ctx context.Context, id, customer string, cents int64, day i
 	}))
 }
 
-// text returns the value of a SELECT statement without its first word.
-func (s shop) text(ctx context.Context, query string) (value string) {
+// queryText returns the value of a SELECT statement without its first word.
+func (s shop) queryText(ctx context.Context, query string) (value string) {
 	if err := s.pool.QueryRow(ctx, "SELECT coalesce((SELECT "+query+")::text, '')").Scan(&value); err != nil {
 		panic(fmt.Errorf("%s: %w", query, err))
 	}
@@ -127,7 +127,7 @@ func (s shop) text(ctx context.Context, query string) (value string) {
 
 // await polls until a condition holds. It panics when ctx ends.
 func (s shop) await(ctx context.Context, condition string) {
-	for poll := time.Tick(20 * time.Millisecond); s.text(ctx, condition) != "true"; {
+	for poll := time.Tick(20 * time.Millisecond); s.queryText(ctx, condition) != "true"; {
 		<-poll
 	}
 }
