@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// brokerClients maps each broker package to the client that it alone links.
+// brokerClients maps each broker adapter to its client library. No other package may depend on that library.
 var brokerClients = map[string]string{
 	"outbox/jetstream":   "github.com/nats-io/nats.go",
 	"outbox/kafka":       "github.com/IBM/sarama",
@@ -17,6 +17,7 @@ var brokerClients = map[string]string{
 	"outbox/sqlqueue":    "github.com/ThreeDotsLabs/watermill-sql/v4",
 }
 
+// Only a broker adapter links its client library, and no adapter links a server.
 func TestBrokerDependencies(t *testing.T) {
 	t.Parallel()
 	servers := []string{"github.com/nats-io/nats-server", "github.com/twmb/franz-go/pkg/kfake", module + "internal/testkit/pgserver"}

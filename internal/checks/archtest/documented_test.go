@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// Every exported name of a package that users import is documented, methods of exported types included.
+// Every exported name of a public package needs a doc comment, including the methods of exported types.
 func TestExportedNamesAreDocumented(t *testing.T) {
 	t.Parallel()
 	seen := 0
@@ -43,7 +43,8 @@ func TestExportedNamesAreDocumented(t *testing.T) {
 	}
 }
 
-// findUndocumented returns the place of each exported name of a file that has no comment. Names of a group may share one.
+// findUndocumented returns a message for each exported name in a file that has no comment. The names in a grouped
+// declaration may share a comment. If text is nil, the file is read from path.
 func findUndocumented(path string, text any) ([]string, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, path, text, parser.ParseComments|parser.SkipObjectResolution)
@@ -132,6 +133,6 @@ func Function() {}
 		names = append(names, strings.Fields(b)[1])
 	}
 	if got := strings.Join(names, " "); got != "Bare Method Method Four Function" {
-		t.Errorf("found %s:\n%s", got, strings.Join(faults, "\n"))
+		t.Errorf("got undocumented names %s, want Bare Method Method Four Function:\n%s", got, strings.Join(faults, "\n"))
 	}
 }

@@ -10,20 +10,20 @@ import (
 	"testing"
 )
 
-// unwanted are texts that no file may contain. They are put together here, so
-// that this file does not contain them.
+// unwanted lists the texts that no file may contain. Each pattern is split into two literals, so that this file does
+// not match it.
 var unwanted = []struct {
-	literal string // part of every match; searching for it first is much faster
+	literal string // a substring of every match, which is much faster to search for than the pattern
 	pattern *regexp.Regexp
 	why     string
 }{
-	{"/wo", regexp.MustCompile(`/wo` + `rk/`), "a path of one machine"},
-	{".Sk", regexp.MustCompile(`\b[tb]\.Sk` + `ip(f|Now)?\(`), "a test that does not run proves nothing: let it fail, and say what it needs"},
-	{"TOD", regexp.MustCompile(`\bTO` + `DO\b`), "finish it, or file it"},
-	{"FIX", regexp.MustCompile(`\bFIX` + `ME\b`), "finish it, or file it"},
+	{"/wo", regexp.MustCompile(`/wo` + `rk/`), "the path exists on only one machine: use a relative path"},
+	{".Sk", regexp.MustCompile(`\b[tb]\.Sk` + `ip(f|Now)?\(`), "a skipped test proves nothing: fail with a message that names the missing prerequisite"},
+	{"TOD", regexp.MustCompile(`\bTO` + `DO\b`), "finish the work, or open an issue"},
+	{"FIX", regexp.MustCompile(`\bFIX` + `ME\b`), "finish the work, or open an issue"},
 }
 
-// isTextFile are the files whose text is ours; data may contain what it likes.
+// isTextFile reports whether path is a source, documentation or configuration file. Data files are not checked.
 func isTextFile(path string) bool {
 	switch filepath.Ext(path) {
 	case ".go", ".md", ".sql", ".sh", ".yml", ".yaml", ".mod":
@@ -74,7 +74,7 @@ func TestFilesHaveNoUnwantedText(t *testing.T) {
 	}
 }
 
-// checkFile returns the faults of one file.
+// checkFile returns a message for each unwanted text in a file.
 func checkFile(path string, text []byte) []string {
 	var faults []string
 	for i, line := range strings.Split(string(text), "\n") {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// listedPackage is what go list says of a package.
+// listedPackage is a package in the output of go list.
 type listedPackage struct {
 	ImportPath, Dir                    string
 	Imports, TestImports, XTestImports []string
@@ -19,11 +19,12 @@ type listedPackage struct {
 	Error                              *struct{ Err string }
 }
 
-// name is the path inside the module, "" for the root.
+// name returns the package's path within the module, or "" for the root package.
 func (p listedPackage) name() string {
 	return strings.TrimSuffix(strings.TrimPrefix(p.ImportPath+"/", module), "/")
 }
 
+// root returns the module's root directory.
 func root(t *testing.T) string {
 	t.Helper()
 	dir, err := filepath.Abs("../../..")
@@ -33,6 +34,7 @@ func root(t *testing.T) string {
 	return dir
 }
 
+// packages lists all packages of the module.
 func packages(t *testing.T) []listedPackage {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-e", "-json=ImportPath,Dir,Imports,TestImports,XTestImports,Deps,Error", "./...")
@@ -47,7 +49,7 @@ func packages(t *testing.T) []listedPackage {
 		switch err := d.Decode(&p); {
 		case errors.Is(err, io.EOF):
 			if len(all) == 0 {
-				t.Fatal("go list lists nothing")
+				t.Fatal("go list returned no packages")
 			}
 			return all
 		case err != nil:
@@ -68,7 +70,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// checkImports returns the faults of one package.
+// checkImports returns a message for each import of p that rules.go forbids.
 func checkImports(p listedPackage) []string {
 	name := p.name()
 	var faults []string
@@ -97,11 +99,11 @@ func checkImports(p listedPackage) []string {
 	}
 	for _, path := range p.Deps {
 		if path == "testing" && !isTestKit(name) {
-			fault("reaches testing, which is for packages whose name ends in test")
+			fault("depends on testing, which only packages whose name ends in test may do")
 		}
 		for _, n := range neverReach {
 			if n.pkg == name && within(path, n.prefix) {
-				fault("must never reach ", path, ": ", n.why)
+				fault("must not depend on ", path, ": ", n.why)
 			}
 		}
 	}
@@ -123,7 +125,6 @@ func display(name string) string {
 	return name
 }
 
-// The checks must see what they are for.
 func TestCheckFindsFaults(t *testing.T) {
 	t.Parallel()
 	for text, p := range map[string]listedPackage{
@@ -131,14 +132,14 @@ func TestCheckFindsFaults(t *testing.T) {
 		"must not import github.com/jackc/pgx":    {ImportPath: module + "aggregate", Imports: []string{"github.com/jackc/pgx/v5/pgconn"}},
 		"must not import github.com/spf13/cobra":  {ImportPath: module + "eventstore", Imports: []string{"github.com/spf13/cobra"}},
 		"must not import " + module + "aggregate": {ImportPath: module + "saga", Imports: []string{module + "aggregate"}},
-		"must never reach github.com/jackc":       {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
-		"reaches testing":                         {ImportPath: module + "projection", Deps: []string{"testing"}},
+		"must not depend on github.com/jackc":     {ImportPath: module + "snapshot", Deps: []string{"github.com/jackc/pgx/v5"}},
+		"depends on testing":                      {ImportPath: module + "projection", Deps: []string{"testing"}},
 		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/checks/release and internal/checks/e2e and internal/testkit/apptest may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"postgrestest may":    {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
 		if got := strings.Join(checkImports(p), "\n"); !strings.Contains(got, text) {
-			t.Errorf("%s: want %q, got %q", p.ImportPath, text, got)
+			t.Errorf("%s: got %q, want %q", p.ImportPath, got, text)
 		}
 	}
 	for _, p := range []listedPackage{
@@ -152,7 +153,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "eventstore/eventstoretest", Imports: []string{"testing"}, Deps: []string{"testing"}},
 	} {
 		if got := checkImports(p); len(got) > 0 {
-			t.Errorf("%s: %q", p.ImportPath, got)
+			t.Errorf("%s: got %q, want no faults", p.ImportPath, got)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Limits in lines, with comments and without tests.
+// These limits count source lines, including comments. Test files are not counted.
 const (
 	maxPackageLines  = 5500
 	advisedFileLines = 400
@@ -24,6 +24,7 @@ func TestPackageSizes(t *testing.T) {
 	}
 }
 
+// checkSizes returns a fault for each package that is too large, and advice for each file that is too long.
 func checkSizes(files sources) (faults, advice []string) {
 	sizes := map[string]int{}
 	for name, text := range files {

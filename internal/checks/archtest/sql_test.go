@@ -17,7 +17,7 @@ import (
 // sources holds the text of Go and SQL files by their path in the module.
 type sources map[string]string
 
-// readSources reads all but tests and test data.
+// readSources reads the module's Go and SQL files, except tests and test data.
 func readSources(t *testing.T) sources {
 	t.Helper()
 	files, tree := sources{}, os.DirFS(root(t))
@@ -40,8 +40,8 @@ func readSources(t *testing.T) sources {
 	return files
 }
 
-// texts returns the strings of each Go file and the content of each migration. Concatenations are joined, with the
-// constants of their package filled in and "?" for any other operand.
+// texts returns the string literals of each Go file and the content of each migration. It evaluates concatenations: a
+// constant of the same package is replaced by its value, and any other operand by "?".
 func (s sources) texts(t *testing.T) map[string][]string {
 	t.Helper()
 	texts, parsed := map[string][]string{}, map[string]*ast.File{}
@@ -95,7 +95,7 @@ func (s sources) texts(t *testing.T) map[string][]string {
 	return texts
 }
 
-// qualified matches a name in the store's schema, however the schema is filled in.
+// qualified matches the name of a table or function after any spelling of the store's schema.
 const qualified = `(?:\{schema\}|\bdaybook|%s|\?)\."?(\w+)`
 
 var (
@@ -106,10 +106,10 @@ var (
 	reference      = regexp.MustCompile(`(?i)(\b(?:INSERT\s+INTO|MERGE\s+INTO|UPDATE|DELETE\s+FROM|COPY|TRUNCATE(?:\s+TABLE)?)\s+(?:ONLY\s+)?)?` + qualified)
 )
 
-// schema is the store's tables and functions.
+// schema describes the store's tables, functions and triggers.
 type schema struct {
 	tables    map[string]bool
-	functions map[string]string   // the bodies of all versions and overloads
+	functions map[string]string   // by name; the bodies of all versions and overloads are concatenated
 	triggers  map[string][]string // function names by table
 }
 
@@ -133,13 +133,14 @@ func parseSchema(texts map[string][]string) schema {
 	return s
 }
 
-// access is a use of a table. via names the SQL function through which it is written, if any.
+// access is a read or write of a table. If the write happens inside an SQL function, via is the function's name.
 type access struct {
 	table, via    string
 	write, insert bool
 }
 
-// accesses returns the tables that sql names, and those that its functions and triggers write.
+// accesses returns the tables that sql uses directly, and the tables that it writes through functions and triggers.
+// callers holds the functions that are being visited, which stops recursion.
 func (s schema) accesses(sql string, callers ...string) (found []access) {
 	for _, m := range reference.FindAllStringSubmatch(sql, -1) {
 		name, write := m[2], m[1] != ""

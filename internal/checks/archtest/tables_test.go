@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// tableRule says how a package may use the store's tables. Each field is a list of names.
+// tableRule says how a package may use the store's tables. Each field is a space-separated list of names.
 type tableRule struct {
 	owns  string // tables that no other package writes
-	reads string // tables of other packages
+	reads string // tables of other packages that this package reads
 
 	// Exceptions to ownership. Give the reason for each.
 	calls   string // SQL functions that write another package's table
-	inserts string // tables of other packages
+	inserts string // tables of other packages into which this package inserts
 }
 
 var tableRules = map[string]tableRule{
@@ -24,12 +24,12 @@ var tableRules = map[string]tableRule{
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
-		calls: "declare_lost queue_inline track_inline", // the first step of cleaning the outbox; a trigger on events and its creation
+		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
 		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
-		calls: "erase_all_copies erase_copies", // error texts are linked to a subject across all tables, some of which workers cannot update
+		calls: "erase_all_copies erase_copies", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
 	"internal/worker/lease": {
@@ -100,7 +100,7 @@ var tableRules = map[string]tableRule{
 func TestTablesHaveOneWriter(t *testing.T) {
 	t.Parallel()
 	files := readSources(t)
-	maps.DeleteFunc(files, func(name, _ string) bool { // they seed and inspect their own databases
+	maps.DeleteFunc(files, func(name, _ string) bool { // these programs seed and inspect their own databases
 		return within(name, "bench") || within(name, "integration") || within(name, "examples")
 	})
 	for _, fault := range checkTables(files.texts(t), tableRules) {
@@ -108,7 +108,7 @@ func TestTablesHaveOneWriter(t *testing.T) {
 	}
 }
 
-// checkTables returns the uses that the rules forbid, and the rules that nothing needs.
+// checkTables returns a message for each table access that the rules forbid, and for each unused rule.
 func checkTables(texts map[string][]string, rules map[string]tableRule) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	store, owners := parseSchema(texts), map[string]string{}

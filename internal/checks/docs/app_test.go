@@ -160,7 +160,7 @@ func TestSendRejectsKeyUsedByRepository(t *testing.T) {
 	}
 }
 
-// These snippets are only compiled. The root package tests the calls.
+// These snippets are compiled but not run. The root package tests the same calls.
 func _(ctx context.Context, app *daybook.App, broker outbox.Broker, mux http.Handler) error {
 	// region start
 	app.Sagas(saga.FromNow(Booking)) // or saga.FromBeginning(Booking)

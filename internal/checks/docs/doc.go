@@ -1,15 +1,21 @@
-// Package docs tests the documentation: README.md and docs say what the code does, or a test here fails.
+// Package docs tests that README.md and the pages in docs agree with the code.
 //
-// A fenced block below a line of the form
+// A code block in a page can name its source in the line above it:
 //
 //	<!-- from: path/to/file.go#name -->
 //
-// equals that region of the file. A region of a Go file lies between the comments "// region name" and "// endregion";
-// several of one name are joined by an empty line. A name that begins with Example is the body of that function, without
-// its output. In an SQL file the name is that of a table, and the region the statement that creates it. Without a name
-// the region is the whole file, without region comments. To refresh the blocks after changing their sources, run
+// The block must then equal that part of the file:
+//
+//   - In a Go file, the name selects the lines between the comments "// region name" and "// endregion". Regions with
+//     the same name are joined by an empty line.
+//   - A name that begins with Example selects the body of that function, without its output comment.
+//   - In an SQL file, the name selects the CREATE TABLE statement of that table.
+//   - Without a name, the block is the whole file, without region comments.
+//
+// To refresh the blocks after changing their sources, run:
 //
 //	go test ./internal/checks/docs -run TestSnippets -update
 //
-// Other Go blocks parse. Links to files and headings lead somewhere. Test functions that a page names exist.
+// The tests also check that all other Go blocks parse, and that the files, headings and tests to which a page refers
+// exist.
 package docs

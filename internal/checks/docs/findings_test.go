@@ -22,6 +22,6 @@ func TestEveryFindingIsDocumented(t *testing.T) {
 		}
 	}
 	if seen == 0 {
-		t.Error("the source has no finding: correct the pattern")
+		t.Error("no finding code was found in the source: update this test's regular expression")
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// tableRows returns the cells of the table in a page whose header begins with first.
+// tableRows returns the body cells of a table in the named page. The table is the one whose first header cell is first.
 func tableRows(t *testing.T, name, first string) [][]string {
 	t.Helper()
 	var all [][]string
@@ -42,7 +42,7 @@ func tableRows(t *testing.T, name, first string) [][]string {
 	return all
 }
 
-// The vectors of the page hold for the function in Go and for the one in the database.
+// The page's test vectors must match the partition function in both Go and SQL.
 func TestFormatPartitions(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -68,7 +68,7 @@ func TestFormatPartitions(t *testing.T) {
 	}
 }
 
-// The token of the page is the one that the code writes, in both forms.
+// The page's example token must match the code's binary and text encodings.
 func TestFormatToken(t *testing.T) {
 	t.Parallel()
 	token := eventstore.MakeToken(uuid.MustParse("01234567-89ab-cdef-0123-456789abcdef"), eventstore.Mark{
@@ -91,7 +91,7 @@ func TestFormatToken(t *testing.T) {
 	}
 }
 
-// The rules of the codecs stand in the page as they stand in the code.
+// The page's table of codec rules must equal the table in the Go documentation.
 func TestFormatCodecRules(t *testing.T) {
 	t.Parallel()
 	var want strings.Builder

@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 )
 
-// Not even the owner of the tables can change what is stored, whichever table of the log the statement names.
+// Even the owner of the tables cannot change stored events, through either the parent table or a partition.
 func TestStoredEventsCannotBeChanged(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -32,13 +32,13 @@ func TestStoredEventsCannotBeChanged(t *testing.T) {
 		_, err := pool.Exec(ctx, sql)
 		var refused *pgconn.PgError
 		if !errors.As(err, &refused) || refused.Code != "DB004" {
-			t.Errorf("%s: %v, want DB004", sql, err)
+			t.Errorf("%s: got %v, want SQLSTATE DB004", sql, err)
 		}
 	}
 	n := 0
 	for e, err := range store.ReadStream(ctx, stream, eventstore.Range{}) {
 		if n++; err != nil || string(e.Data) != "x" {
-			t.Errorf("%q, %v", e.Data, err)
+			t.Errorf("got data %q, error %v, want the unchanged event", e.Data, err)
 		}
 	}
 	if n != 1 {

@@ -14,14 +14,14 @@ import (
 type page struct {
 	name   string // path from the root of the repository, with slashes
 	blocks []block
-	prose  []line // what is outside of blocks
+	prose  []line // the lines outside code blocks
 }
 
 // block is a fenced code block.
 type block struct {
-	line   int // of the fence, from 1
+	line   int // line number of the opening fence, starting at 1
 	lang   string
-	from   string // "path#region" of the marker above, or empty
+	from   string // "path#region" from the source marker above the block, or empty
 	text   string
 	closed bool
 }
@@ -83,7 +83,8 @@ func read(t testing.TB, name string) string {
 	return string(text)
 }
 
-// files returns the files of the repository with that ending, test data aside.
+// files returns the paths of the repository's files whose names end in suffix. It skips test data and hidden
+// directories.
 func files(t testing.TB, suffix string) []string {
 	t.Helper()
 	dir := root(t)
@@ -139,7 +140,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// checkLink returns what is wrong with a link, or "". Links into the web are not followed.
+// checkLink describes why a link in the page from is broken, or returns "" if it is valid. External links are not
+// checked.
 func checkLink(t testing.TB, from, target string) string {
 	if strings.Contains(target, "://") || strings.HasPrefix(target, "mailto:") {
 		return ""
@@ -152,7 +154,7 @@ func checkLink(t testing.TB, from, target string) string {
 	info, err := os.Stat(filepath.Join(root(t), filepath.FromSlash(name)))
 	switch {
 	case err != nil:
-		return "leads to no file"
+		return "points to a file that does not exist"
 	case anchor == "" || info.IsDir() || !strings.HasSuffix(name, ".md"):
 		return ""
 	}
@@ -161,7 +163,7 @@ func checkLink(t testing.TB, from, target string) string {
 			return ""
 		}
 	}
-	return "names no heading there"
+	return "points to a heading that does not exist"
 }
 
 func heading(text string) (title string, ok bool) {
@@ -169,7 +171,7 @@ func heading(text string) (title string, ok bool) {
 	return strings.TrimSpace(rest), rest != text && strings.HasPrefix(rest, " ")
 }
 
-// slug is the anchor that forges make of a heading.
+// slug returns the anchor that GitHub generates for a heading.
 func slug(title string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

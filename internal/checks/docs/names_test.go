@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// testIndex holds the test functions of the tree by folder, and the text of the Go files of each folder.
+// testIndex holds, for each directory, the names of its test functions and the text of its Go files.
 type testIndex struct {
 	byFolder map[string]map[string]bool
 	texts    map[string]string
@@ -48,10 +48,11 @@ var (
 	testName = regexp.MustCompile(`^(?:([a-z0-9/]+)\.)?((?:Test|Fuzz|Benchmark|Example)[A-Z_]\w*)(?:/(.+))?$`)
 )
 
-// suiteFolder has the topics that every engine runs as subtests.
+// suiteFolder holds the conformance suite, whose subtests run under the tests of every store implementation.
 const suiteFolder = "eventstore/eventstoretest"
 
-// lookUp says what a name in a page lacks, or "". ok is false for a text that names no test.
+// lookUp finds a test that a page refers to. fault says why the test was not found, and is empty if it exists. ok is
+// false if name does not have the form of a test name.
 func (f testIndex) lookUp(name string) (fault string, ok bool) {
 	m := testName.FindStringSubmatch(name)
 	if m == nil {
@@ -68,12 +69,12 @@ func (f testIndex) lookUp(name string) (fault string, ok bool) {
 		}
 	}
 	if found {
-		return "has no part of that name", true
+		return "has no subtest of that name", true
 	}
 	return "does not exist", true
 }
 
-// Pages name tests as `TestName`, `folder.TestName` or `folder.TestName/part`.
+// Pages refer to tests as `TestName`, `folder.TestName` or `folder.TestName/subtest`.
 func TestNamedTestsExist(t *testing.T) {
 	t.Parallel()
 	all := indexTests(t)
@@ -99,7 +100,7 @@ func TestNamedTestsExist(t *testing.T) {
 		"internal/checks/docs.TestNamedTestsExist": false,
 		"TestNamedTestsExist":                      false,
 		"eventstore.TestNamedTestsExist":           true,
-		"TestThatNobodyWrote":                      true,
+		"TestThatDoesNotExist":                     true,
 		"TestNamedTestsExist/absent part":          true,
 		"eventstore/memory.TestStore/Races":        false,
 	} {
@@ -109,7 +110,6 @@ func TestNamedTestsExist(t *testing.T) {
 	}
 }
 
-// Every promise names what proves it.
 func TestEveryGuaranteeNamesATest(t *testing.T) {
 	t.Parallel()
 	all := indexTests(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-// These snippets are only compiled. The demo's tests run the same calls.
+// These snippets are compiled but not run. The demo's tests run the same calls.
 func _(pool *pgxpool.Pool, mux *http.ServeMux, password string) error {
 	// region telemetry
 	exporter, err := prometheus.New() // go.opentelemetry.io/otel/exporters/prometheus

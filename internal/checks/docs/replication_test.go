@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Who moves to another server by logical replication follows a list of tables. One that is missing there stays behind.
+// The guide to logical replication lists the tables and identity columns to move. An operator who follows it would lose
+// the data of any table that it omits.
 func TestReplicationGuideListsEveryTable(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../../docs/operations/postgresql.md")
@@ -18,7 +19,7 @@ func TestReplicationGuideListsEveryTable(t *testing.T) {
 	_, section, found := strings.Cut(string(text), "## By logical replication")
 	section, _, _ = strings.Cut(section, "\n## ")
 	if !found {
-		t.Fatal("docs/operations/postgresql.md has no part on logical replication")
+		t.Fatal("docs/operations/postgresql.md has no section on logical replication")
 	}
 	files, err := filepath.Glob("../../../eventstore/postgres/migrations/*.sql")
 	if err != nil || len(files) < 8 {
@@ -28,7 +29,7 @@ func TestReplicationGuideListsEveryTable(t *testing.T) {
 	identityColumn := regexp.MustCompile(`(?m)^\s+([a-z_]+) +bigint GENERATED ALWAYS AS IDENTITY`)
 	wantMentioned := func(name string) {
 		if !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, "'"+name+"'") {
-			t.Errorf("docs/operations/postgresql.md does not say what becomes of %s", name)
+			t.Errorf("docs/operations/postgresql.md does not mention %s in its section on logical replication", name)
 		}
 	}
 	tables := 0
@@ -46,6 +47,6 @@ func TestReplicationGuideListsEveryTable(t *testing.T) {
 		}
 	}
 	if tables < 30 {
-		t.Errorf("%d tables are found", tables)
+		t.Errorf("found %d tables, want at least 30", tables)
 	}
 }

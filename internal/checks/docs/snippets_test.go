@@ -34,7 +34,7 @@ func TestSnippets(t *testing.T) {
 				}
 			case b.lang == "go":
 				if err := checkSyntax(b.text); err != nil {
-					t.Errorf("%s: the block is no Go: %v", where, err)
+					t.Errorf("%s: the block is not valid Go: %v", where, err)
 				}
 			}
 		}
@@ -44,7 +44,7 @@ func TestSnippets(t *testing.T) {
 	}
 }
 
-// checkSnippet compares a block with the region that it was cut from.
+// checkSnippet compares a code block with its source region.
 func checkSnippet(root string, b block) error {
 	file, name, _ := strings.Cut(b.from, "#")
 	text, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(file)))
@@ -56,14 +56,14 @@ func checkSnippet(root string, b block) error {
 		return fmt.Errorf("%s: %w", b.from, err)
 	}
 	if got := strings.TrimSpace(b.text); got != strings.TrimSpace(want) {
-		return fmt.Errorf("differs from %s (- there, + here):\n%s", b.from, cmp.Diff(strings.TrimSpace(want), got))
+		return fmt.Errorf("differs from %s (-source +page):\n%s", b.from, cmp.Diff(strings.TrimSpace(want), got))
 	}
 	return nil
 }
 
 var regionComment = regexp.MustCompile(`(?m)^\t*// (region \S+|endregion)\n+`)
 
-// region cuts a named part out of a file; see the package comment.
+// region returns the named part of a file's text. The package comment lists the kinds of names.
 func region(file, text, name string) (string, error) {
 	switch {
 	case name == "":
@@ -101,7 +101,7 @@ func region(file, text, name string) (string, error) {
 	return strings.Join(parts, "\n\n"), nil
 }
 
-// cutCreateTable returns the statement that creates a table. It ends with the line that closes its parenthesis.
+// cutCreateTable returns the CREATE TABLE statement of a table, up to the line with its closing parenthesis.
 func cutCreateTable(text, table string) (string, error) {
 	begin := "CREATE TABLE {schema}." + table + " ("
 	_, rest, found := strings.Cut("\n"+text, "\n"+begin+"\n")
@@ -120,7 +120,7 @@ func cutCreateTable(text, table string) (string, error) {
 
 var outputComment = regexp.MustCompile(`(?i)^\s*// (unordered )?output:`)
 
-// cutFunctionBody returns the inside of a function, without the output that an example has.
+// cutFunctionBody returns the body of a function, without an example's output comment.
 func cutFunctionBody(text, function string) (string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, "", text, parser.ParseComments)
@@ -145,7 +145,7 @@ func cutFunctionBody(text, function string) (string, error) {
 	return "", fmt.Errorf("there is no function %s", function)
 }
 
-// dedent takes away the tabs that all lines share, and empty lines at both ends.
+// dedent joins lines after removing their common indentation and any leading or trailing empty lines.
 func dedent(lines []string) string {
 	shared := -1
 	for _, l := range lines {
@@ -163,7 +163,7 @@ func dedent(lines []string) string {
 	return strings.Trim(strings.Join(out, "\n"), "\n")
 }
 
-// checkSyntax reports whether text is a Go file, declarations, or statements.
+// checkSyntax returns an error unless text parses as a Go file, a list of declarations or a list of statements.
 func checkSyntax(text string) error {
 	var faults []error
 	for _, form := range []string{"%s", "package p\n%s", "package p\nfunc f() {\n%s\n}"} {
@@ -176,7 +176,6 @@ func checkSyntax(text string) error {
 	return errors.Join(faults...)
 }
 
-// The checks must see what they are for.
 func TestSnippetsFindFaults(t *testing.T) {
 	t.Parallel()
 	const source = `package p

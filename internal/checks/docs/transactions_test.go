@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// These snippets are only compiled. The packages aggregate and outbox test the calls.
+// These snippets are compiled but not run. The packages aggregate and outbox test the same calls.
 
 func _(ctx context.Context, app *daybook.App, resources *aggregate.Repository[string, HolderChanged], from, to, trip string) error {
 	// region transact

@@ -2,7 +2,7 @@ package docs
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// These snippets are only compiled. ExampleUpcast and ExampleSplit in eventstore decode with such catalogs.
+// These snippets are compiled but not run. ExampleUpcast and ExampleSplit in eventstore run similar catalogs.
 
 func _() *eventstore.Catalog {
 	// region upcast

@@ -37,6 +37,8 @@ func TestBaggagePropagatesWithoutSpans(t *testing.T) {
 	testBaggagePropagation(t, tracenoop.NewTracerProvider())
 }
 
+// testBaggagePropagation sends three orders with different baggage, and checks the baggage that each kind of handler
+// and the broker receive.
 func testBaggagePropagation(t *testing.T, spans trace.TracerProvider) {
 	var mu sync.Mutex
 	seen := map[string]string{}
@@ -99,7 +101,7 @@ func testBaggagePropagation(t *testing.T, spans trace.TracerProvider) {
 	var sent []string
 	for range 9 {
 		m := <-messages
-		for m.Metadata[outbox.HeaderSubject] == "" { // a heartbeat
+		for m.Metadata[outbox.HeaderSubject] == "" { // skip heartbeats, which have no subject
 			m.Ack()
 			m = <-messages
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// lossyBroker reports one setting on every topic.
+// lossyBroker is a broker whose audit reports, for every topic, that a setting drops messages.
 type lossyBroker struct {
 	message.Subscriber
 	setting string

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// withCharge registers a reactor that sends a C for each placed order.
+// withCharge registers a command of type C, and a reactor that sends the command for each placed order.
 func withCharge[C any](command C, decide func(C, apptest.Order) ([]apptest.Event, error), steps ...eventstore.TypeOption) func(*daybook.App) {
 	return func(app *daybook.App) {
 		daybook.CommandWith(app, "order.charge", apptest.RegisterOrders(app), decide, bus.Upcasters(steps...))

@@ -19,7 +19,8 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Each consumer fails at Placed, has no handler for Paid, and handles Shipped.
+// Each consumer fails on Placed, has no handler for Paid, and handles Shipped. A discard can therefore be undone after
+// Paid, but not after Shipped.
 func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -36,7 +37,7 @@ func TestUndoIgnoresEventsWithoutAHandler(t *testing.T) {
 	livetest.Check(t, err)
 	ctx, opts := t.Context(), deadletter.Options{Actor: "ann", Reason: "test"}
 	apptest.PlaceOrder(t, app.App, "1")
-	livetest.Until(t, app.Pool, "both fail", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
+	livetest.Until(t, app.Pool, "both consumers have a dead letter", "SELECT count(*) = 2 FROM daybook.letters WHERE state = 'parked'")
 	page, err := letters.List(ctx, deadletter.Filter{})
 	livetest.Check(t, err)
 	if err := app.WaitIdle(ctx); err == nil || !slices.ContainsFunc(page.Letters, func(l deadletter.Letter) bool {

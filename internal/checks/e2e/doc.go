@@ -1,3 +1,3 @@
-// Package e2e tests features through App, as an application uses them. The tests of wiring, running and sending are in
-// the root package.
+// Package e2e tests features end to end through App, as an application uses them. The tests of App's own registration,
+// Run and Send are in the root package.
 package e2e

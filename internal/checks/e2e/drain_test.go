@@ -20,7 +20,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// newLocalServer returns a server and the URL on which it listens.
+// newLocalServer returns a server, and a channel that receives its URL once it listens.
 func newLocalServer(handler http.Handler) (*http.Server, <-chan string) {
 	url := make(chan string, 1)
 	return &http.Server{Addr: "127.0.0.1:0", Handler: handler, BaseContext: func(l net.Listener) context.Context {
@@ -46,7 +46,7 @@ func TestServeRespondsDuringDrainPeriod(t *testing.T) {
 	defer client.CloseIdleConnections()
 	ctx, terminate := context.WithCancel(t.Context())
 	livetest.Check(t, app.Run(ctx, daybook.Serve(server), func(ctx context.Context) error {
-		defer server.Close() // ends the hour
+		defer server.Close() // ends the one-hour drain period
 		url := <-listening
 		terminate()
 		<-ctx.Done()

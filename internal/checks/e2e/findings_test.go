@@ -23,7 +23,7 @@ type cardAdded struct {
 	Number string `json:"-"`
 }
 
-// registerCards has the finding json-hidden-field, unless opts correct it.
+// registerCards registers an aggregate whose event causes the finding json-hidden-field, unless opts fix the cause.
 func registerCards(opts ...eventstore.TypeOption) func(*daybook.App) {
 	events := eventstore.NewCatalog(eventstore.TypeOf[cardAdded]("card.added", opts...))
 	return func(app *daybook.App) {
@@ -31,7 +31,7 @@ func registerCards(opts ...eventstore.TypeOption) func(*daybook.App) {
 	}
 }
 
-// migrateAndOpen migrates and opens an App, and returns its log.
+// migrateAndOpen migrates and opens an App. It returns the App's log and the error from Open.
 func migrateAndOpen(t *testing.T, pool *pgxpool.Pool, cfg daybook.Config, register func(*daybook.App)) (string, error) {
 	var log strings.Builder
 	cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -113,9 +113,9 @@ func TestStrictAllowsARollback(t *testing.T) {
 	_, err := migrateAndOpen(t, pool, daybook.Config{}, withoutInline)
 	livetest.Check(t, err)
 	if _, err := migrateAndOpen(t, pool, strict, withoutInline); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("turning Strict on passes for a rollback: %v", err)
+		t.Errorf("enabling Strict was treated as a rollback: got %v, want ErrFinding", err)
 	}
-	_, err = migrateAndOpen(t, pool, strict, old) // it restarts after the rollback
+	_, err = migrateAndOpen(t, pool, strict, old) // the old release restarts after the rollback
 	livetest.Check(t, err)
 }
 
@@ -125,10 +125,10 @@ func TestFindingsReflectCurrentState(t *testing.T) {
 	pool := postgrestest.New(t)
 	nonPublisher := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	if found, err := nonPublisher.Findings(t.Context()); err != nil || len(found) != 0 {
-		t.Fatalf("found %v, error %v", found, err)
+		t.Fatalf("got findings %v, error %v, want none", found, err)
 	}
 	apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app); app.Publish("orders", apptest.NewRecorder()) }))
-	livetest.Eventually(t, "the relay is noticed", func() bool {
+	livetest.Eventually(t, "the App without a relay reports unpublished events", func() bool {
 		found, err := nonPublisher.Findings(t.Context())
 		livetest.Check(t, err)
 		return len(found) == 1 && found[0].Code == "events-not-published"

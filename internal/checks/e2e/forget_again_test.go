@@ -34,7 +34,7 @@ func TestForgetRepeatsTheErasureOfAnEarlierRelease(t *testing.T) {
 	fx.visit(app, "ann")
 	first := fx.forget(app, "ann")
 	if again := fx.forget(app, "ann"); !again.CompletedAt.Equal(first.CompletedAt) {
-		t.Errorf("a current erasure was repeated: %+v", again)
+		t.Errorf("an up-to-date erasure was repeated: %+v", again)
 	}
 	livetest.Exec(t, fx.pool, "UPDATE daybook.erasures SET projections = '{}', readers = '{}', outside = NULL, scanned_tags = NULL, checked_tags = NULL")
 	livetest.Exec(t, fx.pool, "UPDATE joined_v1.joined SET email = $1", emailOf("ann"))
@@ -75,7 +75,7 @@ func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
 	fx.wantErasureFindings(app.App, "erasure-outdated")
 	again, err := app.Forget(fx.longContext(), "ann", "another", "again")
 	if !errors.Is(err, daybook.ErrFinding) || !strings.HasPrefix(fmt.Sprint(again.NotErased), "[field Email of") {
-		t.Errorf("%+v, %v", again, err)
+		t.Errorf("got %+v, %v, want ErrFinding with the field Email not erased", again, err)
 	}
 	if again.Request != first.Request || !again.FirstCompletedAt.Equal(first.CompletedAt) {
 		t.Errorf("the audit record is %+v, and was %+v", again, first)

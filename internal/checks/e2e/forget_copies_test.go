@@ -31,6 +31,7 @@ type Visited struct{ Card string }
 
 var visitEvents = eventstore.NewCatalog(eventstore.TypeOf[Visited]("club.visited"))
 
+// visit appends a Visited event for each person. It waits for the workers before and afterwards.
 func (fx privacyFixture) visit(app cardApp, people ...string) {
 	fx.Helper()
 	livetest.Check(fx, app.WaitIdle(fx.longContext()))
@@ -43,7 +44,8 @@ func (fx privacyFixture) visit(app cardApp, people ...string) {
 	livetest.Check(fx, app.WaitIdle(fx.longContext()))
 }
 
-// visitLog stores, for each visit, the address that the SQL expression email selects for the card $1.
+// visitLog returns a projection that stores an email address for each visit. The SQL expression emailSQL selects the
+// address, and can use the card's ID as $1.
 func visitLog(name string, declareTables bool, emailSQL string) projection.Projection {
 	p := projection.Projection{
 		Name: name, Version: 1, Events: visitEvents,
@@ -62,7 +64,7 @@ func visitLog(name string, declareTables bool, emailSQL string) projection.Proje
 	return p
 }
 
-// lookupLog is a visitLog that gets the address in Go, outside its transaction.
+// lookupLog is like visitLog, but looks up the address in Go, outside the projection's transaction.
 func lookupLog(name string, lookUpEmail func(ctx context.Context, card string) (string, error)) projection.Projection {
 	p := visitLog(name, true, "")
 	p.Handlers[0] = projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[Visited]) error {
@@ -73,6 +75,7 @@ func lookupLog(name string, lookUpEmail func(ctx context.Context, card string) (
 	return p
 }
 
+// erasureFindingIDs returns the sorted IDs of the findings about erasure.
 func (fx privacyFixture) erasureFindingIDs(app *daybook.App) (ids []string) {
 	fx.Helper()
 	found, err := app.Findings(fx.Context())
@@ -103,10 +106,10 @@ func TestForgetFollowsCopiesBetweenReadModels(t *testing.T) {
 		visitLog("a_chained", true, "SELECT max(email) FROM readmodels.joined WHERE key = $1"), visitLog("unrelated", true, "NULL"))
 	fx.enrol(fx.start(app), "ann", "bob")
 	fx.visit(app, "ann", "bob")
-	fx.visit(app, "ann", "bob") // now the chained log is certain to find an address
+	fx.visit(app, "ann", "bob") // the second visit ensures that the chained projection finds an address
 	const copies = "async_v1.email joined.email fetched.email loaded.email a_chained.email stream_snapshots.data"
 	fx.wantEmailIn(fx.dumpTables(), "ann", copies)
-	livetest.Exec(t, fx.pool, "UPDATE unrelated_v1.unrelated SET email = 'kept'") // a rebuild undoes it
+	livetest.Exec(t, fx.pool, "UPDATE unrelated_v1.unrelated SET email = 'kept'") // a rebuild would overwrite this marker
 	livetest.Exec(t, fx.pool, "CREATE MATERIALIZED VIEW report AS SELECT count(*) FROM readmodels.async")
 
 	status := fx.forget(app, "ann")
@@ -136,7 +139,7 @@ func TestForgetWaitsForReadersThatCannotBeRebuilt(t *testing.T) {
 	fx.visit(app, "ann")
 	status, err := app.Forget(fx.longContext(), "ann", "support", "test")
 	if !errors.Is(err, erasure.ErrPending) || len(status.Pending) != 2 || strings.Count(err.Error(), "reads inline and cannot be rebuilt") != 2 {
-		t.Fatalf("%+v, %v", status, err)
+		t.Fatalf("got %+v, %v, want ErrPending for two projections that cannot be rebuilt", status, err)
 	}
 	addCallbacks := func(logs []projection.Projection) {
 		app.Close()
@@ -150,14 +153,14 @@ func TestForgetWaitsForReadersThatCannotBeRebuilt(t *testing.T) {
 	}
 	addCallbacks(logs[:2])
 	if status := fx.forget(app, "ann"); len(status.Unchecked) != 2 {
-		t.Errorf("unchecked: %q", status.Unchecked)
+		t.Errorf("got unchecked copies %q, want 2", status.Unchecked)
 	}
 	fx.wantEmailIn(fx.dumpTables(), "ann", "")
 
 	addCallbacks(logs[2:])
 	livetest.Until(t, fx.pool, "OnForget is called for the completed erasure", "SELECT NOT EXISTS (TABLE unrelated UNION ALL TABLE unrelated_inline)")
 	if status := fx.forget(app, "ann"); len(status.Unchecked) != 0 {
-		t.Errorf("unchecked: %q", status.Unchecked)
+		t.Errorf("got unchecked copies %q, want none", status.Unchecked)
 	}
 }
 
@@ -180,7 +183,7 @@ func TestForgetReportsWritesToUndeclaredTables(t *testing.T) {
 	livetest.Check(t, admin.New(fx.pool, "").Rebuild(t.Context(), "list"))
 	livetest.Until(t, fx.pool, "the rebuild ends", "SELECT min(version) > 0 FROM daybook.projection_versions")
 	if status := fx.forget(app, "ann"); len(status.Unchecked) != 1 {
-		t.Errorf("a table outside Tables is not named: %+v", status)
+		t.Errorf("a table outside Tables is not reported: %+v", status)
 	}
 }
 
@@ -305,7 +308,7 @@ CREATE TRIGGER copies AFTER UPDATE ON daybook.schedule_firings EXECUTE FUNCTION 
 	got := livetest.QueryColumn[string](t, fx.pool, `
 SELECT step || ' ' || CASE step WHEN 'scan' THEN count(DISTINCT tx) ELSE count(*) END FROM steps GROUP BY step ORDER BY step`)
 	if want := "[copies 2 rebuild 1 scan 1]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
+		t.Errorf("got step counts %v, want %s", got, want)
 	}
 	dump := fx.dumpTables()
 	for _, person := range people {
@@ -327,11 +330,11 @@ func TestForgetWaitsForMissingHistory(t *testing.T) {
 	bounds := livetest.QueryValue[string](t, fx.pool, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = $1::text::regclass", table)
 	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.events DETACH PARTITION "+table)
 	if _, err := app.Forget(fx.longContext(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !errors.Is(err, eventstore.ErrHistory) {
-		t.Errorf("without the subject's events: %v", err)
+		t.Errorf("with the subject's events detached: got %v, want ErrPending and ErrHistory", err)
 	}
 	livetest.Exec(t, fx.pool, "ALTER TABLE daybook.events ATTACH PARTITION "+table+" "+bounds)
 	if status := fx.forget(app, "ann"); status.Events != 1 {
-		t.Errorf("%+v", status)
+		t.Errorf("got %+v, want 1 erased event", status)
 	}
 }
 
@@ -368,14 +371,14 @@ func TestForgetReportsCopiesOutsideReadModels(t *testing.T) {
 	status := fx.forget(fx.start(app), "ann")
 	notErased := strings.Join(status.NotErased, "; ")
 	if status.Unencrypted != 0 || !strings.Contains(notErased, `field Contact of command "card.invite"`) || !strings.Contains(notErased, `field Contact of saga state "invites v1"`) {
-		t.Errorf("%+v", status)
+		t.Errorf("got %+v, want the command's and the saga's Contact fields reported as not erased", status)
 	}
 	var named []string
 	for _, f := range status.Findings() {
 		named = append(named, f.Subject)
 	}
 	if slices.Sort(named); fmt.Sprint(named) != "[ firing outbox-relay saga-invites]" {
-		t.Errorf("unchecked: %q", status.Unchecked)
+		t.Errorf("got unchecked copies %q, want the firing window, the relay and the saga", status.Unchecked)
 	}
 }
 

@@ -23,7 +23,7 @@ func TestForgetReachesGroupedAppends(t *testing.T) {
 	}
 	livetest.Exec(t, fx.pool, `ALTER TABLE daybook.events ADD grouped boolean DEFAULT current_setting('daybook.group_heads', true) <> ''`)
 
-	// Four blocked appends make the next one join a group.
+	// Once four appends are blocked, the store sends the next append through a group commit.
 	write := eventstore.To(eventstore.NewStreamID("busy", "1"), eventstore.AnyVersion, eventstore.EventData{Type: "busy"})
 	tx, err := fx.pool.Begin(ctx)
 	livetest.Check(t, err)
@@ -43,7 +43,7 @@ func TestForgetReachesGroupedAppends(t *testing.T) {
 	livetest.Check(t, blocked.Wait())
 
 	if n := count(`daybook.events WHERE grouped AND position($1::bytea IN data) = 0`, []byte(emailOf("ann"))); n != 1 {
-		t.Errorf("%d encrypted events were stored by a group, want 1", n)
+		t.Errorf("%d encrypted events were stored by a group commit, want 1", n)
 	}
 	if status := fx.forget(app, "ann"); status.Events != 1 {
 		t.Errorf("the erasure found %d events, want 1", status.Events)

@@ -36,7 +36,7 @@ func TestForgetDoesNotRebuildSendersOrOutsideWriters(t *testing.T) {
 	app = fx.newApp(cardView("async", 1, false), sender, writer, visitLog("chained", true, "SELECT max(email) FROM readmodels.writer WHERE key = $1"))
 	fx.enrol(fx.start(app), "ann")
 	fx.visit(app, "ann")
-	livetest.Exec(t, fx.pool, "UPDATE sender_v1.sender SET email = 'kept'") // a rebuild undoes it
+	livetest.Exec(t, fx.pool, "UPDATE sender_v1.sender SET email = 'kept'") // a rebuild would overwrite this marker
 	fx.forget(app, "ann")
 	if got := livetest.QueryValue[string](t, fx.pool, "SELECT email FROM readmodels.sender"); got != "kept" {
 		t.Error("a handler that only sends commands was rebuilt")
@@ -48,7 +48,7 @@ func TestForgetNeedsOneMigrateForAllReaders(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	fx := newPrivacyFixture(t)
-	both := visitLog("joined", true, joinAsync) // it has events of the subject too
+	both := visitLog("joined", true, joinAsync) // this projection also handles the subject's own events
 	both.Events = eventstore.Join(visitEvents, cardEvents)
 	both.Handlers = append(both.Handlers, projection.Handle(func(context.Context, pgx.Tx, projection.Event[Enrolled]) error { return nil }))
 	all := []projection.Definition{cardView("async", 1, false), both, visitLog("chained", true, "SELECT max(email) FROM joined_v1.joined WHERE key = $1")}
@@ -65,7 +65,7 @@ func TestForgetNeedsOneMigrateForAllReaders(t *testing.T) {
 	fx.wantEmailIn(fx.dumpTables(), "ann", "async_v1.email chained.email joined.email stream_snapshots.data")
 
 	if _, err := app.Forget(fx.longContext(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !strings.Contains(err.Error(), "App.Migrate") {
-		t.Fatalf("before Migrate: %v", err)
+		t.Fatalf("before Migrate: got %v, want ErrPending with advice to call App.Migrate", err)
 	}
 	livetest.Check(t, fx.newApp(all...).Migrate(t.Context()))
 	fx.forget(app, "ann")
@@ -84,7 +84,7 @@ CREATE PUBLICATION everything FOR TABLE readmodels.async_v1, list_v1.list, calle
 ALTER TABLE list_v1.list REPLICA IDENTITY FULL; ALTER TABLE called_v1.called REPLICA IDENTITY FULL;
 CREATE MATERIALIZED VIEW report AS SELECT email FROM readmodels.async`)
 	if status := fx.forget(app, "ann"); len(status.Unchecked) != 2 {
-		t.Errorf("unchecked: %q", status.Unchecked)
+		t.Errorf("got unchecked copies %q, want 2", status.Unchecked)
 	}
 	fx.wantErasureFindings(app.App, "erasure-unchecked:list_v1.list erasure-unchecked:report")
 	livetest.Exec(t, fx.pool, "REFRESH MATERIALIZED VIEW report")
@@ -105,6 +105,6 @@ func TestFailingErasureDoesNotBlockOthers(t *testing.T) {
 		t.Error("an erasure in the same batch is pending")
 	}
 	if _, err := app.Forget(fx.longContext(), "ann", "support", "test"); !errors.Is(err, erasure.ErrPending) || !strings.Contains(err.Error(), `"broken"`) {
-		t.Errorf("the broken erasure: %v", err)
+		t.Errorf("the failing erasure: got %v, want ErrPending that names the constraint", err)
 	}
 }

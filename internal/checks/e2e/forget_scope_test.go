@@ -22,7 +22,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// These commands have no personal fields, but their refusals quote a card.
+// These commands have no personal fields, but their refusals quote a card's email address.
 type (
 	renewCard   struct{}
 	inspectCard struct{ Card string }
@@ -30,7 +30,8 @@ type (
 
 func (renewCard) decide(c Card) ([]Enrolled, error) { return nil, fmt.Errorf("%s owes fees", c.Email) }
 
-// referralSaga fails, quoting its state, when someone enrols with the key of an instance as address.
+// referralSaga returns a saga that panics when another person enrols with an instance's key as their email address. The
+// panic message quotes the address in the instance's state.
 func referralSaga(name string) saga.Definition {
 	return saga.Define(saga.Flow[Enrolled]{
 		Name: name, Version: 1, Events: cardEvents,
@@ -57,7 +58,7 @@ func TestForgetKeepsTheErrorTextsOfOtherSubjects(t *testing.T) {
 		return bus.Reply{}, err
 	})
 	fx.start(app)
-	const escaped = `zoë\"` // as part of a saga's key
+	const escaped = `zoë\"` // needs escaping when it is part of a saga's key
 	fx.enrol(app, "ann", "anna")
 	_, err := app.Send(t.Context(), escaped, Enrol{"ann", emailOf("ann")})
 	livetest.Check(t, err)
@@ -75,7 +76,7 @@ func TestForgetKeepsTheErrorTextsOfOtherSubjects(t *testing.T) {
 	livetest.Until(t, fx.pool, "all failures are stored", `
 SELECT (SELECT count(*) = 3 FROM daybook.letters) AND (SELECT count(*) = 6 FROM daybook.operations WHERE state = 'refused')`)
 	app.Close()
-	livetest.Exec(t, fx.pool, "DELETE FROM daybook.outbox WHERE type = 'card.renew'") // as cleaning does
+	livetest.Exec(t, fx.pool, "DELETE FROM daybook.outbox WHERE type = 'card.renew'") // simulates the outbox cleanup
 	livetest.Exec(t, fx.pool, "UPDATE daybook.consumers SET state = 'stopped', reason = 'disk full'")
 	const copies = "letters.errors letters.first_errors operations.reason outcomes.reason stream_snapshots.data"
 	before := fx.dumpTables()
@@ -91,7 +92,7 @@ SELECT (SELECT count(*) = 3 FROM daybook.letters) AND (SELECT count(*) = 6 FROM 
 		fx.wantEmailIn(after, "anna", copies)
 		return after
 	}
-	forget("desk", emailOf("ann"), emailOf("anna"), "disk full") // a target, but no subject
+	forget("desk", emailOf("ann"), emailOf("anna"), "disk full") // a command target that is not a data subject
 	fx.wantEmailIn(forget("ann", emailOf("anna")), "ann", "")
 }
 
@@ -120,7 +121,7 @@ func TestForgetRebuildsProjectionsOfATopic(t *testing.T) {
 			livetest.Until(t, fx.pool, "all copies exist", `
 SELECT (SELECT count(*) FROM readmodels.async) + (SELECT count(*) FROM readmodels.called) + (SELECT count(*) FROM readmodels.rebuilt) = 6`)
 
-			livetest.Exec(t, fx.pool, "UPDATE readmodels.async_v1 SET visits = 7") // a rebuild undoes it
+			livetest.Exec(t, fx.pool, "UPDATE readmodels.async_v1 SET visits = 7") // a rebuild would overwrite this marker
 			if fx.forget(app, "unknown"); livetest.QueryValue[int](t, fx.pool, "SELECT count(*) FROM readmodels.async WHERE visits = 7") != 2 {
 				t.Error("an unknown subject caused a rebuild")
 			}
@@ -140,7 +141,7 @@ func TestEraseCopiesChangesOnlyAForgottenSubject(t *testing.T) {
 	t.Parallel()
 	fx := newPrivacyFixture(t)
 	app := fx.newApp()
-	subjects := []string{"bob", "ann", strings.Repeat("x", 127), strings.Repeat("é", 64), strings.Repeat("x", 512)} // lengths of one and two bytes
+	subjects := []string{"bob", "ann", strings.Repeat("x", 127), strings.Repeat("é", 64), strings.Repeat("x", 512)} // the encoded length of these subjects takes one or two bytes
 	fx.enrol(app, "bob")
 	for i, subject := range subjects {
 		_, err := app.Send(t.Context(), "of-bob", Greet{subject, "address"}, bus.WithKey(fmt.Sprint(i)))

@@ -30,10 +30,11 @@ import (
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 )
 
-// Lookup is a command with an untagged personal result.
+// Lookup is a command whose result contains personal data without a privacy tag.
 type Lookup Enrolled
 
-// registerWelcome adds a saga that gets stuck on a refusal which quotes the address.
+// registerWelcome adds a saga that gets stuck because its last command is refused. The refusal quotes the email
+// address.
 func registerWelcome(app cardApp) {
 	daybook.Handle(app.App, "card.lookup", func(ctx context.Context, _ string, c Lookup) (bus.Reply, error) {
 		commands.Progress(ctx, 0.5, "looking up "+c.Email)
@@ -168,7 +169,7 @@ func TestForgetReportsPendingStepsAndResumes(t *testing.T) {
 
 	status, err := app.Forget(fx.longContext(), "ann", "second", "test")
 	if !errors.Is(err, erasure.ErrPending) || !strings.Contains(err.Error(), "deploy it with Projection.OnForget") || status.Actor != "first" {
-		t.Fatalf("%+v, %v", status, err)
+		t.Fatalf("got %+v, %v, want ErrPending for the first request, with advice to add OnForget", status, err)
 	}
 	app.Close()
 	fx.wantEmailIn(fx.runPGClient("pg_dump"), "ann", "list.email")
@@ -198,9 +199,9 @@ func TestForgetRepeatsARebuildThatBeganBeforeIt(t *testing.T) {
 	livetest.Check(t, app.WaitIdle(fx.longContext()))
 	app.Close()
 	livetest.Check(t, admin.New(fx.pool, "").Rebuild(t.Context(), "async"))
-	livetest.Exec(t, fx.pool, "UPDATE daybook.projection_versions SET intent = 'manual' WHERE version = -1") // delays the merge
+	livetest.Exec(t, fx.pool, "UPDATE daybook.projection_versions SET intent = 'manual' WHERE version = -1") // keeps the rebuild from replacing the live table
 	app = fx.start(fx.newApp(view))
-	livetest.Until(t, fx.pool, "the shadow has the address", `SELECT count(*) = 1 FROM readmodels."async_v1$next"`)
+	livetest.Until(t, fx.pool, "the shadow table has the address", `SELECT count(*) = 1 FROM readmodels."async_v1$next"`)
 	livetest.Check(t, app.Erasures().Start(t.Context(), erasure.Request{Subject: "ann", Actor: "support", Reason: "test"}))
 	fx.awaitPending("is rebuilding")
 	livetest.Check(t, admin.New(fx.pool, "").Switch(t.Context(), "async", 0))
@@ -237,7 +238,7 @@ func TestErasuresAreReappliedAfterARestore(t *testing.T) {
 	}
 }
 
-// A failure that is hard to stop at is stored directly.
+// These error texts exist only briefly in normal operation, so the test writes them with SQL.
 func TestForgetRedactsTransientErrorTexts(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -259,7 +260,7 @@ func TestForgetRedactsTransientErrorTexts(t *testing.T) {
 	} {
 		livetest.Exec(t, fx.pool, sql, emailOf("ann"))
 	}
-	for _, padding := range []int{0, 100, 1000, 70_000} { // one for each string format of MessagePack
+	for _, padding := range []int{0, 100, 1000, 70_000} { // the lengths cover each MessagePack string format
 		reply, err := eventstore.Msgpack.Marshal(map[string]string{"code": "c", "reason": strings.Repeat("x", padding) + emailOf("ann"), "state": "s"})
 		livetest.Check(t, err)
 		livetest.Exec(t, fx.pool, "INSERT INTO daybook.saga_inputs (saga, key, run, kind, body) VALUES ('welcome', 'of-ann', 1, 'reply', $1)", reply)

@@ -30,7 +30,8 @@ type identified struct {
 
 var identityEvents = eventstore.NewCatalog(eventstore.TypeOf[identified]("identified"))
 
-// identityProjection has a table with the given columns, besides person. write stores one event in it.
+// identityProjection returns a projection whose table has a person column and the given columns. write stores one event
+// in the table.
 func identityProjection(name, columns string, write func(context.Context, pgx.Tx, identified) error) projection.Projection {
 	return projection.Projection{
 		Name: name, Version: 1, Events: identityEvents, Tables: []string{name},

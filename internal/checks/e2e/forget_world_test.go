@@ -37,7 +37,7 @@ type (
 	}
 	Enrol Enrolled
 	Greet Enrolled
-	// Card is untagged on purpose: states and views need no tags.
+	// Card deliberately has no privacy tags, because aggregate states and view rows do not need them.
 	Card struct {
 		Email  string
 		Visits int
@@ -65,7 +65,7 @@ func cardView(name string, version int, inline bool) projection.View[string, Car
 
 func foldCard(c Card, e projection.Event[Enrolled]) Card { return c.Evolve(e.Payload) }
 
-// mailingList copies addresses to a table of its name.
+// mailingList returns a projection that copies email addresses to a table with the given name.
 func mailingList(name string, declareTables, withOnForget bool) projection.Projection {
 	p := projection.Projection{
 		Name: name, Version: 1, Events: cardEvents,
@@ -90,7 +90,7 @@ func mailingList(name string, declareTables, withOnForget bool) projection.Proje
 	return p
 }
 
-// privacyFixture is a database with a keyset.
+// privacyFixture is a test database with an encryption keyset.
 type privacyFixture struct {
 	*testing.T
 	pool   *pgxpool.Pool
@@ -103,7 +103,7 @@ func newPrivacyFixture(t *testing.T) privacyFixture {
 	return c
 }
 
-// Write receives the log, which no erasure can reach.
+// Write receives the Apps' log. It fails the test if the log contains Ann's address, because logs cannot be erased.
 func (fx privacyFixture) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), emailOf("ann")) {
 		fx.Errorf("the log has an address: %s", line)
@@ -111,6 +111,7 @@ func (fx privacyFixture) Write(line []byte) (int, error) {
 	return fx.Output().Write(line)
 }
 
+// cardApp is an App with the card aggregate and its commands.
 type cardApp struct {
 	*daybook.App
 	cards *aggregate.Repository[Card, Enrolled]
@@ -135,13 +136,14 @@ func (fx privacyFixture) start(app cardApp) cardApp {
 	return app
 }
 
+// longContext returns a context whose timeout is long enough for an erasure on a slow machine.
 func (fx privacyFixture) longContext() context.Context {
 	ctx, cancel := context.WithTimeout(fx.Context(), 2*time.Minute)
 	fx.Cleanup(cancel)
 	return ctx
 }
 
-// enrol gives each person a card whose ID differs from the subject.
+// enrol creates a card and its snapshot for each person. The card's ID deliberately differs from the data subject.
 func (fx privacyFixture) enrol(app cardApp, people ...string) {
 	for _, person := range people {
 		_, err := app.Send(fx.Context(), "of-"+person, Enrol{person, emailOf(person)})
@@ -156,7 +158,8 @@ func (fx privacyFixture) forget(app cardApp, person string) erasure.Status {
 	return status
 }
 
-// awaitPending waits until an erasure reports text. The cause must last.
+// awaitPending waits until an erasure lists a pending step that contains text. It polls, so it can miss a step that is
+// pending only briefly.
 func (fx privacyFixture) awaitPending(text string) {
 	fx.Helper()
 	var last string
@@ -181,7 +184,7 @@ func (fx privacyFixture) wantCard(app cardApp, person string, want Card) {
 	}
 }
 
-// client runs a PostgreSQL client program on the database.
+// runPGClient runs a PostgreSQL client program on the database and returns its output.
 func (fx privacyFixture) runPGClient(program string, args ...string) string {
 	fx.Helper()
 	found, err := pgserver.FindBinaries(fx.Context())
@@ -212,7 +215,7 @@ SELECT format('COPY %s.%I (%s)', relnamespace::regnamespace, relname, string_agg
 
 var copyStatement = regexp.MustCompile(`^COPY \S+\.(\S+?)(?:_\d+)? \((.*)\) FROM stdin;`)
 
-// columnsWithEmail lists the columns in which a dump has the person's address, as text or hex.
+// columnsWithEmail returns the columns of a dump that contain the person's email address, as text or in hexadecimal.
 func columnsWithEmail(dump, person string) []string {
 	found, table, columns := map[string]bool{}, "", []string{""}
 	for line := range strings.Lines(dump) {
@@ -228,6 +231,7 @@ func columnsWithEmail(dump, person string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
+// wantEmailIn checks that the person's email address occurs in exactly the given space-separated columns of a dump.
 func (fx privacyFixture) wantEmailIn(dump, person, columns string) {
 	fx.Helper()
 	if got, want := columnsWithEmail(dump, person), slices.Sorted(strings.FieldsSeq(columns)); !slices.Equal(got, want) {

@@ -24,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Versions of one stored type.
+// These types are successive versions of one stored type.
 type (
 	goldenAmount struct{ Amount int64 }
 	goldenSum    struct{ Sum int64 }
@@ -43,6 +43,7 @@ type (
 	}
 )
 
+// goldenCheck compares the shapes of some types with the golden file at path.
 type goldenCheck func(t testing.TB, path string)
 
 func goldenEvents[E any](name string, opts ...eventstore.TypeOption) goldenCheck {
@@ -55,7 +56,7 @@ func goldenApp(register func(*daybook.App)) goldenCheck {
 	return func(t testing.TB, path string) { daybooktest.CheckShapes(t, path, daybook.Config{}, register) }
 }
 
-// goldenUses stores a T in each possible way.
+// goldenUses returns a check for each way in which an application can store a T.
 func goldenUses[T any](steps ...eventstore.TypeOption) map[string]goldenCheck {
 	events := eventstore.NewCatalog(eventstore.TypeOf[T]("paid", steps...))
 	return map[string]goldenCheck{
@@ -115,7 +116,7 @@ func (g goldenFile) content() []byte {
 	return data
 }
 
-// wantAccepted expects check to fail with want until the file is updated.
+// wantAccepted expects check to fail with an error that contains want, and to pass after the file is updated.
 func (g goldenFile) wantAccepted(check goldenCheck, want string) {
 	g.t.Helper()
 	apptest.WantError(g.t, g.run(check, false), want, "DAYBOOK_UPDATE_SHAPES=1")
@@ -123,6 +124,7 @@ func (g goldenFile) wantAccepted(check goldenCheck, want string) {
 	livetest.Check(g.t, g.run(check, false))
 }
 
+// wantRefused expects check to fail with an error that contains want, even in update mode.
 func (g goldenFile) wantRefused(check goldenCheck, want string) {
 	g.t.Helper()
 	before := g.content()
@@ -163,7 +165,7 @@ func TestGoldenFileRemembersFormerNames(t *testing.T) {
 	g.wantRefused(goldenEvents[goldenAlias]("settled"), `RenamedFrom("paid")`)
 }
 
-// A json tag keeps the name of new payloads, but not of those from before the switch.
+// After a change of codec, a json tag preserves a field's name in new payloads, but not in those stored earlier.
 func TestGoldenFileRemembersFormerCodecs(t *testing.T) {
 	type before struct {
 		Amount int64 `json:"amount"`

@@ -25,7 +25,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// apiClient sends requests to an API on an App.
+// apiClient sends requests directly to an App's HTTP command API.
 type apiClient struct {
 	*commandhttp.API
 	t *testing.T
@@ -38,7 +38,8 @@ func newAPIClient(t *testing.T, app *daybook.App) apiClient {
 	return apiClient{api, t}
 }
 
-// want sends a request such as "POST /a", with headers as names and values, and checks the response.
+// want sends a request such as "POST /a", and checks that the response has the status and contains text. headers holds
+// alternating names and values.
 func (client apiClient) want(status int, text, request, body string, headers ...string) http.Header {
 	client.t.Helper()
 	method, target, _ := strings.Cut(request, " ")
@@ -84,7 +85,7 @@ func TestHTTPStatusesOfARunningApp(t *testing.T) {
 			return nil
 		}})
 	commandhttp.Query(client.API, "GET /order", commandhttp.Read[apptest.Order]{Load: func(ctx context.Context, r *http.Request) (apptest.Order, error) {
-		token, _ := eventstore.ParseToken(r.Header.Get(commandhttp.TokenHeader)) // the API has checked it
+		token, _ := eventstore.ParseToken(r.Header.Get(commandhttp.TokenHeader)) // the API has already validated the token
 		return apptest.OrderStatus.Get(ctx, app.Pool, r.URL.Query().Get("id"), projection.AtLeast(token))
 	}})
 	commandhttp.Query(client.API, "GET /orders", commandhttp.Read[any]{Load: func(ctx context.Context, r *http.Request) (any, error) {
@@ -127,7 +128,7 @@ func TestHTTPStatusesOfARunningApp(t *testing.T) {
 		client.want(400, `"field":"Tag"`, "POST /notes/2", `{}`, "Tag", "caf\xe9")
 		client.want(204, "", "POST /notes/2?unused=%ff", `{"Text": "\\u0000 \ud83d\ude00 \u00e9\n\\"}`)
 	})
-	t.Run("own handler", func(t *testing.T) {
+	t.Run("custom handler", func(t *testing.T) {
 		client := apiClient{client.API, t}
 		for _, want := range []string{"", "true"} {
 			if h := client.want(204, "", "POST /notes/3", `{}`, key, "b"); h.Get(replayed) != want {

@@ -43,7 +43,7 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// errorsByStatus has every exported error, under its directory and name.
+// errorsByStatus returns every exported error, grouped by its HTTP status and keyed by its directory and name.
 func errorsByStatus() map[int]map[string]error {
 	cause := errors.New("cause")
 	return map[int]map[string]error{
@@ -168,7 +168,8 @@ func errorsByStatus() map[int]map[string]error {
 
 var errorName = regexp.MustCompile(`^Err[A-Z]|^[A-Z]\w*Error$`)
 
-// exportedErrors finds sentinels and aliases by their names, and types also by their method Error.
+// exportedErrors returns the names of the exported errors in the public packages. A declaration counts as an error if
+// its name matches errorName or it has an Error method.
 func exportedErrors(t *testing.T) (names []string) {
 	const root = "../../.."
 	livetest.Check(t, fs.WalkDir(os.DirFS(root), ".", func(path string, entry fs.DirEntry, err error) error {

@@ -41,7 +41,7 @@ func TestImportedPayloadsAreCheckedAtTheNextStart(t *testing.T) {
 	f := newDeployFixture(t)
 	current := finePaid[paidAmount]()
 	f.deploy(current)
-	importValues(t, f.store, "fine", current, slices.Repeat([]any{paidAmount{1}}, 1100)...) // more than a usual check reads
+	importValues(t, f.store, "fine", current, slices.Repeat([]any{paidAmount{1}}, 1100)...) // more events than a normal start-up check reads
 	importValues(t, f.store, "fine", finePaid[paidNoted](), paidNoted{1, "late"})
 	f.wantRefused(current, `"Note"`)
 	f.deploy(finePaid[paidNoted]())

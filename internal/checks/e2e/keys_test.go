@@ -26,7 +26,7 @@ func TestIdempotencyKeyWithoutRequestIsReported(t *testing.T) {
 		livetest.Check(t, err)
 	}
 	if log := warnings(); strings.Count(log, "key-without-request") != 1 || !strings.Contains(log, "handle order") {
-		t.Errorf("want one finding, about Handle: %s", log)
+		t.Errorf("got log %s, want one finding about Handle", log)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestTransactChecksTheVersionOfTheAddressedAggregate(t *testing.T) {
 		want    error
 	}{{"a", 2, aggregate.ErrVersion}, {"a", 1, nil}, {"a", 1, nil}, {"b", 1, aggregate.ErrVersion}, {"b", 2, nil}} {
 		if _, err := app.Send(t.Context(), "1", payBoth{"2"}, bus.WithKey(c.key), bus.IfVersion(eventstore.Exactly(c.version))); !errors.Is(err, c.want) {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("case %+v: got error %v", c, err)
 		}
 	}
 }

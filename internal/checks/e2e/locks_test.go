@@ -43,7 +43,7 @@ func TestQueuedCommandSucceedsAfterLockIsReleased(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := oneAttempt()
-			cfg.Commands.Timeout = 5 * time.Second // the last attempt must fit, also on a slow machine
+			cfg.Commands.Timeout = 5 * time.Second // long enough for the last attempt, even on a slow machine
 			app := daybooktest.Start(t, cfg, apptest.RegisterShop)
 			_, err := app.Send(t.Context(), "1", apptest.Ship{})
 			livetest.Check(t, err)
@@ -60,13 +60,13 @@ SELECT EXISTS (SELECT FROM daybook.operations WHERE state = 'failed') OR EXISTS 
    WHERE datname = current_database() AND wait_event_type = 'Lock' AND query_start > o.started_at + interval '5 s')`)
 			livetest.Check(t, tx.Rollback(t.Context()))
 			if o := awaitOperation(t, app, operation); o.State != bus.OperationDone {
-				t.Errorf("%+v, want it done", o)
+				t.Errorf("got operation %+v, want it done", o)
 			}
 		})
 	}
 }
 
-// Every connection has the timeout, and each table is locked for longer than it while workers need the table.
+// Every connection has a short timeout. The test locks tables that the workers need for longer than that timeout.
 func TestWorkersRetryAfterLockTimeouts(t *testing.T) {
 	testscale.Long(t)
 	for _, setting := range []string{"statement_timeout", "lock_timeout"} {
@@ -127,13 +127,13 @@ func TestSlowInlineProjectionFailsItsCommand(t *testing.T) {
 			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
 			livetest.Check(t, err)
 			if o := awaitOperation(t, app, operation); o.Code != code {
-				t.Errorf("%+v, want code %s", o, code)
+				t.Errorf("got operation %+v, want code %s", o, code)
 			}
 		})
 	}
 }
 
-// awaitOperation waits for the end of an operation.
+// awaitOperation waits for an operation to finish and returns its final state.
 func awaitOperation(t *testing.T, app *daybooktest.App, id uuid.UUID) (last bus.Operation) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)

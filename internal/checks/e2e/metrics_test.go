@@ -28,7 +28,8 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-// series maps a metric's name and its label values, ordered by key, to its value or a histogram's count.
+// series holds collected metrics. A key is the metric's name followed by its label values, ordered by label name. The
+// value of a histogram is its count.
 type series map[string]float64
 
 type meteredApp struct {
@@ -81,7 +82,7 @@ func (a meteredApp) collect() series {
 	return all
 }
 
-// await returns the first collection that includes want.
+// await collects metrics until they include want, and returns that collection.
 func (a meteredApp) await(want series) (got series) {
 	a.t.Helper()
 	livetest.Eventually(a.t, fmt.Sprint("the metrics include ", want), func() bool {
@@ -133,7 +134,8 @@ func TestMetricsCountCommands(t *testing.T) {
 	}
 }
 
-// A gate that is called directly reports to the only open App, so this test is not parallel.
+// An admission gate that is called directly records metrics only if exactly one App is open, so this test is not
+// parallel.
 func TestMetricsCountShedRequestsAndWaits(t *testing.T) {
 	pool := postgrestest.New(t)
 	app := startMetered(t, pool, apptest.RegisterShop, daybook.API)
@@ -190,7 +192,7 @@ func TestMetricsOfAnAPIProcessShowDeadWorkers(t *testing.T) {
 	livetest.Exec(t, pool, `UPDATE daybook.consumers SET state = 'paused' WHERE kind IN ('relay', 'dispatcher')`)
 	for name, value := range api.await(states("no_worker", 0)) {
 		if (strings.Contains(name, "no_worker") || strings.Contains(name, "stopped")) && value != 0 {
-			t.Errorf("%s would page for a paused or retired consumer", name)
+			t.Errorf("%s would trigger an alert for a paused or retired consumer", name)
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// registration registers a part of a release.
+// registration adds one component, such as an aggregate or a projection, to an App.
 type registration = func(*daybook.App)
 
 func (f deployFixture) newApp(cfg daybook.Config, parts ...registration) *daybook.App {
@@ -43,7 +43,7 @@ func (f deployFixture) migrate(parts ...registration) error {
 	return f.newApp(daybook.Config{}, parts...).Migrate(f.Context())
 }
 
-// wantMigrateRefused expects a refusal that records and installs nothing.
+// wantMigrateRefused expects Migrate to fail with the remedy, without recording shapes or installing consumers.
 func (f deployFixture) wantMigrateRefused(remedy string, parts ...registration) {
 	f.Helper()
 	state := func() string {
@@ -56,7 +56,7 @@ func (f deployFixture) wantMigrateRefused(remedy string, parts ...registration) 
 	apptest.WantError(f.T, err, remedy)
 }
 
-// wantErasureFindings deploys a release, and compares the IDs of its findings.
+// wantFindings deploys a release, and checks that its findings have the space-separated IDs in want.
 func (f deployFixture) wantFindings(want string, parts ...registration) {
 	f.Helper()
 	app := f.newApp(daybook.Config{}, parts...)
@@ -73,7 +73,7 @@ func (f deployFixture) wantFindings(want string, parts ...registration) {
 	}
 }
 
-// deleteRecordedNames makes the store look as releases without the check of names leave it.
+// deleteRecordedNames simulates a store that was last used by a Daybook version that did not record names.
 func (f deployFixture) deleteRecordedNames() {
 	livetest.Exec(f, f.pool, "DELETE FROM daybook.shapes WHERE scope = 'names'")
 }
@@ -113,11 +113,11 @@ func TestUnclaimedCategoryIsAFinding(t *testing.T) {
 	fines, tolls := withAggregate[paidAmount]("fine", "fine.paid"), withAggregate[paidNoted]("toll", "toll.paid")
 	f.wantFindings("", withOrders, fines)
 	f.write(finePaid[paidAmount](), paidAmount{1})
-	f.category = "note" // appended to without an aggregate
+	f.category = "note" // a category that is written without an aggregate
 	f.write(apptest.Events, apptest.Shipped{})
 
 	if err := f.newApp(daybook.Config{Strict: true}, withOrders, tolls).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("a strict release swaps a category: %v", err)
+		t.Errorf("replacing a category in strict mode: got %v, want ErrFinding", err)
 	}
 	f.wantFindings("renamed-aggregate:fine", withOrders, tolls)
 	f.category = "toll"
@@ -159,10 +159,10 @@ func TestRenamedWorkersAreRefused(t *testing.T) {
 	}
 	old := apptest.Start(t, f.newApp(daybook.Config{}, withOrders, withMailer("mail"), withNightlyJob("report"), stock("stock")))
 	apptest.PlaceOrder(t, old, "1")
-	livetest.Until(t, f.pool, "all have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+	livetest.Until(t, f.pool, "all workers have run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND EXISTS (SELECT FROM daybook.outbox WHERE topic = 'mail')`)
-	for range 2 { // beside the old release, and after one that recorded no names
+	for range 2 { // first while the old release runs, then with no recorded names
 		f.wantMigrateRefused("`Name: \"mail\"`", withOrders, withMailer("letters"), withNightlyJob("report"), stock("stock"))
 		f.wantMigrateRefused("`Name: \"report\"`", withOrders, withMailer("mail"), withNightlyJob("summary"), stock("stock"))
 		f.wantMigrateRefused("`Name: \"stock\"`", withOrders, withMailer("mail"), withNightlyJob("report"), stock("inventory"))
@@ -179,6 +179,7 @@ func TestRenamedWorkersAreRefused(t *testing.T) {
 	f.wantFindings("", withOrders, withMailer("mail"), withMailer("letters"), withNightlyJob("report"), stock("inventory"))
 }
 
+// A rename is refused only if the new projection handles all events of the old one. Any other replacement is a finding.
 func TestReplacedProjectionIsAFinding(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
@@ -225,7 +226,7 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 			FROM jsonb_each(record)) WHERE scope = 'names'`)
 	}
 	apptest.PlaceOrder(t, apptest.Start(t, f.newApp(daybook.Config{}, program("mail"))), "1")
-	livetest.Until(t, f.pool, "all run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
+	livetest.Until(t, f.pool, "all workers run", `SELECT EXISTS (SELECT FROM daybook.schedules) AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'dispatcher') AND
 		EXISTS (SELECT FROM daybook.consumers WHERE kind = 'inbox' AND source <> '') AND
 		(SELECT count(DISTINCT consumer) = 2 FROM daybook.segments WHERE consumer LIKE 'mail%' AND owner <> '')`)
@@ -233,9 +234,9 @@ func TestProgramsThatShareAnAggregateKeepTheirWorkers(t *testing.T) {
 	f.wantFindings("", program("billing"))
 	f.wantMigrateRefused("`Name: \"billing\"`", program("invoices"))
 
-	f.deleteRecordedNames() // the running program is not known
+	f.deleteRecordedNames() // the store no longer knows which program is running
 	if err := f.newApp(daybook.Config{Strict: true}, program("audit"), withMailer("billing")).Migrate(t.Context()); !errors.Is(err, daybook.ErrFinding) {
-		t.Errorf("a strict release: %v", err)
+		t.Errorf("strict mode: got %v, want ErrFinding", err)
 	}
 	both := []registration{program("audit"), withMailer("billing")}
 	f.wantFindings("renamed-inbox:mail-inbox renamed-job:mail-report renamed-projection:mail", both...)

@@ -24,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// oneAttempt turns the first counted failure of any worker into a lasting one.
+// oneAttempt returns a configuration in which every worker gives up after the first failure that counts as an attempt.
 func oneAttempt() daybook.Config {
 	return daybook.Config{
 		Logger: slog.New(slog.DiscardHandler), Commands: commands.Config{Attempts: 1},
@@ -32,8 +32,8 @@ func oneAttempt() daybook.Config {
 	}
 }
 
-// failWrites makes inserts into table fail with code if the row meets condition. The function that it returns waits for
-// several failures, and then ends them.
+// failWrites makes inserts into table fail with the SQLSTATE code if the row meets condition. The returned function
+// waits for three failures, and then lets the inserts succeed.
 func failWrites(t *testing.T, pool *pgxpool.Pool, name, table, condition, code string) (endOutage func()) {
 	livetest.Exec(t, pool, fmt.Sprintf(`
 CREATE SEQUENCE %[1]s_failures;
@@ -68,7 +68,8 @@ func TestOtherOutagesUseNoAttempts(t *testing.T) {
 	}
 }
 
-// The rest of the database works during these outages, as it does while only some tables need a new page.
+// testOutageUsesNoAttempts makes some inserts fail with the SQLSTATE code, and checks that no worker counts the
+// failures as attempts. Other statements keep working, as they do on a full disk until their table needs a new page.
 func testOutageUsesNoAttempts(t *testing.T, code string) {
 	app := daybooktest.Start(t, oneAttempt(), func(app *daybook.App) {
 		apptest.RegisterShop(app)
@@ -87,7 +88,7 @@ func testOutageUsesNoAttempts(t *testing.T, code string) {
 		return failWrites(t, app.Pool, name, "daybook.events", condition, code)
 	}
 	instanceCode := code
-	if code == "57014" { // a consumer's transaction sets a lock_timeout below its statement_timeout, so a lock ends as 55P03
+	if code == "57014" { // a consumer's lock_timeout is shorter than its statement_timeout, so a lock wait fails with 55P03
 		instanceCode = "55P03"
 	}
 	endOutages := []func(){
@@ -147,12 +148,12 @@ func TestErrorsOfOtherDatabasesUseAttempts(t *testing.T) {
 	}
 	for _, id := range []string{"elsewhere", "no_such_table"} {
 		if o := enqueue(id)(); o.Code != commands.CodeExhausted {
-			t.Errorf("%s: %+v, want its attempts exhausted", id, o)
+			t.Errorf("%s: got operation %+v, want its attempts exhausted", id, o)
 		}
 	}
 	livetest.Until(t, app.Pool, "the job fails", "SELECT EXISTS (SELECT FROM daybook.schedule_firings WHERE state = 'failed')")
 
-	// The same error from the handler's own pool is an outage if the store cannot write either.
+	// The same error from the handler's own pool counts as an outage if the store cannot write either.
 	livetest.Exec(t, app.Pool, "CREATE TABLE charges ()")
 	endStoreOutage := failWrites(t, app.Pool, "store", "daybook.operations", "NEW.type <> 'charge'", "53100")
 	failWrites(t, app.Pool, "charge", "charges", "true", "53100")
@@ -161,6 +162,6 @@ func TestErrorsOfOtherDatabasesUseAttempts(t *testing.T) {
 	livetest.Exec(t, app.Pool, "INSERT INTO charge_mended DEFAULT VALUES")
 	endStoreOutage()
 	if o := awaitResult(); o.State != bus.OperationDone {
-		t.Errorf("%+v, want it done", o)
+		t.Errorf("got operation %+v, want it done", o)
 	}
 }

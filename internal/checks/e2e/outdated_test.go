@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// After a rollback the old worker keeps taking the lease, fails at the newer event and releases it.
+// After a rollback, the old worker repeatedly acquires the lease, fails on the newer event and releases the lease.
 func TestOperatorsSeeThatAWorkerNeedsNewerCode(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)

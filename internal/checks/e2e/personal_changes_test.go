@@ -45,7 +45,7 @@ func TestRemovedPersonalTagIsRefused(t *testing.T) {
 	fx := newPrivacyFixture(t)
 	mustAppendAs(fx, "ann", memberJoined(annJoins))
 	if _, err := appendAs(fx, "ann", untaggedJoin(annJoins)); err == nil || !strings.Contains(err.Error(), "field Email is personal") {
-		t.Errorf("without the tag: %v", err)
+		t.Errorf("removing the tag: got %v, want an error about the field Email", err)
 	}
 	type publicJoin struct {
 		Member string

@@ -41,7 +41,7 @@ func TestUnrelatedPrivacyTagsAreRefusedOnlyByApp(t *testing.T) {
 	if plain, err := eventstore.Msgpack.Marshal(want); err != nil || string(plain) != string(encoded.Data) {
 		t.Errorf("stored as %q, want %q: %v", encoded.Data, plain, err)
 	}
-	bus.TypeOf[command]("note") // panics if it refuses the type
+	bus.TypeOf[command]("note") // panics if the bus rejects the type
 	notes := saga.Define(saga.Process[state]{
 		Name: "notes", Version: 1, Events: events, Start: saga.StartOn(func(e saga.Event[event]) state { return state(e.Payload) }),
 		Steps: []saga.Step[state]{{Name: "note", Send: saga.Send(func(s state) (string, command) { return "desk", command(s) }), Pivot: true}},
@@ -103,7 +103,7 @@ func TestPrivacyErrorsOverHTTP(t *testing.T) {
 	livetest.Check(t, err)
 	want("ann", 422)
 	if state := bus.StateOf(app.Send(t.Context(), "of-ann", Enrol{"ann", "address"})); state != bus.OperationRefused {
-		t.Errorf("a write for a forgotten subject is %v", state)
+		t.Errorf("a write for a forgotten subject: got state %v, want refused", state)
 	}
 	livetest.Exec(t, fx.pool, "UPDATE daybook.subject_keys SET wrapped = 'damaged' WHERE subject = 'eve'")
 	want("eve", 500)
@@ -136,7 +136,7 @@ UPDATE daybook.sagas s SET data = o.data FROM daybook.sagas o
 	enrol("guest", "ann")
 	livetest.Until(t, app.Pool, "the instances are stuck", "SELECT count(*) = 3 FROM daybook.sagas WHERE strpos(stuck_text, $1) > 0", privacy.ErrTampered.Error())
 	if n := livetest.QueryValue[int](t, app.Pool, "SELECT count(*) FROM daybook.saga_commands"); n != 0 {
-		t.Errorf("%d commands were sent", n)
+		t.Errorf("%d commands were sent, want none", n)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestResultThatCannotBeEncryptedIsLeftOut(t *testing.T) {
 	})
 	for i := range results {
 		if o := enqueueAndWait(t, app, lookUp{i}, fmt.Sprint(i)); o.State != bus.OperationDone || len(o.Result) > 0 || !strings.Contains(o.Reason, "cannot be encrypted") {
-			t.Errorf("%T: %+v", results[i], o)
+			t.Errorf("%T: got operation %+v, want it done without a result", results[i], o)
 		}
 	}
 }

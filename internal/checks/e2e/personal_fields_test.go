@@ -60,7 +60,8 @@ func greetingSaga[S any](begin func(memberJoined) S, greet func(S) greetMember) 
 	})
 }
 
-// greeter passes an email address through a view and every kind of saga.
+// greeter registers a view and one saga of each kind that all use an email address. It records the address that each
+// greeting command receives.
 type greeter struct{ greeted sync.Map }
 
 func (c *greeter) register(app *daybook.App) {
@@ -108,17 +109,17 @@ func TestPersonalFieldsAreEncryptedInEveryTable(t *testing.T) {
 	enqueueAndWait(t, app, annJoins, "join")
 	enqueueAndWait(t, app, annJoins, "join")
 	if reply, err := app.Send(t.Context(), "ann", annJoins, bus.WithKey("join")); err != nil || !reply.Repeated {
-		t.Errorf("retry: %+v, %v", reply, err)
+		t.Errorf("retry: got %+v, %v, want a repeated reply", reply, err)
 	}
 	_, err := app.Enqueue(t.Context(), "ann", joinClub{"ann", "other"}, bus.WithKey("join"))
 	apptest.WantError(t, err, "another request")
 	c.wantGreeted(t, annJoins.Email, "first", "second", "reactor", "after")
 	if o := enqueueAndWait(t, app, greetMember(annJoins), "greet"); !strings.Contains(string(o.Result), annJoins.Email) {
-		t.Errorf("result: %+v", o)
+		t.Errorf("got operation %+v, want the address in its result", o)
 	}
 	for _, table := range livetest.QueryColumn[string](t, app.Pool, `SELECT tablename::text FROM pg_tables WHERE schemaname = 'daybook'`) {
 		if livetest.QueryValue[bool](t, app.Pool, fmt.Sprintf(`SELECT EXISTS (SELECT FROM daybook.%q r WHERE r::text ~ '%s|%[2]x')`, table, annJoins.Email)) {
-			t.Errorf("%s has the address in clear", table)
+			t.Errorf("%s has the address in plain text", table)
 		}
 	}
 }
@@ -150,7 +151,7 @@ func TestSagaContinuesAfterItsSubjectIsForgotten(t *testing.T) {
 	app.Settle(t)
 
 	if reply, err := app.Send(t.Context(), "ann", annJoins, bus.WithKey("join")); err != nil || !reply.Repeated {
-		t.Errorf("retry: %+v, %v", reply, err)
+		t.Errorf("retry: got %+v, %v, want a repeated reply", reply, err)
 	}
 	_, err = app.Send(t.Context(), "ann", annJoins)
 	apptest.WantError(t, err, privacy.ErrForgotten.Error())
@@ -166,7 +167,7 @@ func TestQueuedWriteForAForgottenSubjectIsRefused(t *testing.T) {
 	_, err := keyring.Destroy(t.Context(), app.Pool, "", "ann")
 	livetest.Check(t, err)
 	if o := enqueueAndWait(t, app, apptest.Pay{}, "pay"); o.Code != commands.CodeForgotten {
-		t.Errorf("%+v", o)
+		t.Errorf("got operation %+v, want CodeForgotten", o)
 	}
 }
 
@@ -228,11 +229,11 @@ func TestAppRefusesPersonalFieldsThatItCannotProtect(t *testing.T) {
 	}).Migrate(t.Context())
 	apptest.WantError(t, err, `command "untagged": field e2e_test.clubMember.Email`, `saga "welcome": field`)
 	if strings.Contains(fmt.Sprint(err), "declared") {
-		t.Error(err)
+		t.Errorf("the error mentions a command whose field is tagged public: %v", err)
 	}
 }
 
-// fatalRecorder lets a scenario continue after a failure.
+// fatalRecorder records a call of Fatalf instead of stopping the test.
 type fatalRecorder struct {
 	testing.TB
 	err error
@@ -256,7 +257,7 @@ func TestUntaggedCopyOfPersonalValueIsReported(t *testing.T) {
 		app.Sagas(leaky)
 	}), annJoins, "join")
 	if strings.Count(log.String(), want) != 1 || strings.Contains(log.String(), annJoins.Email) {
-		t.Error(log.String())
+		t.Errorf("got log:\n%s\nwant one warning, without the address", log.String())
 	}
 }
 
@@ -265,7 +266,7 @@ func TestTestKitsNeedNoEncryptionKeys(t *testing.T) {
 	aggregatetest.For(t, memberType).When(annJoins.decide).Then(joined)
 	sagatest.For(t, welcomeSaga).When(joined).ThenSends(greetMember(joined))
 	if rows := projectiontest.Fold(t, contactsView, projectiontest.In("member-ann", joined)); rows["ann"].Email != joined.Email {
-		t.Error(rows)
+		t.Errorf("got rows %v, want Ann's address", rows)
 	}
 }
 

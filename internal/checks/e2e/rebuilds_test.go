@@ -22,7 +22,7 @@ func withProjection(p projection.Definition) func(*daybook.App) {
 	}
 }
 
-// reshapedStatus is a version 2 that cannot read the rows of version 1.
+// reshapedStatus returns version 2 of the order status view. Its row type is incompatible with that of version 1.
 func reshapedStatus(beforeFold func()) projection.View[string, int64] {
 	return projection.View[string, int64]{Name: apptest.OrderStatus.Name, Version: 2, Events: apptest.Events, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(_ int64, e projection.Event[apptest.Placed]) int64 { beforeFold(); return e.Payload.Cents }),
@@ -55,7 +55,7 @@ func TestReadinessAndWaitIdleFollowARebuild(t *testing.T) {
 	awaitHealth(t, api, false, "unavailable", "reads fail")
 	awaitHealth(t, old, true, "running", "")
 	if _, err := next.Get(t.Context(), pool, "1"); !errors.As(err, new(*projection.RebuildingError)) {
-		t.Errorf("reading while unready: %v", err)
+		t.Errorf("Get during the rebuild: got %v, want a RebuildingError", err)
 	}
 
 	release()

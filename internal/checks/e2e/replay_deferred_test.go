@@ -47,14 +47,14 @@ func TestDeferredEventIsAwaitedUntilTheSwitch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newReceiptFixture(t)
 			token := apptest.PlaceOrder(t, r.app, "a").Token
-			for _, p := range []projection.Projection{version(1, errors.New("bug")), manual} { // both need an operator
+			for _, p := range []projection.Projection{version(1, errors.New("bug")), manual} { // neither version can finish without an operator
 				if err := catchUp(r, p, token); !errors.Is(err, projection.ErrParked) {
 					t.Fatalf("version %d: %v, want ErrParked", p.Version, err)
 				}
 			}
 			livetest.Check(t, wait(r, token))
 			if state := livetest.QueryValue[string](t, r.pool, "SELECT state FROM daybook.letters WHERE version = 2"); state != "applied" {
-				t.Errorf("the deferred event is %s", state)
+				t.Errorf("the deferred event has state %s, want applied", state)
 			}
 		})
 	}

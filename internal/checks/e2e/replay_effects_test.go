@@ -27,7 +27,8 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// receiptFixture runs versions of a projection that stores a row and calls emit for each placed order.
+// receiptFixture runs versions of a projection with side effects. For each placed order, the projection inserts a row
+// and calls emit.
 type receiptFixture struct {
 	t      *testing.T
 	pool   *pgxpool.Pool
@@ -76,7 +77,8 @@ func (r *receiptFixture) place(ids ...string) {
 	}
 }
 
-// deploy runs a version, which fails at the orders for which broken, if set, is true.
+// deploy runs a version of the projection. If broken is not nil, the handler fails on each order for which it returns
+// true.
 func (r *receiptFixture) deploy(version int, broken func(id string) bool) (stop func()) {
 	p := projection.Projection{Name: "receipts", Version: version, Events: apptest.Events, Tables: []string{"receipts"},
 		Setup: func(ctx context.Context, tx pgx.Tx) error {
@@ -106,7 +108,8 @@ func (r *receiptFixture) isActive(version int) bool {
 	return livetest.QueryValue[bool](r.t, r.pool, "SELECT bool_and(version > 0 AND (role = 'active') = (version = $1)) FROM daybook.projection_versions", version)
 }
 
-// wantActive waits until a version is active with the given rows, and checks that no effect is missing or repeated.
+// wantActive waits until a version is active and has the given number of rows. It then checks that no side effect is
+// missing or duplicated.
 func (r *receiptFixture) wantActive(version, rows, effectsPerRow int) {
 	r.t.Helper()
 	livetest.Eventually(r.t, fmt.Sprintf("version %d is active with %d rows", version, rows), func() bool {
@@ -122,7 +125,7 @@ func (r *receiptFixture) wantActive(version, rows, effectsPerRow int) {
 func TestHandlerEffectsOnceWithBothVersionsRunning(t *testing.T) {
 	r := newReceiptFixture(t)
 	writeUntilActive := func(version int) {
-		livetest.Eventually(t, "the switch", func() bool {
+		livetest.Eventually(t, "the version is active", func() bool {
 			r.place(strconv.Itoa(r.placed))
 			return r.isActive(version)
 		}, r.dumpState)

@@ -24,7 +24,7 @@ func payOnPlaced(name string) saga.Definition {
 	return saga.NewReactor(name, apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
 }
 
-// payUntilShipped is a process of one step, which waits for the order to be shipped.
+// payUntilShipped returns a saga with one step, which pays for an order and waits until it is shipped.
 func payUntilShipped(step string) saga.Definition {
 	type state struct{ Order string }
 	return saga.Define(saga.Process[state]{
@@ -38,7 +38,7 @@ func payUntilShipped(step string) saga.Definition {
 	})
 }
 
-// deploySagas runs an App that gives up after one attempt, and returns its log.
+// deploySagas runs an App whose sagas give up after one attempt. It returns the App and its log.
 func deploySagas(t *testing.T, pool *pgxpool.Pool, definitions ...saga.Definition) (*daybook.App, *livetest.LogBuffer) {
 	t.Helper()
 	log := new(livetest.LogBuffer)
@@ -102,7 +102,7 @@ func TestInstanceSurvivesARemovedSagaAndARenamedStep(t *testing.T) {
 	_, err := app.Send(t.Context(), "1", apptest.Ship{})
 	livetest.Check(t, err)
 	livetest.Until(t, pool, "the instance is stuck", `SELECT stuck_text LIKE '%no longer has step "pay"%' FROM daybook.sagas`)
-	livetest.Eventually(t, "health reports it", func() bool { return strings.Contains(app.Health(t.Context()).Reason, "stuck") })
+	livetest.Eventually(t, "Health reports the stuck instance", func() bool { return strings.Contains(app.Health(t.Context()).Reason, "stuck") })
 	app.Close()
 
 	deploySagas(t, pool, payUntilShipped("pay"))

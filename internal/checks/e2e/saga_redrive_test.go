@@ -15,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// The payment is in another stream than the order, so it is not blocked with the start event.
+// The payment is in a different stream from the order, so the sagas read past it while the start event is parked. After
+// the redrive, the payment must still complete one saga and cancel the other's timer.
 func TestRedrivenSagaStartReceivesLaterEvents(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -24,7 +24,7 @@ func TestRollbackDoesNotAdviseDiscardingNewerData(t *testing.T) {
 	if strings.Contains(log, "DropField") || strings.Contains(log, "Retired") {
 		t.Errorf("the warning advises data loss:\n%s", log)
 	}
-	type hotfix struct{ Amount, Fee int64 } // based on the old release
+	type hotfix struct{ Amount, Fee int64 } // a new release that is based on the old one
 	f.wantRefused(finePaid[hotfix](), "restore the field", "restore its TypeOf")
 }
 
@@ -66,7 +66,7 @@ func TestSecondRenameAsksForTheNextVersion(t *testing.T) {
 func TestIntegerBecomesFloatOnlyIfStoredValuesAreExact(t *testing.T) {
 	f := newDeployFixture(t)
 	f.deploy(finePaid[paidAmount](), paidAmount{1<<53 + 1})
-	f.deploy(finePaid[paidNoted]()) // later checks start after that event
+	f.deploy(finePaid[paidNoted]()) // later checks begin after the large value
 	f.wantRefused(finePaid[paidAs[float64]](), "Amount", "Upcast(1, ")
 
 	f.category = "small"

@@ -28,7 +28,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// Releases of one event.
+// These types are versions of one event in different releases.
 type (
 	paidAmount struct{ Amount int64 }
 	paidSum    struct{ Sum int64 }
@@ -47,7 +47,8 @@ const renameAdvice = `eventstore.RenameField(1, "Amount", "Sum")`
 
 var renameAmount = eventstore.RenameField(1, "Amount", "Sum")
 
-// deployFixture is a store that successive releases use.
+// deployFixture is a store to which a test deploys successive releases of an application. Its constructor marks the
+// test as parallel.
 type deployFixture struct {
 	*testing.T
 	pool     *pgxpool.Pool
@@ -72,13 +73,13 @@ func (f deployFixture) encode(catalog *eventstore.Catalog, events ...any) events
 	return w
 }
 
-// write appends as a program that records no shapes.
+// write appends events without recording their shapes, as a program without the shape check would.
 func (f deployFixture) write(catalog *eventstore.Catalog, events ...any) {
 	_, err := f.store.Append(f.Context(), f.encode(catalog, events...))
 	livetest.Check(f, err)
 }
 
-// copyFirstEvent adds copies of the first event.
+// copyFirstEvent inserts n copies of the first event, each in a new stream.
 func (f deployFixture) copyFirstEvent(n int) {
 	livetest.Exec(f, f.pool, `
 INSERT INTO daybook.events (version, id, partition, stream_id, type, content_type, data)
@@ -91,6 +92,7 @@ func (f deployFixture) check(catalog *eventstore.Catalog, allow ...string) error
 		Aggregates: map[string]*eventstore.Catalog{f.category: catalog}, Logger: f.log.Logger(), AllowDataLoss: allow})
 }
 
+// deploy expects the shape check to accept catalog, and then appends the events.
 func (f deployFixture) deploy(catalog *eventstore.Catalog, events ...any) {
 	f.Helper()
 	livetest.Check(f, f.check(catalog))
@@ -103,6 +105,7 @@ func (f deployFixture) recordedShapes() string {
 	return livetest.QueryValue[string](f, f.pool, "SELECT coalesce(string_agg(s::text, '' ORDER BY scope), '') FROM daybook.shapes s")
 }
 
+// wantRefused expects the shape check to reject catalog without recording it. The error must contain all parts.
 func (f deployFixture) wantRefused(catalog *eventstore.Catalog, parts ...string) {
 	f.Helper()
 	before, err := f.recordedShapes(), f.check(catalog)
@@ -171,10 +174,10 @@ func TestShapesOfUnstoredTypesMayChange(t *testing.T) {
 	f.deploy(finePaid[paidSum]())
 	f.deploy(finePaid[paidNoted](), paidNoted{Amount: 1})
 	f.deploy(finePaid[paidAmount]())
-	f.wantRefused(finePaid[paidSum](), renameAdvice) // it was accepted only because nothing was stored
+	f.wantRefused(finePaid[paidSum](), renameAdvice) // this shape was accepted earlier only because no events were stored
 }
 
-// Both releases would run at once, and read the other's field as zero.
+// During the deployment both releases would run, and each would read the other's field as zero.
 func TestShapesRefuseAnUnstoredRenameBesideARunningProcess(t *testing.T) {
 	testscale.Long(t)
 	f := newDeployFixture(t)
@@ -259,7 +262,7 @@ func TestShapesCheckDoesNotGrowWithTheLog(t *testing.T) {
 	for i, catalog := range []*eventstore.Catalog{finePaid[paidAmount](), finePaid[paidNoted](), finePaid[paidSum](renameAmount, eventstore.DropField(1, "Note"))} {
 		f.deploy(catalog)
 		if n := rows.Swap(0); n < 1000 || n > 1050 {
-			t.Errorf("release %d read %d rows, want one window of 1000", i, n)
+			t.Errorf("release %d read %d rows, want one sample of 1000", i, n)
 		}
 	}
 }
@@ -358,7 +361,7 @@ func TestShapesCheckReportsIgnoredJSONTags(t *testing.T) {
 	before := f.log.String()
 	apptest.WantError(t, errors.New(before), "WARN", "[Card]", "code=json-hidden-field subject=fine.paid", "events=[fine.paid]", "MsgpackJSONTags")
 	if f.deploy(finePaid[tagged](eventstore.EncodedAs(eventstore.MsgpackJSONTags))); f.log.String() != before {
-		t.Errorf("the remedy is reported too:\n%s", f.log)
+		t.Errorf("a finding was logged although the remedy was applied:\n%s", f.log)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// method is a text enum, optionally after an amount. Each test has its own members, which it changes between releases
-// while all types stay the same.
+// method is a payment method: an enum that is stored as text, optionally preceded by an amount. M supplies the valid
+// members. Each test has its own M, and changes the members to simulate a release in which no Go type changes.
 type method[M enumMembers] string
 
 type enumMembers interface{ list() *[]string }
@@ -62,7 +62,7 @@ func TestShapesCatchARemovedEnumMember(t *testing.T) {
 	cfg.ConnConfig.Tracer = rows
 	f.pool = livetest.Connect(t, cfg)
 	if f.deploy(catalog); rows.Load() > 1050 {
-		t.Errorf("a restart read %d rows, want one window and the sample", rows.Load())
+		t.Errorf("a restart read %d rows, want only the latest 1000 events and the recorded sample", rows.Load())
 	}
 	*known = []string{"card"}
 	f.wantRefused(catalog, `field "Amount"`, "position 1202", "unmarshal method")
@@ -108,7 +108,7 @@ func TestStartReadsABoundedPartOfALargeLog(t *testing.T) {
 		t.Errorf("findings %v, error %v", found, err)
 	}
 	if _, err := open(); err != nil {
-		t.Errorf("a build that serves cannot restart: %v", err)
+		t.Errorf("a build that has already started cannot restart: %v", err)
 	}
 	apptest.WantError(t, f.migrate(fines), "position 210003")
 }

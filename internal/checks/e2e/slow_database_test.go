@@ -29,7 +29,8 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// newDelayedPool returns a pool on the database of direct, behind a local proxy that delays every answer.
+// newDelayedPool returns a pool that connects to the database of direct through a local proxy. The proxy delays every
+// response.
 func newDelayedPool(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pgxpool.Pool {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	livetest.Check(t, err)
@@ -59,7 +60,7 @@ func newDelayedPool(t *testing.T, direct *pgxpool.Pool, delay time.Duration) *pg
 	return livetest.Connect(t, cfg)
 }
 
-// copyDelayed writes each chunk a fixed time after it was read, so the delays of one answer do not add up.
+// copyDelayed writes each chunk a fixed time after reading it, so that the delays of a response's chunks do not add up.
 func copyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
 	type chunk struct {
 		data []byte
@@ -76,8 +77,8 @@ func copyDelayed(to io.Writer, from io.Reader, delay time.Duration) {
 		}
 	}()
 	for c := range chunks {
-		time.Sleep(time.Until(c.due)) // the fault: network latency
-		_, _ = to.Write(c.data)       // if the client has gone, the server's connection closes too
+		time.Sleep(time.Until(c.due)) // simulates network latency
+		_, _ = to.Write(c.data)       // if the client has disconnected, the server connection closes too
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// fineRelease is a release of an aggregate that takes a snapshot after every command.
+// fineRelease is a release of an App whose fine aggregate takes a snapshot after every command.
 type fineRelease struct {
 	deployFixture
 	app   *daybook.App
@@ -55,7 +55,7 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 	for id := range 3 {
 		old.pay(id, paidAmount{5})
 	}
-	// Earlier releases name no build.
+	// Snapshots from earlier Daybook versions have no build ID.
 	livetest.Exec(t, f.pool, "UPDATE daybook.stream_snapshots SET content_type = split_part(content_type, ';', 1) WHERE stream_id = 'fine-0'")
 	if next.wantTotal(0, 5); f.countSnapshots() > 0 {
 		t.Error("snapshots that were not sampled remain")
@@ -67,7 +67,7 @@ func TestEachBuildLoadsTheStateOfItsOwnEvolve(t *testing.T) {
 		}
 	}
 	wantStored()
-	if found, err := old.app.Findings(t.Context()); err != nil || len(found) != 1 { // another process of this executable
+	if found, err := old.app.Findings(t.Context()); err != nil || len(found) != 1 { // acts as another process of the same executable
 		t.Errorf("findings %v, error %v", found, err)
 	}
 	wantStored()

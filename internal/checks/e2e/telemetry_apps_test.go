@@ -26,7 +26,8 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-// shard is an App with its own database, meter provider and tracer provider. It stores only the baggage key name.
+// shard is an App with its own database, meter provider and tracer provider. The only baggage key that it stores is its
+// name.
 type shard struct {
 	meteredApp
 	name   string
@@ -108,7 +109,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 			commandhttp.Command(api, "POST /{id}", commandhttp.Endpoint[apptest.Place]{To: pathID[apptest.Place], Key: commandhttp.KeyOptional})
 			apiClient{api, t}.want(http.StatusServiceUnavailable, "", "POST /3", `{"Cents": 5}`)
 
-			_, err = s.gate.Admit(t.Context(), admission.Request{}) // names no App, so it is not counted
+			_, err = s.gate.Admit(t.Context(), admission.Request{}) // a direct call belongs to no App, so it is not counted
 			apptest.WantError(t, err, string(admission.WaitedTooLong))
 		}
 		for _, s := range shards {

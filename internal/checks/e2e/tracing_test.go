@@ -40,10 +40,11 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
+// A path lists the names of nested spans, from parent to child.
 const (
 	placePath = "command order.place > append order"
 	shipPath  = "process commands > command order.ship > append order"
-	// checkoutPath leads from the saga's first step to its last event.
+	// checkoutPath runs from the checkout saga's first step to its last event.
 	checkoutPath = "saga checkout.pay > saga checkout.ship > " + shipPath
 
 	callerTrace  = "0123456789abcdef0123456789abcdef"

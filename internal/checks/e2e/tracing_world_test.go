@@ -18,7 +18,7 @@ import (
 	"github.com/daybook-go/daybook/telemetry"
 )
 
-// cardNumber stands for payload data in errors and panics.
+// cardNumber is sensitive data that the tests put in errors and panics. It must not appear in any span.
 const cardNumber = "4111-1111-1111"
 
 // traces collects the spans of a test's Apps.
@@ -28,7 +28,8 @@ type traces struct {
 	provider *sdktrace.TracerProvider
 }
 
-// newTraces checks, after the Apps have stopped, that every span has ended and that none has payload data.
+// newTraces returns an empty span collector. When the test ends, it checks that every span has ended and that no span
+// contains cardNumber.
 func newTraces(t *testing.T) *traces {
 	exporter, all := tracetest.NewInMemoryExporter(), tracetest.NewSpanRecorder()
 	t.Cleanup(func() {
@@ -51,15 +52,15 @@ func (tr *traces) config(roles ...daybook.Role) daybook.Config {
 	}
 }
 
-// recordSpan records a span of the application, and returns its context.
+// recordSpan records a span as application code would, and returns its context.
 func (tr *traces) recordSpan(ctx context.Context, name string) context.Context {
 	ctx, span := tr.provider.Tracer("test").Start(ctx, name)
 	span.End()
 	return ctx
 }
 
-// paths groups the ended spans by the names of their ancestors, as in "POST > command order.place". A parent that was
-// not recorded is "remote".
+// paths groups the ended spans by their names and those of their ancestors, as in "POST > command order.place". A
+// parent that was not recorded appears as "remote".
 func (tr *traces) paths() map[string]tracetest.SpanStubs {
 	spans, byID := tr.GetSpans(), map[trace.SpanID]tracetest.SpanStub{}
 	for _, s := range spans {
@@ -79,7 +80,7 @@ func (tr *traces) paths() map[string]tracetest.SpanStubs {
 	return paths
 }
 
-// await returns the first span at path that has the attributes, each given as "key=value".
+// await waits for a span at path that has the attributes, and returns it. Each attribute has the form "key=value".
 func (tr *traces) await(path string, attributes ...string) (found tracetest.SpanStub) {
 	tr.t.Helper()
 	livetest.Eventually(tr.t, fmt.Sprint("a span ends at ", path, attributes), func() bool {
@@ -103,7 +104,7 @@ func (tr *traces) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// spansNamed returns the ended spans with a name.
+// spansNamed returns the ended spans with the given name.
 func (tr *traces) spansNamed(name string) tracetest.SpanStubs {
 	return slices.DeleteFunc(tr.GetSpans(), func(s tracetest.SpanStub) bool { return s.Name != name })
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// New events arrive before any new worker has registered, and the old process keeps running.
+// Events in a new format arrive before any new worker has registered, while the old process keeps running.
 func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 	t.Parallel()
 	testscale.Long(t)
@@ -73,7 +73,7 @@ func TestOldWorkersLeaveNewerEventsToANewProcess(t *testing.T) {
 				livetest.Until(t, pool, "the inbox has every event", "SELECT count(*) = 8 FROM lines")
 			}
 			if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
-				t.Errorf("%d dead letters", n)
+				t.Errorf("got %d dead letters, want none", n)
 			}
 		})
 	}

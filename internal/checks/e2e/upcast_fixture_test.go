@@ -13,7 +13,8 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// The events of a bar tab. Each reader lists the events that it sees, so order and payloads can be compared.
+// These types model a bar tab. Each reader builds a list of the events that it sees, so that tests can compare their
+// order and payloads.
 type (
 	chargedV1 struct{ Euros int }
 	charged   struct{ Cents int }

@@ -14,14 +14,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// inlineFixture is a store with an inline view of charges. bare appends without the view.
+// inlineFixture is a database with an inline view of charges. plainStore appends without updating the view.
 type inlineFixture struct {
 	*testing.T
 	pool       *pgxpool.Pool
 	plainStore eventstore.Appender
 }
 
-// newInlineFixture stores a first event, so that the view gets a queue.
+// newInlineFixture stores one event before the view is installed, so that the view gets a queue of pending events. It
+// marks the test as parallel.
 func newInlineFixture(t *testing.T, events *eventstore.Catalog, first any) inlineFixture {
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -46,7 +47,7 @@ func (f inlineFixture) deploy(version int, events *eventstore.Catalog) eventstor
 	return app.Store()
 }
 
-// want checks the queue of version 1 and the row of the active version.
+// want checks the number of events queued for version 1, and the row of the active version.
 func (f inlineFixture) want(queued int, events ...any) {
 	f.Helper()
 	if n := livetest.QueryValue[int](f, f.pool, "SELECT count(*) FROM daybook.projection_pending WHERE version = 1"); n != queued {

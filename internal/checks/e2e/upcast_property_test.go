@@ -22,26 +22,27 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// chargeRelease is how one release stored a charge. The current value of a stored n is n*factor + offset.
+// chargeRelease describes how one release stored a charge. Upcasting a stored amount n gives n*factor + offset.
 type chargeRelease struct {
 	name, field             string
 	version, factor, offset int
 }
 
-// predecessor is a charge one Upcast before T.
+// predecessor is the version of a charge that one Upcast step converts to T.
 type predecessor[T any] charged
 
 func doubleInto[T ~struct{ Cents int }](from, plus int) eventstore.TypeOption {
 	return eventstore.Upcast(from, func(c predecessor[T]) (T, error) { return T{2*c.Cents + plus}, nil })
 }
 
-// doublings lists Upcast steps from the last to the first.
+// doublings holds the constructors of the Upcast steps, from the newest step to the oldest.
 var doublings = []func(from, plus int) eventstore.TypeOption{
 	doubleInto[charged], doubleInto[predecessor[charged]], doubleInto[predecessor[predecessor[charged]]],
 	doubleInto[predecessor[predecessor[predecessor[charged]]]], doubleInto[predecessor[predecessor[predecessor[predecessor[charged]]]]],
 }
 
-// randomChain goes back from the current release, one random change at a time.
+// randomChain generates earlier releases by applying one random change at a time to the current release. It returns the
+// catalog that reads all of them, and the releases from newest to oldest.
 func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
 	release := chargeRelease{name: "tab.charged", field: "Cents", version: 2 + r.IntN(5), factor: 1}
 	releases := []chargeRelease{release}
@@ -64,7 +65,8 @@ func randomChain(r *rand.Rand) (*eventstore.Catalog, []chargeRelease) {
 	return tabEvents(eventstore.TypeOf[charged]("tab.charged", opts...)), releases
 }
 
-// randomHistory returns stored events and the state after each, computed without the upcasters.
+// randomHistory returns stored events and the expected state after each event. It computes the states without
+// upcasters.
 func randomHistory(t *testing.T, r *rand.Rand, events *eventstore.Catalog, releases []chargeRelease) (history []eventstore.EventData, states []tab) {
 	var state tab
 	for range 20 {

@@ -64,17 +64,17 @@ func TestACommandOnNewerEventsCanBeSentAgain(t *testing.T) {
 	charge := func(tab) ([]any, error) { return []any{charged{1}}, nil }
 	_, err := next.Handle(t.Context(), "1", charge)
 	livetest.Check(t, err)
-	for _, id := range []string{"1", "2"} { // in its own stream, and in one that the decision loads
+	for _, id := range []string{"1", "2"} { // the newer event is first in the command's own stream, then in a stream that the decision loads
 		_, err = old.Handle(t.Context(), id, func(tab) ([]any, error) {
 			_, err := old.Load(t.Context(), "1")
 			return nil, err
 		}, key)
 		if !errors.Is(err, eventstore.ErrNewerVersion) || !aggregate.IsTransient(err) {
-			t.Errorf("old code on tab %s: %v", id, err)
+			t.Errorf("old code on tab %s: got %v, want a transient ErrNewerVersion", id, err)
 		}
 	}
 	if result, err := next.Handle(t.Context(), "2", charge, key); err != nil || result.Repeated {
-		t.Errorf("new code: %+v, %v", result, err)
+		t.Errorf("new code: got %+v, %v, want a first execution", result, err)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestAnUnknownEventTypeIsNotARefusal(t *testing.T) {
 		return err
 	}
 	if err := handle(oldTabEvents); !errors.Is(err, eventstore.ErrUnknownType) || !aggregate.IsTransient(err) {
-		t.Errorf("old code: %v", err)
+		t.Errorf("old code: got %v, want a transient ErrUnknownType", err)
 	}
 	livetest.Check(t, handle(added))
 }

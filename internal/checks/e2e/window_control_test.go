@@ -22,7 +22,7 @@ import (
 	"github.com/daybook-go/daybook/projection/window"
 )
 
-// ordersPerHour puts each order in its own row for the first hour of 1970.
+// ordersPerHour counts each order under its own key, always in the first hour of 1970.
 var ordersPerHour = window.New(window.Config[int]{
 	Name: "orders_per_hour", Version: 1, Events: apptest.Events, Windows: window.Tumbling(time.Hour),
 	Folds: []window.Fold[int]{window.On(
@@ -30,6 +30,7 @@ var ordersPerHour = window.New(window.Config[int]{
 		func(n int, _ projection.Event[apptest.Placed]) (int, error) { return n + 1, nil })},
 })
 
+// appendControlEvents appends the events that advance and flush ordersPerHour.
 func appendControlEvents(t *testing.T, app *daybook.App) eventstore.Token {
 	t.Helper()
 	_, err := ordersPerHour.Advance(t.Context(), app.Store(), time.Unix(2, 0))
@@ -84,7 +85,7 @@ func TestControlEventsReachOnlyTheirWindow(t *testing.T) {
 	shop.Settle(t)
 	wantFinalWindows(t, shop.Pool, 1)
 
-	// The log now ends with events that no topic carries.
+	// The log now ends with control events, which are not published to any topic.
 	token := appendControlEvents(t, shop.App)
 	_, err := apptest.OrderStatus.Get(t.Context(), shop.Pool, "2", projection.AtLeast(token), projection.Within(livetest.Timeout))
 	livetest.Check(t, err)

@@ -69,7 +69,7 @@ func TestWindowsGuide(t *testing.T) {
 		return nil
 	}())
 	if len(counts) != 1 || counts[from] != 3 {
-		t.Errorf("counts: %v", counts)
+		t.Errorf("got counts %v, want one window with 3 failures", counts)
 	}
 	broker.Want(t, map[string]int{"fraud": 1})
 }

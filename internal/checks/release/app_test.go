@@ -27,9 +27,9 @@ active: 2
 segments: 4
 `
 
-// One version of an App leaves a half-built version of a segmented view, a requested rebuild, events that need an
-// upcaster, a forgotten subject, an open window and running sagas. The working tree migrates the database, and one
-// version finishes the work.
+// One build of the shop program leaves unfinished work: a half-built version of a segmented view, a requested rebuild,
+// events that need an upcaster, a forgotten subject, an open window and running sagas. The working tree then migrates
+// the database, and the same or another build finishes the work.
 func TestUpgradeOfAnApp(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -1,5 +1,5 @@
-// Package release provides the source of the released versions. The API check of `make lint` and the upgrade tests
-// compare the working tree with them.
+// Package release extracts the source code of released versions from git. The upgrade tests and the API check of `make
+// lint` compare the working tree with that source.
 package release
 
 import (
@@ -11,11 +11,11 @@ import (
 	"os/exec"
 )
 
-// The releases whose programs and stored data must keep working.
+// These commits are the releases whose programs and stored data must keep working.
 const (
-	// First wrote schema 8.
+	// First is the first release. It uses schema version 8.
 	First = "5f22733"
-	// Commit is the latest release. It wrote schema 15, and its API contains that of every earlier release.
+	// Commit is the latest release. It uses schema version 15, and its API includes that of every earlier release.
 	Commit = "c481233"
 )
 

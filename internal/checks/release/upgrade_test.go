@@ -16,7 +16,7 @@ import (
 
 const (
 	root = "../../.."
-	// unoptimizedFlags halves the time to compile a release.
+	// unoptimizedFlags halves the time needed to compile a release.
 	unoptimizedFlags = "-gcflags=github.com/daybook-go/daybook/...=-N -l -dwarf=false"
 )
 
@@ -28,8 +28,9 @@ savings: {1065 5 [13 7 5 40 1000]} 1065
 audited: 2624 received: 13
 `
 
-// One version leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a dead letter, a running
-// saga and timers. The working tree migrates the database, and one version finishes the work.
+// One build of the bank program leaves events, snapshots, idempotency keys, a view, an inbox, an unsent outbox row, a
+// dead letter, a running saga and timers. The working tree then migrates the database, and the same or another build
+// finishes the work.
 func TestUpgrade(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -43,14 +44,14 @@ func TestUpgrade(t *testing.T) {
 
 func testBankUpgrade(t *testing.T, commit string) {
 	released, current := buildBoth(t, commit, "bank")
-	t.Run("version raise beside the release", func(t *testing.T) { testVersionRaise(t, released, current) })
+	t.Run("new view version while the release runs", func(t *testing.T) { testVersionRaise(t, released, current) })
 	t.Run("rollback with open offers", func(t *testing.T) {
 		t.Parallel()
 		pool := postgrestest.Empty(t)
 		url := postgrestest.URL(pool)
 		output(t, command(t, url, current, "migrate"))
 		output(t, command(t, url, current, "crash"))
-		if _, err := pool.Exec(t.Context(), "UPDATE daybook.segments SET owner = ''"); err != nil { // saves the wait for the lease
+		if _, err := pool.Exec(t.Context(), "UPDATE daybook.segments SET owner = ''"); err != nil { // avoids waiting for the lease to expire
 			t.Fatal(err)
 		}
 		if got, want := output(t, command(t, url, released, "drain")), "a1b2c3d4"; got != want {
@@ -81,7 +82,7 @@ func testBankUpgrade(t *testing.T, commit string) {
 }
 
 func TestReleasedMigrationsAreUnchanged(t *testing.T) {
-	testscale.Long(t) // needs the git history, which make test does not
+	testscale.Long(t) // needs the git history, which make test must not require
 	t.Parallel()
 	const dir = "eventstore/postgres/migrations"
 	files, err := filepath.Glob(filepath.Join(extract(t, release.Commit), dir, "*.sql"))
@@ -103,7 +104,7 @@ func TestExtractWithoutHistoryNamesTheRemedy(t *testing.T) {
 	t.Parallel()
 	err := release.Extract(t.Context(), t.TempDir(), release.Commit, t.TempDir())
 	if err == nil || !strings.Contains(err.Error(), "git fetch --unshallow") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that suggests git fetch --unshallow", err)
 	}
 }
 
@@ -116,7 +117,8 @@ func extract(t *testing.T, commit string) string {
 	return dir
 }
 
-// buildBoth builds the working tree's source of a program against a release, and against the working tree.
+// buildBoth builds the named program twice: against the library at commit, and against the working tree. The program's
+// own source always comes from the working tree.
 func buildBoth(t *testing.T, commit, name string) (released, current string) {
 	t.Helper()
 	pkg, source := "./internal/checks/release/"+name, extract(t, commit)

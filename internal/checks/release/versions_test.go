@@ -10,7 +10,8 @@ import (
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
-// The released program runs version 1 of a view throughout. The working tree migrates, deploys version 2, and rolls back.
+// testVersionRaise keeps the released program running with version 1 of a view. Meanwhile the working tree migrates the
+// database, deploys version 2 and rolls back.
 func testVersionRaise(t *testing.T, released, current string) {
 	t.Parallel()
 	pool := postgrestest.Empty(t)
@@ -42,7 +43,8 @@ func testVersionRaise(t *testing.T, released, current string) {
 	}
 }
 
-// serve starts `bank serve`. post sends an amount and checks the balance that the process reads at its token.
+// serve starts `bank serve`. The returned post function sends an amount, and checks the balance that the process reads
+// after that write.
 func serve(t *testing.T, url, program, version string) (post func(cents, want int), stop func()) {
 	cmd := command(t, url, program, "serve", version)
 	cmd.Stderr = t.Output()

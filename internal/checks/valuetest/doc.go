@@ -1,2 +1,3 @@
-// Package valuetest holds only tests. They pass common Go values through every place where Daybook stores a user's value.
+// Package valuetest tests that common Go values survive a round trip through every place where Daybook stores a user's
+// value: events, snapshots, caches, views, saga state, commands and command results.
 package valuetest

@@ -27,7 +27,7 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// places is a set of places that store values.
+// places is a bit set of the places where Daybook stores a user's value.
 type places uint
 
 const (
@@ -36,8 +36,8 @@ const (
 	msgpackSnapshot
 	jsonSnapshot
 	cache
-	column   // of a view
-	document // inside a view's jsonb column
+	column   // a column of a view
+	document // a value inside a view's jsonb column
 	sagaState
 	command
 	outcome
@@ -57,7 +57,7 @@ type tick struct{}
 
 var ticks = eventstore.NewCatalog(eventstore.TypeOf[tick]("tick"))
 
-// fixture is a database with a running dispatcher, whose one command returns result.
+// fixture is a database with a running command dispatcher. Its only command handler returns the result field.
 type fixture struct {
 	t     *testing.T
 	pool  *pgxpool.Pool
@@ -94,13 +94,13 @@ func (f *fixture) must(err error) {
 	}
 }
 
-// roundTrip stores v in one place and reads it back. The error is a refusal or a warning that came before anything was
-// stored. A failure to read fails the test.
+// roundTrip stores v in one place and reads it back. It returns an error if Daybook rejected the value, or logged a
+// warning instead of storing it. If a stored value cannot be read, the test fails.
 func roundTrip[T any](f *fixture, place places, v T) (got T, err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
-		case string: // constructors refuse a type by panicking
+		case string: // constructors reject an unsupported type by panicking
 			err = errors.New(p)
 		default:
 			panic(p)
@@ -191,7 +191,7 @@ func roundTripView[T any](f *fixture, v T) (got T, err error) {
 	got, err = view.Get(ctx, f.pool, "a")
 	f.must(err)
 	if d := diff(inMemory["a"], got); d != "" {
-		f.t.Errorf("the next fold's input depends on batch borders (-same batch +next batch):\n%s", d)
+		f.t.Errorf("a fold's input depends on where the batch ends (-same batch +next batch):\n%s", d)
 	}
 	return got, nil
 }

@@ -84,7 +84,7 @@ type (
 		Base
 		N int
 	}
-	// cents converts itself only for database/sql.
+	// cents implements only the database/sql conversion interfaces.
 	cents struct{ n sql.NullInt64 }
 )
 
@@ -100,10 +100,11 @@ func diff(want, got any) string {
 		cmp.Comparer(func(a, b big.Rat) bool { return a.Cmp(&b) == 0 }))
 }
 
+// remedy matches the advice that every rejection must include.
 var remedy = regexp.MustCompile(`: (use|give|export|remove|call|convert|clone|store|replace|limit|leave|hold|return) `)
 
-// check passes v through every place. It must be refused, with a remedy, in exactly the given places. Elsewhere it must
-// read back unchanged, or as the documented form in becomes.
+// check stores v in every place and reads it back. The places in refused must reject v with an error that includes a
+// remedy. Every other place must return v unchanged, or the converted value that becomes lists for that place.
 func check[T any](f *fixture, name string, v T, refused places, becomes map[places]T) {
 	f.t.Helper()
 	for place := event; place <= outcome; place <<= 1 {

@@ -54,7 +54,7 @@ func (s *service) begin(ctx context.Context) {
 	stop := s.start(ctx, 13, 0)
 	s.sendKeyed(ctx)
 	s.record(ctx, "savings", posted{13})
-	s.record(ctx, "savings", posted{7}) // blocked behind the dead letter
+	s.record(ctx, "savings", posted{7}) // blocked by the dead letter of the previous event
 	s.record(ctx, "checking", requested{From: "checking", To: "savings", Cents: 40})
 	s.awaitCount(ctx, 7, "received")
 	s.awaitCount(ctx, 4, "audited")
@@ -92,7 +92,8 @@ func (s *service) finish(ctx context.Context, token eventstore.Token) {
 	check(s.accounts.Snapshots().Drain(ctx))
 }
 
-// sendKeyed sends one command for each way to pass an idempotency key, and reports which were duplicates.
+// sendKeyed sends three commands, each with a different way of passing an idempotency key. It reports which of them
+// were duplicates.
 func (s *service) sendKeyed(ctx context.Context) [3]bool {
 	return [3]bool{
 		must(s.accounts.Handle(ctx, "checking", post{100}.decide, aggregate.WithIdempotencyKey("a"))).Repeated,

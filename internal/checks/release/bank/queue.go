@@ -12,7 +12,8 @@ import (
 
 var queuedAccounts = []string{"a", "b", "c", "d"}
 
-// crashWithOffers exits while one command is offered and another has finished ahead of the checkpoint.
+// crashWithOffers exits the process while commands are in flight. One command has been offered to other processes, and
+// another has finished although the checkpoint has not reached it.
 func (s *service) crashWithOffers(ctx context.Context) {
 	b := bus.New(bus.Config{}, bus.Idempotent(s.store))
 	bus.HandleAddressed(b, bus.TypeOf[post]("account.post"), s.accounts, func(p post, a account) ([]event, error) {

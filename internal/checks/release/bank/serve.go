@@ -11,7 +11,8 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// serve prints the balance after each posting. Version N multiplies amounts by N, so a balance shows who computed it.
+// serve posts each amount from standard input and prints the new balance. Version N of the view multiplies amounts by
+// N, so a balance shows which version computed it.
 func (s *service) serve(ctx context.Context, version int) {
 	view := balances
 	view.Version = version

@@ -31,7 +31,8 @@ type service struct {
 	bus      *bus.Bus
 }
 
-// audit copies postings to a table. It fails on the amount poison, which leaves a dead letter.
+// audit returns a projection that copies postings to a table. It fails on a posting whose amount equals poison, which
+// creates a dead letter.
 func audit(poison int64) projection.Projection {
 	return projection.Projection{
 		Name: "audit", Version: 1, Events: events,
@@ -60,7 +61,7 @@ func open(ctx context.Context, pool *pgxpool.Pool) *service {
 	return s
 }
 
-// start runs all workers, with the sagas' clock set ahead.
+// start runs all workers. The sagas' clock runs ahead of real time by the given duration.
 func (s *service) start(ctx context.Context, poison int64, ahead time.Duration) (stop func()) {
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	ctx, cancel := context.WithCancel(ctx)

@@ -63,7 +63,7 @@ func (o order) evolve(event any) order {
 
 func fold[E any](o order, e projection.Event[E]) order { return o.evolve(e.Payload) }
 
-// orderView has four segments. An operator activates its later versions.
+// orderView returns a view with four segments. Versions after the first must be activated by an operator.
 func orderView(name string, version int) projection.View[string, order] {
 	return projection.View[string, order]{
 		Name: name, Version: version, Events: events, Segments: 4, ManualSwitch: version > 1,
@@ -73,7 +73,7 @@ func orderView(name string, version int) projection.View[string, order] {
 	}
 }
 
-// revenue sums the orders of seven days, and records each firing.
+// revenue sums the orders in each seven-day window, and stores the sum when the window fires.
 var revenue = window.New(window.Config[int64]{
 	Name: "revenue", Version: 1, Events: events, Windows: window.Tumbling(7 * 24 * time.Hour),
 	Folds: []window.Fold[int64]{window.On(

@@ -45,7 +45,7 @@ func main() {
 	switch os.Args[1] {
 	case "begin":
 		check(s.app.Run(ctx, s.begin))
-		check(s.ops.Rebuild(ctx, "copies")) // no worker is left to build it
+		check(s.ops.Rebuild(ctx, "copies")) // the workers have stopped, so the rebuild stays pending
 	case "finish":
 		check(s.app.Run(ctx, s.finish))
 	}
@@ -117,7 +117,7 @@ func (s shop) place(ctx context.Context, id, customer string, cents int64, day i
 	}))
 }
 
-// queryText returns the value of a SELECT statement without its first word.
+// queryText runs "SELECT " + query and returns its only value as text.
 func (s shop) queryText(ctx context.Context, query string) (value string) {
 	if err := s.pool.QueryRow(ctx, "SELECT coalesce((SELECT "+query+")::text, '')").Scan(&value); err != nil {
 		panic(fmt.Errorf("%s: %w", query, err))
@@ -125,7 +125,7 @@ func (s shop) queryText(ctx context.Context, query string) (value string) {
 	return value
 }
 
-// await polls until a condition holds. It panics when ctx ends.
+// await polls until an SQL condition is true. It panics when ctx ends.
 func (s shop) await(ctx context.Context, condition string) {
 	for poll := time.Tick(20 * time.Millisecond); s.queryText(ctx, condition) != "true"; {
 		<-poll
