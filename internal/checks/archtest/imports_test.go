@@ -148,7 +148,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		{ImportPath: module + "examples/ledger", Imports: []string{module + "internal/testkit/pgserver", module + "examples/ledger/journal", "github.com/spf13/cobra"}},
 		{ImportPath: module + "saga/schedule", Imports: []string{module + "saga", "github.com/adhocore/gronx"}},
 		{ImportPath: module + "outbox", Imports: []string{"github.com/ThreeDotsLabs/watermill/message", "github.com/jackc/pgx/v5"}},
-		{ImportPath: module + "outbox/outboxtest", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},
+		{ImportPath: module + "outbox/inbox", Imports: []string{module + "outbox", "github.com/ThreeDotsLabs/watermill/message"}},
 		{ImportPath: module + "examples/ledger", Imports: []string{"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"}},
 		{ImportPath: module + "eventstore/eventstoretest", Imports: []string{"testing"}, Deps: []string{"testing"}},
 	} {

@@ -7,21 +7,17 @@ import (
 
 const module = "github.com/daybook-go/daybook/"
 
-// Groups of other people's modules, by import path prefix.
+// Groups of third-party modules, as import path prefixes.
 var (
 	ids       = []string{"github.com/google/uuid"}
 	codecs    = []string{"github.com/vmihailenco/msgpack/v5"}
 	pgx       = []string{"github.com/jackc/pgx/v5"}
 	watermill = []string{"github.com/ThreeDotsLabs/watermill"}
-	// concurrency: small, and without a world of its own.
 	syncTools = []string{"golang.org/x/sync"}
-	// a cache of the process, and what finds the concurrency that a machine bears.
-	caches   = []string{"github.com/hashicorp/golang-lru/v2"}
-	limiters = []string{"github.com/failsafe-go/failsafe-go"}
-	// for packages whose name ends in test.
+	caches    = []string{"github.com/hashicorp/golang-lru/v2"}
+	limiters  = []string{"github.com/failsafe-go/failsafe-go"}
 	testTools = []string{"github.com/google/go-cmp", "pgregory.net/rapid", "go.uber.org/goleak"}
-	// telemetry is the API only; exporters live in nested modules.
-	telemetry = []string{"go.opentelemetry.io/otel"}
+	telemetry = []string{"go.opentelemetry.io/otel"} // neverReach keeps the SDK out of package telemetry
 )
 
 const (
@@ -30,179 +26,341 @@ const (
 	anyModule      = "*"
 )
 
-// rule says what the packages of a folder may import besides the standard
-// library. Paths of this module are written without it.
+// rule lists the imports that a package may have, in addition to the standard library and basics. Packages of this
+// module are written without the module path.
 type rule struct {
-	// pkg is a package; with "/..." at its end also the folders below.
+	// pkg is the package that the rule applies to. "x/..." matches x and all packages below it, and lets them import each
+	// other.
 	pkg string
-	// internal are exact packages of this module, or "x/..." for all below.
-	internal []string
-	// external are prefixes of other modules; anything allows all but those that
-	// belong to one package.
+	// local lists the allowed packages of this module. "x/..." allows x and all packages below it.
+	local []string
+	// external lists the allowed third-party modules. anyModule allows every module except restrictedModules.
 	external [][]string
 }
 
-// basics are small helpers that any package may import. neverReach keeps pgsql out of the core.
-var basics = []string{"internal/backoff", "internal/evolution/buildid", "internal/control", "internal/ops/finding", "internal/instrument", "internal/ctxvalue/keydetail", "internal/pg/pagesize", "internal/privacy/personal", "internal/privacy/keyring", "internal/pg/outage", "internal/pg/pgsql", "internal/ctxvalue/replay", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/evolution/shape", "internal/evolution/stored", "internal/evolution/upcast"}
+// basics are small helpers that any package may import. Some of them import pgx; neverReach keeps those out of the
+// packages that must compile without PostgreSQL.
+var basics = []string{
+	"internal/backoff", "internal/control", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay",
+	"internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
+	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
+	"internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
+	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel",
+}
 
-// library is every package except the commands and examples.
+// library lists the package trees that App wires together.
 var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbox/...", "projection/...", "saga/...", "snapshot/..."}
 
-// withConsumerRuntime returns the packages that every kind of consumer is built on, and more.
+// withConsumerRuntime returns more, plus the packages on which every kind of consumer is built.
 func withConsumerRuntime(more ...string) []string {
 	return append(more, "eventstore", "internal/consumer", "internal/worker/lease", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
 }
 
-// brokerRule is the rule of a broker adapter with the given client modules.
+// brokerRule returns the rule for a broker adapter that uses the given client modules.
 func brokerRule(name string, clients ...string) rule {
-	return rule{pkg: "outbox/" + name, internal: []string{"eventstore", "outbox", "internal/broker"}, external: [][]string{ids, syncTools, watermill, clients}}
+	return rule{pkg: "outbox/" + name, local: []string{"eventstore", "outbox", "internal/broker"}, external: [][]string{ids, syncTools, watermill, clients}}
 }
 
-// rules are tried in order, the first that fits counts.
+// rules holds the import rule of every package. The first matching rule applies, so a rule for "x/..." must follow the
+// rules for individual packages below x.
 var rules = []rule{
-	// App and its test helper wire the library together.
-	{pkg: "", internal: library, external: [][]string{ids, pgx, syncTools, watermill}},
-	{pkg: "daybooktest", internal: append([]string{""}, library...), external: [][]string{ids, pgx, syncTools, watermill, testTools}},
-	{pkg: "console", internal: append([]string{""}, library...), external: [][]string{ids, pgx, caches}},
-	{pkg: "internal/appview", internal: []string{"eventstore", "aggregate/bus"}, external: [][]string{pgx}},
-	{pkg: "internal/control"},
-	{pkg: "internal/ops/finding"},
-	{pkg: "internal/ops/findingstore", internal: []string{"eventstore", "eventstore/privacy/erasure", "internal/pg/eventrows"}, external: [][]string{pgx}},
+	// App and the packages that are built on it.
+	{pkg: "", local: library, external: [][]string{ids, pgx, syncTools, watermill}},
+	{pkg: "console", local: append([]string{""}, library...), external: [][]string{ids, pgx, caches}},
+	{pkg: "daybooktest", local: append([]string{""}, library...), external: [][]string{ids, pgx, syncTools, watermill, testTools}},
+	{pkg: "telemetry/...", local: []string{"..."}, external: [][]string{pgx, telemetry}},
 
-	// The core, which a user's domain compiles with.
-	{pkg: "eventstore", internal: []string{"eventstore/internal/codec"}, external: [][]string{ids, codecs}},
-	{pkg: "eventstore/internal/codec", external: [][]string{ids, codecs}},
-	{pkg: "eventstore/protobuf/...", internal: []string{"eventstore"}, external: [][]string{{protobuf}}},
-	{pkg: "eventstore/memory", internal: []string{"eventstore", "snapshot"}, external: [][]string{ids}},
-	{pkg: "snapshot", internal: []string{"eventstore"}},
-	{pkg: "aggregate", internal: []string{"eventstore", "snapshot", "internal/ctxvalue/prefetch"}, external: [][]string{ids, syncTools, caches}},
-	{pkg: "aggregate/admission", internal: []string{"eventstore"}, external: [][]string{limiters}},
-
-	// PostgreSQL.
-	{pkg: "eventstore/postgres", internal: []string{"eventstore", "eventstore/postgres/internal/...", "snapshot", "internal/pg/eventrows", "internal/worker/logtail", "internal/ctxvalue/prefetch", "internal/worker/registry", "internal/worker/service", "internal/evolution/shapecheck", "internal/ops/statussql"}, external: [][]string{ids, pgx, syncTools}},
-	{pkg: "eventstore/postgres/internal/...", internal: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{ids, pgx}},
-	{pkg: "eventstore/privacy/erasure", internal: []string{"internal/ops/bulk", "internal/pg/eventrows", "internal/worker/registry", "internal/worker/service", "internal/versions"}, external: [][]string{pgx, {"golang.org/x/text"}}},
-	{pkg: "internal/ops/statussql", internal: []string{"internal/worker/registry"}},
+	// Event store and snapshots.
+	{pkg: "eventstore", local: []string{"eventstore/internal/codec"}, external: [][]string{ids, codecs}},
 	{
-		pkg: "internal/ops/overview", external: [][]string{pgx},
-		internal: []string{"internal/ops/bulk", "internal/ops/findingstore", "internal/worker/registry", "internal/worker/retry", "internal/ops/statussql", "internal/versions", "outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule"},
+		pkg:      "eventstore/eventstoretest",
+		local:    []string{"eventstore", "internal/testkit/shapetest", "internal/testkit/testscale"},
+		external: [][]string{ids, testTools, syncTools},
 	},
-	{pkg: "internal/ops/browse", internal: []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/pg/eventrows", "outbox/commands"}, external: [][]string{ids, pgx, codecs, {protobuf}}},
-	{pkg: "internal/ops/bulk", internal: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/worker/registry", internal: []string{"eventstore"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/worker/service", internal: []string{"eventstore", "internal/worker/retry"}, external: [][]string{pgx, syncTools}},
-	{pkg: "internal/worker/parking", internal: []string{"eventstore", "internal/worker/registry", "internal/worker/retry"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/worker/lease", internal: []string{"eventstore", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service"}, external: [][]string{pgx}},
-	{pkg: "internal/consumer", internal: withConsumerRuntime("internal/worker/logtail"), external: [][]string{ids, pgx, syncTools}},
-	{pkg: "internal/pg/eventrows", internal: []string{"eventstore"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/versions", internal: []string{"eventstore", "internal/pg/eventrows", "internal/worker/parking", "internal/worker/registry"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/worker/handlertx", internal: withConsumerRuntime("internal/versions"), external: [][]string{pgx}},
-	{pkg: "internal/ops/viewcheck", internal: withConsumerRuntime("internal/pg/eventrows", "internal/versions"), external: [][]string{ids, pgx, syncTools}},
-	{pkg: "projection/admin", internal: []string{"eventstore", "internal/ops/bulk", "internal/worker/registry", "internal/worker/service", "internal/versions", "internal/ops/viewcheck"}, external: [][]string{ids, pgx}},
-	{pkg: "projection/window", internal: withConsumerRuntime("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection", "projection/internal/..."), external: [][]string{ids, pgx}},
-	{pkg: "projection", internal: withConsumerRuntime("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection/internal/..."), external: [][]string{ids, pgx, syncTools, codecs}},
-	{pkg: "internal/flow", internal: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids}},
-	{pkg: "internal/worker/timers", internal: []string{"eventstore", "internal/worker/retry", "internal/worker/service"}, external: [][]string{ids, pgx, syncTools}},
-	{pkg: "saga", internal: withConsumerRuntime("internal/flow", "internal/worker/timers", "saga/admin", "saga/internal/..."), external: [][]string{ids, pgx, syncTools, codecs}},
-	{pkg: "saga/admin", internal: withConsumerRuntime("internal/ops/bulk", "internal/flow", "internal/worker/timers", "saga/internal/..."), external: [][]string{ids, pgx, syncTools, codecs}},
-	{pkg: "saga/internal/...", internal: withConsumerRuntime("internal/flow", "internal/evolution/shapecheck", "internal/worker/timers"), external: [][]string{ids, pgx, syncTools, codecs}},
-	{pkg: "outbox/internal/subscribe", internal: []string{"internal/worker/service"}, external: [][]string{watermill}},
-	{pkg: "outbox", internal: withConsumerRuntime("outbox/internal/subscribe"), external: [][]string{ids, pgx, syncTools, watermill}},
-	{pkg: "outbox/inbox", internal: withConsumerRuntime("outbox", "outbox/internal/subscribe"), external: [][]string{ids, pgx, syncTools, watermill}},
-	{pkg: "outbox/deadletter", internal: []string{"eventstore", "internal/ops/bulk", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service"}, external: [][]string{ids, pgx}},
+	{pkg: "eventstore/internal/codec", external: [][]string{ids, codecs}},
+	{pkg: "eventstore/memory", local: []string{"eventstore", "snapshot"}, external: [][]string{ids}},
 	{
-		pkg: "outbox/commands", internal: withConsumerRuntime("internal/pg/eventrows", "internal/flow", "internal/worker/logtail", "outbox", "aggregate", "aggregate/bus", "aggregate/admission"),
+		pkg: "eventstore/postgres",
+		local: []string{
+			"eventstore", "eventstore/postgres/internal/...", "internal/ctxvalue/prefetch", "internal/evolution/shapecheck",
+			"internal/ops/statussql", "internal/pg/eventrows", "internal/worker/logtail", "internal/worker/registry",
+			"internal/worker/service", "snapshot",
+		},
+		external: [][]string{ids, pgx, syncTools},
+	},
+	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{ids, pgx}},
+	{
+		pkg:      "eventstore/postgres/postgrestest",
+		local:    []string{"eventstore/postgres", "internal/testkit/pgserver"},
+		external: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}},
+	},
+	{
+		pkg: "eventstore/privacy/erasure",
+		local: []string{
+			"internal/ops/bulk", "internal/pg/eventrows", "internal/versions", "internal/worker/registry",
+			"internal/worker/service",
+		},
+		external: [][]string{pgx, {"golang.org/x/text"}},
+	},
+	{
+		pkg:      "eventstore/privacy/...",
+		local:    []string{"eventstore"},
+		external: [][]string{ids, pgx, caches, {"github.com/tink-crypto/tink-go/v2"}},
+	},
+	{pkg: "eventstore/protobuf/...", local: []string{"eventstore"}, external: [][]string{{protobuf}}},
+	{pkg: "snapshot", local: []string{"eventstore"}},
+	{pkg: "snapshot/snapshottest", local: []string{"snapshot", "eventstore"}, external: [][]string{ids, testTools}},
+
+	// Aggregates and commands.
+	{
+		pkg:      "aggregate",
+		local:    []string{"eventstore", "snapshot", "internal/ctxvalue/prefetch"},
+		external: [][]string{ids, syncTools, caches},
+	},
+	{pkg: "aggregate/admission", local: []string{"eventstore"}, external: [][]string{limiters}},
+	{
+		pkg:      "aggregate/aggregatetest",
+		local:    []string{"internal/testkit/cmptest", "aggregate", "eventstore", "snapshot"},
+		external: [][]string{ids, testTools},
+	},
+	{pkg: "aggregate/...", local: []string{"aggregate", "eventstore", "snapshot"}, external: [][]string{ids, syncTools}},
+
+	// Projections.
+	{
+		pkg:      "projection",
+		local:    withConsumerRuntime("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection/internal/..."),
+		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg: "projection/admin",
+		local: []string{
+			"eventstore", "internal/ops/bulk", "internal/ops/viewcheck", "internal/versions", "internal/worker/registry",
+			"internal/worker/service",
+		},
+		external: [][]string{ids, pgx},
+	},
+	{pkg: "projection/internal/mapping", local: []string{"eventstore", "projection/internal/wire"}, external: [][]string{pgx}},
+	{pkg: "projection/internal/wire", external: [][]string{ids}},
+	{pkg: "projection/projectiontest", local: []string{"projection", "eventstore"}, external: [][]string{ids, pgx, testTools}},
+	{
+		pkg: "projection/window",
+		local: withConsumerRuntime(
+			"internal/ops/viewcheck", "internal/versions", "internal/worker/handlertx", "projection",
+			"projection/internal/...",
+		),
+		external: [][]string{ids, pgx},
+	},
+	{
+		pkg:      "projection/...",
+		local:    []string{"projection", "eventstore", "internal/consumer", "internal/ops/viewcheck"},
 		external: [][]string{ids, pgx, syncTools, codecs},
 	},
 
-	// Broker adapters import their own client and no server.
-	{pkg: "internal/broker", internal: []string{"eventstore"}, external: [][]string{watermill}},
+	// Sagas. sagatest runs its crash scenarios on PostgreSQL, with a bus and a dispatcher.
+	{
+		pkg:      "saga",
+		local:    withConsumerRuntime("internal/flow", "internal/worker/timers", "saga/admin", "saga/internal/..."),
+		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg:      "saga/admin",
+		local:    withConsumerRuntime("internal/ops/bulk", "internal/flow", "internal/worker/timers", "saga/internal/..."),
+		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg:      "saga/internal/...",
+		local:    withConsumerRuntime("internal/flow", "internal/evolution/shapecheck", "internal/worker/timers"),
+		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg: "saga/sagatest",
+		local: []string{
+			"aggregate", "aggregate/bus", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest",
+			"eventstore/privacy", "internal/flow", "internal/testkit/cmptest", "internal/testkit/testscale",
+			"internal/worker/registry", "internal/worker/timers", "outbox", "outbox/commands", "outbox/deadletter", "saga",
+			"saga/admin", "saga/internal/...",
+		},
+		external: [][]string{ids, pgx, testTools},
+	},
+	{
+		pkg:      "saga/...",
+		local:    withConsumerRuntime("internal/worker/timers"),
+		external: [][]string{ids, pgx, syncTools, codecs, {"github.com/adhocore/gronx"}},
+	},
+
+	// Outbox, inbox, command queue and dead letters.
+	{pkg: "outbox", local: withConsumerRuntime("outbox/internal/subscribe"), external: [][]string{ids, pgx, syncTools, watermill}},
+	{
+		pkg: "outbox/commands",
+		local: withConsumerRuntime(
+			"aggregate", "aggregate/admission", "aggregate/bus", "internal/flow", "internal/pg/eventrows",
+			"internal/worker/logtail", "outbox",
+		),
+		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg: "outbox/deadletter",
+		local: []string{
+			"eventstore", "internal/ops/bulk", "internal/worker/parking", "internal/worker/registry",
+			"internal/worker/retry", "internal/worker/service",
+		},
+		external: [][]string{ids, pgx},
+	},
+	{
+		pkg:      "outbox/inbox",
+		local:    withConsumerRuntime("outbox", "outbox/internal/subscribe"),
+		external: [][]string{ids, pgx, syncTools, watermill},
+	},
+	{pkg: "outbox/internal/subscribe", local: []string{"internal/worker/service"}, external: [][]string{watermill}},
+
+	// Broker adapters.
 	brokerRule("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
 	brokerRule("kafka", watermill[0]+"-kafka", "github.com/IBM/sarama"),
 	brokerRule("rabbitmq", watermill[0]+"-amqp", "github.com/rabbitmq/amqp091-go"),
 	brokerRule("redisstream", watermill[0]+"-redisstream", "github.com/redis/go-redis"),
 	brokerRule("sqlqueue", watermill[0]+"-sql", pgx[0]),
 
-	// What tests import: the package it is for, the core, testing.
-	{pkg: "eventstore/eventstoretest", internal: []string{"eventstore", "internal/testkit/shapetest", "internal/testkit/testscale"}, external: [][]string{ids, testTools, syncTools}},
-	{pkg: "eventstore/postgres/postgrestest", internal: []string{"eventstore/postgres", "internal/testkit/pgserver"}, external: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}}},
-	{pkg: "snapshot/snapshottest", internal: []string{"snapshot", "eventstore"}, external: [][]string{ids, testTools}},
-	{pkg: "aggregate/aggregatetest", internal: []string{"internal/testkit/cmptest", "aggregate", "eventstore", "snapshot"}, external: [][]string{ids, testTools}},
-	{pkg: "projection/projectiontest", internal: []string{"projection", "eventstore"}, external: [][]string{ids, pgx, testTools}},
-	{
-		// Scenarios with crashes run on PostgreSQL, with a bus and a dispatcher.
-		pkg: "saga/sagatest", internal: []string{
-			"saga", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest", "eventstore/privacy", "aggregate", "aggregate/bus", "outbox",
-			"outbox/commands", "outbox/deadletter", "internal/testkit/cmptest", "internal/flow", "internal/worker/registry", "internal/worker/timers", "internal/testkit/testscale", "saga/admin", "saga/internal/...",
-		},
-		external: [][]string{ids, pgx, testTools},
-	},
-	{pkg: "outbox/outboxtest", internal: []string{"outbox", "eventstore"}, external: [][]string{ids, testTools, watermill}},
+	// Programs.
+	{pkg: "cmd/...", local: []string{"..."}, external: [][]string{{anyModule}}},
+	{pkg: "examples/...", local: []string{"..."}, external: [][]string{{anyModule}}},
 
-	// Plumbing and programs.
-	{pkg: "internal/testkit/pgserver", external: [][]string{pgx}},
-	{pkg: "internal/testkit/apptest", internal: append([]string{""}, library...), external: [][]string{pgx, watermill}},
-	{pkg: "internal/testkit/testscale"},
-	{pkg: "internal/testkit/shapetest"},
-	{pkg: "internal/testkit/cmptest", external: [][]string{testTools}},
-	{pkg: "internal/testkit/livetest", internal: []string{"eventstore/...", "internal/testkit/pgserver", "internal/testkit/testscale"}, external: [][]string{pgx, testTools}},
-	{pkg: "internal/worker/retry", internal: []string{"eventstore"}},
-	{pkg: "internal/worker/retry/retrytest", internal: []string{"eventstore", "internal/worker/retry"}},
+	// Internal packages outside the groups below.
+	{pkg: "internal/appview", local: []string{"eventstore", "aggregate/bus"}, external: [][]string{pgx}},
 	{pkg: "internal/backoff"},
-	{pkg: "internal/evolution/buildid"},
-	{pkg: "internal/sentinel"},
-	{pkg: "internal/worker/logtail", internal: []string{"eventstore"}, external: [][]string{syncTools}},
-	{pkg: "internal/safetext"},
-	{pkg: "internal/ctxvalue/keydetail"},
-	{pkg: "internal/pg/pagesize", internal: []string{"eventstore"}},
-	{pkg: "internal/pg/pgsql", external: [][]string{pgx}},
-	{pkg: "internal/privacy/personal", external: [][]string{ids, codecs}},
-	{pkg: "internal/privacy/keyring", external: [][]string{ids, pgx}},
-	{pkg: "internal/ctxvalue/replay"},
-	{pkg: "internal/instrument", internal: []string{"eventstore"}, external: [][]string{ids}},
-	{pkg: "internal/ctxvalue/prefetch", internal: []string{"eventstore", "snapshot"}},
-	{pkg: "internal/evolution/shape"},
-	{pkg: "internal/evolution/shapecheck", internal: []string{"eventstore", "internal/worker/registry"}, external: [][]string{pgx}},
-	{pkg: "internal/evolution/names", internal: []string{"internal/worker/registry", "internal/evolution/shapecheck"}, external: [][]string{pgx}},
+	{pkg: "internal/broker", local: []string{"eventstore"}, external: [][]string{watermill}},
+	{pkg: "internal/consumer", local: withConsumerRuntime("internal/worker/logtail"), external: [][]string{ids, pgx, syncTools}},
+	{pkg: "internal/control"},
+	{pkg: "internal/flow", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids}},
+	{pkg: "internal/instrument", local: []string{"eventstore"}, external: [][]string{ids}},
 	{pkg: "internal/roundtrip"},
-	{pkg: "internal/evolution/stored", internal: []string{"eventstore"}, external: [][]string{codecs}},
+	{pkg: "internal/safetext"},
+	{pkg: "internal/sentinel"},
+	{
+		pkg:      "internal/versions",
+		local:    []string{"eventstore", "internal/pg/eventrows", "internal/worker/parking", "internal/worker/registry"},
+		external: [][]string{ids, pgx},
+	},
+
+	// Values carried in a context.
+	{pkg: "internal/ctxvalue/keydetail"},
+	{pkg: "internal/ctxvalue/prefetch", local: []string{"eventstore", "snapshot"}},
+	{pkg: "internal/ctxvalue/replay"},
+
+	// Evolution of stored types.
+	{pkg: "internal/evolution/buildid"},
+	{
+		pkg:      "internal/evolution/names",
+		local:    []string{"internal/worker/registry", "internal/evolution/shapecheck"},
+		external: [][]string{pgx},
+	},
+	{pkg: "internal/evolution/shape"},
+	{pkg: "internal/evolution/shapecheck", local: []string{"eventstore", "internal/worker/registry"}, external: [][]string{pgx}},
+	{pkg: "internal/evolution/stored", local: []string{"eventstore"}, external: [][]string{codecs}},
 	{pkg: "internal/evolution/upcast"},
-	{pkg: "projection/internal/mapping", internal: []string{"eventstore", "projection/internal/wire"}, external: [][]string{pgx}},
-	{pkg: "projection/internal/wire", external: [][]string{ids}},
-	{pkg: "internal/checks/valuetest"},
+	{pkg: "internal/evolution/wording"},
+
+	// Operator queries and actions.
+	{
+		pkg:      "internal/ops/browse",
+		local:    []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/pg/eventrows", "outbox/commands"},
+		external: [][]string{ids, pgx, codecs, {protobuf}},
+	},
+	{pkg: "internal/ops/bulk", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/ops/finding"},
+	{
+		pkg:      "internal/ops/findingstore",
+		local:    []string{"eventstore", "eventstore/privacy/erasure", "internal/pg/eventrows"},
+		external: [][]string{pgx},
+	},
+	{
+		pkg: "internal/ops/overview",
+		local: []string{
+			"internal/ops/bulk", "internal/ops/findingstore", "internal/ops/statussql", "internal/versions",
+			"internal/worker/registry", "internal/worker/retry", "outbox/deadletter", "projection/admin", "saga/admin",
+			"saga/schedule",
+		},
+		external: [][]string{pgx},
+	},
+	{pkg: "internal/ops/statussql", local: []string{"internal/worker/registry"}},
+	{
+		pkg:      "internal/ops/viewcheck",
+		local:    withConsumerRuntime("internal/pg/eventrows", "internal/versions"),
+		external: [][]string{ids, pgx, syncTools},
+	},
+
+	// PostgreSQL helpers.
+	{pkg: "internal/pg/eventrows", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/pg/outage"},
+	{pkg: "internal/pg/pagesize", local: []string{"eventstore"}},
+	{pkg: "internal/pg/pgsql", external: [][]string{pgx}},
+
+	// Personal data.
+	{pkg: "internal/privacy/keyring", external: [][]string{ids, pgx}},
+	{pkg: "internal/privacy/personal", external: [][]string{ids, codecs}},
+
+	// Parts of background workers.
+	{pkg: "internal/worker/handlertx", local: withConsumerRuntime("internal/versions"), external: [][]string{pgx}},
+	{
+		pkg: "internal/worker/lease",
+		local: []string{
+			"eventstore", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry",
+			"internal/worker/service",
+		},
+		external: [][]string{pgx},
+	},
+	{pkg: "internal/worker/logtail", local: []string{"eventstore"}, external: [][]string{syncTools}},
+	{
+		pkg:      "internal/worker/parking",
+		local:    []string{"eventstore", "internal/worker/registry", "internal/worker/retry"},
+		external: [][]string{ids, pgx},
+	},
+	{pkg: "internal/worker/registry", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/worker/retry", local: []string{"eventstore"}},
+	{pkg: "internal/worker/retry/retrytest", local: []string{"eventstore", "internal/worker/retry"}},
+	{pkg: "internal/worker/service", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{pgx, syncTools}},
+	{
+		pkg:      "internal/worker/timers",
+		local:    []string{"eventstore", "internal/worker/retry", "internal/worker/service"},
+		external: [][]string{ids, pgx, syncTools},
+	},
+
+	// Helpers for this module's tests.
+	{pkg: "internal/testkit/apptest", local: append([]string{""}, library...), external: [][]string{pgx, watermill}},
+	{pkg: "internal/testkit/cmptest", external: [][]string{testTools}},
+	{
+		pkg:      "internal/testkit/livetest",
+		local:    []string{"eventstore/...", "internal/testkit/pgserver", "internal/testkit/testscale"},
+		external: [][]string{pgx, testTools},
+	},
+	{pkg: "internal/testkit/pgserver", external: [][]string{pgx}},
+	{pkg: "internal/testkit/shapetest"},
+	{pkg: "internal/testkit/testscale"},
+
+	// Checks of the whole module.
 	{pkg: "internal/checks/archtest"},
 	{pkg: "internal/checks/docs"},
 	{pkg: "internal/checks/e2e"},
 	{pkg: "internal/checks/release"},
-	{pkg: "internal/checks/release/...", internal: []string{"..."}, external: [][]string{pgx, syncTools, watermill}},
-	{pkg: "cmd/...", internal: []string{"..."}, external: [][]string{{anyModule}}},
-	{pkg: "examples/...", internal: []string{"..."}, external: [][]string{{anyModule}}},
-
-	// Parts that grow below the ones above, each with the rights of its parent.
-	{pkg: "eventstore/privacy/...", internal: []string{"eventstore"}, external: [][]string{ids, pgx, caches, {"github.com/tink-crypto/tink-go/v2"}}},
-	{pkg: "aggregate/...", internal: []string{"aggregate", "eventstore", "snapshot"}, external: [][]string{ids, syncTools}},
-	{pkg: "projection/...", internal: []string{"projection", "eventstore", "internal/consumer", "internal/ops/viewcheck"}, external: [][]string{ids, pgx, syncTools, codecs}},
-	{pkg: "saga/...", internal: withConsumerRuntime("internal/worker/timers"), external: [][]string{ids, pgx, syncTools, codecs, {"github.com/adhocore/gronx"}}},
-	{pkg: "telemetry/...", internal: []string{"..."}, external: [][]string{pgx, telemetry}},
+	{pkg: "internal/checks/release/...", local: []string{"..."}, external: [][]string{pgx, syncTools, watermill}},
+	{pkg: "internal/checks/valuetest"},
 }
 
-// neverReach lists what packages must not reach by any number of steps.
+// neverReach lists the dependencies that a package must not have, directly or indirectly.
 var neverReach = []struct{ pkg, prefix, why string }{
-	{"eventstore", pgx[0], "the core does not know PostgreSQL"},
-	{"eventstore/memory", pgx[0], "the engine in memory does not know PostgreSQL"},
-	{"snapshot", pgx[0], "the core does not know PostgreSQL"},
+	{"eventstore", pgx[0], "the core is independent of PostgreSQL"},
+	{"eventstore/memory", pgx[0], "the in-memory store is independent of PostgreSQL"},
+	{"snapshot", pgx[0], "the core is independent of PostgreSQL"},
 	{"aggregate", pgx[0], "a domain compiles without PostgreSQL"},
 	{"aggregate/aggregatetest", pgx[0], "a domain's tests run without PostgreSQL"},
-	{"aggregate/bus", pgx[0], "commands are handled without knowing PostgreSQL"},
-	{"aggregate/commandhttp", pgx[0], "an API is declared without knowing PostgreSQL"},
+	{"aggregate/bus", pgx[0], "the command bus is independent of PostgreSQL"},
+	{"aggregate/commandhttp", pgx[0], "the HTTP API is independent of PostgreSQL"},
 	{"", telemetry[0], "only programs that import package telemetry link OpenTelemetry"},
 	{"telemetry", telemetry[0] + "/sdk", "the application chooses the SDK"},
 	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},
 	{"aggregate/aggregatetest", protobuf, "a domain and its tests compile without protobuf"},
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
 	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
-	{"saga", module + "aggregate", "sagas declare the one method that they need"},
+	{"saga", module + "aggregate", "sagas send commands through an interface"},
 	{"outbox", module + "eventstore/postgres", "the relay takes the log as an interface"},
 	{"examples/ledger/journal", pgx[0], "a domain compiles without PostgreSQL"},
 	{"examples/ledger/account", pgx[0], "a domain compiles without PostgreSQL"},
@@ -214,33 +372,33 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"examples/checkout/stock", pgx[0], "a domain compiles without PostgreSQL"},
 }
 
-// restrictedModules lists foreign modules that few packages import, each with what is below it.
+// restrictedModules lists third-party modules that only the given packages and their subpackages may import.
 var restrictedModules = []struct {
 	prefix string
 	pkgs   []string
-	tests  []string // packages whose tests may too
+	tests  []string // further packages that may import the module in their tests
 }{
 	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
-	// Programs choose a broker, and measure with one; nothing else of the product knows that there is any.
+	// Only App, the outbox packages, programs and test helpers use a message broker.
 	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/checks/release", "internal/checks/e2e", "internal/testkit/apptest"}, []string{"projection", "saga"}},
 }
 
+// ruleFor returns the first rule that matches pkg.
 func ruleFor(pkg string) (rule, bool) {
 	for _, r := range rules {
-		if r.pkg == pkg || strings.HasSuffix(r.pkg, "/...") && within(pkg, strings.TrimSuffix(r.pkg, "/...")) {
+		if r.pkg == pkg || matchesTree(pkg, r.pkg) {
 			return r, true
 		}
 	}
 	return rule{}, false
 }
 
-// allows says whether the rule lets a package import a path that is not of the
-// standard library.
+// allows reports whether the rule permits importing path, which must not be in the standard library.
 func (r rule) allows(path string) bool {
 	if own, ok := strings.CutPrefix(path+"/", module); ok {
 		own = strings.TrimSuffix(own, "/")
-		return slices.ContainsFunc(r.internal, func(m string) bool {
-			return m == "..." || m == own || strings.HasSuffix(m, "/...") && within(own, strings.TrimSuffix(m, "/..."))
+		return slices.ContainsFunc(r.local, func(m string) bool {
+			return m == "..." || m == own || matchesTree(own, m)
 		}) || matchesTree(own, r.pkg) || slices.Contains(basics, own)
 	}
 	for _, group := range r.external {
@@ -253,21 +411,22 @@ func (r rule) allows(path string) bool {
 	return false
 }
 
-// matchesTree lets the packages of one wide rule import each other.
-func matchesTree(own, pkg string) bool {
-	return strings.HasSuffix(pkg, "/...") && within(own, strings.TrimSuffix(pkg, "/..."))
+// matchesTree reports whether pattern has the form "x/..." and pkg is x or a package below it.
+func matchesTree(pkg, pattern string) bool {
+	root, ok := strings.CutSuffix(pattern, "/...")
+	return ok && within(pkg, root)
 }
 
-// within says whether a path is a prefix's or below it.
+// within reports whether path equals prefix or is below it.
 func within(path, prefix string) bool {
 	return path == prefix || strings.HasPrefix(path, prefix+"/")
 }
 
-// isStandard says whether an import path is of the standard library.
+// isStandard reports whether path is in the standard library.
 func isStandard(path string) bool {
 	first, _, _ := strings.Cut(path, "/")
 	return !strings.Contains(first, ".")
 }
 
-// isTestKit says whether a package is made for tests, by its name.
+// isTestKit reports whether a package's name marks it as a helper for tests.
 func isTestKit(pkg string) bool { return strings.HasSuffix(pkg, "test") }
