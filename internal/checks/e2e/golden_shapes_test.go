@@ -24,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// These types are successive versions of one stored type.
+// These are successive versions of one stored type.
 type (
 	goldenAmount struct{ Amount int64 }
 	goldenSum    struct{ Sum int64 }

@@ -16,7 +16,7 @@ import (
 
 type untaggedJoin struct{ Member, Email string }
 
-// appendAs starts a release whose only event type is E, appends event, and returns what the release logged.
+// appendAs starts a release whose only event type is E, appends event, and returns the log of the release.
 func appendAs[E any](fx privacyFixture, id string, event E) (string, error) {
 	var log strings.Builder
 	app := daybook.New(fx.pool, daybook.Config{

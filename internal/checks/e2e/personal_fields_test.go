@@ -60,8 +60,8 @@ func greetingSaga[S any](begin func(memberJoined) S, greet func(S) greetMember) 
 	})
 }
 
-// greeter registers a view and one saga of each kind that all use an email address. It records the address that each
-// greeting command receives.
+// greeter registers a view and one saga of each kind, all of which use an email address. It records the address
+// that each greeting command receives.
 type greeter struct{ greeted sync.Map }
 
 func (c *greeter) register(app *daybook.App) {

@@ -262,7 +262,7 @@ func TestShapesCheckDoesNotGrowWithTheLog(t *testing.T) {
 	for i, catalog := range []*eventstore.Catalog{finePaid[paidAmount](), finePaid[paidNoted](), finePaid[paidSum](renameAmount, eventstore.DropField(1, "Note"))} {
 		f.deploy(catalog)
 		if n := rows.Swap(0); n < 1000 || n > 1050 {
-			t.Errorf("release %d read %d rows, want one sample of 1000", i, n)
+			t.Errorf("release %d read %d rows, want about 1000", i, n)
 		}
 	}
 }

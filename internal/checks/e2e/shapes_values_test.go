@@ -62,7 +62,7 @@ func TestShapesCatchARemovedEnumMember(t *testing.T) {
 	cfg.ConnConfig.Tracer = rows
 	f.pool = livetest.Connect(t, cfg)
 	if f.deploy(catalog); rows.Load() > 1050 {
-		t.Errorf("a restart read %d rows, want only the latest 1000 events and the recorded sample", rows.Load())
+		t.Errorf("a restart read %d rows, want at most 1000 events and the recorded sample", rows.Load())
 	}
 	*known = []string{"card"}
 	f.wantRefused(catalog, `field "Amount"`, "position 1202", "unmarshal method")

@@ -33,18 +33,6 @@ func amountWindow(name string, windows window.Windows, key func(projection.Event
 		func(n int, _ projection.Event[amountSet]) (int, error) { return n + 1, nil })}})
 }
 
-func wantCurrentFindings(t *testing.T, app *daybook.App, want ...string) {
-	t.Helper()
-	found, err := app.Findings(t.Context())
-	var got []string
-	for _, f := range found {
-		got = append(got, f.ID())
-	}
-	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("findings are %q (error %v), want %q", got, err, want)
-	}
-}
-
 func TestKeyCollisionsAndWeekAlignmentAreReportedAtStart(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -73,10 +61,10 @@ func TestAuditsFindMergedStreamsAndChangedRows(t *testing.T) {
 	app := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
 	apptest.PlaceOrder(t, app, "1")
 	livetest.Check(t, apptest.WaitIdle(t, app))
-	wantCurrentFindings(t, app)
+	wantFindingIDs(t, app)
 
 	livetest.Exec(t, pool, "DELETE FROM readmodels."+apptest.OrderStatus.Name+"_v1")
-	wantCurrentFindings(t, app, "view-differs-from-replay:"+apptest.OrderStatus.Name)
+	wantFindingIDs(t, app, "view-differs-from-replay:"+apptest.OrderStatus.Name)
 
 	placed, err := apptest.Events.Encode(apptest.Placed{})
 	livetest.Check(t, err)
@@ -121,7 +109,7 @@ func TestErasureCausesNoAuditFinding(t *testing.T) {
 	}()
 	livetest.Eventually(t, "the erasure completes", func() bool {
 		done := len(forgotten) > 0
-		wantCurrentFindings(t, app.App)
+		wantFindingIDs(t, app.App)
 		return done
 	})
 	livetest.Check(t, <-forgotten)
