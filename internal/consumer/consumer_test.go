@@ -38,7 +38,7 @@ func TestClassify(t *testing.T) {
 		"lock timeout":          {code("55P03"), false, classOutage, classOutage},
 		"standby":               {code("25006"), false, classOutage, classOutage},
 		"statement timeout":     {code("57014"), false, classFailure, classFailure},
-		"rested too long":       {code("25P03"), true, classFailure, classFailure},
+		"idle in transaction":   {code("25P03"), true, classFailure, classFailure},
 		"older than the schema": {code("DB006"), false, classOutage, classOutage},
 		"unique":                {code("23505"), false, classFailure, classFailure},
 		"syntax":                {code("42601"), false, classFailure, classFailure},
@@ -53,11 +53,11 @@ func TestClassify(t *testing.T) {
 		"timed out by handler":  {context.DeadlineExceeded, true, classOutage, classFailure},
 	} {
 		if got := classify(c.err, c.dead); got != c.want {
-			t.Errorf("%s: classify gives %d, want %d", name, got, c.want)
+			t.Errorf("%s: classify returned %d, want %d", name, got, c.want)
 		}
 		own, _ := errors.AsType[*pgconn.PgError](c.err)
 		if got := classifyHandler(c.err, connStatus{dead: c.dead, rejected: own}); got != c.handler {
-			t.Errorf("%s: classifyHandler gives %d, want %d", name, got, c.handler)
+			t.Errorf("%s: classifyHandler returned %d, want %d", name, got, c.handler)
 		}
 	}
 }
@@ -66,16 +66,16 @@ func TestSignals(t *testing.T) {
 	t.Parallel()
 	here := signalKey{Ref{"s", "signals", 1}, 0, uuid.New()}
 	if _, moves := ReachedBy(here.ref, here.epoch); moves != nil {
-		t.Error("nobody works, and there is a channel")
+		t.Error("got a channel without a worker, want nil")
 	}
 	signals.enter(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(3)), Home: "a"})
 	signals.enter(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(4)), Home: "b"}) // takes over
 	if _, moves := ReachedBy(here.ref, uuid.New()); moves != nil {
-		t.Error("another store's worker answers")
+		t.Error("got a channel for another store's epoch, want nil")
 	}
 	p, moves := ReachedBy(here.ref, here.epoch)
 	if p.Applied.Floor() != eventstore.PositionAt(4) || p.Home != "b" || moves == nil {
-		t.Errorf("progress is %v %v", p, moves)
+		t.Errorf("got progress %v and channel %v, want the second worker's progress and a channel", p, moves)
 	}
 	signals.move(here, Reached{Applied: lease.ProgressAt(eventstore.PositionAt(9)), Home: "b"})
 	<-moves
@@ -86,7 +86,7 @@ func TestSignals(t *testing.T) {
 	signals.leave(here)
 	<-moves
 	if _, moves := ReachedBy(here.ref, here.epoch); moves != nil {
-		t.Error("everybody has left, and there is a channel")
+		t.Error("got a channel after all workers have left, want nil")
 	}
 }
 
@@ -106,7 +106,7 @@ func TestHandlerErrorHasNoPayload(t *testing.T) {
 		}
 	}
 	if strings.Contains(text, "secret") || !errors.Is(e, io.EOF) {
-		t.Errorf("the text is %q", text)
+		t.Errorf("got %q, want an error that omits the payload and wraps io.EOF", text)
 	}
 }
 
@@ -115,6 +115,6 @@ func TestInside(t *testing.T) {
 	a, b := Ref{"s", "a", 1}, Ref{"s", "a", 2}
 	ctx := markInside(t.Context(), a)
 	if !Inside(ctx, a) || Inside(ctx, b) || Inside(t.Context(), a) {
-		t.Error("a context belongs to the wrong consumer")
+		t.Error("Inside must be true only for the consumer that marked the context")
 	}
 }

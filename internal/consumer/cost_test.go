@@ -14,51 +14,48 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// counter counts what a pool sends.
-type counter struct{ n atomic.Int64 }
+// statementCounter is a pgx tracer that counts statements.
+type statementCounter struct{ n atomic.Int64 }
 
-// TraceQueryStart implements [pgx.QueryTracer].
-func (c *counter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
 	c.n.Add(1)
 	return ctx
 }
 
-// TraceQueryEnd implements [pgx.QueryTracer].
-func (c *counter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (c *statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-// TraceBatchStart implements [pgx.BatchTracer].
-func (c *counter) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
+func (c *statementCounter) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
 	return ctx
 }
 
-// TraceBatchQuery implements [pgx.BatchTracer].
-func (c *counter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) { c.n.Add(1) }
+func (c *statementCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {
+	c.n.Add(1)
+}
 
-// TraceBatchEnd implements [pgx.BatchTracer].
-func (c *counter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
+func (c *statementCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
 
-// setAside makes n sequences wait for people, as if their first events had failed.
-func (w *world) setAside(n int) {
+// parkKeys inserts n parked keys, as if their first events had failed.
+func (w *world) parkKeys(n int) {
 	w.t.Helper()
 	w.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)
 	        SELECT $1, 1, 's-parked' || i, 0, 'parked', 1, 1 FROM generate_series(1, $2::int) AS i`, testConsumer, n)
 }
 
-// What is set aside costs the others no statement: only batches that pass by something send three more, however many
-// sequences that concerns.
-func TestSetAsideCostsTheOthersNoStatement(t *testing.T) {
+// Blocked keys add no statement to a batch of other keys. A batch that skips events sends three more statements,
+// regardless of the number of keys.
+func TestBlockedKeysAddNoStatements(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.append("first", "v")
 	many := testscale.N(10_000)
-	w.setAside(many)
-	c := &counter{}
+	w.parkKeys(many)
+	c := &statementCounter{}
 	cfg := w.pool.Config()
 	cfg.ConnConfig.Tracer = c
 	traced := &world{t: t, pool: newPool(t, cfg), store: w.store}
-	b := &batches{}
+	b := &batchObserver{}
 	traced.run(traced.worker(Config{Observer: b, Lease: time.Hour}))
-	per := func(keys ...string) int64 {
+	statementsFor := func(keys ...string) int64 {
 		var all []eventstore.Write
 		for _, key := range keys {
 			all = append(all, eventstore.To(eventstore.StreamID{Category: "s", ID: key}, eventstore.AnyVersion,
@@ -70,28 +67,27 @@ func TestSetAsideCostsTheOthersNoStatement(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range r.Token.Marks() {
-			w.reaches(m.Position)
+			w.waitForCheckpoint(m.Position)
 		}
-		w.eventually("it is told", func() bool { return len(b.sizes()) > batch })
+		w.eventually("the batch is observed", func() bool { return len(b.sizes()) > batch })
 		return c.n.Load() - before
 	}
-	per("warm")
-	healthy := per("x", "y")
-	const own = 2 + 2 + 2 // BEGIN and settings, two inserts, fence and COMMIT
-	if healthy > own+1 {  // and perhaps a look for redrives, once a second
-		t.Errorf("a batch with %d sequences set aside sends %d statements, want %d", many, healthy, own)
+	statementsFor("warm")
+	healthy := statementsFor("x", "y")
+	const base = 2 + 2 + 2 // BEGIN and settings, two inserts, fence and COMMIT
+	if healthy > base+1 {  // the poll for redrives may add one
+		t.Errorf("batch with %d blocked keys: got %d statements, want %d", many, healthy, base)
 	}
-	if passing := per("x", "y", "parked1", "parked2", "parked3", "parked4"); passing > own+3+1 {
-		t.Errorf("a batch that passes by four events sends %d statements, want %d", passing, own+3)
+	if skipping := statementsFor("x", "y", "parked1", "parked2", "parked3", "parked4"); skipping > base+3+1 {
+		t.Errorf("batch that skips four events: got %d statements, want %d", skipping, base+3)
 	}
-	if n := ask[int](w, "SELECT sum(queued)::int FROM daybook.parked"); n != 4 {
-		t.Errorf("%d events are counted, want 4", n)
+	if n := queryValue[int](w, "SELECT sum(queued)::int FROM daybook.parked"); n != 4 {
+		t.Errorf("got %d queued events, want 4", n)
 	}
 }
 
-// BenchmarkSetAside measures what sequences that are set aside cost the others: none of 20,000 events is of them, or every
-// tenth.
-func BenchmarkSetAside(b *testing.B) {
+// BenchmarkBlockedKeys measures how blocked keys slow down 20,000 events, of which none or every tenth is skipped.
+func BenchmarkBlockedKeys(b *testing.B) {
 	for _, c := range []struct{ parked, every int }{{0, 0}, {10_000, 0}, {10_000, 10}} {
 		b.Run(fmt.Sprintf("parked=%d/passed=%d", c.parked, c.every), func(b *testing.B) {
 			w := newWorld(b)
@@ -117,17 +113,17 @@ func BenchmarkSetAside(b *testing.B) {
 					}
 				}
 			}
-			w.setAside(c.parked)
+			w.parkKeys(c.parked)
 			var took time.Duration
 			for b.Loop() {
 				w.exec("UPDATE daybook.segments SET floor = 0")
 				var began time.Time
-				stop := w.run(New(Spec{Ref: testRef, Applier: pure{}}, w.store.Log(), Config{Probe: func(place string) {
-					if place == lease.ProbeTaken { // once what is set aside has been read
+				stop := w.run(New(Spec{Ref: testRef, Applier: noopApplier{}}, w.store.Log(), Config{Probe: func(point string) {
+					if point == lease.ProbeTaken { // the blocked keys are loaded by now
 						began = time.Now()
 					}
 				}}))
-				w.reaches(at)
+				w.waitForCheckpoint(at)
 				took += time.Since(began)
 				stop()
 			}
@@ -136,17 +132,15 @@ func BenchmarkSetAside(b *testing.B) {
 	}
 }
 
-// pure has no effects.
-type pure struct{}
+// noopApplier is an [Applier] and a [Plan] without effects.
+type noopApplier struct{}
 
-// Plan implements [Applier].
-func (pure) Plan(context.Context, []eventstore.RecordedEvent) (Plan, error) { return pure{}, nil }
+func (noopApplier) Plan(context.Context, []eventstore.RecordedEvent) (Plan, error) {
+	return noopApplier{}, nil
+}
 
-// Relaxed implements [Applier].
-func (pure) Relaxed() bool { return true }
+func (noopApplier) Relaxed() bool { return true }
 
-// Load implements [Plan].
-func (pure) Load(*pgx.Batch) {}
+func (noopApplier) Load(*pgx.Batch) {}
 
-// Apply implements [Plan].
-func (pure) Apply(context.Context, pgx.Tx, *pgx.Batch) error { return nil }
+func (noopApplier) Apply(context.Context, pgx.Tx, *pgx.Batch) error { return nil }

@@ -33,15 +33,16 @@ func TestHandlerMayOutlastTheLease(t *testing.T) {
 			for range 2 {
 				w.run(w.worker(Config{Lease: time.Second, Classify: permanent}))
 			}
-			w.reaches(w.append("a", "slow"))
-			if got := w.seen(); !slices.Equal(got, []string{"slow"}) {
-				t.Errorf("applied %q\n%s", got, w.picture())
+			w.waitForCheckpoint(w.append("a", "slow"))
+			if got := w.appliedValues(); !slices.Equal(got, []string{"slow"}) {
+				t.Errorf("got applied values %q, want the event once\n%s", got, w.dump())
 			}
 		})
 	}
 }
 
-// The first owner freezes with a row lock that the second needs. The server would wait for two hours.
+// The first owner freezes while it holds a row lock that the second owner needs. The server's timeouts would release
+// the lock only after two hours.
 func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -55,8 +56,8 @@ func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
 		case <-t.Context().Done():
 		}
 	})
-	first := w.worker(Config{Lease: time.Hour, Timeout: time.Hour, Classify: permanent, Probe: func(place string) {
-		if place == ProbeApplied {
+	first := w.worker(Config{Lease: time.Hour, Timeout: time.Hour, Classify: permanent, Probe: func(point string) {
+		if point == ProbeApplied {
 			freeze()
 		}
 	}})
@@ -65,10 +66,10 @@ func TestNewOwnerEvictsFrozenTransaction(t *testing.T) {
 	<-frozen
 	w.exec("UPDATE daybook.segments SET expires_at = '-infinity'")
 	w.run(w.worker(Config{Lease: time.Second, Classify: permanent}))
-	w.reaches(at)
+	w.waitForCheckpoint(at)
 	close(thaw)
 	stop()
-	if got := w.seen(); !slices.Equal(got, []string{"once"}) || w.state("a") != "" {
-		t.Errorf("applied %q\n%s", got, w.picture())
+	if got := w.appliedValues(); !slices.Equal(got, []string{"once"}) || w.keyState("a") != "" {
+		t.Errorf("got applied values %q, want the event once and no blocked key\n%s", got, w.dump())
 	}
 }

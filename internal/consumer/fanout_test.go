@@ -27,7 +27,7 @@ const fleetSize = 20
 // fleet is a store with many consumers, and a record of the statements that they send in pgx batches.
 type fleet struct {
 	*world
-	counter
+	statementCounter
 	traced *pgxpool.Pool
 	refs   []registry.Ref
 	mu     sync.Mutex
@@ -54,19 +54,19 @@ func (f *fleet) TraceBatchQuery(_ context.Context, _ *pgx.Conn, data pgx.TraceBa
 	f.sent = append(f.sent, data)
 }
 
-// count returns the number of statements that contain sql, their rows, and the most rows of one.
-func (f *fleet) count(sql string) (statements, rows, most int64) {
+// count returns the number of statements that contain sql, their total rows, and the largest row count among them.
+func (f *fleet) count(sql string) (statements, rows, maxRows int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, q := range f.sent {
 		if n := q.CommandTag.RowsAffected(); strings.Contains(q.SQL, pgsql.Expand(sql, "")) {
-			statements, rows, most = statements+1, rows+n, max(most, n)
+			statements, rows, maxRows = statements+1, rows+n, max(maxRows, n)
 		}
 	}
-	return statements, rows, most
+	return statements, rows, maxRows
 }
 
-func (f *fleet) open() *service.Pool {
+func (f *fleet) openPool() *service.Pool {
 	pool, err := service.Open(f.traced, f.traced.Config(), service.MinConns)
 	livetest.Check(f.t, err)
 	f.t.Cleanup(pool.Close)
@@ -77,20 +77,20 @@ func (f *fleet) open() *service.Pool {
 func (f *fleet) start(cfg Config, types ...string) *service.Pool {
 	var workers []*Worker
 	for _, ref := range f.refs {
-		workers = append(workers, New(Spec{Ref: Ref(ref), Applier: pure{}, Filter: eventstore.Filter{Types: types}}, f.store.Log(), cfg))
+		workers = append(workers, New(Spec{Ref: Ref(ref), Applier: noopApplier{}, Filter: eventstore.Filter{Types: types}}, f.store.Log(), cfg))
 	}
-	pool := f.open()
+	pool := f.openPool()
 	livetest.Start(f.t, func(ctx context.Context) error { return Run(ctx, pool, workers...) })
 	return pool
 }
 
-func (f *fleet) allReach(p eventstore.Position) {
+func (f *fleet) waitForAllCheckpoints(p eventstore.Position) {
 	f.eventually("all checkpoints reach "+p.String(), func() bool {
-		return ask[int](f.world, "SELECT count(*)::int FROM daybook.segments WHERE floor >= $1", p.Ordinal()) == fleetSize
+		return queryValue[int](f.world, "SELECT count(*)::int FROM daybook.segments WHERE floor >= $1", p.Ordinal()) == fleetSize
 	})
 }
 
-func (f *fleet) takeAll() (requests []registry.LeaseRequest) {
+func (f *fleet) takeAllLeases() (requests []registry.LeaseRequest) {
 	for _, ref := range f.refs {
 		l := registry.Lease{Ref: ref, Owner: "test", Duration: time.Hour}
 		_, err := l.Take(f.t.Context(), f.pool)
@@ -100,11 +100,11 @@ func (f *fleet) takeAll() (requests []registry.LeaseRequest) {
 	return requests
 }
 
-// oneStatement waits until a single statement of op has served n consumers.
-func (f *fleet) oneStatement(name string, op registry.LeaseOp, n int64) {
-	f.eventually("one statement serves all: "+name, func() bool {
-		_, _, most := f.count(string(op))
-		return most == n
+// waitForSharedStatement waits until a single statement of op has served n consumers.
+func (f *fleet) waitForSharedStatement(name string, op registry.LeaseOp, n int64) {
+	f.eventually("one statement serves all consumers: "+name, func() bool {
+		_, _, maxRows := f.count(string(op))
+		return maxRows == n
 	})
 }
 
@@ -112,14 +112,14 @@ func TestFanoutReadsEachEventOnce(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
 	f.start(Config{})
-	f.allReach(f.append("first", "v"))
+	f.waitForAllCheckpoints(f.append("first", "v"))
 	_, before, _ := f.count("bytes_before")
 	for range 5 {
 		f.append("a", "1", "2", "3")
-		f.allReach(f.append("b", "4"))
+		f.waitForAllCheckpoints(f.append("b", "4"))
 	}
 	if _, rows, _ := f.count("bytes_before"); rows-before != 5*4 {
-		t.Errorf("%d rows read for 20 events", rows-before)
+		t.Errorf("got %d rows read, want 20", rows-before)
 	}
 }
 
@@ -155,27 +155,27 @@ func TestFanoutAdvancesIdleCheckpointsTogether(t *testing.T) {
 	f.start(Config{Lease: time.Hour}, "never.appended")
 	f.eventually("an append costs at most two checkpoint statements", func() bool {
 		before, _, _ := f.count(string(registry.Advance))
-		f.allReach(f.append("a", "v"))
-		after, _, most := f.count(string(registry.Advance))
-		return after-before <= 2 && most >= fleetSize/2
+		f.waitForAllCheckpoints(f.append("a", "v"))
+		after, _, maxRows := f.count(string(registry.Advance))
+		return after-before <= 2 && maxRows >= fleetSize/2
 	})
 	if _, rows, _ := f.count("bytes_before"); rows != 0 {
-		t.Errorf("%d events were read for nobody", rows)
+		t.Errorf("got %d events read, want 0 because no consumer selects them", rows)
 	}
 }
 
 func TestFanoutStandbyPollsOnOneConnection(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
-	f.takeAll()
+	f.takeAllLeases()
 	pool := f.start(Config{Lease: 100 * time.Millisecond})
 	f.eventually("several rounds of polls", func() bool {
 		_, rows, _ := f.count(string(registry.Poll))
 		return rows > 3*fleetSize
 	})
-	f.oneStatement("poll", registry.Poll, fleetSize)
+	f.waitForSharedStatement("poll", registry.Poll, fleetSize)
 	if n := pool.Work.Stat().NewConnsCount() + pool.Background.Stat().NewConnsCount(); n != 0 {
-		t.Errorf("a standby opened %d connections besides the reserve", n)
+		t.Errorf("got %d connections besides the lease connection, want 0", n)
 	}
 }
 
@@ -186,16 +186,16 @@ func TestFanoutRenewsBesideALockedRow(t *testing.T) {
 	f.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)
 	        SELECT consumer, 1, 's-parked', 0, 'parked', 1, 1 FROM daybook.consumers`)
 	f.start(Config{Lease: 3 * time.Second})
-	f.allReach(f.append("a", "v"))
-	f.oneStatement("redrive poll", registry.PollParked, fleetSize)
-	f.lock("c0")
-	since := ask[time.Time](f.world, "SELECT max(expires_at) FROM daybook.segments")
+	f.waitForAllCheckpoints(f.append("a", "v"))
+	f.waitForSharedStatement("redrive poll", registry.PollParked, fleetSize)
+	f.lockSegment("c0")
+	since := queryValue[time.Time](f.world, "SELECT max(expires_at) FROM daybook.segments")
 	f.eventually("one transaction renews all other leases", func() bool {
-		return ask[bool](f.world, "SELECT count(*) = $2 AND count(DISTINCT xmin::text) = 1 FROM daybook.segments WHERE expires_at > $1", since, fleetSize-1)
+		return queryValue[bool](f.world, "SELECT count(*) = $2 AND count(DISTINCT xmin::text) = 1 FROM daybook.segments WHERE expires_at > $1", since, fleetSize-1)
 	})
 }
 
-func (f *fleet) lock(consumer string) {
+func (f *fleet) lockSegment(consumer string) {
 	tx, err := f.pool.Begin(f.t.Context())
 	livetest.Check(f.t, err)
 	f.t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
@@ -206,16 +206,16 @@ func (f *fleet) lock(consumer string) {
 func TestFanoutBatchesKeepTheFence(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t)
-	requests := f.takeAll()[:7]
+	requests := f.takeAllLeases()[:7]
 	for i, change := range []string{"epoch = epoch + 1", "timeline = timeline + 1", "parked_rev = 1", "floor = 3"} {
 		f.exec("UPDATE daybook.segments SET "+change+" WHERE consumer = $1", f.refs[i].Name)
 	}
 	f.exec("UPDATE daybook.consumers SET state = 'paused' WHERE consumer = 'c4'")
-	f.lock("c5")
+	f.lockSegment("c5")
 	const no, ok = registry.NoRow, registry.OK
 	expect := func(name string, op registry.LeaseOp, want ...registry.LeaseResult) {
 		if got, err := op.Run(t.Context(), f.pool, requests...); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
 		}
 	}
 	expect("advance", registry.Advance, no, no, no, no, ok, no, ok)
@@ -243,7 +243,7 @@ func TestFanoutPacesOnlySaturatedViews(t *testing.T) {
 			events[i].RecordedAt = time.UnixMicro(int64(i / 3))
 		}
 		if got := pauseAfter(events, c.interval, c.took, c.others); got != c.want {
-			t.Errorf("%s: pause %v, want %v", name, got, c.want)
+			t.Errorf("%s: got pause %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -20,68 +20,68 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// hangTimeout is the Config.Timeout of tests that count hung handlers. A batch must apply its healthy events within it to
-// reach the one that hangs.
+// hangTimeout is the Config.Timeout of tests that count hung handlers. It must be long enough for a batch to apply the
+// healthy events before the hanging one.
 const hangTimeout = time.Second
 
-// hangs makes the handler of some values hang until they are let go, whatever their contexts say.
-type hangs struct {
-	let   chan struct{}
-	began atomic.Int32
-	late  func(tx pgx.Tx) // what it does then
+// hangingHandler blocks on certain payloads until it is released, and ignores its context.
+type hangingHandler struct {
+	released     chan struct{}
+	calls        atomic.Int32
+	afterRelease func(tx pgx.Tx) // runs after the release
 }
 
-func (w *world) hanging(values ...string) *hangs {
-	h := &hangs{let: make(chan struct{})}
+func (w *world) hangOn(values ...string) *hangingHandler {
+	h := &hangingHandler{released: make(chan struct{})}
 	w.handle = func(_ context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
 		for _, v := range values {
 			if string(e.Data) == v {
-				h.began.Add(1)
+				h.calls.Add(1)
 				select {
-				case <-h.let:
+				case <-h.released:
 					return nil
 				default:
 				}
-				<-h.let
-				if h.late != nil {
-					h.late(tx)
+				<-h.released
+				if h.afterRelease != nil {
+					h.afterRelease(tx)
 				}
 			}
 		}
 		return nil
 	}
-	w.t.Cleanup(h.end)
+	w.t.Cleanup(h.release)
 	return h
 }
 
-// end lets all go that hang, and all that come.
-func (h *hangs) end() {
+// release unblocks all current and future calls.
+func (h *hangingHandler) release() {
 	select {
-	case <-h.let:
+	case <-h.released:
 	default:
-		close(h.let)
+		close(h.released)
 	}
 }
 
-func (w *world) nothingHangs(c *abandoned) {
+func (w *world) waitForAbandoned(c *abandoned) {
 	w.t.Helper()
-	w.eventually("the handlers end", func() bool {
+	w.eventually("the abandoned handlers return", func() bool {
 		return len(c.Hung()) == 0
 	})
 }
 
-// bounded is a registry of a test's own.
-func bounded(most int) *abandoned { return &abandoned{limit: most} }
+// abandonedLimit returns a private tracker of abandoned handlers with the given limit.
+func abandonedLimit(limit int) *abandoned { return &abandoned{limit: limit} }
 
-// R-LB06: one handler hangs for ever and ignores the end of its context. All others take effect, it is named, and it is
-// released when it ends at last. What it writes then is nowhere.
-func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
+// One handler hangs and ignores its context. All other events are applied, and the status reports the handler. Its key
+// is released after the handler returns, and its late writes are not committed.
+func TestHungHandlerBlocksOnlyItsKey(t *testing.T) {
 	testscale.Long(t)
 	w := newWorld(t)
 	w.append("warm", "up")
 	before := goleak.IgnoreCurrent()
-	h := w.hanging("hung")
-	h.late = func(tx pgx.Tx) {
+	h := w.hangOn("hung")
+	h.afterRelease = func(tx pgx.Tx) {
 		_, _ = tx.Exec(context.Background(), "INSERT INTO seen (position, key, value) VALUES (0, 'late', 'late')")
 		_, _ = tx.Exec(context.Background(), "COMMIT")
 	}
@@ -92,42 +92,42 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 		}
 		at = w.append(fmt.Sprint("k", i), fmt.Sprint(i))
 	}
-	var said livetest.LogBuffer
-	calls := bounded(10)
-	worker := w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, calls: calls, Logger: said.Logger()})
+	var logs livetest.LogBuffer
+	calls := abandonedLimit(10)
+	worker := w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, calls: calls, Logger: logs.Logger()})
 	stop := w.run(worker)
-	w.reaches(at)
-	if n := len(w.seen()); n != 101 {
-		t.Errorf("%d of 101 took effect", n)
+	w.waitForCheckpoint(at)
+	if n := len(w.appliedValues()); n != 101 {
+		t.Errorf("got %d applied events, want 101", n)
 	}
-	w.becomes("hung", "retrying")
-	if l := w.letter("hung"); l.Kind != "transient" || l.Attempts != 1 || !strings.Contains(l.Errors[0], "handler still runs") {
-		t.Errorf("the letter is %+v", l)
+	w.waitForKeyState("hung", "retrying")
+	if l := w.deadLetter("hung"); l.Kind != "transient" || l.Attempts != 1 || !strings.Contains(l.Errors[0], "handler still runs") {
+		t.Errorf("got dead letter %+v, want one transient failure for the hung handler", l)
 	}
 	if s := worker.Status(); s.State != lease.Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run, that of ") {
-		t.Errorf("the status is %+v", s)
+		t.Errorf("got status %+v, want running with two hung handlers", s)
 	}
-	if !strings.Contains(said.String(), "its transaction cannot commit") {
-		t.Errorf("the log has no word of it: %s", said.String())
+	if !strings.Contains(logs.String(), "its transaction cannot commit") {
+		t.Errorf("the log does not report the abandoned handler: %s", logs.String())
 	}
-	// While it runs no other is begun: it is due every few milliseconds.
+	// The retry is due every few milliseconds, but must not start while the handler still runs.
 	more := w.append("k0", "more")
-	w.reaches(more)
+	w.waitForCheckpoint(more)
 	w.eventually("a second has passed", func() bool { return time.Since(worker.Status().Since) > time.Second })
-	if n := h.began.Load(); n != 2 {
-		t.Errorf("%d handlers were begun for one event, want 2: with the others, and alone", n)
+	if n := h.calls.Load(); n != 2 {
+		t.Errorf("got %d handler calls, want 2: one in the batch and one alone", n)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'"); n != 0 {
-		t.Errorf("%d transactions are left open", n)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in transaction%'"); n != 0 {
+		t.Errorf("got %d open transactions, want 0", n)
 	}
-	h.end()
-	w.becomes("hung", "")
-	w.nothingHangs(calls)
-	if seen := w.seen(); len(seen) != 104 || !strings.HasSuffix(strings.Join(seen, " "), "more hung behind") {
-		t.Errorf("%d took effect, at last %q", len(seen), seen[max(len(seen)-4, 0):])
+	h.release()
+	w.waitForKeyState("hung", "")
+	w.waitForAbandoned(calls)
+	if seen := w.appliedValues(); len(seen) != 104 || !strings.HasSuffix(strings.Join(seen, " "), "more hung behind") {
+		t.Errorf("got %d applied events ending in %q, want 104 ending in the hung key's events", len(seen), seen[max(len(seen)-4, 0):])
 	}
 	if hung := worker.Status().Hung; hung != "" {
-		t.Errorf("nothing hangs, and the status says %s", hung)
+		t.Errorf("got Status.Hung %q, want it empty", hung)
 	}
 	stop()
 	w.pool.Reset()
@@ -137,33 +137,34 @@ func TestAHandlerThatHangsHoldsNobody(t *testing.T) {
 	}
 }
 
-// While a handler still runs its event waits for people when it has had its attempts, for which no other is begun. A redrive
-// begins another.
-func TestAHandlerThatHangsForLongIsParked(t *testing.T) {
+// While an abandoned handler still runs, its retries count as failures without calling the handler, until the key is
+// parked. A redrive does call the handler again.
+func TestHungHandlerIsEventuallyParked(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hanging("hung")
+	h := w.hangOn("hung")
 	w.append("hung", "hung")
-	calls := bounded(5)
+	calls := abandonedLimit(5)
 	w.run(w.worker(Config{Timeout: hangTimeout, RetryBase: 10 * time.Millisecond, RetryCap: 20 * time.Millisecond, Attempts: 3, calls: calls}))
-	w.becomes("hung", "parked")
-	if l := w.letter("hung"); l.Attempts != 3 || !strings.Contains(strings.Join(l.Errors, " "), "handler still runs") {
-		t.Errorf("the letter is %+v", l)
+	w.waitForKeyState("hung", "parked")
+	if l := w.deadLetter("hung"); l.Attempts != 3 || !strings.Contains(strings.Join(l.Errors, " "), "handler still runs") {
+		t.Errorf("got dead letter %+v, want three attempts that report the hung handler", l)
 	}
-	if n := h.began.Load(); n != 1 {
-		t.Errorf("%d handlers were begun, want 1", n)
+	if n := h.calls.Load(); n != 1 {
+		t.Errorf("got %d handler calls, want 1", n)
 	}
-	id := w.plan(0, 0, 0, "true")
-	w.eventually("the redrive begins another", func() bool { return h.began.Load() == 2 })
-	h.end()
-	w.becomes("hung", "")
-	w.eventually("the redrive ends", func() bool { return w.planned(id) == "done" })
-	w.nothingHangs(calls)
+	id := w.startRedrive(0, 0, 0, "true")
+	w.eventually("the redrive calls the handler again", func() bool { return h.calls.Load() == 2 })
+	h.release()
+	w.waitForKeyState("hung", "")
+	w.eventually("the redrive ends", func() bool { return w.redriveState(id) == "done" })
+	w.waitForAbandoned(calls)
 }
 
-// A handler that watches its context has failed like any other when its time is over; events that are only slow together are not.
-func TestTimeIsOverForAHandlerThatWatches(t *testing.T) {
+// A handler that returns at its timeout has an ordinary failure. Events that exceed the timeout only together do not
+// fail.
+func TestHandlerTimeoutIsAFailure(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -174,7 +175,7 @@ func TestTimeIsOverForAHandlerThatWatches(t *testing.T) {
 		case v == "waits" && slow.Load():
 			<-ctx.Done()
 			return ctx.Err()
-		case v == "asks" && slow.Load(): // the driver closes the connection
+		case v == "asks" && slow.Load(): // pgx closes the connection at the timeout
 			_, err := tx.Exec(ctx, "SELECT pg_sleep(60)")
 			if err == nil {
 				return nil
@@ -194,36 +195,36 @@ func TestTimeIsOverForAHandlerThatWatches(t *testing.T) {
 	for range 20 {
 		at = w.append("c", "takes a while")
 	}
-	calls := bounded(0)
+	calls := abandonedLimit(0)
 	w.run(w.worker(Config{Timeout: time.Second, RetryBase: 10 * time.Millisecond, RetryCap: 20 * time.Millisecond, Attempts: 2, calls: calls}))
-	w.reaches(at)
-	w.becomes("waits", "parked")
-	w.becomes("asks", "parked")
-	if n := len(w.seen()); n != 22 {
-		t.Errorf("%d of 22 took effect", n)
+	w.waitForCheckpoint(at)
+	w.waitForKeyState("waits", "parked")
+	w.waitForKeyState("asks", "parked")
+	if n := len(w.appliedValues()); n != 22 {
+		t.Errorf("got %d applied events, want 22", n)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 2 {
-		t.Errorf("%d letters, want 2", n)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 2 {
+		t.Errorf("got %d dead letters, want 2", n)
 	}
 	for _, key := range []string{"waits", "asks"} {
-		if l := w.letter(key); l.Kind != "transient" || l.Attempts != 2 || !strings.Contains(strings.Join(l.Errors, " "), "was not done after 1s (Config.Timeout)") {
-			t.Errorf("the letter is %+v", l)
+		if l := w.deadLetter(key); l.Kind != "transient" || l.Attempts != 2 || !strings.Contains(strings.Join(l.Errors, " "), "was not done after 1s (Config.Timeout)") {
+			t.Errorf("got dead letter %+v, want two transient timeouts", l)
 		}
 	}
 	slow.Store(false)
-	w.plan(0, 0, 0, "true")
-	w.becomes("waits", "")
-	w.becomes("asks", "")
+	w.startRedrive(0, 0, 0, "true")
+	w.waitForKeyState("waits", "")
+	w.waitForKeyState("asks", "")
 }
 
-// A handler that ends its goroutine has failed, and keeps no connection: there are three.
-func TestAHandlerThatEndsItsGoroutine(t *testing.T) {
+// A handler that calls runtime.Goexit has failed. It must not leak its connection, because the pool has only three.
+func TestHandlerGoexitIsAFailure(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	bad := turned("bad")
+	bad := newValueSet("bad")
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
-		if bad.is(string(e.Data)) {
+		if bad.contains(string(e.Data)) {
 			runtime.Goexit()
 		}
 		return nil
@@ -231,17 +232,17 @@ func TestAHandlerThatEndsItsGoroutine(t *testing.T) {
 	w.append("bad", "bad")
 	at := w.append("good", "good")
 	w.run(w.worker(Config{RetryBase: time.Millisecond, RetryCap: 2 * time.Millisecond, Attempts: 8}))
-	w.reaches(at)
-	w.becomes("bad", "parked")
-	if l := w.letter("bad"); l.Attempts != 8 || l.Errors[0] != service.ErrGoexit.Error() {
-		t.Errorf("the letter is %+v", l)
+	w.waitForCheckpoint(at)
+	w.waitForKeyState("bad", "parked")
+	if l := w.deadLetter("bad"); l.Attempts != 8 || l.Errors[0] != service.ErrGoexit.Error() {
+		t.Errorf("got dead letter %+v, want eight attempts that failed with ErrGoexit", l)
 	}
-	bad.off("bad")
-	w.plan(0, 0, 0, "true")
-	w.becomes("bad", "")
+	bad.remove("bad")
+	w.startRedrive(0, 0, 0, "true")
+	w.waitForKeyState("bad", "")
 }
 
-// BenchmarkAttempt measures what it costs that a transaction's handlers run in a goroutine of their own.
+// BenchmarkAttempt measures the cost of running a transaction's handlers in a separate goroutine.
 func BenchmarkAttempt(b *testing.B) {
 	for _, timeout := range []time.Duration{0, DefaultTimeout} {
 		b.Run(timeout.String(), func(b *testing.B) {
@@ -256,123 +257,123 @@ func BenchmarkAttempt(b *testing.B) {
 	}
 }
 
-// With OnFailure Stop a handler that hangs has its attempts in place, and then the consumer stops just before it.
-func TestAHandlerThatHangsStopsTheConsumer(t *testing.T) {
+// With StopConsumer, a hung handler uses up its attempts, and the consumer then stops before its event.
+func TestHungHandlerStopsConsumer(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hanging("hung")
+	h := w.hangOn("hung")
 	for i := range 20 {
 		w.append(fmt.Sprint("k", i), fmt.Sprint(i))
 	}
 	w.append("hung", "hung")
 	w.append("k0", "never")
-	calls := bounded(10)
+	calls := abandonedLimit(10)
 	worker := w.worker(Config{Timeout: hangTimeout, OnFailure: StopConsumer, Attempts: 2, calls: calls})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
+	w.eventually("the worker stops", func() bool { return worker.Status().State == lease.Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, "failed 2 times") || !strings.Contains(s.Reason, "handler still runs") {
-		t.Errorf("the reason is %s", s.Reason)
+		t.Errorf("got reason %q, want two failures of a hung handler", s.Reason)
 	}
-	if n := len(w.seen()); n != 20 {
-		t.Errorf("%d of 20 took effect", n)
+	if n := len(w.appliedValues()); n != 20 {
+		t.Errorf("got %d applied events, want 20", n)
 	}
-	if n := h.began.Load(); n != 3 {
-		t.Errorf("%d handlers were begun, want 3: with the others, and twice alone", n)
+	if n := h.calls.Load(); n != 3 {
+		t.Errorf("got %d handler calls, want 3: one in the batch and two alone", n)
 	}
-	h.end()
-	w.nothingHangs(calls)
+	h.release()
+	w.waitForAbandoned(calls)
 }
 
-// Handlers that hang are bounded: beyond that the consumer stops, and names them.
-func TestTooManyHandlersHang(t *testing.T) {
+// A consumer that exceeds the limit of abandoned handlers stops, and its reason names them.
+func TestTooManyHungHandlersStopConsumer(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hanging("hung")
+	h := w.hangOn("hung")
 	for i := range 8 {
 		w.append(fmt.Sprint("k", i), "hung")
 	}
-	calls := bounded(3)
+	calls := abandonedLimit(3)
 	worker := w.worker(Config{Timeout: hangTimeout, calls: calls})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
+	w.eventually("the worker stops", func() bool { return worker.Status().State == lease.Stopped })
 	if s := worker.Status(); !strings.Contains(s.Reason, `4 handlers ignore the end of their context and still run: 4 of "tested" version 1 for "test.happened"`) {
-		t.Errorf("the reason is %s", s.Reason)
+		t.Errorf("got reason %q, want it to name four hung handlers", s.Reason)
 	}
-	w.eventually("the store says so", func() bool { return ask[string](w, "SELECT state FROM daybook.consumers") == "stopped" })
-	if n := h.began.Load(); n != 4 {
-		t.Errorf("%d handlers were begun", n)
+	w.eventually("the stop is stored", func() bool { return queryValue[string](w, "SELECT state FROM daybook.consumers") == "stopped" })
+	if n := h.calls.Load(); n != 4 {
+		t.Errorf("got %d handler calls, want 4", n)
 	}
-	h.end()
-	w.nothingHangs(calls)
+	h.release()
+	w.waitForAbandoned(calls)
 }
 
-// A handler that hangs at something that is queued is found there, too: what lies before it takes effect, one by one.
-func TestAHandlerThatHangsInAQueue(t *testing.T) {
+// If a handler hangs while a key drains, the queued events are applied one at a time up to the hanging one.
+func TestHungHandlerDuringDrain(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hanging("hung")
+	h := w.hangOn("hung")
 	hanging := w.handle
-	fails := turned("first")
+	fails := newValueSet("first")
 	w.handle = func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
-		if fails.is(string(e.Data)) {
+		if fails.contains(string(e.Data)) {
 			return errBad
 		}
 		return hanging(ctx, tx, e)
 	}
 	at := w.append("a", "first", "1", "2", "3", "hung", "4")
-	calls := bounded(5)
+	calls := abandonedLimit(5)
 	w.run(w.worker(Config{Timeout: hangTimeout, Classify: permanent, RetryBase: 10 * time.Millisecond, calls: calls}))
-	w.reaches(at)
-	w.becomes("a", "parked")
-	fails.off("first")
-	w.plan(0, 0, 0, "true")
-	w.becomes("a", "retrying")
-	if got := strings.Join(w.seen(), " "); got != "first 1 2 3" {
-		t.Errorf("%s took effect", got)
+	w.waitForCheckpoint(at)
+	w.waitForKeyState("a", "parked")
+	fails.remove("first")
+	w.startRedrive(0, 0, 0, "true")
+	w.waitForKeyState("a", "retrying")
+	if got := strings.Join(w.appliedValues(), " "); got != "first 1 2 3" {
+		t.Errorf("got applied values %q, want those before the hanging event", got)
 	}
-	if n := h.began.Load(); n != 2 {
-		t.Errorf("%d handlers were begun, want 2", n)
+	if n := h.calls.Load(); n != 2 {
+		t.Errorf("got %d handler calls, want 2", n)
 	}
-	h.end()
-	w.becomes("a", "")
-	if got := strings.Join(w.seen(), " "); got != "first 1 2 3 hung 4" {
-		t.Errorf("%s took effect", got)
+	h.release()
+	w.waitForKeyState("a", "")
+	if got := strings.Join(w.appliedValues(), " "); got != "first 1 2 3 hung 4" {
+		t.Errorf("got applied values %q, want all six in order", got)
 	}
-	w.nothingHangs(calls)
+	w.waitForAbandoned(calls)
 }
 
-// A handler that hangs keeps Run from neither ending in time, nor giving back the lease; it is named.
-func TestAHandlerThatHangsAtTheEnd(t *testing.T) {
+// Despite a hung handler, Run returns in time and releases the lease. Its error names the consumer.
+func TestHungHandlerDuringShutdown(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	h := w.hanging("hung")
+	h := w.hangOn("hung")
 	w.append("hung", "hung")
-	calls := bounded(5)
+	calls := abandonedLimit(5)
 	worker := w.worker(Config{Timeout: time.Hour, Lease: time.Minute, calls: calls})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- runAlone(ctx, w.pool, worker) }()
-	w.eventually("it hangs", func() bool { return h.began.Load() == 1 })
-	asked := time.Now()
+	w.eventually("the handler hangs", func() bool { return h.calls.Load() == 1 })
+	cancelledAt := time.Now()
 	cancel()
 	err := <-done
-	if took := time.Since(asked); took > 2*time.Second {
-		t.Errorf("Run took %v to end", took)
+	if took := time.Since(cancelledAt); took > 2*time.Second {
+		t.Errorf("Run returned after %v, want at most 2s", took)
 	}
-	var late *ShutdownError
-	if !errors.As(err, &late) || !strings.Contains(err.Error(), testConsumer) {
-		t.Errorf("Run returns %v", err)
+	var shutdown *ShutdownError
+	if !errors.As(err, &shutdown) || !strings.Contains(err.Error(), testConsumer) {
+		t.Errorf("got %v, want a ShutdownError that names the consumer", err)
 	}
-	if owner := ask[string](w, "SELECT owner FROM daybook.segments"); owner != "" {
-		t.Errorf("the lease is still that of %s", owner)
+	if owner := queryValue[string](w, "SELECT owner FROM daybook.segments"); owner != "" {
+		t.Errorf("got lease owner %q, want none", owner)
 	}
-	h.end()
-	w.nothingHangs(calls)
-	if n := len(w.seen()); n != 0 {
-		t.Errorf("%d took effect after the end", n)
+	h.release()
+	w.waitForAbandoned(calls)
+	if n := len(w.appliedValues()); n != 0 {
+		t.Errorf("got %d events applied after the shutdown, want 0", n)
 	}
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// topic is a source that is not the whole log: what it hands out can be had only once.
+// topic is a fake broker topic, which delivers each message only once.
 type topic struct {
-	mu      sync.Mutex
-	batches []Batch
-	came    chan struct{}
+	mu        sync.Mutex
+	batches   []Batch
+	published chan struct{}
 }
 
-func newTopic() *topic { return &topic{came: make(chan struct{}, 1)} }
+func newTopic() *topic { return &topic{published: make(chan struct{}, 1)} }
 
-// message is one of the topic. All of them are in partition 0.
+// message returns a message in partition 0 whose payload is its key and position.
 func message(key string, at int64) eventstore.RecordedEvent {
 	return eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
@@ -48,7 +48,7 @@ func (s *topic) publish(b Batch) {
 	s.batches = append(s.batches, b)
 	s.mu.Unlock()
 	select {
-	case s.came <- struct{}{}:
+	case s.published <- struct{}{}:
 	default:
 	}
 }
@@ -58,7 +58,7 @@ func (s *topic) Carries() string { return "topic test" }
 
 // ReadPage implements [Source].
 func (s *topic) ReadPage(context.Context, eventstore.Position, eventstore.Filter, int) (eventstore.Page, error) {
-	return eventstore.Page{}, fmt.Errorf("this is no log")
+	return eventstore.Page{}, fmt.Errorf("the topic cannot be read as a log")
 }
 
 // Wait implements [Source].
@@ -90,65 +90,66 @@ func (s *topic) Next(ctx context.Context, until time.Time) (Batch, error) {
 		}
 		s.mu.Unlock()
 		select {
-		case <-s.came:
+		case <-s.published:
 		case <-ctx.Done():
 			return Batch{}, nil
 		}
 	}
 }
 
-func (w *world) applied(at int64) {
+func (w *world) waitForPartition(at int64) {
 	w.t.Helper()
-	w.eventually(fmt.Sprint("partition 0 comes to ", at), func() bool {
-		return ask[int64](w, "SELECT coalesce(max(applied), 0) FROM daybook.checkpoints WHERE consumer = $1 AND partition = 0", testConsumer) >= at
+	w.eventually(fmt.Sprint("partition 0 reaches ", at), func() bool {
+		return queryValue[int64](w, "SELECT coalesce(max(applied), 0) FROM daybook.checkpoints WHERE consumer = $1 AND partition = 0", testConsumer) >= at
 	})
 }
 
-func (w *world) kept() int { return ask[int](w, "SELECT count(*)::int FROM daybook.held") }
+func (w *world) heldCount() int { return queryValue[int](w, "SELECT count(*)::int FROM daybook.held") }
 
-// What is queued behind a letter of a topic is kept with all that it had, and goes on in order.
-func TestTopicKeepsWhatIsQueued(t *testing.T) {
+// Messages of a topic that are queued behind a dead letter are stored with all their fields, and later applied in
+// order.
+func TestQueuedTopicMessagesAreStored(t *testing.T) {
 	t.Parallel()
-	w, bad, source := newWorld(t), turned("a1"), newTopic()
-	w.failing(bad)
-	stop := w.run(w.reading(source, Config{Classify: permanent}))
+	w, bad, source := newWorld(t), newValueSet("a1"), newTopic()
+	w.failOn(bad)
+	stop := w.run(w.workerFor(source, Config{Classify: permanent}))
 	second := message("a", 3)
 	source.publish(Batch{Events: []eventstore.RecordedEvent{message("a", 1), message("b", 2), second}})
 	source.publish(Batch{Events: []eventstore.RecordedEvent{message("b", 4), message("a", 5)}})
-	w.applied(5)
-	if n := w.kept(); n != 2 {
-		t.Errorf("%d messages are kept", n)
+	w.waitForPartition(5)
+	if n := w.heldCount(); n != 2 {
+		t.Errorf("got %d held messages, want 2", n)
 	}
 	stop()
-	var again eventstore.RecordedEvent
+	var applied eventstore.RecordedEvent
 	inner := w.handle
 	w.handle = func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
 		if e.Position == second.Position {
-			again = e
+			applied = e
 		}
 		return inner(ctx, tx, e)
 	}
-	bad.off("a1")
-	w.run(w.reading(source, Config{Classify: permanent}))
-	w.plan(0, 0, 1, "true")
-	w.becomes("a", "")
-	if diff := cmp.Diff([]string{"b2", "b4", "a1", "a3", "a5"}, w.seen()); diff != "" {
+	bad.remove("a1")
+	w.run(w.workerFor(source, Config{Classify: permanent}))
+	w.startRedrive(0, 0, 1, "true")
+	w.waitForKeyState("a", "")
+	if diff := cmp.Diff([]string{"b2", "b4", "a1", "a3", "a5"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
-	if diff := cmp.Diff(second, again, cmp.Comparer(func(a, b eventstore.Position) bool { return a == b })); diff != "" {
-		t.Errorf("what was kept is not what came: %s", diff)
+	if diff := cmp.Diff(second, applied, cmp.Comparer(func(a, b eventstore.Position) bool { return a == b })); diff != "" {
+		t.Errorf("held message (-received +applied):\n%s", diff)
 	}
-	if n := w.kept(); n != 0 {
-		t.Errorf("%d messages are still kept", n)
+	if n := w.heldCount(); n != 0 {
+		t.Errorf("got %d held messages, want 0", n)
 	}
 }
 
-// A message that its relay has set aside has a place; what follows of its sequence joins it, whatever else a batch has, and
-// goes on when it has come.
-func TestPlacesOfMessagesThatAreAwaited(t *testing.T) {
+// A message that the relay has blocked gets a placeholder. Later messages of its key are queued behind the placeholder,
+// and applied after the message has arrived.
+func TestAwaitedMessagesGetPlaceholders(t *testing.T) {
 	t.Parallel()
 	w, source := newWorld(t), newTopic()
-	stop := w.run(w.reading(source, Config{}))
+	stop := w.run(w.workerFor(source, Config{}))
 	held := func(kind HeldKind, key string, at int64) HeldMessage {
 		return HeldMessage{Kind: kind, Event: message(key, at)}
 	}
@@ -158,23 +159,25 @@ func TestPlacesOfMessagesThatAreAwaited(t *testing.T) {
 	})
 	source.publish(Batch{Held: []HeldMessage{held(Awaited, "a", 5)}})
 	source.publish(Batch{Events: []eventstore.RecordedEvent{message("a", 6), message("b", 7)}})
-	w.applied(7)
-	if diff := cmp.Diff([]string{"a1", "b2", "b7"}, w.seen()); diff != "" {
+	w.waitForPartition(7)
+	if diff := cmp.Diff([]string{"a1", "b2", "b7"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
-	// The second comes first, and something that was not awaited.
+	// The second awaited message arrives first, together with two messages that were not awaited.
 	source.publish(Batch{Held: []HeldMessage{held(Redelivered, "a", 5), held(Redelivered, "b", 2), held(Redelivered, "c", 1)}})
-	w.eventually("it takes its place", func() bool { return ask[int](w, "SELECT count(*)::int FROM daybook.held WHERE NOT present") == 1 })
+	w.eventually("the message replaces its placeholder", func() bool {
+		return queryValue[int](w, "SELECT count(*)::int FROM daybook.held WHERE NOT present") == 1
+	})
 	stop()
-	w.run(w.reading(source, Config{}))
+	w.run(w.workerFor(source, Config{}))
 	source.publish(Batch{Held: []HeldMessage{held(Redelivered, "a", 3)}})
-	w.becomes("a", "")
-	if diff := cmp.Diff([]string{"a1", "b2", "b7", "a3", "a4", "a5", "a6"}, w.seen()); diff != "" {
+	w.waitForKeyState("a", "")
+	if diff := cmp.Diff([]string{"a1", "b2", "b7", "a3", "a4", "a5", "a6"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 	source.publish(Batch{Events: []eventstore.RecordedEvent{message("a", 8)}})
-	w.eventually("the sequence goes on with the others", func() bool { return len(w.seen()) == 8 })
-	if n := w.kept(); n != 0 {
-		t.Errorf("%d messages are still kept", n)
+	w.eventually("a new message of the released key is applied", func() bool { return len(w.appliedValues()) == 8 })
+	if n := w.heldCount(); n != 0 {
+		t.Errorf("got %d held messages, want 0", n)
 	}
 }

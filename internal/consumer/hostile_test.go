@@ -17,24 +17,24 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// An event that finds something away is rolled back alone, also while events are applied one by one: what it has done by
-// then is not committed with those before it, and done once more later.
-func TestWhatIsAwayTakesBackItsEvent(t *testing.T) {
+// In a transaction with savepoints, an event that meets an outage is rolled back. Otherwise its partial effects would
+// commit with the earlier events, and be repeated later.
+func TestOutageRollsBackEventSavepoint(t *testing.T) {
 	t.Parallel()
-	w, down := newWorld(t), errors.New("the bank is away")
-	var away atomic.Bool
-	away.Store(true)
+	w, down := newWorld(t), errors.New("the bank is unavailable")
+	var outage atomic.Bool
+	outage.Store(true)
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
 		switch {
 		case string(e.Data) == "bad":
 			return errBad
-		case string(e.Data) == "calls" && away.Load():
+		case string(e.Data) == "calls" && outage.Load():
 			return down // after its row is written
 		}
 		return nil
 	}
 	w.append("a", "good")
-	w.append("b", "bad") // from here on one by one
+	w.append("b", "bad") // switches the worker to savepoints
 	at := w.append("c", "calls")
 	worker := w.worker(Config{Classify: func(err error) eventstore.FailureKind {
 		if errors.Is(err, down) {
@@ -43,28 +43,28 @@ func TestWhatIsAwayTakesBackItsEvent(t *testing.T) {
 		return eventstore.Permanent
 	}})
 	w.run(worker)
-	w.becomes("b", "parked")
-	w.eventually("it waits", func() bool { return worker.Status().State == lease.Waiting })
-	if diff := cmp.Diff([]string{"good"}, w.seen()); diff != "" {
-		t.Errorf("while it is away: %s", diff)
+	w.waitForKeyState("b", "parked")
+	w.eventually("the worker waits", func() bool { return worker.Status().State == lease.Waiting })
+	if diff := cmp.Diff([]string{"good"}, w.appliedValues()); diff != "" {
+		t.Errorf("applied values during the outage (-want +got):\n%s", diff)
 	}
-	away.Store(false)
-	w.reaches(at)
-	if diff := cmp.Diff([]string{"good", "calls"}, w.seen()); diff != "" {
+	outage.Store(false)
+	w.waitForCheckpoint(at)
+	if diff := cmp.Diff([]string{"good", "calls"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// silent cannot say what it is when it is nil, as happens to errors of a type of one's own.
-type silent struct{ text string }
+// nilUnsafeError is an error whose Error method panics on a nil pointer.
+type nilUnsafeError struct{ text string }
 
-func (s *silent) Error() string { return s.text }
+func (s *nilUnsafeError) Error() string { return s.text }
 
-// Errors that cannot be written as they are, are written as far as they can.
-func TestErrorsThatAreNoText(t *testing.T) {
+// An error becomes a dead letter even if PostgreSQL cannot store its text unchanged, or its Error method panics.
+func TestUnstorableErrorsBecomeDeadLetters(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	var none *silent
+	var none *nilUnsafeError
 	texts := map[string]error{
 		"zero": errors.New("a\x00b"), "no utf8": errors.New("a\xffb"), "long": errors.New(strings.Repeat("x", 10<<20)), "nil": none,
 		"wrapped": fmt.Errorf("call: %w", none),
@@ -75,14 +75,14 @@ func TestErrorsThatAreNoText(t *testing.T) {
 		at = w.append(strings.ReplaceAll(name, " ", ""), name)
 	}
 	w.run(w.worker(Config{Classify: permanent}))
-	w.reaches(at)
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked'"); n != len(texts) {
-		t.Errorf("%d letters, want %d", n, len(texts))
+	w.waitForCheckpoint(at)
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked'"); n != len(texts) {
+		t.Errorf("got %d dead letters, want %d", n, len(texts))
 	}
 }
 
-// What a consumer has stopped for is on record, whatever its text is.
-func TestReasonThatIsNoText(t *testing.T) {
+// The reason for a stop is stored even if its text is too long or not valid for PostgreSQL.
+func TestUnstorableStopReasonIsRecorded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.append("a", "bad")
@@ -90,39 +90,40 @@ func TestReasonThatIsNoText(t *testing.T) {
 		w.handle = func(context.Context, pgx.Tx, eventstore.RecordedEvent) error { return err }
 		w.exec("UPDATE daybook.consumers SET state = 'running', reason = ''")
 		stop := w.run(w.worker(Config{OnFailure: StopConsumer, Attempts: 1}))
-		w.eventually(name+": it stops", func() bool {
-			return ask[string](w, "SELECT state FROM daybook.consumers WHERE consumer = $1", testConsumer) == "stopped"
+		w.eventually(name+": the consumer stops", func() bool {
+			return queryValue[string](w, "SELECT state FROM daybook.consumers WHERE consumer = $1", testConsumer) == "stopped"
 		})
 		stop()
-		if n := ask[int](w, "SELECT length(reason) FROM daybook.consumers WHERE consumer = $1", testConsumer); n == 0 || n > 10_000 {
-			t.Errorf("%s: the reason has %d characters", name, n)
+		if n := queryValue[int](w, "SELECT length(reason) FROM daybook.consumers WHERE consumer = $1", testConsumer); n == 0 || n > 10_000 {
+			t.Errorf("%s: got a reason of %d characters, want 1 to 10,000", name, n)
 		}
 	}
 }
 
-// A plan's rate is a number like any other: none keeps the consumer from its work.
-func TestRatesThatNobodyMeans(t *testing.T) {
+// A redrive with an extreme rate starts, and does not hold up new events.
+func TestExtremeRedriveRates(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	rates := []float64{1e-308, 1e-300, 1e-12, 1e10, 1e300}
 	w, bad, _ := parkedWorld(t, 2*len(rates), Config{Classify: permanent})
 	for i := range 2 * len(rates) {
-		bad.off(fmt.Sprintf("v%02d", i))
+		bad.remove(fmt.Sprintf("v%02d", i))
 	}
 	for i, rate := range rates {
 		two := fmt.Sprintf("sequence IN ('s-k%02d', 's-k%02d')", 2*i, 2*i+1)
-		w.plan(rate, 0, 1, two)
-		w.eventually(fmt.Sprint(rate, ": the first letter is applied"), func() bool {
-			return ask[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'applied' AND "+two) > 0
+		w.startRedrive(rate, 0, 1, two)
+		w.eventually(fmt.Sprint(rate, ": the first dead letter is applied"), func() bool {
+			return queryValue[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'applied' AND "+two) > 0
 		})
-		w.reaches(w.append("z", fmt.Sprint("more", i)))
+		w.waitForCheckpoint(w.append("z", fmt.Sprint("more", i)))
 	}
 }
 
-// An event that was passed by is tried when its turn comes, whatever a run has said of it that was rolled back.
-func TestFailureOfARunThatWasRolledBackIsForgotten(t *testing.T) {
+// Event a2 fails in a batch, and is then skipped because a1 fails in the repeated run. When the key drains, a2 must run
+// again instead of becoming a dead letter.
+func TestSkippedEventForgetsEarlierFailure(t *testing.T) {
 	t.Parallel()
-	w, clock := newWorld(t), newSteps()
+	w, clock := newWorld(t), newManualClock()
 	var first, second atomic.Int32
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
 		switch string(e.Data) {
@@ -138,34 +139,34 @@ func TestFailureOfARunThatWasRolledBackIsForgotten(t *testing.T) {
 		return nil
 	}
 	at := w.append("a", "a1", "a2")
-	w.run(w.worker(Config{Clock: clock.time, Classify: func(err error) eventstore.FailureKind {
+	w.run(w.worker(Config{Clock: clock.Now, Classify: func(err error) eventstore.FailureKind {
 		if errors.Is(err, errBad) {
 			return eventstore.Permanent
 		}
 		return eventstore.Transient
 	}}))
-	w.reaches(at)
-	w.becomes("a", "retrying")
-	clock.step(time.Minute)
-	w.becomes("a", "")
-	if diff := cmp.Diff([]string{"a1", "a2"}, w.seen()); diff != "" {
+	w.waitForCheckpoint(at)
+	w.waitForKeyState("a", "retrying")
+	clock.advance(time.Minute)
+	w.waitForKeyState("a", "")
+	if diff := cmp.Diff([]string{"a1", "a2"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// A clock that was ahead when an event failed, and is set right, leaves no sequence waiting for that long.
-func TestClockThatIsSetBack(t *testing.T) {
+// If the clock was a year ahead when an event failed and is then corrected, the retry does not wait for a year.
+func TestRetryAfterClockIsSetBack(t *testing.T) {
 	t.Parallel()
-	w, bad, clock := newWorld(t), turned("v"), newSteps()
-	w.failing(bad)
-	clock.step(365 * 24 * time.Hour)
+	w, bad, clock := newWorld(t), newValueSet("v"), newManualClock()
+	w.failOn(bad)
+	clock.advance(365 * 24 * time.Hour)
 	at := w.append("a", "v")
-	w.run(w.worker(Config{Clock: clock.time}))
-	w.reaches(at)
-	bad.off("v")
-	clock.step(-365 * 24 * time.Hour)
-	w.eventually("a goes on", func() bool {
-		clock.step(time.Minute)
-		return w.state("a") == ""
+	w.run(w.worker(Config{Clock: clock.Now}))
+	w.waitForCheckpoint(at)
+	bad.remove("v")
+	clock.advance(-365 * 24 * time.Hour)
+	w.eventually("the key is released", func() bool {
+		clock.advance(time.Minute)
+		return w.keyState("a") == ""
 	})
 }

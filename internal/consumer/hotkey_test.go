@@ -17,21 +17,21 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// hot is a load of which most is one key: its events fail now and then, and somebody redrives them again and again while
-// others come.
-type hot struct {
-	w       *world
-	calm    atomic.Bool // nothing fails any more
-	expires bool        // leases run out in the middle of a batch
-	still   int         // then one of so many events takes long
-	seq     map[string]int
+// hotKeyLoad is a workload in which most events have the same key. Events fail at random, and are redriven repeatedly
+// while new ones arrive.
+type hotKeyLoad struct {
+	w            *world
+	healthy      atomic.Bool // no further event fails
+	expireLeases bool        // leases expire in the middle of batches
+	slowEvery    int         // if expireLeases is set, one in this many events is slow
+	appended     map[string]int
 }
 
-func (h *hot) handle(_ context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
-	if h.calm.Load() {
+func (h *hotKeyLoad) handle(_ context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
+	if h.healthy.Load() {
 		return nil
 	}
-	if h.expires && rand.IntN(h.still) == 0 { // as if the owner stood still
+	if h.expireLeases && rand.IntN(h.slowEvery) == 0 { // simulates a frozen owner
 		<-time.After(rand.N(200 * time.Millisecond))
 	}
 	switch n := rand.IntN(60); {
@@ -46,15 +46,15 @@ func (h *hot) handle(_ context.Context, tx pgx.Tx, e eventstore.RecordedEvent) e
 	return nil
 }
 
-func (h *hot) classify(err error) eventstore.FailureKind {
+func (h *hotKeyLoad) classify(err error) eventstore.FailureKind {
 	if strings.HasPrefix(err.Error(), "transient") {
 		return eventstore.Transient
 	}
 	return eventstore.Permanent
 }
 
-// append stores n events more, most of them of the hot key.
-func (h *hot) append(n int) (at eventstore.Position) {
+// append appends n events, most of them with the hot key.
+func (h *hotKeyLoad) append(n int) (at eventstore.Position) {
 	for n > 0 {
 		key := "hot"
 		if rand.IntN(10) < 3 {
@@ -62,8 +62,8 @@ func (h *hot) append(n int) (at eventstore.Position) {
 		}
 		var values []string
 		for range min(n, 1+rand.IntN(20)) {
-			h.seq[key]++
-			values = append(values, fmt.Sprint(key, ":", h.seq[key]))
+			h.appended[key]++
+			values = append(values, fmt.Sprint(key, ":", h.appended[key]))
 		}
 		n -= len(values)
 		at = h.w.append(key, values...)
@@ -71,10 +71,10 @@ func (h *hot) append(n int) (at eventstore.Position) {
 	return at
 }
 
-// wrong counts what is out of order or doubled, and what never took effect.
-func (h *hot) wrong() (outOfOrder, stranded int) {
+// countViolations counts the events that were applied out of order or twice, and those that were never applied.
+func (h *hotKeyLoad) countViolations() (outOfOrder, missing int) {
 	last := map[string]int{}
-	for _, v := range h.w.seen() {
+	for _, v := range h.w.appliedValues() {
 		key, number, _ := strings.Cut(v, ":")
 		n, _ := strconv.Atoi(number)
 		if n != last[key]+1 {
@@ -82,14 +82,14 @@ func (h *hot) wrong() (outOfOrder, stranded int) {
 		}
 		last[key] = max(last[key], n)
 	}
-	for key, n := range h.seq {
-		stranded += n - last[key]
+	for key, n := range h.appended {
+		missing += n - last[key]
 	}
-	return outOfOrder, stranded
+	return outOfOrder, missing
 }
 
-// replace ends leases that have not run out, again and again, so that somebody else takes over.
-func (h *hot) replace(done chan struct{}) {
+// forceTakeovers expires the lease repeatedly until done is closed.
+func (h *hotKeyLoad) forceTakeovers(done chan struct{}) {
 	for {
 		select {
 		case <-done:
@@ -100,12 +100,15 @@ func (h *hot) replace(done chan struct{}) {
 	}
 }
 
-func (h *hot) epoch() int { return ask[int](h.w, "SELECT epoch::int FROM daybook.segments") }
+func (h *hotKeyLoad) epoch() int {
+	return queryValue[int](h.w, "SELECT epoch::int FROM daybook.segments")
+}
 
-// run applies total events with workers, and returns when nothing is set aside any more, or, unfenced, at some time.
-func (h *hot) run(workers, total int, unfenced bool) {
+// run applies total events with the given number of workers, and waits until no key is blocked. If unfenced is set, it
+// disables the fence and waits only for the checkpoint.
+func (h *hotKeyLoad) run(workers, total int, unfenced bool) {
 	h.w.handle = h.handle
-	if unfenced { // whoever commits, commits
+	if unfenced { // accept the commits of replaced owners
 		h.w.exec(`CREATE OR REPLACE FUNCTION daybook.commit_batch(p_consumer text, p_version int, p_segment int, p_epoch bigint, p_parked_rev bigint,
 		    p_old_floor bigint, p_new_floor bigint, p_topics text[], p_partitions int[], p_old bigint[], p_new bigint[], p_raise boolean)
 		  RETURNS void LANGUAGE sql AS 'UPDATE daybook.segments SET floor = greatest(floor, p_new_floor)'`)
@@ -125,12 +128,12 @@ func (h *hot) run(workers, total int, unfenced bool) {
 			case <-done:
 				return
 			case <-time.After(300 * time.Millisecond):
-				h.w.plan(0, 0, 0, "state = 'parked'")
+				h.w.startRedrive(0, 0, 0, "state = 'parked'")
 			}
 		}
 	})
-	if h.expires {
-		redriver.Go(func() { h.replace(done) })
+	if h.expireLeases {
+		redriver.Go(func() { h.forceTakeovers(done) })
 	}
 	var at eventstore.Position
 	for left := total; left > 0; left -= 100 {
@@ -138,15 +141,15 @@ func (h *hot) run(workers, total int, unfenced bool) {
 		if unfenced {
 			continue
 		}
-		h.w.eventually("the workers keep up", func() bool { return h.w.floor() >= at.Ordinal()-1000 })
-		if h.expires {
+		h.w.eventually("the workers keep up", func() bool { return h.w.checkpoint() >= at.Ordinal()-1000 })
+		if h.expireLeases {
 			h.w.eventually("another owner takes over", func() bool { return h.epoch() > total/100-left/100 })
 		}
 	}
-	h.w.reaches(at)
-	h.calm.Store(true)
+	h.w.waitForCheckpoint(at)
+	h.healthy.Store(true)
 	if !unfenced {
-		h.w.eventually("all is released", func() bool { return ask[int](h.w, "SELECT count(*)::int FROM daybook.parked") == 0 })
+		h.w.eventually("all keys are released", func() bool { return queryValue[int](h.w, "SELECT count(*)::int FROM daybook.parked") == 0 })
 	}
 	close(done)
 	redriver.Wait()
@@ -155,40 +158,40 @@ func (h *hot) run(workers, total int, unfenced bool) {
 	}
 }
 
-// A hot key whose events fail again and again, and are redriven while others come: nothing is out of order, nothing is left
-// behind; also when owners are replaced in the middle.
+// The events of a hot key are applied once and in order despite failures and redrives, even if owners are replaced in
+// the middle of batches.
 func TestHotKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	for name, workers := range map[string]int{"one owner": 1, "owners that are replaced": 2} {
+	for name, workers := range map[string]int{"one owner": 1, "with takeovers": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := &hot{w: newWorld(t), seq: map[string]int{}, expires: workers > 1, still: 100}
+			h := &hotKeyLoad{w: newWorld(t), appended: map[string]int{}, expireLeases: workers > 1, slowEvery: 100}
 			h.run(workers, testscale.N(9000), false)
-			if outOfOrder, stranded := h.wrong(); outOfOrder != 0 || stranded != 0 {
-				t.Errorf("%d out of order, %d stranded", outOfOrder, stranded)
+			if outOfOrder, missing := h.countViolations(); outOfOrder != 0 || missing != 0 {
+				t.Errorf("got %d events out of order and %d never applied, want none", outOfOrder, missing)
 			}
-			letters := ask[int](h.w, "SELECT count(*)::int FROM daybook.letters")
-			t.Logf("%d letters, %d owners", letters, h.epoch())
+			letters := queryValue[int](h.w, "SELECT count(*)::int FROM daybook.letters")
+			t.Logf("%d dead letters, %d owners", letters, h.epoch())
 			if letters == 0 {
-				t.Error("nothing has failed")
+				t.Error("got no dead letters, so the test has not exercised retries")
 			}
 		})
 	}
 }
 
-// The same without the fence goes wrong: this is what the test above can see.
+// Without the fence, the same workload is applied out of order. This shows that TestHotKey can detect the defect.
 func TestHotKeyWithoutTheFence(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for range 20 {
-		h := &hot{w: newWorld(t), seq: map[string]int{}, expires: true, still: 15}
+		h := &hotKeyLoad{w: newWorld(t), appended: map[string]int{}, expireLeases: true, slowEvery: 15}
 		h.run(2, 600, true)
-		outOfOrder, stranded := h.wrong()
-		t.Logf("%d out of order, %d stranded", outOfOrder, stranded)
+		outOfOrder, missing := h.countViolations()
+		t.Logf("%d events out of order, %d never applied", outOfOrder, missing)
 		if outOfOrder > 0 {
 			return
 		}
 	}
-	t.Error("owners that were replaced did no harm without the fence")
+	t.Error("got no events out of order without the fence, want some")
 }

@@ -33,7 +33,7 @@ func numberedEvents(n int) []eventstore.RecordedEvent {
 	return events
 }
 
-// describe lists the state of s that is not zero.
+// describe lists the fields of s that are not zero.
 func (s *isolator) describe() string {
 	var parts []string
 	add := func(set bool, format string, args ...any) {
@@ -136,10 +136,10 @@ func TestIsolatorAfterDrainFailure(t *testing.T) {
 func TestIsolatorReturnsToFullBatches(t *testing.T) {
 	t.Parallel()
 	events := numberedEvents(200)
-	check := func(what string, got, want int) {
+	check := func(name string, got, want int) {
 		t.Helper()
 		if got != want {
-			t.Errorf("%s: got %d events, want %d", what, got, want)
+			t.Errorf("%s: got %d events, want %d", name, got, want)
 		}
 	}
 

@@ -14,80 +14,80 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// told keeps what an observer is told of failures and of what is set aside, as text.
-type told struct {
+// recordingObserver records failures and the counts of blocked keys as text.
+type recordingObserver struct {
 	eventstore.NopObserver
 	mu               sync.Mutex
-	failures, asides []string
+	failures, counts []string
 }
 
 // ObserveFailure implements [eventstore.Observer].
-func (o *told) ObserveFailure(f eventstore.FailureObservation) {
+func (o *recordingObserver) ObserveFailure(f eventstore.FailureObservation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.failures = append(o.failures, fmt.Sprintf("%s v%d %s: %s, attempt %d, parked %t: %v", f.Consumer, f.Version, f.Type, f.Kind, f.Attempt, f.Parked, f.Err))
 }
 
 // ObserveParked implements [eventstore.Observer].
-func (o *told) ObserveParked(p eventstore.ParkedObservation) {
+func (o *recordingObserver) ObserveParked(p eventstore.ParkedObservation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	now := fmt.Sprintf("%d retrying, %d parked, %d draining, since then %t", p.Retrying, p.Parked, p.Draining, !p.Oldest.IsZero())
-	if len(o.asides) == 0 || o.asides[len(o.asides)-1] != now {
-		o.asides = append(o.asides, now)
+	now := fmt.Sprintf("%d retrying, %d parked, %d draining, has oldest %t", p.Retrying, p.Parked, p.Draining, !p.Oldest.IsZero())
+	if len(o.counts) == 0 || o.counts[len(o.counts)-1] != now {
+		o.counts = append(o.counts, now)
 	}
 }
 
-func (o *told) both() (failures, asides []string) {
+func (o *recordingObserver) snapshot() (failures, counts []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.Clone(o.failures), slices.Clone(o.asides)
+	return slices.Clone(o.failures), slices.Clone(o.counts)
 }
 
-// An observer is told of each failure, with its kind and attempt, and of what is set aside whenever that changes: it has
-// what a gauge shows, from the takeover on.
-func TestObserverIsToldOfWhatIsSetAside(t *testing.T) {
+// The observer receives each failure with its kind and attempt. It receives the counts of blocked keys at the takeover
+// and after each change, which is enough for a gauge.
+func TestObserverReceivesFailuresAndCounts(t *testing.T) {
 	t.Parallel()
-	w, bad, clock, o := newWorld(t), turned("a1", "b1"), newSteps(), &told{}
-	w.failing(bad)
-	cfg := Config{Clock: clock.time, Attempts: 2, Observer: o}
+	w, bad, clock, o := newWorld(t), newValueSet("a1", "b1"), newManualClock(), &recordingObserver{}
+	w.failOn(bad)
+	cfg := Config{Clock: clock.Now, Attempts: 2, Observer: o}
 	stop := w.run(w.worker(cfg))
-	w.eventually("it has taken over", func() bool { _, asides := o.both(); return len(asides) == 1 })
+	w.eventually("the takeover is observed", func() bool { _, counts := o.snapshot(); return len(counts) == 1 })
 	w.append("a", "a1", "a2")
-	w.becomes("a", "retrying")
-	clock.step(time.Minute)
-	w.becomes("a", "parked")
+	w.waitForKeyState("a", "retrying")
+	clock.advance(time.Minute)
+	w.waitForKeyState("a", "parked")
 	stop()
-	w.run(w.worker(cfg)) // the next owner tells of what it finds
-	bad.off("a1")
-	w.plan(0, 0, 1, "true")
-	w.becomes("a", "")
+	w.run(w.worker(cfg)) // the next owner reports the keys that it loads
+	bad.remove("a1")
+	w.startRedrive(0, 0, 1, "true")
+	w.waitForKeyState("a", "")
 	w.append("b", "b1")
-	w.becomes("b", "retrying")
-	w.eventually("it is told", func() bool { f, _ := o.both(); return len(f) == 3 })
+	w.waitForKeyState("b", "retrying")
+	w.eventually("three failures are observed", func() bool { f, _ := o.snapshot(); return len(f) == 3 })
 
-	failures, asides := o.both()
+	failures, counts := o.snapshot()
 	if diff := cmp.Diff([]string{
 		"tested v1 test.happened: transient, attempt 1, parked false: value a1: it is bad",
 		"tested v1 test.happened: transient, attempt 2, parked true: value a1: it is bad",
 		"tested v1 test.happened: transient, attempt 1, parked false: value b1: it is bad",
 	}, failures); diff != "" {
-		t.Errorf("failures: %s", diff)
+		t.Errorf("failures (-want +got):\n%s", diff)
 	}
 	if diff := cmp.Diff([]string{
-		"0 retrying, 0 parked, 0 draining, since then false",
-		"1 retrying, 0 parked, 0 draining, since then true",
-		"0 retrying, 1 parked, 0 draining, since then true",
-		"0 retrying, 0 parked, 1 draining, since then true",
-		"0 retrying, 0 parked, 0 draining, since then false",
-		"1 retrying, 0 parked, 0 draining, since then true",
-	}, asides); diff != "" {
-		t.Errorf("what is set aside: %s", diff)
+		"0 retrying, 0 parked, 0 draining, has oldest false",
+		"1 retrying, 0 parked, 0 draining, has oldest true",
+		"0 retrying, 1 parked, 0 draining, has oldest true",
+		"0 retrying, 0 parked, 1 draining, has oldest true",
+		"0 retrying, 0 parked, 0 draining, has oldest false",
+		"1 retrying, 0 parked, 0 draining, has oldest true",
+	}, counts); diff != "" {
+		t.Errorf("counts of blocked keys (-want +got):\n%s", diff)
 	}
 }
 
-// Retries keep to their budget, whatever is due: what does not fit is put off, and uses up no attempt.
-func TestRetriesKeepToTheBudget(t *testing.T) {
+// Retries that exceed the budget are postponed, and use no attempt.
+func TestRetriesRespectBudget(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const keys, floor = 40, 1
@@ -95,25 +95,25 @@ func TestRetriesKeepToTheBudget(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, clock := newWorld(t), newSteps()
-	bad := turned("v")
-	w.failing(bad)
+	w, clock := newWorld(t), newManualClock()
+	bad := newValueSet("v")
+	w.failOn(bad)
 	for i := range keys {
 		w.append(fmt.Sprint("k", i), "v")
 	}
-	w.run(w.worker(Config{Clock: clock.time, Attempts: 1000, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Budget: budget}))
-	w.eventually("all are set aside", func() bool { return ask[int](w, "SELECT count(*)::int FROM daybook.letters") == keys })
-	retries := func() int { return ask[int](w, "SELECT sum(attempts)::int FROM daybook.letters") - keys }
-	const allowed = 10 * floor // in any 10 s; a tenth of the first attempts is less
+	w.run(w.worker(Config{Clock: clock.Now, Attempts: 1000, RetryBase: time.Millisecond, RetryCap: time.Millisecond, Budget: budget}))
+	w.eventually("all keys are blocked", func() bool { return queryValue[int](w, "SELECT count(*)::int FROM daybook.letters") == keys })
+	retries := func() int { return queryValue[int](w, "SELECT sum(attempts)::int FROM daybook.letters") - keys }
+	const allowed = 10 * floor // per 10 s; the share of the first attempts is lower
 	for window := range 3 {
-		clock.step(11 * time.Second)
-		w.eventually("some are tried again", func() bool { return retries() > window*allowed })
-		for range 8 { // all are due each time, and there are 40
-			clock.step(time.Second)
+		clock.advance(11 * time.Second)
+		w.eventually("retries run in this window", func() bool { return retries() > window*allowed })
+		for range 8 { // all 40 keys are due at each step
+			clock.advance(time.Second)
 			<-time.After(2 * clockPoll)
 		}
 		if n := retries(); n > (window+1)*2*allowed {
-			t.Fatalf("%d retries in %d s, want %d each 10 s at most", n, (window+1)*19, allowed)
+			t.Fatalf("got %d retries in %d s, want at most %d per 10 s", n, (window+1)*19, allowed)
 		}
 	}
 }

@@ -19,19 +19,19 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// Whatever operators decide while events come, fail, and are taken over by another owner: each event of a key takes effect
-// once and in order, unless it stays discarded, and nothing is left behind.
-func TestOperatorsAgainstOwners(t *testing.T) {
+// Operators discard, undo and redrive at random while events arrive and fail and owners change. Every event that does
+// not stay discarded must be applied once, in the order of its key.
+func TestConcurrentOperatorsAndTakeovers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	people, err := deadletter.New(w.pool, deadletter.Config{})
+	letters, err := deadletter.New(w.pool, deadletter.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
-		if !mended.Load() && rand.IntN(4) == 0 {
+		if !fixed.Load() && rand.IntN(4) == 0 {
 			return errBad
 		}
 		return nil
@@ -45,7 +45,7 @@ func TestOperatorsAgainstOwners(t *testing.T) {
 	var done [3]atomic.Int64
 	end := make(chan struct{})
 	var operators sync.WaitGroup
-	letterOf := func(open bool) (id uuid.UUID) {
+	pickDeadLetter := func(open bool) (id uuid.UUID) {
 		state := "state = 'discarded'"
 		if open {
 			state = "state IN ('retrying', 'parked')"
@@ -62,18 +62,18 @@ func TestOperatorsAgainstOwners(t *testing.T) {
 				default:
 				}
 				var err error
-				what := rand.IntN(3)
-				switch what {
+				op := rand.IntN(3)
+				switch op {
 				case 0:
-					_, err = people.Discard(ctx, deadletter.One(letterOf(true)), by)
+					_, err = letters.Discard(ctx, deadletter.One(pickDeadLetter(true)), by)
 				case 1:
-					err = people.Undo(ctx, letterOf(false), by)
+					err = letters.Undo(ctx, pickDeadLetter(false), by)
 				case 2:
-					_, err = people.Redrive(ctx, deadletter.One(letterOf(true)), by)
+					_, err = letters.Redrive(ctx, deadletter.One(pickDeadLetter(true)), by)
 				}
 				switch {
 				case err == nil:
-					done[what].Add(1)
+					done[op].Add(1)
 				case !errors.Is(err, deadletter.ErrRefused) && !errors.Is(err, deadletter.ErrNotFound) && !errors.Is(err, eventstore.ErrInvalid):
 					t.Error(err)
 					return
@@ -93,20 +93,20 @@ func TestOperatorsAgainstOwners(t *testing.T) {
 			w.exec("UPDATE daybook.segments SET expires_at = '-infinity', owner = '' WHERE consumer = $1", testConsumer)
 		}
 	}
-	w.reaches(w.append("last", "0"))
+	w.waitForCheckpoint(w.append("last", "0"))
 	close(end)
 	operators.Wait()
-	mended.Store(true)
-	w.eventually("nothing is set aside", func() bool {
-		if id := letterOf(true); id != uuid.Nil {
-			_, _ = people.Redrive(ctx, deadletter.One(id), by)
+	fixed.Store(true)
+	w.eventually("no key is blocked", func() bool {
+		if id := pickDeadLetter(true); id != uuid.Nil {
+			_, _ = letters.Redrive(ctx, deadletter.One(id), by)
 		}
-		return ask[int](w, "SELECT count(*)::int FROM daybook.parked") == 0
+		return queryValue[int](w, "SELECT count(*)::int FROM daybook.parked") == 0
 	})
-	if open := ask[int](w, "SELECT count(*)::int FROM daybook.letters WHERE closed_at IS NULL"); open != 0 {
-		t.Errorf("%d letters are open, and nothing is set aside", open)
+	if open := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters WHERE closed_at IS NULL"); open != 0 {
+		t.Errorf("got %d open dead letters without a blocked key, want 0", open)
 	}
-	t.Logf("discarded %d, undone %d, redriven %d; %d letters", done[0].Load(), done[1].Load(), done[2].Load(), ask[int](w, "SELECT count(*)::int FROM daybook.letters"))
+	t.Logf("discarded %d, undone %d, redriven %d; %d dead letters", done[0].Load(), done[1].Load(), done[2].Load(), queryValue[int](w, "SELECT count(*)::int FROM daybook.letters"))
 	for key, want := range keys {
 		discarded := map[string]bool{}
 		rows, _ := w.pool.Query(ctx, "SELECT convert_from(data, 'UTF8') FROM daybook.letters WHERE sequence = $1 AND state = 'discarded'", key)

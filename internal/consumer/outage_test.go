@@ -73,14 +73,14 @@ func TestHandlerErrorBlocksOnlyItsKey(t *testing.T) {
 		last := w.append("healthy", "after "+name)
 		want = append(want, "after "+name)
 		stop := w.run(w.worker(Config{Classify: permanent}))
-		w.reaches(last)
+		w.waitForCheckpoint(last)
 		stop()
-		if got := w.letter(name); got.State != "parked" || got.Kind != "permanent" || w.state(name+" again") != "parked" {
-			t.Errorf("%s: dead letter %+v", name, got)
+		if got := w.deadLetter(name); got.State != "parked" || got.Kind != "permanent" || w.keyState(name+" again") != "parked" {
+			t.Errorf("%s: got dead letter %+v, want both keys parked with a permanent failure", name, got)
 		}
 	}
-	if got := w.seen(); !slices.Equal(got, want) {
-		t.Errorf("applied %q, want %q", got, want)
+	if got := w.appliedValues(); !slices.Equal(got, want) {
+		t.Errorf("got applied values %q, want %q", got, want)
 	}
 }
 
@@ -103,19 +103,19 @@ func TestOwnConnectionFailureIsAnOutage(t *testing.T) {
 			return errors.Join(hidden, err)
 		},
 	}
-	pending := turned(slices.Collect(maps.Keys(cases))...)
+	pending := newValueSet(slices.Collect(maps.Keys(cases))...)
 	w.handle = func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error {
-		if name := e.Stream.ID; pending.is(name) {
-			pending.off(name)
+		if name := e.Stream.ID; pending.contains(name) {
+			pending.remove(name)
 			return cases[name](ctx, tx)
 		}
 		return nil
 	}
 	w.run(w.worker(Config{Classify: permanent}))
 	for name := range cases {
-		w.reaches(w.append(name, name))
-		if n := ask[int](w, "SELECT count(*) FROM seen WHERE value = $1", name); n != 1 {
-			t.Errorf("%s: applied %d times, key is %q", name, n, w.state(name))
+		w.waitForCheckpoint(w.append(name, name))
+		if n := queryValue[int](w, "SELECT count(*) FROM seen WHERE value = $1", name); n != 1 {
+			t.Errorf("%s: event applied %d times, want once; the key's state is %q", name, n, w.keyState(name))
 		}
 	}
 }

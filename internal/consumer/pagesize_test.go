@@ -11,12 +11,13 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// sizeChecker fails the test if a batch has more than two events, and passes on the first byte of each.
+// sizeChecker is an [Applier] that fails the test if a batch has more than two events. It truncates each payload to one
+// byte.
 type sizeChecker struct{ *world }
 
 func (c sizeChecker) Plan(ctx context.Context, events []eventstore.RecordedEvent) (Plan, error) {
 	if len(events) > 2 {
-		c.t.Errorf("a batch has %d events of half a page each", len(events))
+		c.t.Errorf("got a batch of %d events of half a page each, want at most 2", len(events))
 	}
 	events = slices.Clone(events)
 	for i := range events {
@@ -25,10 +26,10 @@ func (c sizeChecker) Plan(ctx context.Context, events []eventstore.RecordedEvent
 	return c.world.Plan(ctx, events)
 }
 
-// carried is a source whose blocked messages the consumer must store.
-type carried struct{ Source }
+// namedSource is a source whose queued messages the consumer must store.
+type namedSource struct{ Source }
 
-func (carried) Carries() string { return "topic test" }
+func (namedSource) Carries() string { return "topic test" }
 
 func TestBatchesAndRedrivesAreLimitedByBytes(t *testing.T) {
 	testscale.Long(t)
@@ -36,25 +37,25 @@ func TestBatchesAndRedrivesAreLimitedByBytes(t *testing.T) {
 	for name, wrap := range map[string]func(Source) Source{
 		"by key":       func(s Source) Source { return s },
 		"page by page": func(s Source) Source { return struct{ Source }{s} },
-		"stored":       func(s Source) Source { return carried{s} },
+		"stored":       func(s Source) Source { return namedSource{s} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
-			bad := turned("a")
-			w.failing(bad)
+			bad := newValueSet("a")
+			w.failOn(bad)
 			want := []string{"a", "b", "c", "d"}
 			var last eventstore.Position
 			for _, v := range want {
 				last = w.append("k", strings.Repeat(v, pagesize.Bytes/2))
 			}
 			w.run(New(Spec{Ref: testRef, Applier: sizeChecker{w}}, wrap(w.store.Log()), Config{Classify: permanent}))
-			w.reaches(last)
-			bad.off("a")
-			w.plan(0, 0, 1, "true")
-			w.becomes("k", "")
-			if got := w.seen(); !slices.Equal(got, want) {
-				t.Errorf("applied %q, want %q", got, want)
+			w.waitForCheckpoint(last)
+			bad.remove("a")
+			w.startRedrive(0, 0, 1, "true")
+			w.waitForKeyState("k", "")
+			if got := w.appliedValues(); !slices.Equal(got, want) {
+				t.Errorf("got applied values %q, want %q", got, want)
 			}
 		})
 	}

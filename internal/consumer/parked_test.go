@@ -19,17 +19,17 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// R-DL01: later events of a key whose event failed wait for it, also those that come while it is tried again.
-func TestSequenceWaitsForItsFailedEvent(t *testing.T) {
+// Later events of a key wait for its failed event, including those that arrive during the retry.
+func TestKeyWaitsForFailedEvent(t *testing.T) {
 	t.Parallel()
-	w, bad, clock := newWorld(t), turned("a1"), newSteps()
+	w, bad, clock := newWorld(t), newValueSet("a1"), newManualClock()
 	var once sync.Once
 	var attempts []int
 	w.handle = func(ctx context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
 		if string(e.Data) == "a1" {
 			attempts = append(attempts, Attempt(ctx))
 		}
-		if bad.is(string(e.Data)) {
+		if bad.contains(string(e.Data)) {
 			return errBad
 		}
 		if string(e.Data) == "a1" {
@@ -39,71 +39,70 @@ func TestSequenceWaitsForItsFailedEvent(t *testing.T) {
 	}
 	w.append("a", "a1", "a2")
 	at := w.append("b", "b1")
-	stop := w.run(w.worker(Config{Clock: clock.time}))
-	w.reaches(at)
-	if diff := cmp.Diff([]string{"b1"}, w.seen()); diff != "" {
+	stop := w.run(w.worker(Config{Clock: clock.Now}))
+	w.waitForCheckpoint(at)
+	if diff := cmp.Diff([]string{"b1"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
-	if got := w.letter("a"); got.State != "retrying" || got.Attempts != 1 || got.Data != "a1" || got.Errors[0] != "it is bad" {
-		t.Errorf("the letter is %+v", got)
+	if got := w.deadLetter("a"); got.State != "retrying" || got.Attempts != 1 || got.Data != "a1" || got.Errors[0] != "it is bad" {
+		t.Errorf("got dead letter %+v, want a1 retrying after one attempt", got)
 	}
-	if n := ask[int](w, "SELECT queued::int FROM daybook.parked"); n != 1 {
-		t.Errorf("%d events wait, want a2", n)
+	if n := queryValue[int](w, "SELECT queued::int FROM daybook.parked"); n != 1 {
+		t.Errorf("got %d queued events, want 1", n)
 	}
-	bad.off("a1")
-	clock.step(time.Second) // the greatest first pause
-	w.becomes("a", "")
-	w.eventually("a3 takes effect", func() bool { return len(w.seen()) == 4 })
+	bad.remove("a1")
+	clock.advance(time.Second) // the longest delay before the first retry
+	w.waitForKeyState("a", "")
+	w.eventually("a3 is applied", func() bool { return len(w.appliedValues()) == 4 })
 	stop()
-	if diff := cmp.Diff([]string{"b1", "a1", "a2", "a3"}, w.seen()); diff != "" {
+	if diff := cmp.Diff([]string{"b1", "a1", "a2", "a3"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 	if diff := cmp.Diff([]int{1, 2}, attempts); diff != "" {
 		t.Errorf("attempts in the handler's context: %s", diff)
 	}
-	if got := w.letter("a"); got.State != "applied" || got.Attempts != 1 {
-		t.Errorf("the letter is %+v", got)
+	if got := w.deadLetter("a"); got.State != "applied" || got.Attempts != 1 {
+		t.Errorf("got dead letter %+v, want it applied after one failure", got)
 	}
-	if n := ask[int](w, "SELECT parked_rev::int FROM daybook.segments WHERE consumer = $1", testConsumer); n != 2 {
-		t.Errorf("the revision is %d, want one for parking and one for the release", n)
+	if n := queryValue[int](w, "SELECT parked_rev::int FROM daybook.segments WHERE consumer = $1", testConsumer); n != 2 {
+		t.Errorf("got parked_rev %d, want 2: one for blocking the key and one for releasing it", n)
 	}
 }
 
-// R-DL02: what is tried again leaves the checkpoint alone.
-func TestRedriveLeavesTheCheckpoint(t *testing.T) {
+func TestRedriveDoesNotMoveCheckpoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, bad := newWorld(t), turned()
+	w, bad := newWorld(t), newValueSet()
 	var at eventstore.Position
 	for i := range 10 {
 		v := fmt.Sprint("v", i)
-		bad.on[v] = i < 8
+		bad.values[v] = i < 8
 		at = w.append(fmt.Sprint("k", i), v)
 	}
-	w.failing(bad)
+	w.failOn(bad)
 	stop := w.run(w.worker(Config{Classify: permanent}))
-	w.reaches(at)
-	before := w.floor()
-	bad.off("v0", "v1", "v2", "v3", "v4", "v5", "v6", "v7")
-	id := w.plan(0, 0, 1, "true")
-	w.eventually("the plan is done", func() bool { return w.planned(id) == "done" })
-	if now := w.floor(); now != before {
-		t.Errorf("the checkpoint went from %d to %d", before, now)
+	w.waitForCheckpoint(at)
+	before := w.checkpoint()
+	bad.remove("v0", "v1", "v2", "v3", "v4", "v5", "v6", "v7")
+	id := w.startRedrive(0, 0, 1, "true")
+	w.eventually("the redrive is done", func() bool { return w.redriveState(id) == "done" })
+	if now := w.checkpoint(); now != before {
+		t.Errorf("the checkpoint moved from %d to %d, want it unchanged", before, now)
 	}
 	stop()
 	w.run(w.worker(Config{Classify: permanent}))
-	w.reaches(w.append("k11", "v11"))
-	got := w.seen()
+	w.waitForCheckpoint(w.append("k11", "v11"))
+	got := w.appliedValues()
 	slices.Sort(got)
 	if diff := cmp.Diff([]string{"v0", "v1", "v11", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "v9"}, got); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// R-DL03, R-DL11: a handler's own time-out is a failure like any other, and an event is one letter however often it fails.
-func TestTimeoutsAreFailuresAndOneLetter(t *testing.T) {
+// A context error from a handler is an ordinary failure. An event has one dead letter, however often it fails.
+func TestContextErrorsAreFailures(t *testing.T) {
 	t.Parallel()
-	w, clock := newWorld(t), newSteps()
+	w, clock := newWorld(t), newManualClock()
 	w.handle = func(ctx context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
 		switch string(e.Data) {
 		case "late":
@@ -118,28 +117,28 @@ func TestTimeoutsAreFailuresAndOneLetter(t *testing.T) {
 	}
 	w.append("a", "late")
 	w.append("b", "canceled")
-	worker := w.worker(Config{Clock: clock.time, Attempts: 2})
+	worker := w.worker(Config{Clock: clock.Now, Attempts: 2})
 	w.run(worker)
-	w.reaches(w.append("c", "good"))
-	clock.step(time.Minute)
-	w.becomes("a", "parked")
-	w.becomes("b", "parked")
+	w.waitForCheckpoint(w.append("c", "good"))
+	clock.advance(time.Minute)
+	w.waitForKeyState("a", "parked")
+	w.waitForKeyState("b", "parked")
 	for key, text := range map[string]string{"a": "call: context deadline exceeded", "b": "context canceled"} {
-		if got := w.letter(key); got.Attempts != 2 || got.Kind != "transient" || got.Errors[0] != text || got.Data == "" {
-			t.Errorf("the letter of %s is %+v", key, got)
+		if got := w.deadLetter(key); got.Attempts != 2 || got.Kind != "transient" || got.Errors[0] != text || got.Data == "" {
+			t.Errorf("key %s: got dead letter %+v, want two transient failures with the handler's error", key, got)
 		}
 	}
-	w.eventually("the commit is counted", func() bool { return worker.Status().Parked.Parked >= 2 })
+	w.eventually("the status counts both parked keys", func() bool { return worker.Status().Parked.Parked >= 2 })
 	if s := worker.Status(); s.State != lease.Running || s.Parked.Parked != 2 {
-		t.Errorf("the worker is %+v", s)
+		t.Errorf("got status %+v, want running with two parked keys", s)
 	}
-	w.reaches(w.append("c", "good too"))
-	if diff := cmp.Diff([]string{"good", "good too"}, w.seen()); diff != "" {
+	w.waitForCheckpoint(w.append("c", "good too"))
+	if diff := cmp.Diff([]string{"good", "good too"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// R-DL04: a redrive of what fails permanently is one attempt each, and the letter has both failures.
+// A redrive tries a permanent failure once. The dead letter then has both the first and the last error.
 func TestRedriveOfPermanentFailures(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -153,113 +152,111 @@ func TestRedriveOfPermanentFailures(t *testing.T) {
 		at = w.append(fmt.Sprint("k", i), "v")
 	}
 	w.run(w.worker(Config{Classify: permanent}))
-	w.reaches(at)
+	w.waitForCheckpoint(at)
 	if n := calls.Load(); n != 5 {
-		t.Errorf("%d calls for 5 events", n)
+		t.Errorf("got %d handler calls, want 5", n)
 	}
-	id := w.plan(0, 0, 0, "true")
-	w.eventually("the plan is done", func() bool { return w.planned(id) == "done" })
+	id := w.startRedrive(0, 0, 0, "true")
+	w.eventually("the redrive is done", func() bool { return w.redriveState(id) == "done" })
 	if n := calls.Load(); n != 10 {
-		t.Errorf("%d calls after a redrive of 5", n)
+		t.Errorf("got %d handler calls after the redrive, want 10", n)
 	}
 	for i := range 5 {
-		got := w.letter(fmt.Sprint("k", i))
+		got := w.deadLetter(fmt.Sprint("k", i))
 		if got.State != "parked" || got.Attempts != 2 || got.Round != 1 || got.Errors[0] == got.FirstErrors[0] ||
 			!strings.Contains(got.FirstErrors[0], "call ") {
-			t.Errorf("letter %d is %+v", i, got)
+			t.Errorf("key %d: got dead letter %+v, want it parked with two different errors", i, got)
 		}
 	}
-	if n := ask[int](w, "SELECT failed FROM daybook.redrives WHERE redrive = $1", id); n != 5 {
-		t.Errorf("the plan counts %d failures", n)
+	if n := queryValue[int](w, "SELECT failed FROM daybook.redrives WHERE redrive = $1", id); n != 5 {
+		t.Errorf("got %d failed redrive items, want 5", n)
 	}
 }
 
-// R-DL05: an event that always fails holds no other key.
-func TestPoisonHoldsNobody(t *testing.T) {
+func TestPoisonEventBlocksOnlyItsKey(t *testing.T) {
 	t.Parallel()
-	w, bad, clock := newWorld(t), turned("poison"), newSteps()
-	w.failing(bad)
+	w, bad, clock := newWorld(t), newValueSet("poison"), newManualClock()
+	w.failOn(bad)
 	at := w.append("p", "poison")
 	for i := range 100 {
 		at = w.append(fmt.Sprint("k", i), fmt.Sprint("good", i))
 	}
-	w.run(w.worker(Config{Clock: clock.time, Attempts: 3}))
-	w.reaches(at) // while the clock stands
-	if n := len(w.seen()); n != 100 {
-		t.Errorf("%d of 100 took effect", n)
+	w.run(w.worker(Config{Clock: clock.Now, Attempts: 3}))
+	w.waitForCheckpoint(at) // no retry is due, because the clock has not advanced
+	if n := len(w.appliedValues()); n != 100 {
+		t.Errorf("got %d applied events, want 100", n)
 	}
 	for range 3 {
-		clock.step(time.Minute)
-		w.eventually("the budget lets it", func() bool { return bad.count("poison") > 2 || w.letter("p").Attempts > 1 })
+		clock.advance(time.Minute)
+		w.eventually("the event is retried", func() bool { return bad.lookups("poison") > 2 || w.deadLetter("p").Attempts > 1 })
 	}
-	w.becomes("p", "parked")
-	if n := bad.count("poison"); n != 3 {
-		t.Errorf("it was tried %d times, want 3", n)
+	w.waitForKeyState("p", "parked")
+	if n := bad.lookups("poison"); n != 3 {
+		t.Errorf("got %d attempts, want 3", n)
 	}
 }
 
-// R-DL07: what always fails is not tried in a hot loop.
-func TestFailingIsNoHotLoop(t *testing.T) {
+func TestRetriesBackOff(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, bad, clock := newWorld(t), turned("v"), newSteps()
-	w.failing(bad)
+	w, bad, clock := newWorld(t), newValueSet("v"), newManualClock()
+	w.failOn(bad)
 	w.append("k", "v")
-	w.run(w.worker(Config{Clock: clock.time, Attempts: 1000}))
-	w.becomes("k", "retrying")
+	w.run(w.worker(Config{Clock: clock.Now, Attempts: 1000}))
+	w.waitForKeyState("k", "retrying")
 	for range 100 { // 10 s
-		clock.step(100 * time.Millisecond)
+		clock.advance(100 * time.Millisecond)
 		<-time.After(2 * clockPoll)
 	}
-	if n := bad.count("v"); n < 3 || n >= 20 {
-		t.Errorf("%d attempts in 10 s", n)
+	if n := bad.lookups("v"); n < 3 || n >= 20 {
+		t.Errorf("got %d attempts in 10 s, want 3 to 19", n)
 	}
 }
 
-// R-DL09: when a letter cannot be written the checkpoint does not pass, and everybody can see why.
-func TestLetterThatCannotBeWritten(t *testing.T) {
+// If a dead letter cannot be stored, the checkpoint stays before its event and the status shows the cause.
+func TestUnwritableDeadLetterHoldsCheckpoint(t *testing.T) {
 	t.Parallel()
-	w, bad := newWorld(t), turned("bad")
-	w.failing(bad)
-	role := "r_" + ask[string](w, "SELECT current_database()::text")
+	w, bad := newWorld(t), newValueSet("bad")
+	w.failOn(bad)
+	role := "r_" + queryValue[string](w, "SELECT current_database()::text")
 	w.exec("CREATE ROLE " + role)
 	w.exec("GRANT ALL ON ALL TABLES IN SCHEMA daybook, public TO " + role)
 	w.exec("GRANT USAGE ON SCHEMA daybook, public TO " + role)
 	t.Cleanup(func() { w.exec("DROP OWNED BY " + role); w.exec("DROP ROLE " + role) })
 	w.exec("REVOKE INSERT ON daybook.letters FROM " + role)
 	w.append("a", "good")
-	first := w.floor()
+	first := w.checkpoint()
 	at := w.append("b", "bad")
 
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["role"] = role
-	weak := &world{t: t, pool: newPool(t, cfg), store: w.store, handle: w.handle}
-	worker := weak.worker(Config{Classify: permanent})
-	weak.run(worker)
-	w.eventually("it is seen", func() bool {
+	restricted := &world{t: t, pool: newPool(t, cfg), store: w.store, handle: w.handle}
+	worker := restricted.worker(Config{Classify: permanent})
+	restricted.run(worker)
+	w.eventually("the status shows the missing privilege", func() bool {
 		s := worker.Status()
 		return s.State == lease.Waiting && strings.Contains(s.Reason, "permission denied for table letters") && strings.Contains(s.Reason, "store the blocked keys")
 	})
-	w.eventually("it is tried again", func() bool { return bad.count("bad") >= 3 })
-	if now := w.floor(); now >= at.Ordinal() || now < first {
-		t.Errorf("the checkpoint is %d, and the letter at %s is not written", now, at)
+	w.eventually("the event is retried", func() bool { return bad.lookups("bad") >= 3 })
+	if now := w.checkpoint(); now >= at.Ordinal() || now < first {
+		t.Errorf("got checkpoint %d, want it before the unstored dead letter at %s", now, at)
 	}
 	w.exec("GRANT INSERT ON daybook.letters TO " + role)
-	w.becomes("b", "parked")
-	w.reaches(at)
-	if diff := cmp.Diff([]string{"good"}, w.seen()); diff != "" {
+	w.waitForKeyState("b", "parked")
+	w.waitForCheckpoint(at)
+	if diff := cmp.Diff([]string{"good"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 }
 
-// A shutdown, or the loss of the lease, in the middle of a retry changes nothing.
-func TestEndDuringARetry(t *testing.T) {
+// A shutdown or a lost lease in the middle of a retry leaves the dead letter unchanged.
+func TestInterruptedRetryChangesNothing(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, how := range []string{"shutdown", "lost"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
-			w, clock := newWorld(t), newSteps()
+			w, clock := newWorld(t), newManualClock()
 			var calls atomic.Int64
 			inside := make(chan struct{}, 1)
 			w.handle = func(ctx context.Context, _ pgx.Tx, _ eventstore.RecordedEvent) error {
@@ -268,68 +265,70 @@ func TestEndDuringARetry(t *testing.T) {
 				}
 				inside <- struct{}{}
 				<-ctx.Done()
-				return errors.New("what it says then means nothing")
+				return errors.New("this error must be ignored")
 			}
 			w.append("a", "v")
-			stop := w.run(w.worker(Config{Clock: clock.time, Lease: 300 * time.Millisecond}))
-			w.becomes("a", "retrying")
-			before := w.letter("a")
-			clock.step(time.Second)
+			stop := w.run(w.worker(Config{Clock: clock.Now, Lease: 300 * time.Millisecond}))
+			w.waitForKeyState("a", "retrying")
+			before := w.deadLetter("a")
+			clock.advance(time.Second)
 			<-inside
 			if how == "shutdown" {
 				stop()
 			} else {
 				w.exec("UPDATE daybook.segments SET epoch = epoch + 1, owner = 'another', expires_at = clock_timestamp() + interval '1 hour' WHERE consumer = $1", testConsumer)
-				w.eventually("the handler is told", func() bool { return calls.Load() == 2 && len(inside) == 0 })
+				w.eventually("the retry has started", func() bool { return calls.Load() == 2 && len(inside) == 0 })
 				stop()
 			}
-			if diff := cmp.Diff(before, w.letter("a")); diff != "" {
-				t.Errorf("the letter has changed: %s", diff)
+			if diff := cmp.Diff(before, w.deadLetter("a")); diff != "" {
+				t.Errorf("dead letter (-before +after):\n%s", diff)
 			}
-			if got := w.state("a"); got != "retrying" {
-				t.Errorf("the sequence is %q", got)
+			if got := w.keyState("a"); got != "retrying" {
+				t.Errorf("got key state %q, want retrying", got)
 			}
 		})
 	}
 }
 
-// What is away holds everybody and uses up no attempts; afterwards one event alone finds out, then all go on.
-func TestEnvironmentHoldsEverybody(t *testing.T) {
+// An unavailable dependency holds up all keys and uses no attempts. A single event tests for its recovery, and then
+// full batches resume.
+func TestOutageHoldsAllKeys(t *testing.T) {
 	t.Parallel()
-	w, away := newWorld(t), turned("v3")
-	w.failing(away)
+	w, unavailable := newWorld(t), newValueSet("v3")
+	w.failOn(unavailable)
 	var at eventstore.Position
 	for i := range 9 {
 		at = w.append(fmt.Sprint("k", i), fmt.Sprint("v", i))
 	}
-	o := &batches{}
+	o := &batchObserver{}
 	worker := w.worker(Config{Observer: o, Attempts: 1, Classify: func(error) eventstore.FailureKind { return eventstore.Environment }})
 	w.run(worker)
-	w.eventually("it waits", func() bool { return worker.Status().State == lease.Waiting && away.count("v3") >= 4 })
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 0 {
-		t.Errorf("%d letters", n)
+	w.eventually("the worker waits", func() bool { return worker.Status().State == lease.Waiting && unavailable.lookups("v3") >= 4 })
+	if n := queryValue[int](w, "SELECT count(*)::int FROM daybook.letters"); n != 0 {
+		t.Errorf("got %d dead letters, want 0", n)
 	}
-	if diff := cmp.Diff([]string{"v0", "v1", "v2"}, w.seen()); diff != "" {
+	if diff := cmp.Diff([]string{"v0", "v1", "v2"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
-	away.off("v3")
-	w.reaches(at)
-	if diff := cmp.Diff([]string{"v0", "v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8"}, w.seen()); diff != "" {
+	unavailable.remove("v3")
+	w.waitForCheckpoint(at)
+	if diff := cmp.Diff([]string{"v0", "v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
 	if diff := cmp.Diff([]int{3, 1, 5}, o.sizes()); diff != "" {
-		t.Errorf("batches that were committed: %s", diff)
+		t.Errorf("sizes of the committed batches (-want +got):\n%s", diff)
 	}
 }
 
-type batches struct {
+// batchObserver records the sizes of committed batches.
+type batchObserver struct {
 	eventstore.NopObserver
 	mu  sync.Mutex
 	all []int
 }
 
 // ObserveBatch implements [eventstore.Observer].
-func (o *batches) ObserveBatch(b eventstore.BatchObservation) {
+func (o *batchObserver) ObserveBatch(b eventstore.BatchObservation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if b.Err == nil {
@@ -337,14 +336,14 @@ func (o *batches) ObserveBatch(b eventstore.BatchObservation) {
 	}
 }
 
-func (o *batches) sizes() []int {
+func (o *batchObserver) sizes() []int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.all)
 }
 
-// More sequences than MaxParked stop the consumer just before the next event that fails.
-func TestTooManyParkedStop(t *testing.T) {
+// The consumer stops before a failed event that would exceed MaxParked.
+func TestMaxParkedStopsConsumer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
@@ -356,20 +355,20 @@ func TestTooManyParkedStop(t *testing.T) {
 	w.append("a", "bad1")
 	w.append("b", "bad2")
 	w.append("c", "good1")
-	w.append("a", "behind") // no sequence more
+	w.append("a", "behind") // its key is blocked already
 	last := w.append("d", "good2")
 	w.append("e", "bad3")
 	w.append("f", "good3")
 	worker := w.worker(Config{MaxParked: 2, Classify: permanent})
 	w.run(worker)
-	w.eventually("it stops", func() bool { return worker.Status().State == lease.Stopped })
+	w.eventually("the worker stops", func() bool { return worker.Status().State == lease.Stopped })
 	if reason := worker.Status().Reason; !strings.Contains(reason, "MaxParked") || !strings.Contains(reason, `"s-e"`) || !strings.Contains(reason, "it is bad") {
-		t.Errorf("the reason is %q", reason)
+		t.Errorf("got reason %q, want MaxParked, the stream and the handler's error", reason)
 	}
-	if diff := cmp.Diff([]string{"good1", "good2"}, w.seen()); diff != "" {
+	if diff := cmp.Diff([]string{"good1", "good2"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
-	if got := w.floor(); got != last.Ordinal() {
-		t.Errorf("the checkpoint is %d, want %s", got, last)
+	if got := w.checkpoint(); got != last.Ordinal() {
+		t.Errorf("got checkpoint %d, want %s", got, last)
 	}
 }

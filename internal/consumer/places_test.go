@@ -17,143 +17,142 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// places are where an owner can be lost while something is set aside, tried again, drained, and released.
-var places = []string{lease.ProbeTaken, ProbeApplied, ProbeCommitted, ProbeParked, ProbeRetried, ProbeDrained, ProbeReleased}
+// probePoints are the points at which the tests freeze a worker or terminate its connections.
+var probePoints = []string{lease.ProbeTaken, ProbeApplied, ProbeCommitted, ProbeParked, ProbeRetried, ProbeDrained, ProbeReleased}
 
-// trouble is a load with everything that can happen to a sequence: one of its two keys fails at an event until it is mended,
-// and once more behind it. A world has one after the other.
-type trouble struct {
+// scenario takes a key through all its states. Key a fails at one event, and fails again at a queued event while it
+// drains. Key b never fails.
+type scenario struct {
 	*world
-	bad          *switches
-	a, b         string
-	first, again string // what fails
-	at           eventstore.Position
+	bad           *valueSet
+	a, b          string
+	first, second string // the payloads that fail
+	at            eventstore.Position
 }
 
-// troubles are those of a world, one for each place.
-func troubles(w *world) (all []*trouble) {
-	bad := turned()
-	for i := range places {
-		tr := &trouble{world: w, bad: bad, a: fmt.Sprint("a", i), b: fmt.Sprint("b", i)}
-		tr.first, tr.again = tr.value(tr.a, 1), tr.value(tr.a, 4)
-		bad.on[tr.first], bad.on[tr.again] = true, true
-		all = append(all, tr)
+// newScenarios returns one scenario for each probe point. They run one after the other in w.
+func newScenarios(w *world) (all []*scenario) {
+	bad := newValueSet()
+	for i := range probePoints {
+		sc := &scenario{world: w, bad: bad, a: fmt.Sprint("a", i), b: fmt.Sprint("b", i)}
+		sc.first, sc.second = sc.value(sc.a, 1), sc.value(sc.a, 4)
+		bad.values[sc.first], bad.values[sc.second] = true, true
+		all = append(all, sc)
 	}
-	w.failing(bad)
+	w.failOn(bad)
 	return all
 }
 
-func (*trouble) value(key string, i int) string { return fmt.Sprint(key, ".", i) }
+func (*scenario) value(key string, i int) string { return fmt.Sprint(key, ".", i) }
 
-// comes appends the load.
-func (tr *trouble) comes() {
-	tr.t.Helper()
+func (sc *scenario) appendEvents() {
+	sc.t.Helper()
 	for i := range 8 {
-		tr.append(tr.a, tr.value(tr.a, i))
-		tr.at = tr.append(tr.b, tr.value(tr.b, i))
+		sc.append(sc.a, sc.value(sc.a, i))
+		sc.at = sc.append(sc.b, sc.value(sc.b, i))
 	}
 }
 
-// isOver waits for the end, and checks it.
-func (tr *trouble) isOver(place string) {
-	tr.t.Helper()
-	tr.reaches(tr.at)
-	for _, key := range []string{tr.a, tr.b} {
+// verify waits for the checkpoint, and checks the applied events, the dead letters and the redrive items.
+func (sc *scenario) verify(point string) {
+	sc.t.Helper()
+	sc.waitForCheckpoint(sc.at)
+	for _, key := range []string{sc.a, sc.b} {
 		var want []string
 		for i := range 8 {
-			want = append(want, tr.value(key, i))
+			want = append(want, sc.value(key, i))
 		}
-		got := slices.DeleteFunc(tr.seen(), func(v string) bool { return !strings.HasPrefix(v, key+".") })
+		got := slices.DeleteFunc(sc.appliedValues(), func(v string) bool { return !strings.HasPrefix(v, key+".") })
 		if diff := cmp.Diff(want, got); diff != "" {
-			tr.t.Errorf("%s, key %s: %s", place, key, diff)
+			sc.t.Errorf("%s, key %s: %s", point, key, diff)
 		}
 	}
-	if n := ask[int](tr.world, "SELECT count(*)::int FROM daybook.letters WHERE state <> 'applied' OR attempts <> 1"); n != 0 {
-		tr.t.Errorf("%s: %d letters have not failed once and then been applied", place, n)
+	if n := queryValue[int](sc.world, "SELECT count(*)::int FROM daybook.letters WHERE state <> 'applied' OR attempts <> 1"); n != 0 {
+		sc.t.Errorf("%s: got %d dead letters that are not applied after one failure, want 0", point, n)
 	}
-	if n := ask[int](tr.world, "SELECT count(*)::int FROM daybook.redrive_items WHERE state NOT IN ('succeeded', 'skipped')"); n != 0 {
-		tr.t.Errorf("%s: %d items have no good end", place, n)
+	if n := queryValue[int](sc.world, "SELECT count(*)::int FROM daybook.redrive_items WHERE state NOT IN ('succeeded', 'skipped')"); n != 0 {
+		sc.t.Errorf("%s: got %d redrive items that are neither succeeded nor skipped, want 0", point, n)
 	}
 }
 
-// mend redrives until nothing is set aside.
-func (tr *trouble) mend() {
-	tr.t.Helper()
-	for _, v := range []string{tr.first, tr.again} {
-		tr.eventually(v+" is parked", func() bool { return tr.state(tr.a) == "parked" && tr.bad.count(v) > 0 })
-		tr.bad.off(v)
-		tr.plan(0, 0, 1, "true")
+// fixAndRedrive fixes and redrives both failures in turn, and waits until the key is released.
+func (sc *scenario) fixAndRedrive() {
+	sc.t.Helper()
+	for _, v := range []string{sc.first, sc.second} {
+		sc.eventually(v+" is parked", func() bool { return sc.keyState(sc.a) == "parked" && sc.bad.lookups(v) > 0 })
+		sc.bad.remove(v)
+		sc.startRedrive(0, 0, 1, "true")
 	}
-	tr.becomes(tr.a, "")
+	sc.waitForKeyState(sc.a, "")
 }
 
-// An owner that stands still at any of these places while another takes over does no harm when it goes on.
-func TestFrozenAtEveryPlace(t *testing.T) {
+// An owner freezes at a probe point while another takes over. It must do no harm when it resumes.
+func TestFrozenAtEveryProbePoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, visit := range []int64{1, 2} {
 		t.Run(fmt.Sprint("visit ", visit), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
-			for i, tr := range troubles(w) {
-				place := places[i]
-				t.Log(place)
-				tr.comes()
+			for i, sc := range newScenarios(w) {
+				point := probePoints[i]
+				t.Log(point)
+				sc.appendEvents()
 				var visits atomic.Int64
 				frozen, thaw := make(chan struct{}), make(chan struct{})
 				stop := w.run(w.worker(Config{Classify: permanent, BatchSize: 3, Lease: time.Minute, Probe: func(p string) {
-					if p == place && visits.Add(1) == visit {
+					if p == point && visits.Add(1) == visit {
 						close(frozen)
 						<-thaw
 					}
 				}}))
 				stopOther := func() {}
-				mended := make(chan struct{})
+				fixed := make(chan struct{})
 				go func() {
-					defer close(mended)
-					tr.mend()
+					defer close(fixed)
+					sc.fixAndRedrive()
 				}()
 				select {
 				case <-frozen:
 					w.exec("UPDATE daybook.segments SET expires_at = '-infinity' WHERE owner <> ''")
 					stopOther = w.run(w.worker(Config{Classify: permanent, BatchSize: 3, Lease: time.Minute}))
-					<-mended
-				case <-mended: // the place was never visited so often
+					<-fixed
+				case <-fixed: // the worker did not reach the point often enough to freeze
 				}
 				close(thaw)
-				w.reaches(tr.at)
+				w.waitForCheckpoint(sc.at)
 				stop()
-				tr.isOver(place)
+				sc.verify(point)
 				stopOther()
 			}
 		})
 	}
 }
 
-// The same with all connections of the worker ended at that place.
-func TestTerminatedAtEveryPlace(t *testing.T) {
+// All connections of the worker are terminated at a probe point.
+func TestTerminatedAtEveryProbePoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w := newWorld(t)
-	all := troubles(w)
+	all := newScenarios(w)
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = "victim"
 	victim := &world{t: t, pool: newPool(t, cfg), store: w.store, handle: w.handle}
-	for i, tr := range all {
-		place := places[i]
-		t.Log(place)
-		tr.comes()
+	for i, sc := range all {
+		point := probePoints[i]
+		t.Log(point)
+		sc.appendEvents()
 		var visits atomic.Int64
 		stop := victim.run(victim.worker(Config{Classify: permanent, BatchSize: 3, Probe: func(p string) {
-			if p == place && visits.Add(1) <= 3 {
+			if p == point && visits.Add(1) <= 3 {
 				terminate(w.pool)
 			}
 		}}))
-		tr.mend()
-		tr.isOver(place)
+		sc.fixAndRedrive()
+		sc.verify(point)
 		stop()
 		if visits.Load() == 0 {
-			t.Errorf("%s was never visited", place)
+			t.Errorf("probe point %s was never reached", point)
 		}
 	}
 }

@@ -26,32 +26,33 @@ const clockPoll = 20 * time.Millisecond
 
 var testRef = Ref{Store: "daybook", Name: testConsumer, Version: 1}
 
-// steps is a clock that goes on when it is told to.
-type steps struct {
+// manualClock is a clock that only the test advances.
+type manualClock struct {
 	mu  sync.Mutex
 	now time.Time
 }
 
-func newSteps() *steps { return &steps{now: time.Now()} }
+func newManualClock() *manualClock { return &manualClock{now: time.Now()} }
 
-func (s *steps) time() time.Time {
+func (s *manualClock) Now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.now
 }
 
-func (s *steps) step(d time.Duration) {
+func (s *manualClock) advance(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.now = s.now.Add(d)
 }
 
-// world is a store with one consumer whose effects are the rows of seen.
+// world is a store with one consumer. It is also the consumer's [Applier], which inserts each event into the table
+// seen.
 type world struct {
 	t     testing.TB
 	pool  *pgxpool.Pool
 	store *postgres.Store
-	// handle decides about each event after its row is written.
+	// handle, if set, is called for each event after its row is inserted.
 	handle func(ctx context.Context, tx pgx.Tx, e eventstore.RecordedEvent) error
 }
 
@@ -100,7 +101,7 @@ func (p *worldPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 	return nil
 }
 
-// append stores events in a stream: each value is the payload of one.
+// append appends one event per payload to the stream of key, and returns the last position.
 func (w *world) append(key string, values ...string) eventstore.Position {
 	w.t.Helper()
 	var events []eventstore.EventData
@@ -115,10 +116,10 @@ func (w *world) append(key string, values ...string) eventstore.Position {
 }
 
 func (w *world) worker(cfg Config) *Worker {
-	return w.reading(w.store.Log(), cfg)
+	return w.workerFor(w.store.Log(), cfg)
 }
 
-func (w *world) reading(source Source, cfg Config) *Worker {
+func (w *world) workerFor(source Source, cfg Config) *Worker {
 	w.t.Helper()
 	if cfg.Timeout == 0 {
 		cfg.Timeout = DefaultTimeout
@@ -129,13 +130,13 @@ func (w *world) reading(source Source, cfg Config) *Worker {
 	return New(Spec{Ref: testRef, Applier: w}, source, cfg)
 }
 
-// run runs a worker until stop is called, or the test ends.
+// run runs a worker until stop is called or the test ends.
 func (w *world) run(worker *Worker) (stop func()) {
 	w.t.Helper()
 	return livetest.Start(w.t, func(ctx context.Context) error { return runAlone(ctx, w.pool, worker) })
 }
 
-// runAlone runs workers on the smallest pool, which they share with nobody, like a process of their own.
+// runAlone runs workers on a private pool of the minimum size, like a separate process.
 func runAlone(ctx context.Context, user *pgxpool.Pool, workers ...*Worker) error {
 	pool, err := service.Open(user, user.Config(), service.MinConns)
 	if err != nil {
@@ -150,52 +151,52 @@ func (w *world) exec(sql string, args ...any) int64 {
 	return livetest.Exec(w.t, w.pool, sql, args...)
 }
 
-func ask[T any](w *world, sql string, args ...any) T {
+func queryValue[T any](w *world, sql string, args ...any) T {
 	w.t.Helper()
 	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
 }
 
-// seen are the values that took effect, in their order.
-func (w *world) seen() []string {
+// appliedValues returns the payloads of the applied events in the order of their application.
+func (w *world) appliedValues() []string {
 	w.t.Helper()
 	return livetest.QueryColumn[string](w.t, w.pool, "SELECT value FROM seen ORDER BY n")
 }
 
-func (w *world) eventually(what string, is func() bool) {
+func (w *world) eventually(description string, condition func() bool) {
 	w.t.Helper()
-	livetest.Eventually(w.t, what, is, w.picture)
+	livetest.Eventually(w.t, description, condition, w.dump)
 }
 
-// picture is what is set aside, for people.
-func (w *world) picture() string {
-	return ask[string](w, `SELECT coalesce((SELECT string_agg(p::text, E'\n') FROM (SELECT sequence, state, due_at, first_position, last_position, queued
-	        FROM daybook.parked LIMIT 20) p), 'nothing is set aside') || E'\n' ||
+// dump describes the blocked keys and the consumer's state for a failure message.
+func (w *world) dump() string {
+	return queryValue[string](w, `SELECT coalesce((SELECT string_agg(p::text, E'\n') FROM (SELECT sequence, state, due_at, first_position, last_position, queued
+	        FROM daybook.parked LIMIT 20) p), 'no key is blocked') || E'\n' ||
 	    (SELECT state || ' ' || reason FROM daybook.consumers WHERE consumer = $1) ||
 	    (SELECT ' at ' || floor || ' revision ' || parked_rev FROM daybook.segments WHERE consumer = $1)`, testConsumer)
 }
 
-// reaches waits until the checkpoint is at a position, and everything before has taken effect or is set aside.
-func (w *world) reaches(p eventstore.Position) {
+// waitForCheckpoint waits until all events up to p are applied or belong to blocked keys.
+func (w *world) waitForCheckpoint(p eventstore.Position) {
 	w.t.Helper()
-	w.eventually("the checkpoint comes to "+p.String(), func() bool { return w.floor() >= p.Ordinal() })
+	w.eventually("the checkpoint reaches "+p.String(), func() bool { return w.checkpoint() >= p.Ordinal() })
 }
 
-func (w *world) floor() int64 {
-	return ask[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = $1", testConsumer)
+func (w *world) checkpoint() int64 {
+	return queryValue[int64](w, "SELECT floor FROM daybook.segments WHERE consumer = $1", testConsumer)
 }
 
-// state is that of a sequence, "" when it is not set aside.
-func (w *world) state(key string) string {
-	return ask[string](w, "SELECT coalesce((SELECT state FROM daybook.parked WHERE consumer = $1 AND sequence = $2), '')", testConsumer, "s-"+key)
+// keyState returns the state of a blocked key, or "" if the key is not blocked.
+func (w *world) keyState(key string) string {
+	return queryValue[string](w, "SELECT coalesce((SELECT state FROM daybook.parked WHERE consumer = $1 AND sequence = $2), '')", testConsumer, "s-"+key)
 }
 
-func (w *world) becomes(key, state string) {
+func (w *world) waitForKeyState(key, state string) {
 	w.t.Helper()
-	w.eventually(fmt.Sprintf("%s becomes %q", key, state), func() bool { return w.state(key) == state })
+	w.eventually(fmt.Sprintf("%s becomes %q", key, state), func() bool { return w.keyState(key) == state })
 }
 
-// letter is what is known of the only letter of a sequence.
-type letter struct {
+// deadLetter holds some columns of a stored dead letter.
+type deadLetter struct {
 	State, Kind         string
 	Attempts, Round     int
 	Errors, FirstErrors []string
@@ -203,28 +204,29 @@ type letter struct {
 	ID                  uuid.UUID
 }
 
-func (w *world) letter(key string) letter {
+// deadLetter returns the only dead letter of a key.
+func (w *world) deadLetter(key string) deadLetter {
 	w.t.Helper()
 	rows, err := w.pool.Query(context.Background(), `SELECT state, kind, attempts, round, errors, first_errors, convert_from(data, 'UTF8'), letter
 	    FROM daybook.letters WHERE sequence = $1`, "s-"+key)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[letter])
+	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[deadLetter])
 	if err != nil || len(all) != 1 {
-		w.t.Fatalf("%d letters of %s: %v", len(all), key, err)
+		w.t.Fatalf("got %d dead letters of key %s and error %v, want exactly one", len(all), key, err)
 	}
 	return all[0]
 }
 
-// plan asks for a redrive of open letters, as operators do.
-func (w *world) plan(rate float64, canary, most int, where string) (id uuid.UUID) {
+// startRedrive creates a redrive of the open dead letters that match the SQL condition where.
+func (w *world) startRedrive(rate float64, canary, maxFailures int, where string) (id uuid.UUID) {
 	w.t.Helper()
 	id = uuid.New()
 	err := pgx.BeginFunc(context.Background(), w.pool, func(tx pgx.Tx) error {
 		ctx := context.Background()
 		_, err := tx.Exec(ctx, `INSERT INTO daybook.redrives (redrive, consumer, version, actor, selection, rate, canary, most, items)
-		    VALUES ($1, $2, 1, 'test', 'all', $3, $4, $5, 0)`, id, testConsumer, rate, canary, most)
+		    VALUES ($1, $2, 1, 'test', 'all', $3, $4, $5, 0)`, id, testConsumer, rate, canary, maxFailures)
 		if err != nil {
 			return err
 		}
@@ -242,55 +244,55 @@ func (w *world) plan(rate float64, canary, most int, where string) (id uuid.UUID
 	return id
 }
 
-func (w *world) planned(id uuid.UUID) string {
-	return ask[string](w, "SELECT state FROM daybook.redrives WHERE redrive = $1", id)
+func (w *world) redriveState(id uuid.UUID) string {
+	return queryValue[string](w, "SELECT state FROM daybook.redrives WHERE redrive = $1", id)
 }
 
 var errBad = errors.New("it is bad")
 
-// permanent is a classifier.
+// permanent classifies every error as permanent.
 func permanent(error) eventstore.FailureKind { return eventstore.Permanent }
 
-// switches is a set of values that tests change while handlers look.
-type switches struct {
-	mu sync.Mutex
-	on map[string]bool
-	n  map[string]int // how often each was asked for
+// valueSet is a set of payloads that a test changes while handlers read it.
+type valueSet struct {
+	mu     sync.Mutex
+	values map[string]bool
+	n      map[string]int // calls of contains, by payload
 }
 
-func turned(on ...string) *switches {
-	s := &switches{on: map[string]bool{}, n: map[string]int{}}
-	for _, v := range on {
-		s.on[v] = true
+func newValueSet(values ...string) *valueSet {
+	s := &valueSet{values: map[string]bool{}, n: map[string]int{}}
+	for _, v := range values {
+		s.values[v] = true
 	}
 	return s
 }
 
-func (s *switches) is(v string) bool {
+func (s *valueSet) contains(v string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.n[v]++
-	return s.on[v]
+	return s.values[v]
 }
 
-func (s *switches) off(v ...string) {
+func (s *valueSet) remove(v ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, v := range v {
-		delete(s.on, v)
+		delete(s.values, v)
 	}
 }
 
-func (s *switches) count(v string) int {
+func (s *valueSet) lookups(v string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.n[v]
 }
 
-// failing makes the handler fail at values that are on.
-func (w *world) failing(s *switches) {
+// failOn makes the handler fail for the payloads in s.
+func (w *world) failOn(s *valueSet) {
 	w.handle = func(_ context.Context, _ pgx.Tx, e eventstore.RecordedEvent) error {
-		if s.is(string(e.Data)) {
+		if s.contains(string(e.Data)) {
 			return fmt.Errorf("value %s: %w", e.Data, errBad)
 		}
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Whoever works it out comes to the same: every segment has one owner who is there, and nobody has two more than another.
+// Every process computes the same assignment. Each segment belongs to a live member, and shares differ by at most one.
 func TestSegmentsAreSharedFairly(t *testing.T) {
 	t.Parallel()
 	for range 2000 {
@@ -19,7 +19,7 @@ func TestSegmentsAreSharedFairly(t *testing.T) {
 		for i := range names {
 			names[i] = fmt.Sprintf("%x", rand.Uint32())
 		}
-		other := slices.Clone(names) // as another process finds them
+		other := slices.Clone(names) // the same members, as another process reads them
 		rand.Shuffle(n, func(i, j int) { other[i], other[j] = other[j], other[i] })
 		slices.Sort(names)
 		slices.Sort(other)
@@ -27,61 +27,61 @@ func TestSegmentsAreSharedFairly(t *testing.T) {
 		for segment := range segments {
 			owner := ownerOf(segment, names)
 			if !slices.Contains(names, owner) || owner != ownerOf(segment, other) {
-				t.Fatalf("segment %d of %q falls to %q and %q", segment, names, owner, ownerOf(segment, other))
+				t.Fatalf("segment %d with members %q: got owners %q and %q, want the same member", segment, names, owner, ownerOf(segment, other))
 			}
 			share[owner]++
 		}
 		for _, name := range names {
 			if has := share[name]; has < segments/n || has > (segments+n-1)/n {
-				t.Fatalf("%q has %d of %d segments, shared by %d", name, has, segments, n)
+				t.Fatalf("member %q has %d of %d segments, want an even share among %d members", name, has, segments, n)
 			}
 		}
 	}
 	if owner := ownerOf(3, nil); owner != "" {
-		t.Errorf("nobody is there, and %q owns a segment", owner)
+		t.Errorf("got owner %q without members, want none", owner)
 	}
 }
 
-// What is not known, or was found out too long ago, is no reason to take a segment, and none to let one go.
-func TestMemberKnowsHowOldItsKnowledgeIs(t *testing.T) {
+// A missing or stale list of members assigns no segment, and its age alone takes none away.
+func TestStaleMemberListAssignsNothing(t *testing.T) {
 	t.Parallel()
 	m := Balance(NewWorker(Spec{Ref: registry.Ref{Store: "s", Name: "shared", Version: 1}}, Config{Lease: time.Minute}))
-	check := func(what string, falls, moved bool) {
+	check := func(name string, wantAssigned, wantReassigned bool) {
 		t.Helper()
-		mine, _, _ := m.assigned(0)
-		gone, _ := m.reassigned(0)
-		if mine != falls || gone != moved {
-			t.Errorf("%s: it is mine: %v, it has gone: %v", what, mine, gone)
+		assigned, _, _ := m.assigned(0)
+		reassigned, _ := m.reassigned(0)
+		if assigned != wantAssigned || reassigned != wantReassigned {
+			t.Errorf("%s: got assigned %v and reassigned %v, want %v and %v", name, assigned, reassigned, wantAssigned, wantReassigned)
 		}
 	}
-	check("nothing is known", false, false)
+	check("before the first refresh", false, false)
 	m.names, m.readAt = []string{m.name}, time.Now()
-	check("alone", true, false)
+	check("only member", true, false)
 	m.readAt = time.Now().Add(-2 * time.Minute)
-	check("it stood still", false, false)
+	check("stale list", false, false)
 	m.names = []string{"a", "b"}
-	check("it stood still, and others have been there since", false, true)
+	check("stale list of other members", false, true)
 	m.names = nil
-	check("nobody is there", false, false)
+	check("empty list", false, false)
 	m.names, m.readAt, m.stopped = []string{m.name}, time.Now(), true
 	check("a worker has stopped", false, true)
 }
 
-// A lease counts as over when either clock says so: one may have stood still, the other may have been set.
-func TestLeaseIsOverByEitherClock(t *testing.T) {
+// The monotonic clock may stop while the machine sleeps, and the wall clock may be set back.
+func TestLeaseExpiresByEitherClock(t *testing.T) {
 	t.Parallel()
 	l := &Term{}
 	l.setExpiry(time.Now(), time.Minute)
 	if l.expired() {
-		t.Error("a fresh lease is over")
+		t.Error("a new lease has expired")
 	}
 	l.setExpiry(time.Now().Add(-2*time.Minute), time.Minute)
 	if !l.expired() {
-		t.Error("an old lease holds")
+		t.Error("an old lease has not expired")
 	}
-	wall := time.Now().Round(0).Add(-time.Second) // no monotonic reading, as after a sleep that it did not count
+	wall := time.Now().Round(0).Add(-time.Second) // no monotonic reading, to simulate a sleep of the machine
 	l.expiry.Store(&wall)
 	if !l.expired() {
-		t.Error("the wall clock was not asked")
+		t.Error("a lease that has expired by the wall clock still holds")
 	}
 }

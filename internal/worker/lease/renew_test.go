@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// A batched renewal skips a locked row, which must not be taken for a lost lease.
+// A batched renewal skips a locked row. That must not be mistaken for a lost lease.
 func TestRenewWaitsForLockedRow(t *testing.T) {
 	t.Parallel()
 	db := postgrestest.New(t)

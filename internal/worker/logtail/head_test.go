@@ -13,12 +13,12 @@ func TestFollowerOfTheHeadIsNeverThrottled(t *testing.T) {
 		for at := range int64(3 * throttleAfter) {
 			l.append("other", 1)
 			if l.EndsAt(ctx, at) {
-				t.Fatalf("the position after %d was not seen", at)
+				t.Fatalf("EndsAt(%d) is true although an event follows", at)
 			}
 			l.Throttle(ctx, at+1)
 		}
 		if d := time.Since(start); d != 0 {
-			t.Errorf("throttled for %v", d)
+			t.Errorf("throttled for %v, want no delay", d)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// fakeLog has one event per position, and counts what is read from it.
+// fakeLog is a log with one event per position. It counts its reads and the rows that they return.
 type fakeLog struct {
 	Tail
 	lock        sync.Mutex
@@ -22,7 +22,7 @@ type fakeLog struct {
 	payload     string
 	head        int64
 	reads, rows int
-	before      func(context.Context) error // runs once, in the next read
+	before      func(context.Context) error // replaces the next read, once
 }
 
 func newLog() *fakeLog {
@@ -74,7 +74,7 @@ func (l *fakeLog) follow(t *testing.T, types ...string) *reader {
 	return &reader{t: t, log: l, ctx: Follow(t.Context()), filter: eventstore.Filter{Types: types}}
 }
 
-// join returns followers that have read the empty log.
+// join returns one follower per event type. Each has read the empty log.
 func (l *fakeLog) join(t *testing.T, types ...string) (all []*reader) {
 	for _, typ := range types {
 		all = append(all, l.follow(t, typ))
@@ -89,7 +89,7 @@ func (l *fakeLog) join(t *testing.T, types ...string) (all []*reader) {
 func (r *reader) next(limit int) []eventstore.RecordedEvent {
 	page, err := r.log.ReadPage(r.ctx, r.at, r.filter, limit)
 	if err != nil || len(page.Events) > limit {
-		r.t.Errorf("%d events for limit %d, error %v", len(page.Events), limit, err)
+		r.t.Errorf("got %d events for limit %d, error %v", len(page.Events), limit, err)
 	}
 	r.at = page.Through.Ordinal()
 	return page.Events
@@ -107,7 +107,7 @@ func TestEventsAreReadOnceAndCopied(t *testing.T) {
 	all := l.join(t, "a", "a", "b", "b")
 	l.append("a", 5)
 	l.append("b", 5)
-	l.append("nobody's", 5)
+	l.append("unselected", 5)
 	for _, r := range all {
 		events := r.readTo(15, 2)
 		for _, e := range events {
@@ -117,17 +117,17 @@ func TestEventsAreReadOnceAndCopied(t *testing.T) {
 			e.Data[0], e.Metadata.Headers["h"] = 'X', "X"
 		}
 		if len(events) != 5 {
-			t.Errorf("%d events, want 5", len(events))
+			t.Errorf("got %d events, want 5", len(events))
 		}
 	}
 	if l.reads != 1 || l.rows != 10 {
-		t.Errorf("%d reads of %d rows, want 1 of 10", l.reads, l.rows)
+		t.Errorf("got %d reads of %d rows, want 1 of 10", l.reads, l.rows)
 	}
 	for _, r := range slices.Repeat(all, 3) {
 		r.next(1)
 	}
 	if l.reads != 1+3 {
-		t.Errorf("three rounds of polls took %d reads", l.reads-1)
+		t.Errorf("three rounds of polls took %d reads, want 3", l.reads-1)
 	}
 }
 
@@ -141,12 +141,12 @@ func TestLaggingFollowerReadsAloneAndRejoins(t *testing.T) {
 			l.append("a", c.events)
 			fast.readTo(int64(len(l.types)), 500)
 			if n := len(l.buffer.events); n > maxEvents || n*c.size > maxBytes {
-				t.Fatalf("%d events of %d bytes are buffered", n, c.size)
+				t.Fatalf("%d events of %d bytes are buffered, which exceeds the limits", n, c.size)
 			}
 		}
 		l.rows = 0
 		if n := len(slow.readTo(fast.at, c.events)); n != 12*c.events || l.rows == 0 || l.rows > n/2 {
-			t.Errorf("the lagging follower got %d events, %d of them from the database", n, l.rows)
+			t.Errorf("the lagging follower got %d events, %d of them from the database; want all, and some but at most half from the database", n, l.rows)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func TestLostHistoryIsNotServed(t *testing.T) {
 func TestPositionBeyondTheLogIsAnError(t *testing.T) {
 	for _, after := range []int64{1, 1 << 40} {
 		if _, err := newLog().ReadPage(Follow(t.Context()), after, eventstore.Filter{}, 1); !errors.Is(err, eventstore.ErrHistory) {
-			t.Errorf("after %d: %v", after, err)
+			t.Errorf("read after %d: got %v, want ErrHistory", after, err)
 		}
 	}
 }
@@ -190,7 +190,7 @@ func TestFailedOrHungFetchAffectsOnlyItsFollower(t *testing.T) {
 			l.append("a", 1)
 			began := time.Now()
 			if n := len(all[1].readTo(1, 1)); n != 1 || time.Since(began) != min(hangs, fetchTimeout) {
-				t.Errorf("%d events after %v", n, time.Since(began))
+				t.Errorf("got %d events after %v, want 1 as soon as the other fetch ends or times out", n, time.Since(began))
 			}
 		})
 	}
@@ -214,10 +214,10 @@ func TestThrottledFollowerWakesOnlyForItsEvents(t *testing.T) {
 		woken := make(chan bool, 1)
 		go func() { l.Throttle(rare.ctx, rare.at); woken <- true }()
 		if publish("busy"); len(woken) > 0 {
-			t.Error("woken for another follower's event")
+			t.Error("the follower woke for an event that it does not select")
 		}
 		if publish("rare"); len(woken) == 0 || time.Since(began) > 0 {
-			t.Error("its own event was delayed")
+			t.Error("the follower did not wake at once for an event that it selects")
 		}
 	})
 }

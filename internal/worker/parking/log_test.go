@@ -11,11 +11,11 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// logged keeps what is logged.
-type logged struct{ livetest.LogBuffer }
+// testLog captures log output.
+type testLog struct{ livetest.LogBuffer }
 
-// with are the lines with a text in them.
-func (l *logged) with(text string) (lines []string) {
+// linesWith returns the lines that contain text.
+func (l *testLog) linesWith(text string) (lines []string) {
 	for line := range strings.Lines(l.String()) {
 		if strings.Contains(line, text) {
 			lines = append(lines, line)
@@ -25,52 +25,52 @@ func (l *logged) with(text string) (lines []string) {
 }
 
 const (
-	saysParked  = `msg="partition key parked`
-	saysStopped = `msg="redrive stopped`
-	saysLeftOut = `msg="log lines suppressed: `
+	msgParked     = `msg="partition key parked`
+	msgStopped    = `msg="redrive stopped`
+	msgSuppressed = `msg="log lines suppressed: `
 )
 
-// leftOut is how many lines were left out, as the log has it.
-func (l *logged) leftOut() (n int) {
-	for _, line := range l.with(saysLeftOut) {
-		some, _ := strconv.Atoi(regexp.MustCompile(`left_out=(\d+)`).FindStringSubmatch(line)[1])
-		n += some
+// suppressed returns the total number of suppressed lines that the log reports.
+func (l *testLog) suppressed() (n int) {
+	for _, line := range l.linesWith(msgSuppressed) {
+		count, _ := strconv.Atoi(regexp.MustCompile(`left_out=(\d+)`).FindStringSubmatch(line)[1])
+		n += count
 	}
 	return n
 }
 
-func TestLinesAreBounded(t *testing.T) {
+func TestLogLimiterSuppressesFloods(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var lines LogLimiter
-		var l logged
+		var limiter LogLimiter
+		var l testLog
 		log := l.Logger()
 		for range 10_000 {
-			lines.log(log, lineParked)
+			limiter.log(log, lineParked)
 		}
-		lines.log(log, lineStopped) // not hidden by the others
-		if n := len(l.with(saysParked)); n != maxLines || len(l.with(saysStopped)) != 1 || l.leftOut() != 0 {
-			t.Fatalf("%d lines, and %q", n, l.String())
+		limiter.log(log, lineStopped) // another kind has its own limit
+		if n := len(l.linesWith(msgParked)); n != maxLines || len(l.linesWith(msgStopped)) != 1 || l.suppressed() != 0 {
+			t.Fatalf("got %d lines for parked keys, want 10, one for the redrive and no summary: %q", n, l.String())
 		}
 		<-time.After(time.Second)
 		synctest.Wait()
-		if n := len(l.with(saysLeftOut)); n != 1 || l.leftOut() != 10_000-maxLines {
-			t.Errorf("%d lines tell of %d", n, l.leftOut())
+		if n := len(l.linesWith(msgSuppressed)); n != 1 || l.suppressed() != 10_000-maxLines {
+			t.Errorf("got %d summaries of %d suppressed lines, want one of 9,990", n, l.suppressed())
 		}
-		// A steady flood of a thousand a second has ten in each second, and one more that counts.
+		// A steady 1,000 lines per second are reduced to ten lines and one summary per second.
 		for range 5000 {
-			lines.log(log, lineParked)
+			limiter.log(log, lineParked)
 			<-time.After(time.Millisecond)
 		}
-		lines.Flush(log)
-		if n := len(l.with(saysParked)); n != 6*maxLines || n+l.leftOut() != 15_000 || len(l.with(saysLeftOut)) > 7 {
-			t.Errorf("%d lines, %d left out in %d lines", n, l.leftOut(), len(l.with(saysLeftOut)))
+		limiter.Flush(log)
+		if n := len(l.linesWith(msgParked)); n != 6*maxLines || n+l.suppressed() != 15_000 || len(l.linesWith(msgSuppressed)) > 7 {
+			t.Errorf("got %d lines and %d suppressed in %d summaries, want 60 and the rest in at most 7", n, l.suppressed(), len(l.linesWith(msgSuppressed)))
 		}
 		before := len(l.String())
-		lines.Flush(log)
+		limiter.Flush(log)
 		<-time.After(time.Minute)
 		if synctest.Wait(); len(l.String()) != before {
-			t.Errorf("it goes on: %q", l.String()[before:])
+			t.Errorf("got %q after the flush, want no further output", l.String()[before:])
 		}
 	})
 }

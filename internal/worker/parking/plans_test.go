@@ -2,7 +2,6 @@ package parking
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -13,8 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-// Every statement finds its rows through the index that is meant for it, also when the tables were analysed while they were
-// empty, and with a plan that was made for any arguments.
+// Every statement uses its intended index, even with a generic plan and with tables that were analysed while empty.
 func TestStatementsUseTheirIndexes(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
@@ -41,26 +39,26 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 			index []string
 			args  []any
 		}{
-			"alter":  {o.sql(updateKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
-			"remove": {o.sql(deleteKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
-			"count":  {o.sql(countSkippedSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
-			"open":   {o.sql(openDeadLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
-			"closed": {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
-			"failed": {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
-			"held":   {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
-			"drop":   {o.sql(dropHeldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
-			"look":   {o.sql(pollRedrivesSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
-			"item":   {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
-			"begin":  {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
-			"end":    {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
-			"tally":  {o.sql(countOutcomeSQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
-			"done":   {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
+			"update key":    {o.sql(updateKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s", "parked", nil, int64(1), int64(1), int64(0), int64(0)}},
+			"delete key":    {o.sql(deleteKeySQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, "", "s"}},
+			"count skipped": {o.sql(countSkippedSQL), []string{"parked_pkey", "Tid Scan"}, []any{"c", 1, []string{""}, []string{"s"}, []int64{1}, []int64{1}}},
+			"open":          {o.sql(openDeadLetterSQL), []string{"letters_open"}, []any{"c", 1, "", "s"}},
+			"closed":        {o.sql(closeSQL), []string{"letters_pkey"}, []any{uuid.New(), now}},
+			"failed":        {o.sql(failedSQL), []string{"letters_pkey"}, []any{uuid.New(), "parked", "permanent", 1, "f", []string{}, now, "h", "p"}},
+			"held":          {o.sql(heldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", 10}},
+			"drop":          {o.sql(dropHeldSQL), []string{"held_pkey"}, []any{"c", 1, "", "s", int64(1)}},
+			"poll redrives": {o.sql(pollRedrivesSQL), []string{"redrives_running", "redrive_items_"}, []any{"c", 1, 0, 0, 63, now, 10}},
+			"item":          {o.sql(itemSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1}},
+			"begin":         {o.sql(beginSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), 1, now}},
+			"end":           {o.sql(endSQL), []string{"redrive_items_"}, []any{uuid.New(), 1, "failed", now}},
+			"count outcome": {o.sql(countOutcomeSQL), []string{"redrives_pkey"}, []any{uuid.New(), 1, "failed", now}},
+			"done":          {o.sql(doneSQL), []string{"redrives_pkey", "redrive_items_"}, []any{uuid.New(), now}},
 		} {
 			lines := livetest.QueryColumn[string](t, conn, "EXPLAIN "+c.sql, c.args...)
 			plan := strings.Join(lines, "\n")
 			for _, want := range c.index {
 				if !strings.Contains(plan, want) {
-					t.Errorf("%s (%s) does not use %s:\n%s", name, fmt.Sprint("analysed ", analysed), want, plan)
+					t.Errorf("%s (analysed: %t) does not use %s:\n%s", name, analysed, want, plan)
 				}
 			}
 			if strings.Contains(plan, "Seq Scan") {

@@ -22,7 +22,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-// wantSegments compares columns of a consumer's segments.
+// wantSegments checks the given columns of a consumer's segments.
 func wantSegments(t *testing.T, pool *pgxpool.Pool, ref registry.Ref, columns, want string) {
 	t.Helper()
 	var got string
@@ -46,7 +46,7 @@ func TestRegisterDividesPartitionsOnce(t *testing.T) {
 	found, err := registry.LookupAll(ctx, pool, registry.Ref{Name: "9", Version: 1}, registry.Ref{Name: "9", Version: 2}, registry.Ref{Name: "1", Version: 1})
 	must(t, err)
 	if found[0].Segments != 3 || found[1].Kind != "" || found[2].Segments != 1 || found[2].Kind != "view" {
-		t.Errorf("found %+v", found)
+		t.Errorf("got %+v, want three segments, no consumer, and a view with one segment", found)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestConcurrentRegistrationsAgree(t *testing.T) {
 	must(t, errs...)
 	for _, c := range found {
 		if c.Fingerprint != found[0].Fingerprint || c.Fingerprint != fmt.Sprint(c.Segments) {
-			t.Fatalf("found %+v", found)
+			t.Fatalf("got %+v, want the same complete registration for all callers", found)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func TestOperationsReachEverySegmentOfOneConsumer(t *testing.T) {
 		wantProgress := func(want ...int64) {
 			t.Helper()
 			if got, err := registry.Progress(ctx, tx, ref); err != nil || !slices.Equal(got, want) {
-				t.Errorf("progress %v, %v; want %v", got, err, want)
+				t.Errorf("got progress %v, %v; want %v", got, err, want)
 			}
 		}
 		must(t, registry.Fence(ctx, tx, ref), registry.SetCheckpoint(ctx, tx, ref, 2, eventstore.PositionAt(9)))
@@ -87,7 +87,7 @@ func TestOperationsReachEverySegmentOfOneConsumer(t *testing.T) {
 		must(t, registry.Reset(ctx, tx, ref, eventstore.PositionAt(1)))
 		wantProgress(1, 1, 1, 1)
 		if none, err := registry.LockPartition(ctx, tx, ref, 4); none != nil || err != nil {
-			t.Errorf("a partition out of range has segment %v, %v", none, err)
+			t.Errorf("got segment %v, %v for a partition out of range; want nil", none, err)
 		}
 		segment, err := registry.LockPartition(ctx, tx, ref, 3)
 		must(t, err)

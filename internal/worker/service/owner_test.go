@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-func TestNamesAreTheirOwn(t *testing.T) {
+func TestOwnerNamesAreUnique(t *testing.T) {
 	t.Parallel()
 	form := regexp.MustCompile(`^[^/]+/` + strconv.Itoa(os.Getpid()) + `/[0-9a-f]{12}$`)
 	one, other := service.OwnerName(), service.OwnerName()
 	if !form.MatchString(one) || one == other {
-		t.Errorf("names are %q and %q", one, other)
+		t.Errorf("got %q and %q, want two different names of the form host/pid/random", one, other)
 	}
 }

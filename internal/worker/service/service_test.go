@@ -53,7 +53,7 @@ func TestComponentsShareOnePoolUntilTheLastEnds(t *testing.T) {
 			t.Error("WithPool must apply to the components of its user pool only")
 		}
 		if err := life.Run(ctx, "test", user, noSetup, nil); err == nil || !life.Running() {
-			t.Errorf("second Run: %v", err)
+			t.Errorf("second Run: got %v, want an error that leaves the first running", err)
 		}
 		return p.Work.Ping(ctx)
 	}))
@@ -111,7 +111,7 @@ func TestWaitingForAConnectionDoesNotUseTheTimeout(t *testing.T) {
 			t.Errorf("got %v, want the timeout", err)
 		}
 		if n := pool.Work.Stat().TotalConns(); n != 0 {
-			t.Errorf("%d connections are open after an idle minute", n)
+			t.Errorf("%d connections are open after an idle minute, want 0", n)
 		}
 	})
 }
@@ -145,20 +145,20 @@ func TestAbandonedCallLosesItsConnectionAndLocks(t *testing.T) {
 		}
 	}
 	if text := service.DescribeHung(guard.Hung()); !strings.HasPrefix(text, "3 handlers") || !strings.Contains(text, "stuck") {
-		t.Errorf("report %q", text)
+		t.Errorf("got report %q, want three handlers and their label", text)
 	}
 	close(finish)
-	livetest.Eventually(t, "the calls are forgotten", func() bool { return len(guard.Hung()) == 0 })
+	livetest.Eventually(t, "the abandoned calls return", func() bool { return len(guard.Hung()) == 0 })
 }
 
 func TestGuardReportsPanicAndGoexit(t *testing.T) {
 	var guard service.Guard[int]
 	err := guard.Call(t.Context(), 0, time.Hour, func(context.Context) error { panic("card number") })
 	if p, ok := errors.AsType[*service.PanicError](err); !ok || p.Kind != "string" || !strings.Contains(p.Stack, t.Name()) {
-		t.Errorf("panic: %#v", err)
+		t.Errorf("got %#v, want a PanicError with the value's type and the stack", err)
 	}
 	if err := guard.Call(t.Context(), 0, time.Hour, func(context.Context) error { runtime.Goexit(); return nil }); err != service.ErrGoexit {
-		t.Errorf("Goexit: %v", err)
+		t.Errorf("got %v, want ErrGoexit", err)
 	}
 }
 
@@ -177,6 +177,6 @@ func TestPeriodicLogsOnlyChanges(t *testing.T) {
 		return err
 	}}.Run(ctx)
 	if log := lines.String(); strings.Count(log, "failed") != 1 || strings.Count(log, "recovered") != 1 {
-		t.Error(log)
+		t.Errorf("got log %q, want one failure and one recovery", log)
 	}
 }
