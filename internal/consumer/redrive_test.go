@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -245,3 +246,21 @@ func TestDrainStopsAtTheNextFailure(t *testing.T) {
 
 // plainSource hides the [KeyReader] of a log.
 type plainSource struct{ Source }
+
+// The redrive is created during the retry that releases the only blocked key.
+func TestRedriveEndsAfterLastKeyIsReleased(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	w, created := newWorld(t), make(chan uuid.UUID, 1)
+	w.handle = func(ctx context.Context, _ pgx.Tx, _ eventstore.RecordedEvent) error {
+		if Attempt(ctx) == 1 {
+			return errBad
+		}
+		created <- w.startRedrive(0, 0, 1, "true")
+		return nil
+	}
+	w.append("a", "v")
+	w.run(w.worker(Config{RetryBase: time.Millisecond}))
+	id := <-created
+	w.eventually("the redrive is done", func() bool { return w.redriveState(id) == "done" })
+}

@@ -78,6 +78,7 @@ type Retrier struct {
 
 	nextPoll   time.Time
 	noRedrives bool          // the last poll found none running
+	wasBlocked bool          // a key has been blocked since the last poll, so a redrive may have been created
 	items      []RedriveItem // from the last poll
 	lastNow    time.Time     // see LimitDelays
 }
@@ -100,7 +101,7 @@ func (r *Retrier) Schedule(f Failure, round int) Failure {
 }
 
 // Active reports whether a key is blocked or a redrive may be running.
-func (r *Retrier) Active() bool { return r.Set.Len() > 0 || !r.noRedrives }
+func (r *Retrier) Active() bool { return r.Set.Len() > 0 || r.wasBlocked || !r.noRedrives }
 
 // UntilRedrive returns the time until the next poll or the next redrive item, whichever is due first.
 func (r *Retrier) UntilRedrive() time.Duration {
@@ -175,10 +176,12 @@ func (r *Retrier) nextItem(ctx context.Context) (Task, error) {
 
 // poll reloads the redrive items, at most once per [PollInterval] and only while the retrier is active.
 func (r *Retrier) poll(ctx context.Context, now time.Time) error {
+	blocked := r.Set.Len() > 0
+	r.wasBlocked = r.wasBlocked || blocked
 	if !r.Active() || time.Now().Before(r.nextPoll) {
 		return nil
 	}
-	r.nextPoll = backoff.NextTick(time.Now(), PollInterval)
+	r.nextPoll, r.wasBlocked = backoff.NextTick(time.Now(), PollInterval), blocked
 	if r.noRedrives && r.Unchanged() {
 		return nil
 	}
