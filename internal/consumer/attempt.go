@@ -26,8 +26,8 @@ type attemptResult struct {
 	timedOut    bool // err occurred after Config.Timeout
 }
 
-// attempt calls f under Config.Timeout, if there is one, and returns its result. The error is set only if f was abandoned,
-// which closes its connection.
+// attempt calls f under Config.Timeout, if there is one, and returns its result. The error is set only if f was
+// abandoned. The connection of an abandoned call is closed.
 func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f func(context.Context, *attemptResult)) (attemptResult, error) {
 	var r attemptResult
 	timeout, calls := t.w.cfg.Timeout, t.w.cfg.calls
@@ -79,7 +79,7 @@ func (t *term) growBatchLimit(took time.Duration) {
 func (t *term) limitSize(n int) int { return min(n, cmp.Or(t.w.batchLimit, n)) }
 
 // timeoutError returns the failure of an attempt at n events that has timed out. If n is above 1, the slow event is
-// unknown. The connection's state is ignored, because cancelling a statement makes it look lost.
+// unknown. It ignores the connection's state, because pgx closes a connection whose statement is cancelled.
 func (t *term) timeoutError(err error, n int) *failedError {
 	f := &failedError{index: -1, kind: eventstore.Transient, err: err, timedOut: true}
 	if n > 1 {
@@ -97,14 +97,14 @@ func (t *term) timeoutError(err error, n int) *failedError {
 	return f
 }
 
-// abandoned tracks handlers that ignore the end of their context. A consumer stops when it exceeds the limit.
-type abandoned struct {
+// abandonedHandlers tracks handlers that ignore the end of their context. A consumer stops when it exceeds the limit.
+type abandonedHandlers struct {
 	service.Guard[call]
 	limit int
 }
 
 // processAbandoned is shared by all consumers, because leaked goroutines burden the whole process.
-var processAbandoned = &abandoned{limit: 64}
+var processAbandoned = &abandonedHandlers{limit: 64}
 
 // call identifies one run of a worker's handlers.
 type call struct {
@@ -115,7 +115,7 @@ type call struct {
 func (c call) String() string {
 	first := c.events[0]
 	if n := len(c.events); n > 1 {
-		return fmt.Sprintf("one of %d events from %q at position %s on", n, first.Type, first.Position)
+		return fmt.Sprintf("a batch of %d events that starts with %q at position %s", n, first.Type, first.Position)
 	}
 	return fmt.Sprintf("%q at position %s", first.Type, first.Position)
 }
@@ -125,7 +125,8 @@ func (w *Worker) describeHung() string {
 	return service.DescribeHung(slices.DeleteFunc(w.cfg.calls.Hung(), func(h *service.Hung[call]) bool { return h.Label.w != w }))
 }
 
-// hangsAt reports whether an abandoned handler of this consumer still runs for the single event at a position.
+// hangsAt reports whether an abandoned handler of this consumer still runs for the event at a position. Handlers that
+// were abandoned in a batch of several events do not count.
 func (w *Worker) hangsAt(at eventstore.Position) bool {
 	return slices.ContainsFunc(w.cfg.calls.Hung(), func(h *service.Hung[call]) bool {
 		return h.Label.w.spec.Ref == w.spec.Ref && len(h.Label.events) == 1 && h.Label.events[0].Position == at

@@ -14,8 +14,8 @@ func (t *term) failure(e eventstore.RecordedEvent, kind eventstore.FailureKind, 
 	return t.Retrier.Schedule(parking.Failure{Message: e, Kind: kind, Err: err, Handler: handler}, round)
 }
 
-// skip reports whether e must wait because its key is blocked, here or in the ceiling, and records that in c.
-// blockedFrom is the result of hold.
+// skip reports whether e must wait because its key is blocked, by this consumer or in Rebuild.Ceiling. It records a
+// skipped event in c. blockedFrom is the result of hold.
 func (l *batchLoop) skip(c *parking.Changes, blockedFrom map[string]eventstore.Position, e eventstore.RecordedEvent) bool {
 	switch key := (parking.Key{PartitionKey: e.PartitionKey}); {
 	case c.IsBlocked(key) && !e.Position.Before(blockedFrom[e.PartitionKey]):
@@ -66,8 +66,8 @@ func (t *term) refusal(h HeldMessage) parking.Failure {
 	return f
 }
 
-// checkRoom stops the consumer if a batch's refused messages would exceed Config.MaxParked. It first commits those that
-// fit. They are delivered again after a restart, which adds no dead letters.
+// checkRoom stops the consumer if a batch's refused messages would exceed Config.MaxParked. It first commits the dead
+// letters that fit. A restart delivers their messages again, which creates no duplicates.
 func (t *term) checkRoom(held []HeldMessage) error {
 	c := t.Blocked.Change()
 	for _, h := range held {
@@ -87,7 +87,7 @@ func (t *term) atMaxParked(c *parking.Changes) bool {
 	return t.Blocked.Len()+c.Added() >= t.Config.MaxParked
 }
 
-// maxParkedError stops the consumer at a failure that would block one key too many.
+// maxParkedError stops the consumer at a failure that would exceed Config.MaxParked.
 func (t *term) maxParkedError(f parking.Failure, remedy string) error {
 	return Stop(fmt.Errorf("consumer: %s has %d blocked partition keys, the limit of Config.MaxParked; %s: %w",
 		t.Ref(), t.Config.MaxParked, remedy, t.w.handlerError(f.Message, 1, f.Err)))

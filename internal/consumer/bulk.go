@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// Bulk folds many batches in memory and writes the result once. It is used for one transaction. After any error its
+// Bulk folds many batches in memory and writes the result in one transaction. It is not reused. After any error, its
 // events are read again and passed to the [Applier].
 type Bulk interface {
 	// Add folds events. db is not a transaction. If full is true, Flush is called next.
@@ -23,17 +23,20 @@ type Bulk interface {
 	Flush(ctx context.Context, tx pgx.Tx) error
 }
 
-// maxBulks limits the memory of a process. Further workers apply ordinary batches meanwhile.
+// maxBulks is the number of [Bulk] values that the workers of a pool may fill at once, which limits their memory.
+// Further workers apply ordinary batches.
 const maxBulks = 2
 
-// bulkDuration limits the work that a crash loses, and the age of the reported progress. It grows if flushes are slow.
+// bulkDuration returns how long a [Bulk] may be filled. That limits the work that a crash loses, and the age of the
+// reported progress. It grows if flushes are slow.
 func bulkDuration(lastFlush time.Duration) time.Duration {
 	return min(max(2*time.Second, 20*lastFlush), 10*time.Second)
 }
 
 type bulksKey struct{}
 
-// applyInBulk applies a batch together with the following ones if the worker is far behind, and otherwise alone.
+// applyInBulk applies a batch together with the following ones if the worker is far behind. Otherwise it applies only
+// that batch.
 func (l *batchLoop) applyInBulk(batch Batch) error {
 	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 || !l.reached.Covers(l.w.bulkFailed) {
 		return l.applyPaced(batch)

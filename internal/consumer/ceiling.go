@@ -18,7 +18,7 @@ func (t *term) readCeiling() (err error) {
 	return err
 }
 
-// deferred reports whether the consumer that sets the ceiling has skipped e because its key is blocked.
+// deferred reports whether Rebuild.Ceiling lists the key of e as blocked at or before e.
 func (t *term) deferred(e eventstore.RecordedEvent) bool {
 	first, blocked := t.ceiling.Parked[e.PartitionKey]
 	return blocked && e.Position.Ordinal() >= first

@@ -47,8 +47,8 @@ func IsOutage(err error) bool {
 	return !pgsql.IsContention(err) && classify(err, false) == classOutage && !errors.Is(err, eventstore.ErrBusy) && !errors.Is(err, eventstore.ErrUnconfirmed)
 }
 
-// tooLarge reports that pgx has refused to send a message of over a gigabyte. pgx calls that safe to retry, but only a
-// smaller batch helps. The error can only be recognized by its text.
+// tooLarge reports that pgx has refused to send a message of over a gigabyte. pgx marks that error as safe to retry,
+// but only a smaller batch helps. The error can only be recognized by its text.
 func tooLarge(err error) bool { return strings.Contains(err.Error(), "message body too large") }
 
 // unencodable reports that an argument of a batch could not be encoded. pgx closes the connection in that case.
@@ -57,7 +57,8 @@ func unencodable(err error) bool {
 	return ok && strings.Contains(failed.Error(), "(build)")
 }
 
-// notGranted reports a missing privilege, which no event causes. Row-level security raises the same code in another routine.
+// notGranted reports whether err is a missing privilege, which is not the fault of any event. Row-level security raises
+// the same code, but in another routine.
 func notGranted(err error) bool {
 	server, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && server.Code == pgsql.InsufficientPrivilege && server.Routine == "aclcheck_error"
@@ -186,7 +187,8 @@ func inspect(ctx context.Context, conn *pgx.Conn, err error) connStatus {
 	last, interrupted := service.ConnFailures(pg)
 	status := connStatus{interrupted: interrupted}
 	returned, _ := errors.AsType[*pgconn.PgError](sanitize(err))
-	// After a rollback to a savepoint the transaction is intact, and only the error's value shows where it came from.
+	// After a rollback to a savepoint the transaction is intact. Only a comparison with the connection's last error
+	// then shows that err came from it.
 	if pg.TxStatus() == 'E' || returned != nil && last != nil && *returned == *last {
 		status.rejected = last
 	}

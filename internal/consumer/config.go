@@ -25,7 +25,8 @@ type Config struct {
 	// has failed. An Applier that still does not return is abandoned and its transaction is rolled back. The events of
 	// a batch that has timed out are retried one at a time. 0 means no limit, for an Applier that limits its own work.
 	Timeout time.Duration
-	// Home is the application's own pool. Waiters in this process use it to recognize the database. Default: none.
+	// Home is the application's own pool. Waiters in this process compare it with theirs, to check that the worker uses
+	// the same database. Default: none.
 	Home any
 
 	// See [lease.Config] for these fields. With StopConsumer, the consumer stops after Attempts. It also stops at a
@@ -38,7 +39,7 @@ type Config struct {
 	Observer                       eventstore.Observer
 	Probe                          func(point string)
 
-	calls *abandoned // default: processAbandoned
+	calls *abandonedHandlers // default: processAbandoned
 }
 
 // OnFailure is a consumer's response to a failed event.

@@ -78,7 +78,7 @@ func NewShutdownError(hung []string) error {
 	return &ShutdownError{Consumers: hung}
 }
 
-// stopError is a [lease.StopError] under the name that fingerprints know.
+// stopError is a [lease.StopError] with the type name that stored fingerprints contain.
 type stopError struct{ lease.StopError }
 
 // Stop wraps err so that it ends the consumer until it is run again. Use it for errors that waiting cannot fix.
@@ -119,7 +119,8 @@ func (e *panicError) Unwrap() error         { return e.cause }
 func (e *panicError) Is(target error) bool  { return target == instrument.ErrPanic }
 func (e *panicError) Panic() *parking.Panic { return &e.details }
 
-// workerFrame starts the frames of the worker in a stack. They differ between a first attempt and a retry.
+// workerFrame is the prefix of the worker's frames in a stack trace. Those frames differ between a first attempt and a
+// retry, so they are not part of a panic's origin.
 const workerFrame = "internal/consumer.(*term)."
 
 // Panicked turns a recovered panic into an error, whose stack the worker logs. Call it in the function that recovers.
@@ -132,7 +133,7 @@ func Panicked(culprit string, value any) error {
 	return e
 }
 
-// sanitize returns err, or a substitute if one of its methods panics, as those of a nil pointer may.
+// sanitize returns err, or a substitute if one of its methods panics, for example because err is a nil pointer.
 func sanitize(err error) (safe error) {
 	if e, ok := err.(*EventError); ok { //nolint:errorlint // an Applier returns it unwrapped
 		return &EventError{e.Index, sanitize(e.Err)}

@@ -36,9 +36,10 @@ type Feed interface {
 	Close()
 }
 
-// Batch is a list of events with the checkpoints that applying them leads to.
+// Batch is a list of events, with the checkpoints to commit after they are applied.
 type Batch struct {
-	// Events are in position order within each partition. If Floor is set and Marks is empty, all of them are.
+	// Events are in position order within each partition. If Floor is set and Marks is empty, they are in position
+	// order across partitions too.
 	Events []eventstore.RecordedEvent
 	// Floor is the position up to which all partitions are complete.
 	Floor eventstore.Position
@@ -175,7 +176,8 @@ func (f *LogFeed) Close() {
 func (f *LogFeed) Next(ctx context.Context, until time.Time) (Batch, error) {
 	if f.ahead == nil && f.atEnd {
 		waited, err := f.wait(ctx, until)
-		// If every wait is cut short by until, a source that polls may never wake the feed.
+		// If until cuts every wait short, a source that polls may never wake the feed, so the feed also reads
+		// periodically.
 		if err != nil || !waited && time.Since(f.readAt) < maxReadInterval {
 			return Batch{Floor: f.read}, err
 		}
@@ -219,7 +221,7 @@ func (f *LogFeed) unapplied(events []eventstore.RecordedEvent) []eventstore.Reco
 	return slices.DeleteFunc(events, func(e eventstore.RecordedEvent) bool { return !e.Position.After(f.applied.At(e.Partition)) })
 }
 
-// wait blocks at the end of the log. It reports false when until has passed.
+// wait blocks until the log may have new events. It reports false if until passes first.
 func (f *LogFeed) wait(ctx context.Context, until time.Time) (bool, error) {
 	waiting := ctx
 	if !until.IsZero() {

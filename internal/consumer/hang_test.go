@@ -63,7 +63,7 @@ func (h *hangingHandler) release() {
 	}
 }
 
-func (w *world) waitForAbandoned(c *abandoned) {
+func (w *world) waitForAbandoned(c *abandonedHandlers) {
 	w.t.Helper()
 	w.eventually("the abandoned handlers return", func() bool {
 		return len(c.Hung()) == 0
@@ -71,7 +71,7 @@ func (w *world) waitForAbandoned(c *abandoned) {
 }
 
 // abandonedLimit returns a private tracker of abandoned handlers with the given limit.
-func abandonedLimit(limit int) *abandoned { return &abandoned{limit: limit} }
+func abandonedLimit(limit int) *abandonedHandlers { return &abandonedHandlers{limit: limit} }
 
 // One handler hangs and ignores its context. All other events are applied, and the status reports the handler. Its key
 // is released after the handler returns, and its late writes are not committed.
@@ -104,7 +104,7 @@ func TestHungHandlerBlocksOnlyItsKey(t *testing.T) {
 	if l := w.deadLetter("hung"); l.Kind != "transient" || l.Attempts != 1 || !strings.Contains(l.Errors[0], "handler still runs") {
 		t.Errorf("got dead letter %+v, want one transient failure for the hung handler", l)
 	}
-	if s := worker.Status(); s.State != lease.Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run, that of ") {
+	if s := worker.Status(); s.State != lease.Running || !strings.HasPrefix(s.Hung, "2 handlers ignore the end of their context and still run; the first, for ") {
 		t.Errorf("got status %+v, want running with two hung handlers", s)
 	}
 	if !strings.Contains(logs.String(), "its transaction cannot commit") {

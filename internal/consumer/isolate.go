@@ -15,21 +15,22 @@ const (
 	cleanBatches = 3
 )
 
-// isolator finds the event that made a transaction fail, by choosing the size and the form of the next transactions. It
-// does no I/O.
+// isolator finds the event that made a transaction fail, by choosing the size of the next transactions and whether they
+// use savepoints. It does no I/O.
 //
-// A consumer that blocks keys switches to a savepoint per event. A consumer that stops, and a key that drains, halve
-// the batch instead; after a timeout they try one event at a time, because each halving would cost another timeout.
+// With [BlockKey], the worker switches to a savepoint per event. With [StopConsumer], and while a key drains, it halves
+// the batch instead. After a timeout it then tries one event at a time, because each halving would cost another
+// timeout.
 type isolator struct {
 	onFailure OnFailure
 	kindOf    func(error) eventstore.FailureKind
 
 	// With StopConsumer.
 	suspect suspect
-	singles int // events that are still to be tried one at a time
+	singles int // number of events that must still be tried one at a time
 
 	// With BlockKey.
-	savepointBatches int // transactions that are still to use savepoints
+	savepointBatches int // number of transactions that must still use savepoints
 
 	culprits    map[eventstore.Position]*failedError // failed events that become dead letters without another run
 	drainSingly map[parking.Key]eventstore.Position  // a key's queue is tried one event at a time up to this position
@@ -163,7 +164,8 @@ func (s *isolator) drainSize(key parking.Key, events []eventstore.RecordedEvent)
 	return len(events)
 }
 
-// afterDrainFailure chooses the step after a failed transaction for a key's queued events. Its actions concern the first.
+// afterDrainFailure chooses the step after a failed transaction for a key's queued events. The returned action always
+// concerns the first event.
 func (s *isolator) afterDrainFailure(key parking.Key, events []eventstore.RecordedEvent, failed *failedError) decision {
 	switch n, outage := len(events), failed.kind == eventstore.Environment; {
 	case failed.index > 0: // commit the events before it first

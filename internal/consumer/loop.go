@@ -20,14 +20,15 @@ type batchLoop struct {
 	isolator
 	feed    Feed
 	feedCtx context.Context
-	reached Progress        // the committed progress, plus the unselected events since
+	reached Progress        // the committed progress, plus the unselected events that were read since
 	awaited <-chan struct{} // receives when a waiter in this process asks for the progress
 
 	// holdsQueued is set if queued messages are copied to the store, because the source does not retain them.
 	holdsQueued bool
 
-	// nextAdvance is the earliest time at which the checkpoint moves past unselected events. A single such append moves
-	// it at once. A stream of them moves it once per tick, together with the other idle consumers.
+	// nextAdvance is the earliest time at which the checkpoint moves past unselected events. A single append of such
+	// events moves it at once. Under steady appends it moves once per tick, together with the checkpoints of other idle
+	// consumers.
 	nextAdvance time.Time
 
 	lastBatch      time.Time // when the last paced batch began
@@ -115,10 +116,10 @@ func (l *batchLoop) advance(batch Batch) error {
 // outcome is the result of one transaction for the first events of a batch. If both committed and err are set, the
 // error belongs to the event after the committed ones.
 type outcome struct {
-	done      int // events that were committed, or tried if nothing was
+	done      int // number of events that were committed, or that were tried if the transaction failed
 	to        Progress
 	committed bool
-	ran       int // events of done that were passed to the Applier, and not skipped
+	ran       int // number of those events that were passed to the Applier instead of being skipped
 	lastRan   int // index of the last of those; set only with savepoints
 	err       error
 }
@@ -226,14 +227,14 @@ func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
 
 // selection is the part of a batch that one transaction covers.
 type selection struct {
-	n       int                        // events covered
-	events  []eventstore.RecordedEvent // those to apply
-	indexes []int                      // of events in the batch; nil if they are the same
-	changes *parking.Changes           // for the skipped events
+	n       int                        // number of events covered
+	events  []eventstore.RecordedEvent // the events to apply
+	indexes []int                      // their indexes in the batch; nil if no event can be skipped
+	changes *parking.Changes           // records the skipped events
 }
 
-// selectEvents covers the first n events of a batch. While the worker recovers from an outage, it selects only one event
-// to apply. It does no work per event unless a key is blocked.
+// selectEvents chooses which of the first n events of a batch to apply. While the worker recovers from an outage, it
+// chooses only one. It does no work per event unless a key is blocked.
 func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 	if l.Blocked.Len() == 0 && len(l.ceiling.Parked) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 		if l.Recovering() {

@@ -16,7 +16,7 @@ const (
 
 type busyViewsKey struct{}
 
-// Pauser is an [Applier] whose events are not always urgent.
+// Pauser is an [Applier] that may delay events in order to get larger batches.
 type Pauser interface {
 	// Pause returns how long to collect events after a batch that reached the end of the source.
 	Pause() time.Duration
@@ -48,10 +48,11 @@ func (l *batchLoop) applyPaced(batch Batch) error {
 	return nil
 }
 
-// pauseAfter returns the pause after a batch whose events arrived within an interval. A view is saturated if appends
-// arrive faster than it could commit them one by one.
+// pauseAfter returns the pause after a batch that took the given time, and whose events arrived within interval. others
+// is the number of other busy views. There is no pause unless the view is saturated, which means that appends arrive
+// faster than it could commit them one by one.
 func pauseAfter(events []eventstore.RecordedEvent, interval, took time.Duration, others int64) time.Duration {
-	var gaps time.Duration // between appends; the events of one append have one time
+	var gaps time.Duration // number of gaps between appends; the events of one append share a timestamp
 	for i := 1; i < len(events); i++ {
 		if !events[i].RecordedAt.Equal(events[i-1].RecordedAt) {
 			gaps++
@@ -71,8 +72,8 @@ func (w *Worker) rate() float64 {
 	return float64(w.spec.Rebuild.Throttle()) / float64(max(w.spec.Segments, 1))
 }
 
-// throttle waits until the next transaction may begin, and returns how many of n events it may apply. It allows a tenth
-// of a second's worth, so that the load is even and a new limit takes effect soon.
+// throttle waits until the next transaction may begin, and returns how many of n events it may apply. A transaction
+// gets the events of a tenth of a second, so that the load is even and a new limit takes effect soon.
 func (l *batchLoop) throttle(n int) int {
 	rate := l.w.rate()
 	if rate == 0 {

@@ -15,13 +15,13 @@ type Reader struct{ t *term }
 // NewReader prepares source for a lease term of segment 0. The source must not use Batch.Held or Batch.Queue.
 func NewReader(lt *lease.Term, source Source) (Reader, error) {
 	spec, cfg := Spec{Ref: Ref(lt.Ref()), Applier: fixedPlan{}}, Config{Lease: lt.Config.Lease}
-	w := &Worker{spec: spec, source: source, cfg: cfg, settings: settingsSQL(spec, cfg)}
+	w := &Worker{spec: spec, source: source, cfg: cfg, settingsSQL: settingsSQL(spec, cfg)}
 	t := w.newTerm(lt)
 	return Reader{t}, t.begin()
 }
 
-// Read passes each batch after from to deliver, with the progress that it leads to, until an error occurs. It may run on
-// another goroutine. Pass its error to [Reader.ReadError].
+// Read passes each batch after from to deliver, together with the progress after that batch. It returns only with an
+// error, which the caller passes to [Reader.ReadError]. It may run on another goroutine.
 func (r Reader) Read(ctx context.Context, from Progress, deliver func([]eventstore.RecordedEvent, Progress) error) error {
 	ctx, feed, err := r.t.openFeed(ctx, from)
 	if err != nil {

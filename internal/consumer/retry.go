@@ -19,8 +19,8 @@ const (
 	maxScanPages = 4
 )
 
-// retryBlocked runs the due retries, redrives and drains for up to retrySlice. It returns when to call it again, or zero
-// if there is nothing to wait for. It costs nothing while no key is blocked.
+// retryBlocked runs the due retries, redrives and drains for up to retrySlice. It returns when to call it again, or
+// zero if there is nothing to wait for. It costs nothing while no key is blocked and no redrive is running.
 func (l *batchLoop) retryBlocked() (until time.Time, err error) {
 	r := l.Retrier
 	if !r.Active() {
@@ -174,7 +174,7 @@ func (l *batchLoop) ReportFailure(f parking.Failure, attempt int) {
 // queuePage is a page of a blocked key's queue.
 type queuePage struct {
 	events  []eventstore.RecordedEvent
-	through eventstore.Position // events holds everything up to here
+	through eventstore.Position // the page is complete up to this position
 	last    bool                // the queue has no more events
 }
 

@@ -65,7 +65,7 @@ type savepointTx struct {
 	changes     *parking.Changes
 	blockedFrom map[string]eventstore.Position // see batchLoop.hold
 
-	// To notify and to report after the commit.
+	// The plans are notified and the failures are reported after the commit.
 	plans    []Committed
 	failures []parking.Failure
 }

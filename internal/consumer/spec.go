@@ -31,8 +31,8 @@ type Spec struct {
 	// Partitions is the number of partitions of the source. The default is that of the store.
 	Partitions int
 	Filter     eventstore.Filter
-	// Select, if set, replaces Filter. It is called at the start of each lease term. After its result has changed, the
-	// segment must be fenced.
+	// Select, if set, replaces Filter. It is called at the start of each lease term, so code that changes its result
+	// must also fence the segment.
 	Select  func() eventstore.Filter
 	Applier Applier
 	// Destination, if set, gives each event a span, unless the build is inactive; see [Spans].
@@ -56,15 +56,16 @@ type Rebuild struct {
 	Inactive bool
 	// Throttle returns the limit for all segments together in events per second, or 0 for none.
 	Throttle func() int
-	// Ceiling returns checkpoints that the worker must not pass. Events that the cut lists as blocked are parked with
-	// [parking.ErrDeferred] and not applied, regardless of Config.OnFailure.
+	// Ceiling returns checkpoints that the worker must not pass. Events whose keys the result lists as blocked are
+	// parked with [parking.ErrDeferred] and not applied, regardless of Config.OnFailure.
 	Ceiling func(context.Context) (registry.Cut, error)
 	// Bulk is called while the worker is far behind, unthrottled and has no blocked keys. It may return nil.
 	// The source must not use Batch.Held or Batch.Queue.
 	Bulk func() Bulk
 }
 
-// partial reports whether the worker's progress differs from the progress that readers see.
+// partial reports whether the worker's progress is not the one that readers see, because its build is inactive or it is
+// one of several segments.
 func (s Spec) partial() bool { return s.Rebuild.Inactive || s.Segments > 1 }
 
 // Applier turns events into effects. One goroutine at a time calls its methods, apart from abandoned calls that are
@@ -72,8 +73,8 @@ func (s Spec) partial() bool { return s.Rebuild.Inactive || s.Segments > 1 }
 type Applier interface {
 	// Plan prepares events, outside the transaction. If one event is at fault, the error is an [*EventError].
 	Plan(ctx context.Context, events []eventstore.RecordedEvent) (Plan, error)
-	// Relaxed reports that commits need not be durable: the effects stay inside the database, and the log delivers the
-	// events again after a server crash.
+	// Relaxed reports that commits need not be durable, because the effects stay inside the database and the log
+	// delivers the events again after a server crash.
 	Relaxed() bool
 }
 
@@ -98,7 +99,7 @@ type OrderSensitive interface {
 
 // Partial is implemented by a [Plan] whose work may not fit one transaction. It needs [StopConsumer].
 type Partial interface {
-	// Unfinished reports that Apply has only prepared for the events. That work commits under the fence, the checkpoint
-	// stays, and the events are planned again.
+	// Unfinished reports that Apply has done only preparatory work. That work commits under the fence without moving
+	// the checkpoint, and the events are planned again.
 	Unfinished() bool
 }

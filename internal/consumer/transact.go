@@ -131,7 +131,7 @@ func (t *term) acquireConn(ctx context.Context) (*service.Conn, error) {
 func (t *term) beginBatch() *pgx.Batch {
 	b := &pgx.Batch{}
 	b.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, AccessMode: pgx.ReadWrite})
-	b.Queue(t.w.settings)
+	b.Queue(t.w.settingsSQL)
 	return b
 }
 
@@ -157,9 +157,9 @@ func (t *term) statementError(conn *service.Conn, err error) error {
 	return t.classifyError(err, inspect(t.work, conn.Conn, err), false)
 }
 
-// settingsSQL limits how long a frozen process can hold the locks of a transaction. Handlers get all of Config.Timeout,
-// in or between statements; the advisory lock lets [lease.Term.Evict] act sooner. lock_timeout is shorter than
-// statement_timeout, so that waiting for a lock is not mistaken for a slow statement.
+// settingsSQL returns the first statement of each transaction. It limits how long a frozen process can hold locks.
+// Handlers get all of Config.Timeout, in or between statements; the advisory lock lets [lease.Term.Evict] act sooner.
+// lock_timeout is shorter than statement_timeout, so that waiting for a lock is not mistaken for a slow statement.
 func settingsSQL(spec Spec, cfg Config) string {
 	leaseMillis := cfg.LeaseOrDefault().Milliseconds()
 	limit := min(leaseMillis+cfg.Timeout.Milliseconds(), math.MaxInt32)
@@ -167,8 +167,9 @@ func settingsSQL(spec Spec, cfg Config) string {
 		"set_config('lock_timeout', '%d', true), pg_try_advisory_xact_lock_shared(%d)",
 		limit, limit, max(leaseMillis/2, 1), lease.LockKey(registry.Ref(spec.Ref), spec.Segment))
 	if spec.Applier.Relaxed() {
-		// These are the statements of views. They must use indexes even if a table was analysed while empty. Planning them
-		// for each batch would take longer than running them. Disabling scans inflates their cost, which would trigger JIT.
+		// Only views are relaxed. Their statements must use indexes even if a table was analysed while empty. Planning
+		// them for each batch would take longer than running them. Disabling scans inflates their cost, which would
+		// trigger JIT.
 		sql += ", set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true), set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true)"
 	}
 	return sql

@@ -16,10 +16,10 @@ import (
 // Worker applies the events of one segment of a consumer. Create it with [New] and run it with [Run].
 type Worker struct {
 	*lease.Worker
-	spec     Spec
-	source   Source
-	cfg      Config // without the defaults of lease.Config; those are in Term.Config
-	settings string // the first statement of each transaction
+	spec        Spec
+	source      Source
+	cfg         Config // without the defaults of lease.Config; those are in Term.Config
+	settingsSQL string // the first statement of each transaction
 
 	// These outlast a lease term. Only the worker's goroutine uses them.
 	batchLimit int      // events per transaction since a timeout; 0 means no limit
@@ -31,7 +31,8 @@ func New(spec Spec, source Source, cfg Config) *Worker {
 	return newWorker(spec, source, cfg, cfg.leaseConfig())
 }
 
-// NewSegments returns a worker for each of a projection's spec.Segments. Several are balanced between processes.
+// NewSegments returns a worker for each of a projection's spec.Segments. If there are several, the segments are
+// balanced between processes.
 func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
 	shared := cfg.leaseConfig().WithDefaults()
 	workers := make([]*Worker, spec.Segments)
@@ -47,7 +48,7 @@ func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
 
 func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worker {
 	cfg.calls = cmp.Or(cfg.calls, processAbandoned)
-	w := &Worker{spec: spec, source: source, cfg: cfg, settings: settingsSQL(spec, cfg)}
+	w := &Worker{spec: spec, source: source, cfg: cfg, settingsSQL: settingsSQL(spec, cfg)}
 	w.Worker = lease.NewWorker(lease.Spec{
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
@@ -70,7 +71,7 @@ func leaseWorkers(workers []*Worker) []*lease.Worker {
 	return all
 }
 
-// term adds to a lease term the transactions that apply events.
+// term is a lease term with the methods that apply events in transactions.
 type term struct {
 	*lease.Term
 	w       *Worker

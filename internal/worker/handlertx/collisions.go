@@ -13,14 +13,15 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// All forgotten subjects have the same erased values, which a unique index accepts only once. Handlers may compare with
-// those values, and readers with the stored ones. So a value is made distinct only after it has collided, and if
-// possible in the arguments of the statement, where the handler does not see it.
+// All forgotten subjects have the same erased values, but a unique index accepts a value only once. Handlers and
+// readers may compare values with the erased ones. So a value is made distinct only after it has violated a constraint,
+// and preferably in the statement's arguments, where the handler does not see the change.
 
-// maxVariants bounds the repetitions of one event.
+// maxVariants limits how often one event is repeated with other values.
 const maxVariants = 50
 
-// Try calls run in a savepoint. If run violates a unique or exclusion constraint, Try undoes it and names the constraint.
+// Try calls run in a savepoint. If run violates a unique or exclusion constraint, Try rolls it back and returns the
+// constraint's name.
 func (t *Tap) Try(ctx context.Context, run func() error) (constraint string, err error) {
 	if _, err := t.Tx.Exec(ctx, "SAVEPOINT daybook_erased"); err != nil {
 		return "", err
@@ -43,7 +44,8 @@ func (t *Tap) Try(ctx context.Context, run func() error) (constraint string, err
 	return constraint, err
 }
 
-// violated also asks the connection, because a handler may have replaced the error.
+// violated returns the unique or exclusion constraint that caused err, or "". It also checks the connection's last
+// error, because a handler may have replaced the error.
 func (t *Tap) violated(err error) (constraint string) {
 	const uniqueViolation, exclusionViolation = "23505", "23P01"
 	server, ok := errors.AsType[*pgconn.PgError](err)
@@ -56,8 +58,9 @@ func (t *Tap) violated(err error) (constraint string) {
 	return server.TableName + "." + server.ConstraintName
 }
 
-// Distinguish calls run, which handles erased values, and repeats it with more and more distinct ones while it violates
-// a constraint. If none helps, the result is that of the unchanged values. seed identifies the event or subject.
+// Distinguish calls run, which handles erased values. While run violates a constraint, Distinguish repeats it with more
+// of those values made distinct. If no variant helps, it returns the result of a run with the unchanged values. seed
+// identifies the event or subject.
 func (t *Tap) Distinguish(ctx context.Context, seed string, run func() error) error {
 	v := &variant{seed: seed}
 	t.variant = v
@@ -66,25 +69,26 @@ func (t *Tap) Distinguish(ctx context.Context, seed string, run func() error) er
 	if constraint == "" {
 		return err
 	}
-	var kept []string // each has got past one constraint
+	var resolved []string // places that have resolved the violation of an earlier constraint
 	for tries, i := 0, 0; tries < maxVariants && ctx.Err() == nil; tries, i = tries+1, i+1 {
 		options := v.options()
 		if i == len(options) {
 			break
 		}
-		v.chosen = slices.Concat(kept, options[i])
+		v.chosen = slices.Concat(resolved, options[i])
 		next, err := t.Try(ctx, run)
 		if err == nil {
 			return nil
 		} else if next != "" && next != constraint {
-			kept, constraint, i = v.chosen, next, -1
+			resolved, constraint, i = v.chosen, next, -1
 		}
 	}
 	t.variant = nil
 	return run()
 }
 
-// Payload returns the payload for a handler: within [Tap.Distinguish], some of its erased values may be distinct.
+// Payload returns the payload to pass to a handler. Within [Tap.Distinguish], it may make some of the erased values
+// distinct.
 func (t *Tap) Payload(payload any) any {
 	v := t.variant
 	if v == nil {
@@ -93,7 +97,8 @@ func (t *Tap) Payload(payload any) any {
 	return personal.DistinguishFields(payload, func(field string) (uint64, bool) { return v.pick(&v.fields, field) })
 }
 
-// variant selects the erased values to make distinct. A place is an argument or literal of a statement, or a field.
+// variant selects the erased values to make distinct. A place is where such a value occurs: an argument or literal of a
+// statement, or a field of the payload.
 type variant struct {
 	seed              string
 	picked            int
@@ -103,13 +108,14 @@ type variant struct {
 
 func (v *variant) changes() bool { return v != nil && len(v.chosen) > 0 }
 
-// options lists the sets of places to try, from the least intrusive.
+// options lists the sets of places to try, least intrusive first.
 func (v *variant) options() [][]string {
 	options := append(slices.Collect(slices.Chunk(v.arguments, 1)), v.arguments)
 	return append(slices.AppendSeq(options, slices.Chunk(v.fields, 1)), slices.Concat(v.arguments, v.fields))
 }
 
-// pick records a place, and returns a new number if it is chosen. The number has 31 bits, to fit narrow columns.
+// pick adds a place to seen. If the place is chosen, it returns a new number for the value there. The number has 31
+// bits, to fit narrow columns.
 func (v *variant) pick(seen *[]string, place string) (n uint64, chosen bool) {
 	if !slices.Contains(*seen, place) {
 		*seen = append(*seen, place)
@@ -121,6 +127,7 @@ func (v *variant) pick(seen *[]string, place string) (n uint64, chosen bool) {
 	return personal.Number(fmt.Sprint(v.seed, " ", v.picked)) >> 33, true
 }
 
+// statement returns sql and args with distinct values at the chosen places.
 func (v *variant) statement(sql string, args []any) (string, []any) {
 	args = slices.Clone(args)
 	for i := range args {

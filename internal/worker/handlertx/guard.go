@@ -19,7 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// Guard stops a version before it commits to a table that holds the results of another one.
+// Guard stops a projection version before it commits to a table that holds the results of another version.
 type Guard struct {
 	Build versions.Build
 	// Pool must not be the pool of the guarded transactions.
@@ -48,7 +48,8 @@ func (g *Guard) Check(ctx context.Context, tx pgx.Tx, result error) error {
 	return result
 }
 
-// collision returns the table whose unique key aborted the transaction. Replay onto old rows would park every event that way.
+// collision returns the table whose unique key aborted the transaction. A replay into a table with old rows would fail
+// that way and park every event.
 func collision(conn *pgconn.PgConn) []Table {
 	const uniqueViolation = "23505"
 	if last, _ := service.ConnFailures(conn); conn.TxStatus() == 'E' && last != nil && last.Code == uniqueViolation && last.TableName != "" {

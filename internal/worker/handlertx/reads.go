@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// maxKnown bounds the remembered statements. Beyond it, one batch is inspected per recheck interval.
-	maxKnown = 1000
-	recheck  = time.Minute
+	// maxKnown limits the remembered statements. Once it is reached, one batch is inspected per recheckInterval.
+	maxKnown        = 1000
+	recheckInterval = time.Minute
 )
 
-// Reads records which other read models the handlers of one version read, so that an erasure follows the values that they
-// copy. It inspects the locks of a batch that has run a new statement. Other batches cost no round trip.
-// It is safe for concurrent use.
+// Reads records which other read models the handlers of one projection version read, so that an erasure also reaches
+// the values that they copy. It inspects the locks of a batch that has run a new statement. Other batches cost no round
+// trip. It is safe for concurrent use.
 type Reads struct {
 	Ref    registry.Ref
 	Inline bool
@@ -37,8 +37,8 @@ type Reads struct {
 	inspectedAt, recordedAt time.Time
 }
 
-// NoteRead records that the handler of ctx, if there is one, reads a projection or [versions.Aggregates]. It may do so on
-// another connection, whose locks are not inspected.
+// NoteRead records that the handler of ctx, if there is one, reads a projection or [versions.Aggregates]. The handler
+// may read on another connection, whose locks are not inspected.
 func NoteRead(ctx context.Context, source string) {
 	s := From(ctx)
 	if s == nil {
@@ -63,7 +63,8 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	// Most loads copy no personal value, so they must not leave an erasure waiting for an operator.
+	// Most aggregate loads copy no personal data. They are ignored where they would make an erasure wait for an
+	// operator.
 	sources = slices.DeleteFunc(sources, func(s string) bool { return s == r.Ref.Name || s == versions.Aggregates && (r.Inline || !r.Tables) })
 	locked, writesOutside, err := r.inspect(ctx, t)
 	var recorded bool
@@ -77,10 +78,11 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	return nil
 }
 
+// unknown returns the hashes of the texts that no inspection has covered yet.
 func (r *Reads) unknown(texts []string) (hashes []uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.known) >= maxKnown && time.Since(r.inspectedAt) < recheck {
+	if len(r.known) >= maxKnown && time.Since(r.inspectedAt) < recheckInterval {
 		return nil
 	}
 	for _, text := range texts {
@@ -98,7 +100,7 @@ func (r *Reads) remember(hashes []uint64, recorded bool) {
 	if r.inspectedAt = time.Now(); recorded {
 		r.recordedAt = r.inspectedAt
 	}
-	if r.Inline && time.Since(r.recordedAt) < recheck { // the append may still be rolled back, and the record with it
+	if r.Inline && time.Since(r.recordedAt) < recheckInterval { // the append may still be rolled back, and the record with it
 		return
 	}
 	if r.known == nil {
@@ -109,14 +111,15 @@ func (r *Reads) remember(hashes []uint64, recorded bool) {
 	}
 }
 
-// inspect returns the projections whose tables the batch has locked.
+// inspect returns the other projections whose tables the batch has locked. writesOutside reports that a projection that
+// declares its tables has written to other tables.
 func (r *Reads) inspect(ctx context.Context, t *Tap) (sources []string, writesOutside bool, err error) {
 	type lock struct {
 		Table
 		Written bool
 	}
 	var locks []lock
-	var mayList bool // a role with hand-written grants may still run its handlers
+	var mayList bool // false for a role with hand-written grants, which must still be able to run its handlers
 	b := &pgx.Batch{}
 	b.Queue(lockedTablesSQL).Query(func(rows pgx.Rows) (err error) {
 		locks, err = pgx.CollectRows(rows, pgx.RowToStructByPos[lock])
@@ -141,7 +144,7 @@ func (r *Reads) inspect(ctx context.Context, t *Tap) (sources []string, writesOu
 		byAppend := r.Inline || appended && slices.ContainsFunc(owners, versions.Build.IsInline)
 		writesOutside = writesOutside || r.Tables && l.Written && !byAppend
 		for _, b := range owners {
-			if !byAppend || t.names(b, l.Table) {
+			if !byAppend || t.mentions(b, l.Table) {
 				sources = append(sources, b.Name)
 			}
 		}
@@ -150,7 +153,7 @@ func (r *Reads) inspect(ctx context.Context, t *Tap) (sources []string, writesOu
 }
 
 const lockedTablesSQL = `
-SELECT n.nspname, c.relname, c.oid = ANY (ARRAY(` + locked + ` AND mode = 'RowExclusiveLock')) FROM ` + userTables + ` AND c.oid = ANY (ARRAY(` + locked + `))`
+SELECT n.nspname, c.relname, c.oid = ANY (ARRAY(` + lockedSQL + ` AND mode = 'RowExclusiveLock')) FROM ` + userTablesSQL + ` AND c.oid = ANY (ARRAY(` + lockedSQL + `))`
 
 const mayListSQL = `
 SELECT count(*) FILTER (WHERE has_table_privilege(c.oid, 'SELECT')) = 6 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -163,8 +166,8 @@ func (t Table) belongsTo(b versions.Build) bool {
 	return t.Schema == b.Storage() || slices.Contains(b.Claimed, t.String())
 }
 
-// names reports whether a statement names a table of b, or its SQL view.
-func (t *Tap) names(b versions.Build, table Table) bool {
+// mentions reports whether a statement names a table of b, or its SQL view.
+func (t *Tap) mentions(b versions.Build, table Table) bool {
 	if b.IsView() {
 		table.Name = b.Name
 	}

@@ -65,8 +65,9 @@ func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables [
 	return restore()
 }
 
-// finishSQL grants readmodels too, where the function that switches versions is stored.
-// It also marks the indexes of Setup: a switch copies only unmarked ones to the next version.
+// finishSQL builds the script that grants the new schema to the store's workers. It also grants the schema readmodels,
+// which holds the function that switches versions. It marks the indexes that Setup created, because a switch copies
+// only unmarked indexes to the next version.
 const finishSQL = `
 SELECT array_to_string(ARRAY(
   SELECT format('GRANT USAGE ON SCHEMA readmodels, %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;

@@ -15,7 +15,7 @@ import (
 // maxQueued bounds the statements of one round trip.
 const maxQueued = 1000
 
-// Session is the state that handlers share during one batch of events. It is for one goroutine.
+// Session is the state that handlers share during one batch of events. It is not safe for concurrent use.
 type Session struct {
 	// Event is the index of the event that is being handled.
 	Event int
@@ -24,7 +24,7 @@ type Session struct {
 	tx     pgx.Tx
 	tag    string
 	batch  pgx.Batch
-	events []int // by queued statement
+	events []int // the event index of each queued statement
 	err    error
 }
 

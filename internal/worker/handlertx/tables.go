@@ -15,23 +15,23 @@ type Table struct{ Schema, Name string }
 // String returns the quoted name.
 func (t Table) String() string { return pgsql.Quote(t.Schema, t.Name) }
 
-// userTables excludes temporary tables, partitions and the tables of PostgreSQL.
-const userTables = `pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+// userTablesSQL excludes temporary tables, partitions and the tables of PostgreSQL.
+const userTablesSQL = `pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE c.relkind IN ('r', 'p', 'f') AND c.relpersistence <> 't' AND NOT c.relispartition
    AND n.nspname NOT IN ('pg_catalog', 'information_schema')`
 
-// locked selects the tables that this transaction has locked. A partition counts as its parent.
-const locked = `SELECT coalesce(pg_partition_root(relation)::oid, relation) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'`
+// lockedSQL selects the tables that this transaction has locked. A partition counts as its parent.
+const lockedSQL = `SELECT coalesce(pg_partition_root(relation)::oid, relation) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'`
 
-// Written returns the tables that tx has written to, also through views, functions and triggers. With emits it leaves out
-// the store's schema and inline views, which appends write.
-func Written(ctx context.Context, tx pgx.Tx, store string, emits bool) ([]Table, error) {
-	rows, _ := tx.Query(ctx, pgsql.Expand(writtenSQL, store), store, emits)
+// Written returns the tables that tx has written to, directly or through views, functions and triggers. If mayAppend is
+// set, it omits the tables that appends write: the store's schema and inline views.
+func Written(ctx context.Context, tx pgx.Tx, store string, mayAppend bool) ([]Table, error) {
+	rows, _ := tx.Query(ctx, pgsql.Expand(writtenSQL, store), store, mayAppend)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Table])
 }
 
 const writtenSQL = `
-SELECT n.nspname, c.relname FROM ` + userTables + ` AND c.oid = ANY (ARRAY(` + locked + ` AND mode = 'RowExclusiveLock'))
+SELECT n.nspname, c.relname FROM ` + userTablesSQL + ` AND c.oid = ANY (ARRAY(` + lockedSQL + ` AND mode = 'RowExclusiveLock'))
    AND NOT ($2 AND (n.nspname = $1 OR EXISTS (SELECT FROM {schema}.consumers k WHERE k.kind = 'inline' AND k.consumer || '_v' || k.version = c.relname)))`
 
 // tableState is a table with this connection's counters of changed rows.
@@ -54,15 +54,15 @@ func readTables(ctx context.Context, tx pgx.Tx) (map[uint32]tableState, error) {
 }
 
 const tablesSQL = `
-SELECT n.nspname, c.relname, c.oid, c.oid = ANY (ARRAY(` + locked + ` AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))),
+SELECT n.nspname, c.relname, c.oid, c.oid = ANY (ARRAY(` + lockedSQL + ` AND mode IN ('RowExclusiveLock', 'AccessExclusiveLock'))),
        s.inserted, s.updated, s.deleted, s.files
   FROM (SELECT coalesce(pg_partition_root(oid)::oid, oid), sum(pg_stat_get_xact_tuples_inserted(oid)), sum(pg_stat_get_xact_tuples_updated(oid)),
                sum(pg_stat_get_xact_tuples_deleted(oid)), sum(relfilenode::bigint)
           FROM pg_class WHERE relkind IN ('r', 'p', 'f') GROUP BY 1) AS s(root, inserted, updated, deleted, files),
-       ` + userTables + ` AND c.oid = s.root`
+       ` + userTablesSQL + ` AND c.oid = s.root`
 
-// Observe runs setup and returns the tables that it created or cleared, never nil. Replay into those counts nothing twice.
-// overwrites reports that it cleared, renamed or dropped a table, which another version may still use.
+// Observe runs setup and returns the tables that it created or cleared, never nil. A replay into those tables counts no
+// event twice. overwrites reports that setup cleared, renamed or dropped a table, which another version may still use.
 func Observe(ctx context.Context, tx pgx.Tx, setup Setup) (fresh []string, overwrites bool, err error) {
 	before, err := readTables(ctx, tx)
 	if err != nil {
@@ -77,7 +77,7 @@ func Observe(ctx context.Context, tx pgx.Tx, setup Setup) (fresh []string, overw
 	}
 	for oid, old := range before { // other sessions may drop tables meanwhile
 		if after[oid].Table != old.Table && !overwrites {
-			if err := tx.QueryRow(ctx, "SELECT $1::oid IN ("+locked+")", oid).Scan(&overwrites); err != nil {
+			if err := tx.QueryRow(ctx, "SELECT $1::oid IN ("+lockedSQL+")", oid).Scan(&overwrites); err != nil {
 				return nil, false, err
 			}
 		}
@@ -113,7 +113,7 @@ func (t tableState) clearedSince(ctx context.Context, tx pgx.Tx, old tableState)
 		return true, nil
 	case rows <= inserted+updated:
 		err = tx.QueryRow(ctx, fmt.Sprintf(zeroedSQL, t), t.OID).Scan(&cleared)
-	case t.Deleted-old.Deleted > inserted: // committing would damage the active version, for a replay that must be refused
+	case t.Deleted-old.Deleted > inserted: // a commit would damage the active version, and the replay would be refused anyway
 		err = fmt.Errorf("it deletes only some rows of %s, so replay could count the others twice: clear the whole table, or declare Tables", t)
 	}
 	return cleared, err

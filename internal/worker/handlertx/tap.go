@@ -8,13 +8,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Tap is a transaction that sees the statements of handlers before they are sent. [Reads] and [Tap.Distinguish] use it.
+// Tap is a transaction that records the statements of handlers before they are sent, and may rewrite them. [Reads] and
+// [Tap.Distinguish] use it.
 type Tap struct {
 	pgx.Tx
-	*tapped // shared with its savepoints
+	*tapState // shared with its savepoints
 }
 
-type tapped struct {
+type tapState struct {
 	statements map[string]struct{}
 	variant    *variant // nil outside Distinguish
 
@@ -23,9 +24,9 @@ type tapped struct {
 }
 
 // NewTap wraps the transaction of one batch.
-func NewTap(tx pgx.Tx) *Tap { return &Tap{tx, &tapped{statements: map[string]struct{}{}}} }
+func NewTap(tx pgx.Tx) *Tap { return &Tap{tx, &tapState{statements: map[string]struct{}{}}} }
 
-func (t *Tap) see(sql string, args []any) (string, []any) {
+func (t *Tap) intercept(sql string, args []any) (string, []any) {
 	t.statements[sql] = struct{}{}
 	if t.variant == nil {
 		return sql, args
@@ -39,31 +40,31 @@ func (t *Tap) Begin(ctx context.Context) (pgx.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Tap{savepoint, t.tapped}, nil
+	return &Tap{savepoint, t.tapState}, nil
 }
 
 // Exec implements [pgx.Tx].
 func (t *Tap) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	sql, args = t.see(sql, args)
+	sql, args = t.intercept(sql, args)
 	return t.Tx.Exec(ctx, sql, args...)
 }
 
 // Query implements [pgx.Tx].
 func (t *Tap) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	sql, args = t.see(sql, args)
+	sql, args = t.intercept(sql, args)
 	return t.Tx.Query(ctx, sql, args...)
 }
 
 // QueryRow implements [pgx.Tx].
 func (t *Tap) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	sql, args = t.see(sql, args)
+	sql, args = t.intercept(sql, args)
 	return t.Tx.QueryRow(ctx, sql, args...)
 }
 
 // SendBatch implements [pgx.Tx].
 func (t *Tap) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	for _, q := range b.QueuedQueries {
-		q.SQL, q.Arguments = t.see(q.SQL, q.Arguments)
+		q.SQL, q.Arguments = t.intercept(q.SQL, q.Arguments)
 	}
 	return t.Tx.SendBatch(ctx, b)
 }
@@ -81,6 +82,6 @@ type tappedRows struct {
 
 func (r tappedRows) Values() ([]any, error) {
 	values, err := r.CopyFromSource.Values()
-	_, values = r.tap.see(r.sql, values)
+	_, values = r.tap.intercept(r.sql, values)
 	return values, err
 }

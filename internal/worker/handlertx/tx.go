@@ -14,10 +14,11 @@ import (
 type sessionTx struct {
 	tx        pgx.Tx
 	s         *Session
-	savepoint bool // and still open
+	savepoint bool // tx is a savepoint that is still open
 }
 
-// tagged leaves a single word alone: it is the name of a prepared statement.
+// tagged appends the session's tag to sql. It leaves a single word unchanged, because that is the name of a prepared
+// statement.
 func (s *Session) tagged(sql string) string {
 	if s.tag == "" || !strings.ContainsAny(sql, " \t\n") {
 		return sql
@@ -30,7 +31,7 @@ func (t *sessionTx) flushed() pgx.Tx {
 	return t.tx
 }
 
-// ReplaysEvents serves [replay.ActiveIn].
+// ReplaysEvents reports whether the session replays old events; see [replay.ActiveIn].
 func (t *sessionTx) ReplaysEvents() bool { return replay.Active(t.s.ctx) }
 
 func (t *sessionTx) Begin(ctx context.Context) (pgx.Tx, error) {

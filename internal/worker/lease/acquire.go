@@ -32,7 +32,8 @@ func (w *Worker) acquire(ctx context.Context, pool *service.Pool) (t *Term, stat
 		lease: registry.Lease{Ref: w.spec.Ref, Segment: w.spec.Segment, Owner: w.owner, Duration: w.cfg.Lease},
 	}
 	result, err := runBatched(context.WithoutCancel(ctx), pool, registry.Poll, registry.LeaseRequest{Lease: t.lease})
-	// A finished rebuild deletes the rows of its shadow, whose workers then stand by.
+	// A finished rebuild deletes the rows of its shadow version. The workers of that version must stand by instead of
+	// reporting an error.
 	deleted := result == registry.NoRow && w.spec.LazyStandbyReason
 	if err == nil && (result == registry.OK || deleted || !w.spec.LazyStandbyReason && !time.Now().Before(w.nextReasonAt)) {
 		reason, err = w.standbyReason(ctx, pool)
@@ -130,7 +131,7 @@ func (t *Term) readProgress(ctx context.Context, db pgsql.DB) (Progress, error) 
 	return applied, err
 }
 
-// setExpiry records that the lease was granted for d in answer to a request made at requested.
+// setExpiry records that the lease lasts for d from the time when it was requested.
 func (t *Term) setExpiry(requested time.Time, d time.Duration) {
 	expiry := requested.Add(d)
 	t.expiry.Store(&expiry)

@@ -14,8 +14,8 @@ import (
 // gatherFor is how long a batch waits for the other workers that woke at the same [backoff.NextTick].
 const gatherFor = 2 * time.Millisecond
 
-// batcher joins concurrent lease requests of one kind into one statement. The first caller sends it. Later callers join
-// until the first has a connection.
+// batcher joins concurrent lease requests of one kind into one statement. The first caller sends the statement. Later
+// callers can join until the first has acquired a connection.
 type batcher struct {
 	mu   sync.Mutex
 	open *leaseBatch // still accepts requests
@@ -77,8 +77,8 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 	}
 }
 
-// update runs op in a batch. If that fails or skips the row, it runs op alone on Pool.Work, where waiting for
-// a row lock delays no other lease. NoRow then means that the lease is lost.
+// update runs op in a batch. If the batch fails or skips the row, update runs op alone on Pool.Work, where waiting for
+// a row lock delays no other lease. A result of NoRow therefore means that the lease is lost.
 func (t *Term) update(ctx context.Context, op registry.LeaseOp, timeout time.Duration) (registry.LeaseResult, error) {
 	ctx, cancel := t.Pool.Latency.WithTimeout(ctx, t.Pool.Latency.Extend(timeout)) // extended once for each statement
 	defer cancel()

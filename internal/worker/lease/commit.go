@@ -68,7 +68,7 @@ func (t *Term) QueueCommit(b *pgx.Batch, to Progress, c *parking.Changes) {
 	b.Queue("commit")
 }
 
-// currentLease returns the lease as a commit must present it.
+// currentLease returns the lease with the current revision of the blocked keys, which the fence checks.
 func (t *Term) currentLease() registry.Lease {
 	current := t.lease
 	current.ParkedRev = t.parkedRev

@@ -29,7 +29,7 @@ const ProbeTaken = "taken"
 
 // Config holds the settings that all kinds of workers have. The zero value is valid.
 type Config struct {
-	// Lease is how long a silent owner keeps other processes from taking over. Default 10 s.
+	// Lease is how long an owner that has stopped renewing keeps other processes from taking over. Default 10 s.
 	Lease time.Duration
 	// BatchSize is the maximum number of messages per commit. Default 500.
 	BatchSize int

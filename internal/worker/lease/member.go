@@ -23,9 +23,9 @@ type Member struct {
 	name string
 
 	mu         sync.Mutex
-	names      []string  // of the live members, sorted
-	readAt     time.Time // of names
-	err        error     // of the last refresh
+	names      []string  // the live members, sorted
+	readAt     time.Time // when names was read
+	err        error     // the error of the last refresh
 	stopped    bool      // a worker has stopped, so this process has left
 	stopReason string
 	changed    chan struct{} // closed and replaced at each change
@@ -82,7 +82,8 @@ func ownerOf(segment int, sorted []string) string {
 func (m *Member) current() bool { return !m.readAt.IsZero() && time.Since(m.readAt) < m.cfg.Lease }
 
 // assigned reports whether a segment is assigned to this process. A stale list assigns nothing, so a process that was
-// frozen refreshes it first. problem says why the process cannot take part. changed is closed by the next change.
+// frozen refreshes it first. problem, if set, says why the process cannot get any segment. changed is closed by the
+// next change.
 func (m *Member) assigned(segment int) (mine bool, problem string, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +99,7 @@ func (m *Member) assigned(segment int) (mine bool, problem string, changed <-cha
 	return mine, problem, m.changed
 }
 
-// reassigned reports whether this process must give up a segment. A failed refresh is no reason to.
+// reassigned reports whether this process must give up a segment. A failed refresh does not reassign it.
 func (m *Member) reassigned(segment int) (moved bool, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

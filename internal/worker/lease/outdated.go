@@ -12,8 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// IsOutdated reports whether only newer code can get past err. It matches the text of the trigger fence_projection,
-// which shares its SQLSTATE with other causes.
+// IsOutdated reports whether err can only be resolved by running newer code. It matches the error text of the trigger
+// fence_projection, because other causes have the same SQLSTATE.
 func IsOutdated(err error) bool {
 	return errors.Is(err, eventstore.ErrNewerVersion) || pgsql.Is(err, "DB006") && strings.Contains(err.Error(), "would skip events")
 }

@@ -87,8 +87,9 @@ func (p Progress) normalize() Progress {
 	return p
 }
 
-// Before returns the part of read that precedes the unfinished events, and at least the committed progress. With
-// byPartition an event holds back only its own partition, which costs a checkpoint row for each of the others.
+// Before returns the part of read that precedes the unfinished events, and at least the committed progress. If
+// byPartition is set, an unfinished event holds back only its own partition, which costs a checkpoint row for each of
+// the others.
 func (t *Term) Before(read Progress, unfinished []eventstore.Mark, byPartition bool) Progress {
 	marks := make([]eventstore.Mark, t.Partitions)
 	limit := int64(math.MaxInt64)

@@ -69,7 +69,8 @@ type Spec struct {
 	StandbyReason func(ctx context.Context, db pgsql.Conn) (string, error)
 	// LazyStandbyReason omits the periodic calls of StandbyReason while another process owns the segment.
 	LazyStandbyReason bool
-	// StopWithSiblings stops the worker if it has resumed a consumer that another worker of its [Member] has stopped.
+	// StopWithSiblings stops the worker if another worker of its [Member] has stopped the consumer, and this worker's
+	// takeover has resumed it.
 	StopWithSiblings bool
 	// Hung, if set, describes the worker's handlers that ignore their context and still run. It returns "" for none.
 	Hung func() string
@@ -81,11 +82,11 @@ type Worker struct {
 	cfg    Config
 	owner  string
 	log    *slog.Logger
-	member *Member // nil: the first worker that acquires the lease keeps it
+	member *Member // nil if the segments are not balanced
 
 	// Used only by the worker's goroutine.
 	recovering    bool      // see Term.Recovering
-	nextReasonAt  time.Time // when a standby next calls Spec.StandbyReason although the segment is owned
+	nextReasonAt  time.Time // when a standby next calls Spec.StandbyReason while another process owns the segment
 	outdatedAt    Progress  // the checkpoint that only newer code can pass
 	outdatedSince time.Time
 
@@ -169,8 +170,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 func (w *Worker) standbyPoll() time.Duration { return min(w.cfg.Lease/4, time.Second) }
 
 // stop records why the worker has stopped. It tries at least once, and retries until ctx ends. The lease is not renewed
-// meanwhile, so another process may take over and reach its own result. stop reports false in that case, and the worker
-// stands by.
+// meanwhile, so another process may take over. stop then reports false, and the worker stands by.
 func (w *Worker) stop(ctx context.Context, t *Term, reason string) bool {
 	reason = retry.Text(reason)
 	w.SetState(Stopped, reason)

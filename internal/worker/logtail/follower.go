@@ -21,7 +21,7 @@ const (
 
 // follower is the read state of one consumer during one lease term.
 type follower struct {
-	tail      atomic.Pointer[Tail] // the first tail that it read from; reads from others bypass their buffer
+	tail      atomic.Pointer[Tail] // the first Tail that it read from; its reads from other Tails are not buffered
 	selection *eventstore.Filter   // the types and categories of its filter
 	fetches   int                  // buffer.fetches at its last read
 	skips     int

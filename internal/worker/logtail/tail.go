@@ -91,8 +91,8 @@ func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, l
 	return t.Read(ctx, after, f, limit)
 }
 
-// EndsAt lets a follower that reads no events, such as a reader of the outbox, share the poll of the head. It reports
-// whether that poll found nothing after a position.
+// EndsAt reports whether the log has nothing after a position. It lets a follower that reads no events, such as a
+// reader of the outbox, share the poll of the head.
 func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	r := t.followerOf(ctx)
 	if r == nil {
@@ -100,7 +100,7 @@ func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	}
 	_, ok, _ := t.readShared(ctx, r, position, eventstore.Filter{Types: []string{""}}, 1) // no event has this type
 	t.mu.Lock()
-	r.skips = 0 // no fetch would end its throttling
+	r.skips = 0 // never throttle this follower, because no fetch would wake it
 	t.mu.Unlock()
 	return ok && t.Head() == position
 }
@@ -139,7 +139,7 @@ func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f event
 }
 
 // fetch extends b by one page, or waits for the fetch that is running. It releases t.mu meanwhile. An error discards
-// the buffer, so that every follower gets an error of its own.
+// the buffer, so that the other followers read for themselves and get their own errors.
 func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 	if running := b.fetching; running != nil {
 		t.mu.Unlock()

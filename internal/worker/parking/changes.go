@@ -30,15 +30,15 @@ type Failure struct {
 // locks the segment and rejects a replaced owner, and call Committed after the commit. The set is unchanged until then,
 // so uncommitted changes can simply be dropped. Changes is not safe for concurrent use.
 type Changes struct {
-	set           *Set
-	byKey         map[Key]*change
-	order         []Key
-	letterWrites  []func(*pgx.Batch)
-	held          []Held
-	trailing      []func(*pgx.Batch)
-	addsOrRemoves bool
-	transitions   transitions
-	writing       bool // the database is executing the statements of the changes
+	set              *Set
+	byKey            map[Key]*change
+	order            []Key
+	deadLetterWrites []func(*pgx.Batch)
+	held             []Held
+	trailing         []func(*pgx.Batch)
+	addsOrRemoves    bool
+	transitions      transitions
+	writing          bool // the database is executing the statements of the changes
 }
 
 // change is the pending change of one key.
@@ -58,7 +58,7 @@ func (s *Set) Change() *Changes { return &Changes{set: s} }
 
 // Empty reports whether there are no changes. c may be nil.
 func (c *Changes) Empty() bool {
-	return c == nil || len(c.byKey) == 0 && len(c.letterWrites) == 0 && len(c.held) == 0 && len(c.trailing) == 0
+	return c == nil || len(c.byKey) == 0 && len(c.deadLetterWrites) == 0 && len(c.held) == 0 && len(c.trailing) == 0
 }
 
 // AddsOrRemovesKeys reports whether a key is blocked or released. commit_batch must then increment parked_rev.
@@ -157,7 +157,7 @@ func (c *Changes) writeDeadLetter(sql string, f Failure, round, attempts int) {
 		args = append(args, o.Consumer, o.Version, f.Topic, f.Message.PartitionKey, f.Message.Partition, f.Message.Position.Ordinal())
 		args = append(args, columnsOf(f.Message)...)
 	}
-	c.letterWrites = append(c.letterWrites, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
+	c.deadLetterWrites = append(c.deadLetterWrites, func(b *pgx.Batch) { b.Queue(o.sql(sql), args...) })
 }
 
 // Skip counts a message that is skipped because its key is blocked.
@@ -169,7 +169,7 @@ func (c *Changes) Skip(k Key, at eventstore.Position) {
 
 // CloseDeadLetter closes a dead letter whose message has been delivered. Its key starts to drain.
 func (c *Changes) CloseDeadLetter(l DeadLetter, at time.Time) {
-	c.letterWrites = append(c.letterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
+	c.deadLetterWrites = append(c.deadLetterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
 	ch := c.changeFor(l.Key)
 	ch.altered = true
 	ch.key.State, ch.key.DueAt = Draining, time.Time{}
@@ -215,7 +215,7 @@ func (c *Changes) Release(k Key) {
 	c.addsOrRemoves = true
 }
 
-// BlockUntilHeld blocks a key without a failure, until the message at the position is held.
+// BlockUntilHeld blocks a key without a failure. The key drains when its message at the given position has been stored.
 func (c *Changes) BlockUntilHeld(k Key, partition int, at eventstore.Position, now time.Time) {
 	ch := c.block(k, partition, at, now)
 	ch.key.Last = later(ch.key.Last, at)
@@ -276,9 +276,9 @@ func (c *Changes) Queue(b *pgx.Batch) {
 		}
 	}
 	if len(counted.topics) > 0 {
-		o.queue(b, countSkippedSQL, counted.topics, counted.sequences, counted.queued, counted.last)
+		o.queue(b, countSkippedSQL, counted.topics, counted.keys, counted.queued, counted.last)
 	}
-	for _, queue := range c.letterWrites {
+	for _, queue := range c.deadLetterWrites {
 		queue(b)
 	}
 	queueHeld(b, o, c.held)
@@ -331,13 +331,13 @@ func (c *Changes) Committed(now time.Time) {
 
 // skipCounts holds the arguments of countSkippedSQL, which updates the counters of many keys in one statement.
 type skipCounts struct {
-	topics, sequences []string
-	queued, last      []int64
+	topics, keys []string
+	queued, last []int64
 }
 
 func (c *skipCounts) add(s BlockedKey) {
 	c.topics = append(c.topics, s.Topic)
-	c.sequences = append(c.sequences, s.PartitionKey)
+	c.keys = append(c.keys, s.PartitionKey)
 	c.queued = append(c.queued, s.Queued)
 	c.last = append(c.last, s.Last.Ordinal())
 }

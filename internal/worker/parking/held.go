@@ -56,13 +56,13 @@ func queueHeld(b *pgx.Batch, o Owner, all []Held) {
 	for _, h := range all {
 		w.add(h)
 	}
-	o.queue(b, holdSQL, w.topics, w.sequences, w.positions, w.previous, w.partitions, w.present, w.ids, w.streams, w.versions,
+	o.queue(b, holdSQL, w.topics, w.keys, w.positions, w.previous, w.partitions, w.present, w.ids, w.streams, w.versions,
 		w.types, w.schemas, w.flags, w.contentTypes, w.tenants, w.correlations, w.causations, w.actors, w.headers, w.data, w.recorded, w.fill)
 }
 
 // heldRows holds the arguments of holdSQL, one slice per column.
 type heldRows struct {
-	topics, sequences                                                       []string
+	topics, keys                                                            []string
 	positions, previous, versions                                           []int64
 	partitions, schemas, flags                                              []int32
 	present, fill                                                           []bool
@@ -82,7 +82,7 @@ func (w *heldRows) add(h Held) {
 			stream = e.Stream.String()
 		}
 	}
-	w.topics, w.sequences = append(w.topics, h.Topic), append(w.sequences, h.PartitionKey)
+	w.topics, w.keys = append(w.topics, h.Topic), append(w.keys, h.PartitionKey)
 	w.positions, w.previous = append(w.positions, e.Position.Ordinal()), append(w.previous, h.Previous.Ordinal())
 	w.partitions, w.present, w.fill = append(w.partitions, int32(e.Partition)), append(w.present, h.Present), append(w.fill, h.Fill)
 	w.ids, w.streams, w.versions = append(w.ids, id), append(w.streams, stream), append(w.versions, int64(e.Version))

@@ -46,8 +46,8 @@ func (k lineKind) message() (slog.Level, string) {
 	return slog.LevelError, "handler panicked"
 }
 
-// LogLimiter logs events of single keys, at most ten lines of each kind per second. A second after it has suppressed a
-// line, it logs how many it has suppressed. The zero value is ready to use, and safe for concurrent use.
+// LogLimiter logs what happens to blocked keys, at most ten lines of each kind per second. A second after it has
+// suppressed a line, it logs how many it has suppressed. The zero value is ready to use, and safe for concurrent use.
 type LogLimiter struct {
 	mu      sync.Mutex
 	windows [lineKinds]logWindow
@@ -147,7 +147,7 @@ func keyAttrs(topic, partitionKey string, partition int) []any {
 	return attrs
 }
 
-// Panic describes a recovered panic of user code. An error reports one with the method Panic() *Panic.
+// Panic describes a recovered panic of user code. An error that was caused by a panic has the method Panic() *Panic.
 type Panic struct {
 	// Culprit names the code that panicked.
 	Culprit string

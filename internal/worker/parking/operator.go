@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Discard closes a dead letter as discarded and lets its key continue. It changes nothing and reports false if the state
-// or the attempts differ from l. The caller locks the segment first and raises its parked_rev.
+// Discard closes a dead letter as discarded and lets its key continue. It changes nothing and reports false if the
+// stored state or attempts differ from l. The caller locks the segment first and increments its parked_rev.
 func (o Owner) Discard(ctx context.Context, tx pgx.Tx, l DeadLetter, by By) (bool, error) {
 	tag, err := tx.Exec(ctx, o.sql(discardSQL), l.ID, l.State, l.Attempts, by.Actor, by.Reason)
 	if err != nil || tag.RowsAffected() == 0 {
@@ -41,7 +41,7 @@ func (o Owner) Reopen(ctx context.Context, tx pgx.Tx, l DeadLetter, by By) (ok b
 	return true, tag.RowsAffected(), tx.SendBatch(ctx, b).Close()
 }
 
-// Plan is a new redrive.
+// Plan describes a new redrive.
 type Plan struct {
 	ID        uuid.UUID
 	Selection string
@@ -50,7 +50,7 @@ type Plan struct {
 	Query, Result       string
 	Args                []any
 	Rate                float64
-	Canary, MaxFailures int // MaxFailures 0 means any number
+	Canary, MaxFailures int // a MaxFailures of 0 means no limit
 }
 
 // CreatePlan stores a redrive, records it with each of its dead letters, and returns p.Result.
@@ -76,7 +76,7 @@ func Prune(ctx context.Context, tx pgx.Tx, schema string, age time.Duration, lim
 	if err != nil {
 		return 0, false, err
 	}
-	plans, err := tx.Exec(ctx, pgsql.Expand(prunePlansSQL, schema), age.Seconds())
+	plans, err := tx.Exec(ctx, pgsql.Expand(pruneRedrivesSQL, schema), age.Seconds())
 	return letters.RowsAffected(), letters.RowsAffected() == limit || plans.RowsAffected() > 0, err
 }
 
@@ -104,8 +104,8 @@ const discardSQL = `
 UPDATE {schema}.letters SET state = 'discarded', closed_at = clock_timestamp(), closed_by = $4, reason = $5
  WHERE letter = $1 AND state = $2 AND attempts = $3`
 
-// unblockSQL releases a key with an empty queue, and drains any other. A relay always drains: it must first tell
-// consumers that the message will not come.
+// unblockSQL releases a key whose queue is empty, and otherwise moves it to Draining. A key of the relay always drains,
+// because the relay must first announce that the message was discarded.
 const unblockSQL = `
 WITH gone AS (
   DELETE FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = $2 AND p.topic = $3 AND p.sequence = $4 AND p.queued = 0
@@ -135,8 +135,8 @@ DELETE FROM {schema}.letters d USING (
    ORDER BY closed_at LIMIT $2::int FOR UPDATE SKIP LOCKED) k
  WHERE d.letter = k.letter AND d.closed_at IS NOT NULL AND d.state NOT IN ('retrying', 'parked')`
 
-// prunePlansSQL removes one at a time, as a plan may have many items. There are few plans.
-const prunePlansSQL = `
+// pruneRedrivesSQL deletes one redrive at a time, because a redrive may have many items. There are few redrives.
+const pruneRedrivesSQL = `
 DELETE FROM {schema}.redrives r USING (
   SELECT redrive FROM {schema}.redrives
    WHERE state <> 'running' AND ended_at < clock_timestamp() - make_interval(secs => $1)

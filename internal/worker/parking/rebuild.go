@@ -14,7 +14,8 @@ import (
 // [Owner.RetryNow] matches its stored text, which must not change.
 var ErrDeferred = errors.New("deferred: the active version has not processed this event; it is retried automatically")
 
-// RetryNow gives the open dead letters of keys a new round of attempts. Nil means all keys. The caller fences the consumer.
+// RetryNow gives the open dead letters of keys a new round of attempts. Nil means all keys. If deferredOnly is set, it
+// retries only those that failed with [ErrDeferred]. The caller fences the consumer.
 func (o Owner) RetryNow(b *pgx.Batch, keys []string, deferredOnly bool) {
 	o.queue(b, `
 WITH due AS (
@@ -26,13 +27,15 @@ UPDATE {schema}.parked SET state = 'retrying', due_at = clock_timestamp()
  WHERE consumer = $1 AND version = $2 AND sequence IN (SELECT sequence FROM due)`, keys, deferredOnly, ErrDeferred.Error())
 }
 
-// Purge removes the rows that would outlive a deleted consumer, so that a new one with its version inherits nothing.
+// Purge deletes the dead letters and cancels the redrives of a deleted consumer, so that a new consumer with the same
+// name and version does not inherit them.
 func (o Owner) Purge(b *pgx.Batch) {
 	o.queue(b, `DELETE FROM {schema}.letters WHERE consumer = $1 AND version = $2`)
 	o.queue(b, cancelRedrivesSQL)
 }
 
-// ReplaceWith replaces the blocked keys and dead letters of o with those of from, its rebuild. The caller fences both.
+// ReplaceWith replaces the blocked keys and dead letters of o with those of from, which is a rebuild of o. The caller
+// fences both.
 func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 	var positions []int64
 	if err := tx.QueryRow(ctx, o.sql(`SELECT array_agg(position) FROM {schema}.letters WHERE consumer = $1 AND version = $2`),
@@ -48,7 +51,7 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 	// The rebuild processed discarded events too, so undoing a discard would apply one twice.
 	o.queue(b, `UPDATE {schema}.letters SET state = 'taken over' WHERE consumer = $1 AND version = $2 AND state = 'discarded'`)
 	o.queue(b, `DELETE FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND position = ANY ($3)`, positions)
-	from.queue(b, moveLettersSQL, o.Version, positions, ids.Strings())
+	from.queue(b, moveDeadLettersSQL, o.Version, positions, ids.Strings())
 	from.queue(b, `UPDATE {schema}.parked SET version = $3 WHERE consumer = $1 AND version = $2`, o.Version)
 	from.queue(b, `UPDATE {schema}.held SET version = $3 WHERE consumer = $1 AND version = $2`, o.Version)
 	from.queue(b, cancelRedrivesSQL)
@@ -58,8 +61,8 @@ func (o Owner) ReplaceWith(ctx context.Context, tx pgx.Tx, from Owner) error {
 const cancelRedrivesSQL = `
 UPDATE {schema}.redrives SET state = 'cancelled', ended_at = clock_timestamp() WHERE consumer = $1 AND version = $2 AND state = 'running'`
 
-// moveLettersSQL copies the audit trail, which is append-only.
-const moveLettersSQL = `
+// moveDeadLettersSQL moves dead letters to another version. It copies their audit trail, which is append-only.
+const moveDeadLettersSQL = `
 WITH moved AS MATERIALIZED (
   SELECT l.letter, u.id::uuid FROM unnest($4::bigint[], $5::text[]) AS u(position, id)
     JOIN {schema}.letters l ON l.consumer = $1 AND l.version = $2 AND l.topic = '' AND l.position = u.position),

@@ -54,21 +54,21 @@ type RedrivePoll struct {
 func PollRedrives(ctx context.Context, q pgsql.DB, o Owner, segment, first, last int, now time.Time) (RedrivePoll, error) {
 	var poll RedrivePoll
 	rows, _ := q.Query(ctx, o.sql(pollRedrivesSQL), o.Consumer, o.Version, segment, first, last, now, maxItems)
-	var plan, letter *uuid.UUID
+	var redrive, deadLetter *uuid.UUID
 	var item, partition *int
-	var topic, sequence, state *string
+	var topic, key, state *string
 	var rate *float64
 	var from *time.Time
 	n := map[uuid.UUID]int{}
-	_, err := pgx.ForEachRow(rows, []any{&poll.ParkedRev, &plan, &rate, &from, &item, &letter, &topic, &sequence, &partition, &state}, func() error {
-		poll.Running = poll.Running || plan != nil
+	_, err := pgx.ForEachRow(rows, []any{&poll.ParkedRev, &redrive, &rate, &from, &item, &deadLetter, &topic, &key, &partition, &state}, func() error {
+		poll.Running = poll.Running || redrive != nil
 		if item == nil {
 			return nil
 		}
-		i := RedriveItem{Redrive: *plan, Number: *item, DeadLetter: *letter, Key: Key{*topic, *sequence}, Partition: *partition, Begun: *state == "running", Due: now}
+		i := RedriveItem{Redrive: *redrive, Number: *item, DeadLetter: *deadLetter, Key: Key{*topic, *key}, Partition: *partition, Begun: *state == "running", Due: now}
 		if !i.Begun && *rate > 0 {
-			i.Due = latest(now, *from).Add(time.Duration(float64(n[*plan]) / max(*rate, minRate) * float64(time.Second)))
-			n[*plan]++
+			i.Due = latest(now, *from).Add(time.Duration(float64(n[*redrive]) / max(*rate, minRate) * float64(time.Second)))
+			n[*redrive]++
 		}
 		poll.Items = append(poll.Items, i)
 		return nil

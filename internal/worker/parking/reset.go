@@ -8,15 +8,15 @@ import (
 )
 
 // The operations in this file change a consumer's rows without its lease. The caller locks the consumer's segments in
-// an earlier statement and raises their parked_rev in the same transaction.
+// an earlier statement and increments their parked_rev in the same transaction.
 
 // By identifies the operator who made a change, and the reason.
 type By struct{ Actor, Reason string }
 
-// Audit records an operator's action. The dead letter and the plan may be [uuid.Nil].
-func (o Owner) Audit(b *pgx.Batch, action string, letter, plan uuid.UUID, by By) {
+// Audit records an operator's action. deadLetter and redrive may be [uuid.Nil].
+func (o Owner) Audit(b *pgx.Batch, action string, deadLetter, redrive uuid.UUID, by By) {
 	nullable := func(id uuid.UUID) uuid.NullUUID { return uuid.NullUUID{UUID: id, Valid: id != uuid.Nil} }
-	o.queue(b, auditSQL, action, nullable(letter), nullable(plan), by.Actor, by.Reason)
+	o.queue(b, auditSQL, action, nullable(deadLetter), nullable(redrive), by.Actor, by.Reason)
 }
 
 // Reset unblocks all keys of a consumer that restarts from the beginning, and closes its dead letters as taken over.

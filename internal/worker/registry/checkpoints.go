@@ -30,7 +30,8 @@ func Fence(ctx context.Context, tx pgsql.DB, ref Ref) error {
 
 const unowned = `owner = '', expires_at = '-infinity'`
 
-// lockAttempts is 2 because a statement that has waited for [Resegment] finds neither the old rows nor the new ones.
+// lockAttempts is the number of tries to lock a segment. A statement that has waited for [Resegment] finds neither the
+// old rows nor the new ones, so it needs a second try.
 const lockAttempts = 2
 
 func fence(ctx context.Context, tx pgsql.DB, ref Ref, lease string, args ...any) error {

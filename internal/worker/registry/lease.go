@@ -22,11 +22,11 @@ type Lease struct {
 
 // Takeover is the state of a segment at the moment when its lease is acquired.
 type Takeover struct {
-	State, Source string // of the consumer, before the takeover
+	State, Source string // the consumer's state and source before the takeover
 	Checkpoint    int64
 	First, Last   int // the partitions of the segment, both inclusive
 	StoreEpoch    uuid.UUID
-	Partitions    int // of the store
+	Partitions    int // the store's partition count
 }
 
 // leaseEnded is true for a segment s whose lease has ended. An expiry beyond the longest possible lease means that the
@@ -88,12 +88,12 @@ func AnyLeased(ctx context.Context, db pgsql.DB, store string) (leased bool, err
 	return leased, err
 }
 
-// NeedsNewerCode is the owner name of a segment whose last worker could not read the next event. Like [RetiredBy], the
-// mark is an expired lease that the next worker replaces.
+// NeedsNewerCode is the owner name of a segment whose last worker could not read the next event. As with [RetiredBy],
+// the lease is expired, so the next worker replaces the name.
 const NeedsNewerCode = "waiting for a process with newer code"
 
-// ReleaseOutdated releases the lease and leaves the mark [NeedsNewerCode]. It backdates the release by waited, so that
-// the worker's repeated attempts do not reset the segment's time without a worker.
+// ReleaseOutdated releases the lease and sets its owner name to [NeedsNewerCode]. It backdates the release by waited,
+// so that the worker's repeated attempts do not reset the time for which the segment has had no worker.
 func (l Lease) ReleaseOutdated(ctx context.Context, db pgsql.DB, waited time.Duration) error {
 	return l.exec(ctx, db, `
 UPDATE {schema}.segments SET owner = $5, epoch = epoch + 1, expires_at = clock_timestamp() - make_interval(secs => $6)

@@ -27,12 +27,13 @@ type Ref struct {
 
 func (r Ref) String() string { return fmt.Sprintf("%q version %d", r.Name, r.Version) }
 
-// exec runs sql with the consumer's name and version as $1 and $2. So does queryRow.
+// exec runs sql with the consumer's name and version as $1 and $2.
 func (r Ref) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) error {
 	_, err := db.Exec(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
 	return err
 }
 
+// queryRow is like exec, but returns a row.
 func (r Ref) queryRow(ctx context.Context, db pgsql.DB, sql string, args ...any) pgx.Row {
 	return db.QueryRow(ctx, pgsql.Expand(sql, r.Store), append([]any{r.Name, r.Version}, args...)...)
 }
@@ -120,7 +121,8 @@ UPDATE {schema}.consumers SET source = CASE WHEN source = $3 THEN $4 ELSE source
 	return stored, err
 }
 
-// Fed is a consumer whose input is written by the process that appends events.
+// Fed is a consumer that depends on the appending process, which runs an inline projection and writes the relay's
+// outbox.
 type Fed struct{ Name, Kind string }
 
 // FedByAppends lists the inline projections, and the relay unless it is retired.

@@ -36,7 +36,7 @@ func (c Cut) Covers(o Cut) bool {
 	return true
 }
 
-// Hold is [Fence], and also keeps all workers from taking the consumer for d or until the next Fence.
+// Hold is like [Fence], but also keeps all workers from taking the consumer for d or until the next Fence.
 func Hold(ctx context.Context, db pgsql.DB, ref Ref, d time.Duration) error {
 	return fence(ctx, db, ref, `owner = 'hold', expires_at = clock_timestamp() + make_interval(secs => $3)`, d.Seconds())
 }
@@ -122,8 +122,8 @@ INSERT INTO {schema}.checkpoints (consumer, version, partition, applied)
 SELECT s.consumer, s.version, p.n, p.applied FROM s JOIN p ON p.n BETWEEN s.first_partition AND s.last_partition AND p.applied > s.floor`, applied)
 }
 
-// RetiredBy is the prefix of a retired segment's owner name. The mark is an expired lease, so a worker of any release
-// replaces it.
+// RetiredBy is the prefix of a retired segment's owner name. The lease is expired, so a worker of any release replaces
+// the name.
 const RetiredBy = "retired by "
 
 // Retire marks all versions of an inbox, relay or dispatcher as removed from the application, unless a worker holds a

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// slowHandler is how long a handler keeps its slot in a pool that may overflow.
+	// slowHandler is how long a handler keeps its slot in a pool that has overflow connections. After that, the next
+	// handler may start.
 	slowHandler = time.Second
 	// cancelTimeout limits the request that cancels an abandoned handler's statement.
 	cancelTimeout = 250 * time.Millisecond
@@ -25,7 +26,7 @@ type Conn struct {
 	pool     *Pool
 	pooled   *pgxpool.Conn
 	freeSlot func() // idempotent
-	done     func() // called once, when the connection is released or cut
+	done     func() // called once, when the connection is released or revoked
 	gone     atomic.Bool
 }
 
@@ -75,14 +76,14 @@ func (p *Pool) acquire(ctx context.Context, db *pgxpool.Pool, freeSlot, done fun
 	return c, nil
 }
 
-// Attach makes c the connection of the guarded call of ctx, if there is one. It is cut if that call is abandoned.
+// Attach makes c the connection of the guarded call of ctx, if there is one. c is revoked if that call is abandoned.
 func (c *Conn) Attach(ctx context.Context) {
 	if call := callOf(ctx); call != nil {
 		call.conn.Store(c)
 	}
 }
 
-// Gone reports whether c was released or cut, and must not be used.
+// Gone reports whether c was released or revoked, and must not be used.
 func (c *Conn) Gone() bool { return c.gone.Load() }
 
 // Release returns c to its pool, unless it is gone.
@@ -93,14 +94,14 @@ func (c *Conn) Release() {
 	}
 }
 
-// cut takes c from a handler that may still be using it. It closes the socket, so the server rolls back, and frees the
-// place in the pool. Call dispose after the handler has returned.
-func (c *Conn) cut() (dispose func()) {
+// revoke takes c from a handler that may still be using it. It closes the socket, so that the server rolls back, and
+// removes c from the pool. Call dispose after the handler has returned.
+func (c *Conn) revoke() (dispose func()) {
 	if c == nil || c.gone.Swap(true) {
 		return func() {}
 	}
 	socket := c.PgConn().Conn()
-	if tls, ok := socket.(interface{ NetConn() net.Conn }); ok { // whose Close may block
+	if tls, ok := socket.(interface{ NetConn() net.Conn }); ok { // closing a TLS connection may block
 		socket = tls.NetConn()
 	}
 	_ = socket.Close()
@@ -122,8 +123,9 @@ func (c *Conn) cut() (dispose func()) {
 var ErrYield = errors.New("all connections for handlers are held by handlers that wait for other projections; " +
 	"this one is retried later: raise MaxConns if this happens often")
 
-// BeginWait announces that the handler of ctx, if any, waits for another consumer, which needs a connection too. If none
-// would be left, it cancels the handler's call with [ErrYield]. Call end when the wait is over.
+// BeginWait records that the handler of ctx, if any, waits for another consumer, which needs a connection too. If
+// waiting handlers would then hold all connections, it cancels the handler's call with [ErrYield]. Call end when the
+// wait is over.
 func BeginWait(ctx context.Context) (end func()) {
 	call := callOf(ctx)
 	if call == nil || call.conn.Load() == nil || call.conn.Load().Gone() {

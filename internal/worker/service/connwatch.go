@@ -18,7 +18,8 @@ func ConnFailures(conn *pgconn.PgConn) (last *pgconn.PgError, interrupted bool) 
 	return w.last, w.interrupted.Load()
 }
 
-// CleanupContext returns the context of a rollback or ping on a connection of a [Pool]. It outlasts ctx.
+// CleanupContext returns a context for a rollback or ping on a connection of a [Pool]. It has its own timeout, and is
+// not cancelled with ctx.
 func CleanupContext(ctx context.Context, conn *pgconn.PgConn) (context.Context, context.CancelFunc) {
 	return watchOf(conn).latency.WithTimeout(context.WithoutCancel(ctx), time.Second)
 }
@@ -40,7 +41,7 @@ func watchConn(cfg *pgx.ConnConfig, latency *pgsql.Latency) {
 		return w
 	}
 	cfg.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
-		if err.Code != pgsql.InFailedTransaction { // which follows the error that matters
+		if err.Code != pgsql.InFailedTransaction { // that code is only the consequence of an earlier error
 			watchOf(conn).last = err
 		}
 		return onError == nil || onError(conn, err)

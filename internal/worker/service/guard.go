@@ -25,7 +25,7 @@ type PanicError struct{ Kind, Stack string }
 
 func (e *PanicError) Error() string { return "the handler panicked: " + e.Kind }
 
-// Guard calls user code and tracks the calls that it had to abandon, each with a label. The zero value is ready.
+// Guard calls user code and tracks the calls that it had to abandon, each with a label. The zero value is ready to use.
 type Guard[L any] struct {
 	// Linger is how long a handler may take to notice the end of its context. Default 400 ms.
 	Linger time.Duration
@@ -41,8 +41,8 @@ type Hung[L any] struct {
 }
 
 // Call runs f in its own goroutine, with a context that ends after timeout. It returns the error of f, a [*PanicError],
-// [ErrGoexit] or [ErrYield]. If f outlasts its context, Call cuts the attached connection and returns [ErrAbandoned]; the
-// caller must then not read anything that f writes.
+// [ErrGoexit] or [ErrYield]. If f outlasts its context, Call revokes the attached connection and returns
+// [ErrAbandoned]. The caller must then not read anything that f writes.
 func (g *Guard[L]) Call(ctx context.Context, label L, timeout time.Duration, f func(context.Context) error) error {
 	began := time.Now()
 	c := &call{parent: ctx, deadline: began.Add(timeout)}
@@ -62,14 +62,14 @@ func (g *Guard[L]) Call(ctx context.Context, label L, timeout time.Duration, f f
 		return err
 	case <-time.After(cmp.Or(g.Linger, 400*time.Millisecond)):
 	}
-	dispose, hung := c.conn.Load().cut(), &Hung[L]{label, began}
+	dispose, hung := c.conn.Load().revoke(), &Hung[L]{label, began}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.hung = append(g.hung, hung)
 	go func() {
 		<-done
 		dispose()
-		if conn := c.conn.Load(); conn != nil { // acquired after the cut
+		if conn := c.conn.Load(); conn != nil { // acquired after the call was abandoned
 			conn.Release()
 		}
 		g.mu.Lock()
@@ -91,7 +91,7 @@ func DescribeHung[L any](calls []*Hung[L]) string {
 	if len(calls) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d handlers ignore the end of their context and still run, that of %v since %s",
+	return fmt.Sprintf("%d handlers ignore the end of their context and still run; the first, for %v, has run since %s",
 		len(calls), calls[0].Label, calls[0].Since.UTC().Format(time.RFC3339))
 }
 
@@ -136,7 +136,7 @@ func (c *call) Value(key any) any {
 	return c.parent.Value(key)
 }
 
-// AfterFunc saves package context a goroutine per derived context.
+// AfterFunc lets package context derive contexts from c without starting a goroutine for each.
 func (c *call) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(c.Context, f) }
 
 func (c *call) Err() error {

@@ -18,13 +18,14 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// Lifecycle runs one component. The zero value is ready.
+// Lifecycle runs one component. The zero value is ready to use.
 type Lifecycle struct{ pool atomic.Pointer[Pool] }
 
 // Run calls setup, retrying while the database is unavailable, and then work. It returns nil if ctx ends during setup,
 // and an error that begins with name if the component is already running.
 //
-// The pool is the one from [WithPool], or else the one shared by all running components made from user.
+// user is the application's pool, from which the component was created. work gets the [Pool] from [WithPool], or else
+// one that is shared by all running components with the same user.
 func (l *Lifecycle) Run(ctx context.Context, name string, user *pgxpool.Pool, setup func(context.Context, *pgxpool.Pool) error, work func(*Pool) error) error {
 	pool, leave, err := join(ctx, user)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 // probeTimeout limits the statement of [Pool.ConfirmOutage].
 const probeTimeout = 5 * time.Second
 
-// OwnOutage reports whether an error of user code proves an outage of the store's database: it is marked, or it is a
-// failure to connect to that database. It sends nothing.
+// OwnOutage reports whether an error of user code proves an outage of the store's database. That is the case if the
+// error matches [outage.ErrUnavailable] or is a failure to connect to that database. OwnOutage sends no query.
 func (p *Pool) OwnOutage(err error) bool {
 	if errors.Is(err, outage.ErrUnavailable) {
 		return true
@@ -29,13 +29,14 @@ func (p *Pool) OwnOutage(err error) bool {
 	return other.Host == own.Host && other.Port == own.Port && other.Database == own.Database && other.User == own.User
 }
 
-// ConfirmOutage is [Pool.OwnOutage] that also judges errors that any server could have caused, such as those of a
-// handler's own pool. They count if the store's database fails too. The caller must hold no connection.
+// ConfirmOutage is like [Pool.OwnOutage], but also checks outage errors that may come from another server, such as
+// those of a handler's own pool. Such an error counts if a probe of the store's database fails too. The caller must
+// hold no connection.
 func (p *Pool) ConfirmOutage(ctx context.Context, err error) bool {
 	if own := p.OwnOutage(err); own || !pgsql.IsOutage(err) {
 		return own
 	}
-	// A full disk still takes writes to existing pages. It does not take the temporary file of a large result.
+	// A server with a full disk still accepts writes to existing pages, so the probe makes it write a temporary file.
 	rows := 0
 	if pgsql.Is(err, outage.DiskFull) {
 		rows = 100_000

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// OwnerName is "host/process/random". The random part makes each call's name its own, also where processes in containers share
-// the rest.
+// OwnerName returns a new name of the form "host/pid/random". The random part makes it unique even if containers share
+// a host name and process ID.
 func OwnerName() string {
 	host, err := os.Hostname()
 	if err != nil {

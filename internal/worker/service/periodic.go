@@ -13,8 +13,8 @@ type Periodic struct {
 	Every             time.Duration // the longest interval; jitter shortens it by up to half
 	Delayed           bool          // wait one interval before the first run
 	Logger            *slog.Logger
-	Failed, Recovered string // logged when the task starts and stops failing
-	Critical          bool   // log every failure as an error, instead of the first as a warning
+	Failed, Recovered string // the log messages for a failure, and for the first success after failures
+	Critical          bool   // log every failure as an error; by default only the first of a series is logged, as a warning
 	Do                func(context.Context) error
 }
 

@@ -27,7 +27,8 @@ const (
 )
 
 // Pool holds the connections of all components that run together. It is separate from the application's pool, so that
-// neither can starve the other. Its parts may have one connection and may be the same: hold one connection at a time.
+// neither can starve the other. Work, Leases and Background may each have a single connection, and may be the same
+// pool, so callers must hold only one connection at a time.
 type Pool struct {
 	// Work serves active consumers; a standby leaves it empty. Transactions that run user code use [Pool.Acquire].
 	Work *pgxpool.Pool
@@ -43,7 +44,7 @@ type Pool struct {
 	Shared sync.Map
 
 	user     *pgxpool.Pool
-	handlers *pgxpool.Pool // Work, except at MinConns
+	handlers *pgxpool.Pool // Work, except in a pool of MinConns connections
 	slots    chan struct{} // one per running handler
 	overflow *pgxpool.Pool // used while slow handlers fill Work; nil if the size is a hard limit
 	capacity int32         // the number of handlers that can hold a connection
@@ -52,10 +53,11 @@ type Pool struct {
 	users    int           // guarded by sharedMu
 }
 
-// Open returns a pool of at most maxConns connections for components made from user. It connects on demand, using cfg.
+// Open returns a pool of at most maxConns connections, for components that were created from the application's pool
+// user. It connects on demand, using cfg.
 func Open(user *pgxpool.Pool, cfg *pgxpool.Config, maxConns int) (*Pool, error) {
 	if maxConns < MinConns {
-		return nil, fmt.Errorf("service: %d connections are too few: allow at least %d", maxConns, MinConns)
+		return nil, fmt.Errorf("service: open pool: %d connections are too few: allow at least %d", maxConns, MinConns)
 	}
 	return open(user, cfg.Copy(), maxConns-2, 1, 0)
 }
@@ -80,7 +82,7 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 		Work: sized(work), Leases: sized(reserve), Background: sized(reserve), overflow: sized(overflow),
 		Latency: latency, user: user, slots: make(chan struct{}, slots), capacity: int32(slots + overflow),
 	}
-	if p.handlers = p.Work; work == 1 { // none to leave
+	if p.handlers = p.Work; work == 1 { // handlers may need the only connection, so short statements use Background
 		p.Work = p.Background
 	}
 	if err != nil {
@@ -104,18 +106,19 @@ func (p *Pool) Close() {
 	backoff.Sleep(ctx, p.Latency.Extend(closeTimeout))
 }
 
-// WithPool returns the context for the workers of an App. Components that were made from p's user pool use p's
-// connections under it, and all components report to p.Hooks.
+// WithPool returns the context for the workers of an App. Components that run with it report to p.Hooks, and use p's
+// connections if they were created from the same application pool as p.
 func WithPool(ctx context.Context, p *Pool) context.Context {
 	return instrument.WithEnv(p.Hooks.WithoutSpan(ctx), instrument.Env{Hooks: p.Hooks, Pool: p})
 }
 
 var (
 	sharedMu sync.Mutex
-	shared   = map[*pgxpool.Pool]*Pool{} // by user pool, while a component runs
+	shared   = map[*pgxpool.Pool]*Pool{} // by application pool, while a component runs
 )
 
-// join returns the pool for a component made from user. The last component to leave a shared pool closes it.
+// join returns the pool for a component that was created from the application's pool user. The last component to leave
+// a shared pool closes it.
 func join(ctx context.Context, user *pgxpool.Pool) (p *Pool, leave func(), err error) {
 	env, _ := instrument.EnvFrom(ctx)
 	if p, ok := env.Pool.(*Pool); ok && p.user == user {

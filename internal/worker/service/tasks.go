@@ -9,7 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// Tasks runs background work that a polling loop asks for repeatedly. One goroutine calls its methods.
+// Tasks runs named background tasks that a polling loop may request repeatedly. Its methods must be called from one
+// goroutine.
 type Tasks struct {
 	Logger *slog.Logger
 
@@ -30,7 +31,7 @@ func (t *Tasks) Go(ctx context.Context, name string, f func() error) {
 	})
 }
 
-// Failed reports whether err is set, and logs the first failure of a series.
+// Failed reports whether err is not nil. It logs the first of a task's consecutive failures.
 func (t *Tasks) Failed(ctx context.Context, name string, err error) bool {
 	if err == nil {
 		t.failing.Delete(name)
