@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
@@ -230,7 +231,7 @@ func TestUnwritableDeadLetterHoldsCheckpoint(t *testing.T) {
 
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["role"] = role
-	restricted := &world{t: t, pool: newPool(t, cfg), store: w.store, handle: w.handle}
+	restricted := &world{t: t, pool: livetest.Connect(t, cfg), store: w.store, handle: w.handle}
 	worker := restricted.worker(Config{Classify: permanent})
 	restricted.run(worker)
 	w.eventually("the status shows the missing privilege", func() bool {

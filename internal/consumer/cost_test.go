@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
@@ -52,7 +53,7 @@ func TestBlockedKeysAddNoStatements(t *testing.T) {
 	c := &statementCounter{}
 	cfg := w.pool.Config()
 	cfg.ConnConfig.Tracer = c
-	traced := &world{t: t, pool: newPool(t, cfg), store: w.store}
+	traced := &world{t: t, pool: livetest.Connect(t, cfg), store: w.store}
 	b := &batchObserver{}
 	traced.run(traced.worker(Config{Observer: b, Lease: time.Hour}))
 	statementsFor := func(keys ...string) int64 {

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
@@ -137,7 +138,7 @@ func TestTerminatedAtEveryProbePoint(t *testing.T) {
 	all := newScenarios(w)
 	cfg := w.pool.Config()
 	cfg.ConnConfig.RuntimeParams["application_name"] = "victim"
-	victim := &world{t: t, pool: newPool(t, cfg), store: w.store, handle: w.handle}
+	victim := &world{t: t, pool: livetest.Connect(t, cfg), store: w.store, handle: w.handle}
 	for i, sc := range all {
 		point := probePoints[i]
 		t.Log(point)

@@ -49,8 +49,8 @@ type NamedSource interface {
 	Carries() string
 }
 
-// SourceName returns the name of a source's content; see [NamedSource].
-func SourceName(s Source) string {
+// sourceName returns the name of a source's content; see [NamedSource].
+func sourceName(s Source) string {
 	if named, ok := s.(NamedSource); ok {
 		return named.Carries()
 	}
@@ -111,7 +111,7 @@ func (s boundedSource) Wait(ctx context.Context, after eventstore.Position) erro
 	return ctx.Err()
 }
 
-func (s boundedSource) Carries() string { return SourceName(s.Source) }
+func (s boundedSource) Carries() string { return sourceName(s.Source) }
 
 func (s boundedSource) Begin(ctx context.Context, db *pgxpool.Pool, ref Ref) (eventstore.Position, error) {
 	return beginSource(ctx, s.Source, db, ref)

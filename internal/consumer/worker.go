@@ -105,7 +105,7 @@ func (w *Worker) runTerm(lt *lease.Term) error {
 		return err
 	}
 	l := &batchLoop{
-		term: t, awaited: awaited, holdsQueued: SourceName(w.source) != "",
+		term: t, awaited: awaited, holdsQueued: sourceName(w.source) != "",
 		isolator: newIsolator(w.cfg.OnFailure, w.kindOf),
 	}
 	return l.run()
@@ -140,7 +140,7 @@ const AnySource = "any"
 // recordSource stores the name of the consumer's source. It refuses a change once events have been applied, because the
 // new source would not deliver the events that the old one left out.
 func (t *term) recordSource() error {
-	name := SourceName(t.w.source)
+	name := sourceName(t.w.source)
 	resumable, ok := t.w.source.(ResumableSource)
 	switch {
 	case name == t.Source, ok && resumable.CanResume(t.Source):

@@ -298,8 +298,3 @@ func (w *world) failOn(s *valueSet) {
 		return nil
 	}
 }
-
-func newPool(t testing.TB, cfg *pgxpool.Config) *pgxpool.Pool {
-	t.Helper()
-	return livetest.Connect(t, cfg)
-}

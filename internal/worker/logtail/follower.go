@@ -24,7 +24,7 @@ type follower struct {
 	tail      atomic.Pointer[Tail] // the first Tail that it read from; its reads from other Tails are not buffered
 	selection *eventstore.Filter   // the types and categories of its filter
 	fetches   int                  // buffer.fetches at its last read
-	skips     int
+	skips     int                  // consecutive pages without a selected event
 	lastSkip  time.Time
 }
 

@@ -43,14 +43,14 @@ type Changes struct {
 
 // change is the pending change of one key.
 type change struct {
-	key                  BlockedKey
-	existed              bool // the key is in the set
-	altered              bool // more than its counters changed
-	removed              bool
-	wake                 bool // a held message may let the key drain further
-	dropTo               eventstore.Position
-	item                 *RedriveItem
-	itemBegins, itemEnds bool
+	key      BlockedKey
+	existed  bool // the key is in the set
+	altered  bool // more than its counters changed
+	removed  bool
+	wake     bool // a held message may let the key drain further
+	dropTo   eventstore.Position
+	item     *RedriveItem // the key's running redrive item, if setsItem is true
+	setsItem bool
 }
 
 // Change returns an empty list of changes to s.
@@ -104,7 +104,7 @@ func (c *Changes) changeFor(k Key) *change {
 // block adds k unless it is blocked already.
 func (c *Changes) block(k Key, partition int, at eventstore.Position, now time.Time) *change {
 	ch := c.changeFor(k)
-	if ch.existed && !ch.removed || ch.altered && !ch.removed {
+	if (ch.existed || ch.altered) && !ch.removed {
 		return ch
 	}
 	ch.key = BlockedKey{Key: k, Partition: partition, First: at, Last: at, Since: now, State: Draining}
@@ -125,8 +125,7 @@ func (c *Changes) Park(f Failure) {
 
 // Failed records another failure of an open dead letter. A redrive starts a new round of attempts.
 func (c *Changes) Failed(l DeadLetter, f Failure, redriven bool) {
-	ch := c.changeFor(l.Key)
-	ch.fail(f)
+	c.changeFor(l.Key).fail(f)
 	round := l.Round + 1
 	if redriven {
 		round = 1
@@ -170,10 +169,8 @@ func (c *Changes) Skip(k Key, at eventstore.Position) {
 // CloseDeadLetter closes a dead letter whose message has been delivered. Its key starts to drain.
 func (c *Changes) CloseDeadLetter(l DeadLetter, at time.Time) {
 	c.deadLetterWrites = append(c.deadLetterWrites, func(b *pgx.Batch) { b.Queue(c.set.owner.sql(closeSQL), l.ID, at) })
-	ch := c.changeFor(l.Key)
-	ch.altered = true
-	ch.key.State, ch.key.DueAt = Draining, time.Time{}
-	ch.key.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
+	c.startDraining(l.Key)
+	c.changeFor(l.Key).key.First = eventstore.PositionAt(l.Message.Position.Ordinal() + 1)
 }
 
 // Advance records that n queued messages have been delivered, and that none is left at or below through.
@@ -319,12 +316,8 @@ func (c *Changes) Committed(now time.Time) {
 		default:
 			continue
 		}
-		e := c.set.byKey[k]
-		switch {
-		case ch.itemBegins:
-			e.item = ch.item
-		case ch.itemEnds:
-			e.item = nil
+		if ch.setsItem {
+			c.set.byKey[k].item = ch.item
 		}
 	}
 }

@@ -100,7 +100,7 @@ func mayBegin(ctx context.Context, q pgsql.DB, o Owner, i RedriveItem, now time.
 func (c *Changes) Begin(i RedriveItem, now time.Time) {
 	i.Begun = true
 	ch := c.changeFor(i.Key)
-	ch.item, ch.itemBegins = &i, true
+	ch.item, ch.setsItem = &i, true
 	o := c.set.owner
 	c.trailing = append(c.trailing, func(b *pgx.Batch) { b.Queue(o.sql(beginSQL), i.Redrive, i.Number, now) })
 }
@@ -109,7 +109,7 @@ func (c *Changes) Begin(i RedriveItem, now time.Time) {
 // item or its failure limit is reached.
 func (c *Changes) End(i RedriveItem, outcome string, now time.Time) {
 	ch := c.changeFor(i.Key)
-	ch.itemBegins, ch.itemEnds = false, true
+	ch.item, ch.setsItem = nil, true
 	o := c.set.owner
 	c.trailing = append(c.trailing, func(b *pgx.Batch) {
 		b.Queue(o.sql(endSQL), i.Redrive, i.Number, outcome, now)

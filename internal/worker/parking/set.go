@@ -161,9 +161,7 @@ func (s *Set) put(key BlockedKey, now time.Time) *entry {
 	case Draining:
 		s.schedule(e, now)
 	default:
-		if e.heapIndex >= 0 {
-			heap.Remove(&s.due, e.heapIndex)
-		}
+		s.Suspend(key.Key)
 	}
 	return e
 }
@@ -173,9 +171,7 @@ func (s *Set) remove(k Key) {
 	if !ok {
 		return
 	}
-	if e.heapIndex >= 0 {
-		heap.Remove(&s.due, e.heapIndex)
-	}
+	s.Suspend(k)
 	s.count(e.State, -1)
 	delete(s.byKey, k)
 	if s.byPartition[e.Partition]--; s.byPartition[e.Partition] == 0 {
