@@ -15,30 +15,34 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Discards is what [Letters.Discard] did.
+// Discards is the result of [Letters.Discard].
 type Discards struct {
-	// Letters were discarded, in this order.
+	// Letters are the IDs of the discarded dead letters, in the order they were discarded.
 	Letters []uuid.UUID
-	// Left is how many selected letters were left because somebody else changed them meanwhile, or because they are behind
-	// others of their sequence.
+	// Left counts the selected dead letters that were skipped, because they were changed concurrently or their
+	// partition key has an earlier dead letter.
 	Left int
 }
 
-// Discard decides that the messages of the selected letters take no effect. Each letter is closed, and its sequence goes
-// on with what is queued behind it: that is applied as if the message had not been. In the order of the positions, a
-// hundred in a transaction, with rests in which the owners of the segments go on; after an error what was done is returned,
-// and stays done.
+// Discard closes the selected dead letters without processing their messages. The consumer then processes the messages
+// queued behind each of them, as if the discarded message had never existed. Options.Reason is required. [Letters.Undo]
+// reverses a discard until a later message of the partition key has been processed.
 //
-// It may skip an event of a sequence for ever, so it needs Options.Reason. [Letters.Undo] takes it back as long as nothing
-// later has taken effect. A single letter that is not open, or not the first open one of its sequence, is a
-// [*RefusedError]; of a wider selection such are left out.
+// Discard works in position order, in transactions of 100 dead letters, and pauses between them so that the consumer
+// can make progress. After an error it returns the dead letters that it has already discarded.
+//
+// Only the first open dead letter of a partition key can be discarded. For any other, a selection made with [One] fails
+// with a [*RefusedError]. Other selections skip it.
+//
+// Discarding a relay's dead letter cannot be undone. Consumers with access to the store still read the message from the
+// outbox. All others are notified that it will never arrive.
 func (l *Letters) Discard(ctx context.Context, s Selection, o Options) (Discards, error) {
-	var d Discards
+	var result Discards
 	if err := errors.Join(s.validate(), o.validate(true)); err != nil {
-		return d, err
+		return result, err
 	}
 	m, err := read(ctx, l, "discard", func(tx pgx.Tx) (matches, error) {
-		owner, err := l.resolve(ctx, tx, "discard", s)
+		owner, err := l.resolveOwner(ctx, tx, "discard", s)
 		if err != nil {
 			return matches{}, err
 		}
@@ -46,15 +50,15 @@ func (l *Letters) Discard(ctx context.Context, s Selection, o Options) (Discards
 	})
 	switch {
 	case err != nil:
-		return d, err
+		return result, err
 	case m.NotFirst > 0 && s.filter == nil:
-		return d, refuse("discard", s.letter, "its key has an earlier dead letter: redrive or discard that one first")
+		return result, refuse("discard", s.letter, "its key has an earlier dead letter: redrive or discard that one first")
 	}
-	d.Left = m.NotFirst
-	var rest time.Duration
+	result.Left = m.NotFirst
+	var pause time.Duration
 	for batch := range slices.Chunk(m.ids, discardBatch) {
-		if !backoff.Sleep(ctx, rest) {
-			return d, l.wrap("discard", ctx.Err())
+		if !backoff.Sleep(ctx, pause) {
+			return result, l.wrap("discard", ctx.Err())
 		}
 		began := time.Now()
 		var done []uuid.UUID
@@ -70,35 +74,35 @@ func (l *Letters) Discard(ctx context.Context, s Selection, o Options) (Discards
 			return nil
 		})
 		if err != nil {
-			return d, err
+			return result, err
 		}
-		d.Letters, d.Left = append(d.Letters, done...), d.Left+len(batch)-len(done)
-		rest = max(time.Since(began), discardRest)
+		result.Letters, result.Left = append(result.Letters, done...), result.Left+len(batch)-len(done)
+		pause = max(time.Since(began), discardPause)
 	}
-	return d, nil
+	return result, nil
 }
 
-// Whoever discards takes the segment from its owner, who has to read anew what is set aside before anything can be
-// committed. Letter by letter that would keep a consumer from all its work for as long as it takes.
+// A discard fences the segment's worker, which must reload its blocked keys before it can commit again. Without batches
+// and pauses, a large discard would stall the consumer until it ends.
 const (
 	discardBatch = 100
-	discardRest  = 100 * time.Millisecond
+	discardPause = 100 * time.Millisecond
 )
 
-// discard locks the segment of the letter, and changes nothing when it refuses.
+// discard discards one dead letter under the lock of its segment. It changes nothing if it refuses.
 func (l *Letters) discard(ctx context.Context, tx pgx.Tx, id uuid.UUID, o Options) error {
-	d, err := l.loadOpen(ctx, tx, "discard", id)
+	dl, err := l.loadOpen(ctx, tx, "discard", id)
 	if err != nil {
 		return err
 	}
-	segment, waiting, err := l.lock(ctx, tx, d)
+	segment, waiting, err := l.lockSegment(ctx, tx, dl)
 	switch {
 	case err != nil:
 		return err
-	case segment != nil && (waiting == nil || waiting.First != d.Position):
+	case segment != nil && (waiting == nil || waiting.First != dl.Position):
 		return refuse("discard", id, "it no longer blocks its key: check its state and try again")
 	}
-	switch ok, err := l.owner(d.Consumer, d.Version).Discard(ctx, tx, d.stored(), o.by()); {
+	switch ok, err := l.owner(dl.Consumer, dl.Version).Discard(ctx, tx, dl.stored(), o.by()); {
 	case err != nil:
 		return err
 	case !ok:
@@ -106,20 +110,20 @@ func (l *Letters) discard(ctx context.Context, tx pgx.Tx, id uuid.UUID, o Option
 	case segment == nil:
 		return nil
 	}
-	return registry.ParkedChanged(ctx, tx, l.ref(d), *segment, false)
+	return registry.ParkedChanged(ctx, tx, l.ref(dl), *segment, false)
 }
 
-// lock locks the segment of a dead letter, so that its owner cannot commit, and then reads the state of its key.
-// segment is nil if the consumer is no longer installed.
-func (l *Letters) lock(ctx context.Context, tx pgx.Tx, d Letter) (segment *int, waiting *Waiting, err error) {
-	if segment, err = registry.LockPartition(ctx, tx, l.ref(d), d.Partition); err == nil {
-		waiting, err = l.waiting(ctx, tx, d, waitingSQL+" FOR UPDATE")
+// lockSegment locks the segment of a dead letter, so that its worker cannot commit, and then locks and reads the state
+// of its key. segment is nil if the consumer is no longer installed.
+func (l *Letters) lockSegment(ctx context.Context, tx pgx.Tx, dl Letter) (segment *int, waiting *Waiting, err error) {
+	if segment, err = registry.LockPartition(ctx, tx, l.ref(dl), dl.Partition); err == nil {
+		waiting, err = l.readBlockedKey(ctx, tx, dl, blockedKeySQL+" FOR UPDATE")
 	}
 	return segment, waiting, err
 }
 
-func (l *Letters) ref(d Letter) registry.Ref {
-	return registry.Ref{Store: l.cfg.Schema, Name: d.Consumer, Version: d.Version}
+func (l *Letters) ref(dl Letter) registry.Ref {
+	return registry.Ref{Store: l.cfg.Schema, Name: dl.Consumer, Version: dl.Version}
 }
 
 // stored returns the fields that locate a dead letter and guard a change to it.

@@ -15,65 +15,65 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-func TestDiscardLetsTheSequenceGoOn(t *testing.T) {
+func TestDiscardUnblocksKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	a, b := w.append("a", "x"), w.append("b", "x")
-	a2 := w.append("a", "y")
-	first, second := k.fail(a, "odd"), k.fail(b, "odd")
-	k.pass(a2)
-	rev, floor := k.rev, k.floor
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	a, b := fx.append("a", "x"), fx.append("b", "x")
+	a2 := fx.append("a", "y")
+	first, second := wk.fail(a, "odd"), wk.fail(b, "odd")
+	wk.queue(a2)
+	rev, checkpoint := wk.rev, wk.checkpoint
 
-	if _, err := w.letters.Discard(t.Context(), One(first), Options{Actor: "ann"}); !errors.Is(err, eventstore.ErrInvalid) {
-		t.Errorf("without a reason: %v", err)
+	if _, err := fx.letters.Discard(t.Context(), One(first), Options{Actor: "ann"}); !errors.Is(err, eventstore.ErrInvalid) {
+		t.Errorf("Discard without a reason: got %v, want ErrInvalid", err)
 	}
-	d := must[Discards](t)(w.letters.Discard(t.Context(), One(first), ann))
+	d := must[Discards](t)(fx.letters.Discard(t.Context(), One(first), operator))
 	if len(d.Letters) != 1 || d.Letters[0] != first || d.Left != 0 {
-		t.Errorf("discarded %+v", d)
+		t.Errorf("got %+v, want only the first dead letter discarded", d)
 	}
-	got := must[Detail](t)(w.letters.Show(t.Context(), first))
-	if got.State != Discarded || got.ClosedBy != ann.Actor || got.Reason != ann.Reason || got.ClosedAt.IsZero() ||
+	got := must[Detail](t)(fx.letters.Show(t.Context(), first))
+	if got.State != Discarded || got.ClosedBy != operator.Actor || got.Reason != operator.Reason || got.ClosedAt.IsZero() ||
 		got.Waiting == nil || got.Waiting.State != "draining" || got.Waiting.First.Ordinal() != a.Position.Ordinal()+1 || got.Waiting.Queued != 1 ||
-		len(got.Actions) != 1 || got.Actions[0].What != "discard" || got.Actions[0].Actor != ann.Actor || got.Actions[0].Reason != ann.Reason {
-		t.Errorf("the letter: %+v, waiting %+v", got, got.Waiting)
+		len(got.Actions) != 1 || got.Actions[0].What != "discard" || got.Actions[0].Actor != operator.Actor || got.Actions[0].Reason != operator.Reason {
+		t.Errorf("got %+v with key %+v, want a discarded dead letter and a draining key", got, got.Waiting)
 	}
-	// The owner cannot commit before it knows; then it goes on with what is queued.
-	if !k.fenced() {
-		t.Error("the owner commits with an old set")
+	// The worker is fenced until it reloads its blocked keys. Then it drains the queued messages.
+	if !wk.fenced() {
+		t.Error("the worker committed with stale blocked keys")
 	}
-	k.take()
-	if k.rev != rev+1 || k.floor != floor {
-		t.Errorf("revision %d, floor %d; want %d and %d", k.rev, k.floor, rev+1, floor)
+	wk.acquire()
+	if wk.rev != rev+1 || wk.checkpoint != checkpoint {
+		t.Errorf("got revision %d and checkpoint %d; want %d and %d", wk.rev, wk.checkpoint, rev+1, checkpoint)
 	}
-	if q, ok := k.set.Get(parking.Key{PartitionKey: "order-a"}); !ok || q.State != parking.Draining {
-		t.Errorf("the owner's set has %+v", q)
+	if q, ok := wk.set.Get(parking.Key{PartitionKey: "order-a"}); !ok || q.State != parking.Draining {
+		t.Errorf("got blocked key %+v, want it draining", q)
 	}
-	k.drain("order-a", a2)
+	wk.drain("order-a", a2)
 
-	// Nothing is known behind the other: it is released at once.
-	must[Discards](t)(w.letters.Discard(t.Context(), One(second), ann))
-	if got := must[Detail](t)(w.letters.Show(t.Context(), second)); got.Waiting != nil {
-		t.Errorf("waiting: %+v", got.Waiting)
+	// The second key has no queued messages, so it is released at once.
+	must[Discards](t)(fx.letters.Discard(t.Context(), One(second), operator))
+	if got := must[Detail](t)(fx.letters.Show(t.Context(), second)); got.Waiting != nil {
+		t.Errorf("got blocked key %+v, want nil", got.Waiting)
 	}
-	_, err := w.letters.Discard(t.Context(), One(second), ann)
+	_, err := fx.letters.Discard(t.Context(), One(second), operator)
 	wantRefused(t, err, "discard "+second.String(), "it is discarded")
-	if _, err := w.letters.Discard(t.Context(), One(uuid.New()), ann); !errors.Is(err, ErrNotFound) {
-		t.Errorf("an unknown letter: %v", err)
+	if _, err := fx.letters.Discard(t.Context(), One(uuid.New()), operator); !errors.Is(err, ErrNotFound) {
+		t.Errorf("unknown dead letter: got %v, want ErrNotFound", err)
 	}
 }
 
-// R-DL12: of many people and the owner who act on one letter at once, one has its way, and the others are told.
-func TestManyActOnOneLetter(t *testing.T) {
+// When several operators and the worker change one dead letter concurrently, exactly one of them succeeds.
+func TestConcurrentChangesHaveOneWinner(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
 	for round := range 10 {
-		k.take()
-		e := w.append(fmt.Sprint(round), "x")
-		id := k.fail(e, "odd")
-		l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
+		wk.acquire()
+		e := fx.append(fmt.Sprint(round), "x")
+		id := wk.fail(e, "odd")
+		l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), fx.pool, wk.owner, parking.Key{PartitionKey: e.PartitionKey}))
 		var wg sync.WaitGroup
 		var mu sync.Mutex
 		done := 0
@@ -89,44 +89,44 @@ func TestManyActOnOneLetter(t *testing.T) {
 		}
 		for range 4 {
 			act(func(ctx context.Context) error {
-				_, err := w.letters.Discard(ctx, One(id), ann)
+				_, err := fx.letters.Discard(ctx, One(id), operator)
 				if err != nil && !errors.Is(err, ErrRefused) {
 					t.Error(err)
 				}
 				return err
 			})
 		}
-		act(func(ctx context.Context) error { // the owner's next attempt succeeds
-			c := k.set.Change()
-			c.CloseDeadLetter(l, w.base)
+		act(func(ctx context.Context) error { // the worker's retry succeeds
+			c := wk.set.Change()
+			c.CloseDeadLetter(l, fx.base)
 			c.Release(l.Key)
-			return k.commit(ctx, k.floor, c)
+			return wk.commit(ctx, wk.checkpoint, c)
 		})
 		wg.Wait()
 		if done != 1 {
-			t.Fatalf("round %d: %d had their way", round, done)
+			t.Fatalf("round %d: got %d successful changes, want 1", round, done)
 		}
-		d := must[Detail](t)(w.letters.Show(t.Context(), id))
+		d := must[Detail](t)(fx.letters.Show(t.Context(), id))
 		if discards := len(d.Actions); d.Waiting != nil || (d.State == Discarded) != (discards == 1) || d.State != Discarded && d.State != Applied {
-			t.Errorf("round %d: %s with %d discards, %+v", round, d.State, discards, d.Waiting)
+			t.Errorf("round %d: got state %s, %d discards and key %+v; want one consistent outcome", round, d.State, discards, d.Waiting)
 		}
 	}
 }
 
-// A change that was decided by what a letter was does not reach what it has become.
-func TestChangesAreGuardedByWhatWasRead(t *testing.T) {
+// A discard has no effect if the dead letter changed after it was read.
+func TestDiscardDetectsConcurrentChange(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	e := w.append("a", "x")
-	id := k.fail(e, "odd")
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	e := fx.append("a", "x")
+	id := wk.fail(e, "odd")
 	for _, change := range []string{`attempts = attempts + 1`, `state = 'retrying'`} {
-		tx := must[pgx.Tx](t)(w.pool.Begin(t.Context()))
+		tx := must[pgx.Tx](t)(fx.pool.Begin(t.Context()))
 		defer func() { _ = tx.Rollback(context.Background()) }()
-		d := must[Letter](t)(w.letters.load(t.Context(), tx, id))
-		w.exec(`UPDATE daybook.letters SET `+change+` WHERE letter = $1`, id) // after it was read
-		if done, err := w.letters.owner(d.Consumer, d.Version).Discard(t.Context(), tx, d.stored(), ann.by()); err != nil || done {
-			t.Errorf("%s: %v, %v", change, done, err)
+		d := must[Letter](t)(fx.letters.load(t.Context(), tx, id))
+		fx.exec(`UPDATE daybook.letters SET `+change+` WHERE letter = $1`, id) // after it was read
+		if done, err := fx.letters.owner(d.Consumer, d.Version).Discard(t.Context(), tx, d.stored(), operator.by()); err != nil || done {
+			t.Errorf("Discard after %s: got %v, %v; want false, nil", change, done, err)
 		}
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Fatal(err)
@@ -134,27 +134,27 @@ func TestChangesAreGuardedByWhatWasRead(t *testing.T) {
 	}
 }
 
-// An owner that holds rows of letters and waits for its segment, which an operator has: nobody is killed as a deadlock, and
-// the operator comes through.
-func TestOperatorsStepBackForOwners(t *testing.T) {
+// The worker locks a blocked key and then its segment, while the operator locks them in the opposite order. PostgreSQL
+// must not abort the worker for a deadlock, and the operator's retry must succeed.
+func TestDiscardYieldsLocksToWorker(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	id := k.fail(w.append("a", "x"), "odd")
-	tx := must[pgx.Tx](t)(w.pool.Begin(t.Context()))
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	id := wk.fail(fx.append("a", "x"), "odd")
+	tx := must[pgx.Tx](t)(fx.pool.Begin(t.Context()))
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	if _, err := tx.Exec(t.Context(), `SELECT FROM daybook.parked FOR UPDATE`); err != nil {
 		t.Fatal(err)
 	}
 	discarded := make(chan error, 1)
 	go func() {
-		_, err := w.letters.Discard(t.Context(), One(id), ann)
+		_, err := fx.letters.Discard(t.Context(), One(id), operator)
 		discarded <- err
 	}()
-	w.until("the operator has the segment, and waits for the sequence", `SELECT EXISTS (SELECT FROM pg_stat_activity
+	fx.waitUntil("the operator holds the segment lock and waits for the key", `SELECT EXISTS (SELECT FROM pg_stat_activity
 		WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%parked%')`)
 	if _, err := tx.Exec(t.Context(), `SELECT FROM daybook.segments FOR UPDATE`); err != nil {
-		t.Errorf("the owner was broken off: %v", err)
+		t.Errorf("the worker's transaction was aborted: %v", err)
 	}
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Fatal(err)
@@ -164,38 +164,38 @@ func TestOperatorsStepBackForOwners(t *testing.T) {
 	}
 }
 
-func TestDiscardOfAGroup(t *testing.T) {
+func TestDiscardGroup(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
 	var want []uuid.UUID
 	for i := range 5 {
-		want = append(want, k.fail(w.append(fmt.Sprint(9-i), "x"), "odd"))
+		want = append(want, wk.fail(fx.append(fmt.Sprint(9-i), "x"), "odd"))
 	}
-	left := k.fail(w.append("left", "x"), "another cause altogether")
-	g := must[[]Group](t)(w.letters.Groups(t.Context(), Filter{}))[0]
-	o := ann
+	left := wk.fail(fx.append("left", "x"), "another cause altogether")
+	g := must[[]Group](t)(fx.letters.Groups(t.Context(), Filter{}))[0]
+	o := operator
 	o.Expect = 4
-	_, err := w.letters.Discard(t.Context(), OfGroup(g.Fingerprint), o)
-	wantRefused(t, err, "5 letters")
-	d := must[Discards](t)(w.letters.Discard(t.Context(), OfGroup(g.Fingerprint), ann))
+	_, err := fx.letters.Discard(t.Context(), OfGroup(g.Fingerprint), o)
+	wantRefused(t, err, "5 dead letters")
+	d := must[Discards](t)(fx.letters.Discard(t.Context(), OfGroup(g.Fingerprint), operator))
 	if fmt.Sprint(d.Letters) != fmt.Sprint(want) {
 		t.Errorf("discarded %v, want %v", d.Letters, want)
 	}
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.parked`); n != 1 {
-		t.Errorf("%d sequences are set aside, want that of %s", n, left)
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.parked`); n != 1 {
+		t.Errorf("got %d blocked keys, want only the key of %s", n, left)
 	}
 }
 
-// A letter outlives the consumer that it was of.
-func TestALetterOfAConsumerThatIsGone(t *testing.T) {
+// A dead letter can be discarded after its consumer was uninstalled, but the discard cannot be undone.
+func TestDiscardAfterConsumerIsUninstalled(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	id := k.fail(w.append("a", "x"), "odd")
-	w.exec(`DELETE FROM daybook.consumers`)
-	must[Discards](t)(w.letters.Discard(t.Context(), One(id), ann))
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "no longer installed")
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	id := wk.fail(fx.append("a", "x"), "odd")
+	fx.exec(`DELETE FROM daybook.consumers`)
+	must[Discards](t)(fx.letters.Discard(t.Context(), One(id), operator))
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "no longer installed")
 }

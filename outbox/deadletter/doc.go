@@ -1,47 +1,52 @@
-// Package deadletter is for people who look after what failed: it lists the dead letters of all consumers of a store,
-// the relay's and the inboxes' included, tries them again, discards them, and takes that back. The command
-// `daybook deadletter` does the same from a terminal.
+// Package deadletter lists, redrives and discards the dead letters of an event store.
 //
+// When a projection, saga, relay or inbox fails to process a message, it stores the message as a dead letter and
+// blocks its partition key. Later messages of that key are queued, while other keys continue. The worker retries a
+// transient failure by itself. After a permanent failure or the last attempt, the dead letter is parked until an
+// operator acts.
+//
+// # With an App
+//
+// An App prunes closed dead letters and reports parked ones in its health. DeadLetters in daybook.Config holds the
+// settings. Operators use the web console or `daybook deadletter`. To do the same in code, create [Letters] on the
+// App's database. Error handling is omitted here.
+//
+//	app := daybook.New(pool, daybook.Config{DeadLetters: deadletter.Config{Retention: 90 * 24 * time.Hour}})
 //	letters, err := deadletter.New(pool, deadletter.Config{})
-//	groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "orders"})
-//	plan, err := letters.Redrive(ctx, deadletter.OfGroup(groups[0].Fingerprint), deadletter.Options{
-//		Actor: "ann", Reason: "fixed in 1.4.2", Rate: 50, Canary: 3,
-//	})
-//	…
-//	plan, err = letters.Plan(ctx, plan.ID) // how far it is
 //
-// A message that fails becomes a letter, and its sequence, which is everything with its partition key, is set aside: what
-// comes later of it is queued. A letter is retried in its own time, or parked until somebody acts. Nothing here applies a
-// message. A plan is carried out by the process that owns the partition; a discard changes the rows under the lock of the
-// segment, and the owner reads them anew before it can commit again.
+// # Find the cause
+//
+// [Letters.Groups] groups the open dead letters by cause. [Letters.List] pages through them, and [Letters.Show] returns
+// a single dead letter with its message and errors.
+//
+//	groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "orders"})
+//
+// # Redrive or discard
+//
+// After deploying a fix, redrive the group. [Letters.Redrive] stores a plan, and the consumer's workers execute it.
+//
+//	plan, err := letters.Redrive(ctx, deadletter.OfGroup(groups[0].Fingerprint), deadletter.Options{
+//		Actor: "ops", Reason: "fixed in 1.4.2", Rate: 50, Canary: 3,
+//	})
+//	plan, err = letters.Plan(ctx, plan.ID) // reports the progress
+//
+// [Letters.Discard] skips a message that can never succeed, and unblocks its key. [Letters.Undo] reverses a discard
+// until a later message of the key has been processed.
+//
+// # Without an App
+//
+// Call [Letters.Run] in at least one process to prune old dead letters, and alert on [Letters.Health].
 //
 // # Guarantees
 //
-//   - Order: of a sequence nothing takes effect before what was earlier, but for what was discarded. A plan has each
-//     sequence once, in the order of the positions, and a sequence is in one running plan at most.
-//   - No checkpoint is changed by anything here.
-//   - A plan is frozen when it is made, and what it has done is committed with the effects: it goes on after any crash.
-//   - Each change is guarded by the state that was read; of two people who do the same at once, one is refused.
-//   - Who did what, when and why is kept, for ever, also when the letter is gone.
-//   - Open letters are never removed. Closed ones are kept for Config.Retention.
-//   - Reading is bounded: by an index, or by how much one page looks at, and by Config.Timeout.
+//   - The messages of a partition key take effect in order, except for discarded ones.
+//   - This package never runs a handler or moves a checkpoint.
+//   - A plan's selection is fixed when the plan is created. Its progress commits with the handler's writes, so it
+//     resumes after a crash.
+//   - If two operators change a dead letter concurrently, one of them gets [ErrRefused].
+//   - The actor, time and reason of each action are stored permanently, even after the dead letter is pruned.
+//   - Open dead letters are never pruned.
+//   - Each read uses an index or scans a limited number of rows, and ends after Config.Timeout.
 //
-// # Caveats
-//
-//   - A message that was discarded has no effect, and what was queued behind it is applied as if it had not been there.
-//   - When a relay's letter is discarded, consumers with access to the store read the message from the outbox all the same,
-//     and all others are told that it never comes. That cannot be taken back.
-//   - [Letters.Undo] is for mistakes that are noticed soon: once the consumer has handled a later message of the sequence,
-//     it is refused.
-//   - After an undo the owner takes its lease anew, which may need a third of the lease.
-//   - [Letters.Show] returns payloads, which may be secret. Nothing else does, but the texts of errors are what handlers
-//     wrote.
-//   - Numbers of plans and of what is queued are of the moment.
-//
-// # Errors
-//
-//	ErrNotFound      no such letter or plan, or nothing open is selected
-//	ErrRefused       against the order or the state by now; [RefusedError] says why and what to do; nothing was changed
-//	ErrInvalid       (of eventstore) a field cannot be accepted; it names field, value and remedy
-//	all others       of the database
+// The operator's guide is docs/guides/dead-letters.md in the repository.
 package deadletter

@@ -10,24 +10,25 @@ import (
 )
 
 var (
-	// ErrNotFound: there is no such letter or plan, or it was older than the retention.
+	// ErrNotFound means that the dead letter or plan does not exist or was pruned, or that a selection matches no open
+	// dead letter.
 	ErrNotFound = sentinel.ErrNoDeadLetter
-	// ErrRefused: what is asked for is against the order of a sequence or the state that something has by now. Nothing was
-	// changed. Details are in [*RefusedError].
+	// ErrRefused means that an operation would break the order of a partition key, or conflicts with the current state.
+	// Nothing was changed. A [*RefusedError] has the details.
 	ErrRefused = sentinel.ErrDeadLetterRefused
 )
 
-// RefusedError says what was not done and why. It matches [ErrRefused].
+// RefusedError describes a refused operation. It matches [ErrRefused].
 type RefusedError struct {
-	// What was asked for: "redrive", "discard", "undo", "cancel".
+	// What is the operation: "preview", "redrive", "discard", "undo" or "cancel".
 	What string
-	// ID is the letter or the plan; zero when it is neither.
+	// ID identifies the dead letter or plan. It is zero if the refusal concerns a whole selection.
 	ID uuid.UUID
-	// Reason says why, and what to do.
+	// Reason gives the cause and the remedy.
 	Reason string
 }
 
-// Error names what was asked for, of what, and why not.
+// Error returns the operation, its object and the reason.
 func (e *RefusedError) Error() string {
 	if e.ID == uuid.Nil {
 		return fmt.Sprintf("deadletter: %s refused: %s", e.What, e.Reason)
@@ -35,11 +36,11 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("deadletter: %s %s refused: %s", e.What, e.ID, e.Reason)
 }
 
-// Is matches [ErrRefused].
+// Is reports whether target is [ErrRefused].
 func (e *RefusedError) Is(target error) bool { return target == ErrRefused }
 
-func refuse(what string, id uuid.UUID, format string, args ...any) error {
-	return &RefusedError{What: what, ID: id, Reason: fmt.Sprintf(format, args...)}
+func refuse(operation string, id uuid.UUID, format string, args ...any) error {
+	return &RefusedError{What: operation, ID: id, Reason: fmt.Sprintf(format, args...)}
 }
 
 func notFound(kind string, id uuid.UUID) error {

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-// Paid says that an order was paid.
+// Paid is the event of a paid order.
 type Paid struct{ Cents int64 }
 
 var (
@@ -25,14 +25,14 @@ var (
 	errAccount = errors.New("no such account")
 )
 
-// withShop runs an example on a PostgreSQL of its own, with a projection that cannot book two of three orders until it is
-// mended.
-func withShop(f func(ctx context.Context, letters *deadletter.Letters, mend func()) error) {
+// withShop runs f on a temporary database with three orders. The projection "bookings" fails for two of them until f
+// calls fix.
+func withShop(f func(ctx context.Context, letters *deadletter.Letters, fix func()) error) {
 	livetest.Example(func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-		var mended atomic.Bool
+		var fixed atomic.Bool
 		bookings := projection.Projection{Name: "bookings", Version: 1, Events: shopEvents, Handlers: []projection.Handler{
 			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[Paid]) error {
-				if e.Payload.Cents < 100 && !mended.Load() {
+				if e.Payload.Cents < 100 && !fixed.Load() {
 					return fmt.Errorf("book %s: %w", e.Stream, errAccount)
 				}
 				return nil
@@ -61,19 +61,19 @@ func withShop(f func(ctx context.Context, letters *deadletter.Letters, mend func
 		go func() { done <- runner.Run(ctx) }()
 		letters, err := deadletter.New(pool, deadletter.Config{Fresh: time.Millisecond})
 		if err == nil {
-			err = f(ctx, letters, func() { mended.Store(true) })
+			err = f(ctx, letters, func() { fixed.Store(true) })
 		}
 		stop()
 		return errors.Join(err, <-done)
 	})
 }
 
-// every calls f each 10 ms until it says that it has seen enough.
-func every(ctx context.Context, f func() (enough bool, err error)) error {
+// poll calls f every 10 ms until it returns true or an error.
+func poll(ctx context.Context, f func() (done bool, err error)) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if enough, err := f(); enough || err != nil {
+		if done, err := f(); done || err != nil {
 			return err
 		}
 		select {
@@ -84,18 +84,19 @@ func every(ctx context.Context, f func() (enough bool, err error)) error {
 	}
 }
 
-// parked waits until so many letters wait for people.
-func parked(ctx context.Context, letters *deadletter.Letters, n int64) error {
-	return every(ctx, func() (bool, error) {
+// waitForParked waits until n partition keys are parked.
+func waitForParked(ctx context.Context, letters *deadletter.Letters, n int64) error {
+	return poll(ctx, func() (bool, error) {
 		status, err := letters.Status(ctx)
 		return len(status) == 1 && status[0].Parked == n, err
 	})
 }
 
-// What failed is grouped by its cause. Once the program is mended, the group is tried again: one first, then the others.
+// This example groups the dead letters by cause, fixes the cause and redrives the group. One canary must succeed before
+// the rest starts.
 func ExampleLetters_Redrive() {
-	withShop(func(ctx context.Context, letters *deadletter.Letters, mend func()) error {
-		if err := parked(ctx, letters, 2); err != nil {
+	withShop(func(ctx context.Context, letters *deadletter.Letters, fix func()) error {
+		if err := waitForParked(ctx, letters, 2); err != nil {
 			return err
 		}
 		groups, err := letters.Groups(ctx, deadletter.Filter{Consumer: "bookings"})
@@ -103,17 +104,17 @@ func ExampleLetters_Redrive() {
 			return err
 		}
 		for _, g := range groups {
-			fmt.Printf("%d letters of %s v%d, %s\n", g.Letters, g.Consumer, g.Version, g.Type)
+			fmt.Printf("%d dead letters of %s v%d, %s\n", g.Letters, g.Consumer, g.Version, g.Type)
 		}
-		mend()
+		fix()
 		plan, err := letters.Redrive(ctx, deadletter.OfGroup(groups[0].Fingerprint), deadletter.Options{
-			Actor: "ann", Reason: "the accounts are there", Canary: 1, Rate: 100,
+			Actor: "ops", Reason: "created the missing accounts", Canary: 1, Rate: 100,
 		})
 		if err != nil {
 			return err
 		}
-		fmt.Printf("%s: %d letters\n", plan.State, plan.Items)
-		if err := every(ctx, func() (bool, error) {
+		fmt.Printf("%s: %d dead letters\n", plan.State, plan.Items)
+		if err := poll(ctx, func() (bool, error) {
 			plan, err = letters.Plan(ctx, plan.ID)
 			return !plan.Running(), err
 		}); err != nil {
@@ -123,15 +124,15 @@ func ExampleLetters_Redrive() {
 		return nil
 	})
 	// Output:
-	// 2 letters of bookings v1, order.paid
-	// running: 2 letters
+	// 2 dead letters of bookings v1, order.paid
+	// running: 2 dead letters
 	// done: 2 succeeded, 0 failed
 }
 
-// A letter that will never succeed is discarded, and put back when that was a mistake.
+// This example discards a dead letter, and then undoes the discard.
 func ExampleLetters_Discard() {
 	withShop(func(ctx context.Context, letters *deadletter.Letters, _ func()) error {
-		if err := parked(ctx, letters, 2); err != nil {
+		if err := waitForParked(ctx, letters, 2); err != nil {
 			return err
 		}
 		page, err := letters.List(ctx, deadletter.Filter{Consumer: "bookings", Version: 1, Sequence: "order-3"})
@@ -140,13 +141,13 @@ func ExampleLetters_Discard() {
 		}
 		id := page.Letters[0].ID
 		fmt.Println(page.Letters[0].Sequence, page.Letters[0].Error)
-		by := deadletter.Options{Actor: "ann", Reason: "the order was a test"}
+		by := deadletter.Options{Actor: "ops", Reason: "test order"}
 		if _, err := letters.Discard(ctx, deadletter.One(id), by); err != nil {
 			return err
 		}
 		_, err = letters.Discard(ctx, deadletter.One(id), by)
 		fmt.Println(errors.Is(err, deadletter.ErrRefused))
-		if err := letters.Undo(ctx, id, deadletter.Options{Actor: "ben", Reason: "it was not"}); err != nil {
+		if err := letters.Undo(ctx, id, deadletter.Options{Actor: "support", Reason: "the order is real"}); err != nil {
 			return err
 		}
 		letter, err := letters.Show(ctx, id)
@@ -163,6 +164,6 @@ func ExampleLetters_Discard() {
 	// order-3 book order-3: no such account
 	// true
 	// parked
-	// discard by ann: the order was a test
-	// undo by ben: it was not
+	// discard by ops: test order
+	// undo by support: the order is real
 }

@@ -14,48 +14,52 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Filter selects letters. The zero value selects all that are open.
+// Filter selects dead letters. The zero value selects all open ones. An invalid field causes an error that matches
+// eventstore.ErrInvalid.
 type Filter struct {
 	Consumer string
-	// Version of the consumer; 0 for every version. The rebuild of a projection's version N has the version -N.
+	// Version is the consumer's version, or 0 for all versions. The rebuild of version N of a projection has version
+	// -N.
 	Version int
 	Topic   string
-	// Sequence is the partition key. With it name the consumer, and of a relay the topic.
+	// Sequence is the partition key. It requires Consumer, and for a relay also Topic.
 	Sequence string
-	// Fingerprint is that of a group; see [Letters.Groups].
+	// Fingerprint selects a group; see [Letters.Groups].
 	Fingerprint string
-	// Type is the wire name of the message.
+	// Type is the stored name of the message type.
 	Type string
-	// State is one of the states, or [Open] or [Closed]. Default Open.
+	// State is a single state, [Open] or [Closed]. The default is Open.
 	State State
-	// Kind is "transient" or "permanent", of the last failure.
+	// Kind is the kind of the last failure: "transient" or "permanent".
 	Kind string
-	// Since and Until bound when it failed last: not before Since, and before Until.
+	// Since and Until limit the time of the last failure. Since is inclusive and Until is exclusive.
 	Since, Until time.Time
-	// After is the Next of the page before; empty for the first page. Only [Letters.List] reads it and Limit.
+	// After is Page.Next of the previous page, or empty for the first page. Only [Letters.List] uses it.
 	After string
-	// Limit is how many letters a page has at most. Default 100, at most 1,000.
+	// Limit is the maximum number of dead letters in a page, or of groups. The default is 100 and the maximum is 1,000.
 	Limit int
 }
 
 func (f Filter) validate() error {
 	states := []State{"", Open, Closed, Retrying, Parked, Behind, Applied, Discarded, TakenOver}
-	text := func(field, value string) error { return check.Text("Filter."+field, value, 0, "name what is stored") }
+	text := func(field, value string) error {
+		return check.Text("Filter."+field, value, 0, "use a value as List returns it")
+	}
 	return cmp.Or(
-		check.That(f.Version >= math.MinInt32 && f.Version <= math.MaxInt32, "Filter.Version", f.Version, "is no version", "name a version, or 0 for all"),
-		check.That(f.Version == 0 || f.Consumer != "", "Filter.Version", f.Version, "stands alone", "name the consumer too"),
-		check.That(f.Sequence == "" || f.Consumer != "", "Filter.Sequence", f.Sequence, "stands alone", "name the consumer too: each has its own sequences"),
+		check.That(f.Version >= math.MinInt32 && f.Version <= math.MaxInt32, "Filter.Version", f.Version, "is out of range", "use a version, or 0 for all"),
+		check.That(f.Version == 0 || f.Consumer != "", "Filter.Version", f.Version, "requires a consumer", "set Filter.Consumer"),
+		check.That(f.Sequence == "" || f.Consumer != "", "Filter.Sequence", f.Sequence, "requires a consumer", "set Filter.Consumer"),
 		check.Limit(f.Limit),
-		check.That(f.Kind == "" || f.Kind == "transient" || f.Kind == "permanent", "Filter.Kind", f.Kind, "is no kind", `use "transient" or "permanent"`),
-		check.That(f.Until.IsZero() || f.Since.Before(f.Until), "Filter.Until", f.Until.Format(time.RFC3339), "is not after Since", "exchange them"),
-		check.That(slices.Contains(states, f.State), "Filter.State", f.State, "is no state", `use "open", "closed", or a state as Letter.State has it`),
+		check.That(f.Kind == "" || f.Kind == "transient" || f.Kind == "permanent", "Filter.Kind", f.Kind, "is unknown", `use "transient" or "permanent"`),
+		check.That(f.Until.IsZero() || f.Since.Before(f.Until), "Filter.Until", f.Until.Format(time.RFC3339), "is not after Since", "swap Since and Until"),
+		check.That(slices.Contains(states, f.State), "Filter.State", f.State, "is unknown", `use "open", "closed" or a value of Letter.State`),
 		text("Consumer", f.Consumer), text("Topic", f.Topic), text("Sequence", f.Sequence), text("Fingerprint", f.Fingerprint), text("Type", f.Type))
 }
 
-// open: only open letters are asked for. Those have the better indexes.
-func (f Filter) open() bool { return f.State == "" || f.State == Open || f.State.Open() }
+// onlyOpen reports whether f selects only open dead letters, which have more specific indexes.
+func (f Filter) onlyOpen() bool { return f.State == "" || f.State == Open || f.State.Open() }
 
-// String is the filter as people read it.
+// String describes the filter for display.
 func (f Filter) String() string {
 	var parts []string
 	add := func(name, value string) {
@@ -85,7 +89,7 @@ func (f Filter) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// isOpen is what the indexes of open letters know.
+// isOpen is the predicate of the partial indexes on open dead letters.
 const isOpen = `l.state IN ('retrying', 'parked')`
 
 // query translates the filter into conditions on the table letters, named l.
@@ -93,12 +97,12 @@ func (f Filter) query() *bulk.Query {
 	q := &bulk.Query{}
 	q.Seek(f.Consumer != "", "l.consumer = %s", f.Consumer)
 	q.Seek(f.Version != 0, "l.version = %s::int", f.Version)
-	q.Seek(f.open(), isOpen)
-	q.Seek(!f.open(), "l.closed_at IS NOT NULL")
+	q.Seek(f.onlyOpen(), isOpen)
+	q.Seek(!f.onlyOpen(), "l.closed_at IS NOT NULL")
 	q.Seek(f.Sequence != "", "l.topic = %s AND l.sequence = %s", f.Topic, f.Sequence)
-	q.Seek(f.byGroup(), "l.fingerprint = %s", f.Fingerprint)
+	q.Seek(f.usesGroupIndex(), "l.fingerprint = %s", f.Fingerprint)
 	q.Filter(f.Topic != "" && f.Sequence == "", "l.topic = %s", f.Topic)
-	q.Filter(f.Fingerprint != "" && !f.byGroup(), "l.fingerprint = %s", f.Fingerprint)
+	q.Filter(f.Fingerprint != "" && !f.usesGroupIndex(), "l.fingerprint = %s", f.Fingerprint)
 	q.Filter(f.Type != "", "l.type = %s", f.Type)
 	q.Filter(f.Kind != "", "l.kind = %s", f.Kind)
 	q.Filter(f.State != "" && f.State != Open && f.State != Closed, "l.state = %s", string(f.State))
@@ -107,12 +111,12 @@ func (f Filter) query() *bulk.Query {
 	return q
 }
 
-// byGroup: the index of groups finds them, in the order of their last failure.
-func (f Filter) byGroup() bool {
-	return f.open() && f.Fingerprint != "" && f.Consumer != "" && f.Version != 0 && f.Sequence == ""
+// usesGroupIndex reports whether the group index serves f. That index is ordered by the time of the last failure.
+func (f Filter) usesGroupIndex() bool {
+	return f.onlyOpen() && f.Fingerprint != "" && f.Consumer != "" && f.Version != 0 && f.Sequence == ""
 }
 
-// cursor is where a page ended, in one of three orders.
+// cursor is the end of a page. Order determines which of the other fields are set.
 type cursor struct {
 	Order    string    `json:"o"`
 	Consumer string    `json:"c,omitempty"`
@@ -125,23 +129,23 @@ type cursor struct {
 }
 
 const (
-	bySequence = "sequence" // open letters: by consumer, version, topic, sequence and position
-	byFailure  = "failure"  // of one group: by the time of the last failure
-	byClosing  = "closing"  // closed letters: by the time when they were closed
+	byKey     = "sequence" // open dead letters, by consumer, version, topic, partition key and position
+	byFailure = "failure"  // the dead letters of one group, by the time of the last failure
+	byClosing = "closing"  // closed dead letters, by closing time
 )
 
 func (f Filter) order() string {
 	switch {
-	case f.byGroup():
+	case f.usesGroupIndex():
 		return byFailure
-	case f.open():
-		return bySequence
+	case f.onlyOpen():
+		return byKey
 	}
 	return byClosing
 }
 
-// after is the end of the page before. What that has found out of the consumer stays so.
-func (f *Filter) after() (*cursor, error) {
+// decodeCursor decodes f.After. If the previous page resolved a group's consumer and version, it copies them into f.
+func (f *Filter) decodeCursor() (*cursor, error) {
 	return bulk.DecodeCursor(check, f.After, func(c cursor) bool {
 		if c.Order == byFailure && f.Fingerprint != "" && (f.Consumer == "" || f.Consumer == c.Consumer) {
 			f.Consumer, f.Version = c.Consumer, c.Version

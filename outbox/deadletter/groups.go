@@ -12,43 +12,44 @@ import (
 )
 
 const (
-	// maxCount bounds how many letters of one group are counted, allCounts those of all groups together, although at least
-	// leastCount of each: beyond that people need no number, and a count takes as long as there are letters.
-	maxCount   = 10_000
-	allCounts  = 100_000
-	leastCount = 10
-	// maxGroups bounds how many groups are looked at.
+	// Counting takes time in proportion to the count, so it stops at maxCount for each group. If there are many
+	// groups, they share countBudget, but each is counted up to minCount.
+	maxCount    = 10_000
+	countBudget = 100_000
+	minCount    = 10
+	// maxGroups is the maximum number of groups that one query scans.
 	maxGroups = 10_000
 )
 
-// Group is failures of one cause.
+// Group summarizes the open dead letters of a consumer that have the same cause.
 type Group struct {
 	Fingerprint string `json:"fingerprint"`
 	Consumer    string `json:"consumer"`
 	Version     int    `json:"version"`
-	// Letters is how many there are; with More there are more than that, which were not counted.
+	// Letters is the number of dead letters. More is set if counting stopped at that number.
 	Letters int64 `json:"letters"`
 	More    bool  `json:"more"`
-	// Oldest and Newest are the times of the last failures of its letters, the first and the last of them.
+	// Oldest and Newest are the earliest and latest LastFailedAt in the group.
 	Oldest time.Time `json:"oldest"`
 	Newest time.Time `json:"newest"`
-	// Example is the letter that failed last, Error and Type are its.
+	// Example is the dead letter that failed most recently. Type and Error are taken from it.
 	Example uuid.UUID `json:"example"`
 	Type    string    `json:"type"`
 	Error   string    `json:"error"`
 }
 
-// Groups returns the causes of the open letters, those with the most letters first, as far as they are counted: up to
-// 10,000 of a group, or fewer where there are more than ten groups, so that the answer takes no longer when there are
-// millions. Of more than 10,000 groups it looks at the first by consumer, version and fingerprint. Of f it reads Consumer,
-// Version, Fingerprint, Since, Until and Limit; the others, which the index of groups does not know, are refused.
+// Groups groups the open dead letters by cause, and returns the largest groups first. f may set Consumer, Version,
+// Fingerprint, Since, Until and Limit. Its other fields are rejected, because the group index does not cover them.
+//
+// To stay fast with millions of dead letters, Groups counts at most 10,000 per group, and fewer if there are more than
+// ten groups. It scans only the first 10,000 groups, ordered by consumer, version and fingerprint.
 func (l *Letters) Groups(ctx context.Context, f Filter) ([]Group, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
 	if f.Topic != "" || f.Sequence != "" || f.Type != "" || f.Kind != "" || f.After != "" || f.State != "" && f.State != Open {
-		return nil, check.Invalid("Filter", f.String(), "has more than groups are found by",
-			"leave consumer, version, group, since and until, and list the letters of a group with the rest")
+		return nil, check.Invalid("Filter", f.String(), "has conditions that Groups does not support",
+			"filter by consumer, version, group, since and until only, or use List")
 	}
 	return read(ctx, l, "groups", func(tx pgx.Tx) ([]Group, error) {
 		if _, err := tx.Exec(ctx, groupsPlanSQL); err != nil {
@@ -62,18 +63,18 @@ func (l *Letters) Groups(ctx context.Context, f Filter) ([]Group, error) {
 	})
 }
 
-// groupsPlanSQL: only the index of groups has their order. Another one, and a sort, would read all letters.
+// groupsPlanSQL makes the planner use the group index. Any other plan would read and sort all dead letters.
 const groupsPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config('enable_incremental_sort', 'off', true),
   set_config('enable_bitmapscan', 'off', true)`
 
-// groupsSQL goes through the index of groups from each to the next, counts in the index alone, and looks at one letter of each
-// group that it returns.
+// groupsSQL skips through the group index from one group to the next, and counts with index-only scans. It reads one
+// full row for each group that it returns.
 func (f Filter) groupsSQL() (string, []any) {
 	// The indexed conditions find the first group. The residual ones select the dead letters within a group.
 	q := Filter{Consumer: f.Consumer, Version: f.Version, Since: f.Since, Until: f.Until}.query()
 	q.Residual = append(q.Residual, isOpen, "l.consumer = g.consumer", "l.version = g.version", "l.fingerprint = g.fingerprint")
 	// As an index condition, this would restart each step at the consumer's first dead letter.
-	goesOn := q.Bind(" AND %s::text IN ('', n.consumer) AND %s::int IN (0, n.version)", f.Consumer, f.Version)
+	sameConsumer := q.Bind(" AND %s::text IN ('', n.consumer) AND %s::int IN (0, n.version)", f.Consumer, f.Version)
 	wanted, limit := q.Bind("%s::text IN ('', g.fingerprint)", f.Fingerprint), q.Bind("%s", f.limit())
 	return fmt.Sprintf(`
 WITH RECURSIVE every AS (
@@ -102,5 +103,5 @@ SELECT g.consumer, g.version, g.fingerprint, least(g.n, most.n), g.n > most.n, o
        LATERAL (SELECT l.last_failed_at, l.letter, l.type, l.errors FROM {schema}.letters l WHERE %[2]s
                  ORDER BY l.consumer DESC, l.version DESC, l.fingerprint DESC, l.last_failed_at DESC LIMIT 1) e
  ORDER BY g.n DESC, g.consumer, g.version, g.fingerprint`,
-		q.Indexed, q.Residual, wanted, limit, maxGroups, maxCount, allCounts, leastCount, goesOn), q.Args
+		q.Indexed, q.Residual, wanted, limit, maxGroups, maxCount, countBudget, minCount, sameConsumer), q.Args
 }

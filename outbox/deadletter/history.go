@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
-// HistoryEntry is an action and its subject.
+// HistoryEntry is an operator's action, with the consumer and dead letter that it affected.
 type HistoryEntry struct {
 	Action
 	Consumer string    `json:"consumer"`
@@ -23,7 +23,7 @@ func (l *Letters) History(ctx context.Context, consumer string) ([]HistoryEntry,
 		return nil, err
 	}
 	return read(ctx, l, "history", func(tx pgx.Tx) ([]HistoryEntry, error) {
-		// A rebuild copies actions with their dead letters. The latest copy counts.
+		// A rebuild copies actions with their dead letters. DISTINCT ON returns only the latest copy.
 		rows, _ := tx.Query(ctx, l.sql(`
 SELECT DISTINCT ON (at, consumer) at, actor, what, redrive, reason, consumer, letter FROM {schema}.letter_actions
  WHERE what <> 'redrive' AND $1 IN ('', consumer) ORDER BY at DESC, consumer DESC, action DESC LIMIT 100`), consumer)

@@ -9,114 +9,116 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
-// State is what a letter waits for, or how it ended.
+// State is the state of a dead letter.
 type State string
 
-// The states of a letter. Retrying and Parked are open: the message has not taken effect, and nothing behind it in its
-// sequence does. The others are closed.
+// The states of a dead letter. Retrying and Parked are open: the message has not been processed, and it blocks its
+// partition key. The other states are closed.
 const (
-	// Retrying: the next attempt is due in its own time.
+	// Retrying means that another attempt is scheduled.
 	Retrying State = "retrying"
-	// Parked: it waits for people.
+	// Parked means that the dead letter waits for an operator to redrive or discard it.
 	Parked State = "parked"
-	// Behind: an earlier letter of its sequence was put back, and the message is queued behind that. Should it fail again, the
-	// letter is opened again.
+	// Behind means that [Letters.Undo] reopened an earlier dead letter of the partition key, and this message is queued
+	// behind it. This dead letter is reopened if its message fails again.
 	Behind State = "behind"
-	// Applied: an attempt succeeded.
+	// Applied means that a later attempt succeeded.
 	Applied State = "applied"
-	// Discarded: somebody has decided that it takes no effect.
+	// Discarded means that an operator chose to skip the message.
 	Discarded State = "discarded"
-	// TakenOver: another version of the consumer has applied it.
+	// TakenOver means that another version of the consumer processed the message.
 	TakenOver State = "taken over"
 
-	// Open, in a [Filter], stands for retrying and parked, Closed for all others.
+	// Open and Closed are only for a [Filter]. Open selects Retrying and Parked, and Closed selects all other states.
 	Open   State = "open"
 	Closed State = "closed"
 )
 
-// Open reports whether the letter keeps its sequence from going on.
+// Open reports whether a dead letter in this state blocks its partition key.
 func (s State) Open() bool { return s == Retrying || s == Parked }
 
-// Letter is what is known of a message that failed, without its payload. The texts of errors are what handlers wrote.
+// Letter is a dead letter: the record of a failed message. It omits the payload, but Error is the handler's own text
+// and may quote it.
 type Letter struct {
 	ID        uuid.UUID           `json:"id"`
 	Consumer  string              `json:"consumer"`
 	Version   int                 `json:"version"`
-	Topic     string              `json:"topic,omitempty"` // of relays and inboxes
+	Topic     string              `json:"topic,omitempty"` // set for relays and inboxes
 	Sequence  string              `json:"sequence"`        // the partition key
 	Partition int                 `json:"partition"`
 	Position  eventstore.Position `json:"position"`
 	State     State               `json:"state"`
-	// Kind is what the last failure meant: "transient" or "permanent".
+	// Kind is the kind of the last failure: "transient" or "permanent".
 	Kind string `json:"kind"`
-	// Attempts is how often it was tried in all, Round how often since it was set aside or redriven last.
+	// Attempts counts all attempts. Round counts those since the key was blocked or last redriven.
 	Attempts int `json:"attempts"`
 	Round    int `json:"round"`
-	// Fingerprint is shared by failures of one cause; see [Letters.Groups].
+	// Fingerprint is the same for failures with the same cause; see [Letters.Groups].
 	Fingerprint string `json:"fingerprint"`
-	// Error is the outermost text of the last failure.
+	// Error is the text of the last failure's outermost error.
 	Error         string    `json:"error"`
 	FirstFailedAt time.Time `json:"first_failed_at"`
 	LastFailedAt  time.Time `json:"last_failed_at"`
 	Handler       string    `json:"handler"`
-	// Program is the module and the version of the program that failed last.
+	// Program is the module path and version of the binary in which the last failure occurred.
 	Program string `json:"program"`
-	// ClosedAt and ClosedBy are of closed letters, Reason of discarded ones.
+	// ClosedAt and ClosedBy are set once the dead letter is closed. Reason explains a discard or the state [Behind].
 	ClosedAt time.Time `json:"closed_at,omitzero"`
 	ClosedBy string    `json:"closed_by,omitempty"`
 	Reason   string    `json:"reason,omitempty"`
-	// The message: its id, its type, and the event that it is, if it is one.
+	// The remaining fields describe the failed message.
 	MessageID     uuid.UUID          `json:"message_id"`
 	Type          string             `json:"type"`
-	Stream        string             `json:"stream,omitempty"` // empty for a message of its own
+	Stream        string             `json:"stream,omitempty"` // empty if the message is not an event
 	StreamVersion eventstore.Version `json:"stream_version,omitempty"`
 	RecordedAt    time.Time          `json:"recorded_at"`
 }
 
-// columns of a letter, in the order of targets. An array that is empty has no first text.
-const columns = `l.letter, l.consumer, l.version, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round,
+// letterColumns are the columns of a Letter, in the order of scanTargets. The errors array can be empty.
+const letterColumns = `l.letter, l.consumer, l.version, l.topic, l.sequence, l.partition, l.position, l.state, l.kind, l.attempts, l.round,
   l.fingerprint, coalesce(l.errors[1], '') AS error, l.first_failed_at, l.last_failed_at, l.handler, l.program,
   l.closed_at, l.closed_by, l.reason, l.id, l.type, l.stream_id, l.stream_version, l.recorded_at`
 
-func (l *Letter) targets() []any {
+func (l *Letter) scanTargets() []any {
 	return bulk.Into(&l.ID, &l.Consumer, &l.Version, &l.Topic, &l.Sequence, &l.Partition, &l.Position, &l.State, &l.Kind, &l.Attempts, &l.Round,
 		&l.Fingerprint, &l.Error, &l.FirstFailedAt, &l.LastFailedAt, &l.Handler, &l.Program,
 		&l.ClosedAt, &l.ClosedBy, &l.Reason, &l.MessageID, &l.Type, &l.Stream, &l.StreamVersion, &l.RecordedAt)
 }
 
-// Detail is all that is known of a letter.
+// Detail is a dead letter with its message, errors and history.
 type Detail struct {
 	Letter
-	// Message is the message that failed, unchanged. Of a message of its own the stream is zero.
+	// Message is the failed message, unchanged. Its stream is zero if it is not an event.
 	Message eventstore.RecordedEvent `json:"-"`
-	// Errors is the chain of the last failure, FirstErrors that of the first, outermost first.
+	// Errors and FirstErrors are the error chains of the last and the first failure, outermost error first.
 	Errors      []string `json:"errors"`
 	FirstErrors []string `json:"first_errors"`
-	// Waiting is what is set aside of its sequence; nil when the sequence goes on.
+	// Waiting is the state of the partition key, or nil if the key is not blocked.
 	Waiting *Waiting `json:"waiting,omitempty"`
-	// Plan is the running plan that has the letter; zero when there is none.
+	// Plan is the ID of the running plan that includes the partition key, or zero if there is none.
 	Plan    uuid.UUID `json:"plan,omitzero"`
 	Actions []Action  `json:"actions,omitempty"`
 }
 
-// Waiting is a sequence that is set aside.
+// Waiting describes a blocked partition key.
 type Waiting struct {
-	// State is "retrying", "parked", or "draining": nothing failed, and what was queued goes on step by step.
+	// State is "retrying", "parked" or "draining". A draining key has no open dead letter, and its queued messages are
+	// being processed.
 	State string    `json:"state"`
 	DueAt time.Time `json:"due_at,omitzero"`
 	Since time.Time `json:"since"`
-	// Queued is how many messages are known behind the letter; First and Last are the first position that has not taken
-	// effect and the last that is known.
+	// Queued is the number of messages known to be queued behind the dead letter. First is the key's first unprocessed
+	// position, and Last is its last known position.
 	Queued int64               `json:"queued"`
 	First  eventstore.Position `json:"first"`
 	Last   eventstore.Position `json:"last"`
 }
 
-// Action is what somebody did to a letter.
+// Action is the audit record of an operator's action.
 type Action struct {
 	At     time.Time `json:"at"`
 	Actor  string    `json:"actor"`
-	What   string    `json:"what"` // "redrive", "cancel", "discard", "undo", "accept gap"
+	What   string    `json:"what"` // such as "redrive", "cancel", "discard", "undo" or "accept gap"
 	Plan   uuid.UUID `json:"plan,omitzero"`
 	Reason string    `json:"reason,omitempty"`
 }

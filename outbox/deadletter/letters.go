@@ -28,39 +28,41 @@ const (
 	defaultTimeout   = 10 * time.Second
 )
 
-// Config of [Letters]. The zero value works.
+// Config configures [Letters]. The zero value is valid.
 type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
-	// Retention is how long closed letters, and plans that have ended, are kept by [Letters.Run]. Let it be longer than what
-	// the source of the messages keeps. Open letters are kept for ever. Default 30 days.
+	// Retention is how long [Letters.Run] retains closed dead letters and finished plans. It should exceed the
+	// retention of the message source. Open dead letters are never pruned. Default 30 days.
 	Retention time.Duration
-	// AlarmAfter is how long a sequence may be set aside before [Letters.Health] is not ready. Negative: for ever.
-	// Default 1 h.
+	// AlarmAfter is how long a parked partition key may have been blocked before [Letters.Health] reports not ready. A
+	// negative value disables the alarm. Default 1 h.
 	AlarmAfter time.Duration
 	// Every is the longest interval at which [Letters.Run] prunes and checks for alarms. Default 1 min.
 	Every time.Duration
-	// Fresh is how old an answer of [Letters.Status] may be: scrapes and probes within it share one query. Default 5 s.
+	// Fresh is how long [Letters.Status] caches its result, so that metric scrapes and health probes share one query.
+	// Default 5 s.
 	Fresh time.Duration
-	// Timeout bounds each statement that reads, in the server. Default 10 s.
+	// Timeout is the PostgreSQL statement timeout for reads. Default 10 s.
 	Timeout time.Duration
-	// Logger gets a line when sequences begin to be set aside for longer than AlarmAfter, and when that is over.
-	// Default: none.
+	// Logger receives a record when the alarm of AlarmAfter starts or ends, and when pruning fails or recovers. By
+	// default nothing is logged.
 	Logger *slog.Logger
 }
 
-// Letters are the dead letters of a store. Its methods are safe for concurrent use, also by several processes: each
-// change is guarded by the state that it read.
+// Letters inspects and changes the dead letters of a store. It is safe for concurrent use, also by several processes: a
+// change commits only if the dead letter is still in the state that was read.
 type Letters struct {
 	pool *pgxpool.Pool
 	cfg  Config
 
-	mu     sync.Mutex // held while the database is asked, so that scrapes at one moment share one query
-	status []ConsumerStatus
-	asked  time.Time
+	mu       sync.Mutex // held during the status query, so that concurrent callers share it
+	status   []ConsumerStatus
+	statusAt time.Time
 }
 
-// New gives the letters of the store in the database of pool. It does not connect. The error names all faults of cfg.
+// New returns the Letters of the store in the database of pool. It does not connect. The error lists all invalid fields
+// of cfg.
 func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	f := service.ConfigErrors{Prefix: "deadletter: "}
 	f.Require(pool != nil, "pool is nil: pass the pool of the store's database")
@@ -68,7 +70,7 @@ func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	service.NonNegative(&f, "Config.Every", cfg.Every, defaultEvery)
 	service.NonNegative(&f, "Config.Fresh", cfg.Fresh, defaultFresh)
 	service.NonNegative(&f, "Config.Timeout", cfg.Timeout, defaultTimeout)
-	f.Require(!strings.Contains(cfg.Schema, "\x00"), "Config.Schema: %q: has a zero byte: name a schema", cfg.Schema)
+	f.Require(!strings.Contains(cfg.Schema, "\x00"), "Config.Schema: %q: contains a zero byte: use a valid schema name", cfg.Schema)
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
@@ -96,23 +98,24 @@ func read[T any](ctx context.Context, l *Letters, operation string, f func(pgx.T
 }
 
 const (
-	// lockPatience is shorter than the time after which the server looks for a deadlock: an owner takes the rows of letters
-	// first and that of its segment last, an operator the other way round. Who changes letters steps back.
-	lockPatience = 300 * time.Millisecond
-	lockTries    = 30
+	// lockTimeout is shorter than PostgreSQL's default deadlock_timeout. A worker locks dead letters first and its
+	// segment last, and an operator does the opposite. In a deadlock the operator times out and retries, so the worker
+	// is not aborted.
+	lockTimeout  = 300 * time.Millisecond
+	lockAttempts = 30
 )
 
-// write runs f in a transaction, again from the start when something that it needs was locked for too long.
-func (l *Letters) write(ctx context.Context, what string, f func(pgx.Tx) error) error {
-	for try := 1; ; try++ {
-		err := l.wrap(what, bulk.Tx{LockTimeout: lockPatience}.Run(ctx, l.pool, f))
+// write runs f in a transaction, and retries the transaction after a lock timeout.
+func (l *Letters) write(ctx context.Context, operation string, f func(pgx.Tx) error) error {
+	for attempt := 1; ; attempt++ {
+		err := l.wrap(operation, bulk.Tx{LockTimeout: lockTimeout}.Run(ctx, l.pool, f))
 		switch {
 		case !pgsql.IsContention(err):
 			return err
-		case try == lockTries:
-			return fmt.Errorf("%w: the rows stayed locked by others: try again", err)
-		case !backoff.Sleep(ctx, rand.N(lockPatience)):
-			return l.wrap(what, ctx.Err())
+		case attempt == lockAttempts:
+			return fmt.Errorf("%w: other transactions still hold the locks: try again", err)
+		case !backoff.Sleep(ctx, rand.N(lockTimeout)):
+			return l.wrap(operation, ctx.Err())
 		}
 	}
 }
@@ -123,9 +126,9 @@ func (l *Letters) wrap(operation string, err error) error {
 	case err == nil, errors.Is(err, ErrRefused), errors.Is(err, ErrNotFound):
 		return err
 	case pgsql.IsMissing(err):
-		return fmt.Errorf("deadletter: %s: no tables of dead letters in schema %q: run `daybook migrate`, or call postgres.Migrate: %w", operation, l.cfg.Schema, err)
+		return fmt.Errorf("deadletter: %s: schema %q has no dead-letter tables: run `daybook migrate` or call postgres.Migrate: %w", operation, l.cfg.Schema, err)
 	case pgsql.Is(err, pgsql.QueryCanceled):
-		return fmt.Errorf("deadletter: %s: it took too long: name the consumer and its version, or raise Config.Timeout: %w", operation, err)
+		return fmt.Errorf("deadletter: %s: query timed out: filter by consumer and version, or raise Config.Timeout: %w", operation, err)
 	}
 	return fmt.Errorf("deadletter: %s: %w", operation, err)
 }

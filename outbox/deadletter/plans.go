@@ -13,24 +13,25 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// Plan is what somebody has decided to try again, and how far it is.
+// Plan is a redrive and its progress at the time it was read.
 type Plan struct {
 	ID       uuid.UUID `json:"id"`
 	Consumer string    `json:"consumer"`
 	Version  int       `json:"version"`
-	// State is "running", "done", "stopped" when more failed than may, or "cancelled".
+	// State is "running", "done", "stopped" (after MaxFailures failures) or "cancelled".
 	State string `json:"state"`
 	Actor string `json:"actor"`
-	// Reason is why, Selection what was asked for.
+	// Reason is the operator's reason. Selection is the text of the [Selection].
 	Reason    string `json:"reason,omitempty"`
 	Selection string `json:"selection"`
-	// Rate, Canary and MaxFailures are as in [Options]; MaxFailures 0 stands for any number here.
+	// Rate, Canary and MaxFailures come from [Options], except that a MaxFailures of 0 means no limit here.
 	Rate        float64 `json:"rate"`
 	Canary      int     `json:"canary"`
 	MaxFailures int     `json:"max_failures"`
-	// Items is how many letters the plan has. Of them Succeeded and Failed have been tried, Skipped were closed or gone
-	// before their turn, Trying have begun and failed in a way that is tried again, and the rest waits. What has begun goes
-	// on when the plan is stopped or cancelled, and counts as what it ends as.
+	// Items is the number of dead letters in the plan. Succeeded and Failed count the finished ones. Skipped counts
+	// those that were closed or deleted before the plan reached them. Trying counts those that failed transiently and
+	// are being retried. These retries continue after the plan is stopped or cancelled, and their results are still
+	// counted.
 	Items     int       `json:"items"`
 	Succeeded int       `json:"succeeded"`
 	Failed    int       `json:"failed"`
@@ -38,35 +39,35 @@ type Plan struct {
 	Trying    int       `json:"trying"`
 	CreatedAt time.Time `json:"created_at"`
 	EndedAt   time.Time `json:"ended_at,omitzero"`
-	// ETA says how long the rest takes if all goes on as it does: "180 s", "3 h"; or what the plan waits for. It is empty
-	// when the plan has ended and nothing of it is being tried.
+	// ETA is the estimated remaining time, such as "180 s" or "3 h", or the reason why the plan is waiting. It is empty
+	// once the plan is settled.
 	ETA string `json:"eta,omitempty"`
-	// Failures are the first items that failed, at most ten. Only [Letters.Plan] fills them in.
+	// Failures are the first ten dead letters that failed again. [Letters.Plans] omits them.
 	Failures []Failure `json:"failures,omitempty"`
 }
 
-// Failure is a letter that failed again.
+// Failure is a dead letter that failed again during a redrive.
 type Failure struct {
 	Letter   uuid.UUID `json:"letter"`
 	Sequence string    `json:"sequence"`
-	Error    string    `json:"error"` // of its last failure
+	Error    string    `json:"error"` // the text of the last failure
 }
 
-// Left is how many letters of the plan have not had their turn; of a plan that has ended they are not tried.
+// Left returns the number of dead letters that the plan has not started. A plan that has ended never starts them.
 func (p Plan) Left() int { return max(p.Items-p.Succeeded-p.Failed-p.Skipped-p.Trying, 0) }
 
 // Running reports whether the plan has not ended.
 func (p Plan) Running() bool { return p.State == "running" }
 
-// Settled reports whether nothing of the plan will change any more: it has ended, and nothing of it is being tried.
+// Settled reports whether the plan's counts are final: it has ended, and none of its dead letters is being retried.
 func (p Plan) Settled() bool { return !p.Running() && p.Trying == 0 }
 
-// Plan returns how far a plan is. An unknown one is [ErrNotFound].
+// Plan returns a plan with its current progress, or [ErrNotFound].
 func (l *Letters) Plan(ctx context.Context, id uuid.UUID) (Plan, error) {
-	return read(ctx, l, "plan", func(tx pgx.Tx) (Plan, error) { return l.plan(ctx, tx, id) })
+	return read(ctx, l, "plan", func(tx pgx.Tx) (Plan, error) { return l.readPlan(ctx, tx, id) })
 }
 
-func (l *Letters) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
+func (l *Letters) readPlan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
 	p, err := scanPlan(tx.QueryRow(ctx, l.sql(planSelect+` WHERE r.redrive = $1`), id))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, notFound("plan", id)
@@ -78,8 +79,8 @@ func (l *Letters) plan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, erro
 	return p, err
 }
 
-// Plans returns the plans of a consumer, or of all when it is empty, the newest first, at most a hundred; only those that
-// are running when running is set.
+// Plans returns the latest 100 plans of a consumer, newest first. An empty name selects all consumers. If running is
+// true, it returns only running plans.
 func (l *Letters) Plans(ctx context.Context, consumer string, running bool) ([]Plan, error) {
 	return read(ctx, l, "plans", func(tx pgx.Tx) ([]Plan, error) {
 		rows, _ := tx.Query(ctx, l.sql(planSelect+`
@@ -88,8 +89,8 @@ func (l *Letters) Plans(ctx context.Context, consumer string, running bool) ([]P
 	})
 }
 
-// planSelect goes by the letter of an item that has begun: the attempts go on, also when the owner that knows of the item is
-// gone and nobody looks at a plan that has ended.
+// planSelect derives the result of a started item from the state of its dead letter. The item's row can be stale:
+// retries continue after the plan has ended, and a worker that takes over does not update the items of an ended plan.
 const planSelect = `
 SELECT r.redrive, r.consumer, r.version, r.state, r.actor, r.reason, r.selection, r.rate, r.canary, r.most, r.items,
        r.succeeded + b.succeeded, r.failed + b.failed,
@@ -119,7 +120,7 @@ func scanPlan(row pgx.Row) (Plan, error) {
 	return p, err
 }
 
-// eta goes by what the plan has done in its time, or by its rate when it has done nothing yet.
+// eta estimates the remaining time from the plan's throughput so far, or from its rate if no item has finished.
 func (p Plan) eta(now time.Time, segments, owned int) string {
 	left := p.Trying
 	if p.Running() {
@@ -136,12 +137,12 @@ func (p Plan) eta(now time.Time, segments, owned int) string {
 		return "until the current retries end"
 	}
 	done, spent := p.Succeeded+p.Failed+p.Skipped, now.Sub(p.CreatedAt).Seconds()
-	each := p.Rate
+	perSecond := p.Rate
 	if done > 0 && spent > 0 {
-		each = float64(done) / spent
+		perSecond = float64(done) / spent
 	}
-	if each == 0 {
+	if perSecond == 0 {
 		return "not known yet"
 	}
-	return retry.Drain(int64(left), 1, each, 0).String()
+	return retry.Drain(int64(left), 1, perSecond, 0).String()
 }

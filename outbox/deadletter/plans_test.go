@@ -15,144 +15,148 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// R-LB01: with a million open letters, a hundred thousand sequences set aside, half a million closed letters and five million events, nothing that people or scrapes ask for reads the letters or the events whole. Times are logged.
-func TestReadingIsBounded(t *testing.T) {
+// No query scans a whole table of dead letters or events. At full scale the store has a million open and half a million
+// closed dead letters, 100,000 blocked keys and five million events. Durations are only logged.
+func TestQueriesUseIndexes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{Fresh: time.Nanosecond})
-	w.worker("orders")
-	w.worker("bills")
-	open, closed, aside, events := testscale.N(1_000_000), testscale.N(250_000), testscale.N(100_000), testscale.N(5_000_000)
-	if testscale.Factor() < 1 { // as many as no plan reads whole
-		open, closed, aside, events = 30_000, 10_000, 3_000, 50_000
+	fx := newFixture(t, Config{Fresh: time.Nanosecond})
+	fx.worker("orders")
+	fx.worker("bills")
+	open, closed, blocked, events := testscale.N(1_000_000), testscale.N(250_000), testscale.N(100_000), testscale.N(5_000_000)
+	if testscale.Factor() < 1 { // enough rows for the planner to prefer an index
+		open, closed, blocked, events = 30_000, 10_000, 3_000, 50_000
 	}
-	w.fill("orders", open, "parked", "NULL")
-	w.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position, queued)
-		SELECT consumer, version, sequence, partition, 'parked', position, position + 10, 3 FROM daybook.letters WHERE consumer = 'orders' AND position <= 1000 + $1::int`, aside)
-	w.exec(`UPDATE daybook.letters SET position = position + 100000000 WHERE consumer = 'orders'`)
-	w.exec(`UPDATE daybook.parked SET first_position = first_position + 100000000, last_position = last_position + 100000000`)
-	w.fill("orders", closed, "applied", "clock_timestamp() - i * interval '1 second'")
-	w.fill("bills", closed, "discarded", "clock_timestamp() - i * interval '1 second'")
-	w.exec(`ALTER TABLE daybook.events_1 DISABLE TRIGGER ALL`)
-	w.exec(`INSERT INTO daybook.events_1 (position, version, id, partition, stream_id, type, data)
+	fx.insertLetters("orders", open, "parked", "NULL")
+	fx.exec(`INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position, queued)
+		SELECT consumer, version, sequence, partition, 'parked', position, position + 10, 3 FROM daybook.letters WHERE consumer = 'orders' AND position <= 1000 + $1::int`, blocked)
+	fx.exec(`UPDATE daybook.letters SET position = position + 100000000 WHERE consumer = 'orders'`)
+	fx.exec(`UPDATE daybook.parked SET first_position = first_position + 100000000, last_position = last_position + 100000000`)
+	fx.insertLetters("orders", closed, "applied", "clock_timestamp() - i * interval '1 second'")
+	fx.insertLetters("bills", closed, "discarded", "clock_timestamp() - i * interval '1 second'")
+	fx.exec(`ALTER TABLE daybook.events_1 DISABLE TRIGGER ALL`)
+	fx.exec(`INSERT INTO daybook.events_1 (position, version, id, partition, stream_id, type, data)
 		SELECT i, 1, gen_random_uuid(), i % 64, 'order-' || i, 'order.paid', 'x' FROM generate_series(1, $1::int) i`, events)
-	w.exec(`VACUUM ANALYZE`)
+	fx.exec(`VACUUM ANALYZE`)
 
-	some := must[Page](t)(w.letters.List(t.Context(), Filter{Limit: 1})).Letters[0]
-	gone := must[Page](t)(w.letters.List(t.Context(), Filter{State: Discarded, Limit: 1})).Letters[0]
-	fingerprint := some.Fingerprint
-	bounded := func(what string, f func(ctx context.Context) error) {
+	sample := must[Page](t)(fx.letters.List(t.Context(), Filter{Limit: 1})).Letters[0]
+	discarded := must[Page](t)(fx.letters.List(t.Context(), Filter{State: Discarded, Limit: 1})).Letters[0]
+	fingerprint := sample.Fingerprint
+	timed := func(name string, f func(ctx context.Context) error) {
 		t.Helper()
 		ctx := context.Background()
 		began := time.Now()
 		if err := f(ctx); err != nil {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v", name, err)
 		}
 		took := time.Since(began)
-		t.Logf("%-40s %v", what, took.Round(time.Millisecond))
+		t.Logf("%-40s %v", name, took.Round(time.Millisecond))
 		if limit := 500 * time.Millisecond; took > limit && testscale.Factor() >= 1 {
-			t.Logf("%s took %v, more than %v", what, took, limit)
+			t.Logf("%s took %v, more than %v", name, took, limit)
 		}
 	}
-	list := func(what string, f Filter) {
+	list := func(name string, f Filter) {
 		t.Helper()
-		bounded("list: "+what, func(ctx context.Context) error {
-			p, err := w.letters.List(ctx, f)
+		timed("list: "+name, func(ctx context.Context) error {
+			p, err := fx.letters.List(ctx, f)
 			f.After = p.Next
 			return err
 		})
-		after := must[*cursor](t)(f.after())
+		after := must[*cursor](t)(f.decodeCursor())
 		sql, args := f.listSQL(after)
-		w.wantIndex(what, sql, args)
+		fx.wantIndex(name, sql, args)
 	}
 	list("all", Filter{})
 	list("of a consumer", Filter{Consumer: "orders"})
-	list("of a sequence", Filter{Consumer: "orders", Version: 1, Sequence: some.Sequence})
+	list("of a partition key", Filter{Consumer: "orders", Version: 1, Sequence: sample.Sequence})
 	list("of a group", Filter{Consumer: "orders", Version: 1, Fingerprint: fingerprint})
 	list("of a group of any consumer", Filter{Fingerprint: fingerprint})
-	list("of a type that is not there", Filter{Type: "order.none"})
-	list("of a time", Filter{Since: w.base.Add(-time.Minute)})
+	list("of an unknown type", Filter{Type: "order.none"})
+	list("since a time", Filter{Since: fx.base.Add(-time.Minute)})
 	list("closed", Filter{State: Closed})
 	list("discarded", Filter{State: Discarded})
 	list("discarded, of another consumer", Filter{State: Discarded, Consumer: "orders"})
 
-	bounded("groups", func(ctx context.Context) error { _, err := w.letters.Groups(ctx, Filter{}); return err })
-	bounded("groups of a consumer", func(ctx context.Context) error {
-		_, err := w.letters.Groups(ctx, Filter{Consumer: "orders", Version: 1})
+	timed("groups", func(ctx context.Context) error { _, err := fx.letters.Groups(ctx, Filter{}); return err })
+	timed("groups of a consumer", func(ctx context.Context) error {
+		_, err := fx.letters.Groups(ctx, Filter{Consumer: "orders", Version: 1})
 		return err
 	})
 	sql, args := Filter{}.groupsSQL()
-	w.wantIndex("groups", sql, args)
-	bounded("show", func(ctx context.Context) error { _, err := w.letters.Show(ctx, some.ID); return err })
-	for what, sql := range map[string]string{"show": showSQL, "actions": actionsSQL} {
-		w.wantIndex(what, sql, []any{some.ID})
+	fx.wantIndex("groups", sql, args)
+	timed("show", func(ctx context.Context) error { _, err := fx.letters.Show(ctx, sample.ID); return err })
+	for name, sql := range map[string]string{"show": showSQL, "actions": actionsSQL} {
+		fx.wantIndex(name, sql, []any{sample.ID})
 	}
-	key := []any{"orders", 1, "", some.Sequence}
-	w.wantIndex("waiting", waitingSQL, key)
-	w.wantIndex("planned", plannedSQL, key)
-	bounded("status", func(ctx context.Context) error { _, err := w.letters.Status(ctx); return err })
-	bounded("preview of a group", func(ctx context.Context) error {
-		_, err := w.letters.Preview(ctx, OfGroup(fingerprint))
+	key := []any{"orders", 1, "", sample.Sequence}
+	fx.wantIndex("blocked key", blockedKeySQL, key)
+	fx.wantIndex("planned", plannedSQL, key)
+	timed("status", func(ctx context.Context) error { _, err := fx.letters.Status(ctx); return err })
+	timed("preview of a group", func(ctx context.Context) error {
+		_, err := fx.letters.Preview(ctx, OfGroup(fingerprint))
 		return err
 	})
-	bounded("redrive of a letter", func(ctx context.Context) error { _, err := w.letters.Redrive(ctx, One(some.ID), ann); return err })
-	owner := w.letters.owner("orders", 1)
+	timed("redrive of a dead letter", func(ctx context.Context) error {
+		_, err := fx.letters.Redrive(ctx, One(sample.ID), operator)
+		return err
+	})
+	owner := fx.letters.owner("orders", 1)
 	sql, args = OfGroup(fingerprint).matchSQL(owner, "first AND NOT planned")
-	w.wantIndex("items of a plan", sql, args)
-	sql, args = One(some.ID).matchSQL(owner, "first")
-	w.wantIndex("one letter", sql, args)
-	w.wantIndex("owners", ownersSQL, []any{"", fingerprint, "", ""})
-	_ = owner.CreatePlan(t.Context(), indexedTx{w: w}, parking.Plan{Query: sql, Args: args, Result: "total"}, ann.by())
-	_, _ = owner.Discard(t.Context(), indexedTx{w: w}, some.stored(), ann.by())
-	_, _, _ = owner.Reopen(t.Context(), indexedTx{w: w}, gone.stored(), ann.by())
-	w.wantIndex("later letter", letterAtSQL, []any{"orders", 1, "", 5})
-	w.wantIndex("later event", laterEventSQL, []any{5, 50, 5, "order-5"})
-	_, _, _ = parking.Prune(t.Context(), indexedTx{w: w}, owner.Schema, time.Second, pruneBatch)
-	bounded("prune of one batch", func(ctx context.Context) error {
-		return w.letters.write(ctx, "prune", func(tx pgx.Tx) error {
+	fx.wantIndex("items of a plan", sql, args)
+	sql, args = One(sample.ID).matchSQL(owner, "first")
+	fx.wantIndex("one dead letter", sql, args)
+	fx.wantIndex("owners", ownersSQL, []any{"", fingerprint, "", ""})
+	_ = owner.CreatePlan(t.Context(), indexedTx{fx: fx}, parking.Plan{Query: sql, Args: args, Result: "total"}, operator.by())
+	_, _ = owner.Discard(t.Context(), indexedTx{fx: fx}, sample.stored(), operator.by())
+	_, _, _ = owner.Reopen(t.Context(), indexedTx{fx: fx}, discarded.stored(), operator.by())
+	fx.wantIndex("later dead letter", letterAtSQL, []any{"orders", 1, "", 5})
+	fx.wantIndex("later event", laterEventSQL, []any{5, 50, 5, "order-5"})
+	_, _, _ = parking.Prune(t.Context(), indexedTx{fx: fx}, owner.Schema, time.Second, pruneBatch)
+	timed("prune of one batch", func(ctx context.Context) error {
+		return fx.letters.write(ctx, "prune", func(tx pgx.Tx) error {
 			_, _, err := parking.Prune(ctx, tx, owner.Schema, time.Second, pruneBatch)
 			return err
 		})
 	})
 
-	// The control: what no index knows is seen as such.
-	if plan := w.explain(`SELECT count(*) FROM {schema}.letters WHERE handler = $1`, []any{"x"}); len(scans.FindAllString(plan, -1)) == 0 {
-		t.Errorf("the control has no scan:\n%s", plan)
+	// Check the test itself: a query on an unindexed column must be detected as a sequential scan.
+	if plan := fx.explain(`SELECT count(*) FROM {schema}.letters WHERE handler = $1`, []any{"x"}); len(seqScan.FindAllString(plan, -1)) == 0 {
+		t.Errorf("no sequential scan detected in an unindexed query:\n%s", plan)
 	}
 }
 
 // indexedTx requires an index for the first statement of an operation, and then aborts the operation.
 type indexedTx struct {
 	pgx.Tx
-	w *world
+	fx *fixture
 }
 
 func (tx indexedTx) Exec(_ context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	tx.w.wantIndex(sql, sql, args)
+	tx.fx.wantIndex(sql, sql, args)
 	return pgconn.CommandTag{}, pgx.ErrTxClosed
 }
 
 func (tx indexedTx) QueryRow(_ context.Context, sql string, args ...any) pgx.Row {
-	tx.w.wantIndex(sql, sql, args)
+	tx.fx.wantIndex(sql, sql, args)
 	return nil
 }
 
-var scans = regexp.MustCompile(`Seq Scan on (letters|events\w*|redrive_items|letter_actions|outbox\w*)`)
+var seqScan = regexp.MustCompile(`Seq Scan on (letters|events\w*|redrive_items|letter_actions|outbox\w*)`)
 
-func (w *world) wantIndex(what, sql string, args []any) {
-	w.t.Helper()
-	plan := w.explain(sql, args)
-	if found := scans.FindString(plan); found != "" || !strings.Contains(plan, "Index") {
-		w.t.Errorf("%s: %s\n%s", what, found, plan)
+func (fx *fixture) wantIndex(name, sql string, args []any) {
+	fx.t.Helper()
+	plan := fx.explain(sql, args)
+	if found := seqScan.FindString(plan); found != "" || !strings.Contains(plan, "Index") {
+		fx.t.Errorf("%s: want only index scans, found %q in:\n%s", name, found, plan)
 	}
 }
 
-// explain plans a statement as it is run, with its values.
-func (w *world) explain(sql string, args []any) string {
-	w.t.Helper()
+// explain returns the query plan of a statement with the given arguments.
+func (fx *fixture) explain(sql string, args []any) string {
+	fx.t.Helper()
 	var lines []string
-	err := w.letters.write(w.t.Context(), "explain", func(tx pgx.Tx) error {
-		rows, err := tx.Query(w.t.Context(), "EXPLAIN "+w.letters.sql(sql), args...)
+	err := fx.letters.write(fx.t.Context(), "explain", func(tx pgx.Tx) error {
+		rows, err := tx.Query(fx.t.Context(), "EXPLAIN "+fx.letters.sql(sql), args...)
 		if err != nil {
 			return err
 		}
@@ -160,7 +164,7 @@ func (w *world) explain(sql string, args []any) string {
 		return err
 	})
 	if err != nil {
-		w.t.Errorf("%v\n%s", err, fmt.Sprint(sql, args))
+		fx.t.Errorf("%v\n%s", err, fmt.Sprint(sql, args))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -12,12 +12,14 @@ import (
 
 const pruneBatch = 1000
 
-// Prune removes closed letters that were closed before now - olderThan, and plans that ended before it, in small
-// transactions; it returns how many letters. Open letters are never removed, and what people did stays on record. Of
-// several processes one does the work, the others return at once. It ends with ctx, and what is removed by then stays so.
+// Prune deletes the dead letters that were closed, and the plans that ended, more than olderThan ago. It returns the
+// number of deleted dead letters. It never deletes open dead letters or the audit records of actions.
+//
+// Prune works in small transactions, which stay committed if ctx ends. If another process is pruning, it returns at
+// once.
 func (l *Letters) Prune(ctx context.Context, olderThan time.Duration) (int64, error) {
 	if olderThan < 0 {
-		return 0, check.Invalid("olderThan", olderThan.String(), "is below 0", "name an age")
+		return 0, check.Invalid("olderThan", olderThan.String(), "is negative", "use an age of 0 or more")
 	}
 	var total int64
 	for {
@@ -25,8 +27,8 @@ func (l *Letters) Prune(ctx context.Context, olderThan time.Duration) (int64, er
 		var more bool
 		err := l.write(ctx, "prune", func(tx pgx.Tx) (err error) {
 			deleted, more = 0, false
-			var mine bool
-			if err := tx.QueryRow(ctx, `SELECT pg_try_advisory_xact_lock(hashtextextended($1, 0))`, l.lockName("prune")).Scan(&mine); err != nil || !mine {
+			var locked bool
+			if err := tx.QueryRow(ctx, `SELECT pg_try_advisory_xact_lock(hashtextextended($1, 0))`, l.lockName("prune")).Scan(&locked); err != nil || !locked {
 				return err
 			}
 			deleted, more, err = parking.Prune(ctx, tx, l.cfg.Schema, olderThan, pruneBatch)
@@ -39,27 +41,27 @@ func (l *Letters) Prune(ctx context.Context, olderThan time.Duration) (int64, er
 	}
 }
 
-func (l *Letters) lockName(what string) string {
-	return "daybook deadletter " + what + "\x1f" + l.cfg.Schema
+func (l *Letters) lockName(operation string) string {
+	return "daybook deadletter " + operation + "\x1f" + l.cfg.Schema
 }
 
-// Run removes what is older than Config.Retention, and tells the log when sequences begin to wait for people for longer
-// than Config.AlarmAfter. It may run in every process. It returns nil when ctx ends; what fails meanwhile is tried
-// again, with a line in the log when that begins.
+// Run prunes with Config.Retention until ctx ends, and then returns nil. It logs a warning when a parked partition key
+// exceeds Config.AlarmAfter. After a failure it retries, and logs only the first of consecutive failures. Run may be
+// called in every process. An App calls it for you.
 func (l *Letters) Run(ctx context.Context) error {
 	alarmed := false
 	service.Periodic{
 		Every: l.cfg.Every, Logger: l.cfg.Logger,
-		Failed: "old dead letters cannot be removed, which grow until they can", Recovered: "old dead letters are removed again",
+		Failed: "pruning dead letters failed; retrying", Recovered: "pruning dead letters recovered",
 		Do: func(ctx context.Context) error {
 			_, err := l.Prune(ctx, l.cfg.Retention)
 			switch h := l.Health(ctx); {
 			case !h.Ready && h.State == "parked" && !alarmed:
 				alarmed = true
-				l.cfg.Logger.Warn("sequences wait for people", "reason", h.Reason)
+				l.cfg.Logger.Warn("partition keys parked for too long; redrive or discard their dead letters", "reason", h.Reason)
 			case h.Ready && alarmed:
 				alarmed = false
-				l.cfg.Logger.Info("no sequence waits for people for too long any more")
+				l.cfg.Logger.Info("parked-key alarm cleared")
 			}
 			return err
 		},

@@ -14,43 +14,43 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Options of a change. Actor is needed.
+// Options are the settings of a redrive, discard, undo or cancellation. Actor is required.
 type Options struct {
-	// Actor is who does it, Reason why. Both are kept with the letter.
+	// Actor identifies the operator, and Reason explains the action. Both are stored in the audit record.
 	Actor, Reason string
-	// Expect is how many letters the caller believes to be selected; when there are more by now, nothing is done. 0 for any
-	// number.
+	// Expect is the number of dead letters that the caller expects to select, usually from [Letters.Preview]. If more
+	// are selected, the operation is refused. 0 disables the check.
 	Expect int
 
-	// The rest is for a redrive.
+	// The remaining fields apply only to a redrive.
 
-	// Rate is how many sequences are tried in a second. Default: as fast as it goes.
+	// Rate is the maximum number of partition keys redriven per second. By default there is no limit.
 	Rate float64
-	// Canary is how many must succeed before the others begin. Default 0: all begin.
+	// Canary is the number of dead letters that must succeed before the others start. Default 0.
 	Canary int
-	// MaxFailures is how many may fail before the plan stops. Negative: any number. Default 1: it stops at the first.
+	// MaxFailures is the number of failures at which the plan stops. A negative value means no limit. Default 1.
 	MaxFailures int
 }
 
 func (o Options) validate(needsReason bool) error {
 	return cmp.Or(
-		check.Required("Options.Actor", o.Actor, 0, "say who does it"),
-		check.Text("Options.Reason", o.Reason, 0, "say why, in text"),
-		check.That(!needsReason || o.Reason != "", "Options.Reason", "", "is empty", "say why: it is kept with the letter"),
-		check.That(o.Canary >= 0, "Options.Canary", o.Canary, "is below 0", "name how many must succeed first, or 0"),
-		check.Plan("Options", "letters", o.Rate, o.Expect))
+		check.Required("Options.Actor", o.Actor, 0, "name the operator"),
+		check.Text("Options.Reason", o.Reason, 0, "give the reason as plain text"),
+		check.That(!needsReason || o.Reason != "", "Options.Reason", "", "is empty", "give a reason for the audit record"),
+		check.That(o.Canary >= 0, "Options.Canary", o.Canary, "is negative", "use the number of dead letters that must succeed first, or 0"),
+		check.Plan("Options", "dead letters", o.Rate, o.Expect))
 }
 
 func (o Options) by() parking.By { return parking.By{Actor: o.Actor, Reason: o.Reason} }
 
-// Redrive decides that the selected letters are tried again. It applies nothing and moves no checkpoint: it writes a plan,
-// frozen now, that the owners of the segments carry out in the order of the positions, one sequence at a time, each with
-// what is queued behind its letter. What the plan has done is committed with the effects, so it goes on where it was after
-// any crash.
+// Redrive creates a plan to retry the selected dead letters, and returns without waiting for it. The selection is fixed
+// at this call. The consumer's workers execute the plan in position order, one partition key at a time, including the
+// messages queued behind each dead letter. The plan's progress commits with the handler's writes, so it resumes after a
+// crash.
 //
-// A letter that is not the first open one of its sequence is never part of a plan, nor is a sequence that is in a running
-// plan already: of a wider selection those are left out, and a single one is refused with a [*RefusedError] that names what
-// is in its way. So is a selection of which nothing is left. [ErrNotFound] says that nothing is selected.
+// A plan includes only the first open dead letter of a partition key, and only if no running plan has that key. Redrive
+// skips the others. If none remains, it returns a [*RefusedError] with the reason. It returns [ErrNotFound] if the
+// selection matches nothing.
 func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, error) {
 	err := errors.Join(s.validate(), o.validate(false))
 	if err != nil {
@@ -61,7 +61,7 @@ func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, er
 		return Plan{}, fmt.Errorf("deadletter: redrive: %w", err)
 	}
 	err = l.write(ctx, "redrive", func(tx pgx.Tx) error {
-		owner, err := l.resolve(ctx, tx, "redrive", s)
+		owner, err := l.resolveOwner(ctx, tx, "redrive", s)
 		if err != nil {
 			return err
 		}
@@ -79,9 +79,9 @@ func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, er
 		case err != nil:
 			return err
 		case empty && s.filter == nil:
-			return l.inTheWay(ctx, tx, s.letter)
+			return l.explainRefusal(ctx, tx, s.letter)
 		case empty:
-			return refuse("redrive", uuid.Nil, "of %d letters selected %d are behind others of their keys and %d in plans that are running", m.Letters, m.NotFirst, m.Planned)
+			return refuse("redrive", uuid.Nil, "of %d selected dead letters, %d are behind an earlier one of their key and %d in plans that are running", m.Letters, m.NotFirst, m.Planned)
 		}
 		return nil
 	})
@@ -91,9 +91,9 @@ func (l *Letters) Redrive(ctx context.Context, s Selection, o Options) (Plan, er
 	return l.Plan(ctx, id)
 }
 
-// inTheWay says why a letter was not taken into a plan.
-func (l *Letters) inTheWay(ctx context.Context, tx pgx.Tx, letter uuid.UUID) error {
-	d, err := l.detail(ctx, tx, letter)
+// explainRefusal returns the reason why a dead letter could not be added to a plan.
+func (l *Letters) explainRefusal(ctx context.Context, tx pgx.Tx, letter uuid.UUID) error {
+	d, err := l.readDetail(ctx, tx, letter)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (l *Letters) inTheWay(ctx context.Context, tx pgx.Tx, letter uuid.UUID) err
 	}
 	first, err := parking.ReadDeadLetter(ctx, tx, l.owner(d.Consumer, d.Version), parking.Key{Topic: d.Topic, PartitionKey: d.Sequence})
 	switch {
-	case errors.Is(err, parking.ErrNotOpen), err == nil && first.ID == letter: // the statement before saw something else
+	case errors.Is(err, parking.ErrNotOpen), err == nil && first.ID == letter: // it changed after the plan's statement read it
 		return refuse("redrive", letter, "it was changed concurrently: check its state and try again")
 	case err != nil:
 		return err
@@ -110,8 +110,8 @@ func (l *Letters) inTheWay(ctx context.Context, tx pgx.Tx, letter uuid.UUID) err
 	return refuse("redrive", letter, "its key has the earlier dead letter %s: redrive or discard that one first", first.ID)
 }
 
-// Cancel ends a running plan: what has not begun is not tried. What has been done stays done. A plan that has ended is
-// refused.
+// Cancel ends a running plan, so that it starts no further dead letters. Completed retries are not reverted. Cancel
+// returns a [*RefusedError] if the plan has already ended.
 func (l *Letters) Cancel(ctx context.Context, plan uuid.UUID, o Options) error {
 	if err := o.validate(false); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (l *Letters) Cancel(ctx context.Context, plan uuid.UUID, o Options) error {
 		if cancelled, err := parking.CancelPlan(ctx, tx, l.cfg.Schema, plan, o.by()); err != nil || cancelled {
 			return err
 		}
-		p, err := l.plan(ctx, tx, plan)
+		p, err := l.readPlan(ctx, tx, plan)
 		return cmp.Or(err, refuse("cancel", plan, "the plan is %s already", p.State))
 	})
 }

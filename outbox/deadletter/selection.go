@@ -14,33 +14,34 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Selection says which open letters are meant. Its zero value selects nothing, and is refused.
+// Selection identifies the open dead letters to preview, redrive or discard. Create it with [One], [Sequence],
+// [OfGroup] or [Matching]. The zero value is invalid.
 type Selection struct {
-	letter        uuid.UUID
-	filter        *Filter
-	text          string
-	emptySequence bool
+	letter   uuid.UUID
+	filter   *Filter
+	text     string
+	emptyKey bool
 }
 
-// One selects a letter.
+// One selects a single dead letter by its ID.
 func One(letter uuid.UUID) Selection {
 	return Selection{letter: letter, text: "letter " + letter.String()}
 }
 
-// Sequence selects the letter that a sequence of a consumer waits for. version 0 stands for the only version that has one;
-// topic is empty but for relays. An empty sequence is invalid.
+// Sequence selects the dead letter that blocks a partition key of a consumer. sequence is the key, and must not be
+// empty. version may be 0 if only one version has such a dead letter. topic is empty except for relays.
 func Sequence(consumer string, version int, topic, sequence string) Selection {
 	f := Filter{Consumer: consumer, Version: version, Topic: topic, Sequence: sequence}
-	return Selection{filter: &f, text: f.String(), emptySequence: sequence == ""}
+	return Selection{filter: &f, text: f.String(), emptyKey: sequence == ""}
 }
 
-// OfGroup selects the letters of a group that wait for people; see [Letters.Groups].
+// OfGroup selects the parked dead letters of a group; see [Letters.Groups].
 func OfGroup(fingerprint string) Selection {
 	return Matching(Filter{Fingerprint: fingerprint, State: Parked})
 }
 
-// Matching selects the open letters that a filter does, those that wait for people when it names no state. All must be of
-// one consumer and version. After and Limit are not read.
+// Matching selects the open dead letters that match f, or only the parked ones if f.State is empty. They must all
+// belong to one consumer and version. f.After and f.Limit are ignored.
 func Matching(f Filter) Selection {
 	if f.State == "" {
 		f.State = Parked
@@ -49,7 +50,7 @@ func Matching(f Filter) Selection {
 	return Selection{filter: &f, text: f.String()}
 }
 
-// String is the selection as people read it.
+// String describes the selection for display.
 func (s Selection) String() string { return s.text }
 
 func (s Selection) validate() error {
@@ -58,39 +59,40 @@ func (s Selection) validate() error {
 		return check.Invalid("Selection", "", "selects nothing", "use One, Sequence, OfGroup or Matching")
 	case s.filter == nil:
 		return nil
-	case s.emptySequence:
-		return check.Invalid("Selection", s.text, "has an empty sequence", "name the partition key, or use One or Matching")
+	case s.emptyKey:
+		return check.Invalid("Selection", s.text, "has an empty partition key", "name the partition key, or use One or Matching")
 	case *s.filter == (Filter{State: Parked}):
-		return check.Invalid("Selection", s.text, "selects every letter", "name the consumer at least")
-	case !s.filter.open():
-		return check.Invalid("Selection", s.text, "is of closed letters", "those have ended; Undo puts a discarded one back")
+		return check.Invalid("Selection", s.text, "selects every dead letter", "name at least the consumer")
+	case !s.filter.onlyOpen():
+		return check.Invalid("Selection", s.text, "selects closed dead letters", "select open ones, or reopen a discarded one with Undo")
 	}
 	return s.filter.validate()
 }
 
-// Preview is what a selection stands for now.
+// Preview summarizes the dead letters that a [Selection] matches.
 type Preview struct {
 	Consumer string `json:"consumer"`
 	Version  int    `json:"version"`
-	// Letters is how many are selected, those included that cannot be acted on:
+	// Letters is the number of selected dead letters, including NotFirst and Planned.
 	Letters int `json:"letters"`
-	// NotFirst are not the first open letter of their sequence, Planned are in a plan that is running.
+	// NotFirst counts those whose partition key has an earlier open dead letter. Planned counts those whose key is in a
+	// running plan. A redrive skips both.
 	NotFirst int `json:"not_first"`
 	Planned  int `json:"planned"`
-	// Queued is how many messages are known behind the selected letters.
+	// Queued is the number of messages known to be queued behind the selected dead letters.
 	Queued int64 `json:"queued"`
-	// Examples are the first of them, by position, at most ten.
+	// Examples are the first ten selected dead letters, by position.
 	Examples []Letter `json:"examples"`
 }
 
-// Preview says what a selection stands for now, and changes nothing. The error is [ErrNotFound] when no open letter is
-// selected, and a [*RefusedError] when they belong to several consumers.
+// Preview summarizes the dead letters that s currently matches, without changing them. It returns [ErrNotFound] if
+// there are none, and a [*RefusedError] if they belong to several consumers or versions.
 func (l *Letters) Preview(ctx context.Context, s Selection) (Preview, error) {
 	if err := s.validate(); err != nil {
 		return Preview{}, err
 	}
 	return read(ctx, l, "preview", func(tx pgx.Tx) (Preview, error) {
-		o, err := l.resolve(ctx, tx, "preview", s)
+		o, err := l.resolveOwner(ctx, tx, "preview", s)
 		if err != nil {
 			return Preview{}, err
 		}
@@ -99,20 +101,20 @@ func (l *Letters) Preview(ctx context.Context, s Selection) (Preview, error) {
 			return Preview{}, err
 		}
 		rows, _ := tx.Query(ctx, l.sql(examplesSQL), m.ids)
-		m.Examples, err = bulk.Collect(rows, (*Letter).targets)
+		m.Examples, err = bulk.Collect(rows, (*Letter).scanTargets)
 		return m.Preview, err
 	})
 }
 
-const examplesSQL = `SELECT ` + columns + ` FROM {schema}.letters l WHERE l.letter = ANY($1) ORDER BY l.position, l.topic`
+const examplesSQL = `SELECT ` + letterColumns + ` FROM {schema}.letters l WHERE l.letter = ANY($1) ORDER BY l.position, l.topic`
 
 type matches struct {
 	Preview
 	ids []pgtype.UUID
 }
 
-// match counts the selected dead letters and returns, by position, the IDs of those that meet keep. It fails if there
-// are none, or more than expected.
+// match counts the selected dead letters. It also returns, in position order, the IDs of those that satisfy the SQL
+// condition keep; see matchSQL. It fails if it selects none, or more than a nonzero expect.
 func (l *Letters) match(ctx context.Context, tx pgx.Tx, operation string, s Selection, o parking.Owner, keep string, expect int) (m matches, err error) {
 	m.Consumer, m.Version = o.Consumer, o.Version
 	sql, args := s.matchSQL(o, keep)
@@ -121,18 +123,20 @@ func (l *Letters) match(ctx context.Context, tx pgx.Tx, operation string, s Sele
 }
 
 func (s Selection) checkCount(operation string, selected, expect int) error {
-	switch err := bulk.Confirmed(selected, expect, "letters"); {
+	switch err := bulk.Confirmed(selected, expect, "dead letters"); {
 	case err != nil:
 		return refuse(operation, uuid.Nil, "%v", err)
 	case selected == 0 && s.filter == nil:
 		return refuse(operation, s.letter, "it is no longer open")
 	case selected == 0:
-		return fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
+		return fmt.Errorf("%w: no open dead letter matches %s", ErrNotFound, s)
 	}
 	return nil
 }
 
-// matchSQL offers keep three columns: nth, first (the key is blocked at this dead letter) and planned (a running plan has the key).
+// matchSQL returns a query that counts the selected dead letters and lists those that satisfy the SQL condition keep.
+// The condition can use three columns: nth (the rank by position), first (the key is blocked at this dead letter) and
+// planned (a running plan has the key).
 func (s Selection) matchSQL(o parking.Owner, keep string) (string, []any) {
 	var f Filter
 	if s.filter != nil {
@@ -156,52 +160,53 @@ SELECT count(*) AS total, count(*) FILTER (WHERE NOT first) AS not_first, count(
        coalesce(sum(queued), 0)::bigint, array_agg(letter ORDER BY nth) FILTER (WHERE %s) AS letters FROM m`, owner, q.Indexed, q.Residual, keep), q.Args
 }
 
-// resolve finds the one consumer and version that a selection is of.
-func (l *Letters) resolve(ctx context.Context, tx pgx.Tx, what string, s Selection) (o parking.Owner, err error) {
+// resolveOwner returns the consumer and version that the selected dead letters belong to. It refuses if there are
+// several.
+func (l *Letters) resolveOwner(ctx context.Context, tx pgx.Tx, operation string, s Selection) (o parking.Owner, err error) {
 	if s.filter == nil {
-		d, err := l.loadOpen(ctx, tx, what, s.letter)
-		return l.owner(d.Consumer, d.Version), err
+		dl, err := l.loadOpen(ctx, tx, operation, s.letter)
+		return l.owner(dl.Consumer, dl.Version), err
 	}
 	if s.filter.Version != 0 {
 		return l.owner(s.filter.Consumer, s.filter.Version), nil
 	}
-	owners, err := l.owners(ctx, tx, *s.filter)
+	owners, err := l.findOwners(ctx, tx, *s.filter)
 	switch {
 	case err != nil:
 		return o, err
 	case len(owners) == 0:
-		return o, fmt.Errorf("%w: no open letter of %s", ErrNotFound, s)
+		return o, fmt.Errorf("%w: no open dead letter matches %s", ErrNotFound, s)
 	case len(owners) > 1:
 		var names []string
 		for _, o := range owners {
 			names = append(names, fmt.Sprintf("%s v%d", o.Consumer, o.Version))
 		}
-		return o, refuse(what, uuid.Nil, "%s is of several consumers: name one of %s, and its version", s, strings.Join(names, ", "))
+		return o, refuse(operation, uuid.Nil, "%s matches several consumers: name one of %s, and its version", s, strings.Join(names, ", "))
 	}
 	return l.owner(owners[0].Consumer, owners[0].Version), nil
 }
 
-// loadOpen refuses the operation if the dead letter is closed.
+// loadOpen loads a dead letter, and refuses the operation if it is closed.
 func (l *Letters) loadOpen(ctx context.Context, tx pgx.Tx, operation string, id uuid.UUID) (Letter, error) {
-	d, err := l.load(ctx, tx, id)
-	if err == nil && !d.State.Open() {
-		err = refuse(operation, id, "it is %s, no longer open", d.State)
+	dl, err := l.load(ctx, tx, id)
+	if err == nil && !dl.State.Open() {
+		err = refuse(operation, id, "it is %s, no longer open", dl.State)
 	}
-	return d, err
+	return dl, err
 }
 
 func (l *Letters) owner(consumer string, version int) parking.Owner {
 	return parking.Owner{Schema: l.cfg.Schema, Consumer: consumer, Version: version}
 }
 
-// owners are consumers that have open letters of the group or the sequence of f, or any.
-func (l *Letters) owners(ctx context.Context, tx pgx.Tx, f Filter) ([]parking.Owner, error) {
+// findOwners returns up to ten consumer versions that have open dead letters. It applies only the consumer, group and
+// partition key of f.
+func (l *Letters) findOwners(ctx context.Context, tx pgx.Tx, f Filter) ([]parking.Owner, error) {
 	rows, _ := tx.Query(ctx, l.sql(ownersSQL), f.Consumer, f.Fingerprint, f.Topic, f.Sequence)
 	return pgx.CollectRows(rows, pgx.RowToStructByNameLax[parking.Owner])
 }
 
-// ownersSQL steps from one consumer and version with open letters to the next, and keeps those that have some of a group
-// or a sequence.
+// ownersSQL skips through the index from one consumer version to the next, and filters them by group and partition key.
 const ownersSQL = `
 WITH RECURSIVE o AS (
   (SELECT l.consumer, l.version FROM {schema}.letters l WHERE ` + isOpen + ` AND l.consumer >= $1 ORDER BY l.consumer, l.version LIMIT 1)

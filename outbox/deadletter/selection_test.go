@@ -12,34 +12,34 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-func TestAnEmptySequenceSelectsNothing(t *testing.T) {
+func TestEmptyPartitionKeyIsInvalid(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	w.worker("orders").fail(w.append("a", "x"), "odd")
-	d, err := w.letters.Discard(t.Context(), Sequence("orders", 1, "", ""), ann)
+	fx := newFixture(t, Config{})
+	fx.worker("orders").fail(fx.append("a", "x"), "odd")
+	d, err := fx.letters.Discard(t.Context(), Sequence("orders", 1, "", ""), operator)
 	if !errors.Is(err, eventstore.ErrInvalid) || len(d.Letters) != 0 {
-		t.Errorf("discarded %v, %v", d.Letters, err)
+		t.Errorf("Discard = %v, %v; want no dead letters and ErrInvalid", d.Letters, err)
 	}
 }
 
 func TestSelectionsWorkInPoolerQueryModes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, ctx := newWorld(t, Config{}), t.Context()
-	id := w.worker("orders").fail(w.append("a", "x"), "odd")
-	want := must[Detail](t)(w.letters.Show(ctx, id)).Letter
+	fx, ctx := newFixture(t, Config{}), t.Context()
+	id := fx.worker("orders").fail(fx.append("a", "x"), "odd")
+	want := must[Detail](t)(fx.letters.Show(ctx, id)).Letter
 	want.Round = 0
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		cfg := w.pool.Config()
+		cfg := fx.pool.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
 		l := must[*Letters](t)(New(livetest.Connect(t, cfg), Config{}))
 		group := OfGroup(must[[]Group](t)(l.Groups(ctx, Filter{}))[0].Fingerprint)
-		plan := must[Plan](t)(l.Redrive(ctx, group, ann))
-		livetest.Check(t, l.Cancel(ctx, plan.ID, ann))
-		must[Discards](t)(l.Discard(ctx, group, ann))
-		livetest.Check(t, l.Undo(ctx, id, ann))
+		plan := must[Plan](t)(l.Redrive(ctx, group, operator))
+		livetest.Check(t, l.Cancel(ctx, plan.ID, operator))
+		must[Discards](t)(l.Discard(ctx, group, operator))
+		livetest.Check(t, l.Undo(ctx, id, operator))
 		if got := must[Page](t)(l.List(ctx, Filter{})).Letters; plan.Items != 1 || !slices.Equal(got, []Letter{want}) {
-			t.Errorf("%v: %d items, letters %+v, want %+v", mode, plan.Items, got, want)
+			t.Errorf("%v: got %d items and dead letters %+v, want 1 and %+v", mode, plan.Items, got, want)
 		}
 	}
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Show returns all that is known of one letter, its message unchanged. An unknown letter is [ErrNotFound].
+// Show returns a dead letter with its original message, or [ErrNotFound]. It is the only method that returns a payload,
+// which may be confidential.
 func (l *Letters) Show(ctx context.Context, id uuid.UUID) (Detail, error) {
-	return read(ctx, l, "show", func(tx pgx.Tx) (Detail, error) { return l.detail(ctx, tx, id) })
+	return read(ctx, l, "show", func(tx pgx.Tx) (Detail, error) { return l.readDetail(ctx, tx, id) })
 }
 
-func (l *Letters) detail(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Detail, err error) {
+func (l *Letters) readDetail(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Detail, err error) {
 	if d.Letter, err = l.load(ctx, tx, id); err != nil {
 		return d, err
 	}
@@ -25,7 +26,7 @@ func (l *Letters) detail(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Detail
 		return d, err
 	}
 	d.Message, d.Errors, d.FirstErrors = stored.Message, stored.Errors, stored.FirstErrors
-	if d.Waiting, err = l.waiting(ctx, tx, d.Letter, waitingSQL); err != nil {
+	if d.Waiting, err = l.readBlockedKey(ctx, tx, d.Letter, blockedKeySQL); err != nil {
 		return d, err
 	}
 	err = tx.QueryRow(ctx, l.sql(plannedSQL), d.Consumer, d.Version, d.Topic, d.Sequence).Scan(&d.Plan)
@@ -39,15 +40,16 @@ func (l *Letters) detail(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Detail
 
 // load reads a dead letter without its payload.
 func (l *Letters) load(ctx context.Context, tx pgx.Tx, id uuid.UUID) (d Letter, err error) {
-	err = tx.QueryRow(ctx, l.sql(`SELECT `+columns+` FROM {schema}.letters l WHERE l.letter = $1`), id).Scan(d.targets()...)
+	err = tx.QueryRow(ctx, l.sql(`SELECT `+letterColumns+` FROM {schema}.letters l WHERE l.letter = $1`), id).Scan(d.scanTargets()...)
 	if errors.Is(err, pgx.ErrNoRows) {
-		err = notFound("letter", id)
+		err = notFound("dead letter", id)
 	}
 	return d, err
 }
 
-// waiting reads the state of a dead letter's key with a variant of waitingSQL. It returns nil if the key is not blocked.
-func (l *Letters) waiting(ctx context.Context, tx pgx.Tx, d Letter, sql string) (*Waiting, error) {
+// readBlockedKey reads the state of a dead letter's key. sql is blockedKeySQL, optionally with a locking clause. The
+// result is nil if the key is not blocked.
+func (l *Letters) readBlockedKey(ctx context.Context, tx pgx.Tx, d Letter, sql string) (*Waiting, error) {
 	var w Waiting
 	err := tx.QueryRow(ctx, l.sql(sql), d.Consumer, d.Version, d.Topic, d.Sequence).
 		Scan(bulk.Into(&w.State, &w.DueAt, &w.Since, &w.Queued, &w.First, &w.Last)...)
@@ -59,11 +61,11 @@ func (l *Letters) waiting(ctx context.Context, tx pgx.Tx, d Letter, sql string) 
 
 const showSQL = `SELECT ` + parking.DeadLetterColumns + ` FROM {schema}.letters l WHERE l.letter = $1`
 
-const waitingSQL = `
+const blockedKeySQL = `
 SELECT state, due_at, since, queued, first_position, last_position FROM {schema}.parked
  WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4`
 
-// plannedSQL finds the running plan that has a sequence. There is at most one.
+// plannedSQL finds the running plan that includes a partition key. There is at most one.
 const plannedSQL = `
 SELECT r.redrive FROM {schema}.redrives r
   JOIN {schema}.redrive_items i ON i.redrive = r.redrive AND i.state IN ('waiting', 'running')

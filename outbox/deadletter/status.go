@@ -12,32 +12,32 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
-// ConsumerStatus is what is set aside of one consumer and version: the numbers for a gauge.
+// ConsumerStatus counts the blocked partition keys of one consumer version, for use in metrics.
 type ConsumerStatus struct {
 	Consumer string `json:"consumer"`
 	Version  int    `json:"version"`
-	// Retrying sequences are tried again in their own time, Parked ones wait for people, Draining ones go on with what was
-	// queued.
+	// Retrying counts the keys with a scheduled retry, Parked those that wait for an operator, and Draining those whose
+	// queued messages are being processed.
 	Retrying int64 `json:"retrying"`
 	Parked   int64 `json:"parked"`
 	Draining int64 `json:"draining"`
-	// Queued is how many messages are known behind those that failed.
+	// Queued is the number of messages known to be queued behind the failed ones.
 	Queued int64 `json:"queued"`
-	// Oldest is since when the first of its sequences is set aside, OldestParked the first that waits for people; zero
-	// when there is none.
+	// Oldest is the earliest time at which one of the keys was blocked. OldestParked is the same for the parked keys.
+	// Each is zero if there is no such key.
 	Oldest       time.Time `json:"oldest,omitzero"`
 	OldestParked time.Time `json:"oldest_parked,omitzero"`
-	// Plans is how many plans are running.
+	// Plans is the number of running plans.
 	Plans int `json:"plans"`
 }
 
-// Status returns the consumers of which something is set aside or being tried again. Its statement is bounded by the
-// number of sequences that are set aside, not of letters; an answer is given again for as long as Config.Fresh says, so
-// that it may be called at each scrape. The caller must not change what it gets.
+// Status returns the consumers that have blocked keys or running plans. Its cost depends on the number of blocked keys,
+// not of dead letters. The result is cached for Config.Fresh, so Status can be called on every metrics scrape. The
+// caller must not modify the result.
 func (l *Letters) Status(ctx context.Context) ([]ConsumerStatus, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.asked.IsZero() && time.Since(l.asked) < l.cfg.Fresh {
+	if !l.statusAt.IsZero() && time.Since(l.statusAt) < l.cfg.Fresh {
 		return l.status, nil
 	}
 	status, err := read(ctx, l, "status", func(tx pgx.Tx) ([]ConsumerStatus, error) {
@@ -49,7 +49,7 @@ func (l *Letters) Status(ctx context.Context) ([]ConsumerStatus, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.status, l.asked = status, time.Now()
+	l.status, l.statusAt = status, time.Now()
 	return status, nil
 }
 
@@ -64,9 +64,9 @@ SELECT consumer, version, coalesce(p.retrying, 0), coalesce(p.parked, 0), coales
        USING (consumer, version)
  ORDER BY consumer, version`
 
-// Health is for alarms: it is not ready when a sequence has waited for people for longer than Config.AlarmAfter. Do not
-// make a process unready for requests by it: the other keys go on, and no other process would do better. It asks the
-// database as [Letters.Status] does, and ends with ctx.
+// Health reports not ready if a parked partition key has been blocked for longer than Config.AlarmAfter, or if
+// [Letters.Status] fails. Use it for alerts, not for a readiness probe: the other keys still make progress, and every
+// process would report the same.
 func (l *Letters) Health(ctx context.Context) eventstore.Health {
 	h := eventstore.Health{Component: "dead letters", Ready: true, State: "ok"}
 	status, err := l.Status(ctx)

@@ -18,131 +18,130 @@ import (
 
 func TestStatusAndHealth(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{Fresh: time.Nanosecond})
-	if h := w.letters.Health(t.Context()); !h.Ready || h.State != "ok" || h.Reason != "" || len(h.Parts) != 0 {
-		t.Errorf("nothing failed: %+v", h)
+	fx := newFixture(t, Config{Fresh: time.Nanosecond})
+	if h := fx.letters.Health(t.Context()); !h.Ready || h.State != "ok" || h.Reason != "" || len(h.Parts) != 0 {
+		t.Errorf("without dead letters: got %+v, want ready", h)
 	}
-	orders, bills := w.worker("orders"), w.worker("bills")
-	a, b := w.append("a", "x"), w.append("b", "x")
+	orders, bills := fx.worker("orders"), fx.worker("bills")
+	a, b := fx.append("a", "x"), fx.append("b", "x")
 	orders.fail(a, "odd")
-	orders.pass(w.append("a", "y"))
+	orders.queue(fx.append("a", "y"))
 	f := orders.failure(b, "odd")
-	f.Due = w.base.Add(time.Minute)
+	f.Due = fx.base.Add(time.Minute)
 	c := orders.set.Change()
 	c.Park(f)
-	orders.mustCommit(orders.floor, c)
+	orders.mustCommit(orders.checkpoint, c)
 	id := bills.fail(a, "odd")
-	must[Plan](t)(w.letters.Redrive(t.Context(), One(id), ann))
+	must[Plan](t)(fx.letters.Redrive(t.Context(), One(id), operator))
 
-	status := must[[]ConsumerStatus](t)(w.letters.Status(t.Context()))
+	status := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context()))
 	want := []ConsumerStatus{
-		{Consumer: "bills", Version: 1, Parked: 1, Oldest: w.base, OldestParked: w.base, Plans: 1},
-		{Consumer: "orders", Version: 1, Parked: 1, Retrying: 1, Queued: 1, Oldest: w.base, OldestParked: w.base},
+		{Consumer: "bills", Version: 1, Parked: 1, Oldest: fx.base, OldestParked: fx.base, Plans: 1},
+		{Consumer: "orders", Version: 1, Parked: 1, Retrying: 1, Queued: 1, Oldest: fx.base, OldestParked: fx.base},
 	}
 	if fmt.Sprint(status) != fmt.Sprint(want) {
 		t.Errorf("got\n%+v, want\n%+v", status, want)
 	}
-	h := w.letters.Health(t.Context())
+	h := fx.letters.Health(t.Context())
 	if !h.Ready || len(h.Parts) != 2 || h.Parts[1].State != "parked" || !h.Parts[1].Ready {
-		t.Errorf("not for long: %+v", h)
+		t.Errorf("before AlarmAfter: got %+v, want ready with a parked part", h)
 	}
-	w.exec(`UPDATE daybook.parked SET since = clock_timestamp() - interval '2 hours' WHERE consumer = 'orders' AND state = 'parked'`)
-	h = w.letters.Health(t.Context())
+	fx.exec(`UPDATE daybook.parked SET since = clock_timestamp() - interval '2 hours' WHERE consumer = 'orders' AND state = 'parked'`)
+	h = fx.letters.Health(t.Context())
 	if h.Ready || h.State != "parked" || !h.Parts[0].Ready || h.Parts[1].Ready || time.Since(h.Since) < 2*time.Hour {
-		t.Errorf("for too long: %+v", h)
+		t.Errorf("after AlarmAfter: got %+v, want orders not ready", h)
 	}
 	wantText(t, h.Reason, "orders v1: keys waiting for an operator: 1", "deadletter groups")
-	never := must[*Letters](t)(New(w.pool, Config{AlarmAfter: -1}))
+	never := must[*Letters](t)(New(fx.pool, Config{AlarmAfter: -1}))
 	if h := never.Health(t.Context()); !h.Ready {
-		t.Errorf("an alarm that was turned off: %+v", h)
+		t.Errorf("negative AlarmAfter: got %+v, want ready", h)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if h := w.letters.Health(ctx); h.Ready || h.State != "unreachable" {
-		t.Errorf("without a database: %+v", h)
+	if h := fx.letters.Health(ctx); h.Ready || h.State != "unreachable" {
+		t.Errorf("failed query: got %+v, want unreachable", h)
 	}
 }
 
-// Scrapes and probes within a moment share one query.
-func TestStatusIsAskedOnce(t *testing.T) {
+func TestStatusIsCached(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{Fresh: time.Hour})
-	k := w.worker("orders")
-	if s := must[[]ConsumerStatus](t)(w.letters.Status(t.Context())); len(s) != 0 {
-		t.Fatalf("%+v", s)
+	fx := newFixture(t, Config{Fresh: time.Hour})
+	wk := fx.worker("orders")
+	if s := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context())); len(s) != 0 {
+		t.Fatalf("Status = %+v, want none", s)
 	}
-	k.fail(w.append("a", "x"), "odd")
-	if s := must[[]ConsumerStatus](t)(w.letters.Status(t.Context())); len(s) != 0 {
-		t.Errorf("asked again: %+v", s)
+	wk.fail(fx.append("a", "x"), "odd")
+	if s := must[[]ConsumerStatus](t)(fx.letters.Status(t.Context())); len(s) != 0 {
+		t.Errorf("second Status = %+v, want the cached empty result", s)
 	}
-	fresh := must[*Letters](t)(New(w.pool, Config{}))
+	fresh := must[*Letters](t)(New(fx.pool, Config{}))
 	if s := must[[]ConsumerStatus](t)(fresh.Status(t.Context())); len(s) != 1 {
-		t.Errorf("another asks for itself: %+v", s)
+		t.Errorf("Status of a new Letters = %+v, want 1 consumer", s)
 	}
 }
 
-func TestPruneLeavesWhatIsOpen(t *testing.T) {
+func TestPruneKeepsOpenDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	open := k.fail(w.append("open", "x"), "odd")
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	open := wk.fail(fx.append("open", "x"), "odd")
 	var closed []uuid.UUID
 	for i := range 3 {
-		closed = append(closed, k.fail(w.append(fmt.Sprint(i), "x"), "odd"))
+		closed = append(closed, wk.fail(fx.append(fmt.Sprint(i), "x"), "odd"))
 	}
 	for _, id := range closed {
-		w.discard(id)
+		fx.discard(id)
 	}
-	k.take()
-	p := must[Plan](t)(w.letters.Redrive(t.Context(), One(open), ann))
-	w.exec(`UPDATE daybook.letters SET closed_at = closed_at - interval '8 days' WHERE letter IN ($1, $2)`, closed[0], closed[1])
-	// Damaged by hand: an open letter with a time of closing is still open.
-	w.exec(`UPDATE daybook.letters SET closed_at = '1970-01-01' WHERE letter = $1`, open)
-	if n := must[int64](t)(w.letters.Prune(t.Context(), 7*24*time.Hour)); n != 2 {
-		t.Errorf("%d were removed, want 2", n)
+	wk.acquire()
+	p := must[Plan](t)(fx.letters.Redrive(t.Context(), One(open), operator))
+	fx.exec(`UPDATE daybook.letters SET closed_at = closed_at - interval '8 days' WHERE letter IN ($1, $2)`, closed[0], closed[1])
+	// An open dead letter survives even if a manual update gave it a closing time.
+	fx.exec(`UPDATE daybook.letters SET closed_at = '1970-01-01' WHERE letter = $1`, open)
+	if n := must[int64](t)(fx.letters.Prune(t.Context(), 7*24*time.Hour)); n != 2 {
+		t.Errorf("pruned %d dead letters, want 2", n)
 	}
 	for i, id := range append(closed, open) {
-		_, err := w.letters.Show(t.Context(), id)
+		_, err := fx.letters.Show(t.Context(), id)
 		if gone := err != nil; gone != (i < 2) {
-			t.Errorf("letter %d: %v", i, err)
+			t.Errorf("Show of dead letter %d: got error %v, want only the first two pruned", i, err)
 		}
 	}
-	if n := must[int64](t)(w.letters.Prune(t.Context(), 0)); n != 1 {
-		t.Errorf("%d were removed, want the last closed one", n)
+	if n := must[int64](t)(fx.letters.Prune(t.Context(), 0)); n != 1 {
+		t.Errorf("pruned %d dead letters, want 1", n)
 	}
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.redrives`); n != 1 {
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.redrives`); n != 1 {
 		t.Error("a running plan was removed")
 	}
-	if err := w.letters.Cancel(t.Context(), p.ID, ann); err != nil {
+	if err := fx.letters.Cancel(t.Context(), p.ID, operator); err != nil {
 		t.Fatal(err)
 	}
-	must[int64](t)(w.letters.Prune(t.Context(), 0))
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.redrives`); n != 0 {
-		t.Error("a plan that ended was left")
+	must[int64](t)(fx.letters.Prune(t.Context(), 0))
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.redrives`); n != 0 {
+		t.Error("a cancelled plan was not pruned")
 	}
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.letter_actions`); n != 5 {
-		t.Errorf("%d actions are on record, want 3 discards, a redrive and a cancel", n)
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.letter_actions`); n != 5 {
+		t.Errorf("got %d audit records, want 3 discards, a redrive and a cancel", n)
 	}
-	if _, err := w.letters.Prune(t.Context(), -1); err == nil {
-		t.Error("an age below 0")
+	if _, err := fx.letters.Prune(t.Context(), -1); err == nil {
+		t.Error("Prune accepted a negative age")
 	}
 }
 
-// More than one batch, several processes at once: all goes, and each letter once.
+// Concurrent calls prune more than one batch, and count each dead letter once.
 func TestPruneInBatches(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	w.worker("orders")
+	fx := newFixture(t, Config{})
+	fx.worker("orders")
 	const all = 2*pruneBatch + 10
-	w.fill("orders", all, "applied", "clock_timestamp() - interval '31 days'")
+	fx.insertLetters("orders", all, "applied", "clock_timestamp() - interval '31 days'")
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var total int64
 	for range 4 {
 		wg.Go(func() {
-			n, err := w.letters.Prune(t.Context(), 30*24*time.Hour)
+			n, err := fx.letters.Prune(t.Context(), 30*24*time.Hour)
 			mu.Lock()
 			defer mu.Unlock()
 			if total += n; err != nil {
@@ -151,16 +150,16 @@ func TestPruneInBatches(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	total += must[int64](t)(w.letters.Prune(t.Context(), 30*24*time.Hour)) // who met another at work leaves it the rest
-	if total != all || get[int](w, `SELECT count(*)::int FROM daybook.letters`) != 0 {
-		t.Errorf("%d of %d were removed", total, all)
+	total += must[int64](t)(fx.letters.Prune(t.Context(), 30*24*time.Hour)) // a call that finds the lock taken returns early, so some may remain
+	if total != all || queryValue[int](fx, `SELECT count(*)::int FROM daybook.letters`) != 0 {
+		t.Errorf("pruned %d dead letters, want %d", total, all)
 	}
 }
 
-// fill makes letters by SQL, in 20 groups of three types, each of its own sequence.
-func (w *world) fill(consumer string, n int, state, closedAt string) {
-	w.t.Helper()
-	w.exec(fmt.Sprintf(`
+// insertLetters inserts n dead letters in 20 groups and of three types, each with its own partition key.
+func (fx *fixture) insertLetters(consumer string, n int, state, closedAt string) {
+	fx.t.Helper()
+	fx.exec(fmt.Sprintf(`
 INSERT INTO daybook.letters (letter, consumer, version, sequence, partition, position, state, kind, attempts, round, fingerprint, errors, first_errors,
     first_failed_at, last_failed_at, handler, program, closed_at, id, stream_id, stream_version, type, schema_version, flags, content_type, tenant,
     correlation_id, causation_id, actor, headers, data, recorded_at)
@@ -171,59 +170,59 @@ SELECT gen_random_uuid(), $1, 1, 'order-' || i, i %% 64, 1000 + i, $2, CASE i %%
   FROM generate_series(1, $3::int) i, (SELECT clock_timestamp() - interval '1 day' AS at) x`, closedAt), consumer, state, n)
 }
 
-// Run removes what is old, says when something waits for too long and when that is over, and ends with its context.
+// Run prunes, logs the start and end of the alarm, and returns when its context ends.
 func TestRun(t *testing.T) {
 	t.Parallel()
 	var log livetest.LogBuffer
-	w := newWorld(t, Config{Fresh: time.Nanosecond, Every: 5 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	k := w.worker("orders")
-	w.fill("orders", 3, "applied", "clock_timestamp() - interval '31 days'")
-	e := w.append("a", "x")
-	id := k.fail(e, "odd")
-	w.exec(`UPDATE daybook.parked SET since = clock_timestamp() - interval '2 hours'`)
+	fx := newFixture(t, Config{Fresh: time.Nanosecond, Every: 5 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	wk := fx.worker("orders")
+	fx.insertLetters("orders", 3, "applied", "clock_timestamp() - interval '31 days'")
+	e := fx.append("a", "x")
+	id := wk.fail(e, "odd")
+	fx.exec(`UPDATE daybook.parked SET since = clock_timestamp() - interval '2 hours'`)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- w.letters.Run(ctx) }()
-	says(t, &log, "sequences wait for people")
-	w.until("old letters are removed", `SELECT count(*) = 1 FROM daybook.letters`)
-	c := k.set.Change()
-	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(ctx, w.pool, k.owner, parking.Key{PartitionKey: e.PartitionKey}))
-	c.CloseDeadLetter(l, w.base)
+	go func() { done <- fx.letters.Run(ctx) }()
+	waitForLog(t, &log, "partition keys parked for too long")
+	fx.waitUntil("old dead letters are pruned", `SELECT count(*) = 1 FROM daybook.letters`)
+	c := wk.set.Change()
+	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(ctx, fx.pool, wk.owner, parking.Key{PartitionKey: e.PartitionKey}))
+	c.CloseDeadLetter(l, fx.base)
 	c.Release(l.Key)
-	k.mustCommit(k.floor, c)
-	says(t, &log, "for too long any more")
-	w.exec(`ALTER TABLE daybook.letters RENAME TO hidden`)
-	says(t, &log, "old dead letters cannot be removed")
-	w.exec(`ALTER TABLE daybook.hidden RENAME TO letters`)
-	says(t, &log, "are removed again")
+	wk.mustCommit(wk.checkpoint, c)
+	waitForLog(t, &log, "parked-key alarm cleared")
+	fx.exec(`ALTER TABLE daybook.letters RENAME TO hidden`)
+	waitForLog(t, &log, "pruning dead letters failed")
+	fx.exec(`ALTER TABLE daybook.hidden RENAME TO letters`)
+	waitForLog(t, &log, "pruning dead letters recovered")
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if n := strings.Count(log.String(), `msg="sequences wait for people"`); n != 1 {
-		t.Errorf("%d alarms for one thing that waits", n)
+	if n := strings.Count(log.String(), `msg="partition keys parked for too long`); n != 1 {
+		t.Errorf("got %d alarms, want 1", n)
 	}
-	must[Detail](t)(w.letters.Show(t.Context(), id))
+	must[Detail](t)(fx.letters.Show(t.Context(), id))
 }
 
-// says waits until a text is in the log.
-func says(t testing.TB, log *livetest.LogBuffer, text string) {
+// waitForLog waits until the log contains text.
+func waitForLog(t testing.TB, log *livetest.LogBuffer, text string) {
 	t.Helper()
-	livetest.Eventually(t, "the log says "+text, func() bool { return strings.Contains(log.String(), text) }, log.String)
+	livetest.Eventually(t, "the log contains "+text, func() bool { return strings.Contains(log.String(), text) }, log.String)
 }
 
 func TestConfig(t *testing.T) {
 	t.Parallel()
 	_, err := New(nil, Config{Retention: -1, Every: -1, Fresh: -1, Timeout: -1, Schema: "a\x00"})
 	if err == nil {
-		t.Fatal("accepted")
+		t.Fatal("New accepted an invalid Config")
 	}
 	wantText(t, err.Error(), "pool is nil", "Config.Retention", "Config.Every", "Config.Fresh", "Config.Timeout", "Config.Schema")
-	w := newWorld(t, Config{Schema: "Not There"})
-	_, err = w.letters.List(t.Context(), Filter{})
+	fx := newFixture(t, Config{Schema: "Not There"})
+	_, err = fx.letters.List(t.Context(), Filter{})
 	if err == nil {
-		t.Fatal("a schema that is not there")
+		t.Fatal("List succeeded on a missing schema")
 	}
 	wantText(t, err.Error(), `schema "Not There"`, "daybook migrate")
 }

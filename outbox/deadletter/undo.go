@@ -14,47 +14,48 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Undo puts a discarded letter back: it waits for people again, and everything later of its sequence waits behind it. A
-// letter of the sequence that has failed meanwhile is closed as [Behind].
+// Undo reverses a discard. The dead letter is parked again, and later messages of its partition key are queued behind
+// it. If one of them has become a dead letter in the meantime, that dead letter is closed as [Behind]. The consumer's
+// worker must then reacquire its lease, which can take a third of the lease duration.
 //
-// It is refused, with a [*RefusedError] that names the position, when something later of the sequence has taken effect or
-// has been discarded since: the message would come after it. Messages of types that the consumer does not handle do not
-// count. For an inbox, any later message of the partition does. A relay's letter is never put back:
-// the relay tells consumers that a discarded message never comes.
+// Undo returns a [*RefusedError] if a later message of the key has been processed or discarded, because the reopened
+// message would be out of order. Messages of types that the consumer does not handle are ignored. For an inbox, any
+// later message of the partition prevents the undo. A relay's discard can never be undone, because the relay notifies
+// consumers that the message will not arrive.
 func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 	if err := o.validate(false); err != nil {
 		return err
 	}
 	return l.write(ctx, "undo", func(tx pgx.Tx) error {
-		d, err := l.load(ctx, tx, letter)
+		dl, err := l.load(ctx, tx, letter)
 		if err != nil {
 			return err
 		}
-		if d.State != Discarded {
-			return refuse("undo", letter, "it is %s, not discarded", d.State)
+		if dl.State != Discarded {
+			return refuse("undo", letter, "it is %s, not discarded", dl.State)
 		}
-		src, err := l.source(ctx, tx, d)
+		src, err := l.readSource(ctx, tx, dl)
 		if err != nil {
 			return err
 		}
 		// The slow search runs before the segment is locked. The second one covers only the positions applied since.
-		seen := d.Position
-		if err := l.nothingLater(ctx, tx, d, src, &seen); err != nil {
+		seen := dl.Position
+		if err := l.checkNoLaterMessage(ctx, tx, dl, src, &seen); err != nil {
 			return err
 		}
-		segment, waiting, err := l.lock(ctx, tx, d)
+		segment, waiting, err := l.lockSegment(ctx, tx, dl)
 		switch {
 		case err != nil:
 			return err
 		case segment == nil:
-			return refuse("undo", letter, "%s v%d is no longer installed", d.Consumer, d.Version)
-		case waiting != nil && waiting.First.Before(d.Position):
+			return refuse("undo", letter, "%s v%d is no longer installed", dl.Consumer, dl.Version)
+		case waiting != nil && waiting.First.Before(dl.Position):
 			return refuse("undo", letter, "its key is blocked at the earlier position %s: redrive or discard that message first", waiting.First)
 		}
-		if err := l.nothingLater(ctx, tx, d, src, &seen); err != nil {
+		if err := l.checkNoLaterMessage(ctx, tx, dl, src, &seen); err != nil {
 			return err
 		}
-		switch ok, requeued, err := l.owner(d.Consumer, d.Version).Reopen(ctx, tx, d.stored(), o.by()); {
+		switch ok, requeued, err := l.owner(dl.Consumer, dl.Version).Reopen(ctx, tx, dl.stored(), o.by()); {
 		case err != nil:
 			return err
 		case !ok:
@@ -62,36 +63,37 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		case requeued > 0 && src.held: // its payload would have to be inserted before the held messages
 			return refuse("undo", letter, "a later message of its key is now a dead letter: redrive or discard that one, and apply this one manually")
 		}
-		// An idle owner without blocked keys would not notice a new revision, so it also loses its lease.
-		return registry.ParkedChanged(ctx, tx, l.ref(d), *segment, true)
+		// An idle worker without blocked keys would not notice the change, so its lease is revoked too.
+		return registry.ParkedChanged(ctx, tx, l.ref(dl), *segment, true)
 	})
 }
 
-// source is where the messages of a consumer come from.
+// source describes where a consumer's messages come from.
 type source struct {
-	topic string // of its outbox rows; empty for the whole log
-	alien bool   // nowhere in this store
-	held  bool   // what is queued is held, not read again
-	// types are those that the consumer handles; empty if it handles all, or has not stored them.
+	topic    string // the outbox topic; empty if the consumer reads the log
+	external bool   // the messages come from another store
+	held     bool   // queued messages are stored in the table held instead of being read again
+	// types are the message types that the consumer handles. It is empty if the consumer handles all types, or has not
+	// stored the list.
 	types []string
 }
 
-func (l *Letters) source(ctx context.Context, tx pgx.Tx, d Letter) (source, error) {
-	var kind, carries string
+func (l *Letters) readSource(ctx context.Context, tx pgx.Tx, dl Letter) (source, error) {
+	var kind, sourceName string
 	var types []string
-	err := tx.QueryRow(ctx, l.sql(sourceSQL), d.Consumer, d.Version).Scan(&kind, &carries, &types)
+	err := tx.QueryRow(ctx, l.sql(sourceSQL), dl.Consumer, dl.Version).Scan(&kind, &sourceName, &types)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
-		return source{}, nil // refused when its segment is not there either
+		return source{}, nil // the consumer is not installed, which Undo refuses when it finds no segment
 	case err != nil:
 		return source{}, err
 	case kind == "relay":
-		return source{}, refuse("undo", d.ID, "consumers may have been notified of the discard, and would drop the message: enqueue it again")
+		return source{}, refuse("undo", dl.ID, "consumers may have been notified of the discard, and would drop the message: enqueue it again")
 	case kind == "inbox":
-		return source{alien: true, held: true}, nil
-	case carries != "":
+		return source{external: true, held: true}, nil
+	case sourceName != "":
 		const prefix = "topic "
-		return source{topic: carries[min(len(prefix), len(carries)):], held: true, types: types}, nil
+		return source{topic: sourceName[min(len(prefix), len(sourceName)):], held: true, types: types}, nil
 	}
 	return source{types: types}, nil
 }
@@ -108,53 +110,55 @@ SELECT coalesce((SELECT p.first_position - 1 FROM {schema}.parked p WHERE p.cons
   greatest((SELECT max(s.floor) FROM {schema}.segments s WHERE s.consumer = $1 AND s.version = $2 AND s.first_partition <= $5 AND s.last_partition >= $5),
            (SELECT max(c.applied) FROM {schema}.checkpoints c WHERE c.consumer = $1 AND c.version = $2 AND c.partition = $5)), 0)`
 
-// nothingLater refuses if a handled message of the key after seen was applied or discarded. It advances seen.
-func (l *Letters) nothingLater(ctx context.Context, tx pgx.Tx, d Letter, src source, seen *eventstore.Position) error {
+// checkNoLaterMessage refuses the undo if the consumer has applied or discarded a message of the key after the position
+// seen. It ignores unhandled types, and advances seen to the last position that it checked.
+func (l *Letters) checkNoLaterMessage(ctx context.Context, tx pgx.Tx, dl Letter, src source, seen *eventstore.Position) error {
 	var through eventstore.Position
-	err := tx.QueryRow(ctx, l.sql(reachedSQL), d.Consumer, d.Version, d.Topic, d.Sequence, d.Partition).Scan(bulk.Into(&through)...)
+	err := tx.QueryRow(ctx, l.sql(reachedSQL), dl.Consumer, dl.Version, dl.Topic, dl.Sequence, dl.Partition).Scan(bulk.Into(&through)...)
 	after := *seen
 	if err != nil || !through.After(after) {
 		return err
 	}
 	*seen = through
-	if src.alien {
-		return refuse("undo", d.ID, "its partition has advanced to position %s, so a later message of its key may have been processed", through)
+	if src.external {
+		return refuse("undo", dl.ID, "its partition has advanced to position %s, so a later message of its key may have been processed", through)
 	}
 	var at int64
 	types, firstHandled := pgsql.NotNull(src.types), " AND "+upcast.SelectsSQL("$5::text[]")+" ORDER BY e.position LIMIT 1"
 	if src.topic == "" {
-		err = tx.QueryRow(ctx, l.sql(laterEventSQL+firstHandled), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, types).Scan(&at)
+		err = tx.QueryRow(ctx, l.sql(laterEventSQL+firstHandled), after.Ordinal(), through.Ordinal(), dl.Partition, dl.Sequence, types).Scan(&at)
 	} else {
 		var cleaned bool
-		if err = tx.QueryRow(ctx, l.sql(cleanedSQL), d.Position.Ordinal()).Scan(&cleaned); err != nil {
+		if err = tx.QueryRow(ctx, l.sql(cleanedSQL), dl.Position.Ordinal()).Scan(&cleaned); err != nil {
 			return err
 		} else if cleaned {
-			return refuse("undo", d.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
+			return refuse("undo", dl.ID, "the outbox has been cleaned beyond it, so a later message of its key may have been sent")
 		}
-		err = tx.QueryRow(ctx, l.sql(laterMessageSQL+firstHandled), after.Ordinal(), through.Ordinal(), d.Partition, d.Sequence, types, src.topic).Scan(&at)
+		err = tx.QueryRow(ctx, l.sql(laterMessageSQL+firstHandled), after.Ordinal(), through.Ordinal(), dl.Partition, dl.Sequence, types, src.topic).Scan(&at)
 	}
 	switch {
-	case errors.Is(err, pgx.ErrNoRows): // unless a detached table partition hides it
+	case errors.Is(err, pgx.ErrNoRows): // none found, but a detached table partition could hide one
 		_, err = tx.Exec(ctx, l.sql(`SELECT {schema}.require_history($1::bigint, $2::bigint)`), after.Ordinal(), through.Ordinal())
 		return err
 	case err != nil:
 		return err
 	}
 	var other uuid.UUID
-	err = tx.QueryRow(ctx, l.sql(letterAtSQL), d.Consumer, d.Version, d.Topic, at).Scan(&other)
+	err = tx.QueryRow(ctx, l.sql(letterAtSQL), dl.Consumer, dl.Version, dl.Topic, at).Scan(&other)
 	if err == nil {
-		return refuse("undo", d.ID, "position %d, a later message of its key, was discarded since: undo letter %s first", at, other)
+		return refuse("undo", dl.ID, "position %d, a later message of its key, was discarded since: undo dead letter %s first", at, other)
 	} else if !errors.Is(err, pgx.ErrNoRows) {
 		return err
 	}
-	return refuse("undo", d.ID, "position %d, a later message of its key, has taken effect since: this one would be out of order", at)
+	return refuse("undo", dl.ID, "position %d, a later message of its key, has taken effect since: this one would be out of order", at)
 }
 
 const laterEventSQL = `
 SELECT e.position FROM {schema}.events e
  WHERE e.position > $1 AND e.position <= $2 AND e.partition = $3 AND (e.partition_key = $4 OR e.partition_key = '' AND e.stream_id = $4)`
 
-// laterMessageSQL reads rows of the outbox, each of which is one message or a run of events. A row never crosses a block.
+// laterMessageSQL finds a key's messages in the outbox. An outbox row holds one message or a range of events. A range
+// never crosses a multiple of 4,096 positions, which gives the index scan its lower bound.
 const laterMessageSQL = `
 SELECT e.position FROM {schema}.outbox o, LATERAL (
   SELECT o.first_position AS position, o.type, o.headers WHERE o.data IS NOT NULL

@@ -11,231 +11,232 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-func (w *world) discard(id uuid.UUID) {
-	w.t.Helper()
-	must[Discards](w.t)(w.letters.Discard(w.t.Context(), One(id), ann))
+func (fx *fixture) discard(id uuid.UUID) {
+	fx.t.Helper()
+	must[Discards](fx.t)(fx.letters.Discard(fx.t.Context(), One(id), operator))
 }
 
-func (w *world) undo(id uuid.UUID) Detail {
-	w.t.Helper()
-	if err := w.letters.Undo(w.t.Context(), id, ann); err != nil {
-		w.t.Fatal(err)
+func (fx *fixture) undo(id uuid.UUID) Detail {
+	fx.t.Helper()
+	if err := fx.letters.Undo(fx.t.Context(), id, operator); err != nil {
+		fx.t.Fatal(err)
 	}
-	return must[Detail](w.t)(w.letters.Show(w.t.Context(), id))
+	return must[Detail](fx.t)(fx.letters.Show(fx.t.Context(), id))
 }
 
-func TestUndoPutsALetterBackInFrontOfWhatIsQueued(t *testing.T) {
+func TestUndoReopensBeforeQueuedMessages(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	a := w.append("a", "x")
-	a2 := w.append("a", "y")
-	id := k.fail(a, "odd")
-	k.pass(a2)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "undo "+id.String(), "it is parked, not discarded")
-	w.discard(id)
-	k.take()
-	d := w.undo(id)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	a := fx.append("a", "x")
+	a2 := fx.append("a", "y")
+	id := wk.fail(a, "odd")
+	wk.queue(a2)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "undo "+id.String(), "it is parked, not discarded")
+	fx.discard(id)
+	wk.acquire()
+	d := fx.undo(id)
 	if d.State != Parked || d.Round != 0 || d.Attempts != 1 || d.Reason != "" || d.ClosedBy != "" || !d.ClosedAt.IsZero() || len(d.Actions) != 2 || d.Actions[1].What != "undo" {
-		t.Errorf("the letter: %+v", d)
+		t.Errorf("got %+v, want a parked dead letter with an undo action", d)
 	}
 	if q := d.Waiting; q == nil || q.State != "parked" || q.First != a.Position || q.Last != a2.Position || q.Queued != 1 {
-		t.Errorf("the sequence: %+v", q)
+		t.Errorf("got blocked key %+v, want it parked with 1 queued message", q)
 	}
-	if !k.fenced() {
-		t.Error("the owner commits with an old set")
+	if !wk.fenced() {
+		t.Error("the worker committed with stale blocked keys")
 	}
-	k.take()
-	if l, err := parking.ReadDeadLetter(t.Context(), w.pool, k.owner, parking.Key{PartitionKey: "order-a"}); err != nil || l.ID != id {
-		t.Errorf("the open letter is %s, %v", l.ID, err)
+	wk.acquire()
+	if l, err := parking.ReadDeadLetter(t.Context(), fx.pool, wk.owner, parking.Key{PartitionKey: "order-a"}); err != nil || l.ID != id {
+		t.Errorf("ReadDeadLetter = %s, %v; want the reopened dead letter", l.ID, err)
 	}
-	if err := w.letters.Undo(t.Context(), uuid.New(), ann); !errors.Is(err, ErrNotFound) {
-		t.Errorf("an unknown letter: %v", err)
+	if err := fx.letters.Undo(t.Context(), uuid.New(), operator); !errors.Is(err, ErrNotFound) {
+		t.Errorf("unknown dead letter: got %v, want ErrNotFound", err)
 	}
 }
 
-func TestUndoAfterTheRelease(t *testing.T) {
+func TestUndoAfterKeyWasReleased(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	id := k.fail(w.append("a", "x"), "odd")
-	w.discard(id)
-	k.take()
-	k.through(w.append("b", "x")) // of another sequence
-	later := w.append("a", "y")   // stored, but not reached by the consumer
-	if d := w.undo(id); d.State != Parked || d.Waiting == nil || d.Waiting.Queued != 0 {
-		t.Errorf("nothing later was reached: %+v", d)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	id := wk.fail(fx.append("a", "x"), "odd")
+	fx.discard(id)
+	wk.acquire()
+	wk.advanceTo(fx.append("b", "x")) // another partition key
+	later := fx.append("a", "y")      // stored, but not reached by the consumer
+	if d := fx.undo(id); d.State != Parked || d.Waiting == nil || d.Waiting.Queued != 0 {
+		t.Errorf("got %+v, want it parked with no queued messages", d)
 	}
-	// An owner with nothing set aside asks for nothing: its lease is what tells it.
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.segments WHERE epoch > $1`, k.epoch); n != 1 {
-		t.Error("the owner keeps its lease, and does not notice")
+	// A worker without blocked keys does not poll for changes, so Undo must revoke its lease.
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.segments WHERE epoch > $1`, wk.epoch); n != 1 {
+		t.Error("Undo did not revoke the worker's lease")
 	}
-	k.take()
-	k.pass(later)
-	w.discard(id)
-	k.take()
-	k.drain("order-a", later)
-	err := w.letters.Undo(t.Context(), id, ann)
+	wk.acquire()
+	wk.queue(later)
+	fx.discard(id)
+	wk.acquire()
+	wk.drain("order-a", later)
+	err := fx.letters.Undo(t.Context(), id, operator)
 	wantRefused(t, err, "position "+later.Position.String(), "has taken effect since")
-	if d := must[Detail](t)(w.letters.Show(t.Context(), id)); d.State != Discarded || d.Waiting != nil {
-		t.Errorf("a refusal changed something: %+v", d)
+	if d := must[Detail](t)(fx.letters.Show(t.Context(), id)); d.State != Discarded || d.Waiting != nil {
+		t.Errorf("after a refused Undo: got %+v, want it still discarded", d)
 	}
 }
 
-// What is later was stored under a partition key that several streams share.
-func TestUndoLooksAtTheWholeSequence(t *testing.T) {
+// A later event of another stream prevents the undo if it has the same partition key.
+func TestUndoChecksAllStreamsOfKey(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	a := w.append("a", "x")
-	id := k.fail(a, "odd")
-	other := w.appendKeyed("line", "1", "order-a")
-	w.discard(id)
-	k.take()
-	k.through(other)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "position "+other.Position.String())
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	a := fx.append("a", "x")
+	id := wk.fail(a, "odd")
+	other := fx.appendKeyed("line", "1", "order-a")
+	fx.discard(id)
+	wk.acquire()
+	wk.advanceTo(other)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "position "+other.Position.String())
 }
 
-func TestUndoWhileTheSequenceDrains(t *testing.T) {
+func TestUndoWhileKeyDrains(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	a, a2, a3 := w.append("a", "1"), w.append("a", "2"), w.append("a", "3")
-	id := k.fail(a, "odd")
-	k.pass(a2)
-	k.pass(a3)
-	w.discard(id)
-	k.take()
-	c := k.set.Change()
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	a, a2, a3 := fx.append("a", "1"), fx.append("a", "2"), fx.append("a", "3")
+	id := wk.fail(a, "odd")
+	wk.queue(a2)
+	wk.queue(a3)
+	fx.discard(id)
+	wk.acquire()
+	c := wk.set.Change()
 	c.Advance(parking.Key{PartitionKey: "order-a"}, a2.Position, 1)
-	k.mustCommit(k.floor, c)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "position "+a2.Position.String(), "has taken effect")
+	wk.mustCommit(wk.checkpoint, c)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "position "+a2.Position.String(), "has taken effect")
 }
 
-// A1 and A2 are discarded, A3 has failed meanwhile: they come back the last one first, and A3 waits behind.
-func TestUndoOfSeveral(t *testing.T) {
+// a1 and a2 are discarded, and then a3 fails. The discards must be undone in reverse order, and a3 is queued behind
+// them.
+func TestUndoSeveralDiscards(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	a1, a2, a3 := w.append("a", "1"), w.append("a", "2"), w.append("a", "3")
-	first := k.fail(a1, "odd")
-	k.pass(a2)
-	k.pass(a3)
-	w.discard(first)
-	k.take()
-	second := k.fail(a2, "odd too")
-	w.discard(second)
-	k.take()
-	third := k.fail(a3, "odd three")
-	wantRefused(t, w.letters.Undo(t.Context(), first, ann), "position "+a2.Position.String(), "undo letter "+second.String()+" first")
-	if d := w.undo(second); d.Waiting.First != a2.Position || d.Waiting.Last != a3.Position {
-		t.Errorf("the second: %+v", d.Waiting)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	a1, a2, a3 := fx.append("a", "1"), fx.append("a", "2"), fx.append("a", "3")
+	first := wk.fail(a1, "odd")
+	wk.queue(a2)
+	wk.queue(a3)
+	fx.discard(first)
+	wk.acquire()
+	second := wk.fail(a2, "odd too")
+	fx.discard(second)
+	wk.acquire()
+	third := wk.fail(a3, "odd three")
+	wantRefused(t, fx.letters.Undo(t.Context(), first, operator), "position "+a2.Position.String(), "undo dead letter "+second.String()+" first")
+	if d := fx.undo(second); d.Waiting.First != a2.Position || d.Waiting.Last != a3.Position {
+		t.Errorf("after undoing the second: got key %+v, want it blocked from a2 to a3", d.Waiting)
 	}
-	if d := must[Detail](t)(w.letters.Show(t.Context(), third)); d.State != Behind || d.Reason != "letter "+second.String()+" was put back before it" {
-		t.Errorf("the third: %+v", d)
+	if d := must[Detail](t)(fx.letters.Show(t.Context(), third)); d.State != Behind || d.Reason != "letter "+second.String()+" was put back before it" {
+		t.Errorf("third dead letter: got %+v, want it behind the second", d)
 	}
-	_, err := w.letters.Redrive(t.Context(), One(third), ann)
+	_, err := fx.letters.Redrive(t.Context(), One(third), operator)
 	wantRefused(t, err, "it is behind")
-	if d := w.undo(first); d.Waiting.First != a1.Position || d.State != Parked {
-		t.Errorf("the first: %+v", d)
+	if d := fx.undo(first); d.Waiting.First != a1.Position || d.State != Parked {
+		t.Errorf("first dead letter: got %+v, want it parked and blocking its key", d)
 	}
-	if n := get[int](w, `SELECT count(*)::int FROM daybook.letters WHERE state IN ('parked', 'retrying')`); n != 1 {
-		t.Errorf("%d letters of one sequence are open", n)
+	if n := queryValue[int](fx, `SELECT count(*)::int FROM daybook.letters WHERE state IN ('parked', 'retrying')`); n != 1 {
+		t.Errorf("got %d open dead letters for one key, want 1", n)
 	}
-	// All is tried again in order, and what fails again opens its letter.
-	k.take()
+	// The messages are retried in order. A message that fails again reopens its own dead letter.
+	wk.acquire()
 	key := parking.Key{PartitionKey: "order-a"}
-	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), w.pool, k.owner, key))
-	c := k.set.Change()
-	c.CloseDeadLetter(l, w.base)
-	k.mustCommit(k.floor, c)
-	if again := k.fail(a2, "odd too"); again != second {
-		t.Errorf("a second letter of one message: %s, %s", again, second)
+	l := must[parking.DeadLetter](t)(parking.ReadDeadLetter(t.Context(), fx.pool, wk.owner, key))
+	c := wk.set.Change()
+	c.CloseDeadLetter(l, fx.base)
+	wk.mustCommit(wk.checkpoint, c)
+	if again := wk.fail(a2, "odd too"); again != second {
+		t.Errorf("got dead letter %s, want %s reopened", again, second)
 	}
-	if d := must[Detail](t)(w.letters.Show(t.Context(), second)); d.State != Parked || d.Attempts != 2 || !d.ClosedAt.IsZero() {
-		t.Errorf("the second again: %+v", d)
+	if d := must[Detail](t)(fx.letters.Show(t.Context(), second)); d.State != Parked || d.Attempts != 2 || !d.ClosedAt.IsZero() {
+		t.Errorf("second dead letter: got %+v, want it parked after 2 attempts", d)
 	}
 }
 
-// Where nobody knows what was later, a partition that has gone on is enough for a refusal.
-func TestUndoOfMessagesFromElsewhere(t *testing.T) {
+// An inbox cannot search for later messages of a key, so any progress in the partition prevents the undo.
+func TestUndoForInbox(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("orders")
-	w.exec(`UPDATE daybook.consumers SET kind = 'inbox'`)
-	id := k.fail(w.append("a", "x"), "odd")
-	w.discard(id)
-	if d := w.undo(id); d.State != Parked {
-		t.Errorf("nothing has gone on: %+v", d)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("orders")
+	fx.exec(`UPDATE daybook.consumers SET kind = 'inbox'`)
+	id := wk.fail(fx.append("a", "x"), "odd")
+	fx.discard(id)
+	if d := fx.undo(id); d.State != Parked {
+		t.Errorf("Undo before any progress: got %+v, want it parked", d)
 	}
-	w.discard(id)
-	k.take()
-	k.through(w.append("b", "x"))
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "may have been processed")
+	fx.discard(id)
+	wk.acquire()
+	wk.advanceTo(fx.append("b", "x"))
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "may have been processed")
 }
 
-// A projection that follows a topic which is not the whole log: what was later is seen in the outbox.
-func TestUndoOfATopicsMessage(t *testing.T) {
+// For a projection that consumes a topic, Undo searches the outbox for later messages.
+func TestUndoForTopicConsumer(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("sales")
-	w.exec(`UPDATE daybook.consumers SET source = 'topic sales'`)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("sales")
+	fx.exec(`UPDATE daybook.consumers SET source = 'topic sales'`)
 	message := func(key string) (position int64) {
 		t.Helper()
-		return get[int64](w, `INSERT INTO daybook.outbox (first_position, last_position, id, partition, topic, key, type, content_type, data)
+		return queryValue[int64](fx, `INSERT INTO daybook.outbox (first_position, last_position, id, partition, topic, key, type, content_type, data)
 			SELECT p, p, gen_random_uuid(), daybook.partition_of($1, 64), 'sales', $1, 'x', 'text/plain', 'x' FROM nextval('daybook.log_position') p
 			RETURNING first_position`, key)
 	}
 	at := message("k")
-	f := k.failure(w.append("ignored", "x"), "too large")
-	f.Message.PartitionKey, f.Message.Partition = "k", get[int](w, `SELECT daybook.partition_of('k', 64)`)
+	f := wk.failure(fx.append("ignored", "x"), "too large")
+	f.Message.PartitionKey, f.Message.Partition = "k", queryValue[int](fx, `SELECT daybook.partition_of('k', 64)`)
 	f.Message.Position = eventstore.PositionAt(at)
-	c := k.set.Change()
+	c := wk.set.Change()
 	c.Park(f)
-	k.mustCommit(at, c)
-	id := parking.DeadLetterID(k.owner, "", f.Message.Position)
-	w.discard(id)
-	k.take()
-	k.mustCommit(message("other"), k.set.Change())
-	if d := w.undo(id); d.Waiting == nil || d.State != Parked {
-		t.Errorf("put back: %+v", d)
+	wk.mustCommit(at, c)
+	id := parking.DeadLetterID(wk.owner, "", f.Message.Position)
+	fx.discard(id)
+	wk.acquire()
+	wk.mustCommit(message("other"), wk.set.Change())
+	if d := fx.undo(id); d.Waiting == nil || d.State != Parked {
+		t.Errorf("after Undo: got %+v, want it parked", d)
 	}
-	w.discard(id)
-	k.take()
+	fx.discard(id)
+	wk.acquire()
 	next := message("k")
-	k.mustCommit(next, k.set.Change())
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "has taken effect since")
-	w.exec(`UPDATE daybook.store SET outbox_cleaned = $1`, next)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "cleaned beyond it")
+	wk.mustCommit(next, wk.set.Change())
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "has taken effect since")
+	fx.exec(`UPDATE daybook.store SET outbox_cleaned = $1`, next)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "cleaned beyond it")
 
-	w.exec(`UPDATE daybook.consumers SET kind = 'relay', source = ''`)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "notified of the discard", "enqueue it again")
+	fx.exec(`UPDATE daybook.consumers SET kind = 'relay', source = ''`)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "notified of the discard", "enqueue it again")
 }
 
 func TestUndoIgnoresUnhandledEventsOfATopic(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, Config{})
-	k := w.worker("sales")
-	w.exec(`UPDATE daybook.consumers SET source = 'topic sales'`)
-	w.exec(`INSERT INTO daybook.projection_versions (consumer, version, role, types) VALUES ('sales', 1, 'active', '{order.placed}')`)
-	id := k.fail(w.append("a", "x"), "odd")
-	w.discard(id)
-	k.take()
-	paid := w.append("a", "y")
-	w.exec(`INSERT INTO daybook.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id)
+	fx := newFixture(t, Config{})
+	wk := fx.worker("sales")
+	fx.exec(`UPDATE daybook.consumers SET source = 'topic sales'`)
+	fx.exec(`INSERT INTO daybook.projection_versions (consumer, version, role, types) VALUES ('sales', 1, 'active', '{order.placed}')`)
+	id := wk.fail(fx.append("a", "x"), "odd")
+	fx.discard(id)
+	wk.acquire()
+	paid := fx.append("a", "y")
+	fx.exec(`INSERT INTO daybook.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id)
 		SELECT position, position, version, version, partition, 'sales', stream_id, stream_id FROM daybook.events WHERE position = $1`, paid.Position.Ordinal())
-	k.through(paid)
-	if d := w.undo(id); d.State != Parked {
-		t.Errorf("put back: %+v", d)
+	wk.advanceTo(paid)
+	if d := fx.undo(id); d.State != Parked {
+		t.Errorf("after Undo: got %+v, want it parked", d)
 	}
 
-	w.discard(id)
-	w.exec(`UPDATE daybook.projection_versions SET types = '{order.placed, order.paid}'`)
-	wantRefused(t, w.letters.Undo(t.Context(), id, ann), "position "+paid.Position.String(), "has taken effect since")
+	fx.discard(id)
+	fx.exec(`UPDATE daybook.projection_versions SET types = '{order.placed, order.paid}'`)
+	wantRefused(t, fx.letters.Undo(t.Context(), id, operator), "position "+paid.Position.String(), "has taken effect since")
 }

@@ -25,10 +25,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const partitions = 64
 
-var ann = Options{Actor: "ann@desk", Reason: "fixed in 1.4.2"}
+var operator = Options{Actor: "ann@desk", Reason: "fixed in 1.4.2"}
 
-// world is a store with letters.
-type world struct {
+// fixture is a store on a temporary database, with its Letters.
+type fixture struct {
 	t       testing.TB
 	pool    *pgxpool.Pool
 	store   *postgres.Store
@@ -36,7 +36,7 @@ type world struct {
 	base    time.Time
 }
 
-func newWorld(t testing.TB, cfg Config) *world {
+func newFixture(t testing.TB, cfg Config) *fixture {
 	t.Helper()
 	pool := postgrestest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
@@ -44,17 +44,17 @@ func newWorld(t testing.TB, cfg Config) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &world{t: t, pool: pool, store: store, letters: letters, base: time.Now().UTC().Truncate(time.Microsecond)}
+	return &fixture{t: t, pool: pool, store: store, letters: letters, base: time.Now().UTC().Truncate(time.Microsecond)}
 }
 
-func (w *world) exec(sql string, args ...any) {
-	w.t.Helper()
-	livetest.Exec(w.t, w.pool, sql, args...)
+func (fx *fixture) exec(sql string, args ...any) {
+	fx.t.Helper()
+	livetest.Exec(fx.t, fx.pool, sql, args...)
 }
 
-func get[T any](w *world, sql string, args ...any) T {
-	w.t.Helper()
-	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
+func queryValue[T any](fx *fixture, sql string, args ...any) T {
+	fx.t.Helper()
+	return livetest.QueryValue[T](fx.t, fx.pool, sql, args...)
 }
 
 func must[T any](t testing.TB) func(T, error) T {
@@ -67,68 +67,68 @@ func must[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-// append stores an event of a stream, which is its own sequence.
-func (w *world) append(id string, data string) eventstore.RecordedEvent {
-	w.t.Helper()
+// append appends an event to the stream order-<id>, whose ID is also the partition key.
+func (fx *fixture) append(id string, data string) eventstore.RecordedEvent {
+	fx.t.Helper()
 	s := eventstore.NewStreamID("order", id)
 	e := eventstore.EventData{
 		Type: "order.paid", Data: []byte(data), ContentType: "text/plain",
 		Metadata: eventstore.Metadata{Actor: "shop", Headers: map[string]string{"trace": "t1"}},
 	}
-	if _, err := w.store.Append(w.t.Context(), eventstore.To(s, eventstore.AnyVersion, e)); err != nil {
-		w.t.Fatal(err)
+	if _, err := fx.store.Append(fx.t.Context(), eventstore.To(s, eventstore.AnyVersion, e)); err != nil {
+		fx.t.Fatal(err)
 	}
 	var last eventstore.RecordedEvent
-	for e, err := range w.store.ReadStream(w.t.Context(), s, eventstore.Range{}) {
+	for e, err := range fx.store.ReadStream(fx.t.Context(), s, eventstore.Range{}) {
 		if err != nil {
-			w.t.Fatal(err)
+			fx.t.Fatal(err)
 		}
 		last = e
 	}
 	return last
 }
 
-// worker does to the rows what the owner of a consumer does.
+// worker simulates a consumer's worker by making the same changes to the database.
 type worker struct {
-	w     *world
-	owner parking.Owner
-	set   *parking.Set
-	floor int64
-	epoch int64
-	rev   int64
+	fx         *fixture
+	owner      parking.Owner
+	set        *parking.Set
+	checkpoint int64
+	epoch      int64
+	rev        int64
 }
 
-// worker installs a consumer and owns it.
-func (w *world) worker(consumer string) *worker {
-	w.t.Helper()
-	w.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, 1, 'projection')`, consumer)
-	w.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition) VALUES ($1, 1, 0, 0, $2)`, consumer, partitions-1)
-	k := &worker{w: w, owner: parking.Owner{Schema: "daybook", Consumer: consumer, Version: 1}}
-	k.take()
-	return k
+// worker installs a consumer and acquires its only segment.
+func (fx *fixture) worker(consumer string) *worker {
+	fx.t.Helper()
+	fx.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ($1, 1, 'projection')`, consumer)
+	fx.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition) VALUES ($1, 1, 0, 0, $2)`, consumer, partitions-1)
+	wk := &worker{fx: fx, owner: parking.Owner{Schema: "daybook", Consumer: consumer, Version: 1}}
+	wk.acquire()
+	return wk
 }
 
-// take is what an owner does when it begins, and after it was fenced.
-func (k *worker) take() {
-	k.w.t.Helper()
-	err := k.w.pool.QueryRow(k.w.t.Context(), `UPDATE daybook.segments SET owner = 'me', epoch = epoch + 1, expires_at = clock_timestamp() + interval '1 hour'
-		WHERE consumer = $1 RETURNING epoch, parked_rev, floor`, k.owner.Consumer).Scan(&k.epoch, &k.rev, &k.floor)
+// acquire takes the lease and loads the blocked keys, as a worker does at its start and after it was fenced.
+func (wk *worker) acquire() {
+	wk.fx.t.Helper()
+	err := wk.fx.pool.QueryRow(wk.fx.t.Context(), `UPDATE daybook.segments SET owner = 'me', epoch = epoch + 1, expires_at = clock_timestamp() + interval '1 hour'
+		WHERE consumer = $1 RETURNING epoch, parked_rev, floor`, wk.owner.Consumer).Scan(&wk.epoch, &wk.rev, &wk.checkpoint)
 	if err != nil {
-		k.w.t.Fatal(err)
+		wk.fx.t.Fatal(err)
 	}
-	k.set = must[*parking.Set](k.w.t)(parking.Load(k.w.t.Context(), k.w.pool, k.owner, 0, partitions-1))
+	wk.set = must[*parking.Set](wk.fx.t)(parking.Load(wk.fx.t.Context(), wk.fx.pool, wk.owner, 0, partitions-1))
 }
 
-// commit makes changes that bring the checkpoint to a position, as the last statements of a batch.
-func (k *worker) commit(ctx context.Context, floor int64, c *parking.Changes) error {
-	tx, err := k.w.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+// commit commits c and moves the checkpoint, as the end of a batch does.
+func (wk *worker) commit(ctx context.Context, checkpoint int64, c *parking.Changes) error {
+	tx, err := wk.fx.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback(context.WithoutCancel(ctx)) }()
 	var b pgx.Batch
 	b.Queue(`SELECT daybook.commit_batch($1, 1, 0, $2, $3, $4, $5, '{}', '{}', '{}', '{}', $6)`,
-		k.owner.Consumer, k.epoch, k.rev, k.floor, floor, c.AddsOrRemovesKeys())
+		wk.owner.Consumer, wk.epoch, wk.rev, wk.checkpoint, checkpoint, c.AddsOrRemovesKeys())
 	c.Queue(&b)
 	if err := tx.SendBatch(ctx, &b).Close(); err != nil {
 		return err
@@ -136,74 +136,74 @@ func (k *worker) commit(ctx context.Context, floor int64, c *parking.Changes) er
 	if err := tx.Commit(ctx); err != nil {
 		return err
 	}
-	k.floor = floor
+	wk.checkpoint = checkpoint
 	if c.AddsOrRemovesKeys() {
-		k.rev++
+		wk.rev++
 	}
 	c.Committed(time.Now())
 	return nil
 }
 
-func (k *worker) mustCommit(floor int64, c *parking.Changes) {
-	k.w.t.Helper()
-	if err := k.commit(k.w.t.Context(), floor, c); err != nil {
-		k.w.t.Fatal(err)
+func (wk *worker) mustCommit(checkpoint int64, c *parking.Changes) {
+	wk.fx.t.Helper()
+	if err := wk.commit(wk.fx.t.Context(), checkpoint, c); err != nil {
+		wk.fx.t.Fatal(err)
 	}
 }
 
-// fenced reports whether the owner is told that what it knows is old.
-func (k *worker) fenced() bool {
-	k.w.t.Helper()
-	err := k.commit(k.w.t.Context(), k.floor, k.set.Change())
+// fenced reports whether a commit is rejected because the worker's state is stale.
+func (wk *worker) fenced() bool {
+	wk.fx.t.Helper()
+	err := wk.commit(wk.fx.t.Context(), wk.checkpoint, wk.set.Change())
 	var pg *pgconn.PgError
 	if err != nil && (!errors.As(err, &pg) || pg.Code != "DB002") {
-		k.w.t.Fatal(err)
+		wk.fx.t.Fatal(err)
 	}
 	return err != nil
 }
 
-// fail parks the sequence of an event, as its first failure.
-func (k *worker) fail(e eventstore.RecordedEvent, cause string) uuid.UUID {
-	k.w.t.Helper()
-	c := k.set.Change()
-	c.Park(k.failure(e, cause))
-	k.mustCommit(max(k.floor, e.Position.Ordinal()), c)
-	return parking.DeadLetterID(k.owner, "", e.Position)
+// fail records a permanent failure of e, which parks its key. It returns the ID of the dead letter.
+func (wk *worker) fail(e eventstore.RecordedEvent, cause string) uuid.UUID {
+	wk.fx.t.Helper()
+	c := wk.set.Change()
+	c.Park(wk.failure(e, cause))
+	wk.mustCommit(max(wk.checkpoint, e.Position.Ordinal()), c)
+	return parking.DeadLetterID(wk.owner, "", e.Position)
 }
 
-func (k *worker) failure(e eventstore.RecordedEvent, cause string) parking.Failure {
+func (wk *worker) failure(e eventstore.RecordedEvent, cause string) parking.Failure {
 	return parking.Failure{
-		Message: e, Kind: eventstore.Permanent, Handler: "orders", At: k.w.base,
+		Message: e, Kind: eventstore.Permanent, Handler: "orders", At: wk.fx.base,
 		Err: fmt.Errorf("orders: book %s: %w", e.Stream, errors.New(cause)),
 	}
 }
 
-// pass passes an event by that is behind a letter.
-func (k *worker) pass(e eventstore.RecordedEvent) {
-	k.w.t.Helper()
-	c := k.set.Change()
+// queue queues e behind the dead letter of its key.
+func (wk *worker) queue(e eventstore.RecordedEvent) {
+	wk.fx.t.Helper()
+	c := wk.set.Change()
 	c.Skip(parking.Key{PartitionKey: e.PartitionKey}, e.Position)
-	k.mustCommit(max(k.floor, e.Position.Ordinal()), c)
+	wk.mustCommit(max(wk.checkpoint, e.Position.Ordinal()), c)
 }
 
-// through moves the checkpoint without anything failing.
-func (k *worker) through(e eventstore.RecordedEvent) {
-	k.w.t.Helper()
-	k.mustCommit(e.Position.Ordinal(), k.set.Change())
+// advanceTo moves the checkpoint to e, as if all events up to it had succeeded.
+func (wk *worker) advanceTo(e eventstore.RecordedEvent) {
+	wk.fx.t.Helper()
+	wk.mustCommit(e.Position.Ordinal(), wk.set.Change())
 }
 
-// drain applies the events that are queued of a sequence, and releases it.
-func (k *worker) drain(sequence string, events ...eventstore.RecordedEvent) {
-	k.w.t.Helper()
+// drain applies the queued events of a partition key, and releases the key.
+func (wk *worker) drain(sequence string, events ...eventstore.RecordedEvent) {
+	wk.fx.t.Helper()
 	key := parking.Key{PartitionKey: sequence}
 	for _, e := range events {
-		c := k.set.Change()
+		c := wk.set.Change()
 		c.Advance(key, e.Position, 1)
-		k.mustCommit(k.floor, c)
+		wk.mustCommit(wk.checkpoint, c)
 	}
-	c := k.set.Change()
+	c := wk.set.Change()
 	c.Release(key)
-	k.mustCommit(k.floor, c)
+	wk.mustCommit(wk.checkpoint, c)
 }
 
 func wantRefused(t testing.TB, err error, parts ...string) {
@@ -213,7 +213,7 @@ func wantRefused(t testing.TB, err error, parts ...string) {
 	}
 	var r *RefusedError
 	if !errors.As(err, &r) || r.What == "" {
-		t.Errorf("%v has no facts", err)
+		t.Errorf("got %v, want a RefusedError that names the operation", err)
 	}
 	wantText(t, err.Error(), parts...)
 }
@@ -227,27 +227,27 @@ func wantText(t testing.TB, text string, parts ...string) {
 	}
 }
 
-// appendKeyed stores the first event of a stream that shares a partition key.
-func (w *world) appendKeyed(category, id, key string) eventstore.RecordedEvent {
-	w.t.Helper()
+// appendKeyed appends the first event of a stream, with an explicit partition key.
+func (fx *fixture) appendKeyed(category, id, key string) eventstore.RecordedEvent {
+	fx.t.Helper()
 	s := eventstore.NewStreamID(category, id)
 	write := eventstore.To(s, eventstore.NoStream, eventstore.EventData{Type: "order.line", Data: []byte("x")})
 	write.PartitionKey = key
-	if _, err := w.store.Append(w.t.Context(), write); err != nil {
-		w.t.Fatal(err)
+	if _, err := fx.store.Append(fx.t.Context(), write); err != nil {
+		fx.t.Fatal(err)
 	}
-	for e, err := range w.store.ReadStream(w.t.Context(), s, eventstore.Range{}) {
+	for e, err := range fx.store.ReadStream(fx.t.Context(), s, eventstore.Range{}) {
 		if err != nil {
-			w.t.Fatal(err)
+			fx.t.Fatal(err)
 		}
 		return e
 	}
-	w.t.Fatal("nothing was stored")
+	fx.t.Fatal("nothing was stored")
 	return eventstore.RecordedEvent{}
 }
 
-// until waits for a condition of the database.
-func (w *world) until(what, sql string, args ...any) {
-	w.t.Helper()
-	livetest.Until(w.t, w.pool, what, sql, args...)
+// waitUntil waits until a query returns true.
+func (fx *fixture) waitUntil(what, sql string, args ...any) {
+	fx.t.Helper()
+	livetest.Until(fx.t, fx.pool, what, sql, args...)
 }
