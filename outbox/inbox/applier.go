@@ -10,33 +10,34 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
-// applier runs the handler.
+// applier implements [consumer.Applier] by calling the inbox's handler.
 type applier struct {
 	in     *Inbox
 	handle Handler
 }
 
-// Relaxed implements [consumer.Applier]: what is acknowledged must not be lost by the database.
+// Relaxed returns false: commits must be durable, because the broker does not redeliver acknowledged messages.
 func (a *applier) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
 func (a *applier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	for i, e := range events {
-		if e.Type == typeForeign { // a letter, which somebody wants tried again
-			return nil, &consumer.EventError{Index: i, Err: &UnreadableError{Message: e.ID.String(), Err: errors.New("it cannot be read, and trying again does not help: discard it")}}
+		if e.Type == typeUnreadable { // an operator has redriven the dead letter of an unreadable message
+			return nil, &consumer.EventError{Index: i, Err: &UnreadableError{Message: e.ID.String(), Err: errors.New("the message is unreadable, so a redrive cannot succeed: discard it")}}
 		}
 	}
-	p := &plan{a: a, events: events}
+	p := &plan{applier: a, events: events}
 	if a.in.cfg.Mode == Latest {
 		return p.latest()
 	}
 	return p, nil
 }
 
+// plan calls the handler for each message of a batch.
 type plan struct {
 	consumer.Spans
-	a      *applier
-	events []eventstore.RecordedEvent
+	applier *applier
+	events  []eventstore.RecordedEvent
 }
 
 // Load implements [consumer.Plan].
@@ -46,23 +47,24 @@ func (p *plan) Load(*pgx.Batch) {}
 func (p *plan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 	guarded := consumer.Guard(tx)
 	for i := range p.events {
-		if err := p.run(ctx, tx, guarded, i); err != nil {
+		if err := p.handleMessage(ctx, tx, guarded, i); err != nil {
 			return &consumer.EventError{Index: i, Err: err}
 		}
 	}
 	return nil
 }
 
-func (p *plan) run(ctx context.Context, tx, guarded pgx.Tx, i int) (err error) {
+// handleMessage calls the handler for the message at index i, and converts a panic into an error.
+func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			err = consumer.Panicked("inbox: the handler of "+p.a.in.ref.Name, r)
+			err = consumer.Panicked("inbox: the handler of "+p.applier.in.ref.Name, r)
 		}
 	}()
-	if err := p.a.handle(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.a.in.cfg.Topic}); err != nil {
+	if err := p.applier.handle(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.applier.in.cfg.Topic}); err != nil {
 		return err
 	}
 	return consumer.CheckOpen(tx)

@@ -14,19 +14,21 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// crashMessages is how many messages the children get. Some are lost at first, some set aside by their relay.
+// crashMessages is the number of messages in a crash test.
 const crashMessages = 120
 
-// crashLog is what the children's broker brings, always from the beginning: its acknowledgements died with the process.
-func crashLog(what string) (want []*sent, first, second []*message.Message) {
+// crashLog returns the expected messages of a scenario, and the two rounds in which the broker delivers them. In "gaps"
+// some messages are delayed to the second round. In "skips" one key is blocked at the relay and then redriven. Each
+// child process receives all messages again.
+func crashLog(scenario string) (want []*logEntry, first, second []*message.Message) {
 	p := newPublisher(8)
 	p.epoch = uuid.MustParse("0d9f6a0e-7f3c-4a7a-9a53-0f5c6d2f7f10")
-	want = p.several(crashMessages, func(i int) int { return i * i % 17 })
+	want = p.nextN(crashMessages, func(i int) int { return i * i % 17 })
 	for i, m := range want {
 		switch {
-		case what == "gaps" && i%20 == 7:
+		case scenario == "gaps" && i%20 == 7:
 			second = append(second, m.event())
-		case what == "skips" && m.key == want[3].key:
+		case scenario == "skips" && m.key == want[3].key:
 			first = append(first, m.skip())
 			second = append(second, m.skip(), m.redriven())
 		default:
@@ -36,8 +38,8 @@ func crashLog(what string) (want []*sent, first, second []*message.Message) {
 	return want, first, second
 }
 
-// child runs an inbox over crashLog in the process of a crash test.
-func child(ctx context.Context, c livetest.Worker) error {
+// runChild runs an inbox over crashLog, in the child process of a crash test.
+func runChild(ctx context.Context, c livetest.Worker) error {
 	b := newBroker(4)
 	_, first, second := crashLog(c.Role)
 	b.send(first...)
@@ -46,7 +48,7 @@ func child(ctx context.Context, c livetest.Worker) error {
 	reached := livetest.SignalAt(c.At)
 	run.probe = reached
 	in, err := New(c.Pool, b, run, func(ctx context.Context, tx pgx.Tx, m Message) error {
-		err := write(ctx, tx, m)
+		err := recordMessage(ctx, tx, m)
 		reached("handled")
 		return err
 	})
@@ -57,66 +59,67 @@ func child(ctx context.Context, c livetest.Worker) error {
 	return in.Run(ctx)
 }
 
-func (w *world) spawn(t *testing.T, what, at string) *livetest.Process {
+func (fx *fixture) spawn(t *testing.T, scenario, at string) *livetest.Process {
 	t.Helper()
-	return livetest.Spawn(t, livetest.Child{DB: w.pool, Role: what, At: at})
+	return livetest.Spawn(t, livetest.Child{DB: fx.pool, Role: scenario, At: at})
 }
 
-// R-OB10: killed at every place where it hurts, again and again. Effect and mark are committed together, or neither is.
-func TestKilledAtEveryPlace(t *testing.T) {
+// The process is killed repeatedly at each critical point. The handler's writes and the checkpoint must commit
+// together.
+func TestCrashAtEveryPoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	deaths := 3
+	kills := 3
 	if testscale.Factor() < 1 {
-		deaths = 2
+		kills = 2
 	}
-	for _, what := range []string{"plain", "gaps", "skips"} {
-		for _, place := range []string{"taken", "handled", "applied", "committed"} {
-			if what != "plain" && place != "applied" && place != "committed" { // nothing but messages is handled there
+	for _, scenario := range []string{"plain", "gaps", "skips"} {
+		for _, point := range []string{"taken", "handled", "applied", "committed"} {
+			if scenario != "plain" && point != "applied" && point != "committed" { // the scenarios differ only at these two points
 				continue
 			}
-			t.Run(what+" "+place, func(t *testing.T) {
+			t.Run(scenario+" "+point, func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t)
-				for death := range deaths {
-					n := 1 + 3*death
-					if place == "taken" {
+				fx := newFixture(t)
+				for kill := range kills {
+					n := 1 + 3*kill
+					if point == "taken" {
 						n = 1
 					}
-					w.spawn(t, what, fmt.Sprintf("%s:%d:kill", place, n)).Wait()
+					fx.spawn(t, scenario, fmt.Sprintf("%s:%d:kill", point, n)).Wait()
 				}
-				defer w.spawn(t, what, "").Kill()
-				want, _, _ := crashLog(what)
-				w.exact(want)
+				defer fx.spawn(t, scenario, "").Kill()
+				want, _, _ := crashLog(scenario)
+				fx.wantExactly(want)
 			})
 		}
 	}
 }
 
-// The connection of the owner is ended within a handler and before a commit: nothing is lost or done twice.
-func TestConnectionsAreEnded(t *testing.T) {
+// The worker's connection is repeatedly terminated inside the handler. No message is lost or applied twice.
+func TestTerminatedConnections(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.broker.lanes = 3
-	cfg := w.config()
+	fx := newFixture(t)
+	fx.broker.prefetch = 3
+	cfg := fx.config()
 	cfg.BatchSize = 9
-	visits := 0
+	calls := 0
 	end := func(ctx context.Context, tx pgx.Tx) {
-		if visits++; visits%40 == 7 {
-			_, _ = tx.Exec(ctx, "SELECT pg_terminate_backend(pg_backend_pid())") // it has no time to answer
+		if calls++; calls%40 == 7 {
+			_, _ = tx.Exec(ctx, "SELECT pg_terminate_backend(pg_backend_pid())") // always fails, because it ends its own connection
 		}
 	}
-	in := w.inbox(cfg, func(ctx context.Context, tx pgx.Tx, m Message) error {
+	in := fx.inbox(cfg, func(ctx context.Context, tx pgx.Tx, m Message) error {
 		end(ctx, tx)
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	})
-	w.start(in)
-	want := w.pub.several(200, func(i int) int { return i % 13 })
-	w.broker.send(events(want)...)
-	w.exact(want)
-	w.drained()
-	if visits < len(want)+2 {
-		t.Errorf("%d visits: no connection was ended", visits)
+	fx.start(in)
+	want := fx.pub.nextN(200, func(i int) int { return i % 13 })
+	fx.broker.send(events(want)...)
+	fx.wantExactly(want)
+	fx.waitAcked()
+	if calls < len(want)+2 {
+		t.Errorf("got only %d handler calls, want retries after terminated connections", calls)
 	}
 }

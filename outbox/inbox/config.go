@@ -22,90 +22,93 @@ const (
 	maxSubscriptions  = 256
 )
 
-// Mode says what an inbox does with the order of messages.
+// Mode determines how an inbox orders messages.
 type Mode int
 
 const (
-	// Chain: every message takes effect once, in the order of its partition; what is missing is waited for.
+	// Chain applies every message once, in the order of its partition, and waits for missing messages.
 	Chain Mode = iota
-	// Latest: messages carry the whole state of what they are about, and a version. One that is older than what took effect
-	// last, or as old, is ignored; nothing is waited for, and nothing is missed for longer than until the next.
-	// A message that is still missing after Config.GapAfter is logged.
+	// Latest is for messages that carry the complete state of an entity, with a version. The inbox applies a message
+	// only if its version is higher than the last one applied. It never waits for a missing message, because the
+	// entity's next version replaces it. A message that is still missing after Config.GapAfter is logged.
 	Latest
 )
 
-// Start says where an inbox begins that has never applied anything.
+// Start is the start position of an inbox that has not applied any message yet.
 type Start int
 
 const (
-	// AtBeginning: with the first message of the topic. What the broker no longer has is missing then, and shows as a gap.
+	// AtBeginning starts at the topic's first message. Messages that the broker no longer has appear as a gap.
 	AtBeginning Start = iota
-	// AtHead: each partition with its first head message (see package outbox), or with its first message that was recorded
-	// after the inbox was installed or last resumed from a stop, whichever arrives first. Earlier messages are never
-	// applied. The times compared are those of the two databases' clocks.
+	// AtHead starts each partition at its first head message (see package outbox), or at its first message that was
+	// recorded after the inbox was installed or last resumed from a stop, whichever arrives first. Earlier messages are
+	// never applied. The comparison uses the clocks of both databases.
 	AtHead
 )
 
-// Config sets up an [Inbox]. Name and Topic are needed.
+// Config configures an [Inbox]. Name and Topic are required.
 type Config struct {
-	// Schema is where the tables of Daybook are in the inbox's own database. Default "daybook".
+	// Schema is the PostgreSQL schema of Daybook's tables in the inbox's own database. Default "daybook".
 	Schema string
-	// Name names the consumer, for leases and operators; 1 to 200 bytes without control characters.
+	// Name identifies the inbox in leases and operator tools. It has 1 to 200 bytes and no control characters.
 	Name string
-	// Version, from 1: another one begins anew. Default 1.
+	// Version is the inbox's version. A new version starts without checkpoints. Default 1.
 	Version int
-	// Topic is what is subscribed to and followed.
+	// Topic is the topic to consume.
 	Topic string
-	// Partitions is how many the publishing store has, which was chosen when that was installed. Default 64.
+	// Partitions must equal the number of partitions of the publishing store, which is fixed when that store is
+	// installed. Messages do not carry this number. Default 64.
 	Partitions int
 	// Mode is Chain or Latest. Default Chain.
 	Mode Mode
-	// Latest tells, in mode Latest, what a message is about and which version it has of that. Default: the stream of an event
-	// and its version there, and the partition key of what is no event and its position. An error is a failure of the message.
+	// Latest returns the entity key and version of a message, in mode [Latest]. An error counts as a failure of the
+	// message. The default is the stream and stream version for an event, and the partition key and position for any
+	// other message.
 	Latest func(Message) (key string, version int64, err error)
-	// StartAt says where an inbox begins that has never applied anything. Default [AtBeginning].
+	// StartAt is the start position of a new inbox. Default [AtBeginning].
 	StartAt Start
-	// Subscriptions is how many times the topic is subscribed to. Subscribers hand over one message of a subscription at a
-	// time, so that this is how many a transaction can apply. More of them bring the messages out of order, which is put
-	// right. Default 1.
+	// Subscriptions is the number of concurrent subscriptions to the topic. A subscription delivers its next message
+	// only after the previous one is committed, so more subscriptions allow larger transactions, as several broker
+	// partitions do. The inbox restores the order of their messages. Default 1.
 	Subscriptions int
-	// HoldFor is how long a message that came before its predecessor waits in memory. Then it is stored in the database
-	// and acknowledged, so that a broker that waits for that can bring the predecessor. Default 200 ms.
+	// HoldFor is how long a message that arrives before its predecessor waits in memory. The inbox then stores and
+	// acknowledges it, because the broker may deliver nothing else until then. From that moment the inbox's database
+	// may hold the only copy, so back it up. Default 200 ms.
 	HoldFor time.Duration
-	// HoldAtMost is how many of them wait in memory, at most; what is more is stored at once. Default 1,000.
+	// HoldAtMost is the maximum number of early messages in memory. Above it, they are stored at once. Default 1,000.
 	HoldAtMost int
-	// GapAfter is how long a gap may last before the inbox raises the alarm: Health is not ready, with a line in the log
-	// and a call of the Observer. Default 10 s.
+	// GapAfter is how long a gap may last before the inbox logs it, reports a [*GapError] to the Observer and becomes
+	// not ready. Default 10 s.
 	GapAfter time.Duration
 
-	// Lease is how long a process that fell silent keeps the others from taking over. Default 10 s.
+	// Lease is how long other processes wait before they take over from an unresponsive one. Default 10 s.
 	Lease time.Duration
-	// BatchSize is the greatest number of messages of one transaction. Default 500.
+	// BatchSize is the maximum number of messages per transaction. Default 500.
 	BatchSize int
-	// Attempts, RetryBase and RetryCap say how often a message that fails is tried, and how long the pauses are: see package
-	// projection. Defaults 5, 1 s, 60 s.
+	// Attempts is how often a failing message is tried before it is parked. RetryBase and RetryCap are the initial and
+	// maximum delay between attempts; see package projection. Defaults 5, 1 s and 60 s.
 	Attempts  int
 	RetryBase time.Duration
 	RetryCap  time.Duration
-	// Classify judges what the handler returned. Default: everything is transient.
+	// Classify classifies the handler's errors. By default all errors are transient.
 	Classify eventstore.Classifier
-	// MaxParked is how many partition keys may be set aside; before the next failing message the inbox stops: the handler is
-	// broken then, and not the messages. Each message that cannot be read counts like a key. Default 10,000.
+	// MaxParked is the maximum number of blocked partition keys. The inbox stops instead of blocking another, because
+	// so many failures suggest a broken handler. Each unreadable message counts as one key. Default 10,000.
 	MaxParked int
-	// Timeout is how long handlers may take for one transaction. Then the context that they got ends, and they have failed; when
-	// they ignore that too, they are left, and everything else goes on. Messages that took too long together are tried again
-	// one by one. Health says which handlers still run. Default 30 s.
+	// Timeout limits the time that the handler calls of one transaction may take. When it expires, their context is
+	// cancelled and the attempt fails. The messages of a batch that timed out are retried one at a time. A handler that
+	// ignores the cancellation is abandoned, and [Inbox.Health] reports it until it returns. Default 30 s.
 	Timeout time.Duration
-	// Clock says what time it is, for pauses and gaps. Default time.Now.
+	// Clock returns the current time, for retry delays and gaps. Default time.Now.
 	Clock func() time.Time
-	// Logger gets a line per change of state, never one per message. Default: none.
-	// Besides there are one for each sequence that is parked, or released after that, and one for where a panic came from:
-	// at most ten of a kind in a second, and one that counts what was left out.
+	// Logger receives a record for each change of state, never for each message. It also receives parked and released
+	// keys and the stack traces of panics, limited to ten of each kind per second plus a count of the suppressed
+	// records. By default nothing is logged.
 	Logger *slog.Logger
-	// Observer is told of each batch, failure and gap. Default: none.
+	// Observer is notified of each batch, failure and gap. Default: none.
 	Observer eventstore.Observer
 
-	probe func(place string)
+	probe func(point string) // called at named points of the worker, for crash tests
 }
 
 func (c Config) validate(f *service.ConfigErrors) {
@@ -114,15 +117,15 @@ func (c Config) validate(f *service.ConfigErrors) {
 	err := eventstore.Route{Topic: c.Topic}.Validate()
 	f.Require(err == nil, "Config.Topic: %w", err)
 	f.Require(c.Partitions >= 0 && c.Partitions <= maxPartitions,
-		"Config.Partitions: %d: must be what the publishing store was installed with, 1 to %d, or 0 for %d", c.Partitions, maxPartitions, defaultPartitions)
+		"Config.Partitions: %d: must match the publishing store, 1 to %d, or 0 for %d", c.Partitions, maxPartitions, defaultPartitions)
 	f.Require(c.Mode == Chain || c.Mode == Latest, "Config.Mode: %d: use Chain or Latest", c.Mode)
-	f.Require(c.Latest == nil || c.Mode == Latest, "Config.Latest: is set, and Mode is Chain: set Mode: inbox.Latest, or leave it out")
+	f.Require(c.Latest == nil || c.Mode == Latest, "Config.Latest: requires Mode: inbox.Latest: set the mode, or remove the function")
 	f.Require(c.StartAt == AtBeginning || c.StartAt == AtHead, "Config.StartAt: %d: use AtBeginning or AtHead", c.StartAt)
 	service.InRange(f, "Config.Subscriptions", c.Subscriptions, 1, maxSubscriptions, 1)
 	service.NonNegative(f, "Config.HoldFor", c.HoldFor, defaultHoldFor)
 	service.InRange(f, "Config.HoldAtMost", c.HoldAtMost, 1, maxHoldAtMost, defaultHoldAtMost)
 	service.NonNegative(f, "Config.GapAfter", c.GapAfter, defaultGapAfter)
-	err = c.inner(nil).Validate()
+	err = c.workerConfig(nil).Validate()
 	f.Require(err == nil, "%w", err)
 }
 

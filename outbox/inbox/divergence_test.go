@@ -13,32 +13,32 @@ func TestLostMessagesStopTheInbox(t *testing.T) {
 	for name, mode := range map[string]Mode{"chain": Chain, "latest": Latest} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			w.broker.lanes = 1
-			cfg := w.config()
+			fx := newFixture(t)
+			fx.broker.prefetch = 1
+			cfg := fx.config()
 			cfg.Mode = mode
-			survived, lost := w.pub.next(1), w.pub.next(1)
-			stop := w.start(w.inbox(cfg, write))
-			w.broker.send(survived.event(), lost.event())
-			w.drained()
+			survived, lost := fx.pub.next(1), fx.pub.next(1)
+			stop := fx.start(fx.inbox(cfg, recordMessage))
+			fx.broker.send(survived.event(), lost.event())
+			fx.waitAcked()
 			stop()
 
 			replacement := *lost // the same predecessor and stream version
 			replacement.position += 10_000_000
-			in := w.inbox(cfg, write)
-			stop = w.start(in)
-			w.broker.send(replacement.event())
-			w.eventually("the inbox stops", func() bool {
+			in := fx.inbox(cfg, recordMessage)
+			stop = fx.start(in)
+			fx.broker.send(replacement.event())
+			fx.eventually("the inbox stops", func() bool {
 				h := in.Health(t.Context())
 				return !h.Ready && strings.Contains(h.Reason, "AcceptLoss")
 			})
 			stop()
 
-			if err := AcceptLoss(t.Context(), w.pool, Ref{Name: cfg.Name}, By{Actor: "operator", Reason: "failover"}); err != nil {
+			if err := AcceptLoss(t.Context(), fx.pool, Ref{Name: cfg.Name}, By{Actor: "operator", Reason: "failover"}); err != nil {
 				t.Fatal(err)
 			}
-			w.start(w.inbox(cfg, write))
-			w.applied(3)
+			fx.start(fx.inbox(cfg, recordMessage))
+			fx.waitApplied(3)
 		})
 	}
 }

@@ -10,42 +10,42 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// hold keeps a message that came before its predecessor.
-func (d *feed) hold(it *item) {
-	d.waiting += len(it.deliveries)
-	d.early[it.Partition].add(it)
+// hold buffers a message that arrived before its predecessor.
+func (f *feed) hold(it *item) {
+	f.earlyCount += len(it.deliveries)
+	f.early[it.Partition].add(it)
 }
 
-// resume judges what one partition holds in memory, as far as nothing is missing any more and the step has room.
-func (d *feed) resume(ctx context.Context, s *step, partition int) error {
-	for d.begun[partition] && !s.full {
-		it := d.early[partition].next(d.read[partition])
+// resume routes the buffered messages of a partition, until it reaches a gap or the step is full.
+func (f *feed) resume(ctx context.Context, s *step, partition int) error {
+	for f.started[partition] && !s.full {
+		it := f.early[partition].popReady(f.read[partition])
 		if it == nil {
 			return nil
 		}
-		d.waiting -= len(it.deliveries)
-		switch done, err := d.place(ctx, s, it); {
-		case err != nil || done == later:
-			d.hold(it)
+		f.earlyCount -= len(it.deliveries)
+		switch result, err := f.route(ctx, s, it); {
+		case err != nil || result == postponed:
+			f.hold(it)
 			s.full = true
 			return err
-		case done == held: // it waits for its marker
+		case result == held: // a redriven message is waiting for its skip marker
 			return nil
 		}
 	}
 	return nil
 }
 
-// resumeAll does so in all partitions, and reads what is stored where that is next.
-func (d *feed) resumeAll(ctx context.Context, s *step) error {
-	for p := range d.early {
-		if len(d.early[p]) > 0 {
-			if err := d.resume(ctx, s, p); err != nil {
+// resumeAll routes the buffered and stored messages whose predecessors have arrived, in all partitions.
+func (f *feed) resumeAll(ctx context.Context, s *step) error {
+	for p := range f.early {
+		if len(f.early[p]) > 0 {
+			if err := f.resume(ctx, s, p); err != nil {
 				return err
 			}
 		}
-		for g := d.gaps[p]; g != nil && !s.full && !g.previous.After(d.read[p]); g = d.gaps[p] {
-			if again, err := d.resumeStored(ctx, s, p); err != nil || !again {
+		for g := f.gaps[p]; g != nil && !s.full && !g.previous.After(f.read[p]); g = f.gaps[p] {
+			if more, err := f.resumeStored(ctx, s, p); err != nil || !more {
 				return err
 			}
 		}
@@ -53,29 +53,30 @@ func (d *feed) resumeAll(ctx context.Context, s *step) error {
 	return nil
 }
 
-// resumeStored judges a page of what is stored of one partition. It reports false when the rest is for the next step.
-func (d *feed) resumeStored(ctx context.Context, s *step, partition int) (bool, error) {
-	page, err := d.in.readStored(ctx, d.db, partition, d.read[partition], d.f.Limit)
+// resumeStored routes one page of a partition's stored messages. It reports false if the rest must wait for the next
+// step.
+func (f *feed) resumeStored(ctx context.Context, s *step, partition int) (bool, error) {
+	page, err := f.in.readStored(ctx, f.db, partition, f.read[partition], f.follower.Limit)
 	if err != nil {
 		return false, err
 	}
-	if len(page) == 0 { // the last of them is applied
-		delete(d.gaps, partition)
-		d.stale[partition] = true
+	if len(page) == 0 { // all stored messages have been routed
+		delete(f.gaps, partition)
+		f.stale[partition] = true
 		return true, nil
 	}
 	for _, it := range page {
-		d.gaps[partition] = &storedGap{first: it.Position, previous: it.Previous, since: it.since}
-		if it.Previous.After(d.read[partition]) {
+		f.gaps[partition] = &storedGap{first: it.Position, previous: it.Previous, since: it.since}
+		if it.Previous.After(f.read[partition]) {
 			return true, nil
 		}
 		if s.full {
 			return false, nil
 		}
-		switch done, err := d.place(ctx, s, it); {
+		switch result, err := f.route(ctx, s, it); {
 		case err != nil:
 			return false, err
-		case done == later:
+		case result == postponed:
 			s.full = true
 			return false, nil
 		}
@@ -83,85 +84,89 @@ func (d *feed) resumeStored(ctx context.Context, s *step, partition int) (bool, 
 	return true, nil
 }
 
-// spill stores what has waited for long enough, or is too much, so that the broker may bring what it waits for.
-func (d *feed) spill(s *step) {
-	now := d.in.now()
-	crowded := d.waiting > d.in.cfg.HoldAtMost || d.earlyBytes() >= pagesize.BufferBytes
-	for p := range d.early {
-		if len(d.early[p]) == 0 || !crowded && d.gaps[p] == nil && now.Sub(d.early[p].oldest()) < d.in.cfg.HoldFor {
+// spill moves buffered messages to the database after Config.HoldFor, when the buffer is full, or when their partition
+// already has stored messages. They can then be acknowledged, which lets the broker deliver their predecessors.
+func (f *feed) spill(s *step) {
+	now := f.in.now()
+	bufferFull := f.earlyCount > f.in.cfg.HoldAtMost || f.earlyBytes() >= pagesize.BufferBytes
+	for p := range f.early {
+		if len(f.early[p]) == 0 || !bufferFull && f.gaps[p] == nil && now.Sub(f.early[p].oldest()) < f.in.cfg.HoldFor {
 			continue
 		}
-		if !d.begun[p] && d.beginWithRecent(p) {
+		if !f.started[p] && f.startAtRecent(p) {
 			continue // the next step resumes the partition
 		}
-		rest := d.early[p]
-		d.early[p] = nil
+		rest := f.early[p]
+		f.early[p] = nil
 		for _, it := range rest {
-			d.waiting -= len(it.deliveries)
+			f.earlyCount -= len(it.deliveries)
 			switch {
-			case !d.begun[p]: // before the beginning
-				d.handed = append(d.handed, it.deliveries...)
-			case !it.Previous.After(d.read[p]): // its marker is lost: it stands for itself
-				it.patient = true
-				d.pending = append(d.pending, it)
+			case !f.started[p]: // it precedes the partition's start position
+				f.unacked = append(f.unacked, it.deliveries...)
+			case !it.Previous.After(f.read[p]): // a redriven message whose skip marker was lost
+				it.overdue = true
+				f.pending = append(f.pending, it)
 			default:
-				d.store(s, it)
+				f.store(s, it)
 			}
 		}
 	}
 }
 
-func (d *feed) store(s *step, it *item) {
-	s.queue = append(s.queue, func(b *pgx.Batch) { d.in.queueStore(b, it) })
-	d.handed = append(d.handed, it.deliveries...)
-	d.in.state.stored.Add(1)
+// store adds an early message to the step as a gap row.
+func (f *feed) store(s *step, it *item) {
+	s.queue = append(s.queue, func(b *pgx.Batch) { f.in.queueStore(b, it) })
+	f.unacked = append(f.unacked, it.deliveries...)
+	f.in.state.stored.Add(1)
 	p := it.Partition
-	if g := d.gaps[p]; g == nil {
-		d.gaps[p] = &storedGap{first: it.Position, previous: it.Previous, since: it.since}
+	if g := f.gaps[p]; g == nil {
+		f.gaps[p] = &storedGap{first: it.Position, previous: it.Previous, since: it.since}
 	} else if it.Position.Before(g.first) {
 		g.first, g.previous = it.Position, it.Previous
 	}
 }
 
-// due is when something is to be stored, or the alarm to be raised; zero when nothing waits.
-func (d *feed) due() (due time.Time) {
-	for _, h := range d.early {
+// nextDeadline returns the next time at which a buffered message must be stored or a gap reported. It is zero if there
+// is none.
+func (f *feed) nextDeadline() (due time.Time) {
+	for _, h := range f.early {
 		if len(h) > 0 {
-			due = backoff.Earliest(due, h.oldest().Add(d.in.cfg.HoldFor))
+			due = backoff.Earliest(due, h.oldest().Add(f.in.cfg.HoldFor))
 		}
 	}
-	for _, g := range d.gaps {
-		// Not the current time: an alarm that fell due since the last report has yet to be raised.
-		if at := g.since.Add(d.in.cfg.GapAfter); at.After(d.reported) {
+	for _, g := range f.gaps {
+		// Compare with the last report, not with the current time: a gap that became due in between must still be
+		// reported.
+		if at := g.since.Add(f.in.cfg.GapAfter); at.After(f.reportedAt) {
 			due = backoff.Earliest(due, at)
 		}
 	}
-	if len(d.missed) > 0 {
-		due = backoff.Earliest(due, d.missed[0].since.Add(d.in.cfg.GapAfter))
+	if len(f.missed) > 0 {
+		due = backoff.Earliest(due, f.missed[0].since.Add(f.in.cfg.GapAfter))
 	}
 	return due
 }
 
-// report tells which gaps have lasted for too long.
-func (d *feed) report() {
+// reportGaps reports the gaps that have lasted for Config.GapAfter.
+func (f *feed) reportGaps() {
 	var gaps []Gap
-	now := d.in.now()
-	d.reported = now
-	d.reportMissed(now)
-	for p := range d.early {
-		g := Gap{Partition: p, Applied: d.read[p]}
-		if stored := d.gaps[p]; stored != nil {
+	now := f.in.now()
+	f.reportedAt = now
+	f.reportMissed(now)
+	for p := range f.early {
+		g := Gap{Partition: p, Applied: f.read[p]}
+		if stored := f.gaps[p]; stored != nil {
 			g.Missing, g.Since = stored.previous, stored.since
 		}
-		if h := d.early[p]; d.begun[p] && len(h) > 0 {
+		if h := f.early[p]; f.started[p] && len(h) > 0 {
 			g.Since = backoff.Earliest(g.Since, h.oldest())
 			if g.Missing.IsZero() || h[0].Previous.Before(g.Missing) {
 				g.Missing = h[0].Previous
 			}
 		}
-		if !g.Since.IsZero() && now.Sub(g.Since) >= d.in.cfg.GapAfter && g.Missing.After(g.Applied) {
+		if !g.Since.IsZero() && now.Sub(g.Since) >= f.in.cfg.GapAfter && g.Missing.After(g.Applied) {
 			gaps = append(gaps, g)
 		}
 	}
-	d.in.report(gaps)
+	f.in.setGaps(gaps)
 }

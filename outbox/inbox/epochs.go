@@ -13,19 +13,21 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// epochs are the histories of the publishing store that an inbox knows, as they stand in the record of what it follows:
-// "topic ledger, epoch <uuid>, before <uuid> <uuid>".
+// epochs are the current and earlier histories of the publishing store. They are stored in the consumer's source
+// record, in the form "topic ledger, epoch <uuid>, before <uuid> <uuid>". Released binaries parse that form, so it must
+// not change.
 type epochs struct {
 	current uuid.UUID // zero until the first message
 	earlier []uuid.UUID
 }
 
-func (e epochs) record(carries string) string {
+// record returns the source record for a source name such as "topic ledger".
+func (e epochs) record(sourceName string) string {
 	if e.current == uuid.Nil {
-		return carries
+		return sourceName
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "%s, epoch %s", carries, e.current)
+	fmt.Fprintf(&text, "%s, epoch %s", sourceName, e.current)
 	for i, one := range e.earlier {
 		if i == 0 {
 			text.WriteString(", before")
@@ -35,8 +37,9 @@ func (e epochs) record(carries string) string {
 	return text.String()
 }
 
-// cutRecord splits a record behind the name of the topic, which has no control characters, but may have anything else.
-func cutRecord(record string) (carries string) {
+// sourceNameOf returns a source record without its epochs. It searches from the end, because a topic may contain the
+// separator.
+func sourceNameOf(record string) (sourceName string) {
 	if at := strings.LastIndex(record, recordEpoch); at >= 0 {
 		return record[:at]
 	}
@@ -48,9 +51,11 @@ const (
 	recordEarlier = ", before "
 )
 
-func parseRecord(carries, record string) (epochs, bool) {
+// parseRecord returns the epochs of a source record. It reports false if the record is malformed or has another source
+// name.
+func parseRecord(sourceName, record string) (epochs, bool) {
 	var e epochs
-	rest, ok := strings.CutPrefix(record, carries)
+	rest, ok := strings.CutPrefix(record, sourceName)
 	if !ok || rest == "" {
 		return e, ok
 	}
@@ -73,54 +78,55 @@ func parseRecord(carries, record string) (epochs, bool) {
 	return e, true
 }
 
-// ours says whether a message is to be judged. What cannot be read is written down in the step, and what is of an earlier
-// history passed by.
-func (d *feed) ours(ctx context.Context, s *step, it *item) (bool, error) {
-	one, in := it.deliveries[0], d.in
+// screen reports whether a message is valid and belongs to the current epoch. It adds an unreadable message to the step
+// as a dead letter, and ignores a message of an earlier epoch. An unknown epoch stops the inbox.
+func (f *feed) screen(ctx context.Context, s *step, it *item) (bool, error) {
+	one, in := it.deliveries[0], f.in
 	switch {
 	case one.err != nil:
-		d.foreign(s, one, one.err)
+		f.parkUnreadable(s, one, one.err)
 		return false, nil
 	case it.Topic != in.cfg.Topic:
-		d.foreign(s, one, fmt.Errorf("inbox: it says that it is of topic %q, and came on %q", it.Topic, in.cfg.Topic))
+		f.parkUnreadable(s, one, fmt.Errorf("inbox: the topic header is %q, but the message arrived on %q", it.Topic, in.cfg.Topic))
 		return false, nil
-	case len(it.PartitionKey) > maxKey:
-		d.foreign(s, one, fmt.Errorf("inbox: its partition key has %d bytes, more than a relay sends", len(it.PartitionKey)))
+	case len(it.PartitionKey) > maxKeyBytes:
+		f.parkUnreadable(s, one, fmt.Errorf("inbox: the partition key has %d bytes, more than a relay allows", len(it.PartitionKey)))
 		return false, nil
 	case it.Epoch == in.epochs.current:
 	case slices.Contains(in.epochs.earlier, it.Epoch):
 		in.state.refused.Add(1)
 		return false, nil
 	case in.epochs.current == uuid.Nil:
-		if err := d.adopt(ctx, it.Epoch); err != nil {
+		if err := f.adoptEpoch(ctx, it.Epoch); err != nil {
 			return false, err
 		}
 	default:
 		return false, consumer.Stop(&eventstore.HistoryError{
-			Reason: fmt.Sprintf("topic %q carries a message of epoch %s, and the inbox follows epoch %s", in.cfg.Topic, it.Epoch, in.epochs.current),
-			Remedy: "find out whether another store publishes on this topic, or whether the store that does was restored; if it was, " +
-				"set right what the inbox had beyond that, and let it go on with inbox.Rebase",
+			Reason: fmt.Sprintf("topic %q carries a message of epoch %s, but the inbox follows epoch %s", in.cfg.Topic, it.Epoch, in.epochs.current),
+			Remedy: "check whether another store publishes on this topic; if the publisher was restored from a backup, " +
+				"correct the effects of the messages after the restore point and call inbox.Rebase",
 		})
 	}
 	if it.Partition < 0 || it.Partition >= in.cfg.Partitions {
-		d.foreign(s, one, fmt.Errorf("inbox: it is of partition %d, and Config.Partitions is %d", it.Partition, in.cfg.Partitions))
+		f.parkUnreadable(s, one, fmt.Errorf("inbox: the message is in partition %d, but Config.Partitions is %d", it.Partition, in.cfg.Partitions))
 		return false, nil
 	}
 	return true, nil
 }
 
-// adopt records the first epoch. It is a fact that no later owner decides otherwise, so that it needs no fence.
-func (d *feed) adopt(ctx context.Context, epoch uuid.UUID) error {
-	in := d.in
-	carries := source{in}.Carries()
+// adoptEpoch stores the epoch of the inbox's first message. It needs no fence, because the compare-and-swap succeeds
+// only while no epoch is stored.
+func (f *feed) adoptEpoch(ctx context.Context, epoch uuid.UUID) error {
+	in := f.in
+	sourceName := source{in}.Carries()
 	next := epochs{current: epoch}
-	record, err := registry.SwapSource(ctx, d.db, registry.Ref(in.ref), carries, next.record(carries))
+	record, err := registry.SwapSource(ctx, f.db, registry.Ref(in.ref), sourceName, next.record(sourceName))
 	if err != nil {
 		return fmt.Errorf("inbox: record the epoch that %s follows: %w", in.ref, err)
 	}
-	known, ok := parseRecord(carries, record)
+	known, ok := parseRecord(sourceName, record)
 	if !ok || known.current != epoch {
-		return fmt.Errorf("inbox: the record of %s has changed to %q meanwhile", in.ref, record) // begin anew with it
+		return fmt.Errorf("inbox: the source record of %s was concurrently changed to %q", in.ref, record) // begin anew with it
 	}
 	in.epochs = known
 	return nil

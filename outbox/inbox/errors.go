@@ -8,64 +8,69 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
-// ShutdownError says that the handler did not return in time. Its goroutine is still there; what it does can no longer
-// commit. Its only field is
+// ShutdownError reports that the handler did not return in time during shutdown. Its goroutine is still running, but
+// its transaction can no longer commit. Make the handler respect its context. The only field is
 //
 //	Consumers []string // the inbox's name
 type ShutdownError = consumer.ShutdownError
 
-// NotInstalledError says that the tables of Daybook are not there, or older than this program.
+// NotInstalledError reports that Daybook's tables are missing from the inbox's database, or need a migration.
 type NotInstalledError struct{ Inbox, Schema string }
 
-// Error names what was looked for and the remedy.
+// Error returns the inbox, the schema and the remedy.
 func (e *NotInstalledError) Error() string {
-	return fmt.Sprintf("inbox: %q: the tables of schema %q are not there, or old: call postgres.Migrate or App.Migrate on the inbox's own database first", e.Inbox, e.Schema)
+	return fmt.Sprintf("inbox: %q: the tables of schema %q are missing or outdated: call postgres.Migrate or App.Migrate on the inbox's own database first", e.Inbox, e.Schema)
 }
 
-// ShapeError says that the consumer was registered in another way than the program has.
+// ShapeError reports that the inbox's name and version are already registered with another mode or number of
+// partitions, or as another kind of consumer. Have is the registered configuration, and Want is that of this program.
 type ShapeError struct {
 	Inbox      string
 	Version    int
 	Have, Want string
 }
 
-// Error names both shapes and the remedy.
+// Error returns both configurations and the remedy.
 func (e *ShapeError) Error() string {
-	return fmt.Sprintf("inbox: %q version %d is registered as (%s), and the program has (%s): give it its old configuration back, or raise Config.Version",
+	return fmt.Sprintf("inbox: %q version %d is registered as (%s), but configured as (%s): restore the old configuration or raise Config.Version",
 		e.Inbox, e.Version, e.Have, e.Want)
 }
 
-// Gap is what is missing of one partition.
+// Gap is a range of missing messages in one partition. The inbox detects a gap when a later message of the partition
+// arrives. To detect the loss of a partition's last message too, the publisher must send head messages; see package
+// outbox.
 type Gap struct {
 	Partition int
-	// Applied is the position up to which the partition is complete. Missing is the position of the last message that has not
-	// come: what lies behind it is stored, and waits.
+	// Applied is the position up to which the partition is complete. Missing is the position of the last missing
+	// message. The messages after it are held until the gap closes.
 	Applied, Missing eventstore.Position
-	// Since is when the first message behind the gap came.
+	// Since is when the first message after the gap arrived.
 	Since time.Time
 }
 
-// GapError is what the Observer is told when a gap has lasted for longer than Config.GapAfter.
+// GapError reports a gap that has lasted for Config.GapAfter. It is passed to the Observer, and is the reason in
+// [Inbox.Health].
 type GapError struct {
 	Inbox, Topic string
 	Gap
 }
 
-// Error names the gap and what can be done.
+// Error returns the range of the gap and the remedy.
 func (e *GapError) Error() string {
-	return fmt.Sprintf("inbox: %q waits for messages of topic %q that the broker has not brought: partition %d is complete up to position %s, "+
-		"and what lies up to %s has been missing since %s: let them be published again, or accept the gap with inbox.AcceptGap",
+	return fmt.Sprintf("inbox: %q is missing messages of topic %q in partition %d, after position %s and up to %s, since %s: "+
+		"publish them again, or call inbox.AcceptGap",
 		e.Inbox, e.Topic, e.Partition, e.Applied, e.Missing, e.Since.UTC().Format(time.RFC3339))
 }
 
-// UnreadableError is why a message that is not a relay's, or cannot be read, became a letter.
+// UnreadableError reports a message that cannot be decoded or was not published by a relay. It is passed to the
+// Observer and stored in the message's dead letter. Find the sender, or deploy a version that can read such messages.
 type UnreadableError struct {
-	// Message is its UUID, as the broker gave it.
+	// Message is the message's UUID at the broker.
 	Message string
 	Err     error
 }
 
-// Error names the message and the cause.
+// Error returns the message's UUID and the cause.
 func (e *UnreadableError) Error() string {
 	return fmt.Sprintf("inbox: message %q: %v", e.Message, e.Err)
 }

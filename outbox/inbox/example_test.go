@@ -13,9 +13,9 @@ import (
 	"github.com/daybook-go/daybook/outbox/inbox"
 )
 
-// A service that reserves stock for orders that another one publishes.
+// This inbox reserves stock for the orders that another service publishes.
 func ExampleNew() {
-	pool, err := pgxpool.New(context.Background(), "postgres://stock@127.0.0.1/stock") // connects when it is used
+	pool, err := pgxpool.New(context.Background(), "postgres://stock@127.0.0.1/stock") // connects on first use
 	if err != nil {
 		panic(err)
 	}
@@ -34,7 +34,7 @@ func ExampleNew() {
 	// Output: inbox stock v1 of orders is not running
 }
 
-// Messages that carry the whole state of an article, with a version of their own.
+// Each message carries the complete state of an article, and its version in a header.
 func ExampleNew_latest() {
 	cfg := inbox.Config{
 		Name: "articles", Topic: "articles", Mode: inbox.Latest,
@@ -49,19 +49,19 @@ func ExampleNew_latest() {
 	// Output: article-7 12 <nil>
 }
 
-// Everything that is wrong with a configuration is said at once.
+// New reports all configuration mistakes together.
 func ExampleConfig() {
 	_, err := inbox.New(nil, nil, inbox.Config{Topic: "orders", Partitions: 5000}, nil)
 	fmt.Println(err)
 	// Output:
 	// inbox: new: Config.Name: "": want 1 to 200 bytes without control characters
-	// inbox: new: Config.Partitions: 5000: must be what the publishing store was installed with, 1 to 4096, or 0 for 64
+	// inbox: new: Config.Partitions: 5000: must match the publishing store, 1 to 4096, or 0 for 64
 	// inbox: new: pool is nil: pass the pool of the inbox's own database
 	// inbox: new: subscriber is nil: pass a Watermill subscriber
-	// inbox: new: handler is nil: pass what messages do
+	// inbox: new: handler is nil: pass the function that processes messages
 }
 
-// What is done about messages of a partition of which everything up to position 20 is applied.
+// With the checkpoint at position 20, Judge drops a duplicate, applies the next message and holds an early one.
 func ExampleJudge() {
 	at := eventstore.PositionAt
 	applied := inbox.Known{Applied: at(20)}
@@ -74,16 +74,16 @@ func ExampleJudge() {
 	// early
 }
 
-// The broker was purged: an operator gives up what is missing, and where an inbox goes on after its tables were filled by
-// other means.
+// After the broker's queues were purged, an operator skips the missing messages of one inbox. The tables of a second
+// inbox were reloaded from an export, so Rebase moves it to the export's position.
 func ExampleAcceptGap() {
 	operate := func(ctx context.Context, pool *pgxpool.Pool) error {
-		by := inbox.By{Actor: "ann", Reason: "the queue was purged, see incident 12"}
+		by := inbox.By{Actor: "ops", Reason: "the queue was purged"}
 		from, upTo, err := inbox.AcceptGap(ctx, pool, inbox.Ref{Name: "stock"}, 7, by)
 		if err != nil {
 			return err
 		}
-		fmt.Println("nothing comes any more between", from, "and", upTo)
+		fmt.Println("skipped the messages after", from, "up to", upTo)
 		return inbox.Rebase(ctx, pool, inbox.Ref{Name: "articles"}, inbox.Base{
 			Partition: inbox.AllPartitions, Position: eventstore.PositionAt(81_220),
 		}, by)

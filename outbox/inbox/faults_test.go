@@ -20,29 +20,29 @@ import (
 func TestOutageCostsOneRedelivery(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	all := w.pub.several(10, func(i int) int { return i })
-	w.broker.send(events(all)...)
+	fx := newFixture(t)
+	all := fx.pub.nextN(10, func(i int) int { return i })
+	fx.broker.send(events(all)...)
 	var failures atomic.Int64
-	w.start(w.inbox(w.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+	fx.start(fx.inbox(fx.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if failures.Add(1) <= 4 {
 			_, err := tx.Exec(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
 			return err
 		}
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	}))
-	w.exact(all)
-	w.drained()
-	w.broker.mu.Lock()
-	defer w.broker.mu.Unlock()
-	if w.broker.subs != 2 {
-		t.Errorf("the inbox subscribed %d times, want once before and once after the outage", w.broker.subs)
+	fx.wantExactly(all)
+	fx.waitAcked()
+	fx.broker.mu.Lock()
+	defer fx.broker.mu.Unlock()
+	if fx.broker.subscriptions != 2 {
+		t.Errorf("the inbox subscribed %d times, want once before and once after the outage", fx.broker.subscriptions)
 	}
 }
 
-func TestForeignMessagesNeverBlock(t *testing.T) {
+func TestMalformedMessagesNeverBlock(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	var long strings.Builder // does not compress, and exceeds an index entry
 	for range 400 {
 		long.WriteString(rand.Text())
@@ -53,7 +53,7 @@ func TestForeignMessagesNeverBlock(t *testing.T) {
 		return msg
 	}
 	altered := func(header, value string) *message.Message {
-		msg := (&sent{partition: 7, position: 1, key: "order-7", epoch: w.pub.epoch}).event()
+		msg := (&logEntry{partition: 7, position: 1, key: "order-7", epoch: fx.pub.epoch}).event()
 		msg.Metadata[header] = value
 		return msg
 	}
@@ -65,37 +65,37 @@ func TestForeignMessagesNeverBlock(t *testing.T) {
 		altered(outbox.HeaderPartitionKey, long.String()),
 		altered(outbox.HeaderType, "%00"),
 	}
-	all := w.pub.several(3, func(i int) int { return i })
-	w.broker.send(append(foreign, events(all)...)...)
-	w.start(w.inbox(w.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+	all := fx.pub.nextN(3, func(i int) int { return i })
+	fx.broker.send(append(foreign, events(all)...)...)
+	fx.start(fx.inbox(fx.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if m.Partition == 7 {
 			return errors.New("unknown order")
 		}
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	}))
-	w.applied(len(all))
-	w.drained()
-	if n := ask[int](w, "SELECT count(*) FROM daybook.letters"); n != len(foreign) {
+	fx.waitApplied(len(all))
+	fx.waitAcked()
+	if n := queryValue[int](fx, "SELECT count(*) FROM daybook.letters"); n != len(foreign) {
 		t.Errorf("%d dead letters, want %d", n, len(foreign))
 	}
 }
 
 func TestLatestReportsMissedMessages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	var lines livetest.LogBuffer
 	var elapsed atomic.Int64
-	start, cfg := time.Now(), w.config()
+	start, cfg := time.Now(), fx.config()
 	cfg.Mode, cfg.Logger = Latest, lines.Logger()
 	cfg.Clock = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
-	shuffled, lossy := w.pub.several(5, func(int) int { return 0 }), w.pub.several(4, func(int) int { return 1 })
-	w.broker.send(shuffled[4].event(), shuffled[2].skip(), shuffled[0].event(), shuffled[3].event(), shuffled[1].event())
-	w.broker.send(lossy[0].event(), lossy[3].event(), lossy[1].event())
-	w.start(w.inbox(cfg, write))
-	w.drained()
+	shuffled, lossy := fx.pub.nextN(5, func(int) int { return 0 }), fx.pub.nextN(4, func(int) int { return 1 })
+	fx.broker.send(shuffled[4].event(), shuffled[2].skip(), shuffled[0].event(), shuffled[3].event(), shuffled[1].event())
+	fx.broker.send(lossy[0].event(), lossy[3].event(), lossy[1].event())
+	fx.start(fx.inbox(cfg, recordMessage))
+	fx.waitAcked()
 	elapsed.Store(int64(defaultGapAfter))
-	w.broker.send(w.pub.head(2))
-	w.eventually("the loss is logged", func() bool { return strings.Contains(lines.String(), "missed messages") })
+	fx.broker.send(fx.pub.head(2))
+	fx.eventually("the loss is logged", func() bool { return strings.Contains(lines.String(), "missed messages") })
 	if want := "gaps=1 partition=1 after=14 up_to=16"; !strings.Contains(lines.String(), want) {
 		t.Errorf("the log lacks %q:\n%s", want, &lines)
 	}

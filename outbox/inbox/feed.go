@@ -16,163 +16,168 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// feed is what the owner of an inbox has received and not applied. One goroutine uses it, between the transactions.
+// feed implements [consumer.Feed] for one lease term. It turns the broker's deliveries into ordered batches without
+// duplicates. Only the worker's goroutine uses it, between transactions.
 type feed struct {
 	in       *Inbox
 	db       *pgxpool.Pool
-	f        consumer.Follower
-	receiver receiver // zero until everything at hand is committed
+	follower consumer.Follower
+	receiver receiver // zero until the messages left by the previous term are committed
 
-	read    []eventstore.Position // of each partition: everything up to here was handed out
-	begun   []bool                // partitions that have a beginning; see AtHead
-	since   time.Time             // a later message can begin its partition; read on first use
-	tails   []eventstore.Position // of each partition: the last message handed out; heads do not count
-	early   []holds
-	waiting int // messages in early that the broker waits for
-	gaps    map[int]*storedGap
-	stale   map[int]bool    // partitions whose rows are applied, and go with the next batch
-	awaited map[string]bool // partition keys that have, or had, a row without bytes
+	// These slices are indexed by partition.
+	read    []eventstore.Position // the position up to which all messages were passed to the worker
+	started []bool                // whether the partition has a start position; see AtHead
+	tails   []eventstore.Position // the last message passed to the worker, ignoring head messages
+	reached []eventstore.Position // in mode Latest, the highest position received
+	early   []earlyBuffer         // the messages that wait in memory for their predecessors
 
-	reached []eventstore.Position // of each partition, in mode Latest: the highest position that has arrived
-	missed  []span
+	earlyCount int                // the number of unacknowledged deliveries in early
+	gaps       map[int]*storedGap // the partitions that have gap rows
+	stale      map[int]bool       // the partitions with applied gap rows, which the next batch deletes
+	awaited    map[string]bool    // the partition keys that have had a placeholder in this term
+	missed     []span             // in mode Latest, the missing ranges, oldest first
 
-	pending []*item    // to be judged
-	handed  []delivery // acknowledged when what was handed out is committed
-	newest  time.Time  // when the newest message that was handed out was recorded
+	pending []*item    // received, but not yet routed
+	unacked []delivery // to be acknowledged when the current batch is committed
 
-	reported time.Time // when gaps were last reported
+	startTime    time.Time // with AtHead, a message recorded after this time can start its partition; loaded on first use
+	lastRecorded time.Time // when the last message of the current batch was recorded
+	reportedAt   time.Time // when gaps were last reported
 }
 
-// step is what one call of Next hands out.
+// step collects the batch that one call of Next returns.
 type step struct {
-	batch   consumer.Batch
-	changed map[int]bool
-	queue   []func(*pgx.Batch)
-	touched map[string]bool // partition keys whose rows it changes
-	tails   map[int]bool    // partitions whose last message it changes
-	bytes   int             // of the messages in batch
-	full    bool
-	again   bool // the message that was judged last is for the next step
+	batch     consumer.Batch
+	changed   map[int]bool       // the partitions whose checkpoints advance
+	queue     []func(*pgx.Batch) // statements to commit with the batch
+	touched   map[string]bool    // the partition keys whose held rows change
+	tails     map[int]bool       // the partitions whose tails change
+	bytes     int                // the size of the messages in batch
+	full      bool
+	postponed bool // the current message must wait for the next step
 }
 
 func (s *step) empty() bool {
 	return len(s.batch.Events) == 0 && len(s.batch.Held) == 0 && len(s.changed) == 0 && len(s.queue) == 0
 }
 
-func (s *step) touches() bool { return len(s.touched) > 0 }
+func (s *step) changesHeldRows() bool { return len(s.touched) > 0 }
 
-func (in *Inbox) open(ctx context.Context, f consumer.Follower) (*feed, error) {
+// openFeed loads the inbox's stored state at the start of a lease term.
+func (in *Inbox) openFeed(ctx context.Context, follower consumer.Follower) (*feed, error) {
 	n, db := in.cfg.Partitions, in.db.Load()
-	d := &feed{
-		in: in, db: db, f: f, read: make([]eventstore.Position, n), begun: make([]bool, n), early: make([]holds, n), awaited: map[string]bool{},
+	f := &feed{
+		in: in, db: db, follower: follower, read: make([]eventstore.Position, n), started: make([]bool, n), early: make([]earlyBuffer, n), awaited: map[string]bool{},
 	}
-	for p := range d.read {
-		d.read[p] = f.Applied.At(p)
-		d.begun[p] = in.cfg.StartAt == AtBeginning || !d.read[p].IsZero()
+	for p := range f.read {
+		f.read[p] = follower.Applied.At(p)
+		f.started[p] = in.cfg.StartAt == AtBeginning || !f.read[p].IsZero()
 	}
-	d.reached = slices.Clone(d.read)
+	f.reached = slices.Clone(f.read)
 	var err error
-	if d.gaps, d.stale, err = in.readGaps(ctx, db, f.Applied.At); err != nil {
+	if f.gaps, f.stale, err = in.readGaps(ctx, db, follower.Applied.At); err != nil {
 		return nil, err
 	}
-	if err := d.readAwaited(ctx); err != nil {
+	if err := f.readAwaited(ctx); err != nil {
 		return nil, err
 	}
-	if err := d.readTails(ctx); err != nil {
+	if err := f.readTails(ctx); err != nil {
 		return nil, err
 	}
-	d.report()
-	for _, one := range in.retained.replace(nil) {
-		d.enqueue(one, in.now().Add(-in.cfg.HoldFor)) // without a subscription, its predecessor cannot arrive
+	f.reportGaps()
+	for _, dl := range in.retained.replace(nil) {
+		f.enqueue(dl, in.now().Add(-in.cfg.HoldFor)) // without a subscription, its predecessor cannot arrive
 	}
-	return d, nil
+	return f, nil
 }
 
-func (d *feed) readAwaited(ctx context.Context) error {
-	rows, _ := d.db.Query(ctx, d.in.sql(awaitedSQL), d.in.ref.Name, d.in.ref.Version)
+// readAwaited loads the partition keys that have placeholders. A placeholder is a held row without a payload, for a
+// message that is blocked at the publisher's relay.
+func (f *feed) readAwaited(ctx context.Context) error {
+	rows, _ := f.db.Query(ctx, f.in.sql(awaitedSQL), f.in.ref.Name, f.in.ref.Version)
 	var key string
-	if _, err := pgx.ForEachRow(rows, []any{&key}, func() error { d.awaited[key] = true; return nil }); err != nil {
-		return fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
+	if _, err := pgx.ForEachRow(rows, []any{&key}, func() error { f.awaited[key] = true; return nil }); err != nil {
+		return fmt.Errorf("inbox: read the placeholders of %s: %w", f.in.ref, err)
 	}
 	return nil
 }
 
-// Close implements [consumer.Feed]. What is not acknowledged comes again, to the next owner.
-func (d *feed) Close() {
-	if d.receiver.out != nil {
-		d.receiver.stop()
-		defer d.receiver.wait()
+// Close implements [consumer.Feed]. It rejects all unacknowledged messages, so that the broker redelivers them.
+func (f *feed) Close() {
+	if f.receiver.out != nil {
+		f.receiver.stop()
+		defer f.receiver.wait()
 	}
-	for _, h := range d.early {
+	for _, h := range f.early {
 		for _, it := range h {
-			refuse(it.deliveries)
+			nackAll(it.deliveries)
 		}
 	}
-	uncommitted := d.handed
-	for _, it := range d.pending {
+	uncommitted := f.unacked
+	for _, it := range f.pending {
 		uncommitted = append(uncommitted, it.deliveries...)
 	}
-	refuse(uncommitted)
-	d.in.retained.replace(uncommitted)
+	nackAll(uncommitted)
+	f.in.retained.replace(uncommitted)
 }
 
-func refuse(all []delivery) {
-	for _, one := range all {
-		one.msg.Nack()
+func nackAll(all []delivery) {
+	for _, dl := range all {
+		dl.msg.Nack()
 	}
 }
 
-// settle acknowledges what was handed out last: it is committed.
-func (d *feed) settle() {
-	for _, one := range d.handed {
-		one.msg.Ack()
+// ackCommitted acknowledges the messages of the previous batch, which the worker has committed.
+func (f *feed) ackCommitted() {
+	for _, dl := range f.unacked {
+		dl.msg.Ack()
 	}
-	clear(d.handed)
-	d.handed = d.handed[:0]
-	if !d.newest.IsZero() {
-		d.in.state.applied(d.newest, d.in.now())
-		d.newest = time.Time{}
+	clear(f.unacked)
+	f.unacked = f.unacked[:0]
+	if !f.lastRecorded.IsZero() {
+		f.in.state.recordLag(f.lastRecorded, f.in.now())
+		f.lastRecorded = time.Time{}
 	}
 }
 
 // Next implements [consumer.Feed].
-func (d *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
-	d.settle()
+func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
+	f.ackCommitted()
 	for {
 		s := &step{changed: map[int]bool{}, touched: map[string]bool{}, tails: map[int]bool{}}
-		if err := d.fill(ctx, s); err != nil {
+		if err := f.fill(ctx, s); err != nil {
 			return consumer.Batch{}, err
 		}
-		d.spill(s)
-		d.report()
-		if !s.empty() || len(d.stale) > 0 {
-			return d.hand(s), nil
+		f.spill(s)
+		f.reportGaps()
+		if !s.empty() || len(f.stale) > 0 {
+			return f.finishBatch(s), nil
 		}
-		d.settle() // repeats alone
-		if len(d.pending) > 0 {
+		f.ackCommitted() // the step had only duplicates, so there is nothing to commit
+		if len(f.pending) > 0 {
 			continue
 		}
-		if ok, err := d.wait(ctx, until); err != nil || !ok {
+		if ok, err := f.wait(ctx, until); err != nil || !ok {
 			return consumer.Batch{}, err
 		}
 	}
 }
 
-// hand makes the batch of a step.
-func (d *feed) hand(s *step) consumer.Batch {
+// finishBatch returns the step's batch, with its checkpoints and extra statements.
+func (f *feed) finishBatch(s *step) consumer.Batch {
 	b := s.batch
 	for p := range s.changed {
-		b.Marks = append(b.Marks, eventstore.Mark{Partition: p, Position: d.read[p]})
-		if d.gaps[p] != nil {
-			d.stale[p] = true
+		b.Marks = append(b.Marks, eventstore.Mark{Partition: p, Position: f.read[p]})
+		if f.gaps[p] != nil {
+			f.stale[p] = true
 		}
 	}
-	for p := range d.stale {
-		at := d.read[p]
-		s.queue = append(s.queue, func(b *pgx.Batch) { ownerOf(registry.Ref(d.in.ref)).DropGap(b, p, at) })
+	for p := range f.stale {
+		at := f.read[p]
+		s.queue = append(s.queue, func(b *pgx.Batch) { ownerOf(registry.Ref(f.in.ref)).DropGap(b, p, at) })
 	}
-	clear(d.stale)
-	d.queueTails(s)
+	clear(f.stale)
+	f.queueTails(s)
 	if len(s.queue) > 0 {
 		b.Queue = func(b *pgx.Batch) {
 			for _, queue := range s.queue {
@@ -181,31 +186,31 @@ func (d *feed) hand(s *step) consumer.Batch {
 		}
 	}
 	if n := len(b.Events); n > 0 {
-		d.newest = b.Events[n-1].RecordedAt
+		f.lastRecorded = b.Events[n-1].RecordedAt
 	}
-	b.More = s.full || len(d.pending) > 0
+	b.More = s.full || len(f.pending) > 0
 	return b
 }
 
-// fill judges what has come, as far as the step has room.
-func (d *feed) fill(ctx context.Context, s *step) error {
-	if err := d.resumeAll(ctx, s); err != nil {
+// fill routes the available messages until the step is full.
+func (f *feed) fill(ctx context.Context, s *step) error {
+	if err := f.resumeAll(ctx, s); err != nil {
 		return err
 	}
 	// Duplicates and early messages are not in the batch, but stay in memory until the step ends.
-	for received := 0; !s.full && received < pagesize.Bytes && (len(d.pending) > 0 || d.poll()); {
-		it := d.pending[0]
+	for received := 0; !s.full && received < pagesize.Bytes && (len(f.pending) > 0 || f.poll()); {
+		it := f.pending[0]
 		received += it.size()
-		switch done, err := d.admit(ctx, s, it); {
+		switch result, err := f.admit(ctx, s, it); {
 		case err != nil:
 			return err
-		case done == later:
+		case result == postponed:
 			s.full = true
 			return nil
 		}
-		d.pending = d.pending[1:]
-		if it.Partition < len(d.early) {
-			if err := d.resume(ctx, s, it.Partition); err != nil {
+		f.pending = f.pending[1:]
+		if it.Partition < len(f.early) {
+			if err := f.resume(ctx, s, it.Partition); err != nil {
 				return err
 			}
 		}
@@ -213,42 +218,43 @@ func (d *feed) fill(ctx context.Context, s *step) error {
 	return nil
 }
 
-// poll takes what stands ready.
-func (d *feed) poll() bool {
+// poll receives a delivery without blocking, and reports whether there was one.
+func (f *feed) poll() bool {
 	select {
-	case one := <-d.receiver.out:
-		d.accept(one)
+	case dl := <-f.receiver.out:
+		f.accept(dl)
 		return true
 	default:
 		return false
 	}
 }
 
-func (d *feed) accept(one delivery) {
-	d.in.state.received.Add(1)
-	d.enqueue(one, d.in.now())
+func (f *feed) accept(dl delivery) {
+	f.in.state.received.Add(1)
+	f.enqueue(dl, f.in.now())
 }
 
-func (d *feed) enqueue(one delivery, since time.Time) {
-	it := &item{Received: one.got, deliveries: []delivery{one}, since: since}
+func (f *feed) enqueue(dl delivery, since time.Time) {
+	it := &item{Received: dl.decoded, deliveries: []delivery{dl}, since: since}
 	if it.PartitionKey == "" && it.IsEvent() {
 		it.PartitionKey = it.Stream.String()
 	}
-	d.pending = append(d.pending, it)
+	f.pending = append(f.pending, it)
 }
 
-// wait blocks until something comes or is due. It reports false when until has passed.
-func (d *feed) wait(ctx context.Context, until time.Time) (bool, error) {
-	if d.receiver.out == nil {
-		d.receiver = d.in.receive()
+// wait subscribes if necessary, and blocks until a message arrives or a deadline is due. It reports false if until has
+// passed.
+func (f *feed) wait(ctx context.Context, until time.Time) (bool, error) {
+	if f.receiver.out == nil {
+		f.receiver = f.in.startReceiver()
 	}
 	var timer <-chan time.Time
-	if due := backoff.Earliest(d.due(), until); !due.IsZero() {
+	if due := backoff.Earliest(f.nextDeadline(), until); !due.IsZero() {
 		timer = time.After(time.Until(due))
 	}
 	select {
-	case one := <-d.receiver.out:
-		d.accept(one)
+	case dl := <-f.receiver.out:
+		f.accept(dl)
 		return true, nil
 	case <-timer:
 		return until.IsZero() || time.Now().Before(until), nil

@@ -11,25 +11,25 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// feedOf opens a feed as a worker does, whose broker brings these messages at once.
-func feedOf(w *world, in *Inbox, messages ...*message.Message) *feed {
-	w.t.Helper()
-	if err := in.install(w.t.Context(), w.pool); err != nil {
-		w.t.Fatal(err)
+// openTestFeed opens a feed as a worker does, with the given messages ready to be received.
+func openTestFeed(fx *fixture, in *Inbox, messages ...*message.Message) *feed {
+	fx.t.Helper()
+	if err := in.install(fx.t.Context(), fx.pool); err != nil {
+		fx.t.Fatal(err)
 	}
-	w.exec("UPDATE daybook.consumers SET source = $1", source{in}.Carries())
-	in.db.Store(w.pool)
-	d, err := in.open(w.t.Context(), consumer.Follower{Ref: in.ref, Limit: 10})
+	fx.exec("UPDATE daybook.consumers SET source = $1", source{in}.Carries())
+	in.db.Store(fx.pool)
+	f, err := in.openFeed(fx.t.Context(), consumer.Follower{Ref: in.ref, Limit: 10})
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
-	w.t.Cleanup(d.Close)
-	d.receiver = receiver{make(chan delivery, len(messages)), func() {}, func() {}} // only the messages of the test
+	fx.t.Cleanup(f.Close)
+	f.receiver = receiver{make(chan delivery, len(messages)), func() {}, func() {}} // only the messages of the test
 	for _, m := range messages {
 		got, err := outbox.Decode(m)
-		d.receiver.out <- delivery{m, got, err}
+		f.receiver.out <- delivery{m, got, err}
 	}
-	return d
+	return f
 }
 
 func acked(m *message.Message) bool {
@@ -41,17 +41,17 @@ func acked(m *message.Message) bool {
 	}
 }
 
-// What is said about the rows of a key in one batch is not asked for before it is committed; and nothing is acknowledged
-// before that.
-func TestAMarkerAndItsMessageAtOnce(t *testing.T) {
+// A redriven message waits until the batch with its placeholder is committed. No message is acknowledged before its
+// commit.
+func TestMarkerCommitsBeforeItsMessage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	before, m := w.pub.next(1), w.pub.next(1)
+	fx := newFixture(t)
+	before, m := fx.pub.next(1), fx.pub.next(1)
 	first, skip, redriven := before.event(), m.skip(), m.redriven()
-	d := feedOf(w, w.inbox(w.config(), write), first, skip, redriven)
+	f := openTestFeed(fx, fx.inbox(fx.config(), recordMessage), first, skip, redriven)
 	next := func() consumer.Batch {
 		t.Helper()
-		b, err := d.Next(t.Context(), time.Now().Add(patience))
+		b, err := f.Next(t.Context(), time.Now().Add(testTimeout))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,37 +59,37 @@ func TestAMarkerAndItsMessageAtOnce(t *testing.T) {
 	}
 	b := next()
 	if len(b.Events) != 1 || len(b.Held) != 0 || len(b.Marks) != 1 || b.Marks[0].Position.Ordinal() != before.position || !b.More {
-		t.Errorf("first %+v", b)
+		t.Errorf("first batch: got %+v, want only the ordinary message", b)
 	}
 	if acked(first) {
-		t.Error("a message was acknowledged that is not committed")
+		t.Error("the message was acknowledged before its commit")
 	}
 	b = next()
 	if !acked(first) || acked(skip) {
-		t.Error("it is not acknowledged when it is committed, or what follows is")
+		t.Error("want the committed message acknowledged, and the uncommitted marker not")
 	}
 	if len(b.Events) != 0 || len(b.Held) != 1 || b.Held[0].Kind != consumer.Awaited || len(b.Marks) != 1 || !b.More {
-		t.Errorf("then %+v", b)
+		t.Errorf("second batch: got %+v, want only the placeholder", b)
 	}
-	w.exec(`INSERT INTO daybook.held (consumer, version, sequence, position, partition, present) VALUES ('stock', 1, $1, $2, 1, false)`, m.key, m.position)
+	fx.exec(`INSERT INTO daybook.held (consumer, version, sequence, position, partition, present) VALUES ('stock', 1, $1, $2, 1, false)`, m.key, m.position)
 	b = next()
 	if len(b.Held) != 1 || b.Held[0].Kind != consumer.Redelivered || len(b.Marks) != 0 || b.More {
-		t.Errorf("then %+v", b)
+		t.Errorf("third batch: got %+v, want only the redriven message", b)
 	}
 }
 
-// A batch ends with what it has room for, and the rest follows without the broker.
-func TestWhatIsHeldFollowsPageByPage(t *testing.T) {
+// When a gap closes, the buffered messages follow in batches of limited size, without further deliveries.
+func TestBufferedMessagesRespectBatchSize(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	all := w.pub.several(25, func(int) int { return 1 })
+	fx := newFixture(t)
+	all := fx.pub.nextN(25, func(int) int { return 1 })
 	messages := events(append(all[1:], all[0]))
-	d := feedOf(w, w.inbox(w.config(), write), messages...)
+	f := openTestFeed(fx, fx.inbox(fx.config(), recordMessage), messages...)
 	var got []eventstore.RecordedEvent
 	for len(got) < len(all) {
-		b, err := d.Next(t.Context(), time.Now().Add(patience))
+		b, err := f.Next(t.Context(), time.Now().Add(testTimeout))
 		if err != nil || len(b.Events) == 0 || len(b.Events) > 10 {
-			t.Fatalf("%d events: %v", len(b.Events), err)
+			t.Fatalf("Next returned %d events and error %v, want 1 to 10 events", len(b.Events), err)
 		}
 		got = append(got, b.Events...)
 	}
@@ -100,30 +100,31 @@ func TestWhatIsHeldFollowsPageByPage(t *testing.T) {
 	}
 }
 
-// A marker waits behind a gap, and then its message does: the message stands for both.
-func TestAMarkerAndItsMessageBehindAGap(t *testing.T) {
+// A skip marker and its redriven message are both stored behind a gap, in either order. The message replaces the
+// marker.
+func TestMarkerAndMessageBehindGap(t *testing.T) {
 	t.Parallel()
 	for _, first := range []string{"marker", "message"} {
-		w := newWorld(t)
-		w.start(w.inbox(w.config(), write))
-		lost, m, discarded, last := w.pub.next(1), w.pub.next(9), w.pub.next(9), w.pub.next(9)
+		fx := newFixture(t)
+		fx.start(fx.inbox(fx.config(), recordMessage))
+		lost, m, discarded, last := fx.pub.next(1), fx.pub.next(9), fx.pub.next(9), fx.pub.next(9)
 		pair := []*message.Message{m.skip(), m.redriven()}
 		if first == "message" {
 			pair[0], pair[1] = pair[1], pair[0]
 		}
-		w.broker.send(discarded.skip())
-		w.drained()
-		for _, one := range append(pair, discarded.discarded(), last.event(), w.pub.head(1), w.pub.head(1)) {
-			w.broker.send(one)
-			w.drained() // it is stored
+		fx.broker.send(discarded.skip())
+		fx.waitAcked()
+		for _, one := range append(pair, discarded.discarded(), last.event(), fx.pub.head(1), fx.pub.head(1)) {
+			fx.broker.send(one)
+			fx.waitAcked() // acknowledged, and therefore stored
 		}
-		if n := ask[int](w, "SELECT count(*)::int FROM daybook.held WHERE topic = 'gap'"); n != 4 {
-			t.Errorf("%d rows are stored, want 4: %s", n, w.dump())
+		if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.held WHERE topic = 'gap'"); n != 4 {
+			t.Errorf("%d rows are stored, want 4: %s", n, fx.dump())
 		}
-		w.broker.send(lost.event())
-		w.exact([]*sent{lost, m, last})
-		if n := ask[int64](w, "SELECT applied FROM daybook.checkpoints WHERE consumer = 'stock' AND partition = 1"); n != w.pub.position {
-			t.Errorf("the partition is at %d, want that of the head, %d", n, w.pub.position)
+		fx.broker.send(lost.event())
+		fx.wantExactly([]*logEntry{lost, m, last})
+		if n := queryValue[int64](fx, "SELECT applied FROM daybook.checkpoints WHERE consumer = 'stock' AND partition = 1"); n != fx.pub.position {
+			t.Errorf("got checkpoint %d, want the head message's position %d", n, fx.pub.position)
 		}
 	}
 }

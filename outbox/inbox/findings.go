@@ -6,8 +6,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
-// Findings asks the broker for settings under which it can drop the inbox's messages, such as a size limit. Each result
-// is a daybook.Finding. An App calls it after the start and then hourly. It returns nothing unless the subscriber is an
+// Findings returns the broker's settings that can lose the inbox's messages, such as a size limit. Each result is a
+// daybook.Finding. An App calls it at start-up and then hourly. It returns nothing unless the subscriber is an
 // [outbox.Broker] or comes from its Durable method.
 func (in *Inbox) Findings(ctx context.Context) ([]finding.Finding, error) {
 	auditor, ok := in.subscriber.(interface {

@@ -13,48 +13,49 @@ import (
 )
 
 const (
-	// foreignTopic marks letters of messages that cannot be read, each a sequence of its own.
-	foreignTopic = "unreadable"
-	// typeForeign is what they are called. Trying one again finds it as unreadable as before.
-	typeForeign = "daybook.unreadable"
-	// maxKey is the longest partition key in bytes. A longer one may not fit into an index, and could never be parked.
-	maxKey = 2048
+	// unreadableTopic is the topic of the dead letters for unreadable messages. Each gets its own partition key.
+	unreadableTopic = "unreadable"
+	// typeUnreadable is the message type of those dead letters.
+	typeUnreadable = "daybook.unreadable"
+	// maxKeyBytes is the maximum length of a partition key. A longer key may not fit into an index entry, so it could
+	// never be parked.
+	maxKeyBytes = 2048
 )
 
-// foreign makes a letter of a message that cannot be read, with its bytes and its headers. The same message again is the
-// same letter. It has a batch of its own: where there is no room for it the inbox stops, and what came before is committed,
-// and acknowledged, by then.
-func (d *feed) foreign(s *step, one delivery, cause error) {
+// parkUnreadable adds a dead letter for an unreadable message to the step, with its payload and headers. A redelivery
+// maps to the same dead letter. The message gets a batch of its own: if it exceeds Config.MaxParked and stops the
+// inbox, the earlier messages are already committed and acknowledged.
+func (f *feed) parkUnreadable(s *step, dl delivery, cause error) {
 	if !s.empty() {
-		s.again = true
+		s.postponed = true
 		return
 	}
 	s.full = true
-	in := d.in
+	in := f.in
 	in.state.refused.Add(1)
-	err := &UnreadableError{Message: one.msg.UUID, Err: cause}
-	in.state.complain(in.now(), err)
-	headers, _ := eventstore.EncodeHeaders(one.msg.Metadata) // texts, which can always be encoded
+	err := &UnreadableError{Message: dl.msg.UUID, Err: cause}
+	in.state.logUnreadable(in.now(), err)
+	headers, _ := eventstore.EncodeHeaders(dl.msg.Metadata) // a map of strings always encodes
 	sum := sha256.New()
-	for _, part := range [][]byte{[]byte(one.msg.UUID), headers, one.msg.Payload} {
-		_ = binary.Write(sum, binary.BigEndian, uint64(len(part))) // a hash has no error to give
+	for _, part := range [][]byte{[]byte(dl.msg.UUID), headers, dl.msg.Payload} {
+		_ = binary.Write(sum, binary.BigEndian, uint64(len(part))) // writing to a hash never fails
 		sum.Write(part)
 	}
 	digest := sum.Sum(nil)
 	e := eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
-			ID: uuid.NewSHA1(uuid.Nil, digest), Type: typeForeign, Data: one.msg.Payload, Metadata: eventstore.Metadata{Headers: one.msg.Metadata},
+			ID: uuid.NewSHA1(uuid.Nil, digest), Type: typeUnreadable, Data: dl.msg.Payload, Metadata: eventstore.Metadata{Headers: dl.msg.Metadata},
 		},
-		Position:     eventstore.PositionAt(int64(binary.BigEndian.Uint64(digest) >> 2)), // its place among letters, and none in any log
+		Position:     eventstore.PositionAt(int64(binary.BigEndian.Uint64(digest) >> 2)), // identifies the dead letter; not a position in any log
 		PartitionKey: fmt.Sprintf("%x", digest[:16]), RecordedAt: in.now(),
 	}
-	s.batch.Held = append(s.batch.Held, consumer.HeldMessage{Kind: consumer.Refused, Event: e, Topic: foreignTopic, Err: err})
+	s.batch.Held = append(s.batch.Held, consumer.HeldMessage{Kind: consumer.Refused, Event: e, Topic: unreadableTopic, Err: err})
 	in.cfg.Observer.ObserveFailure(eventstore.FailureObservation{
 		Consumer: in.ref.Name, Version: in.ref.Version, Topic: in.cfg.Topic, Kind: eventstore.Permanent, Attempt: 1, Parked: true, Err: err,
 	})
 }
 
-// classify judges what the handler returned, or what stands in its place.
+// classify treats unreadable messages as permanent failures, and passes other errors to Config.Classify.
 func (c Config) classify(err error) eventstore.FailureKind {
 	var unreadable *UnreadableError
 	switch {

@@ -18,20 +18,20 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-// failures is an observer that keeps what failed.
-type failures struct {
+// failureRecorder is an observer that records failures.
+type failureRecorder struct {
 	eventstore.NopObserver
 	mu  sync.Mutex
 	all []error
 }
 
-func (f *failures) ObserveFailure(o eventstore.FailureObservation) {
+func (f *failureRecorder) ObserveFailure(o eventstore.FailureObservation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all = append(f.all, o.Err)
 }
 
-func (f *failures) gaps() (gaps []*GapError) {
+func (f *failureRecorder) gaps() (gaps []*GapError) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, err := range f.all {
@@ -43,16 +43,17 @@ func (f *failures) gaps() (gaps []*GapError) {
 	return gaps
 }
 
-// A message that the broker has lost: what is behind it is stored and acknowledged, ten times more than may wait in memory,
-// the other partitions go on, and the alarm is raised. When it comes after all everything follows in order.
-func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
+// The broker loses a message. The later messages of its partition, ten times HoldAtMost, are stored and acknowledged.
+// Other partitions continue, and the gap is reported. When the message finally arrives, all are applied in order.
+func TestGapBlocksOnlyItsPartition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	w.broker.lanes = 200
-	cfg := w.config()
+	fx := newFixture(t)
+	fx.broker.prefetch = 200
+	cfg := fx.config()
 	cfg.HoldAtMost, cfg.GapAfter, cfg.HoldFor = 20, 100*time.Millisecond, time.Hour
-	// Time stands still during the delivery: the lanes reorder messages, and a slow one would be a gap of its own.
+	// Freeze the clock during delivery. Concurrent deliveries are reordered, and a slow one would be reported as
+	// another gap.
 	var delivered atomic.Bool
 	began := time.Now()
 	cfg.Clock = func() time.Time {
@@ -61,207 +62,207 @@ func TestALostMessageHoldsItsPartitionAlone(t *testing.T) {
 		}
 		return began
 	}
-	var seen failures
+	var seen failureRecorder
 	var log strings.Builder
 	cfg.Observer, cfg.Logger = &seen, slog.New(slog.NewTextHandler(&log, nil))
-	lost := w.pub.next(1)
-	behind := w.pub.several(200, func(i int) int { return 1 + 8*(i%5) })
-	others := w.pub.several(100, func(i int) int { return 2 + i%4 })
-	w.broker.send(events(behind)...)
-	w.broker.send(events(others)...)
-	in := w.inbox(cfg, write)
-	stop := w.start(in)
-	w.applied(len(others))
-	w.drained()
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.held WHERE topic = 'gap'"); n != len(behind) {
+	lost := fx.pub.next(1)
+	behind := fx.pub.nextN(200, func(i int) int { return 1 + 8*(i%5) })
+	others := fx.pub.nextN(100, func(i int) int { return 2 + i%4 })
+	fx.broker.send(events(behind)...)
+	fx.broker.send(events(others)...)
+	in := fx.inbox(cfg, recordMessage)
+	stop := fx.start(in)
+	fx.waitApplied(len(others))
+	fx.waitAcked()
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.held WHERE topic = 'gap'"); n != len(behind) {
 		t.Errorf("%d messages are stored, want %d", n, len(behind))
 	}
 	delivered.Store(true)
-	w.eventually("the alarm is raised", func() bool { return len(seen.gaps()) == 1 })
+	fx.eventually("the gap is reported", func() bool { return len(seen.gaps()) == 1 })
 	gap := seen.gaps()[0]
 	if gap.Partition != 1 || !gap.Applied.IsZero() || gap.Missing.Ordinal() != lost.position {
-		t.Errorf("the alarm is %v", gap)
+		t.Errorf("got %v, want a gap in partition 1 up to the lost message", gap)
 	}
 	if h := in.Health(context.Background()); h.Ready || h.State != "gap" || !strings.Contains(h.Reason, "partition 1") {
-		t.Errorf("health %+v", h)
+		t.Errorf("Health = %+v, want a gap in partition 1", h)
 	}
 	if gaps := in.Lag().Gaps; len(gaps) != 1 {
-		t.Errorf("lag: gaps %v", gaps)
+		t.Errorf("Lag().Gaps = %v, want 1 gap", gaps)
 	}
-	if n := ask[int](w, "SELECT count(*)::int FROM applied"); n != len(others) {
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM applied"); n != len(others) {
 		t.Errorf("%d messages are applied, want %d", n, len(others))
 	}
 	stop()
 	if n := strings.Count(log.String(), "inbox has a gap"); n != 1 {
-		t.Errorf("%d lines about the gap", n)
+		t.Errorf("got %d log records about the gap, want 1", n)
 	}
 
-	in = w.inbox(cfg, write) // the next owner knows
-	w.start(in)
-	w.eventually("the next owner raises the alarm", func() bool { return in.Health(context.Background()).State == "gap" })
-	w.broker.send(lost.event())
-	w.exact(append(append([]*sent{lost}, behind...), others...))
-	w.eventually("all is well", func() bool { return in.Health(context.Background()).Ready })
+	in = fx.inbox(cfg, recordMessage) // a new worker loads the gap from the database
+	fx.start(in)
+	fx.eventually("the new worker reports the gap", func() bool { return in.Health(context.Background()).State == "gap" })
+	fx.broker.send(lost.event())
+	fx.wantExactly(append(append([]*logEntry{lost}, behind...), others...))
+	fx.eventually("the inbox is ready", func() bool { return in.Health(context.Background()).Ready })
 }
 
-// The alarm is raised between whichever two readings of the clock it falls due. This clock advances by one tick per reading,
-// and lies in the past, so the inbox never sleeps.
+// A gap is reported regardless of which two clock readings its deadline falls between. The clock advances by one tick
+// per reading and lies in the past, so the inbox never sleeps.
 func TestGapAlarmDueBetweenTwoClockReadings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for offset := range 6 {
-		w := newWorld(t)
-		cfg := w.config()
+		fx := newFixture(t)
+		cfg := fx.config()
 		var ticks atomic.Int64
 		past := time.Now().Add(-time.Hour)
 		cfg.Clock = func() time.Time { return past.Add(time.Duration(ticks.Add(1)) * time.Millisecond) }
 		cfg.HoldFor, cfg.GapAfter = time.Millisecond, time.Duration(300+offset)*time.Millisecond
-		w.pub.next(1) // lost
-		w.broker.send(w.pub.next(1).event())
-		in := w.inbox(cfg, write)
-		stop := w.start(in)
-		w.eventually("the alarm is raised", func() bool { return len(in.Lag().Gaps) == 1 })
+		fx.pub.next(1) // lost
+		fx.broker.send(fx.pub.next(1).event())
+		in := fx.inbox(cfg, recordMessage)
+		stop := fx.start(in)
+		fx.eventually("the gap is reported", func() bool { return len(in.Lag().Gaps) == 1 })
 		stop()
 	}
 }
 
-// What never comes is given up by somebody who says so.
-func TestAGapIsAccepted(t *testing.T) {
+// AcceptGap skips the missing messages, and they are dropped if they arrive later.
+func TestAcceptGap(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	cfg := w.config()
+	fx := newFixture(t)
+	cfg := fx.config()
 	cfg.GapAfter = 50 * time.Millisecond
-	in := w.inbox(cfg, write)
-	w.start(in)
-	first := w.pub.several(5, func(int) int { return 3 })
-	lost := w.pub.several(2, func(int) int { return 3 })
-	behind := w.pub.several(5, func(int) int { return 3 })
-	w.broker.send(events(first)...)
-	w.applied(len(first))
-	w.broker.send(events(behind)...)
-	w.drained()
-	w.eventually("the gap is seen", func() bool { return in.Health(context.Background()).State == "gap" })
+	in := fx.inbox(cfg, recordMessage)
+	fx.start(in)
+	first := fx.pub.nextN(5, func(int) int { return 3 })
+	lost := fx.pub.nextN(2, func(int) int { return 3 })
+	behind := fx.pub.nextN(5, func(int) int { return 3 })
+	fx.broker.send(events(first)...)
+	fx.waitApplied(len(first))
+	fx.broker.send(events(behind)...)
+	fx.waitAcked()
+	fx.eventually("the gap is seen", func() bool { return in.Health(context.Background()).State == "gap" })
 	ctx, ref := t.Context(), Ref{Name: "stock"}
-	if _, _, err := AcceptGap(ctx, w.pool, ref, 3, By{Actor: "ann"}); err == nil {
+	if _, _, err := AcceptGap(ctx, fx.pool, ref, 3, By{Actor: "ann"}); err == nil {
 		t.Error("a gap was accepted without a reason")
 	}
-	if _, _, err := AcceptGap(ctx, w.pool, ref, 4, By{"ann", "why not"}); !errors.Is(err, ErrNoGap) {
-		t.Errorf("partition without a gap: %v", err)
+	if _, _, err := AcceptGap(ctx, fx.pool, ref, 4, By{"ann", "why not"}); !errors.Is(err, ErrNoGap) {
+		t.Errorf("partition without a gap: got %v, want ErrNoGap", err)
 	}
-	if _, _, err := AcceptGap(ctx, w.pool, ref, 99, By{"ann", "why not"}); err == nil || errors.Is(err, ErrNoGap) {
-		t.Errorf("no such partition: %v", err)
+	if _, _, err := AcceptGap(ctx, fx.pool, ref, 99, By{"ann", "why not"}); err == nil || errors.Is(err, ErrNoGap) {
+		t.Errorf("unknown partition: got %v, want an error other than ErrNoGap", err)
 	}
-	if _, _, err := AcceptGap(ctx, w.pool, Ref{Name: "other"}, 3, By{"ann", "why not"}); err == nil || errors.Is(err, ErrNoGap) {
-		t.Errorf("no such inbox: %v", err)
+	if _, _, err := AcceptGap(ctx, fx.pool, Ref{Name: "other"}, 3, By{"ann", "why not"}); err == nil || errors.Is(err, ErrNoGap) {
+		t.Errorf("unknown inbox: got %v, want an error other than ErrNoGap", err)
 	}
-	from, upTo, err := AcceptGap(ctx, w.pool, ref, 3, By{"ann", "the topic was purged"})
+	from, upTo, err := AcceptGap(ctx, fx.pool, ref, 3, By{"ann", "the topic was purged"})
 	if err != nil || from.Ordinal() != first[4].position || upTo.Ordinal() != lost[1].position {
-		t.Fatalf("accepted from %s up to %s: %v", from, upTo, err)
+		t.Fatalf("AcceptGap = %s, %s, %v; want the range of the lost messages", from, upTo, err)
 	}
-	w.exact(append(first, behind...))
-	w.eventually("all is well", func() bool { return in.Health(context.Background()).Ready })
-	w.broker.send(events(lost)...)
-	w.drained()
-	w.exact(append(first, behind...))
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letter_actions WHERE actor = 'ann' AND what = 'accept gap' AND reason LIKE 'the topic was purged%'"); n != 1 {
-		t.Errorf("%d actions are noted", n)
+	fx.wantExactly(append(first, behind...))
+	fx.eventually("the inbox is ready", func() bool { return in.Health(context.Background()).Ready })
+	fx.broker.send(events(lost)...)
+	fx.waitAcked()
+	fx.wantExactly(append(first, behind...))
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.letter_actions WHERE actor = 'ann' AND what = 'accept gap' AND reason LIKE 'the topic was purged%'"); n != 1 {
+		t.Errorf("got %d audit records, want 1", n)
 	}
 }
 
-// Behind for longer than the publisher keeps what it has sent.
+// Rebase moves an inbox past messages that the broker no longer has, but never backwards.
 func TestRebase(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	in := w.inbox(w.config(), write)
-	w.start(in)
-	w.pub.several(30, func(i int) int { return i % 8 })
-	at := w.pub.position
-	want := w.pub.several(30, func(i int) int { return i % 8 })
-	w.broker.send(events(want)...)
-	w.drained()
+	fx := newFixture(t)
+	in := fx.inbox(fx.config(), recordMessage)
+	fx.start(in)
+	fx.pub.nextN(30, func(i int) int { return i % 8 })
+	at := fx.pub.position
+	want := fx.pub.nextN(30, func(i int) int { return i % 8 })
+	fx.broker.send(events(want)...)
+	fx.waitAcked()
 	by := By{"ann", "filled from an export"}
-	if err := Rebase(t.Context(), w.pool, Ref{Name: "stock"}, Base{Partition: AllPartitions, Position: eventstore.PositionAt(at)}, by); err != nil {
+	if err := Rebase(t.Context(), fx.pool, Ref{Name: "stock"}, Base{Partition: AllPartitions, Position: eventstore.PositionAt(at)}, by); err != nil {
 		t.Fatal(err)
 	}
-	w.exact(want)
-	if err := Rebase(t.Context(), w.pool, Ref{Name: "stock"}, Base{Partition: 0, Position: eventstore.PositionAt(1)}, by); err == nil {
-		t.Error("an inbox was moved back")
+	fx.wantExactly(want)
+	if err := Rebase(t.Context(), fx.pool, Ref{Name: "stock"}, Base{Partition: 0, Position: eventstore.PositionAt(1)}, by); err == nil {
+		t.Error("Rebase moved the checkpoint backwards without an epoch")
 	}
 }
 
-// The store that publishes was restored: the inbox stops with instructions, and goes on where it is told to. What is left of
-// the history before is dropped.
-func TestAnotherEpoch(t *testing.T) {
+// After the publishing store is restored, the inbox stops and names the remedy. It continues after Rebase, and drops
+// late messages of the old epoch.
+func TestNewEpochStopsInboxUntilRebase(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	in := w.inbox(w.config(), write)
-	stop := w.start(in)
-	first := w.pub.several(20, func(i int) int { return i % 8 })
-	w.broker.send(events(first)...)
-	w.exact(first)
-	old := *w.pub
+	fx := newFixture(t)
+	in := fx.inbox(fx.config(), recordMessage)
+	stop := fx.start(in)
+	first := fx.pub.nextN(20, func(i int) int { return i % 8 })
+	fx.broker.send(events(first)...)
+	fx.wantExactly(first)
+	old := *fx.pub
 	restored := newPublisher(8)
 	restored.position, restored.tails = first[9].position, make([]int64, 8)
 	for _, m := range first[:10] {
 		restored.tails[m.partition] = m.position
 	}
-	second := restored.several(20, func(i int) int { return i % 8 })
-	w.broker.send(events(second)...)
-	w.eventually("the inbox stops", func() bool { return in.Health(context.Background()).State == "stopped" })
+	second := restored.nextN(20, func(i int) int { return i % 8 })
+	fx.broker.send(events(second)...)
+	fx.eventually("the inbox stops", func() bool { return in.Health(context.Background()).State == "stopped" })
 	if h := in.Health(context.Background()); !strings.Contains(h.Reason, "inbox.Rebase") || !strings.Contains(h.Reason, restored.epoch.String()) {
-		t.Errorf("health %+v", h)
+		t.Errorf("Health = %+v, want the new epoch and inbox.Rebase in the reason", h)
 	}
 	stop()
-	w.exec("DELETE FROM applied WHERE position > $1", first[9].position) // set right what the inbox had beyond
-	err := Rebase(t.Context(), w.pool, Ref{Name: "stock"}, Base{
+	fx.exec("DELETE FROM applied WHERE position > $1", first[9].position) // revert the messages after the restore point
+	err := Rebase(t.Context(), fx.pool, Ref{Name: "stock"}, Base{
 		Partition: AllPartitions, Position: eventstore.PositionAt(first[9].position), Epoch: restored.epoch,
 	}, By{"ann", "restored to yesterday"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	in = w.inbox(w.config(), write)
-	w.start(in)
+	in = fx.inbox(fx.config(), recordMessage)
+	fx.start(in)
 	late := old.next(1)
-	w.broker.send(late.event())
-	w.drained()
-	w.exact(append(first[:10:10], second...))
+	fx.broker.send(late.event())
+	fx.waitAcked()
+	fx.wantExactly(append(first[:10:10], second...))
 	if n := in.Stats().Refused; n != 1 {
-		t.Errorf("%d messages refused, want the late one", n)
+		t.Errorf("Stats().Refused = %d, want 1", n)
 	}
 }
 
-// StartAt AtHead: each partition begins with a head, and never with whatever came first.
+// With AtHead, a partition starts at its head message, not at an old message that arrives first.
 func TestStartAtHead(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	cfg := w.config()
+	fx := newFixture(t)
+	cfg := fx.config()
 	cfg.StartAt = AtHead
-	before := w.pub.several(16, func(i int) int { return i % 8 })
-	w.broker.send(events(before)...)
+	before := fx.pub.nextN(16, func(i int) int { return i % 8 })
+	fx.broker.send(events(before)...)
 	for p := range 8 {
-		w.broker.send(w.pub.head(p))
+		fx.broker.send(fx.pub.head(p))
 	}
-	want := w.pub.several(40, func(i int) int { return i % 8 })
-	w.broker.send(events(want)...)
-	w.start(w.inbox(cfg, write))
-	w.exact(want)
-	w.drained()
+	want := fx.pub.nextN(40, func(i int) int { return i % 8 })
+	fx.broker.send(events(want)...)
+	fx.start(fx.inbox(cfg, recordMessage))
+	fx.wantExactly(want)
+	fx.waitAcked()
 }
 
-// A broker that repeats, shuffles, and loses messages until they are sent again much later, while owners come and go.
+// The broker duplicates, reorders and delays messages, while the worker restarts repeatedly.
 func TestHostileBroker(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, seed := range seeds(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			w.broker.lanes = 4
+			fx := newFixture(t)
+			fx.broker.prefetch = 4
 			random := rand.New(rand.NewPCG(seed, 7))
-			cfg := w.config()
+			cfg := fx.config()
 			cfg.HoldAtMost, cfg.BatchSize = 5, 7
-			want := w.pub.several(500, func(int) int { return random.IntN(40) })
+			want := fx.pub.nextN(500, func(int) int { return random.IntN(40) })
 			var sentFirst, later []*message.Message
 			for _, m := range events(want) {
 				if random.IntN(20) == 0 {
@@ -270,18 +271,18 @@ func TestHostileBroker(t *testing.T) {
 					sentFirst = append(sentFirst, m)
 				}
 			}
-			stop := w.start(w.inbox(cfg, write))
+			stop := fx.start(fx.inbox(cfg, recordMessage))
 			for i, m := range shuffled(random, sentFirst, 12) {
-				w.broker.send(m)
+				fx.broker.send(m)
 				if i%100 == 99 {
 					stop()
-					stop = w.start(w.inbox(cfg, write))
+					stop = fx.start(fx.inbox(cfg, recordMessage))
 				}
 			}
-			w.drained()
-			w.broker.send(shuffled(random, later, 12)...)
-			w.exact(want)
-			w.drained()
+			fx.waitAcked()
+			fx.broker.send(shuffled(random, later, 12)...)
+			fx.wantExactly(want)
+			fx.waitAcked()
 		})
 	}
 }

@@ -15,19 +15,20 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
+// gapTopic is the topic of gap rows: the rows of the table held that store early messages.
 const gapTopic = parking.GapTopic
 
-// typeSkip is the type of a gap row that marks a message which its relay has blocked.
+// typeSkip is the type of a gap row that stores a skip marker.
 const typeSkip = "daybook.skip"
 
-// storedGap is what is known of the rows of one partition.
+// storedGap summarizes the gap rows of one partition.
 type storedGap struct {
-	first, previous eventstore.Position // the lowest row, and what it waits for
+	first, previous eventstore.Position // the position of the first row, and of its predecessor
 	since           time.Time
 }
 
-// readGaps reads what earlier owners have stored and not applied. Rows that were applied, because a batch was committed in
-// parts, are named too: they go with the next batch.
+// readGaps loads the gap rows of earlier lease terms. It also returns the partitions that have stale rows. Those remain
+// when only part of a batch was committed, and the next batch deletes them.
 func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(int) eventstore.Position) (map[int]*storedGap, map[int]bool, error) {
 	rows, _ := db.Query(ctx, in.sql(gapsSQL), in.ref.Name, in.ref.Version)
 	gaps, stale := map[int]*storedGap{}, map[int]bool{}
@@ -54,15 +55,15 @@ func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(in
 	return gaps, stale, nil
 }
 
-// readStored reads the next rows of a partition.
+// readStored reads up to limit gap rows of a partition, after a position.
 func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int, after eventstore.Position, limit int) ([]*item, error) {
 	rows, err := ownerOf(registry.Ref(in.ref)).ReadGap(ctx, db, partition, after, limit)
 	if err != nil {
-		return nil, fmt.Errorf("inbox: read what is stored of partition %d of %s: %w", partition, in.ref, err)
+		return nil, fmt.Errorf("inbox: read the stored messages of partition %d of %s: %w", partition, in.ref, err)
 	}
 	items := make([]*item, len(rows))
 	for i, h := range rows {
-		it := &item{patient: true, since: h.Since}
+		it := &item{overdue: true, since: h.Since}
 		it.RecordedEvent, it.Topic, it.Previous = h.Message, in.cfg.Topic, h.Previous
 		switch {
 		case !h.Present && it.Type == typeSkip:
@@ -79,14 +80,14 @@ func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int
 	return items, nil
 }
 
-// queueStore stores a message or a marker that arrived after a gap.
+// queueStore queues the statements that store a message or marker as a gap row.
 func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 	if it.Kind.IsMessage() {
 		ownerOf(registry.Ref(in.ref)).StoreGap(b, it.RecordedEvent, it.Previous, true)
 		return
 	}
 	marker := eventstore.RecordedEvent{Position: it.Position, Partition: it.Partition, RecordedAt: it.since}
-	marker.Type = parking.TypeHead // the marker of a discarded message also only advances the checkpoint
+	marker.Type = parking.TypeHead // a discard marker without a placeholder only advances the checkpoint, as a head message does
 	switch it.Kind {
 	case outbox.KindSkip:
 		if marker.PartitionKey = it.PartitionKey; !it.Redriven {

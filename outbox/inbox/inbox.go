@@ -20,24 +20,28 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// Message is what a handler gets: an event as it stands in the log of the publishing store, or a message of its own, which
-// has no stream.
+// Message is an event of the publishing store, or a message from outbox.Enqueue, which has no stream. Its position
+// refers to the publisher's log, not to the log in the inbox's database.
 type Message = eventstore.OutboxMessage
 
-// Handler says what a message does. What it writes through tx commits together with the inbox's mark, and it must touch
-// nothing else, because it runs again when its transaction is repeated. tx is committed by the inbox: Commit and Rollback
-// refuse, Begin gives a savepoint. An error, or a panic, sets aside everything of the message's partition key; the other
-// keys go on. It must not rest longer than Config.Lease between two statements, and must watch ctx.
+// Handler processes one message. Its writes through tx commit with the inbox's checkpoint. It runs again if the
+// transaction is retried, so any effect outside tx may happen twice. The inbox commits tx: Commit and Rollback return
+// an error, and Begin creates a savepoint.
+//
+// An error or panic blocks the message's partition key, while other keys continue. The handler must respect ctx, and
+// must not leave tx idle for longer than Config.Lease.
 //
 // Decode with [eventstore.Catalog.DecodeAll] to apply upcasters; m.Type is the stored name. Return its error: after
 // [eventstore.ErrNewerVersion] the inbox waits for a process with newer code, without a dead letter.
 type Handler func(ctx context.Context, tx pgx.Tx, m Message) error
 
-// Attempt is which attempt at its message a handler makes, from 1, those before a redrive included.
+// Attempt returns the number of the handler's current attempt at its message, starting at 1. It includes the attempts
+// before a redrive.
 func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 
-// Inbox consumes a topic of a store that it has no access to. Any number of processes may run the same one: one of them
-// subscribes and works, the others stand by. Safe for concurrent use, but Run only once at a time.
+// Inbox consumes a topic without access to the publishing store. Any number of processes may run the same inbox. Only
+// the process that holds the lease subscribes, and the others stand by. An Inbox is safe for concurrent use, but only
+// one call of Run may be active.
 type Inbox struct {
 	pool       *pgxpool.Pool
 	subscriber message.Subscriber
@@ -46,23 +50,27 @@ type Inbox struct {
 	now        func() time.Time
 	worker     *consumer.Worker
 	state      state
-	epochs     epochs // of the tenure in hand
+	epochs     epochs // loaded at the start of each lease term
 	retained   retained
 	life       service.Lifecycle
 	db         atomic.Pointer[pgxpool.Pool]
 }
 
-// New checks its configuration; it touches neither database nor broker. The pool is that of the inbox's own database,
-// which has been migrated with postgres.Migrate; running components share connections opened with its settings. The
-// subscriber stays the caller's, who closes it. The errors of all faults are joined.
+// New returns an inbox that passes the messages of cfg.Topic to handler. It does not connect. The error lists all
+// invalid arguments.
 //
-// With an [outbox.Broker] the inbox uses a durable consumer named after Config.Name and Config.Version.
+// pool belongs to the inbox's own database, which must be migrated with postgres.Migrate. Running components share
+// connections opened with its settings. The caller closes subscriber.
+//
+// With an [outbox.Broker], the inbox uses a durable consumer named after Config.Name and Config.Version. Any other
+// subscriber must have its own durable queue, consumer or group, shared by the inbox's processes. Otherwise the broker
+// drops messages while no process is subscribed.
 func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler Handler) (*Inbox, error) {
 	f := &service.ConfigErrors{Prefix: "inbox: new: "}
 	cfg.validate(f)
 	f.Require(pool != nil, "pool is nil: pass the pool of the inbox's own database")
 	f.Require(subscriber != nil, "subscriber is nil: pass a Watermill subscriber")
-	f.Require(handler != nil, "handler is nil: pass what messages do")
+	f.Require(handler != nil, "handler is nil: pass the function that processes messages")
 	if err := f.Err(); err != nil {
 		return nil, err
 	}
@@ -82,24 +90,27 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 	in.worker = consumer.New(consumer.Spec{
 		Ref: in.ref, Partitions: cfg.Partitions, Applier: &applier{in: in, handle: handler},
 		Destination: instrument.Destination{Name: cfg.Topic},
-	}, source{in}, cfg.inner(pool))
+	}, source{in}, cfg.workerConfig(pool))
 	return in, nil
 }
 
 func (in *Inbox) sql(text string) string { return pgsql.Expand(text, in.ref.Store) }
 
-// inner is the configuration of the worker.
-func (c Config) inner(home *pgxpool.Pool) consumer.Config {
+func (c Config) workerConfig(home *pgxpool.Pool) consumer.Config {
 	return consumer.Config{
 		Lease: c.Lease, BatchSize: c.BatchSize, Attempts: c.Attempts, RetryBase: c.RetryBase, RetryCap: c.RetryCap, Classify: c.classify,
 		Timeout: cmp.Or(c.Timeout, consumer.DefaultTimeout), MaxParked: c.MaxParked, Clock: c.Clock, Logger: c.Logger, Observer: c.Observer, Home: home, Probe: c.probe,
 	}
 }
 
-// Run works until ctx ends, and then returns nil within two seconds: a transaction in hand may finish for one second. It
-// returns at once with a [*NotInstalledError] or [*ShapeError] when the tables of Daybook are missing, or the inbox has
-// begun with another topic, mode or number of partitions; and with a [*ShutdownError] when a handler ignores the end of its
-// context. A database or broker that is away is waited for.
+// Run consumes messages until ctx ends, and then returns nil within two seconds. A transaction in progress gets one
+// second to finish. Run waits out outages of the database or broker.
+//
+// It fails at once with a [*NotInstalledError] if Daybook's tables are missing, or with a [*ShapeError] if the inbox
+// was registered with another mode or number of partitions. It returns a [*ShutdownError] if a handler ignores the
+// cancellation of its context.
+//
+// A message of an unknown epoch stops consumption, and [Inbox.Health] gives the remedy; see [Rebase].
 func (in *Inbox) Run(ctx context.Context) error {
 	return in.life.Run(ctx, "inbox: run: the inbox", in.pool, in.install, func(pool *service.Pool) error {
 		defer in.retained.replace(nil)
@@ -107,12 +118,12 @@ func (in *Inbox) Run(ctx context.Context) error {
 	})
 }
 
-// source is an inbox as its worker reads it.
+// source adapts an Inbox to the interfaces through which its worker reads.
 type source struct{ in *Inbox }
 
 // Follow implements [consumer.Stream].
 func (s source) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed, error) {
-	return s.in.open(ctx, f)
+	return s.in.openFeed(ctx, f)
 }
 
 // ReadPage implements [consumer.Source]. There is no log to read.
@@ -126,7 +137,7 @@ func (s source) Wait(ctx context.Context, _ eventstore.Position) error {
 	return ctx.Err()
 }
 
-// Begin implements [consumer.Beginner]: it lends the inbox the connections of the tenure.
+// Begin implements [consumer.Beginner]. It records the pool that the feed uses in this lease term.
 func (s source) Begin(_ context.Context, db *pgxpool.Pool, _ consumer.Ref) (eventstore.Position, error) {
 	s.in.db.Store(db)
 	return eventstore.Position{}, nil
@@ -135,7 +146,7 @@ func (s source) Begin(_ context.Context, db *pgxpool.Pool, _ consumer.Ref) (even
 // Carries implements [consumer.NamedSource].
 func (s source) Carries() string { return "topic " + s.in.cfg.Topic }
 
-// CanResume implements [consumer.ResumableSource]: the record has the epochs too.
+// CanResume implements [consumer.ResumableSource]. It also loads the epochs from the source record.
 func (s source) CanResume(record string) bool {
 	known, ok := parseRecord(s.Carries(), record)
 	if ok {

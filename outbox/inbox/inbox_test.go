@@ -18,64 +18,64 @@ import (
 func TestEachMessageTakesEffectOnceAndInOrder(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	in := w.inbox(w.config(), write)
-	stop := w.start(in)
-	want := w.pub.several(300, func(i int) int { return i % 20 })
-	w.broker.send(events(want)...)
-	w.exact(want)
-	w.drained()
+	fx := newFixture(t)
+	in := fx.inbox(fx.config(), recordMessage)
+	stop := fx.start(in)
+	want := fx.pub.nextN(300, func(i int) int { return i % 20 })
+	fx.broker.send(events(want)...)
+	fx.wantExactly(want)
+	fx.waitAcked()
 	stop()
 	if h := in.Health(context.Background()); h.Ready || h.State != "not running" {
-		t.Errorf("health %+v", h)
+		t.Errorf("Health = %+v, want not running", h)
 	}
-	if got := ask[string](w, "SELECT source FROM daybook.consumers WHERE consumer = 'stock'"); got != "topic "+topic+", epoch "+w.pub.epoch.String() {
-		t.Errorf("the record is %q", got)
+	if got := queryValue[string](fx, "SELECT source FROM daybook.consumers WHERE consumer = 'stock'"); got != "topic "+topic+", epoch "+fx.pub.epoch.String() {
+		t.Errorf("got source record %q, want the topic and its epoch", got)
 	}
 	if in.Lag().At.IsZero() {
-		t.Error("the lag is not known")
+		t.Error("Lag().At is zero after messages were applied")
 	}
 }
 
-// The next owner goes on where the one before it ended, and what was not acknowledged comes again.
-func TestWhatIsAppliedIsARepeatForTheNextOwner(t *testing.T) {
+// A new worker resumes at the checkpoint, and drops the messages that its predecessor applied.
+func TestNewWorkerDropsAppliedMessages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	stop := w.start(w.inbox(w.config(), write))
-	want := w.pub.several(50, func(i int) int { return i % 5 })
-	w.broker.send(events(want)...)
-	w.exact(want)
+	fx := newFixture(t)
+	stop := fx.start(fx.inbox(fx.config(), recordMessage))
+	want := fx.pub.nextN(50, func(i int) int { return i % 5 })
+	fx.broker.send(events(want)...)
+	fx.wantExactly(want)
 	stop()
-	more := w.pub.several(50, func(i int) int { return i % 5 })
-	w.broker.send(events(append(want, more...))...)
-	in := w.inbox(w.config(), write)
-	w.start(in)
-	w.exact(append(want, more...))
-	w.drained()
+	more := fx.pub.nextN(50, func(i int) int { return i % 5 })
+	fx.broker.send(events(append(want, more...))...)
+	in := fx.inbox(fx.config(), recordMessage)
+	fx.start(in)
+	fx.wantExactly(append(want, more...))
+	fx.waitAcked()
 	if s := in.Stats(); s.Repeated < 50 {
-		t.Errorf("%d repeats", s.Repeated)
+		t.Errorf("Stats().Repeated = %d, want at least 50", s.Repeated)
 	}
 }
 
-// A broker that repeats and shuffles what it brings, over several subscriptions.
-func TestBrokerThatRepeatsAndShuffles(t *testing.T) {
+// The broker duplicates and reorders messages across several subscriptions.
+func TestDuplicatedAndReorderedMessages(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	for _, seed := range seeds(4) {
-		w := newWorld(t)
-		w.broker.lanes = 1 + int(seed)
-		cfg := w.config()
+		fx := newFixture(t)
+		fx.broker.prefetch = 1 + int(seed)
+		cfg := fx.config()
 		cfg.Subscriptions = 1 + int(seed)*2
 		random := rand.New(rand.NewPCG(seed, 1))
-		want := w.pub.several(400, func(int) int { return random.IntN(30) })
-		w.broker.send(shuffled(random, events(want), 10)...)
-		w.start(w.inbox(cfg, write))
-		w.exact(want)
-		w.drained()
+		want := fx.pub.nextN(400, func(int) int { return random.IntN(30) })
+		fx.broker.send(shuffled(random, events(want), 10)...)
+		fx.start(fx.inbox(cfg, recordMessage))
+		fx.wantExactly(want)
+		fx.waitAcked()
 	}
 }
 
-// shuffled doubles a tenth and moves messages by up to window places.
+// shuffled duplicates a tenth of the messages, and swaps each with one of the next window messages.
 func shuffled(random *rand.Rand, messages []*message.Message, window int) []*message.Message {
 	var all []*message.Message
 	for _, m := range messages {
@@ -91,12 +91,12 @@ func shuffled(random *rand.Rand, messages []*message.Message, window int) []*mes
 	return all
 }
 
-// R-OB04: whoever is slow is not taken for dead, and what it has in hand is not handled twice.
+// A slow handler keeps its lease, so no other worker handles its messages a second time.
 func TestHandlerSlowerThanTheLease(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
-	cfg := w.config()
+	fx := newFixture(t)
+	cfg := fx.config()
 	cfg.Lease = time.Second // one slow renewal must not lose it
 	var running, calls atomic.Int32
 	slow := func(ctx context.Context, tx pgx.Tx, m Message) error {
@@ -105,104 +105,104 @@ func TestHandlerSlowerThanTheLease(t *testing.T) {
 		}
 		defer running.Add(-1)
 		calls.Add(1)
-		for range 30 { // three times the lease, and never at rest for as long as one
+		for range 30 { // runs for three leases in total, but never leaves the transaction idle
 			if _, err := tx.Exec(ctx, "SELECT pg_sleep(0.1)"); err != nil {
 				return err
 			}
 		}
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	}
-	want := w.pub.several(4, func(int) int { return 1 })
-	w.broker.send(events(want)...)
-	w.start(w.inbox(cfg, slow))
-	w.start(w.inbox(cfg, slow))
-	w.exact(want)
+	want := fx.pub.nextN(4, func(int) int { return 1 })
+	fx.broker.send(events(want)...)
+	fx.start(fx.inbox(cfg, slow))
+	fx.start(fx.inbox(cfg, slow))
+	fx.wantExactly(want)
 	if n := calls.Load(); n != 4 {
 		t.Errorf("the handler was called %d times for 4 messages", n)
 	}
 }
 
-// R-OB07: what a message makes an inbox send is sent once, however often the message comes.
-func TestWhatARepeatedMessageSendsIsSentOnce(t *testing.T) {
+// A handler's outgoing messages are enqueued once, however often its input is delivered.
+func TestDuplicateEnqueuesReplyOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	reply := func(ctx context.Context, tx pgx.Tx, m Message) error {
-		if err := write(ctx, tx, m); err != nil {
+		if err := recordMessage(ctx, tx, m); err != nil {
 			return err
 		}
 		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "replies", Key: m.PartitionKey, Type: "reply.sent", Data: m.Data})
 	}
-	want := w.pub.several(10, func(i int) int { return i % 3 })
-	w.broker.send(events(want)...)
-	w.broker.send(events(want)...)
-	in := w.inbox(w.config(), reply)
-	w.start(in)
-	w.exact(want)
-	w.drained()
-	w.exec("DELETE FROM daybook.outbox") // as when all is published
-	w.broker.send(events(want)...)
-	w.drained()
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.outbox"); n != 0 {
+	want := fx.pub.nextN(10, func(i int) int { return i % 3 })
+	fx.broker.send(events(want)...)
+	fx.broker.send(events(want)...)
+	in := fx.inbox(fx.config(), reply)
+	fx.start(in)
+	fx.wantExactly(want)
+	fx.waitAcked()
+	fx.exec("DELETE FROM daybook.outbox") // as if the replies had been published
+	fx.broker.send(events(want)...)
+	fx.waitAcked()
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.outbox"); n != 0 {
 		t.Errorf("%d replies were sent again", n)
 	}
 }
 
-func TestAFailingMessageSetsItsKeyAside(t *testing.T) {
+func TestFailingMessageBlocksItsKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	var broken atomic.Bool
 	broken.Store(true)
-	bad := w.pub.next(3)
+	bad := fx.pub.next(3)
 	handler := func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if broken.Load() && m.Position.Ordinal() == bad.position {
 			return errors.New("no such article")
 		}
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	}
-	cfg := w.config()
+	cfg := fx.config()
 	cfg.Attempts = 1000
-	rest := w.pub.several(40, func(i int) int { return 3 + 8*(i%2) }) // two keys of one partition
-	w.broker.send(bad.event())
-	w.broker.send(events(rest)...)
-	w.start(w.inbox(cfg, handler))
-	w.applied(20)
-	w.drained()
-	if n := ask[int](w, "SELECT count(*)::int FROM applied WHERE key = $1", bad.key); n != 0 {
-		t.Errorf("%d messages went by the one that failed", n)
+	rest := fx.pub.nextN(40, func(i int) int { return 3 + 8*(i%2) }) // two keys of one partition
+	fx.broker.send(bad.event())
+	fx.broker.send(events(rest)...)
+	fx.start(fx.inbox(cfg, handler))
+	fx.waitApplied(20)
+	fx.waitAcked()
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM applied WHERE key = $1", bad.key); n != 0 {
+		t.Errorf("%d messages overtook the failed one, want 0", n)
 	}
 	broken.Store(false)
-	w.exact(append([]*sent{bad}, rest...))
+	fx.wantExactly(append([]*logEntry{bad}, rest...))
 }
 
-func TestMessagesThatCannotBeReadAreKept(t *testing.T) {
+func TestUnreadableMessagesBecomeDeadLetters(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	foreign := message.NewMessage("not-ours", []byte("hello\x00"))
 	foreign.Metadata.Set("x", "y")
-	broken := w.pub.next(1).event()
+	broken := fx.pub.next(1).event()
 	broken.Metadata[outbox.HeaderPosition] = "07"
-	w.pub.tails[1], w.pub.position = 0, 0
-	other := w.pub.next(2).event()
+	fx.pub.tails[1], fx.pub.position = 0, 0
+	other := fx.pub.next(2).event()
 	other.Metadata[outbox.HeaderTopic] = "other"
-	w.pub.tails[2] = 0
-	want := w.pub.several(20, func(i int) int { return i })
-	w.broker.send(foreign, broken, other, foreign)
-	w.broker.send(events(want)...)
-	in := w.inbox(w.config(), write)
-	w.start(in)
-	w.applied(len(want))
-	w.drained()
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked' AND kind = 'permanent'"); n != 3 {
-		t.Errorf("%d letters, want 3", n)
+	fx.pub.tails[2] = 0
+	want := fx.pub.nextN(20, func(i int) int { return i })
+	fx.broker.send(foreign, broken, other, foreign)
+	fx.broker.send(events(want)...)
+	in := fx.inbox(fx.config(), recordMessage)
+	fx.start(in)
+	fx.waitApplied(len(want))
+	fx.waitAcked()
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.letters WHERE state = 'parked' AND kind = 'permanent'"); n != 3 {
+		t.Errorf("got %d dead letters, want 3", n)
 	}
-	if data := ask[[]byte](w, "SELECT data FROM daybook.letters WHERE attempts = 2"); string(data) != "hello\x00" {
-		t.Errorf("the message that came twice is kept as %q", data)
+	if data := queryValue[[]byte](fx, "SELECT data FROM daybook.letters WHERE attempts = 2"); string(data) != "hello\x00" {
+		t.Errorf("the duplicated message is stored as %q, want its original payload", data)
 	}
 	if !in.Health(t.Context()).Ready {
-		t.Error("health: not ready")
+		t.Error("Health is not ready, want ready")
 	}
-	// Each is a sequence of its own, which tools for letters can close, or try again in vain.
-	if n := ask[int](w, "SELECT count(*)::int FROM daybook.parked WHERE topic = $1 AND state = 'parked' AND queued = 0", foreignTopic); n != 3 {
-		t.Errorf("%d sequences are parked, want 3", n)
+	// Each unreadable message has its own parked key, so that package deadletter can act on it.
+	if n := queryValue[int](fx, "SELECT count(*)::int FROM daybook.parked WHERE topic = $1 AND state = 'parked' AND queued = 0", unreadableTopic); n != 3 {
+		t.Errorf("got %d parked keys, want 3", n)
 	}
 }

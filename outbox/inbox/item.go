@@ -10,28 +10,29 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// item is a message that an inbox has to do something about, from the broker or from what it has stored.
+// item is a message or marker that the feed has to route. It comes from the broker or from a gap row.
 type item struct {
 	outbox.Received
-	deliveries []delivery // to be acknowledged with it; none when it was stored
-	since      time.Time  // when it came
-	patient    bool       // it has waited for what should have come before it
-	recent     bool       // it can begin its partition; see AtHead
+	deliveries []delivery // the broker's copies to acknowledge; empty for a gap row
+	since      time.Time  // when it arrived
+	overdue    bool       // it no longer waits for its skip marker
+	recent     bool       // it can start its partition; see AtHead
 }
 
-// arrival is what is judged. What has been patient stands for itself and for the marker that has not come.
+// arrival returns the input for [Judge]. If a redriven message's skip marker is overdue, the message is treated as an
+// ordinary one. An overdue discard marker is treated as a head message.
 func (it *item) arrival() Arrival {
 	a := Arrival{
 		Position: it.Position, Previous: it.Previous, Head: it.Kind == outbox.KindHead, Skip: it.Kind == outbox.KindSkip, Redriven: it.Redriven,
 	}
-	if it.patient && it.Redriven {
+	if it.overdue && it.Redriven {
 		a.Head, a.Skip, a.Redriven = a.Skip, false, false
 	}
 	return a
 }
 
-// form orders what may come at one position: a marker before what it stands for.
-func (it *item) form() int {
+// rank orders items at the same position: markers first, then messages, then head messages.
+func (it *item) rank() int {
 	switch {
 	case it.Kind == outbox.KindHead:
 		return 4
@@ -46,14 +47,14 @@ func (it *item) form() int {
 }
 
 func compareItems(a, b *item) int {
-	return cmp.Or(a.Position.Compare(b.Position), cmp.Compare(a.form(), b.form()))
+	return cmp.Or(a.Position.Compare(b.Position), cmp.Compare(a.rank(), b.rank()))
 }
 
-// holds are messages of one partition that came before their predecessors, by position.
-type holds []*item
+// earlyBuffer holds the messages of one partition that arrived before their predecessors, in position order.
+type earlyBuffer []*item
 
-// add keeps a message. Of two that are the same one is kept, and both are acknowledged with it.
-func (h *holds) add(it *item) {
+// add inserts an item. A duplicate is merged into the existing item, so that both are acknowledged together.
+func (h *earlyBuffer) add(it *item) {
 	at, found := slices.BinarySearchFunc(*h, it, compareItems)
 	if found {
 		(*h)[at].deliveries = append((*h)[at].deliveries, it.deliveries...)
@@ -62,8 +63,8 @@ func (h *holds) add(it *item) {
 	*h = slices.Insert(*h, at, it)
 }
 
-// next returns the first message if nothing lies any more between it and what was read, and forgets it.
-func (h *holds) next(read eventstore.Position) *item {
+// popReady removes and returns the first item if its predecessor is at or before read. Otherwise it returns nil.
+func (h *earlyBuffer) popReady(read eventstore.Position) *item {
 	if len(*h) == 0 || (*h)[0].Previous.After(read) {
 		return nil
 	}
@@ -72,8 +73,8 @@ func (h *holds) next(read eventstore.Position) *item {
 	return first
 }
 
-// oldest is when the message that has waited longest came.
-func (h holds) oldest() (since time.Time) {
+// oldest returns the earliest arrival time in the buffer.
+func (h earlyBuffer) oldest() (since time.Time) {
 	for _, it := range h {
 		since = backoff.Earliest(since, it.since)
 	}

@@ -2,57 +2,62 @@ package inbox
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// Arrival is what a message says about itself, on its topic and partition.
+// Arrival is the ordering information of a received message, within its topic and partition.
 type Arrival struct {
-	// Position is its place in the log, Previous that of the message before it in its chain.
+	// Position is the message's position in the publisher's log. Previous is the position of its predecessor in the
+	// topic and partition.
 	Position, Previous eventstore.Position
-	// Head: no message, but the word that nothing lies between Previous and Position.
+	// Head is set for a head message, which has no payload and states that no message lies between Previous and
+	// Position.
 	Head bool
-	// Skip: no message, but what stands in the place of one that its relay has set aside.
+	// Skip is set for a skip marker, which the relay publishes in place of a blocked message.
 	Skip bool
-	// Redriven: comes later than in its place, because it had been set aside. With Skip: what was set aside never comes,
-	// because somebody has discarded it.
+	// Redriven is set for a message that was blocked at the relay and is published late. Together with Skip it marks a
+	// discard: the blocked message will never arrive.
 	Redriven bool
 }
 
-// Known is what is committed where the message belongs.
+// Known is the consumer's committed state for a message's partition and partition key. A consumer stores a row for each
+// message that it has passed but cannot apply yet. A row without a payload is a placeholder for a message that is
+// blocked at the relay.
 type Known struct {
-	// Applied is the position of the message's topic and partition up to which everything has taken effect or has a row.
+	// Applied is the partition's checkpoint. Every message up to it has been applied or has a row.
 	Applied eventstore.Position
-	// Own: there is a row for the message's own position.
+	// Own reports whether a row exists at the message's position.
 	Own bool
-	// Lowest is the lowest position that has a row of the message's topic and partition key; zero when there is none.
+	// Lowest is the position of the first row of the message's topic and partition key, or zero if there is none.
 	Lowest eventstore.Position
 }
 
-// Verdict is what is done about a message, in one transaction.
+// Verdict is the action that a consumer takes for a message, in one transaction.
 type Verdict int
 
 const (
-	// Drop: it has taken effect already, or will when its row's turn comes; or it stands for what has a row. Acknowledge it.
+	// Drop means that the message or marker is a duplicate. Acknowledge it.
 	Drop Verdict = iota
-	// Apply: it is the next of its chain, and nothing of its key waits. Apply it and move applied to its position. A head
-	// has no effect, and moves applied.
+	// Apply means that the message is next in its partition and its key is not blocked. Apply it and move the
+	// checkpoint to its position. A head message only moves the checkpoint.
 	Apply
-	// Skip: the message of this position comes later. Write a row without bytes, and move applied to its position.
+	// Skip means that the message at this position will arrive later. Store a placeholder and move the checkpoint to
+	// its position.
 	Skip
-	// Join: it is the next of its chain, and something of its key waits. Write a row with its bytes, and move applied to its
-	// position.
+	// Join means that the message is next in its partition, but its key is blocked. Store it as a row and move the
+	// checkpoint to its position.
 	Join
-	// Settle: the turn of its row has come. Apply it and delete the row; applied stays. Then the rows of its key that follow
-	// and have bytes are applied and deleted, up to the first that has none.
+	// Settle means that the message belongs to the first row of its key. Apply it and delete the row, without moving
+	// the checkpoint. Then apply and delete the key's following rows, up to the next placeholder.
 	Settle
-	// Forget: the message of this row never comes. Delete the row; applied stays. Then go on as with Settle, if the lowest row
-	// of the key has its bytes now.
+	// Forget means that the message of this row was discarded. Delete the row, without moving the checkpoint. Then
+	// apply and delete the key's first rows, up to the next placeholder.
 	Forget
-	// Await: it has a row, and an earlier one of its key has not had its turn. Put its bytes into its row, or let it come
-	// again later; applied stays.
+	// Await means that the message has a row, but its key has an earlier one. Store the payload in the row, or have the
+	// message redelivered later. The checkpoint does not move.
 	Await
-	// Early: something before it has not come. Hold it, or let it come again later; nothing else changes.
+	// Early means that a predecessor has not arrived. Hold the message, or have it redelivered later.
 	Early
 )
 
-// String names the verdict, for logs and tests.
+// String returns the verdict's name in lower case.
 func (v Verdict) String() string {
 	switch v {
 	case Drop:
@@ -75,9 +80,13 @@ func (v Verdict) String() string {
 	return "verdict(?)"
 }
 
-// Judge is the rule for consumers that cannot read the outbox. What has a row is judged by its row, whichever way it
-// comes: a relay that did not know of a sequence that was set aside, or did not know yet that it was released, publishes
-// the one for the other, and both orders must come to the same. What has none is judged by the chain.
+// Judge decides how a consumer without access to the outbox handles a message. An [Inbox] calls it for you; use it to
+// write your own consumer.
+//
+// If a row exists at the message's position, that row determines the verdict, whether or not the message is marked as
+// redriven. A relay with an outdated view of its blocked keys can publish a message in place of its skip marker or the
+// reverse, and both orders must have the same result. Without a row, the checkpoint and the predecessor determine the
+// verdict.
 func Judge(m Arrival, k Known) Verdict {
 	switch {
 	case k.Own && !m.Head:
@@ -92,7 +101,7 @@ func Judge(m Arrival, k Known) Verdict {
 		return Settle
 	case !m.Position.After(k.Applied):
 		return Drop
-	case m.Previous.After(k.Applied), m.Redriven: // a redriven message follows what stands in its place
+	case m.Previous.After(k.Applied), m.Redriven: // a redriven message waits for its skip marker
 		return Early
 	case m.Head:
 		return Apply

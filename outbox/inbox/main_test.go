@@ -9,6 +9,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	livetest.RunChild(child)
+	livetest.RunChild(runChild)
 	goleak.VerifyTestMain(m)
 }

@@ -19,27 +19,28 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// ErrNoGap: there is no gap to accept. What is missing may have come meanwhile, or what lies behind it is not stored yet,
-// which it is after Config.HoldFor.
+// ErrNoGap is returned by [AcceptGap] if the partition has no gap. The missing messages may have arrived in the
+// meantime. A new gap can be accepted only after Config.HoldFor, when the messages after it are stored.
 var ErrNoGap = sentinel.ErrNoGap
 
-// AllPartitions names every partition of an inbox; see [Base].
+// AllPartitions is the value of Base.Partition that selects every partition.
 const AllPartitions = -1
 
-// Ref names an inbox to those who look after it.
+// Ref identifies an inbox for [AcceptGap], [AcceptLoss] and [Rebase].
 type Ref struct {
 	Schema  string // default "daybook"
 	Name    string
 	Version int // default 1
 }
 
-// By is who decides, and why. Both are needed, and are kept with the actions of dead letters.
+// By is the operator and the reason for an action. Both are required, and are stored in the audit records of package
+// deadletter.
 type By struct{ Actor, Reason string }
 
-// AcceptGap decides that what is missing before the first message that waits in a partition never comes: the partition
-// goes on behind it. It returns the positions between which the missing messages lay: above from, up to upTo. One that comes
-// after all is a repeat then, and is dropped. The error is [ErrNoGap] when nothing waits. The owner goes on within a third
-// of its lease.
+// AcceptGap skips the missing messages in the first gap of a partition, so that the inbox continues after it. It
+// returns the skipped range, which excludes from and includes upTo. A skipped message that arrives later is dropped as
+// a duplicate. AcceptGap returns [ErrNoGap] if there is no gap. A running inbox continues within a third of
+// Config.Lease.
 func AcceptGap(ctx context.Context, pool *pgxpool.Pool, ref Ref, partition int, by By) (from, upTo eventstore.Position, err error) {
 	err = ref.operate(ctx, pool, "accept a gap", partition, by, func(o *operation) error {
 		applied := eventstore.PositionAt(o.applied)
@@ -57,27 +58,32 @@ func AcceptGap(ctx context.Context, pool *pgxpool.Pool, ref Ref, partition int, 
 	return from, upTo, err
 }
 
-// Base is where an inbox goes on.
+// Base is the checkpoint to which [Rebase] moves an inbox.
 type Base struct {
-	// Partition is one, or [AllPartitions].
+	// Partition is a partition number or [AllPartitions].
 	Partition int
-	// Position is that of the last message that is not wanted: everything up to it counts as applied.
+	// Position is the new checkpoint. All messages up to and including it count as applied.
 	Position eventstore.Position
-	// Epoch, if set, is the history that the publishing store has now: messages of the one before are dropped from then on.
-	// It needs AllPartitions, and Position may lie below what was applied.
+	// Epoch, if set, is the new epoch of a restored publishing store. Messages of the previous epoch are dropped from
+	// then on. Epoch requires AllPartitions, and allows a Position before the current checkpoint.
 	Epoch uuid.UUID
 }
 
-// Rebase moves an inbox to another place: when it was behind for longer than the publisher keeps what it has sent, after
-// its tables were filled by other means; and when the publishing store was restored. What waited in a gap up to that place
-// is removed. Without an Epoch it moves forward only, and what is set aside of the partition up to that place counts as applied
-// like everything else there: its letters are discarded, in the name of who decides, and its keys go on behind it. With one,
-// what is set aside and lies behind that place belongs to a history that is no more: its letters are discarded too, and the
-// versions that [Latest] goes by are forgotten. Letters of messages that cannot be read have no place, and stay. The owner goes on within a third of its lease; an inbox that has stopped is
-// to be run again.
+// Rebase moves an inbox's checkpoint, and deletes the early messages stored up to it. A running inbox continues within
+// a third of Config.Lease. A stopped inbox must be run again.
+//
+// Call it without an epoch if the inbox has fallen behind the retention of the broker or publisher, after you have
+// reloaded its tables by other means. The checkpoint can then only move forward. The dead letters up to it are
+// discarded in the name of by, and their keys continue after it.
+//
+// Call it with an epoch after the publishing store was restored. The messages after the new checkpoint then belong to a
+// lost history. Their dead letters are discarded, and all stored early messages and the versions that [Latest] compares
+// are deleted.
+//
+// The dead letters of unreadable messages have no position in the log, and are never discarded by Rebase.
 func Rebase(ctx context.Context, pool *pgxpool.Pool, ref Ref, to Base, by By) error {
 	if to.Partition < AllPartitions || to.Epoch != uuid.Nil && to.Partition != AllPartitions {
-		return fmt.Errorf("inbox: rebase: Base.Partition: %d: use a partition from 0, or AllPartitions, which an Epoch needs", to.Partition)
+		return fmt.Errorf("inbox: rebase: Base.Partition: %d: use a partition number or AllPartitions; Base.Epoch requires AllPartitions", to.Partition)
 	}
 	return ref.operate(ctx, pool, "rebase", to.Partition, by, func(o *operation) error {
 		switch owner := ownerOf(o.ref); {
@@ -87,9 +93,9 @@ func Rebase(ctx context.Context, pool *pgxpool.Pool, ref Ref, to Base, by By) er
 			}
 			owner.DiscardAfter(&o.batch, to.Position, parking.By(by))
 			owner.DropGap(&o.batch, to.Partition, eventstore.PositionAt(math.MaxInt64))
-			o.forgetVersions()
+			o.deleteVersions()
 		case to.Position.Ordinal() < o.applied:
-			return fmt.Errorf("position %s lies below what was applied, %d: give the Epoch if the store was restored, or install a new version", to.Position, o.applied)
+			return fmt.Errorf("position %s is before the checkpoint %d: set Base.Epoch if the publisher was restored, or raise Config.Version", to.Position, o.applied)
 		default:
 			owner.DiscardThrough(&o.batch, to.Partition, to.Position, parking.By(by))
 			owner.DropGap(&o.batch, to.Partition, to.Position)
@@ -108,7 +114,7 @@ type operation struct {
 	by      By
 	tx      pgx.Tx
 	batch   pgx.Batch // sent before the commit
-	applied int64     // checkpoint of the partition; with AllPartitions the highest
+	applied int64     // the partition's checkpoint, or the highest checkpoint for AllPartitions
 }
 
 func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
@@ -116,10 +122,10 @@ func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
 	if err != nil {
 		return err
 	}
-	carries := cutRecord(record)
-	known, ok := parseRecord(carries, record)
+	sourceName := sourceNameOf(record)
+	known, ok := parseRecord(sourceName, record)
 	if !ok {
-		return fmt.Errorf("the record of what it follows is %q, which is not that of an inbox", record)
+		return fmt.Errorf("malformed source record %q", record)
 	}
 	if known.current != epoch {
 		if known.current != uuid.Nil {
@@ -127,11 +133,11 @@ func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
 		}
 		known.current = epoch
 	}
-	_, err = registry.SwapSource(ctx, o.tx, o.ref, record, known.record(carries))
+	_, err = registry.SwapSource(ctx, o.tx, o.ref, record, known.record(sourceName))
 	return err
 }
 
-func (o *operation) forgetVersions() {
+func (o *operation) deleteVersions() {
 	o.batch.Queue(pgsql.Expand(`DELETE FROM {schema}.inbox_versions WHERE consumer = $1 AND version = $2`, o.ref.Store), o.ref.Name, o.ref.Version)
 }
 
@@ -139,15 +145,15 @@ func (o *operation) audit(action, detail string) {
 	ownerOf(o.ref).Audit(&o.batch, action, uuid.Nil, uuid.Nil, parking.By{Actor: o.by.Actor, Reason: o.by.Reason + " (" + detail + ")"})
 }
 
-// operate runs f in a transaction that revokes the inbox's lease, so that its owner reloads everything.
-func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, what string, partition int, by By, f func(*operation) error) error {
+// operate runs f in a transaction that revokes the inbox's lease, so that its worker reloads its state.
+func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, action string, partition int, by By, f func(*operation) error) error {
 	if by.Actor == "" || by.Reason == "" {
-		return fmt.Errorf("inbox: %s: By.Actor or By.Reason is empty: say who decides, and why", what)
+		return fmt.Errorf("inbox: %s: By.Actor or By.Reason is empty: name the operator and the reason", action)
 	}
 	ref := registry.Ref{Store: cmp.Or(r.Schema, pgsql.DefaultSchema), Name: r.Name, Version: cmp.Or(r.Version, 1)}
 	err := pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
-		if stored, err := registry.Lookup(ctx, tx, ref); err != nil || stored.Kind != kind {
-			return cmp.Or(err, errors.New("there is no such inbox"))
+		if stored, err := registry.Lookup(ctx, tx, ref); err != nil || stored.Kind != consumerKind {
+			return cmp.Or(err, errors.New("no such inbox"))
 		}
 		if err := registry.Fence(ctx, tx, ref); err != nil {
 			return err
@@ -157,7 +163,7 @@ func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, what string, parti
 		case err != nil:
 			return err
 		case max(partition, 0) >= len(applied) || partition < AllPartitions:
-			return fmt.Errorf("partition %d is not one of its %d", partition, len(applied))
+			return fmt.Errorf("partition %d is out of range: the inbox has %d partitions", partition, len(applied))
 		case partition != AllPartitions:
 			applied = applied[partition : partition+1]
 		}
@@ -168,7 +174,7 @@ func (r Ref) operate(ctx context.Context, pool *pgxpool.Pool, what string, parti
 		return tx.SendBatch(ctx, &o.batch).Close()
 	})
 	if err != nil {
-		return fmt.Errorf("inbox: %s of %s: %w", what, ref, err)
+		return fmt.Errorf("inbox: %s of %s: %w", action, ref, err)
 	}
 	return nil
 }

@@ -8,20 +8,20 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-func TestHandlerErrorIsNoOutage(t *testing.T) {
+func TestHandlerURLErrorIsNotAnOutage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	bad, good := w.pub.next(1), w.pub.next(2)
+	fx := newFixture(t)
+	bad, good := fx.pub.next(1), fx.pub.next(2)
 	bad.data = "100%"
-	w.broker.send(bad.event(), good.event())
-	w.start(w.inbox(w.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+	fx.broker.send(bad.event(), good.event())
+	fx.start(fx.inbox(fx.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if _, err := url.Parse(string(m.Data)); err != nil {
 			return err
 		}
-		return write(ctx, tx, m)
+		return recordMessage(ctx, tx, m)
 	}))
-	w.applied(1)
-	w.eventually("the bad key is parked", func() bool {
-		return ask[int](w, "SELECT count(*) FROM daybook.letters WHERE state = 'parked' AND sequence = $1", bad.key) == 1
+	fx.waitApplied(1)
+	fx.eventually("the bad key is parked", func() bool {
+		return queryValue[int](fx, "SELECT count(*) FROM daybook.letters WHERE state = 'parked' AND sequence = $1", bad.key) == 1
 	})
 }

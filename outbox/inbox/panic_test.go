@@ -11,23 +11,23 @@ import (
 )
 
 //go:noinline
-func runsIntoIt() { panic("hunter2") }
+func panicWithSecret() { panic("hunter2") }
 
-// Where a panic of the handler came from is in the log, once, and its value is not.
-func TestStackOfAPanicIsLogged(t *testing.T) {
+// The stack trace of a handler's panic is logged once, without the panic value.
+func TestPanicStackIsLogged(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	var l livetest.LogBuffer
-	cfg := w.config()
+	cfg := fx.config()
 	cfg.Attempts, cfg.Logger = 3, l.Logger()
-	w.start(w.inbox(cfg, func(context.Context, pgx.Tx, Message) error { runsIntoIt(); return nil }))
-	w.broker.send(w.pub.next(1).event())
-	w.eventually("it is parked", func() bool { return strings.Contains(l.String(), "partition key parked") })
+	fx.start(fx.inbox(cfg, func(context.Context, pgx.Tx, Message) error { panicWithSecret(); return nil }))
+	fx.broker.send(fx.pub.next(1).event())
+	fx.eventually("the key is parked", func() bool { return strings.Contains(l.String(), "partition key parked") })
 	text := l.String()
-	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inbox.runsIntoIt") != 1 || !strings.Contains(text, "level=ERROR") {
-		t.Errorf("the log is %s", text)
+	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inbox.panicWithSecret") != 1 || !strings.Contains(text, "level=ERROR") {
+		t.Errorf("want one error record with the stack trace, got %s", text)
 	}
 	if strings.Contains(text, "hunter2") {
-		t.Errorf("the value is in the log: %s", text)
+		t.Errorf("the log contains the panic value: %s", text)
 	}
 }

@@ -12,131 +12,132 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// outcome is what has become of a message.
+// outcome is the result of routing a message.
 type outcome int
 
 const (
-	done  outcome = iota // it is in the step
-	held                 // it waits for others
-	later                // it must be judged again in the next step
+	routed    outcome = iota // added to the step, or dropped
+	held                     // buffered until its predecessor arrives
+	postponed                // to be routed again in the next step
 )
 
-// admit judges a message that comes from the broker.
-func (d *feed) admit(ctx context.Context, s *step, it *item) (outcome, error) {
-	ours, err := d.ours(ctx, s, it)
+// admit checks and routes a message from the broker.
+func (f *feed) admit(ctx context.Context, s *step, it *item) (outcome, error) {
+	valid, err := f.screen(ctx, s, it)
 	switch {
 	case err != nil:
-		return done, err
-	case s.again:
-		return later, nil
-	case !ours:
-		d.handed = append(d.handed, it.deliveries...)
-		return done, nil
-	case d.in.cfg.Mode == Latest:
-		if diverged, err := d.diverged(s, it); diverged {
-			return later, err
+		return routed, err
+	case s.postponed:
+		return postponed, nil
+	case !valid:
+		f.unacked = append(f.unacked, it.deliveries...)
+		return routed, nil
+	case f.in.cfg.Mode == Latest:
+		if diverged, err := f.diverged(s, it); diverged {
+			return postponed, err
 		}
-		d.takeLatest(s, it)
-		return done, nil
+		f.routeLatest(s, it)
+		return routed, nil
 	}
-	return d.place(ctx, s, it)
+	return f.route(ctx, s, it)
 }
 
-// place does what the chain says about one message.
-func (d *feed) place(ctx context.Context, s *step, it *item) (outcome, error) {
+// route asks [Judge] about a message in mode Chain, and adds it to the step, buffers it or drops it.
+func (f *feed) route(ctx context.Context, s *step, it *item) (outcome, error) {
 	p := it.Partition
-	if !d.begun[p] {
+	if !f.started[p] {
 		if it.Kind != outbox.KindHead {
-			return held, d.holdUntilBegun(ctx, it)
+			return held, f.holdUntilStarted(ctx, it)
 		}
-		if !d.beginWithRecent(p) {
-			d.begun[p] = true
-			it.Previous = eventstore.Position{} // what lies before the head is never applied
+		if !f.startAtRecent(p) {
+			f.started[p] = true
+			it.Previous = eventstore.Position{} // messages before the head message are never applied
 		}
 	}
-	if diverged, err := d.diverged(s, it); diverged {
-		return later, err
+	if diverged, err := f.diverged(s, it); diverged {
+		return postponed, err
 	}
-	known := Known{Applied: d.read[p]}
-	if it.Kind != outbox.KindHead && d.awaited[it.PartitionKey] && !it.Position.After(known.Applied) {
-		if s.touched[it.PartitionKey] || len(s.batch.Events) > 0 { // its rows are not yet what they will be
-			return later, nil
+	known := Known{Applied: f.read[p]}
+	if it.Kind != outbox.KindHead && f.awaited[it.PartitionKey] && !it.Position.After(known.Applied) {
+		if s.touched[it.PartitionKey] || len(s.batch.Events) > 0 { // the step may still change the key's rows
+			return postponed, nil
 		}
 		var err error
-		if known, err = d.known(ctx, it); err != nil {
-			return done, err
+		if known, err = f.readKnown(ctx, it); err != nil {
+			return routed, err
 		}
 	}
 	switch verdict := Judge(it.arrival(), known); verdict {
 	case Early:
-		d.hold(it)
+		f.hold(it)
 		return held, nil
 	case Drop:
-		d.in.state.repeated.Add(1)
+		f.in.state.repeated.Add(1)
 	case Skip, Settle, Await, Forget:
-		if len(s.batch.Events) > 0 { // a batch may be committed in parts, and its rows with the last
-			return later, nil
+		if len(s.batch.Events) > 0 { // a batch may commit in parts, and its rows would commit only with the last part
+			return postponed, nil
 		}
-		d.change(s, it, verdict)
-	case Apply, Join: // the worker knows what is set aside
+		f.changePlaceholder(s, it, verdict)
+	case Apply, Join: // the worker queues the message if its key is blocked
 		if it.Kind.IsMessage() {
-			if s.touches() {
-				return later, nil
+			if s.changesHeldRows() {
+				return postponed, nil
 			}
 			s.batch.Events = append(s.batch.Events, it.RecordedEvent)
 			s.bytes += it.size()
-		} else if it.Kind == outbox.KindSkip { // unlike a head it is sent once, and must be committed like a message
+		} else if it.Kind == outbox.KindSkip { // unlike a head message, a discard marker is sent only once, so force a commit
 			s.queue = append(s.queue, func(*pgx.Batch) {})
 		}
-		d.move(s, it)
+		f.advance(s, it)
 	}
-	d.handed = append(d.handed, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= d.f.Limit || s.bytes >= pagesize.Bytes
-	return done, nil
+	f.unacked = append(f.unacked, it.deliveries...)
+	s.full = s.full || len(s.batch.Events) >= f.follower.Limit || s.bytes >= pagesize.Bytes
+	return routed, nil
 }
 
-// known reads the rows of a message's partition key.
-func (d *feed) known(ctx context.Context, it *item) (Known, error) {
-	k := Known{Applied: d.read[it.Partition]}
+// readKnown reads the held rows of a message's partition key.
+func (f *feed) readKnown(ctx context.Context, it *item) (Known, error) {
+	k := Known{Applied: f.read[it.Partition]}
 	var lowest int64
-	err := d.db.QueryRow(ctx, d.in.sql(knownSQL), d.in.ref.Name, d.in.ref.Version, it.PartitionKey, it.Position.Ordinal()).Scan(&k.Own, &lowest)
+	err := f.db.QueryRow(ctx, f.in.sql(knownSQL), f.in.ref.Name, f.in.ref.Version, it.PartitionKey, it.Position.Ordinal()).Scan(&k.Own, &lowest)
 	if err != nil {
-		return k, fmt.Errorf("inbox: read what %s waits for: %w", d.in.ref, err)
+		return k, fmt.Errorf("inbox: read the placeholders of %s: %w", f.in.ref, err)
 	}
 	k.Lowest = eventstore.PositionAt(lowest)
 	return k, nil
 }
 
-func (d *feed) move(s *step, it *item) {
-	if p := it.Partition; it.Position.After(d.read[p]) {
-		d.read[p] = it.Position
-		d.moveTail(s, it)
+// advance moves the partition's checkpoint to the message, unless it is already further.
+func (f *feed) advance(s *step, it *item) {
+	if p := it.Partition; it.Position.After(f.read[p]) {
+		f.read[p] = it.Position
+		f.moveTail(s, it)
 		s.changed[p] = true
 	}
 }
 
-// takeLatest hands out what comes as it comes: versions decide.
-func (d *feed) takeLatest(s *step, it *item) {
-	d.noteMissed(it)
+// routeLatest adds a message to the step in arrival order. In mode Latest, latestPlan skips outdated versions.
+func (f *feed) routeLatest(s *step, it *item) {
+	f.trackMissed(it)
 	if it.Kind.IsMessage() {
 		s.batch.Events = append(s.batch.Events, it.RecordedEvent)
 		s.bytes += it.size()
 	}
 	if it.Kind != outbox.KindSkip {
-		d.move(s, it)
+		f.advance(s, it)
 	}
-	d.handed = append(d.handed, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= d.f.Limit || s.bytes >= pagesize.Bytes
+	f.unacked = append(f.unacked, it.deliveries...)
+	s.full = s.full || len(s.batch.Events) >= f.follower.Limit || s.bytes >= pagesize.Bytes
 }
 
-// change hands on what happens to the rows of a partition key.
-func (d *feed) change(s *step, it *item, verdict Verdict) {
+// changePlaceholder adds to the step the creation, filling or deletion of a message's placeholder.
+func (f *feed) changePlaceholder(s *step, it *item, verdict Verdict) {
 	h := consumer.HeldMessage{Kind: consumer.Redelivered, Event: it.RecordedEvent, Previous: it.Previous}
 	switch verdict {
 	case Skip:
 		h.Kind = consumer.Awaited
-		d.awaited[it.PartitionKey] = true // for the rest of the tenure: it costs one look when it is no longer so
-		d.move(s, it)
+		f.awaited[it.PartitionKey] = true // never cleared in this term: a stale entry costs only one query per duplicate
+		f.advance(s, it)
 	case Forget:
 		h.Kind = consumer.Discarded
 	}

@@ -10,20 +10,20 @@ import (
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
-// delivery is a message that a broker has handed over. It is acknowledged when what it leads to is committed.
+// delivery is a message from the broker. It is acknowledged after its effects are committed.
 type delivery struct {
-	msg *message.Message
-	got outbox.Received
-	err error // it cannot be read
+	msg     *message.Message
+	decoded outbox.Received
+	err     error // the decoding error, if any
 }
 
-// receiver subscribes while this process owns the inbox, and only then: one that stands by takes no messages away.
+// receiver runs the subscriptions. It exists only while this process holds the lease, so a standby takes no messages.
 type receiver struct {
-	out        chan delivery // without room: what is not asked for stays at the broker
+	out        chan delivery // unbuffered, so that messages stay at the broker until the feed needs them
 	stop, wait func()
 }
 
-func (in *Inbox) receive() receiver {
+func (in *Inbox) startReceiver() receiver {
 	out := make(chan delivery)
 	run := func(ctx context.Context) {
 		subscribe.Run(ctx, in.subscriber, in.cfg.Topic, func(msg *message.Message) {
@@ -31,9 +31,9 @@ func (in *Inbox) receive() receiver {
 			select {
 			case out <- delivery{msg, got, err}:
 			case <-ctx.Done():
-				msg.Nack() // the broker gives it to the next owner
+				msg.Nack() // the broker redelivers it in the next lease term
 			}
-		}, in.state.subscribed)
+		}, in.state.subscriptionChanged)
 	}
 	stop, wait := subscribe.Start(slices.Repeat([]func(context.Context){run}, in.cfg.Subscriptions)...)
 	return receiver{out, stop, wait}

@@ -23,20 +23,20 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-var errTooLarge = errors.New("the message is larger than the broker takes")
+var errTooLarge = errors.New("the message exceeds the broker's size limit")
 
-// choosy is a broker's publisher that refuses some payloads, and remembers of which kind what it took was.
-type choosy struct {
+// rejectingPublisher rejects chosen payloads, and records the attempts and accepted messages.
+type rejectingPublisher struct {
 	message.Publisher
-	mu      sync.Mutex
-	refuses []string
-	tried   map[string]int
-	took    []string // kinds of what it took of key "bad", with payloads
+	mu       sync.Mutex
+	rejected []string
+	tried    map[string]int
+	accepted []string // the kind and payload of each accepted message with the key "bad"
 }
 
-func (c *choosy) Publish(topic string, messages ...*message.Message) error {
+func (c *rejectingPublisher) Publish(topic string, messages ...*message.Message) error {
 	for _, m := range messages {
-		if err := c.look(m); err != nil {
+		if err := c.check(m); err != nil {
 			return err
 		}
 		if err := c.Publisher.Publish(topic, m); err != nil {
@@ -46,44 +46,44 @@ func (c *choosy) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-func (c *choosy) look(m *message.Message) error {
+func (c *rejectingPublisher) check(m *message.Message) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	kind := m.Metadata[outbox.HeaderKind]
 	if payload := string(m.Payload); kind == "message" {
 		c.tried[payload]++
-		if slices.Contains(c.refuses, payload) {
+		if slices.Contains(c.rejected, payload) {
 			return errTooLarge
 		}
 	}
 	if m.Metadata[outbox.HeaderPartitionKey] == "bad" {
-		c.took = append(c.took, kind+" "+string(m.Payload))
+		c.accepted = append(c.accepted, kind+" "+string(m.Payload))
 	}
 	return nil
 }
 
-func (c *choosy) refuse(payloads ...string) {
+func (c *rejectingPublisher) reject(payloads ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.refuses = payloads
+	c.rejected = payloads
 }
 
-func (c *choosy) attempts(payload string) int {
+func (c *rejectingPublisher) attempts(payload string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.tried[payload]
 }
 
-// shop is the service that publishes: a store in a database that the inbox cannot see, with a relay.
+// shop is the publishing service. It has a relay, and a store in a separate database.
 type shop struct {
-	*world
-	store   *postgres.Store
-	shop    *pgxpool.Pool
-	letters *deadletter.Letters
-	broker  *choosy
+	*fixture
+	store    *postgres.Store
+	shopPool *pgxpool.Pool
+	letters  *deadletter.Letters
+	broker   *rejectingPublisher
 }
 
-func newShop(t *testing.T, w *world, publisher message.Publisher) *shop {
+func newShop(t *testing.T, fx *fixture, publisher message.Publisher) *shop {
 	t.Helper()
 	pool := livetest.RuntimeRole(t, postgrestest.New(t), "")
 	store := livetest.Store(t, pool, postgres.Config{})
@@ -91,12 +91,12 @@ func newShop(t *testing.T, w *world, publisher message.Publisher) *shop {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &shop{w, store, pool, letters, &choosy{Publisher: publisher, tried: map[string]int{}}}
+	return &shop{fx, store, pool, letters, &rejectingPublisher{Publisher: publisher, tried: map[string]int{}}}
 }
 
 func (s *shop) relay() *outbox.Relay {
 	s.t.Helper()
-	relay, err := outbox.NewRelay(s.shop, s.store.Outbox(), s.broker, outbox.Config{
+	relay, err := outbox.NewRelay(s.shopPool, s.store.Outbox(), s.broker, outbox.Config{
 		HeadTopics: []string{topic}, Classify: func(error) eventstore.FailureKind { return eventstore.Permanent },
 	})
 	if err != nil {
@@ -114,7 +114,7 @@ func (s *shop) relay() *outbox.Relay {
 	return relay
 }
 
-// publish enqueues a message of each key in turn, from number from to number to: "bad 1", "good 1", "bad 2" and so on.
+// publish enqueues the messages numbered from to to for each key, interleaved: "bad 1", "good 1", "bad 2" and so on.
 func (s *shop) publish(from, to int, keys ...string) {
 	s.t.Helper()
 	var all []outbox.Message
@@ -123,15 +123,15 @@ func (s *shop) publish(from, to int, keys ...string) {
 			all = append(all, outbox.Message{Topic: topic, Key: key, Type: "order.noted", Data: fmt.Appendf(nil, "%s %d", key, n)})
 		}
 	}
-	err := pgx.BeginFunc(context.Background(), s.shop, func(tx pgx.Tx) error { return outbox.Enqueue(context.Background(), tx, all...) })
+	err := pgx.BeginFunc(context.Background(), s.shopPool, func(tx pgx.Tx) error { return outbox.Enqueue(context.Background(), tx, all...) })
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	s.store.Wake()
 }
 
-// gets waits until the inbox has applied so many messages of a key, and compares them.
-func (s *shop) gets(key string, numbers ...int) {
+// wantApplied waits until the inbox has applied the numbered messages of a key, and checks their order.
+func (s *shop) wantApplied(key string, numbers ...int) {
 	s.t.Helper()
 	var want []string
 	for _, n := range numbers {
@@ -139,7 +139,7 @@ func (s *shop) gets(key string, numbers ...int) {
 	}
 	var got []string
 	s.eventually(fmt.Sprintf("%s is applied", want), func() bool {
-		got = ask[[]string](s.world, "SELECT coalesce(array_agg(data ORDER BY n), '{}') FROM applied WHERE key = $1", key)
+		got = queryValue[[]string](s.fixture, "SELECT coalesce(array_agg(data ORDER BY n), '{}') FROM applied WHERE key = $1", key)
 		return len(got) >= len(want)
 	})
 	if !slices.Equal(got, want) {
@@ -147,20 +147,20 @@ func (s *shop) gets(key string, numbers ...int) {
 	}
 }
 
-func (s *shop) aside(state string) (n int) {
+func (s *shop) countBlocked(state string) (n int) {
 	s.t.Helper()
 	const sql = "SELECT count(*)::int FROM daybook.parked WHERE consumer = 'outbox-relay' AND ($1 = '' OR state = $1)"
-	if err := s.shop.QueryRow(context.Background(), sql, state).Scan(&n); err != nil {
+	if err := s.shopPool.QueryRow(context.Background(), sql, state).Scan(&n); err != nil {
 		s.t.Fatal(err)
 	}
 	return n
 }
 
-// letter is the one of key "bad" that waits for people.
-func (s *shop) letter() deadletter.Letter {
+// waitForDeadLetter returns the relay's only parked dead letter.
+func (s *shop) waitForDeadLetter() deadletter.Letter {
 	s.t.Helper()
 	var page deadletter.Page
-	s.eventually("a letter of the relay waits for people", func() bool {
+	s.eventually("the relay has a parked dead letter", func() bool {
 		var err error
 		page, err = s.letters.List(context.Background(), deadletter.Filter{Consumer: "outbox-relay", State: deadletter.Parked})
 		return err == nil && len(page.Letters) == 1
@@ -180,105 +180,104 @@ func (s *shop) redrive(l deadletter.Letter) {
 	})
 }
 
-// One message is refused, on its way from a store through a real relay and a broker into the inbox of a service that has no
-// access to that store. Its key waits, with a note in the inbox that the next owner has too; all other keys of its partition
-// go on at once. A redrive that is refused again changes nothing; one that is not brings everything of the key, in order. A
-// message that is discarded never comes, and what is behind it does. Nothing takes effect twice. R-DL10: relay, inbox and
-// people are roles that may not make anything, on stores that were only migrated.
-func TestARefusedMessageFromTheRelayToTheInbox(t *testing.T) {
+// The broker rejects one message on its way from a real relay to an inbox. Its key is blocked, even across a restart of
+// the inbox, while other keys of the partition continue. A rejected redrive changes nothing, and a successful one
+// delivers the key's messages in order. A discarded message never arrives, but the later ones do. No message takes
+// effect twice. The relay, inbox and operator use database roles that cannot create tables.
+func TestRejectedMessageFromRelayToInbox(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	fx := newFixture(t)
 	channel := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	t.Cleanup(func() {
 		if err := channel.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	s := newShop(t, w, channel)
-	service := livetest.RuntimeRole(t, w.pool, "", "GRANT INSERT ON applied")
+	s := newShop(t, fx, channel)
+	service := livetest.RuntimeRole(t, fx.pool, "", "GRANT INSERT ON applied")
 	var inboxes []*Inbox
 	open := func() (stop func()) {
-		cfg := w.config()
+		cfg := fx.config()
 		cfg.Partitions = 64
-		in, err := New(service, channel, cfg, write)
+		in, err := New(service, channel, cfg, recordMessage)
 		if err != nil {
 			t.Fatal(err)
 		}
 		inboxes = append(inboxes, in)
-		stop = w.start(in)
-		w.eventually("the inbox has subscribed", func() bool { return in.Lag().Subscribed })
+		stop = fx.start(in)
+		fx.eventually("the inbox has subscribed", func() bool { return in.Lag().Subscribed })
 		return stop
 	}
 	stop := open()
 	good := ""
-	for i := 0; good == ""; i++ { // a neighbour in the same partition
+	for i := 0; good == ""; i++ { // find another key in the same partition
 		if key := fmt.Sprint("good-", i); eventstore.PartitionOf(key, 64) == eventstore.PartitionOf("bad", 64) {
 			good = key
 		}
 	}
-	s.broker.refuse("bad 2")
+	s.broker.reject("bad 2")
 	s.publish(1, 3, "bad", good)
 	relay := s.relay()
 
-	s.gets(good, 1, 2, 3)
-	s.gets("bad", 1)
-	if l := s.letter(); l.Sequence != "bad" || l.Topic != topic || l.Attempts != 1 {
-		t.Errorf("the letter is %+v", l)
+	s.wantApplied(good, 1, 2, 3)
+	s.wantApplied("bad", 1)
+	if l := s.waitForDeadLetter(); l.Sequence != "bad" || l.Topic != topic || l.Attempts != 1 {
+		t.Errorf("got dead letter %+v, want key bad after 1 attempt", l)
 	}
 	if h := relay.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 partition keys are blocked") || !strings.Contains(h.Reason, "1 parked") {
-		t.Errorf("the relay's health is %+v", h)
+		t.Errorf("relay Health = %+v, want degraded with 1 parked key", h)
 	}
 	s.publish(4, 4, "bad", good)
-	s.gets(good, 1, 2, 3, 4)
-	s.eventually("the inbox keeps three places", func() bool { return w.awaited() == 3 })
+	s.wantApplied(good, 1, 2, 3, 4)
+	s.eventually("the inbox has three placeholders", func() bool { return fx.countPlaceholders() == 3 })
 	if h := inboxes[0].Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 drain") {
-		t.Errorf("the inbox's health is %+v", h)
+		t.Errorf("inbox Health = %+v, want degraded with 1 draining key", h)
 	}
 
-	s.redrive(s.letter()) // too early: back in the list after one attempt
-	if l := s.letter(); s.broker.attempts("bad 2") != 2 || l.Sequence != "bad" {
-		t.Errorf("%d attempts, the letter is %+v", s.broker.attempts("bad 2"), l)
+	s.redrive(s.waitForDeadLetter()) // still rejected, so it is parked again after one attempt
+	if l := s.waitForDeadLetter(); s.broker.attempts("bad 2") != 2 || l.Sequence != "bad" {
+		t.Errorf("got %d attempts and dead letter %+v, want 2 attempts and key bad", s.broker.attempts("bad 2"), l)
 	}
-	s.gets("bad", 1)
+	s.wantApplied("bad", 1)
 	stop()
-	stop = open() // the next owner knows what waits
-	s.broker.refuse("bad 6")
-	s.redrive(s.letter())
-	s.gets("bad", 1, 2, 3, 4)
-	s.eventually("the key is released", func() bool { return s.aside("") == 0 && w.awaited() == 0 })
+	stop = open() // a new worker loads the placeholders
+	s.broker.reject("bad 6")
+	s.redrive(s.waitForDeadLetter())
+	s.wantApplied("bad", 1, 2, 3, 4)
+	s.eventually("the key is released", func() bool { return s.countBlocked("") == 0 && fx.countPlaceholders() == 0 })
 
 	s.publish(5, 8, "bad", good)
-	s.gets(good, 1, 2, 3, 4, 5, 6, 7, 8)
-	s.gets("bad", 1, 2, 3, 4, 5)
-	s.eventually("the inbox keeps three places", func() bool { return w.awaited() == 3 })
-	if _, err := s.letters.Discard(t.Context(), deadletter.One(s.letter().ID), deadletter.Options{Actor: "ann", Reason: "a test order"}); err != nil {
+	s.wantApplied(good, 1, 2, 3, 4, 5, 6, 7, 8)
+	s.wantApplied("bad", 1, 2, 3, 4, 5)
+	s.eventually("the inbox has three placeholders", func() bool { return fx.countPlaceholders() == 3 })
+	if _, err := s.letters.Discard(t.Context(), deadletter.One(s.waitForDeadLetter().ID), deadletter.Options{Actor: "ann", Reason: "a test order"}); err != nil {
 		t.Fatal(err)
 	}
-	s.gets("bad", 1, 2, 3, 4, 5, 7, 8)
-	s.eventually("the key is released", func() bool { return s.aside("") == 0 && w.awaited() == 0 })
-	s.eventually("the relay is well", func() bool { return relay.Health(t.Context()).State == "running" })
-	s.publish(9, 9, "bad", good) // and both go on as before
-	s.gets("bad", 1, 2, 3, 4, 5, 7, 8, 9)
-	s.gets(good, 1, 2, 3, 4, 5, 6, 7, 8, 9)
-	if n := ask[int](w, "SELECT (SELECT count(*) FROM daybook.parked) + (SELECT count(*) FROM daybook.letters) + (SELECT count(*) FROM daybook.held)"); n != 0 {
-		t.Errorf("%d rows are left over: %s", n, w.dump())
+	s.wantApplied("bad", 1, 2, 3, 4, 5, 7, 8)
+	s.eventually("the key is released", func() bool { return s.countBlocked("") == 0 && fx.countPlaceholders() == 0 })
+	s.eventually("the relay is healthy", func() bool { return relay.Health(t.Context()).State == "running" })
+	s.publish(9, 9, "bad", good) // both keys work normally again
+	s.wantApplied("bad", 1, 2, 3, 4, 5, 7, 8, 9)
+	s.wantApplied(good, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+	if n := queryValue[int](fx, "SELECT (SELECT count(*) FROM daybook.parked) + (SELECT count(*) FROM daybook.letters) + (SELECT count(*) FROM daybook.held)"); n != 0 {
+		t.Errorf("%d rows are left over: %s", n, fx.dump())
 	}
 	stop()
 
-	// What the broker saw of the key: markers in place of what was set aside, and markers once more before what came later.
+	// The relay published a marker in place of each blocked message, and another before each redriven message.
 	markers, messages := 0, 0
-	for _, took := range s.broker.took {
+	for _, took := range s.broker.accepted {
 		switch {
 		case took == "skip ":
 			markers++
 		case took == "message bad 2", took == "message bad 3", took == "message bad 4", took == "message bad 7", took == "message bad 8":
 			messages++
 		case took == "message bad 6":
-			t.Error("what was discarded has been published")
+			t.Error("the discarded message was published")
 		}
 	}
 	if messages != 5 || markers < 2*3+messages {
-		t.Errorf("%d redriven messages and %d markers were published: %v", messages, markers, s.broker.took)
+		t.Errorf("got %d redriven messages and %d markers, want 5 and at least 11: %v", messages, markers, s.broker.accepted)
 	}
 }

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// retainFor is well above the pause between two lease terms. Older messages are left to the broker, because an operator
-// may have reset the inbox since.
+// retainFor is well above the pause between two lease terms. Older messages are dropped and left for the broker to
+// redeliver, because an operator may have reset the inbox since.
 const retainFor = time.Minute
 
-// retained holds the messages that the last lease term received and did not commit. The next term applies them before it
-// subscribes. An outage of the database therefore costs one redelivery instead of one for each retry, and brokers drop a
-// message that was redelivered too often. The broker's own copies arrive later, as duplicates.
+// retained holds the messages that the last lease term received but did not commit. The next term applies them before
+// it subscribes. A database outage therefore costs one redelivery instead of one per retry. This matters because
+// brokers drop a message after too many redeliveries. The broker's own copies arrive later, as duplicates.
 type retained struct {
 	mu         sync.Mutex
 	deliveries []delivery

@@ -7,29 +7,30 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// holdUntilBegun holds a message of a partition that has no starting position yet; see [AtHead]. Heads are rare, so a recent
-// message does not wait for one. It waits Config.HoldFor, for a predecessor that the broker may deliver late.
-func (d *feed) holdUntilBegun(ctx context.Context, it *item) error {
-	if d.since.IsZero() {
-		stored, err := registry.Lookup(ctx, d.db, registry.Ref(d.in.ref))
+// holdUntilStarted buffers a message of a partition that has no start position yet; see [AtHead]. Head messages are
+// rare, so a recent message does not wait for one. It waits only for Config.HoldFor, in case its predecessor arrives
+// late.
+func (f *feed) holdUntilStarted(ctx context.Context, it *item) error {
+	if f.startTime.IsZero() {
+		stored, err := registry.Lookup(ctx, f.db, registry.Ref(f.in.ref))
 		if err != nil {
-			return fmt.Errorf("inbox: read the start time of %s: %w", d.in.ref, err)
+			return fmt.Errorf("inbox: read the start time of %s: %w", f.in.ref, err)
 		}
-		d.since = stored.Since
+		f.startTime = stored.Since
 	}
-	it.recent = !it.Redriven && it.RecordedAt.After(d.since)
-	d.hold(it)
+	it.recent = !it.Redriven && it.RecordedAt.After(f.startTime)
+	f.hold(it)
 	if it.Previous.IsZero() {
-		d.beginWithRecent(it.Partition)
+		f.startAtRecent(it.Partition)
 	}
 	return nil
 }
 
-// beginWithRecent starts a partition just before its first recent held message. It reports false if there is none.
-func (d *feed) beginWithRecent(partition int) bool {
-	for _, it := range d.early[partition] {
+// startAtRecent starts a partition just before its first recent buffered message. It reports false if there is none.
+func (f *feed) startAtRecent(partition int) bool {
+	for _, it := range f.early[partition] {
 		if it.recent {
-			d.begun[partition], d.read[partition] = true, it.Previous
+			f.started[partition], f.read[partition] = true, it.Previous
 			return true
 		}
 	}

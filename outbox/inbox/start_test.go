@@ -9,16 +9,16 @@ import (
 
 func TestStartAtHeadNeedsNoHeadForRecentMessages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	cfg := w.config()
+	fx := newFixture(t)
+	cfg := fx.config()
 	cfg.StartAt = AtHead
-	w.broker.send(events(w.pub.several(2, func(i int) int { return i }))...)
-	want := w.pub.several(9, func(i int) int { return i % 3 })
+	fx.broker.send(events(fx.pub.nextN(2, func(i int) int { return i }))...)
+	want := fx.pub.nextN(9, func(i int) int { return i % 3 })
 	for _, m := range events(want) {
 		m.Metadata[outbox.HeaderTime] = time.Now().Add(time.Hour).Format(time.RFC3339)
-		w.broker.send(m)
+		fx.broker.send(m)
 	}
-	w.start(w.inbox(cfg, write))
-	w.exact(want)
-	w.drained()
+	fx.start(fx.inbox(cfg, recordMessage))
+	fx.wantExactly(want)
+	fx.waitAcked()
 }

@@ -13,67 +13,68 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// complainEvery is the shortest time between two lines about messages that cannot be read.
-const complainEvery = time.Minute
+// unreadableLogInterval is the minimum time between two log records about unreadable messages.
+const unreadableLogInterval = time.Minute
 
-// state is what an inbox shows of itself.
+// state holds the values that Stats, Lag and Health report.
 type state struct {
 	log *slog.Logger
 
 	received, repeated, refused, stored atomic.Int64
 
-	mu            sync.Mutex
-	broker        string // why there is no subscription
-	subscriptions int
-	gaps          []Gap
-	lag           time.Duration
-	last          time.Time
-	complained    time.Time
+	mu               sync.Mutex
+	brokerError      string // why the subscription failed; empty if it works
+	subscriptions    int
+	gaps             []Gap
+	lag              time.Duration
+	lagAt            time.Time
+	loggedUnreadable time.Time
 }
 
-// Stats are totals since the Inbox was made, of this process.
+// Stats are the message counts of this process since [New].
 type Stats struct {
-	// Received messages, of any kind.
+	// Received counts all deliveries, including markers and head messages.
 	Received int64
-	// Repeated messages had taken effect before, or had their place.
+	// Repeated counts duplicates, and outdated versions in mode [Latest].
 	Repeated int64
-	// Refused messages could not be read, which made them letters, or were of an earlier epoch.
+	// Refused counts unreadable messages and messages of an earlier epoch.
 	Refused int64
-	// Stored messages came too early, and were kept in the database.
+	// Stored counts the early messages that were written to the database.
 	Stored int64
 }
 
-// Stats returns the totals.
+// Stats returns the current counts.
 func (in *Inbox) Stats() Stats {
 	s := &in.state
 	return Stats{s.received.Load(), s.repeated.Load(), s.refused.Load(), s.stored.Load()}
 }
 
-// Lag says how far an inbox is behind, as far as it can know without the publishing store.
+// Lag describes how far an inbox is behind. It covers only received messages, because the inbox cannot query the
+// publishing store.
 type Lag struct {
-	// Delay is how long after it was recorded the newest message of the last batch had taken effect. It is measured with the
-	// clocks of two machines.
+	// Delay is the time between the recording of the last batch's last message and its commit in the inbox. It depends
+	// on the clocks of two machines.
 	Delay time.Duration
-	// At is when that was; zero before the first. What comes later is not known before it comes.
+	// At is when Delay was measured, or zero before the first batch.
 	At time.Time
-	// Subscribed: this process works on the inbox, and the broker has taken its subscription.
+	// Subscribed reports whether this process holds the lease and has a subscription at the broker.
 	Subscribed bool
-	// Gaps are the partitions that wait for something that has been missing for longer than Config.GapAfter.
+	// Gaps are the gaps that have lasted for Config.GapAfter, at most one per partition.
 	Gaps []Gap
 }
 
-// Lag returns what this process knows; one that stands by knows nothing.
+// Lag returns the lag as this process has observed it. A standby process has no measurements.
 func (in *Inbox) Lag() Lag {
 	in.state.mu.Lock()
 	defer in.state.mu.Unlock()
-	return Lag{in.state.lag, in.state.last, in.state.subscriptions > 0, slices.Clone(in.state.gaps)}
+	return Lag{in.state.lag, in.state.lagAt, in.state.subscriptions > 0, slices.Clone(in.state.gaps)}
 }
 
-// Health says how the inbox is doing, as this process knows it; it touches neither database nor broker. It is not ready
-// when it waits for something that is away, has stopped, or a gap has lasted for longer than Config.GapAfter.
-// One that has set something aside is ready in state "degraded", and the reason counts it; a partition key whose message is
-// set aside by the publisher's relay counts as one that drains. The reason says too which handlers ignore the end of their
-// context and still run.
+// Health reports the inbox's state in this process, without querying the database or broker. The inbox is not ready
+// while either is unavailable, after it has stopped, or while a gap has lasted for Config.GapAfter.
+//
+// With blocked keys it is ready in the state "degraded", and the reason counts them. A key that is blocked at the
+// publisher's relay counts as draining. The reason also lists abandoned handlers that are still running.
 func (in *Inbox) Health(context.Context) eventstore.Health {
 	s := in.worker.Status()
 	in.state.mu.Lock()
@@ -82,8 +83,8 @@ func (in *Inbox) Health(context.Context) eventstore.Health {
 	case !in.life.Running():
 		s = lease.Status{State: "not running", Reason: "call Run", Since: s.Since}
 	case s.State != lease.Running:
-	case in.state.broker != "":
-		s.State, s.Reason = lease.Waiting, in.state.broker
+	case in.state.brokerError != "":
+		s.State, s.Reason = lease.Waiting, in.state.brokerError
 	case len(in.state.gaps) > 0:
 		gap := &GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
 		s.State, s.Reason, s.Since = "gap", gap.Error(), gap.Since
@@ -91,50 +92,50 @@ func (in *Inbox) Health(context.Context) eventstore.Health {
 	return s.Health(fmt.Sprintf("inbox %s v%d of %s", in.ref.Name, in.ref.Version, in.cfg.Topic))
 }
 
-// subscribed notes that a subscription has begun or ended, and why there is none.
-func (s *state) subscribed(n int, reason string) {
+// subscriptionChanged adds delta to the number of subscriptions. reason is the broker's error, or empty if it works.
+func (s *state) subscriptionChanged(delta int, reason string) {
 	s.mu.Lock()
-	s.subscriptions += n
-	changed := (s.broker == "") != (reason == "")
-	s.broker = reason
+	s.subscriptions += delta
+	changed := (s.brokerError == "") != (reason == "")
+	s.brokerError = reason
 	s.mu.Unlock()
 	switch {
 	case changed && reason != "":
-		s.log.Warn("inbox waits for the broker", "reason", reason)
+		s.log.Warn("inbox cannot subscribe; retrying", "reason", reason)
 	case changed:
 		s.log.Info("inbox subscribed")
 	}
 }
 
-func (s *state) applied(recorded, now time.Time) {
+func (s *state) recordLag(recorded, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lag, s.last = max(now.Sub(recorded), 0), now
+	s.lag, s.lagAt = max(now.Sub(recorded), 0), now
 }
 
-func (s *state) complain(now time.Time, err error) {
+func (s *state) logUnreadable(now time.Time, err error) {
 	s.mu.Lock()
-	quiet := !s.complained.IsZero() && now.Sub(s.complained) < complainEvery
+	quiet := !s.loggedUnreadable.IsZero() && now.Sub(s.loggedUnreadable) < unreadableLogInterval
 	if !quiet {
-		s.complained = now
+		s.loggedUnreadable = now
 	}
 	s.mu.Unlock()
 	if !quiet {
-		s.log.Warn("a message cannot be read, and is kept as a letter", "error", err.Error(), "refused", s.refused.Load())
+		s.log.Warn("unreadable message parked as a dead letter; check its sender", "error", err.Error(), "refused", s.refused.Load())
 	}
 }
 
-// report raises the alarm for gaps that are new, and says which are gone.
-func (in *Inbox) report(gaps []Gap) {
+// setGaps replaces the overdue gaps. It logs the gaps that opened or closed, and reports the new ones to the Observer.
+func (in *Inbox) setGaps(gaps []Gap) {
 	in.state.mu.Lock()
 	before := in.state.gaps
 	in.state.gaps = gaps
 	in.state.mu.Unlock()
-	among := func(all []Gap, p int) bool {
+	hasPartition := func(all []Gap, p int) bool {
 		return slices.ContainsFunc(all, func(g Gap) bool { return g.Partition == p })
 	}
 	for _, g := range gaps {
-		if among(before, g.Partition) {
+		if hasPartition(before, g.Partition) {
 			continue
 		}
 		err := &GapError{in.ref.Name, in.cfg.Topic, g}
@@ -144,8 +145,8 @@ func (in *Inbox) report(gaps []Gap) {
 		})
 	}
 	for _, g := range before {
-		if !among(gaps, g.Partition) {
-			in.state.log.Info("inbox has a gap no longer", "partition", g.Partition)
+		if !hasPartition(gaps, g.Partition) {
+			in.state.log.Info("inbox gap closed", "partition", g.Partition)
 		}
 	}
 }

@@ -22,28 +22,28 @@ import (
 )
 
 const (
-	// patience bounds every wait of these tests; none is expected to come near it.
-	patience  = livetest.Timeout
-	topic     = "orders"
-	testLease = 500 * time.Millisecond
+	// testTimeout limits every wait in these tests.
+	testTimeout = livetest.Timeout
+	topic       = "orders"
+	testLease   = 500 * time.Millisecond
 )
 
-// world is a database of an inbox, and what a store that it cannot see has published.
-type world struct {
+// fixture is an inbox's database, with a fake broker and publisher.
+type fixture struct {
 	t      testing.TB
 	pool   *pgxpool.Pool
 	broker *broker
 	pub    *publisher
 }
 
-func newWorld(t testing.TB) *world {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	w := &world{t: t, pool: postgrestest.New(t), broker: newBroker(1), pub: newPublisher(8)}
-	w.exec(`CREATE TABLE applied (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, partition int, key text, position bigint, data text)`)
-	return w
+	fx := &fixture{t: t, pool: postgrestest.New(t), broker: newBroker(1), pub: newPublisher(8)}
+	fx.exec(`CREATE TABLE applied (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, partition int, key text, position bigint, data text)`)
+	return fx
 }
 
-// seeds are those of a test at full size, or the first and the last of them.
+// seeds returns the seeds 0 to n-1 at full test scale, and otherwise only the first and last.
 func seeds(n uint64) (all []uint64) {
 	for seed := range n {
 		if testscale.Factor() >= 1 || seed == 0 || seed == n-1 {
@@ -53,70 +53,70 @@ func seeds(n uint64) (all []uint64) {
 	return all
 }
 
-func (w *world) exec(sql string, args ...any) {
-	w.t.Helper()
-	livetest.Exec(w.t, w.pool, sql, args...)
+func (fx *fixture) exec(sql string, args ...any) {
+	fx.t.Helper()
+	livetest.Exec(fx.t, fx.pool, sql, args...)
 }
 
-func ask[T any](w *world, sql string, args ...any) T {
-	w.t.Helper()
-	return livetest.QueryValue[T](w.t, w.pool, sql, args...)
+func queryValue[T any](fx *fixture, sql string, args ...any) T {
+	fx.t.Helper()
+	return livetest.QueryValue[T](fx.t, fx.pool, sql, args...)
 }
 
-// write is what handlers of these tests do.
-func write(ctx context.Context, tx pgx.Tx, m Message) error {
+// recordMessage is a Handler that inserts the message into the table applied.
+func recordMessage(ctx context.Context, tx pgx.Tx, m Message) error {
 	_, err := tx.Exec(ctx, "INSERT INTO applied (partition, key, position, data) VALUES ($1, $2, $3, $4)",
 		m.Partition, m.PartitionKey, m.Position.Ordinal(), string(m.Data))
 	return err
 }
 
-func (w *world) config() Config {
+func (fx *fixture) config() Config {
 	return Config{
-		Name: "stock", Topic: topic, Partitions: w.pub.partitions, Lease: testLease, HoldFor: 20 * time.Millisecond,
+		Name: "stock", Topic: topic, Partitions: fx.pub.partitions, Lease: testLease, HoldFor: 20 * time.Millisecond,
 		RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond,
 	}
 }
 
-func (w *world) inbox(cfg Config, h Handler) *Inbox {
-	w.t.Helper()
-	in, err := New(w.pool, w.broker, cfg, h)
+func (fx *fixture) inbox(cfg Config, h Handler) *Inbox {
+	fx.t.Helper()
+	in, err := New(fx.pool, fx.broker, cfg, h)
 	if err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	return in
 }
 
 // start runs an inbox until stop is called, or the test ends.
-func (w *world) start(in *Inbox) (stop func()) {
-	w.t.Helper()
-	return livetest.Start(w.t, in.Run)
+func (fx *fixture) start(in *Inbox) (stop func()) {
+	fx.t.Helper()
+	return livetest.Start(fx.t, in.Run)
 }
 
-// eventually polls, for what nothing tells of.
-func (w *world) eventually(what string, is func() bool) {
-	w.t.Helper()
-	livetest.Eventually(w.t, what, is, w.dump)
+// eventually polls until condition is true. On a timeout it prints the inbox's tables.
+func (fx *fixture) eventually(what string, condition func() bool) {
+	fx.t.Helper()
+	livetest.Eventually(fx.t, what, condition, fx.dump)
 }
 
-func (w *world) dump() string {
-	return ask[string](w, `SELECT format('applied %s, parked %s, letters %s, held %s', (SELECT count(*) FROM applied),
+func (fx *fixture) dump() string {
+	return queryValue[string](fx, `SELECT format('applied %s, parked %s, letters %s, held %s', (SELECT count(*) FROM applied),
 		(SELECT json_agg(p) FROM daybook.parked p), (SELECT json_agg(json_build_array(l.position, l.state, l.errors)) FROM daybook.letters l),
 		(SELECT json_agg(json_build_array(h.topic, h.sequence, h.partition, h.position, h.previous, h.present)) FROM daybook.held h))`)
 }
 
-func (w *world) applied(n int) {
-	w.t.Helper()
-	w.eventually(fmt.Sprintf("%d messages are applied", n), func() bool { return ask[int](w, "SELECT count(*)::int FROM applied") >= n })
+func (fx *fixture) waitApplied(n int) {
+	fx.t.Helper()
+	fx.eventually(fmt.Sprintf("%d messages are applied", n), func() bool { return queryValue[int](fx, "SELECT count(*)::int FROM applied") >= n })
 }
 
-// exact checks that the messages were applied, each once and in order per key, and that nothing is left over.
-func (w *world) exact(want []*sent) {
-	w.t.Helper()
-	w.applied(len(want))
-	w.eventually("nothing waits any more", func() bool {
-		return ask[int](w, "SELECT (SELECT count(*) FROM daybook.parked) + (SELECT count(*) FROM daybook.held)") == 0
+// wantExactly checks that each message was applied once and in order per key, and that no key is blocked or held.
+func (fx *fixture) wantExactly(want []*logEntry) {
+	fx.t.Helper()
+	fx.waitApplied(len(want))
+	fx.eventually("no key is blocked and no message is held", func() bool {
+		return queryValue[int](fx, "SELECT (SELECT count(*) FROM daybook.parked) + (SELECT count(*) FROM daybook.held)") == 0
 	})
-	rows, _ := w.pool.Query(context.Background(), "SELECT key, position, data FROM applied ORDER BY n")
+	rows, _ := fx.pool.Query(context.Background(), "SELECT key, position, data FROM applied ORDER BY n")
 	got := map[string][]string{}
 	var key, data string
 	var position int64
@@ -124,7 +124,7 @@ func (w *world) exact(want []*sent) {
 		got[key] = append(got[key], fmt.Sprint(position, " ", data))
 		return nil
 	}); err != nil {
-		w.t.Fatal(err)
+		fx.t.Fatal(err)
 	}
 	expected := map[string][]string{}
 	for _, m := range want {
@@ -132,15 +132,15 @@ func (w *world) exact(want []*sent) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(expected)) {
 		if !slices.Equal(got[key], expected[key]) {
-			w.t.Errorf("key %s: applied %v, want %v", key, got[key], expected[key])
+			fx.t.Errorf("key %s: applied %v, want %v", key, got[key], expected[key])
 		}
 	}
 	if len(got) != len(expected) {
-		w.t.Errorf("%d keys, want %d", len(got), len(expected))
+		fx.t.Errorf("%d keys, want %d", len(got), len(expected))
 	}
 }
 
-// publisher makes messages as a relay publishes them.
+// publisher creates messages as a relay would publish them.
 type publisher struct {
 	epoch      uuid.UUID
 	partitions int
@@ -148,8 +148,8 @@ type publisher struct {
 	tails      []int64
 }
 
-// sent is a message of the log.
-type sent struct {
+// logEntry is a message in the publisher's log. Its methods return the forms in which a relay can publish it.
+type logEntry struct {
 	partition          int
 	position, previous int64
 	key, data          string
@@ -160,30 +160,30 @@ func newPublisher(partitions int) *publisher {
 	return &publisher{epoch: uuid.New(), partitions: partitions, tails: make([]int64, partitions)}
 }
 
-// next is a message of a key, which decides about its partition.
-func (p *publisher) next(key int) *sent {
+// next returns a new message for a key. The key determines the partition.
+func (p *publisher) next(key int) *logEntry {
 	p.position += 2
 	part := key % p.partitions
-	m := &sent{partition: part, position: p.position, previous: p.tails[part], key: fmt.Sprintf("order-%d", key), data: fmt.Sprint(p.position), epoch: p.epoch}
+	m := &logEntry{partition: part, position: p.position, previous: p.tails[part], key: fmt.Sprintf("order-%d", key), data: fmt.Sprint(p.position), epoch: p.epoch}
 	p.tails[part] = p.position
 	return m
 }
 
-func (p *publisher) several(n int, key func(i int) int) []*sent {
-	all := make([]*sent, n)
+func (p *publisher) nextN(n int, key func(i int) int) []*logEntry {
+	all := make([]*logEntry, n)
 	for i := range all {
 		all[i] = p.next(key(i))
 	}
 	return all
 }
 
-// head says that nothing else lies in a partition up to now.
+// head returns a head message for a partition, at the current end of the log.
 func (p *publisher) head(partition int) *message.Message {
 	p.position++
-	return (&sent{partition: partition, position: p.position, previous: p.tails[partition], epoch: p.epoch}).wire(outbox.KindHead)
+	return (&logEntry{partition: partition, position: p.position, previous: p.tails[partition], epoch: p.epoch}).wire(outbox.KindHead)
 }
 
-func (m *sent) wire(kind outbox.Kind) *message.Message {
+func (m *logEntry) wire(kind outbox.Kind) *message.Message {
 	msg := message.NewMessage(uuid.NewSHA1(m.epoch, fmt.Append(nil, kind, m.position)).String(), nil)
 	msg.Metadata = message.Metadata{
 		outbox.HeaderSpecVersion: "1.0", outbox.HeaderKind: string(kind), outbox.HeaderEpoch: m.epoch.String(), outbox.HeaderTopic: topic,
@@ -203,21 +203,21 @@ func (m *sent) wire(kind outbox.Kind) *message.Message {
 	return msg
 }
 
-func (m *sent) event() *message.Message { return m.wire(outbox.KindEvent) }
-func (m *sent) skip() *message.Message  { return m.wire(outbox.KindSkip) }
-func (m *sent) redriven() *message.Message {
+func (m *logEntry) event() *message.Message { return m.wire(outbox.KindEvent) }
+func (m *logEntry) skip() *message.Message  { return m.wire(outbox.KindSkip) }
+func (m *logEntry) redriven() *message.Message {
 	msg := m.event()
 	msg.Metadata[outbox.HeaderRedriven] = "1"
 	return msg
 }
 
-func (m *sent) discarded() *message.Message {
+func (m *logEntry) discarded() *message.Message {
 	msg := m.skip()
 	msg.Metadata[outbox.HeaderRedriven] = "1"
 	return msg
 }
 
-func events(all []*sent) []*message.Message {
+func events(all []*logEntry) []*message.Message {
 	messages := make([]*message.Message, len(all))
 	for i, m := range all {
 		messages[i] = m.event()
@@ -225,31 +225,31 @@ func events(all []*sent) []*message.Message {
 	return messages
 }
 
-// broker hands out what is sent to it, each message until it is acknowledged. Each subscription has one message in hand for
-// each of its lanes.
+// broker is a fake subscriber that redelivers each message until it is acknowledged. Each subscription has at most
+// prefetch unacknowledged messages.
 type broker struct {
-	lanes int
+	prefetch int
 
-	mu       sync.Mutex
-	waiting  []*message.Message
-	more     chan struct{}
-	subs     int
-	open     int // messages that were handed out and not acknowledged
-	most     int
-	acked    int
-	delivers int
+	mu            sync.Mutex
+	waiting       []*message.Message
+	more          chan struct{}
+	subscriptions int
+	inFlight      int // delivered, but not yet acknowledged
+	most          int
+	acked         int
+	delivers      int
 }
 
-func newBroker(lanes int) *broker { return &broker{lanes: lanes, more: make(chan struct{})} }
+func newBroker(lanes int) *broker { return &broker{prefetch: lanes, more: make(chan struct{})} }
 
 // Subscribe implements [message.Subscriber].
 func (b *broker) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
 	out := make(chan *message.Message)
 	b.mu.Lock()
-	b.subs++
+	b.subscriptions++
 	b.mu.Unlock()
 	var lanes sync.WaitGroup
-	for range b.lanes {
+	for range b.prefetch {
 		lanes.Go(func() {
 			for ctx.Err() == nil {
 				b.deliver(ctx, out)
@@ -279,9 +279,9 @@ func (b *broker) deliver(ctx context.Context, out chan<- *message.Message) {
 	}
 	m := b.waiting[0]
 	b.waiting = b.waiting[1:]
-	b.open++
+	b.inFlight++
 	b.delivers++
-	b.most = max(b.most, b.open)
+	b.most = max(b.most, b.inFlight)
 	b.mu.Unlock()
 	copied := m.Copy()
 	ok := false
@@ -292,7 +292,7 @@ func (b *broker) deliver(ctx context.Context, out chan<- *message.Message) {
 			ok = true
 		case <-copied.Nacked():
 		case <-ctx.Done():
-			select { // who acknowledges while the subscription ends is heard as a rule
+			select { // prefer an acknowledgement that races with the end of the subscription
 			case <-copied.Acked():
 				ok = true
 			default:
@@ -302,7 +302,7 @@ func (b *broker) deliver(ctx context.Context, out chan<- *message.Message) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.open--
+	b.inFlight--
 	if ok {
 		b.acked++
 		return
@@ -318,14 +318,14 @@ func (b *broker) send(messages ...*message.Message) {
 	b.more = make(chan struct{})
 }
 
-// empty reports whether everything was acknowledged.
+// empty reports whether all messages were acknowledged.
 func (b *broker) empty() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.waiting) == 0 && b.open == 0
+	return len(b.waiting) == 0 && b.inFlight == 0
 }
 
-func (w *world) drained() {
-	w.t.Helper()
-	w.eventually("all is acknowledged", w.broker.empty)
+func (fx *fixture) waitAcked() {
+	fx.t.Helper()
+	fx.eventually("all messages are acknowledged", fx.broker.empty)
 }
