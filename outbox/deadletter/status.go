@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
@@ -74,10 +75,10 @@ func (l *Letters) Health(ctx context.Context) eventstore.Health {
 		h.Ready, h.State, h.Reason = false, "unreachable", err.Error()
 		return h
 	}
+	var reasons []string
 	for _, s := range status {
-		part := eventstore.Health{
-			Component: fmt.Sprintf("dead letters of %s v%d", s.Consumer, s.Version), Ready: true, State: "ok", Since: s.Oldest,
-		}
+		name := fmt.Sprintf("%s v%d", s.Consumer, s.Version)
+		part := eventstore.Health{Component: "dead letters of " + name, Ready: true, State: "ok", Since: s.Oldest}
 		if s.Retrying+s.Draining > 0 {
 			part.State = "retrying"
 		}
@@ -88,17 +89,10 @@ func (l *Letters) Health(ctx context.Context) eventstore.Health {
 			part.Ready = l.cfg.AlarmAfter < 0 || time.Since(s.OldestParked) < l.cfg.AlarmAfter
 		}
 		h.Parts = append(h.Parts, part)
-	}
-	var reasons []string
-	for _, p := range h.Parts {
-		if p.Ready {
-			continue
+		if !part.Ready {
+			h.Ready, h.State, h.Since = false, part.State, backoff.Earliest(h.Since, part.Since)
+			reasons = append(reasons, name+": "+part.Reason)
 		}
-		if h.Ready || p.Since.Before(h.Since) {
-			h.Since = p.Since
-		}
-		h.Ready, h.State = false, p.State
-		reasons = append(reasons, strings.TrimPrefix(p.Component, "dead letters of ")+": "+p.Reason)
 	}
 	h.Reason = strings.Join(reasons, "; ")
 	return h
