@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -98,5 +99,45 @@ func TestLatestReportsMissedMessages(t *testing.T) {
 	fx.eventually("the loss is logged", func() bool { return strings.Contains(lines.String(), "missed messages") })
 	if want := "gaps=1 partition=1 after=14 up_to=16"; !strings.Contains(lines.String(), want) {
 		t.Errorf("the log lacks %q:\n%s", want, &lines)
+	}
+}
+
+func TestHandlerURLErrorIsNotAnOutage(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t)
+	bad, good := fx.pub.next(1), fx.pub.next(2)
+	bad.data = "100%"
+	fx.broker.send(bad.event(), good.event())
+	fx.start(fx.inbox(fx.config(), func(ctx context.Context, tx pgx.Tx, m Message) error {
+		if _, err := url.Parse(string(m.Data)); err != nil {
+			return err
+		}
+		return recordMessage(ctx, tx, m)
+	}))
+	fx.waitApplied(1)
+	fx.eventually("the bad key is parked", func() bool {
+		return queryValue[int](fx, "SELECT count(*) FROM daybook.letters WHERE state = 'parked' AND sequence = $1", bad.key) == 1
+	})
+}
+
+//go:noinline
+func panicWithSecret() { panic("hunter2") }
+
+// The stack trace of a handler's panic is logged once, without the panic value.
+func TestPanicStackIsLogged(t *testing.T) {
+	t.Parallel()
+	fx := newFixture(t)
+	var l livetest.LogBuffer
+	cfg := fx.config()
+	cfg.Attempts, cfg.Logger = 3, l.Logger()
+	fx.start(fx.inbox(cfg, func(context.Context, pgx.Tx, Message) error { panicWithSecret(); return nil }))
+	fx.broker.send(fx.pub.next(1).event())
+	fx.eventually("the key is parked", func() bool { return strings.Contains(l.String(), "partition key parked") })
+	text := l.String()
+	if strings.Count(text, "handler panicked") != 1 || strings.Count(text, "inbox.panicWithSecret") != 1 || !strings.Contains(text, "level=ERROR") {
+		t.Errorf("want one error record with the stack trace, got %s", text)
+	}
+	if strings.Contains(text, "hunter2") {
+		t.Errorf("the log contains the panic value: %s", text)
 	}
 }
