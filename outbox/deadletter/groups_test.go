@@ -123,7 +123,7 @@ func TestGroupsScansBoundedRows(t *testing.T) {
 	}
 	groups := must[[]Group](t)(fx.letters.Groups(t.Context(), Filter{}))
 	sizes := map[string]int{"orders group0000": all * 6 / 10, "orders group0001": all * 3 / 10, "bills group0000": all / 10}
-	for i, g := range groups[:3] { // of 90 % of the letters or more
+	for i, g := range groups[:3] { // the three large groups
 		if want := min(maxCount, sizes[g.Consumer+" "+g.Fingerprint]); int(g.Letters) != want || g.Consumer == "orders" && !g.More || !g.Oldest.Equal(fx.base.Add(time.Millisecond)) {
 			t.Errorf("group %d: got %+v, want %d dead letters", i, g, want)
 		}

@@ -45,7 +45,7 @@ func (f *feed) diverged(s *step, it *item) (bool, error) {
 	})
 }
 
-// moveTail records a message as the last one processed in its partition.
+// moveTail records a message as its partition's tail, which is the last message processed there.
 func (f *feed) moveTail(s *step, it *item) {
 	if it.Kind != outbox.KindHead {
 		f.tails[it.Partition], s.tails[it.Partition] = it.Position, true

@@ -126,7 +126,7 @@ func (f *feed) adoptEpoch(ctx context.Context, epoch uuid.UUID) error {
 	}
 	known, ok := parseRecord(sourceName, record)
 	if !ok || known.current != epoch {
-		return fmt.Errorf("inbox: the source record of %s was concurrently changed to %q", in.ref, record) // begin anew with it
+		return fmt.Errorf("inbox: the source record of %s was concurrently changed to %q", in.ref, record) // the next lease term loads the new record
 	}
 	in.epochs = known
 	return nil

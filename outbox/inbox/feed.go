@@ -86,7 +86,7 @@ func (in *Inbox) openFeed(ctx context.Context, follower consumer.Follower) (*fee
 	}
 	f.reportGaps()
 	for _, dl := range in.retained.replace(nil) {
-		f.enqueue(dl, in.now().Add(-in.cfg.HoldFor)) // without a subscription, its predecessor cannot arrive
+		f.enqueue(dl, in.now().Add(-in.cfg.HoldFor)) // backdated so that an early one is stored at once: nothing else arrives before the inbox subscribes
 	}
 	return f, nil
 }
@@ -197,7 +197,7 @@ func (f *feed) fill(ctx context.Context, s *step) error {
 	if err := f.resumeAll(ctx, s); err != nil {
 		return err
 	}
-	// Duplicates and early messages are not in the batch, but stay in memory until the step ends.
+	// Limit the received bytes too: duplicates and early messages are not in the batch, but still use memory.
 	for received := 0; !s.full && received < pagesize.Bytes && (len(f.pending) > 0 || f.poll()); {
 		it := f.pending[0]
 		received += it.size()

@@ -240,7 +240,7 @@ type broker struct {
 	delivers      int
 }
 
-func newBroker(lanes int) *broker { return &broker{prefetch: lanes, more: make(chan struct{})} }
+func newBroker(prefetch int) *broker { return &broker{prefetch: prefetch, more: make(chan struct{})} }
 
 // Subscribe implements [message.Subscriber].
 func (b *broker) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
@@ -248,16 +248,16 @@ func (b *broker) Subscribe(ctx context.Context, _ string) (<-chan *message.Messa
 	b.mu.Lock()
 	b.subscriptions++
 	b.mu.Unlock()
-	var lanes sync.WaitGroup
+	var senders sync.WaitGroup
 	for range b.prefetch {
-		lanes.Go(func() {
+		senders.Go(func() {
 			for ctx.Err() == nil {
 				b.deliver(ctx, out)
 			}
 		})
 	}
 	go func() {
-		lanes.Wait()
+		senders.Wait()
 		close(out)
 	}()
 	return out, nil

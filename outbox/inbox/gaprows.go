@@ -87,7 +87,8 @@ func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 		return
 	}
 	marker := eventstore.RecordedEvent{Position: it.Position, Partition: it.Partition, RecordedAt: it.since}
-	marker.Type = parking.TypeHead // a discard marker without a placeholder only advances the checkpoint, as a head message does
+	// Without a placeholder, a discard marker only advances the checkpoint, as a head message does.
+	marker.Type = parking.TypeHead
 	switch it.Kind {
 	case outbox.KindSkip:
 		if marker.PartitionKey = it.PartitionKey; !it.Redriven {

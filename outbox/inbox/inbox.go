@@ -51,7 +51,7 @@ type Inbox struct {
 	now        func() time.Time
 	worker     *consumer.Worker
 	state      state
-	epochs     epochs // loaded at the start of each lease term
+	epochs     epochs // used only by the worker's goroutine
 	retained   retained
 	life       service.Lifecycle
 	db         atomic.Pointer[pgxpool.Pool]
@@ -104,14 +104,7 @@ func (c Config) workerConfig(home *pgxpool.Pool) consumer.Config {
 	}
 }
 
-// Run consumes messages until ctx ends, and then returns nil within two seconds. A transaction in progress gets one
-// second to finish. Run waits out outages of the database or broker.
-//
-// It fails at once with a [*NotInstalledError] if Daybook's tables are missing, or with a [*ShapeError] if the inbox
-// was registered with another mode or number of partitions. It returns a [*ShutdownError] if a handler ignores the
-// cancellation of its context.
-//
-// A message of an unknown epoch stops consumption, and [Inbox.Health] gives the remedy; see [Rebase].
+// A changed topic or a message of an unknown epoch stops consumption, and [Inbox.Health] gives the remedy.
 func (in *Inbox) Run(ctx context.Context) error {
 	return in.life.Run(ctx, "inbox: run: the inbox", in.pool, in.install, func(pool *service.Pool) error {
 		defer in.retained.replace(nil)

@@ -15,7 +15,7 @@ type item struct {
 	outbox.Received
 	deliveries []delivery // the broker's copies to acknowledge; empty for a gap row
 	since      time.Time  // when it arrived
-	overdue    bool       // it no longer waits for its skip marker
+	overdue    bool       // it has stopped waiting for its skip marker
 	recent     bool       // it can start its partition; see AtHead
 }
 

@@ -52,7 +52,7 @@ func AcceptGap(ctx context.Context, pool *pgxpool.Pool, ref Ref, partition int, 
 			return ErrNoGap
 		}
 		from, upTo = applied, waiting[0].Previous
-		o.audit("accept gap", fmt.Sprintf("partition %d: nothing above %s up to %s", partition, from, upTo))
+		o.audit("accept gap", fmt.Sprintf("partition %d: skipped messages after %s up to %s", partition, from, upTo))
 		return registry.SetCheckpoint(ctx, o.tx, o.ref, partition, upTo)
 	})
 	return from, upTo, err

@@ -170,7 +170,7 @@ func (s *shop) waitForDeadLetter() deadletter.Letter {
 
 func (s *shop) redrive(l deadletter.Letter) {
 	s.t.Helper()
-	plan, err := s.letters.Redrive(context.Background(), deadletter.One(l.ID), deadletter.Options{Actor: "ann", Reason: "mended"})
+	plan, err := s.letters.Redrive(context.Background(), deadletter.One(l.ID), deadletter.Options{Actor: "ann", Reason: "fixed"})
 	if err != nil {
 		s.t.Fatal(err)
 	}
