@@ -11,22 +11,19 @@ import (
 )
 
 // applier implements [consumer.Applier] by calling the inbox's handler.
-type applier struct {
-	in     *Inbox
-	handle Handler
-}
+type applier struct{ in *Inbox }
 
 // Relaxed returns false: commits must be durable, because the broker does not redeliver acknowledged messages.
-func (a *applier) Relaxed() bool { return false }
+func (a applier) Relaxed() bool { return false }
 
 // Plan implements [consumer.Applier].
-func (a *applier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
+func (a applier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	for i, e := range events {
 		if e.Type == typeUnreadable { // an operator has redriven the dead letter of an unreadable message
 			return nil, &consumer.EventError{Index: i, Err: &UnreadableError{Message: e.ID.String(), Err: errors.New("the message is unreadable, so a redrive cannot succeed: discard it")}}
 		}
 	}
-	p := &plan{applier: a, events: events}
+	p := &plan{in: a.in, events: events}
 	if a.in.cfg.Mode == Latest {
 		return p.latest()
 	}
@@ -36,8 +33,8 @@ func (a *applier) Plan(_ context.Context, events []eventstore.RecordedEvent) (co
 // plan calls the handler for each message of a batch.
 type plan struct {
 	consumer.Spans
-	applier *applier
-	events  []eventstore.RecordedEvent
+	in     *Inbox
+	events []eventstore.RecordedEvent
 }
 
 // Load implements [consumer.Plan].
@@ -61,10 +58,10 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			err = consumer.Panicked("inbox: the handler of "+p.applier.in.ref.Name, r)
+			err = consumer.Panicked("inbox: the handler of "+p.in.ref.Name, r)
 		}
 	}()
-	if err := p.applier.handle(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.applier.in.cfg.Topic}); err != nil {
+	if err := p.in.handler(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic}); err != nil {
 		return err
 	}
 	return consumer.CheckOpen(tx)

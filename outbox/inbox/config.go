@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
@@ -138,15 +137,9 @@ func (c Config) withDefaults() Config {
 	c.HoldAtMost = cmp.Or(c.HoldAtMost, defaultHoldAtMost)
 	c.GapAfter = cmp.Or(c.GapAfter, defaultGapAfter)
 	c.BatchSize = cmp.Or(c.BatchSize, 500)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Observer == nil {
 		c.Observer = eventstore.NopObserver{}
 	}
 	return c
-}
-
-func (c Config) ref() consumer.Ref {
-	return consumer.Ref{Store: c.Schema, Name: c.Name, Version: c.Version}
 }

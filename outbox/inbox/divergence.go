@@ -61,11 +61,9 @@ func (f *feed) readTails(ctx context.Context) error {
 	for p := range keys {
 		keys[p] = tailKey(p)
 	}
-	rows, _ := f.db.Query(ctx, f.in.sql(versionsSQL), f.in.ref.Name, f.in.ref.Version, keys) // ForEachRow returns the error
+	rows, _ := f.db.Query(ctx, f.in.sql(versionsSQL), f.in.ref.Name, f.in.ref.Version, keys) // scanVersions returns the error
 	stored := map[string]int64{}
-	var key string
-	var position int64
-	if _, err := pgx.ForEachRow(rows, []any{&key, &position}, func() error { stored[key] = position; return nil }); err != nil {
+	if err := scanVersions(rows, stored); err != nil {
 		return fmt.Errorf("inbox: read the last messages of %s: %w", f.in.ref, err)
 	}
 	for _, key := range keys {
@@ -78,12 +76,9 @@ func (f *feed) queueTails(s *step) {
 	if len(s.tails) == 0 {
 		return
 	}
-	var keys []string
-	var positions []int64
+	tails := make(map[string]int64, len(s.tails))
 	for p := range s.tails {
-		keys, positions = append(keys, tailKey(p)), append(positions, f.tails[p].Ordinal())
+		tails[tailKey(p)] = f.tails[p].Ordinal()
 	}
-	s.queue = append(s.queue, func(b *pgx.Batch) {
-		b.Queue(f.in.sql(saveVersionsSQL), f.in.ref.Name, f.in.ref.Version, keys, positions)
-	})
+	s.queue = append(s.queue, func(b *pgx.Batch) { f.in.queueVersions(b, tails) })
 }

@@ -41,10 +41,8 @@ func (f *feed) resume(ctx context.Context, s *step, partition int) error {
 // resumeAll routes the buffered and stored messages whose predecessors have arrived, in all partitions.
 func (f *feed) resumeAll(ctx context.Context, s *step) error {
 	for p := range f.early {
-		if len(f.early[p]) > 0 {
-			if err := f.resume(ctx, s, p); err != nil {
-				return err
-			}
+		if err := f.resume(ctx, s, p); err != nil {
+			return err
 		}
 		for g := f.gaps[p]; g != nil && !s.full && !g.previous.After(f.read[p]); g = f.gaps[p] {
 			if more, err := f.resumeStored(ctx, s, p); err != nil || !more {
@@ -58,7 +56,7 @@ func (f *feed) resumeAll(ctx context.Context, s *step) error {
 // resumeStored routes one page of a partition's stored messages. It reports false if the rest must wait for the next
 // step.
 func (f *feed) resumeStored(ctx context.Context, s *step, partition int) (bool, error) {
-	page, err := f.in.readStored(ctx, f.db, partition, f.read[partition], f.follower.Limit)
+	page, err := f.in.readStored(ctx, f.db, partition, f.read[partition], f.limit)
 	if err != nil {
 		return false, err
 	}

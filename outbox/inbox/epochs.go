@@ -26,15 +26,11 @@ func (e epochs) record(sourceName string) string {
 	if e.current == uuid.Nil {
 		return sourceName
 	}
-	var text strings.Builder
-	fmt.Fprintf(&text, "%s, epoch %s", sourceName, e.current)
-	for i, one := range e.earlier {
-		if i == 0 {
-			text.WriteString(", before")
-		}
-		text.WriteString(" " + one.String())
+	record, separator := sourceName+recordEpoch+e.current.String(), recordEarlier
+	for _, id := range e.earlier {
+		record, separator = record+separator+id.String(), " "
 	}
-	return text.String()
+	return record
 }
 
 // sourceNameOf returns a source record without its epochs. It searches from the end, because a topic may contain the

@@ -13,7 +13,6 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
-	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // feed implements [consumer.Feed] for one lease term. It turns the broker's deliveries into ordered batches without
@@ -21,7 +20,7 @@ import (
 type feed struct {
 	in       *Inbox
 	db       *pgxpool.Pool
-	follower consumer.Follower
+	limit    int      // the maximum number of messages per batch
 	receiver receiver // zero until the messages left by the previous term are committed
 
 	// These slices are indexed by partition.
@@ -61,13 +60,12 @@ func (s *step) empty() bool {
 	return len(s.batch.Events) == 0 && len(s.batch.Held) == 0 && len(s.changed) == 0 && len(s.queue) == 0
 }
 
-func (s *step) changesHeldRows() bool { return len(s.touched) > 0 }
-
 // openFeed loads the inbox's stored state at the start of a lease term.
 func (in *Inbox) openFeed(ctx context.Context, follower consumer.Follower) (*feed, error) {
 	n, db := in.cfg.Partitions, in.db.Load()
 	f := &feed{
-		in: in, db: db, follower: follower, read: make([]eventstore.Position, n), started: make([]bool, n), early: make([]earlyBuffer, n), awaited: map[string]bool{},
+		in: in, db: db, limit: follower.Limit, awaited: map[string]bool{},
+		read: make([]eventstore.Position, n), started: make([]bool, n), early: make([]earlyBuffer, n),
 	}
 	for p := range f.read {
 		f.read[p] = follower.Applied.At(p)
@@ -174,7 +172,7 @@ func (f *feed) finishBatch(s *step) consumer.Batch {
 	}
 	for p := range f.stale {
 		at := f.read[p]
-		s.queue = append(s.queue, func(b *pgx.Batch) { ownerOf(registry.Ref(f.in.ref)).DropGap(b, p, at) })
+		s.queue = append(s.queue, func(b *pgx.Batch) { f.in.owner.DropGap(b, p, at) })
 	}
 	clear(f.stale)
 	f.queueTails(s)

@@ -15,13 +15,10 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// gapTopic is the topic of gap rows: the rows of the table held that store early messages.
-const gapTopic = parking.GapTopic
-
 // typeSkip is the type of a gap row that stores a skip marker.
 const typeSkip = "daybook.skip"
 
-// storedGap summarizes the gap rows of one partition.
+// storedGap summarizes the gap rows of one partition. Gap rows store early messages in the table held.
 type storedGap struct {
 	first, previous eventstore.Position // the position of the first row, and of its predecessor
 	since           time.Time
@@ -57,7 +54,7 @@ func (in *Inbox) readGaps(ctx context.Context, db *pgxpool.Pool, applied func(in
 
 // readStored reads up to limit gap rows of a partition, after a position.
 func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int, after eventstore.Position, limit int) ([]*item, error) {
-	rows, err := ownerOf(registry.Ref(in.ref)).ReadGap(ctx, db, partition, after, limit)
+	rows, err := in.owner.ReadGap(ctx, db, partition, after, limit)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: read the stored messages of partition %d of %s: %w", partition, in.ref, err)
 	}
@@ -83,7 +80,7 @@ func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int
 // queueStore queues the statements that store a message or marker as a gap row.
 func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 	if it.Kind.IsMessage() {
-		ownerOf(registry.Ref(in.ref)).StoreGap(b, it.RecordedEvent, it.Previous, true)
+		in.owner.StoreGap(b, it.RecordedEvent, it.Previous, true)
 		return
 	}
 	marker := eventstore.RecordedEvent{Position: it.Position, Partition: it.Partition, RecordedAt: it.since}
@@ -95,9 +92,9 @@ func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 			marker.Type = typeSkip
 		}
 	case outbox.KindHead: // the latest head supersedes earlier ones
-		ownerOf(registry.Ref(in.ref)).DropHeads(b, it.Partition, it.Position)
+		in.owner.DropHeads(b, it.Partition, it.Position)
 	}
-	ownerOf(registry.Ref(in.ref)).StoreGap(b, marker, it.Previous, false)
+	in.owner.StoreGap(b, marker, it.Previous, false)
 }
 
 func ownerOf(ref registry.Ref) parking.Owner {
@@ -106,4 +103,4 @@ func ownerOf(ref registry.Ref) parking.Owner {
 
 const gapsSQL = `
 SELECT partition, position, previous, held_at FROM {schema}.held
- WHERE consumer = $1 AND version = $2 AND topic = '` + gapTopic + `' ORDER BY partition, position`
+ WHERE consumer = $1 AND version = $2 AND topic = '` + parking.GapTopic + `' ORDER BY partition, position`

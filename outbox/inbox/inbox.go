@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -46,8 +47,10 @@ func Attempt(ctx context.Context) int { return consumer.Attempt(ctx) }
 type Inbox struct {
 	pool       *pgxpool.Pool
 	subscriber message.Subscriber
+	handler    Handler
 	cfg        Config
 	ref        consumer.Ref
+	owner      parking.Owner // ref in the form that package parking takes
 	now        func() time.Time
 	worker     *consumer.Worker
 	state      state
@@ -83,13 +86,14 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 		}
 		subscriber = broker.Durable(name)
 	}
-	in := &Inbox{pool: pool, subscriber: subscriber, cfg: cfg, ref: cfg.ref(), now: time.Now}
+	ref := consumer.Ref{Store: cfg.Schema, Name: cfg.Name, Version: cfg.Version}
+	in := &Inbox{pool: pool, subscriber: subscriber, handler: handler, cfg: cfg, ref: ref, owner: ownerOf(registry.Ref(ref)), now: time.Now}
 	if cfg.Clock != nil {
 		in.now = cfg.Clock
 	}
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
 	in.worker = consumer.New(consumer.Spec{
-		Ref: in.ref, Partitions: cfg.Partitions, Applier: &applier{in: in, handle: handler},
+		Ref: in.ref, Partitions: cfg.Partitions, Applier: applier{in},
 		Destination: instrument.Destination{Name: cfg.Topic},
 	}, source{in}, cfg.workerConfig(pool))
 	return in, nil
@@ -114,6 +118,8 @@ func (in *Inbox) Run(ctx context.Context) error {
 
 // source adapts an Inbox to the interfaces through which its worker reads.
 type source struct{ in *Inbox }
+
+var _ consumer.Stream = source{}
 
 // Follow implements [consumer.Stream].
 func (s source) Follow(ctx context.Context, f consumer.Follower) (consumer.Feed, error) {
@@ -148,8 +154,6 @@ func (s source) CanResume(record string) bool {
 	}
 	return ok
 }
-
-var _ consumer.Stream = source{}
 
 // consumerKind is the kind of an inbox in the consumer registry.
 const consumerKind = "inbox"

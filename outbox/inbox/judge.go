@@ -59,25 +59,11 @@ const (
 
 // String returns the verdict's name in lower case.
 func (v Verdict) String() string {
-	switch v {
-	case Drop:
-		return "drop"
-	case Apply:
-		return "apply"
-	case Skip:
-		return "skip"
-	case Join:
-		return "join"
-	case Settle:
-		return "settle"
-	case Forget:
-		return "forget"
-	case Await:
-		return "await"
-	case Early:
-		return "early"
+	names := [...]string{"drop", "apply", "skip", "join", "settle", "forget", "await", "early"}
+	if v < 0 || int(v) >= len(names) {
+		return "verdict(?)"
 	}
-	return "verdict(?)"
+	return names[v]
 }
 
 // Judge decides how a consumer without access to the outbox handles a message. An [Inbox] calls it for you; use it to

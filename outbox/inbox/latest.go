@@ -24,7 +24,7 @@ func (p *plan) latest() (consumer.Plan, error) {
 	l := &latestPlan{plan: *p, keys: make([]string, len(p.events)), versions: make([]int64, len(p.events))}
 	for i, e := range p.events {
 		var err error
-		if l.keys[i], l.versions[i], err = p.applier.in.entityVersion(e); err != nil {
+		if l.keys[i], l.versions[i], err = p.in.entityVersion(e); err != nil {
 			return nil, &consumer.EventError{Index: i, Err: err}
 		}
 	}
@@ -46,13 +46,17 @@ func (in *Inbox) entityVersion(e eventstore.RecordedEvent) (string, int64, error
 func (p *latestPlan) Load(b *pgx.Batch) {
 	keys := slices.Compact(slices.Sorted(slices.Values(p.keys)))
 	p.seen = make(map[string]int64, len(keys))
-	in := p.applier.in
-	b.Queue(in.sql(versionsSQL), in.ref.Name, in.ref.Version, keys).Query(func(rows pgx.Rows) error {
-		var key string
-		var version int64
-		_, err := pgx.ForEachRow(rows, []any{&key, &version}, func() error { p.seen[key] = version; return nil })
-		return err
+	b.Queue(p.in.sql(versionsSQL), p.in.ref.Name, p.in.ref.Version, keys).Query(func(rows pgx.Rows) error {
+		return scanVersions(rows, p.seen)
 	})
+}
+
+// scanVersions adds the result of versionsSQL to versions.
+func scanVersions(rows pgx.Rows, versions map[string]int64) error {
+	var key string
+	var version int64
+	_, err := pgx.ForEachRow(rows, []any{&key, &version}, func() error { versions[key] = version; return nil })
+	return err
 }
 
 // Apply implements [consumer.Plan].
@@ -61,7 +65,7 @@ func (p *latestPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	updated := map[string]int64{}
 	for i, key := range p.keys {
 		if last, ok := p.seen[key]; ok && p.versions[i] <= last {
-			p.applier.in.state.repeated.Add(1)
+			p.in.state.repeated.Add(1)
 			continue
 		}
 		if err := p.handleMessage(ctx, tx, guarded, i); err != nil {
@@ -69,17 +73,20 @@ func (p *latestPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		}
 		p.seen[key], updated[key] = p.versions[i], p.versions[i]
 	}
-	if len(updated) == 0 {
-		return nil
+	if len(updated) > 0 {
+		p.in.queueVersions(b, updated)
 	}
+	return nil
+}
+
+// queueVersions queues the statement that raises the stored versions of the given keys.
+func (in *Inbox) queueVersions(b *pgx.Batch, updated map[string]int64) {
 	var keys []string
 	var versions []int64
 	for key, version := range updated {
 		keys, versions = append(keys, key), append(versions, version)
 	}
-	in := p.applier.in
 	b.Queue(in.sql(saveVersionsSQL), in.ref.Name, in.ref.Version, keys, versions)
-	return nil
 }
 
 const (

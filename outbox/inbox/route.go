@@ -80,7 +80,7 @@ func (f *feed) route(ctx context.Context, s *step, it *item) (outcome, error) {
 		f.changePlaceholder(s, it, verdict)
 	case Apply, Join: // the worker queues the message if its key is blocked
 		if it.Kind.IsMessage() {
-			if s.changesHeldRows() {
+			if len(s.touched) > 0 {
 				return postponed, nil
 			}
 			s.batch.Events = append(s.batch.Events, it.RecordedEvent)
@@ -91,7 +91,7 @@ func (f *feed) route(ctx context.Context, s *step, it *item) (outcome, error) {
 		f.advance(s, it)
 	}
 	f.unacked = append(f.unacked, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= f.follower.Limit || s.bytes >= pagesize.Bytes
+	s.full = s.full || len(s.batch.Events) >= f.limit || s.bytes >= pagesize.Bytes
 	return routed, nil
 }
 
@@ -127,7 +127,7 @@ func (f *feed) routeLatest(s *step, it *item) {
 		f.advance(s, it)
 	}
 	f.unacked = append(f.unacked, it.deliveries...)
-	s.full = s.full || len(s.batch.Events) >= f.follower.Limit || s.bytes >= pagesize.Bytes
+	s.full = s.full || len(s.batch.Events) >= f.limit || s.bytes >= pagesize.Bytes
 }
 
 // changePlaceholder adds to the step the creation, filling or deletion of a message's placeholder.
