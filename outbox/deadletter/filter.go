@@ -83,10 +83,7 @@ func (f Filter) String() string {
 	if !f.Until.IsZero() {
 		parts = append(parts, "until "+f.Until.UTC().Format(time.RFC3339))
 	}
-	if parts == nil {
-		return "all"
-	}
-	return strings.Join(parts, ", ")
+	return cmp.Or(strings.Join(parts, ", "), "all")
 }
 
 // isOpen is the predicate of the partial indexes on open dead letters.

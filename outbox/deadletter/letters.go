@@ -80,9 +80,7 @@ func New(pool *pgxpool.Pool, cfg Config) (*Letters, error) {
 	cfg.Every = cmp.Or(cfg.Every, defaultEvery)
 	cfg.Fresh = cmp.Or(cfg.Fresh, defaultFresh)
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Letters{pool: pool, cfg: cfg}, nil
 }
 

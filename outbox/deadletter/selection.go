@@ -43,9 +43,7 @@ func OfGroup(fingerprint string) Selection {
 // Matching selects the open dead letters that match f, or only the parked ones if f.State is empty. They must all
 // belong to one consumer and version. f.After and f.Limit are ignored.
 func Matching(f Filter) Selection {
-	if f.State == "" {
-		f.State = Parked
-	}
+	f.State = cmp.Or(f.State, Parked)
 	f.After, f.Limit = "", 0
 	return Selection{filter: &f, text: f.String()}
 }
