@@ -73,7 +73,7 @@ func (f Filter) groupsSQL() (string, []any) {
 	// The indexed conditions find the first group. The residual ones select the dead letters within a group.
 	q := Filter{Consumer: f.Consumer, Version: f.Version, Since: f.Since, Until: f.Until}.query()
 	q.Residual = append(q.Residual, isOpen, "l.consumer = g.consumer", "l.version = g.version", "l.fingerprint = g.fingerprint")
-	// As an index condition, this would restart each step at the consumer's first dead letter.
+	// sameConsumer is not an index condition, which would restart each step at the consumer's first dead letter.
 	sameConsumer := q.Bind(" AND %s::text IN ('', n.consumer) AND %s::int IN (0, n.version)", f.Consumer, f.Version)
 	wanted, limit := q.Bind("%s::text IN ('', g.fingerprint)", f.Fingerprint), q.Bind("%s", f.limit())
 	return fmt.Sprintf(`

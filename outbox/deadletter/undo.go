@@ -38,7 +38,8 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 		if err != nil {
 			return err
 		}
-		// The slow search runs before the segment is locked. The second one covers only the positions applied since.
+		// The search for later messages can be slow, so it runs before the segment is locked. A second search under the
+		// lock covers only the positions applied in between.
 		seen := dl.Position
 		if err := l.checkNoLaterMessage(ctx, tx, dl, src, &seen); err != nil {
 			return err
@@ -60,7 +61,7 @@ func (l *Letters) Undo(ctx context.Context, letter uuid.UUID, o Options) error {
 			return err
 		case !ok:
 			return refuse("undo", letter, "it was changed concurrently: check its state and try again")
-		case requeued > 0 && src.held: // its payload would have to be inserted before the held messages
+		case requeued > 0 && src.held: // the later dead letter's payload cannot be put back among the held messages
 			return refuse("undo", letter, "a later message of its key is now a dead letter: redrive or discard that one, and apply this one manually")
 		}
 		// An idle worker without blocked keys would not notice the change, so its lease is revoked too.

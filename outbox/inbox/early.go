@@ -129,9 +129,9 @@ func (f *feed) store(s *step, it *item) {
 // nextDeadline returns the next time at which a buffered message must be stored or a gap reported. It is zero if there
 // is none.
 func (f *feed) nextDeadline() (due time.Time) {
-	for _, h := range f.early {
-		if len(h) > 0 {
-			due = backoff.Earliest(due, h.oldest().Add(f.in.cfg.HoldFor))
+	for _, buf := range f.early {
+		if len(buf) > 0 {
+			due = backoff.Earliest(due, buf.oldest().Add(f.in.cfg.HoldFor))
 		}
 	}
 	for _, g := range f.gaps {
@@ -158,10 +158,10 @@ func (f *feed) reportGaps() {
 		if stored := f.gaps[p]; stored != nil {
 			g.Missing, g.Since = stored.previous, stored.since
 		}
-		if h := f.early[p]; f.started[p] && len(h) > 0 {
-			g.Since = backoff.Earliest(g.Since, h.oldest())
-			if g.Missing.IsZero() || h[0].Previous.Before(g.Missing) {
-				g.Missing = h[0].Previous
+		if buf := f.early[p]; f.started[p] && len(buf) > 0 {
+			g.Since = backoff.Earliest(g.Since, buf.oldest())
+			if g.Missing.IsZero() || buf[0].Previous.Before(g.Missing) {
+				g.Missing = buf[0].Previous
 			}
 		}
 		if !g.Since.IsZero() && now.Sub(g.Since) >= f.in.cfg.GapAfter && g.Missing.After(g.Applied) {

@@ -77,16 +77,16 @@ func parseRecord(sourceName, record string) (epochs, bool) {
 // screen reports whether a message is valid and belongs to the current epoch. It adds an unreadable message to the step
 // as a dead letter, and ignores a message of an earlier epoch. An unknown epoch stops the inbox.
 func (f *feed) screen(ctx context.Context, s *step, it *item) (bool, error) {
-	one, in := it.deliveries[0], f.in
+	dl, in := it.deliveries[0], f.in
 	switch {
-	case one.err != nil:
-		f.parkUnreadable(s, one, one.err)
+	case dl.err != nil:
+		f.parkUnreadable(s, dl, dl.err)
 		return false, nil
 	case it.Topic != in.cfg.Topic:
-		f.parkUnreadable(s, one, fmt.Errorf("inbox: the topic header is %q, but the message arrived on %q", it.Topic, in.cfg.Topic))
+		f.parkUnreadable(s, dl, fmt.Errorf("inbox: the topic header is %q, but the message arrived on %q", it.Topic, in.cfg.Topic))
 		return false, nil
 	case len(it.PartitionKey) > maxKeyBytes:
-		f.parkUnreadable(s, one, fmt.Errorf("inbox: the partition key has %d bytes, more than a relay allows", len(it.PartitionKey)))
+		f.parkUnreadable(s, dl, fmt.Errorf("inbox: the partition key has %d bytes, more than a relay allows", len(it.PartitionKey)))
 		return false, nil
 	case it.Epoch == in.epochs.current:
 	case slices.Contains(in.epochs.earlier, it.Epoch):
@@ -104,7 +104,7 @@ func (f *feed) screen(ctx context.Context, s *step, it *item) (bool, error) {
 		})
 	}
 	if it.Partition < 0 || it.Partition >= in.cfg.Partitions {
-		f.parkUnreadable(s, one, fmt.Errorf("inbox: the message is in partition %d, but Config.Partitions is %d", it.Partition, in.cfg.Partitions))
+		f.parkUnreadable(s, dl, fmt.Errorf("inbox: the message is in partition %d, but Config.Partitions is %d", it.Partition, in.cfg.Partitions))
 		return false, nil
 	}
 	return true, nil

@@ -106,8 +106,8 @@ func (f *feed) Close() {
 		f.receiver.stop()
 		defer f.receiver.wait()
 	}
-	for _, h := range f.early {
-		for _, it := range h {
+	for _, buf := range f.early {
+		for _, it := range buf {
 			nackAll(it.deliveries)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// typeSkip is the type of a gap row that stores a skip marker.
+// typeSkip is the stored type of a gap row that stores a skip marker.
 const typeSkip = "daybook.skip"
 
 // storedGap summarizes the gap rows of one partition. Gap rows store early messages in the table held.
@@ -59,13 +59,13 @@ func (in *Inbox) readStored(ctx context.Context, db *pgxpool.Pool, partition int
 		return nil, fmt.Errorf("inbox: read the stored messages of partition %d of %s: %w", partition, in.ref, err)
 	}
 	items := make([]*item, len(rows))
-	for i, h := range rows {
-		it := &item{overdue: true, since: h.Since}
-		it.RecordedEvent, it.Topic, it.Previous = h.Message, in.cfg.Topic, h.Previous
+	for i, row := range rows {
+		it := &item{overdue: true, since: row.Since}
+		it.RecordedEvent, it.Topic, it.Previous = row.Message, in.cfg.Topic, row.Previous
 		switch {
-		case !h.Present && it.Type == typeSkip:
+		case !row.Present && it.Type == typeSkip:
 			it.Kind = outbox.KindSkip
-		case !h.Present:
+		case !row.Present:
 			it.Kind = outbox.KindHead
 		case it.Stream.IsZero():
 			it.Kind = outbox.KindMessage

@@ -97,7 +97,7 @@ func TestHandlerSlowerThanTheLease(t *testing.T) {
 	t.Parallel()
 	fx := newFixture(t)
 	cfg := fx.config()
-	cfg.Lease = time.Second // one slow renewal must not lose it
+	cfg.Lease = time.Second // long enough to survive one slow renewal
 	var running, calls atomic.Int32
 	slow := func(ctx context.Context, tx pgx.Tx, m Message) error {
 		if running.Add(1) > 1 {

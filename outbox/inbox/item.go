@@ -54,28 +54,28 @@ func compareItems(a, b *item) int {
 type earlyBuffer []*item
 
 // add inserts an item. A duplicate is merged into the existing item, so that both are acknowledged together.
-func (h *earlyBuffer) add(it *item) {
-	at, found := slices.BinarySearchFunc(*h, it, compareItems)
+func (buf *earlyBuffer) add(it *item) {
+	at, found := slices.BinarySearchFunc(*buf, it, compareItems)
 	if found {
-		(*h)[at].deliveries = append((*h)[at].deliveries, it.deliveries...)
+		(*buf)[at].deliveries = append((*buf)[at].deliveries, it.deliveries...)
 		return
 	}
-	*h = slices.Insert(*h, at, it)
+	*buf = slices.Insert(*buf, at, it)
 }
 
 // popReady removes and returns the first item if its predecessor is at or before read. Otherwise it returns nil.
-func (h *earlyBuffer) popReady(read eventstore.Position) *item {
-	if len(*h) == 0 || (*h)[0].Previous.After(read) {
+func (buf *earlyBuffer) popReady(read eventstore.Position) *item {
+	if len(*buf) == 0 || (*buf)[0].Previous.After(read) {
 		return nil
 	}
-	first := (*h)[0]
-	*h = slices.Delete(*h, 0, 1)
+	first := (*buf)[0]
+	*buf = slices.Delete(*buf, 0, 1)
 	return first
 }
 
 // oldest returns the earliest arrival time in the buffer.
-func (h earlyBuffer) oldest() (since time.Time) {
-	for _, it := range h {
+func (buf earlyBuffer) oldest() (since time.Time) {
+	for _, it := range buf {
 		since = backoff.Earliest(since, it.since)
 	}
 	return since

@@ -118,7 +118,7 @@ type operation struct {
 }
 
 func (o *operation) setEpoch(ctx context.Context, epoch uuid.UUID) error {
-	record, err := registry.SwapSource(ctx, o.tx, o.ref, "", "") // only locks and reads
+	record, err := registry.SwapSource(ctx, o.tx, o.ref, "", "") // a swap with equal values only locks and reads the record
 	if err != nil {
 		return err
 	}
