@@ -14,15 +14,14 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
-// Options are the settings of a redrive, discard, undo or cancellation. Actor is required.
+// Options are the settings of a redrive, discard, undo or cancellation. Actor is required. Rate, Canary and
+// MaxFailures apply only to a redrive.
 type Options struct {
 	// Actor identifies the operator, and Reason explains the action. Both are stored in the audit record.
 	Actor, Reason string
 	// Expect is the number of dead letters that the caller expects to select, usually from [Letters.Preview]. If more
 	// are selected, the operation is refused. 0 disables the check.
 	Expect int
-
-	// The remaining fields apply only to a redrive.
 
 	// Rate is the maximum number of partition keys redriven per second. By default there is no limit.
 	Rate float64
