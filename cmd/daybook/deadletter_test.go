@@ -57,7 +57,7 @@ func TestDeadLetterListOmitsPayloads(t *testing.T) {
 	wantContains(t, f.run("groups", "--consumer", "orders"), "GROUP", "orders v1  3 ", "no such account 3")
 	wantContains(t, f.run("status"), "CONSUMER", "orders v1  0         4 ")
 	f.wantError(1, "--since", "list", "--since", "yesterday")
-	f.wantError(1, "name the consumer", "list", "--sequence", "x")
+	f.wantError(1, "requires a consumer", "list", "--sequence", "x")
 	f.wantError(1, "Filter.State", "list", "--state", "dead")
 }
 
@@ -132,7 +132,7 @@ func TestBulkDiscardNeedsConfirmation(t *testing.T) {
 	f.wantError(1, "--reason is missing", "discard", f.ids[0].String())
 	f.wantError(exitRefused, "nothing is selected", "discard", "--reason", "x")
 	f.wantError(1, "not both", "discard", f.ids[0].String(), "--consumer", "orders", "--reason", "x")
-	f.wantError(1, "closed letters", "discard", "--consumer", "orders", "--state", "closed", "--reason", "x")
+	f.wantError(1, "closed dead letters", "discard", "--consumer", "orders", "--state", "closed", "--reason", "x")
 
 	// Ctrl-C at the prompt counts as no.
 	ctx, cancel := context.WithCancel(t.Context())
