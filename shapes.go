@@ -132,7 +132,6 @@ func (a *App) checkImports(ctx context.Context) error {
 	return a.storedShapes().checkAndRecord(ctx, pool)
 }
 
-// checkAndRecord checks and records the shapes before a process starts to serve.
 func (s Shapes) checkAndRecord(ctx context.Context, pool *pgxpool.Pool) error {
 	record, err := s.check(ctx, pool, shapecheck.StartBudget())
 	if err != nil {

@@ -17,7 +17,6 @@ import (
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
 type Telemetry func(appview.App) (appview.Telemetry, error)
 
-// attachTelemetry adds Config.Telemetry to the configuration of the components.
 func (a *App) attachTelemetry(*wiring) error {
 	c := &a.cfg
 	if c.Telemetry == nil {
@@ -50,7 +49,6 @@ func (a *App) identifyTelemetry() {
 	}
 }
 
-// observers returns the Observer fields of the components.
 func (c *Config) observers() []*eventstore.Observer {
 	return []*eventstore.Observer{&c.Store.Observer, &c.Projections.Observer, &c.Sagas.Observer, &c.Commands.Observer, &c.Relay.Observer}
 }
@@ -64,7 +62,6 @@ func (a *App) openGaugePool(cfg *pgxpool.Config) (*pgxpool.Pool, error) {
 	return pgsql.NewPool(context.Background(), cfg)
 }
 
-// startTelemetry starts the collection of gauges, if there is one.
 func (a *App) startTelemetry(ctx context.Context, s *supervisor, r *runtime) {
 	if a.collect == nil {
 		return

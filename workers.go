@@ -15,7 +15,6 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// component is a background worker that the App runs.
 type component interface {
 	Run(context.Context) error
 	Health(context.Context) eventstore.Health

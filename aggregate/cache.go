@@ -233,7 +233,6 @@ func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loade
 	r.cache.put(stream, resumePoint[S]{state: copied, stateInfo: after}, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) })
 }
 
-// evict removes a stream from the cache, if the repository has one.
 func (r *Repository[S, E]) evict(stream eventstore.StreamID) {
 	if r.cache != nil {
 		r.cache.remove(stream)

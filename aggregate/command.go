@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// command is one call of Handle or Transact, across all its attempts. The retry loop is in attempt.go. The methods in
+// command is one call of Handle or Transact, across all its attempts. The retry loop is in retry.go. The methods in
 // this file convert the result of an attempt into the caller's result.
 type command struct {
 	store     Store
@@ -80,7 +80,6 @@ func (c *command) resolveDuplicate(ctx context.Context, err error) (Receipt, err
 	return Receipt{}, err
 }
 
-// receipt converts an outcome into the caller's result.
 func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 	if outcome.Kind == eventstore.OutcomeRefused {
 		outcome.Streams = nil // the first refusal reports no versions either

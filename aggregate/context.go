@@ -36,7 +36,6 @@ func ContextWithVersion(ctx context.Context, v eventstore.ExpectedVersion) conte
 	return context.WithValue(ctx, versionContextKey{}, v)
 }
 
-// keyUsage records how a command used the idempotency key of a context.
 type keyUsage struct {
 	inHandler bool                   // the handler of a bus command set the key
 	used      atomic.Bool            // a command has started with the key

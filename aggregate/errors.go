@@ -140,7 +140,6 @@ type storeError struct {
 func (e *storeError) Error() string { return fmt.Sprintf("aggregate: %s: %v", e.operation, e.err) }
 func (e *storeError) Unwrap() error { return e.err }
 
-// wrapStoreError wraps err in a retryableError or a storeError.
 func wrapStoreError(operation string, err error) error {
 	if eventstore.IsRetryable(err) && !errors.Is(err, eventstore.ErrUnconfirmed) {
 		return &retryableError{err}

@@ -91,7 +91,6 @@ func ScopeOf(m eventstore.Metadata) string {
 	return scope
 }
 
-// claim returns the store's claim for using the key in operation.
 func (o *IdempotencyOption) claim(ctx context.Context, operation string) (eventstore.Claim, error) {
 	scope := ScopeOf(eventstore.MetadataFrom(ctx))
 	if o.scope != nil {
@@ -158,7 +157,6 @@ func (o *IdempotencyOption) detail(ctx context.Context) []byte {
 	return describe(keydetail.Key{Name: o.key, Inherited: o.usage != nil && !o.usage.inHandler, HasRequest: o.request != nil})
 }
 
-// lookUp returns the outcome that is stored under the key, and whether there is one.
 func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, error) {
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {

@@ -16,7 +16,6 @@ import (
 // to a repository. It holds only the keys in use.
 var keyLocks = newKeyedMutex[keyLockID](holdTimeout)
 
-// keyLockID identifies an idempotency key in a store.
 type keyLockID struct {
 	store      any
 	scope, key string

@@ -22,7 +22,6 @@ type keyedMutex[K comparable] struct {
 	queues map[K]*waitQueue
 }
 
-// waitQueue has the holder and the waiters of one key.
 type waitQueue struct {
 	holder  *ticket
 	since   time.Time // when holder got the lock

@@ -21,7 +21,6 @@ const saveTimeout = 15 * time.Second
 
 var errNewerSnapshot = errors.New("the snapshot is newer than the stream")
 
-// snapshots holds a repository's snapshot configuration and its background queue.
 type snapshots[S any] struct {
 	store       snapshot.Store
 	policy      snapshot.Policy

@@ -10,7 +10,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// failureKind is one way in which snapshots can fail.
 type failureKind uint8
 
 const (

@@ -44,7 +44,6 @@ type snapshotQueue struct {
 	oldest []eventstore.StreamID
 }
 
-// storedSnapshot describes a job that succeeded.
 type storedSnapshot struct {
 	version  eventstore.Version
 	takenAt  time.Time
@@ -142,7 +141,6 @@ func (q *snapshotQueue) recordStored(job *snapshotJob) {
 	q.stored[job.stream] = storedSnapshot{job.version, job.takenAt, q.count.Add(1)}
 }
 
-// drain waits until the queue is empty or ctx ends.
 func (q *snapshotQueue) drain(ctx context.Context) error {
 	q.mu.Lock()
 	idle := q.idle

@@ -18,7 +18,6 @@ func WithoutLanes() Option {
 	return optionFunc(func(c *repositoryConfig) { c.noQueues = true })
 }
 
-// queueKey identifies the queue of one stream in a store.
 type queueKey struct {
 	store  any
 	stream eventstore.StreamID

@@ -115,7 +115,6 @@ func (t *Type[S, E]) Fold(state S, events ...E) S {
 	return state
 }
 
-// decode turns a recorded event into an event of the type.
 func (t *Type[S, E]) decode(recorded eventstore.RecordedEvent) (E, error) {
 	event, err := eventstore.DecodeAs[E](t.catalog, recorded)
 	return event.Payload, err

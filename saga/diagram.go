@@ -138,7 +138,6 @@ func (c *processChart) entryNode(n int) string {
 	return fmt.Sprintf("g%d", n+1)
 }
 
-// drawForward draws the arrows from the start to the completed node.
 func (c *processChart) drawForward() {
 	from := "begin"
 	for n, e := range c.m.entries {

@@ -7,15 +7,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// Event is a decoded event. It is an alias of [eventstore.Event], which has these fields:
-//
-//	Payload    E
-//	ID         uuid.UUID
-//	Stream     eventstore.StreamID
-//	Version    eventstore.Version  // number in the stream, from 1
-//	Position   eventstore.Position // position in the log
-//	RecordedAt time.Time           // time of the append, in UTC
-//	Metadata   eventstore.Metadata // CausationID is the ID of the command that caused the event
+// Event is an alias of [eventstore.Event]: a decoded payload, with its ID, stream, position and metadata.
+// Metadata.CausationID is the ID of the command that caused the event.
 type Event[E any] = eventstore.Event[E]
 
 // Key maps an event of type E to the key of a saga instance. Create one with [KeyOf]. It is immutable and safe for

@@ -44,7 +44,6 @@ const (
 	cancelReaction
 )
 
-// reactionInput is the event or reply that a reaction receives.
 type reactionInput struct {
 	event   *eventstore.RecordedEvent
 	payload any

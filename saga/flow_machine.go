@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// flowMachine executes a Flow.
 type flowMachine struct {
 	baseMachine
 	byCause map[string][]reactionPlan // React, by event type
@@ -213,7 +212,6 @@ func (m *flowMachine) onReply(fx *Effects, o flow.Origin, r flow.Reply) error {
 	return nil
 }
 
-// recordResult stores the result of a step's latest command or undo.
 func (fx *Effects) recordResult(s *flow.Step, r *flow.Reply, undo bool) {
 	s.EndedAt = fx.now
 	text := replyText(r)

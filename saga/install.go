@@ -118,7 +118,6 @@ func (e *NotInstalledError) Error() string {
 	return fmt.Sprintf("saga: %q: %s in schema %q: call saga.Install or App.Migrate first", e.Saga, e.Missing, e.Schema)
 }
 
-// isInstalled reports whether a saga is registered in the store.
 func isInstalled(ctx context.Context, db pgsql.DB, st store.Store) (bool, error) {
 	ok, err := st.Registered(ctx, db)
 	switch {

@@ -77,7 +77,6 @@ func (m *baseMachine) Keys(e *eventstore.RecordedEvent, payload any) ([]string, 
 
 func (m *baseMachine) Answers(e *eventstore.RecordedEvent) bool { return m.answers[e.Type] }
 
-// startInstance creates the instance for a start event.
 func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance, error) {
 	if in.Event == nil {
 		return nil, errors.New("saga: begin: there is no event")
@@ -146,7 +145,7 @@ func newBaseMachine[S any](name string, version int, kind string, catalog *event
 	return m
 }
 
-// payloadName returns the stored name of an event type, and whether the catalog has the type.
+// typeName returns the stored name of an event type, and whether the catalog has the type.
 func (m *baseMachine) typeName(event reflect.Type) (string, bool) {
 	if m.catalog == nil || event == nil {
 		return "", false
@@ -154,7 +153,6 @@ func (m *baseMachine) typeName(event reflect.Type) (string, bool) {
 	return m.catalog.TypeName(event)
 }
 
-// collectTypes computes the event types that the machine reads.
 func (m *baseMachine) collectTypes() {
 	types := maps.Clone(m.answers)
 	for eventType := range m.starts {

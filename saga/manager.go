@@ -13,14 +13,13 @@ import (
 	"github.com/daybook-go/daybook/saga/internal/runtime"
 )
 
-// Manager runs sagas. It applies their events, replies, timers and operator actions, and sends their commands.
-// daybook.App creates and runs a Manager itself.
+// Manager runs sagas. It applies their events, replies, timers and operator actions, and sends their commands, with the
+// guarantees that the package documentation lists. daybook.App creates and runs a Manager itself.
 //
 // Any number of processes may run the same sagas. For each saga, one process handles the events and one handles the
 // replies, while the others stand by. All of them fire timers. No transition happens twice.
 //
-// The effects of an event commit in one transaction: state, history, commands, timers and the checkpoint. If a
-// definition fails on an event, the event becomes a dead letter (see package outbox/deadletter) and blocks its
+// If a definition fails on an event, the event becomes a dead letter (see package outbox/deadletter) and blocks its
 // partition key; other keys continue. If it fails on a timer, the timer is retried with backoff, and then the instance
 // is stuck.
 //

@@ -8,7 +8,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// onAction applies an operator's action.
 func (t *transition) onAction() error {
 	if err := t.checkAudit(); err != nil {
 		return err
@@ -194,7 +193,6 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	return t.succeed(step, s, text)
 }
 
-// onCancel starts compensation at an operator's request.
 func (t *transition) onCancel() error {
 	if step, reason, remedy := t.m.cancelObstacle(t.i); reason != "" {
 		return t.actionError(step, reason, remedy)

@@ -141,7 +141,6 @@ func (t *transition) addUndoCommand(step *stepPlan, intent, undoes int, state an
 	return sent, err
 }
 
-// onUndoReply handles the result of an undo command.
 func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) error {
 	if t.in.Origin.Intent != s.UndoIntent || s.State != flow.Undoing {
 		t.fx.Ignored++

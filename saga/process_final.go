@@ -32,7 +32,6 @@ func (t *transition) sendFinal(s *flow.Step) error {
 	return t.send(s, flow.End, t.finalCommand(s.Name))
 }
 
-// onFinalReply handles the result of the final command.
 func (t *transition) onFinalReply(text string) error {
 	s := t.i.Step(t.in.Origin.Step)
 	if s == nil || t.in.Origin.Intent != s.Intent || s.State != flow.Waiting {

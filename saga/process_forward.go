@@ -131,7 +131,6 @@ func (t *transition) setDeadline(step *stepPlan) {
 	t.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Does: does})
 }
 
-// succeed marks a step as done and starts the next steps.
 func (t *transition) succeed(step *stepPlan, s *flow.Step, text string) error {
 	t.markDone(step, s, text)
 	return t.advance()
@@ -153,7 +152,6 @@ func (t *transition) closeStep(step *stepPlan, s *flow.Step) {
 	}
 }
 
-// cancelStepTimers cancels a step's deadline and retry timers.
 func (t *transition) cancelStepTimers(step *stepPlan, s *flow.Step) {
 	if step.deadline > 0 {
 		t.cancelTimers(step.name + deadlineTimer)

@@ -15,7 +15,6 @@ type transition struct {
 	m *processMachine
 }
 
-// onEvent handles an event that was routed to the instance.
 func (t *transition) onEvent() error {
 	e := t.in.Event
 	step, answer, ok := t.findAnswer(e.Type)
@@ -128,7 +127,6 @@ func (t *transition) successText() string {
 // undoSent reports whether an undo was sent for the step's latest intent.
 func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1, s.Intent) }
 
-// onReply handles the result of a command.
 func (t *transition) onReply() error {
 	r, o := t.in.Reply, t.in.Origin
 	text := replyText(r)

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// processMachine executes a Process.
 type processMachine struct {
 	baseMachine
 	entries      []*entryPlan

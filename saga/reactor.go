@@ -36,7 +36,6 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
 }
 
-// reactorMachine executes a reactor.
 type reactorMachine struct {
 	name    string
 	catalog *eventstore.Catalog

@@ -109,7 +109,6 @@ func retryDelay(r Retry, failed int, command uuid.UUID) time.Duration {
 	}).Truncate(time.Millisecond)
 }
 
-// actionError returns the error for an operator action that cannot be applied.
 func (r *recorder) actionError(step, reason, remedy string) error {
 	return &ActionError{
 		Action: r.in.Action.Name, Saga: r.i.Saga, Key: r.i.Key, Run: r.i.Run, Step: step, Reason: reason, Remedy: remedy,
@@ -124,7 +123,6 @@ func (r *recorder) checkAudit() error {
 	return nil
 }
 
-// noteAction adds the operator's action to the history.
 func (r *recorder) noteAction(step, text string) { r.note("action", step, r.in.Action.Name+": "+text) }
 
 // markStuck records that a step needs an operator, and why.

@@ -56,7 +56,6 @@ type Config struct {
 	Rand func() float64
 }
 
-// validate reports every invalid field.
 func (c Config) validate() error {
 	var errs []error
 	invalid := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }

@@ -59,7 +59,6 @@ func (g *Gate) remove(w *waiter) {
 	g.waiting--
 }
 
-// notify stores the decision of w and wakes its goroutine.
 func (g *Gate) notify(w *waiter, now time.Time, d decision) {
 	d.waited = now.Sub(w.enqueuedAt)
 	w.decision = d
@@ -100,7 +99,6 @@ func (g *Gate) reject(now time.Time, reason Reason) decision {
 	return g.withLoad(decision{reason: reason, retryAfter: g.estimator.recordRejection(now, g.waiting, g.limiter.limit())})
 }
 
-// withLoad adds the current queue length and concurrency limit to a decision.
 func (g *Gate) withLoad(d decision) decision {
 	d.queueLen, d.limit = g.waiting, g.limiter.limit()
 	return d

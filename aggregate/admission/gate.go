@@ -173,7 +173,6 @@ func (p *Pass) Done(err error) {
 	measured = p.permit != nil && p.gate.cfg.Measures(err)
 }
 
-// release frees the slot. measured and timedOut are passed to [estimator.recordCompletion].
 func (p *Pass) release(measured, timedOut bool) {
 	if !p.done.CompareAndSwap(false, true) {
 		return

@@ -87,10 +87,8 @@ func (q *classQueue) longest() *tenantQueue {
 	return found
 }
 
-// newest returns the tenant's most recent waiter.
 func (t *tenantQueue) newest() *waiter { return t.waiting.Back().Value.(*waiter) }
 
-// countOf returns the number of waiters of a tenant.
 func (q *classQueue) countOf(tenant string) int {
 	if t := q.tenants[tenant]; t != nil {
 		return t.waiting.Len()

@@ -23,7 +23,6 @@ func (g *Gate) wait(ctx context.Context, w *waiter) decision {
 	}
 }
 
-// untilExpiry returns the time until w is expected to expire.
 func (g *Gate) untilExpiry(w *waiter) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -160,7 +160,6 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 	}
 }
 
-// requireChecked fails the test if the outcome of the previous When was not checked.
 func (s *Scenario[S, E]) requireChecked(step string) {
 	s.t.Helper()
 	if s.unchecked {

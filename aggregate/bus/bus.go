@@ -134,7 +134,6 @@ func HandleAddressed[C, S, E any](b *Bus, t CommandType[C], repository *aggregat
 	register(b, t, routing{stream: repository.Type().Stream}, aggregateHandler(repository, idInTarget, decide, opts))
 }
 
-// aggregateHandler returns a handler that runs decide on one aggregate of repository.
 func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id func(*Command) string, decide func(C, S) ([]E, error),
 	opts []aggregate.HandleOption) Handler {
 	return func(ctx context.Context, c *Command) (Reply, error) {

@@ -50,8 +50,7 @@ func OverdueAfter(d time.Duration) ExplainOption { return func(o *settings) { o.
 const (
 	defaultOverdue = time.Hour
 	// stallThreshold is the delay after which due work counts as stalled.
-	stallThreshold = 30 * time.Second
-	// statementTimeout is the server-side timeout of each statement.
+	stallThreshold   = 30 * time.Second
 	statementTimeout = 10 * time.Second
 )
 
@@ -97,7 +96,6 @@ func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOpt
 	})
 }
 
-// read runs f in a read-only transaction and returns its result.
 func read[T any](ctx context.Context, db DB, o settings, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
 	if db == nil {
 		return result, fmt.Errorf("saga: %s: db is nil: pass the pool of the store's database", operation)

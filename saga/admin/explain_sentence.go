@@ -12,7 +12,6 @@ import (
 // sentenceCommands bounds the commands named in one sentence.
 const sentenceCommands = 3
 
-// sentence returns the one-sentence summary of an explanation.
 func (r *inspection) sentence(e Explanation) string {
 	i := r.row
 	text := fmt.Sprintf("%s %q", sanitize(i.saga, 100), safetext.Shorten(i.key, 100))

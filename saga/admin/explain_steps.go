@@ -33,7 +33,6 @@ func (r *inspection) awaitedCommands() []CommandInfo {
 	return all
 }
 
-// describeCommand formats a command's type, target and step.
 func describeCommand(c CommandInfo) string {
 	text := sanitize(c.Type, 100)
 	if c.Target != "" {
@@ -49,7 +48,6 @@ func describeCommand(c CommandInfo) string {
 	return text
 }
 
-// explain builds the result of [Explain].
 func (r *inspection) explain() Explanation {
 	i := r.row
 	e := Explanation{

@@ -36,7 +36,6 @@ func plainCause(text string) string {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// formatSince formats a time and its age.
 func formatSince(t, now time.Time) string {
 	return formatTime(t) + " (" + formatDuration(now.Sub(t)) + ")"
 }

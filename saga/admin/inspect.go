@@ -80,7 +80,6 @@ func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspect
 	return r, r.readDeadLetters(ctx)
 }
 
-// readInstance reads one instance in full.
 func (r *inspection) readInstance(ctx context.Context, key string) error {
 	r.row.key = key
 	err := r.scanRow(r.tx.QueryRow(ctx, r.sql(instanceSQL), r.row.saga, key, r.run))
@@ -101,7 +100,6 @@ func (r *inspection) readInstance(ctx context.Context, key string) error {
 	return r.locateCommands(ctx)
 }
 
-// queueFacts queues the queries for the instance's commands and timers.
 func (r *inspection) queueFacts(b *pgx.Batch) {
 	b.Queue(r.sql(commandsSQL), r.row.saga, r.row.key, r.row.run, maxCommands).Query(r.scanCommands)
 	names := timers.Prefix(store.TimerPrefix(flow.Ref{Key: r.row.key, Run: r.row.run}))
@@ -130,7 +128,6 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
        coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), '')
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
 
-// notFound returns a [*NoInstanceError] with suggestions.
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	missing := &NoInstanceError{Saga: r.row.saga, Key: key, Run: r.run}
 	r.row.key = key

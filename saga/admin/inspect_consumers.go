@@ -97,7 +97,6 @@ type deadLetter struct {
 // to instances.
 const maxDeadLettersRead = 2000
 
-// readDeadLetters reads the open dead letters of the saga's consumers.
 func (r *inspection) readDeadLetters(ctx context.Context) error {
 	for _, name := range []string{store.EventsConsumer(r.row.saga), store.RepliesConsumer(r.row.saga)} {
 		c, known := r.consumers[name]

@@ -109,7 +109,6 @@ type listCursor struct {
 	StageDone bool      `json:"e,omitempty"` // the stage has no more candidates
 }
 
-// accepts reports whether c is a valid cursor for this filter.
 func (f Filter) accepts(c listCursor) bool {
 	ok := c.Order == f.order().name
 	if f.byProblem() {

@@ -177,7 +177,6 @@ func (l *listing) inspectAll(ctx context.Context, found []candidate) error {
 	return nil
 }
 
-// summary returns the instance as an entry of a list.
 func (r *inspection) summary() Summary {
 	i := r.row
 	s := Summary{

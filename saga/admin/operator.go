@@ -151,7 +151,6 @@ func (o Operator) validate() error {
 		check.Plan("Operator", "instances", o.Rate, o.Expect))
 }
 
-// createPlan stores a plan for the selected instances.
 func (o Operator) createPlan(ctx context.Context, s Selection, action, step string, args store.PlanArguments) (Plan, error) {
 	if err := errors.Join(o.validate(), s.validate(), check.Text("step", step, maxName, "name a step")); err != nil {
 		return Plan{}, err

@@ -150,7 +150,6 @@ func disturbances(baseline *crashRun) []disturbance {
 	return all
 }
 
-// result is the outcome of a run.
 type result struct {
 	state     State
 	effects   []string

@@ -78,7 +78,6 @@ func (r *crashRun) delaySource(s saga.Source, consumer string) saga.Source {
 	}}
 }
 
-// delayedSource calls wait before it reads a page.
 type delayedSource struct {
 	saga.Source
 	wait func(context.Context)
@@ -201,7 +200,6 @@ func (r *crashRun) delayCommand(ctx context.Context, c *bus.Command) {
 	}
 }
 
-// recordDeadline records whether the command's step has a deadline.
 func (r *crashRun) recordDeadline(c *bus.Command) {
 	for _, step := range r.startedSteps() {
 		if c.ID == r.firstCommandID(step) && r.queryInt(deadlineSQL, step) > 0 {

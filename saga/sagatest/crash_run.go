@@ -34,7 +34,6 @@ const (
 	maxDelay    = 300 * time.Millisecond // the longest that a slow command or consumer waits for another
 )
 
-// crashRun is one run of a scenario.
 type crashRun struct {
 	t           *testing.T
 	def         saga.Definition
@@ -296,7 +295,6 @@ func (r *crashRun) poll(ctx context.Context, limit time.Duration, condition func
 	return true
 }
 
-// visits returns how often each crash point was reached.
 func (r *crashRun) visits() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,6 @@ import (
 	"github.com/adhocore/gronx"
 )
 
-// cronField describes the valid values of one field of a cron expression.
 type cronField struct {
 	name     string
 	min, max int

@@ -158,7 +158,6 @@ func checkTenant(tenant string) error {
 	return nil
 }
 
-// parseCalendar parses a cron expression and loads its time zone.
 func parseCalendar(expression, zone string) (calendar, error) {
 	c, err := parseCron(expression)
 	if err != nil {

@@ -133,7 +133,6 @@ func (r *Runner) runOn(ctx context.Context, claims, leases DB, latency *pgsql.La
 	return r.shutDown(s)
 }
 
-// waitForCalls waits until no call is running, for at most timeout.
 func (r *Runner) waitForCalls(timeout time.Duration) {
 	for end := time.Now().Add(timeout); r.Status().Handling > 0 && time.Now().Before(end); {
 		backoff.SleepOrWake(context.Background(), time.Until(end), r.wakeDispatch)

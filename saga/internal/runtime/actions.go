@@ -104,7 +104,6 @@ func (a *action) execute(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (refusal,
 	return a.passToMachine(ctx, tx, b)
 }
 
-// entry returns a history entry that names the plan's actor and reason.
 func (a *action) entry(text string) flow.Entry {
 	return flow.Entry{Kind: "action", Text: text, Actor: a.item.Action.Actor, Reason: a.item.Action.Reason}
 }

@@ -142,7 +142,6 @@ type eventPlan struct {
 	early       earlyEvents
 }
 
-// Load implements [consumer.Plan].
 func (p *eventPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
 	var keys, starts, causes []string
@@ -169,7 +168,6 @@ func distinct(texts []string) []string {
 	return slices.Compact(texts)
 }
 
-// Apply implements [consumer.Plan].
 func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	err := p.deliverAll(ctx, tx)
 	if errors.Is(err, errEarlyFailed) { // nothing is written yet, so the batch can start over

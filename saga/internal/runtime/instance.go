@@ -257,5 +257,4 @@ func (t *txn) markChanged(inst *instance, index int) {
 	inst.lastInput = index
 }
 
-// actorOf returns the actor that a saga's commands carry in their metadata.
 func actorOf(saga string) string { return "saga:" + saga }

@@ -82,7 +82,6 @@ func (p *reactorPlan) insert(b *pgx.Batch) {
 	p.Store.InsertOnce(b, p.commands, func(id uuid.UUID) { p.unsent[id] = true })
 }
 
-// Apply implements [consumer.Plan].
 func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
 	if p.hasPersonal {
 		if err := p.seal(ctx, tx, p.commands); err != nil {

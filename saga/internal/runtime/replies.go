@@ -19,7 +19,6 @@ type replyApplier struct {
 	decode func(eventstore.RecordedEvent) (flow.Reply, error)
 }
 
-// Relaxed implements [consumer.Applier].
 func (replyApplier) Relaxed() bool { return false }
 
 // After pauseAfterReplies consecutive replies that advanced no instance, the consumer waits replyPause between batches.
@@ -37,7 +36,6 @@ func (a replyApplier) Pause() time.Duration {
 	return replyPause
 }
 
-// Plan implements [consumer.Applier].
 func (a replyApplier) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	p := &replyPlan{txn: a.sg.newTxn(), events: events, replies: make([]flow.Reply, len(events))}
 	for i, e := range events {
@@ -62,7 +60,6 @@ type replyPlan struct {
 	replies []flow.Reply
 }
 
-// Load implements [consumer.Plan].
 func (p *replyPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
 	ids := make([]string, len(p.replies))
@@ -72,7 +69,6 @@ func (p *replyPlan) Load(b *pgx.Batch) {
 	p.load(b, nil, distinct(ids))
 }
 
-// Apply implements [consumer.Plan].
 func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	last := map[uuid.UUID]flow.Reply{}
 	for i := range p.replies {
@@ -106,7 +102,6 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	return p.write(ctx, tx, b)
 }
 
-// Committed implements [consumer.Committed].
 func (p *replyPlan) Committed() {
 	p.txn.Committed()
 	if len(p.sends) > 0 || slices.ContainsFunc(p.changed, func(inst *instance) bool { return len(inst.history) > 0 }) {

@@ -74,7 +74,6 @@ func (t *txn) setStuck(inst *instance, to flow.Stuck) {
 	inst.Progress, inst.Header.Stuck = flow.WithCause(inst.Progress, inst.Header.Stuck, to.Cause), to
 }
 
-// describeStuck returns the health reason for n stuck instances.
 func describeStuck(n int) string {
 	count := fmt.Sprint(n)
 	switch {

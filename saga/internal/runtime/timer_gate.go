@@ -167,7 +167,6 @@ func (sg *Saga) waitsSince() (time.Time, string) {
 	return g.waits.since, g.waits.cause
 }
 
-// countReady returns how many of the timers may fire.
 func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.Timer) (int, error) {
 	g := &sg.gate
 	g.mu.Lock()

@@ -61,7 +61,6 @@ func (sg *Saga) begin() *pgx.Batch {
 	return b
 }
 
-// beginLocked returns a batch that starts the transaction and locks ids.
 func (t *txn) beginLocked(ids ...store.ID) *pgx.Batch {
 	return t.load(t.Saga.begin(), nil, nil, ids...)
 }

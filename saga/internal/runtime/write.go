@@ -107,7 +107,6 @@ func (inst *instance) allTimers() timers.Range {
 	return timers.Prefix(store.TimerPrefix(inst.Header.Ref))
 }
 
-// enqueue passes the transaction's commands to the sender.
 func (t *txn) enqueue(ctx context.Context, tx pgx.Tx) error {
 	for part := range slices.Chunk(t.sends, maxEnqueue) {
 		metas, commands := make([]eventstore.Metadata, len(part)), make([]flow.Command, len(part))
