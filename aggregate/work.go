@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -44,9 +45,7 @@ type member interface {
 func (w *Work) SetResult(data []byte) { w.result = append([]byte{}, data...) }
 
 func (w *Work) fail(err error) error {
-	if w.failed == nil {
-		w.failed = err
-	}
+	w.failed = cmp.Or(w.failed, err)
 	return err
 }
 

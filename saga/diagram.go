@@ -139,10 +139,9 @@ func (c *processChart) entryNode(n int) string {
 }
 
 func (c *processChart) drawForward() {
-	from := "begin"
 	for n, e := range c.m.entries {
 		if n == 0 {
-			c.add("%s --> %s", from, c.entryNode(n))
+			c.add("begin --> %s", c.entryNode(n))
 		}
 		to := completedNode
 		if n+1 < len(c.m.entries) {

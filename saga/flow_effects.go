@@ -107,7 +107,7 @@ func (fx *Effects) Stuck(name, reason string) {
 // ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the
 // reaction and returns nil.
 func (fx *Effects) ensureStep(name string) *flow.Step {
-	if !stepNamePattern.MatchString(name) || isFinalStep(name) {
+	if !stepNamePattern.MatchString(name) || flow.IsFinalStep(name) {
 		fx.fail(fmt.Errorf("saga: %s: command %q: use 1 to 48 of a-z, 0-9 and dashes, and neither completed nor compensated", fx.i.Ref, name))
 		return nil
 	}

@@ -91,14 +91,14 @@ func (t *transition) selectStep(eligible func(*flow.Step) bool) (*flow.Step, err
 }
 
 func (t *transition) canRetry(s *flow.Step) bool {
-	if t.m.byName[s.Name] == nil && !isFinalStep(s.Name) {
+	if t.m.byName[s.Name] == nil && !flow.IsFinalStep(s.Name) {
 		return false
 	}
 	switch s.State {
 	case flow.Undoing, flow.UndoLater, flow.UndoFailed:
 		return true
 	case flow.Waiting, flow.RetryLater:
-		return isFinalStep(s.Name) || t.i.State == flow.Running
+		return flow.IsFinalStep(s.Name) || t.i.State == flow.Running
 	case flow.Refused, flow.Undone:
 		return isStuck(t.i, s)
 	}
@@ -106,7 +106,7 @@ func (t *transition) canRetry(s *flow.Step) bool {
 }
 
 func (t *transition) canAnswer(s *flow.Step) bool {
-	if isFinalStep(s.Name) {
+	if flow.IsFinalStep(s.Name) {
 		return s.State != flow.Done
 	}
 	if t.m.byName[s.Name] == nil || t.i.State != flow.Running {

@@ -121,7 +121,7 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		return nil
 	}
 	for _, s := range i.Steps {
-		known := m.byName[s.Name] != nil || isFinalStep(s.Name) ||
+		known := m.byName[s.Name] != nil || flow.IsFinalStep(s.Name) ||
 			slices.ContainsFunc(m.entries, func(e *entryPlan) bool { return e.name == s.Name })
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
@@ -147,7 +147,7 @@ func (m *processMachine) Awaits(i *flow.Instance) string {
 	for n := range i.Steps {
 		s := &i.Steps[n]
 		step := m.byName[s.Name]
-		final := step == nil && isFinalStep(s.Name)
+		final := step == nil && flow.IsFinalStep(s.Name)
 		switch {
 		case final && s.State == flow.Waiting:
 			waits = append(waits, "its final command, "+s.Sent+", to be executed")

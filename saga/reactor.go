@@ -3,6 +3,7 @@ package saga
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -28,11 +29,9 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 		}
 		if eventType, ok := events.TypeName(t.event); ok {
 			m.when[eventType] = append(m.when[eventType], t)
-			m.types = append(m.types, eventType)
 		}
 	}
-	slices.Sort(m.types)
-	m.types = slices.Compact(m.types)
+	m.types = slices.Sorted(maps.Keys(m.when))
 	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types}, m.diagram)
 }
 

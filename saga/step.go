@@ -103,10 +103,7 @@ type Command[S any] struct {
 func Send[S, C any](f func(S) (to string, command C)) Command[S] {
 	c := Command[S]{payload: reflect.TypeFor[C]()}
 	if f != nil {
-		c.build = func(s S) (string, any) {
-			to, payload := f(s)
-			return to, payload
-		}
+		c.build = func(s S) (string, any) { return f(s) }
 	}
 	return c
 }

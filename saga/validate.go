@@ -158,11 +158,6 @@ func checkDuration(c *validator, step, field string, d time.Duration) {
 	}
 }
 
-// isFinalStep reports whether name is one of the step names that are reserved for the final commands.
-func isFinalStep(name string) bool {
-	return name == string(flow.Completed) || name == string(flow.Compensated)
-}
-
 // groupByName returns the names of the valid definitions in their given order, and the versions of each, oldest first.
 func groupByName(errs *service.ConfigErrors, definitions []Definition) (names []string, versions map[string][]flow.Parts) {
 	versions = map[string][]flow.Parts{}

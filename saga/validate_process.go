@@ -3,6 +3,8 @@ package saga
 import (
 	"reflect"
 	"slices"
+
+	"github.com/daybook-go/daybook/internal/flow"
 )
 
 // checkProcess finds the errors that could keep a process from reaching a definite end.
@@ -42,7 +44,7 @@ func (c *stepValidator[S]) checkName(step *Step[S]) {
 	switch {
 	case !stepNamePattern.MatchString(step.Name):
 		c.addError(step.Name, "use 1 to 48 lowercase letters, digits and dashes", "field Name: %q is invalid", step.Name)
-	case isFinalStep(step.Name):
+	case flow.IsFinalStep(step.Name):
 		c.addError(step.Name, "use another name", "field Name: %q is reserved for the final command", step.Name)
 	case c.names[step.Name]:
 		c.addError(step.Name, "give each step a unique name", "field Name: %q is used twice", step.Name)

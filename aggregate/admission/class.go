@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -44,10 +45,8 @@ func ParseClass(text string) (Class, error) {
 	if text == "" {
 		return Normal, nil
 	}
-	for c, name := range classNames {
-		if name == text {
-			return Class(c), nil
-		}
+	if c := slices.Index(classNames[:], text); c >= 0 {
+		return Class(c), nil
 	}
 	return 0, &eventstore.InvalidError{
 		Field: "admission class", Value: text, Reason: "is not known", Remedy: "use critical, normal, bulk or operator",

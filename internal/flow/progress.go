@@ -87,3 +87,6 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 	}
 	return answer, retry
 }
+
+// IsFinalStep reports whether name is one of the step names that are reserved for the final commands.
+func IsFinalStep(name string) bool { return name == string(Completed) || name == string(Compensated) }

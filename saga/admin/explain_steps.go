@@ -101,7 +101,7 @@ func (r *inspection) addSteps(e *Explanation) {
 	started := map[string]bool{}
 	for _, s := range r.progress.Steps {
 		started[s.Name] = true
-		if r.progress.Plan == nil || isFinalCommand(s.Name) {
+		if r.progress.Plan == nil || flow.IsFinalStep(s.Name) {
 			e.Order = append(e.Order, s.Name)
 		}
 		info := StepInfo{
@@ -110,7 +110,7 @@ func (r *inspection) addSteps(e *Explanation) {
 		}
 		switch s.State {
 		case flow.Done:
-			if isFinalCommand(s.Name) { // reported as the instance's state
+			if flow.IsFinalStep(s.Name) { // reported as the instance's state
 				continue
 			}
 			e.Done = append(e.Done, info)
@@ -133,11 +133,6 @@ func (r *inspection) addSteps(e *Explanation) {
 			}
 		}
 	}
-}
-
-// isFinalCommand reports whether a step name denotes the command that is sent when the instance ends.
-func isFinalCommand(name string) bool {
-	return name == string(flow.Completed) || name == string(flow.Compensated)
 }
 
 // describeWait describes the instance's current wait, and returns the time at which it began.

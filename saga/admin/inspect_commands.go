@@ -73,11 +73,7 @@ func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Ti
 
 // ended reports whether the result is known.
 func (c CommandInfo) ended() bool {
-	switch c.Where {
-	case WhereDone, WhereRefused, WhereExpired, WhereFailed:
-		return true
-	}
-	return false
+	return c.Where == WhereDone || c.Where == WhereRefused || c.Where == WhereExpired || c.Where == WhereFailed
 }
 
 // blockedAtRelay reports whether the command, or an earlier one of its key, is a dead letter of the relay.

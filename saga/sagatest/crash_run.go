@@ -84,7 +84,10 @@ func (r *crashRun) run() result {
 	defer processes.Wait()
 	defer end()
 	r.must("start", r.scenario.Start(ctx, r.world))
-	r.settle(ctx)
+	if r.fault.withhold {
+		r.expireDeadline(ctx, r.fault.lateStep)
+	}
+	r.awaitIdle(ctx)
 	r.disturbAfterEnd(ctx)
 	return r.readResult(ctx)
 }
@@ -175,15 +178,6 @@ func (r *crashRun) lease() time.Duration {
 
 // now is the manager's clock.
 func (r *crashRun) now() time.Time { return time.Now().Add(time.Duration(r.clockOffset.Load())) }
-
-// settle waits until the run is idle. If a command is withheld, it first expires the deadline of that step.
-func (r *crashRun) settle(ctx context.Context) {
-	r.t.Helper()
-	if r.fault.withhold {
-		r.expireDeadline(ctx, r.fault.lateStep)
-	}
-	r.awaitIdle(ctx)
-}
 
 // awaitIdle waits until the instance has ended, every command has a result and every consumer has caught up.
 func (r *crashRun) awaitIdle(ctx context.Context) {

@@ -119,7 +119,7 @@ func (s *Scenario) lastCommand(step string) (flow.Origin, bool) {
 	p := s.instance.Step(step)
 	o := flow.Origin{Step: step, Direction: flow.Do, Intent: p.Intent}
 	switch {
-	case step == string(flow.Completed) || step == string(flow.Compensated):
+	case flow.IsFinalStep(step):
 		o.Direction = flow.End
 	case p.State == flow.Undoing:
 		o.Direction, o.Intent = flow.Undo, p.UndoIntent

@@ -71,9 +71,7 @@ func (c Config) withDefaults() Config {
 	c.Poll = cmp.Or(c.Poll, defaultPoll)
 	c.Refresh = cmp.Or(c.Refresh, defaultRefresh)
 	c.Keep = cmp.Or(c.Keep, defaultKeep)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.beginTimeout = cmp.Or(c.beginTimeout, defaultBeginTimeout)
 	if c.probe == nil {
 		c.probe = func(string) {}
@@ -86,6 +84,5 @@ func (c Config) now() *time.Time {
 	if c.Clock == nil {
 		return nil
 	}
-	now := c.Clock().Truncate(time.Microsecond)
-	return &now
+	return new(c.Clock().Truncate(time.Microsecond))
 }

@@ -54,7 +54,7 @@ func parseCron(text string) (cron, error) {
 		}
 		items := strings.Split(parts[i], ",")
 		for n, item := range items {
-			parsed, err := f.parsed(item)
+			parsed, err := f.parseItem(item)
 			if err == nil && parsed == "*" && len(items) > 1 {
 				err = fmt.Errorf("has a * in a list: write * alone")
 			}
@@ -70,7 +70,7 @@ func parseCron(text string) (cron, error) {
 }
 
 // parseItem validates one item of a comma-separated list, and replaces names with numbers.
-func (f cronField) parsed(item string) (string, error) {
+func (f cronField) parseItem(item string) (string, error) {
 	if f.special != nil {
 		plain := item
 		if len(item) > 3 {

@@ -87,10 +87,7 @@ func (r *Runner) markSeen(ctx context.Context, list []localSchedule) ([]localSch
 	if _, err := r.life.DB(r.pool).Exec(ctx, r.sql(seenSQL), jobs, tenants, r.cfg.now()); err != nil {
 		return nil, fmt.Errorf("schedule: mark schedules as seen: %w", err)
 	}
-	rows, err := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
-	if err != nil {
-		return nil, fmt.Errorf("schedule: find missing timers: %w", err)
-	}
+	rows, _ := r.life.DB(r.pool).Query(ctx, r.sql(needRepairSQL), jobs, tenants, tickQueue)
 	ordinals, err := pgx.CollectRows(rows, pgx.RowTo[int])
 	if err != nil {
 		return nil, fmt.Errorf("schedule: find missing timers: %w", err)
@@ -150,13 +147,10 @@ func (r *Runner) define(ctx context.Context, list []localSchedule, redefine bool
 
 // lockRows locks schedules in key order. It returns their rows and the time after it acquired the locks.
 func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key]scheduleRow, time.Time, error) {
-	rows, err := tx.Query(ctx, r.sql(lockSQL), jobs, tenants)
-	if err != nil {
-		return nil, time.Time{}, err
-	}
+	rows, _ := tx.Query(ctx, r.sql(lockSQL), jobs, tenants)
 	all := map[key]scheduleRow{}
 	var s scheduleRow
-	_, err = pgx.ForEachRow(rows, []any{&s.job, &s.tenant, &s.expression, &s.zone, &s.missed, &s.overlap, &s.tooLate, &s.next, &s.last, &s.seen}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&s.job, &s.tenant, &s.expression, &s.zone, &s.missed, &s.overlap, &s.tooLate, &s.next, &s.last, &s.seen}, func() error {
 		s.next = s.next.UTC()
 		all[key{s.job, s.tenant}] = s
 		return nil

@@ -219,8 +219,7 @@ func (r *Runner) sqlNow() *time.Time {
 	if r.cfg.Clock == nil {
 		return nil
 	}
-	now := r.cfg.Clock()
-	return &now
+	return new(r.cfg.Clock())
 }
 
 // recordDBError puts the runner into the Waiting state after one of its statements failed.

@@ -105,8 +105,7 @@ func truncateMicros(t *time.Time) *time.Time {
 	if t == nil {
 		return nil
 	}
-	truncated := t.Truncate(time.Microsecond)
-	return &truncated
+	return new(t.Truncate(time.Microsecond))
 }
 
 const (

@@ -194,10 +194,8 @@ func (sg *Saga) countReady(ctx context.Context, db *pgxpool.Pool, due []timers.T
 	case sg.cfg.Clock != nil:
 		return len(due), nil
 	}
-	for n, timer := range due {
-		if !timer.Due.Before(b.processedBefore) {
-			return n, nil
-		}
+	if n := slices.IndexFunc(due, func(t timers.Timer) bool { return !t.Due.Before(b.processedBefore) }); n >= 0 {
+		return n, nil
 	}
 	return len(due), nil
 }
