@@ -104,7 +104,6 @@ type Config struct {
 	DeadLetters deadletter.Config
 }
 
-// hasRole reports whether the process has a role.
 func (c *Config) hasRole(role Role) bool {
 	return slices.Contains(c.Roles, role) || role != API && slices.Contains(c.Roles, Workers)
 }

@@ -121,7 +121,6 @@ func (a *App) watchFindings(ctx context.Context) error {
 	return nil
 }
 
-// refreshFindings runs checks, and logs and stores their findings.
 func (a *App) refreshFindings(ctx context.Context, pool *pgxpool.Pool, kinds ...findingstore.Kind) (all []Finding, errs error) {
 	for _, kind := range kinds {
 		found, err := a.runChecks(ctx, pool, a.checks(kind))

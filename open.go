@@ -29,7 +29,6 @@ const (
 
 var errStopped = errors.New("daybook: the App has stopped: pass work that needs it to Run, or create a new App")
 
-// runtime holds the resources of a connected App.
 type runtime struct {
 	workers
 	store *postgres.Store

@@ -237,7 +237,6 @@ func (c *Command) now() time.Time {
 	return c.state.bus.clock()
 }
 
-// fillKeyAndScope derives a missing key from the ID and a missing scope from the metadata.
 func (c *Command) fillKeyAndScope() {
 	if c.Key == "" {
 		c.Key = c.ID.String()

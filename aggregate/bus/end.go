@@ -71,7 +71,6 @@ func (b *Bus) prepareEnd(c *Command, r *route, known bool) error {
 	return nil
 }
 
-// tryDecodePayload is like decodePayload, but converts a panic into an error.
 func (b *Bus) tryDecodePayload(c *Command, r *route) (err error) {
 	defer recoverDecodePanic(&err)
 	return r.decodePayload(c)
@@ -86,5 +85,4 @@ var unknownRoute = &route{
 	},
 }
 
-// isEnding reports whether the dispatch was started by Bus.End.
 func (c *Command) isEnding() bool { return c.state != nil && c.state.ending }

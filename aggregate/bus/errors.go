@@ -143,7 +143,6 @@ func (e *KeyUnusedError) Error() string {
 // Is matches [ErrKeyUnused].
 func (e *KeyUnusedError) Is(target error) bool { return target == ErrKeyUnused }
 
-// commandLabel identifies a command in error messages.
 func commandLabel(wireName string, id uuid.UUID) string {
 	if id == uuid.Nil {
 		return quoteShort(wireName)

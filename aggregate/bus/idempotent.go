@@ -86,7 +86,6 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	return reply, err
 }
 
-// requireKeyUsed turns a success into a KeyUnusedError if the handler did not use the idempotency key.
 func requireKeyUsed(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {
 	if err == nil && !aggregate.KeyUsed(ctx) {
 		return reply, &KeyUnusedError{Type: c.Type, ID: c.ID}

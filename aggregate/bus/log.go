@@ -57,7 +57,7 @@ func logOutcome(ctx context.Context, logger *slog.Logger, c *Command, took time.
 	logger.LogAttrs(ctx, level, "bus: command", attributes...)
 }
 
-// resultOf returns the value of the log attribute "outcome", and whether the outcome is a failure.
+// classifyOutcome returns the value of the log attribute "outcome", and whether the outcome is a failure.
 func classifyOutcome(reply Reply, err error) (outcome string, failed bool) {
 	if err == nil {
 		if reply.Repeated {

@@ -79,7 +79,6 @@ func Validate() Middleware {
 	}
 }
 
-// requireArg panics if a middleware was given an invalid argument.
 func requireArg(ok bool, middleware, problem string) {
 	if !ok {
 		panic("bus: " + middleware + ": " + problem)

@@ -128,7 +128,6 @@ func describeJSONType(t reflect.Type) string {
 	return "another type"
 }
 
-// decodeProblem converts an error of encoding/json to a problem.
 func decodeProblem(err error) error {
 	var problem *Problem
 	var typeErr *json.UnmarshalTypeError

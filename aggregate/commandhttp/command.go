@@ -232,7 +232,6 @@ func (e Endpoint[C]) classifyError(w http.ResponseWriter, reply bus.Reply, err e
 	return err
 }
 
-// writeReply writes the response to a successful command.
 func (e Endpoint[C]) writeReply(req *request, w http.ResponseWriter, c C, reply bus.Reply) error {
 	var text []byte
 	if body := e.Render(reply); body != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// maxTags is the maximum number of entity tags in a header.
 const maxTags = 32
 
 // ETag returns the strong entity tag of a stream version, such as "v7", including the quotes. It returns the empty
@@ -63,7 +62,6 @@ func (l tagList) matches(current string, allowWeak bool) bool {
 	return l.any || slices.ContainsFunc(l.tags, func(t entityTag) bool { return t.text == current && (allowWeak || !t.weak) })
 }
 
-// parseConditions parses the headers If-Match and If-None-Match.
 func parseConditions(h http.Header) (match, noneMatch tagList, err error) {
 	if match, err = parseTags(h, "If-Match"); err == nil {
 		noneMatch, err = parseTags(h, "If-None-Match")

@@ -164,7 +164,6 @@ func (a *appliedPreferences) addWait(d time.Duration) {
 	a.add("wait=" + strconv.Itoa(int(d/time.Second)))
 }
 
-// write sets the Preference-Applied header, unless the list is empty.
 func (a appliedPreferences) write(h http.Header) {
 	if len(a) > 0 {
 		h.Set("Preference-Applied", strings.Join(a, ", "))
@@ -223,7 +222,6 @@ type scanner struct {
 
 func (s *scanner) atEnd() bool { return s.pos >= len(s.text) }
 
-// skipSpaces skips spaces and tabs.
 func (s *scanner) skipSpaces() {
 	for !s.atEnd() && (s.text[s.pos] == ' ' || s.text[s.pos] == '\t') {
 		s.pos++
@@ -239,7 +237,6 @@ func (s *scanner) consume(c byte) bool {
 	return true
 }
 
-// readWhile reads bytes for as long as accept returns true.
 func (s *scanner) readWhile(accept func(byte) bool) string {
 	from := s.pos
 	for !s.atEnd() && accept(s.text[s.pos]) {

@@ -116,7 +116,6 @@ func isJSON(op bus.Operation) bool {
 	return err == nil && mediaType == "application/json" && json.Valid(op.Result)
 }
 
-// operationJSON is the JSON representation of an operation.
 type operationJSON struct {
 	ID       uuid.UUID          `json:"id"`
 	State    bus.OperationState `json:"state"`

@@ -153,7 +153,6 @@ func (p *Problems) complete(in *Problem) *Problem {
 	return &out
 }
 
-// problemTypeJSON is the JSON representation of a problem type.
 type problemTypeJSON struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`

@@ -63,7 +63,6 @@ func Handle(a *API, pattern string, p Plain) {
 	a.handleAdmitted(pattern, p.Class, p.Public, func(req *request, w http.ResponseWriter) error { return p.Serve(w, req.r) })
 }
 
-// writeProblem fills in the defaults of p and writes it as the response.
 func (a *API) writeProblem(w http.ResponseWriter, p *Problem) {
 	p = a.cfg.Problems.complete(p)
 	body, err := json.Marshal(p)
@@ -98,7 +97,6 @@ type trackingWriter struct {
 	wrote bool
 }
 
-// Write marks the response as started.
 func (t *trackingWriter) Write(b []byte) (int, error) {
 	t.wrote = true
 	return t.ResponseWriter.Write(b)

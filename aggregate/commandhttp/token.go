@@ -149,7 +149,6 @@ type consistency struct {
 	lenient    bool
 }
 
-// parseConsistency reads the token and the timeout of a request.
 func (a *API) parseConsistency(r *http.Request, prefer preferences) (consistency, error) {
 	want := consistency{timeout: a.cfg.Patience, lenient: prefer.lenient}
 	var err error

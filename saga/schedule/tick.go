@@ -14,7 +14,6 @@ import (
 // replaceGrace is how long a replaced firing has to return before its replacement starts.
 const replaceGrace = 5 * time.Second
 
-// newFiring identifies a firing that was just inserted.
 type newFiring struct {
 	key
 	slot time.Time

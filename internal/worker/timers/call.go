@@ -71,7 +71,6 @@ func (r *Runner) startCall(group []*entry) {
 	}()
 }
 
-// markHung records that a call keeps running although its context has ended.
 func (r *Runner) markHung(c *call) {
 	r.mu.Lock()
 	if c.abandoned || c.session.workCtx.Err() != nil {

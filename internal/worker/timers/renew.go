@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// renewLoop renews the leases of timers that are in the heap or in a call.
 func (r *Runner) renewLoop(ctx context.Context, s *session) {
 	wait := r.cfg.Lease / 6
 	if r.cfg.Clock != nil {
