@@ -65,13 +65,13 @@ func (b *Bus) prepareEnd(c *Command, r *route, known bool) error {
 	if c.Data == nil {
 		c.Data = []byte{}
 	}
-	if known && b.tryDecodePayload(c, r) != nil {
+	if known && r.tryDecodePayload(c) != nil {
 		c.Payload = nil
 	}
 	return nil
 }
 
-func (b *Bus) tryDecodePayload(c *Command, r *route) (err error) {
+func (r *route) tryDecodePayload(c *Command) (err error) {
 	defer recoverDecodePanic(&err)
 	return r.decodePayload(c)
 }

@@ -33,11 +33,7 @@ const (
 
 // Finished reports whether the state is final.
 func (s OperationState) Finished() bool {
-	switch s {
-	case OperationDone, OperationRefused, OperationExpired, OperationFailed:
-		return true
-	}
-	return false
+	return s == OperationDone || s == OperationRefused || s == OperationExpired || s == OperationFailed
 }
 
 // Operation is the status of an asynchronous command.

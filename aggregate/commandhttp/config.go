@@ -108,9 +108,7 @@ func (c Config) withDefaults() Config {
 	if c.Caller == nil {
 		c.Caller = func(*http.Request) (Caller, error) { return Caller{}, nil }
 	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxPatience = cmp.Or(c.MaxPatience, 30*time.Second)
 	c.Patience = min(cmp.Or(c.Patience, 2*time.Second), c.MaxPatience)
 	c.MaxBody = cmp.Or(c.MaxBody, 1<<20)

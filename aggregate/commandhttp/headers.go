@@ -223,9 +223,7 @@ type scanner struct {
 func (s *scanner) atEnd() bool { return s.pos >= len(s.text) }
 
 func (s *scanner) skipSpaces() {
-	for !s.atEnd() && (s.text[s.pos] == ' ' || s.text[s.pos] == '\t') {
-		s.pos++
-	}
+	s.readWhile(func(c byte) bool { return c == ' ' || c == '\t' })
 }
 
 // consume skips c if it is the next byte, and reports whether it was.

@@ -36,13 +36,6 @@ func writeBody(w http.ResponseWriter, status int, text []byte) {
 	_, _ = w.Write(text) // an error means that the client disconnected
 }
 
-// setRetryAfter sets the Retry-After header to d, rounded up to whole seconds. It does nothing if d is not positive.
-func setRetryAfter(h http.Header, d time.Duration) {
-	if d > 0 {
-		h.Set("Retry-After", strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10))
-	}
-}
-
 // Plain configures a route that writes its own response, such as a health check or a file.
 type Plain struct {
 	// Class is the priority of the requests under overload. The gate never rejects [admission.Operator].
@@ -76,7 +69,9 @@ func (a *API) writeProblem(w http.ResponseWriter, p *Problem) {
 		h[http.CanonicalHeaderKey(name)] = values
 	}
 	h.Set("Content-Type", "application/problem+json")
-	setRetryAfter(h, p.RetryAfter)
+	if p.RetryAfter > 0 {
+		h.Set("Retry-After", strconv.FormatInt(int64((p.RetryAfter+time.Second-1)/time.Second), 10))
+	}
 	w.WriteHeader(p.Status)
 	_, _ = w.Write(append(body, '\n')) // an error means that the client disconnected
 }

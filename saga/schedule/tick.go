@@ -90,14 +90,11 @@ func (r *Runner) isOrphaned(s scheduleRow, now time.Time) bool {
 
 // openSlots returns the slots of unfinished firings, by schedule.
 func (r *Runner) openSlots(ctx context.Context, tx pgx.Tx, jobs, tenants []string) (map[key][]time.Time, error) {
-	rows, err := tx.Query(ctx, r.sql(openSQL), jobs, tenants)
-	if err != nil {
-		return nil, err
-	}
+	rows, _ := tx.Query(ctx, r.sql(openSQL), jobs, tenants)
 	open := map[key][]time.Time{}
 	var k key
 	var slot time.Time
-	_, err = pgx.ForEachRow(rows, []any{&k.job, &k.tenant, &slot}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&k.job, &k.tenant, &slot}, func() error {
 		open[k] = append(open[k], slot)
 		return nil
 	})
@@ -216,14 +213,11 @@ func (t *decisionBatch) insert(ctx context.Context, tx pgx.Tx) ([]newFiring, err
 		return nil, nil
 	}
 	jobs, tenants := columns(keys)
-	rows, err := tx.Query(ctx, t.r.sql(insertSQL), jobs, tenants, slots, reasons, t.now)
-	if err != nil {
-		return nil, err
-	}
+	rows, _ := tx.Query(ctx, t.r.sql(insertSQL), jobs, tenants, slots, reasons, t.now)
 	var started []newFiring
 	var f newFiring
 	var state string
-	_, err = pgx.ForEachRow(rows, []any{&f.job, &f.tenant, &f.slot, &state}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&f.job, &f.tenant, &f.slot, &state}, func() error {
 		if f.slot = f.slot.UTC(); state == stateWaiting {
 			started = append(started, f)
 		}

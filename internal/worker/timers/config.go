@@ -102,9 +102,7 @@ func (c Config) withDefaults() Config {
 	if c.Owner == "" {
 		c.Owner = service.OwnerName()
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Probe == nil {
 		c.Probe = func(string) {}
 	}
