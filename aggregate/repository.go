@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"reflect"
 
@@ -112,3 +113,111 @@ type transactionBound interface{ BoundToTransaction() }
 
 // Type returns the type of the repository's aggregates.
 func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
+
+// Result describes the outcome of [Repository.Handle].
+type Result[S any] struct {
+	// State is the state after the command, as a load at Version would return it. The caller owns it. For a duplicate
+	// it is the state after the original call; see StateErr. It is zero for a duplicate of a refused command.
+	State S
+	// Version is the aggregate's version after the command, or the loaded version if nothing was written.
+	Version eventstore.Version
+	// Written is the number of events that the command wrote when it was first executed.
+	Written int
+	// Token lets a reader wait until it sees the events; see [eventstore.Token]. It is zero if nothing was written.
+	Token eventstore.Token
+	// Repeated reports that the command was a duplicate, and that this is the result of the original call.
+	Repeated bool
+	// Attempts is the number of times that the decision ran. It is 0 if a duplicate was detected first.
+	Attempts int
+	// Merged counts the conflicts that were resolved without deciding again; see [Unaffected].
+	Merged int
+	// StateErr is set if the State of a duplicate could not be loaded. The command has still taken effect.
+	StateErr error
+}
+
+type versionOption struct{ want eventstore.ExpectedVersion }
+
+func (o versionOption) applyHandle(c *handleConfig) { c.expectedVersion = &o.want }
+
+// IfVersion makes Handle return a [*VersionError] unless the aggregate is at the expected version, both when it is
+// loaded and when its events are stored. Use it when the caller acts on a version that it has seen, as with the
+// If-Match header. A duplicate is not checked, because the original call was.
+//
+// [Transact] rejects this option with [ErrMisuse]. Compare [Member.Version] instead.
+func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption{v} }
+
+// Handle executes a command on one aggregate. It loads the aggregate, calls decide with its state, and appends the
+// returned events, provided that the aggregate is still at the loaded version.
+//
+//	result, err := accounts.Handle(ctx, "42", account.Withdraw{Cents: 40}.Decide)
+//
+// After a conflict or a busy database, Handle loads the new events and decides again; see [Retry] and [Unaffected].
+// decide may therefore run more than once. It must have no side effects, and must not modify maps or slices of the
+// state. Pass the time, the actor and random values as fields of the command.
+//
+// If decide returns no events, Handle succeeds without writing or checking the version. If decide returns an error,
+// Handle returns that error unchanged, together with the loaded state. If decide panics, the panic propagates. Nothing
+// is written in either case. For other errors, see [Transact].
+//
+// Within a process, commands on one aggregate run in arrival order; see [WithoutLanes]. Event metadata comes from ctx;
+// see [eventstore.WithMetadata].
+func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S) ([]E, error), opts ...HandleOption) (Result[S], error) {
+	stream := r.typ.Stream(id)
+	c := command{
+		store: r.store, operation: "handle " + stream.String(), name: "handle " + r.typ.category,
+		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
+		streams: []eventstore.StreamID{stream},
+	}
+	for _, opt := range opts {
+		opt.applyHandle(&c.config)
+	}
+	c.config.refusals = append(c.config.refusals, r.typ.refusals...)
+	if r.useQueues {
+		c.queues = []queueKey{{r.store, stream}}
+	}
+	var m *typedMember[S, E]
+	c.run = func(w *Work) error {
+		member := r.In(w, id)
+		m = member.m
+		if want := c.config.expectedVersion; want != nil {
+			have, err := member.Version()
+			if err != nil {
+				return err
+			}
+			if !want.Holds(have) {
+				return &VersionError{Stream: stream, Want: *want, Have: have}
+			}
+		}
+		return member.Decide(decide)
+	}
+	receipt, err := c.execute(ctx)
+	c.observe(receipt, err)
+	result := Result[S]{Attempts: receipt.Attempts, Merged: receipt.Merged, Repeated: receipt.Repeated, Token: receipt.Token}
+	switch {
+	case receipt.Repeated && err == nil:
+		result.Written = receipt.events[stream]
+		result.Version = receipt.Versions[stream]
+		r.loadOriginalState(ctx, stream, &result, receipt)
+	case receipt.Repeated:
+	case err == nil:
+		result.State, result.Version, result.Written = m.state, m.version(), len(m.pending)
+	case m != nil && m.work.failed == nil && len(m.pending) == 0:
+		// The command failed after loading, so report the state that it saw.
+		result.State, result.Version = m.state, m.base.version
+	}
+	return result, err
+}
+
+// loadOriginalState fills in the result of a duplicate with the state after the original call.
+func (r *Repository[S, E]) loadOriginalState(ctx context.Context, stream eventstore.StreamID, result *Result[S], receipt Receipt) {
+	version, known := receipt.Versions[stream]
+	current, err := r.load(ctx, stream) // usually the stream has not changed since, and this load can use the cache
+	if err == nil && known && current.version != version {
+		current, err = r.loadAt(ctx, stream, version)
+	}
+	if err != nil {
+		result.StateErr = fmt.Errorf("aggregate: load %s: %w", stream, err)
+		return
+	}
+	result.State, result.Version = current.state, current.version
+}

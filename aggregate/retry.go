@@ -1,12 +1,16 @@
 package aggregate
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 )
 
 // Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults. If
@@ -75,4 +79,178 @@ func (c *command) locker(last bool) eventstore.StreamLocker {
 	}
 	locker, _ := c.store.(eventstore.StreamLocker)
 	return locker
+}
+
+// execute runs attempts until one succeeds or fails permanently, or until the retries are exhausted.
+func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
+	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]any{}
+	if replay.Active(ctx) { // a replay could refuse a command that once succeeded, because the state has changed
+		return Receipt{Repeated: true}, nil
+	}
+	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
+		if c.key, err = newCommandKey(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
+			return Receipt{}, err
+		}
+		unlock, err := c.key.lock(ctx)
+		if err != nil {
+			return Receipt{}, fmt.Errorf("aggregate: %s: %w", c.operation, err)
+		}
+		defer func() { unlock(receipt.Repeated) }()
+	}
+	defer c.leaveQueues()
+	retry, skippedWait := c.config.retry.WithDefaults(), false
+	for n := 1; ; n++ {
+		receipt, err = c.attempt(ctx, n > 1 && n > retry.Retries)
+		receipt.Attempts, receipt.Merged = c.attempts, c.merged
+		cause, retryable := errors.AsType[*retryableError](err)
+		switch {
+		case !retryable:
+			return receipt, err
+		case n > retry.Retries:
+			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, n, cause.err)
+		case !skippedWait && c.conflicting != nil && c.conflicting.mergeable():
+			skippedWait = true // the first merge needs no backoff
+		default:
+			if err := retry.Wait(ctx, n); err != nil {
+				return receipt, fmt.Errorf("aggregate: %s: %w after %d attempts; last error: %w", c.operation, err, n, cause.err)
+			}
+		}
+	}
+}
+
+// attempt decides and appends once. It first looks up the idempotency key if a duplicate is likely. After a conflict,
+// it reuses the previous decision if [Unaffected] allows that. The last attempt locks its streams.
+func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err error) {
+	lookUp := c.key != nil && (c.key.likelyDuplicate || c.attempts > 0)
+	if lookUp {
+		outcome, known, err := c.key.lookUp(ctx)
+		if err != nil {
+			return Receipt{}, wrapStoreError(c.operation, err)
+		}
+		if known {
+			return c.duplicateReceipt(outcome)
+		}
+	}
+	committed := false
+	defer func() {
+		if !committed && c.work != nil {
+			c.work.evict()
+		}
+		if c.key == nil || lookUp {
+			return
+		}
+		// A duplicate decides on a later state than the original did, and may panic on it.
+		if p := recover(); p != nil {
+			outcome, known, lookupErr := c.key.lookUp(ctx)
+			if lookupErr != nil || !known {
+				panic(p)
+			}
+			receipt, err = c.duplicateReceipt(outcome)
+		}
+	}()
+
+	var outcome eventstore.Outcome
+	var refusal error
+	c.sent = false
+	locker := c.locker(last)
+	if locker == nil && c.conflicting != nil && c.conflicting.merge(ctx) {
+		c.merged++
+		outcome, err = c.append(ctx, c.store)
+	} else if err = c.enterQueues(ctx); err != nil {
+		return Receipt{}, err
+	} else if locker != nil {
+		outcome, refusal, err = c.decideLocked(ctx, locker)
+	} else if refusal = c.decide(ctx); refusal == nil {
+		outcome, err = c.append(ctx, c.store)
+	}
+	if c.sent && errors.Is(err, eventstore.ErrUnconfirmed) {
+		outcome, err = resend(ctx, c.config.retry, err, func() (eventstore.Outcome, error) { return c.append(ctx, c.store) })
+	}
+	switch {
+	case refusal != nil:
+		return c.refuse(ctx, refusal)
+	case err != nil:
+		return c.handleAppendError(ctx, err)
+	case !outcome.Repeated:
+		c.work.committed(ctx)
+		committed = true
+	}
+	return c.receipt(outcome)
+}
+
+// decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
+func (c *command) decide(ctx context.Context) error {
+	c.attempts++
+	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints}
+	c.work, c.conflicting = w, nil
+	defer w.ended.Store(true)
+	err := c.run(w)
+	return cmp.Or(w.failed, err)
+}
+
+// decideLocked decides and appends while the command's streams are locked.
+func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLocker) (outcome eventstore.Outcome, refusal, err error) {
+	var claim *eventstore.Claim
+	if c.key != nil {
+		claim = &c.key.claim
+	}
+	decided := false
+	err = locker.WithStreamsLocked(ctx, claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
+		refusal = c.decide(ctx)
+		if decided = refusal == nil; decided {
+			outcome, err = c.append(ctx, locked)
+		}
+		return cmp.Or(refusal, err)
+	})
+	if decided && !c.sent {
+		err = nil // no append was sent, so a failure of the lock's transaction does not matter
+	}
+	return outcome, refusal, err
+}
+
+// append sends the decided events and, if the command has a key, its outcome. It does not retry.
+func (c *command) append(ctx context.Context, appender eventstore.Appender) (eventstore.Outcome, error) {
+	writes, streams, events := c.work.writes()
+	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
+	if events == 0 { // the outcome records the versions that were read, but the store does not check them
+		writes, outcome.Streams = nil, streams
+	}
+	c.sent = c.key != nil || events > 0
+	var err error
+	if c.key != nil {
+		// newCommandKey has checked that the store also implements AppendOnce.
+		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
+	} else if events > 0 {
+		var result eventstore.AppendResult
+		result, err = appender.Append(ctx, writes...)
+		outcome.Token, outcome.RecordedAt = result.Token, result.RecordedAt
+	}
+	if !outcome.Repeated {
+		outcome.Streams, outcome.Result = streams, c.work.result
+	}
+	return outcome, err
+}
+
+// maxResend limits how often an unconfirmed append is sent again.
+const maxResend = 5
+
+// resend resolves an unconfirmed append by sending it again. send must use the same event IDs and call ID each time.
+// The store then finds the earlier append, stores the new one, or rejects it because nothing was stored.
+func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
+	var result eventstore.Outcome
+	var err error
+	for i := 1; i <= maxResend; i++ {
+		if err = retry.Wait(ctx, i); err != nil {
+			break
+		}
+		result, err = send()
+		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) {
+			return result, err
+		}
+	}
+	if eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) {
+		// Do not wrap err: the caller must not conclude that the whole command is safe to retry.
+		return result, fmt.Errorf("%w (sent again: %v)", unconfirmed, err)
+	}
+	return result, fmt.Errorf("%w (sent again: %w)", unconfirmed, err)
 }

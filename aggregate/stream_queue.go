@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 )
@@ -64,4 +66,129 @@ func (c *command) leaveQueues() {
 		c.releaseQueues()
 	}
 	c.releaseQueues, c.heldQueues = nil, nil
+}
+
+// holdTimeout is how long a command may hold a stream's queue or an idempotency key before the next one starts anyway.
+const holdTimeout = time.Second
+
+// keyedMutex serializes callers that lock the same key, in FIFO order. It only avoids wasted work, and correctness must
+// not depend on it: a holder that exceeds timeout loses the lock to the next waiter. A nested command on the same key
+// therefore cannot deadlock, and a slow holder admits one waiter per timeout instead of all at once.
+//
+// It uses memory only for keys in use, and is safe for concurrent use.
+type keyedMutex[K comparable] struct {
+	timeout time.Duration
+
+	mu     sync.Mutex
+	queues map[K]*waitQueue
+}
+
+type waitQueue struct {
+	holder  *ticket
+	since   time.Time // when holder got the lock
+	waiting []*ticket
+}
+
+// ticket identifies one caller of lock. granted is closed when a waiting caller gets the lock. It is nil if the caller
+// did not wait.
+type ticket struct{ granted chan struct{} }
+
+func newKeyedMutex[K comparable](timeout time.Duration) *keyedMutex[K] {
+	return &keyedMutex[K]{timeout: timeout, queues: map[K]*waitQueue{}}
+}
+
+// lock waits for the key, and returns the ticket to pass to unlock. It returns the context's error if ctx ends first.
+func (m *keyedMutex[K]) lock(ctx context.Context, key K) (*ticket, error) {
+	own := m.enqueue(key, true)
+	if own.granted == nil {
+		return own, nil
+	}
+	timer := time.NewTimer(m.timeout)
+	defer timer.Stop()
+	for {
+		select {
+		case <-own.granted:
+			return own, nil
+		case <-ctx.Done():
+			m.cancel(key, own)
+			return nil, ctx.Err()
+		case <-timer.C:
+			timer.Reset(m.preempt(key))
+		}
+	}
+}
+
+// tryLock locks the key if it is free, and returns nil otherwise.
+func (m *keyedMutex[K]) tryLock(key K) *ticket { return m.enqueue(key, false) }
+
+// enqueue locks the key if it is free. Otherwise it adds a waiter if wait is true, and returns nil if not.
+func (m *keyedMutex[K]) enqueue(key K, wait bool) (own *ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if q := m.queues[key]; q == nil {
+		own = &ticket{}
+		m.queues[key] = &waitQueue{holder: own, since: time.Now()}
+	} else if wait {
+		own = &ticket{granted: make(chan struct{})}
+		q.waiting = append(q.waiting, own)
+	}
+	return own
+}
+
+// unlock passes the key to the next waiter or, with wakeAll, releases all waiters at once. It does nothing if the
+// ticket does not hold the lock.
+func (m *keyedMutex[K]) unlock(key K, own *ticket, wakeAll bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	if q == nil || q.holder != own {
+		return
+	}
+	if !wakeAll {
+		m.grantNext(key, q)
+		return
+	}
+	for _, w := range q.waiting {
+		close(w.granted)
+	}
+	delete(m.queues, key)
+}
+
+// cancel removes a waiter. If the waiter was granted the lock at the same moment, cancel passes the lock on.
+func (m *keyedMutex[K]) cancel(key K, own *ticket) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	switch {
+	case q == nil:
+	case q.holder == own:
+		m.grantNext(key, q)
+	default:
+		q.waiting = slices.DeleteFunc(q.waiting, func(w *ticket) bool { return w == own })
+	}
+}
+
+// preempt passes the lock on if its holder has exceeded the timeout. It returns the time until the next check.
+func (m *keyedMutex[K]) preempt(key K) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := m.queues[key]
+	if q == nil {
+		return m.timeout
+	}
+	if time.Since(q.since) >= m.timeout {
+		m.grantNext(key, q)
+	}
+	return max(m.timeout-time.Since(q.since), time.Millisecond)
+}
+
+func (m *keyedMutex[K]) grantNext(key K, q *waitQueue) {
+	if len(q.waiting) == 0 {
+		delete(m.queues, key)
+		return
+	}
+	q.holder, q.since = q.waiting[0], time.Now()
+	q.waiting[0] = nil
+	q.waiting = q.waiting[1:]
+	close(q.holder.granted)
 }

@@ -1,7 +1,11 @@
 package saga
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"reflect"
+	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
@@ -139,4 +143,144 @@ func ReactCancel[S any](f func(S, *Effects) S) Reaction[S] {
 		r.run = func(s S, _ reactionInput, fx *Effects) (S, error) { return f(s, fx), nil }
 	}
 	return r
+}
+
+// Effects records the commands, timers and state changes of a [Reaction]. They take effect together when its
+// transaction commits. Use an Effects only on the reaction's goroutine, and only until the reaction returns.
+//
+// An invalid effect makes the reaction fail after it returns, and blocks the event like any other error. Examples are a
+// malformed name, a timer without a [ReactTimer] and a payload that the bus does not know.
+type Effects struct {
+	*recorder
+	m   *flowMachine
+	err error
+	end flow.State
+}
+
+// Now returns the time of the reaction, in UTC. Use it instead of time.Now.
+func (fx *Effects) Now() time.Time { return fx.now }
+
+// Command returns the name of the command that caused the current event or reply. It returns "" if no command of this
+// instance did.
+func (fx *Effects) Command() string { return fx.in.Origin.Step }
+
+// Send sends a command to the target to. The name identifies the command within the instance, and follows the rules for
+// step names. Using a name again sends a new command with a new ID. To avoid sending a command twice, record it in the
+// state.
+func (fx *Effects) Send(name, to string, payload any) {
+	s := fx.ensureStep(name)
+	if s == nil {
+		return
+	}
+	s.Intent++
+	s.State, s.SentAt, s.BeganAt, s.EndedAt, s.Carried, s.Text = flow.Waiting, fx.now, fx.now, time.Time{}, false, ""
+	fx.clearStuck(name)
+	sent, err := fx.addCommand(flow.Command{Step: name, Direction: flow.Do, Intent: s.Intent}, to, payload)
+	if err != nil {
+		fx.fail(err)
+		return
+	}
+	s.Sent = sent
+	fx.note("sent", name, sent)
+}
+
+// Undo sends a command that compensates the latest command of that name. Its handler finds the ID of that command in
+// bus.CommandFrom(ctx).Undoes. If that command has not been executed yet, it never will be.
+func (fx *Effects) Undo(name, to string, payload any) {
+	s := fx.i.Step(name)
+	if s == nil || s.Intent == 0 {
+		fx.fail(fmt.Errorf("saga: %s: undo %q: no such command was sent", fx.i.Ref, name))
+		return
+	}
+	s.UndoIntent++
+	s.State, s.SentAt, s.Undoes = flow.Undoing, fx.now, s.Intent
+	fx.clearStuck(name)
+	sent, err := fx.addCommand(flow.Command{
+		Step: name, Direction: flow.Undo, Intent: s.UndoIntent, Undoes: flow.CommandID(fx.i.Ref, name, flow.Do, s.Intent),
+	}, to, payload)
+	if err != nil {
+		fx.fail(err)
+		return
+	}
+	s.Sent = sent
+	fx.closeDo(name, s.Intent)
+	fx.note("undo", name, sent)
+}
+
+// After sets a timer that calls the [ReactTimer] of that name after d. It replaces any timer of the same name.
+func (fx *Effects) After(name string, d time.Duration) {
+	if len(fx.m.timers[name]) == 0 {
+		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
+		return
+	}
+	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Does: "reacts to " + name})
+}
+
+// Cancel cancels a timer, which does not fire once the reaction has committed. Cancelling a timer that is not set, or
+// has already fired, does nothing and is not reported. A name without a [ReactTimer] is noted in the history, because
+// no such timer can exist.
+func (fx *Effects) Cancel(name string) {
+	if len(fx.m.timers[name]) == 0 {
+		fx.note("ignored", "", fmt.Sprintf("cancel timer %q: it is not set, because it has no ReactTimer", name))
+	}
+	fx.cancelTimers(name)
+}
+
+// Complete ends the instance as completed.
+func (fx *Effects) Complete() { fx.end = flow.Completed }
+
+// Compensated ends the instance as compensated. Call it when all of the instance's work has been undone.
+func (fx *Effects) Compensated() { fx.end = flow.Compensated }
+
+// Stuck reports that the instance needs an operator, with the given reason. It stays stuck until it sends a command of
+// that name again, or ends.
+func (fx *Effects) Stuck(name, reason string) {
+	if fx.ensureStep(name) != nil {
+		fx.markStuck(name, flow.DeadLetter, reason)
+	}
+}
+
+// ensureStep returns the progress of the named command, and adds it if necessary. For an invalid name it fails the
+// reaction and returns nil.
+func (fx *Effects) ensureStep(name string) *flow.Step {
+	if !stepNamePattern.MatchString(name) || flow.IsFinalStep(name) {
+		fx.fail(fmt.Errorf("saga: %s: command %q: use 1 to 48 of a-z, 0-9 and dashes, and neither completed nor compensated", fx.i.Ref, name))
+		return nil
+	}
+	if s := fx.i.Step(name); s != nil {
+		return s
+	}
+	fx.i.Steps = append(fx.i.Steps, flow.Step{Name: name, BeganAt: fx.now})
+	return fx.i.Step(name)
+}
+
+func (fx *Effects) fail(err error) { fx.err = cmp.Or(fx.err, err) }
+
+// run calls reactions in order, and stops at the first error.
+func (fx *Effects) run(reactions []reactionPlan, in reactionInput) error {
+	for _, r := range reactions {
+		state, err := r(fx.i.Data, in, fx)
+		if err = errors.Join(err, fx.err); err != nil {
+			return err
+		}
+		fx.i.Data = state
+	}
+	return nil
+}
+
+// finish ends the instance if a reaction asked for it, and updates its stuck state.
+func (fx *Effects) finish() {
+	if fx.end != "" && !fx.i.State.Over() {
+		fx.i.State = fx.end
+		fx.cancelAllTimers()
+		for n := range fx.i.Steps {
+			s := &fx.i.Steps[n]
+			fx.clearStuck(s.Name)
+			if s.State == flow.Waiting && s.Intent > 0 {
+				fx.closeDo(s.Name, s.Intent)
+			}
+		}
+		fx.note(string(fx.end), "", "")
+	}
+	fx.updateStuck()
 }

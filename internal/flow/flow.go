@@ -17,6 +17,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Ref identifies one run of a saga instance.
@@ -325,4 +326,19 @@ func ReactorCommandID(reactor string, event uuid.UUID, n int) uuid.UUID {
 type Asker interface {
 	// AnsweredBy returns, in order, the names of the steps whose latest command an event of the given type may answer.
 	AnsweredBy(i *Instance, eventType string) []string
+}
+
+// DelayedCommand is a state that holds an encoded command, which is encrypted separately.
+type DelayedCommand interface {
+	CommandData() []byte
+	WithCommandData([]byte) DelayedCommand
+}
+
+// CheckCopies reports a personal value that a reaction copied to an untagged field of its state or commands.
+func CheckCopies(event, state any, commands []Command) error {
+	outputs := append(make([]any, 0, 4), state)
+	for _, c := range commands {
+		outputs = append(outputs, c.Payload)
+	}
+	return personal.CheckCopies(event, outputs...)
 }

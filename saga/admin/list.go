@@ -3,11 +3,17 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Summary describes one instance in the result of [List].
@@ -130,4 +136,128 @@ func (s *Summary) targets() []any {
 type instanceID struct {
 	key string
 	run int
+}
+
+// Filter selects instances of one saga.
+type Filter struct {
+	// Saga is the name of the saga. It is required.
+	Saga string
+	// Stuck selects the instances that need intervention. [List] applies the rule of [Explain], which includes overdue
+	// timers and answers, stalled commands, dead letters and pauses. [Matching] selects only the instances that a
+	// manager has marked as stuck.
+	Stuck bool
+	// Reason selects the instances with this problem. It is one of the Reason constants. [Matching] accepts only the
+	// reasons that managers store: dead_letter, reply_overdue, compensation_failed, handler_missing and paused.
+	Reason string
+	// State is "running", "compensating", "completed" or "compensated".
+	State string
+	// Older is the minimum time since the instance last changed. With Stuck or Reason, it is the minimum age of the
+	// problem.
+	Older time.Duration
+	// After is [Page.Next] of the previous page, or empty for the first page. Only [List] uses After and Limit.
+	After string
+	// Limit is the page size, at most 1,000. The default is 100.
+	Limit int
+}
+
+func (f Filter) validate() error {
+	reasons := append(slices.Clone(storedReasons), ReasonTimerOverdue, ReasonOutboxBlocked, ReasonRetrying)
+	states := []flow.State{"", flow.Running, flow.Compensating, flow.Completed, flow.Compensated}
+	return cmp.Or(
+		check.Required("Filter.Saga", f.Saga, flow.MaxKey, "name the saga"),
+		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is not a known reason", "use one of "+strings.Join(reasons, ", ")),
+		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is not a known state", `use "running", "compensating", "completed" or "compensated"`),
+		check.That(f.Older >= 0, "Filter.Older", f.Older, "is negative", "use a duration such as 1h"),
+		check.Limit(f.Limit))
+}
+
+// storedReasons are the reasons that managers store with instances.
+var storedReasons = []string{ReasonDeadLetter, ReasonReplyOverdue, ReasonCompensationFailed, ReasonHandlerMissing, ReasonPaused}
+
+// byProblem reports whether the filter selects by problem, which needs the rules of [Explain].
+func (f Filter) byProblem() bool { return f.Stuck || f.Reason != "" }
+
+// String describes the filter.
+func (f Filter) String() string {
+	parts := []string{fmt.Sprintf("saga %q", f.Saga)}
+	if f.Stuck || f.Reason != "" && f.Reason != flow.Paused {
+		parts = append(parts, "stuck")
+	}
+	if f.Reason != "" {
+		parts = append(parts, f.Reason)
+	}
+	if f.State != "" {
+		parts = append(parts, "state "+f.State)
+	}
+	if f.Older > 0 {
+		parts = append(parts, "for longer than "+f.Older.String())
+	}
+	return strings.Join(parts, ", ")
+}
+
+// index describes an index of the table sagas by its name in cursors, its predicate and its time column.
+type index struct{ name, where, column string }
+
+var (
+	byStuck  = index{"stuck", "s.stuck <> ''", "s.stuck_since"}
+	byPause  = index{"paused", "s.paused_at IS NOT NULL", "s.paused_at"}
+	byChange = index{"changed", "s.ended_at IS NULL", "s.changed_at"} // within one state
+	byEnding = index{"ended", "s.ended_at IS NOT NULL", "s.ended_at"}
+	byKey    = index{name: "key"}
+)
+
+// order returns the index that serves the filter.
+func (f Filter) order() index {
+	switch {
+	case f.Reason == flow.Paused:
+		return byPause
+	case f.byProblem():
+		return byStuck
+	case f.State == "":
+		return byKey
+	case flow.State(f.State).Over():
+		return byEnding
+	}
+	return byChange
+}
+
+// listCursor marks the end of a page. Order names an index or a stage.
+type listCursor struct {
+	Order     string    `json:"o"`
+	At        time.Time `json:"a,omitzero"`
+	Key       string    `json:"k,omitempty"`
+	Run       int       `json:"r,omitempty"`
+	Name      string    `json:"n,omitempty"` // a timer's name or a partition key
+	Number    int64     `json:"i,omitempty"` // a timer's ID or an outbox position
+	Partition int       `json:"p,omitempty"`
+	StageDone bool      `json:"e,omitempty"` // the stage has no more candidates
+}
+
+func (f Filter) accepts(c listCursor) bool {
+	ok := c.Order == f.order().name
+	if f.byProblem() {
+		n := stageNumber(c.Order)
+		ok = n >= 0 && listStages[n].serves(f)
+	}
+	return ok && safetext.Valid(c.Key+c.Name) && c.Partition >= 0
+}
+
+func (c listCursor) String() string { return bulk.EncodeCursor(c) }
+
+// query translates the filter into conditions on the table sagas, with the alias s.
+func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
+	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
+	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
+	q.Seek(true, "s.saga = %s", f.Saga)
+	if by == byKey {
+		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
+		return q
+	}
+	q.Order, q.Indexed = by.column+", "+q.Order, append(q.Indexed, by.where)
+	q.Seek(f.Older > 0, by.column+older, now, f.Older)
+	q.Seek(by == byChange, "s.state = %s", f.State)
+	q.Filter(by != byChange && f.State != "", "s.state = %s", f.State)
+	q.Filter(by == byStuck && f.Reason != "", "s.stuck = %s", f.Reason)
+	q.Filter(by == byPause && f.Stuck, "s.stuck <> ''")
+	return q
 }
