@@ -1,7 +1,7 @@
 package eventstoretest
 
 import (
-	"context"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -109,9 +109,7 @@ func testAppend(t *testing.T, open Open) {
 
 	t.Run("a check does not set the partition key", func(t *testing.T) {
 		id := newStream("checked")
-		if _, err := store.Append(context.Background(), eventstore.Write{Stream: id, Expected: eventstore.NoStream, PartitionKey: "first"}); err != nil {
-			t.Fatal(err)
-		}
+		mustAppend(t, store, eventstore.Write{Stream: id, Expected: eventstore.NoStream, PartitionKey: "first"})
 		mustAppend(t, store, eventstore.Write{Stream: id, Events: events("checked.happened", 1), PartitionKey: "second"})
 		if got := readStream(t, store, id, eventstore.Range{})[0].PartitionKey; got != "second" {
 			t.Errorf("got partition key %q, want that of the first write with events", got)
@@ -129,13 +127,8 @@ func testAppend(t *testing.T, open Open) {
 
 func wantVersions(t *testing.T, result eventstore.AppendResult, want map[eventstore.StreamID]eventstore.Version) {
 	t.Helper()
-	if len(result.Versions) != len(want) {
+	if !maps.Equal(result.Versions, want) {
 		t.Errorf("got versions %v, want %v", result.Versions, want)
-	}
-	for id, v := range want {
-		if got, ok := result.Versions[id]; !ok || got != v {
-			t.Errorf("version of %q is %d, want %d", id, got, v)
-		}
 	}
 }
 

@@ -25,26 +25,12 @@ func testCancelled(t *testing.T, open Open) {
 				t.Errorf("append returned %v, want context.Canceled", err)
 			}
 		}
-		if n := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{})); n != 5 {
-			t.Errorf("the log has %d events, want 5", n)
-		}
+		wantLogLength(t, store, eventstore.Filter{}, 5)
 	})
 	t.Run("read", func(t *testing.T) {
-		for name, sequence := range map[string]func(func(eventstore.RecordedEvent, error) bool){
-			"stream": store.ReadStream(cancelled, id, eventstore.Range{}), "missing stream": store.ReadStream(cancelled, newStream("none"), eventstore.Range{}),
-			"log": store.ReadAll(cancelled, eventstore.Position{}, eventstore.Filter{}),
-		} {
-			yields := 0
-			for e, err := range sequence {
-				yields++
-				if !errors.Is(err, context.Canceled) || e.Version != 0 {
-					t.Errorf("%s yielded %+v, %v, want context.Canceled", name, e, err)
-				}
-			}
-			if yields != 1 {
-				t.Errorf("%s yielded %d times, want one error", name, yields)
-			}
-		}
+		wantOneError(t, "stream", store.ReadStream(cancelled, id, eventstore.Range{}), context.Canceled)
+		wantOneError(t, "missing stream", store.ReadStream(cancelled, newStream("none"), eventstore.Range{}), context.Canceled)
+		wantOneError(t, "log", store.ReadAll(cancelled, eventstore.Position{}, eventstore.Filter{}), context.Canceled)
 	})
 	t.Run("cancelled while reading", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())

@@ -51,30 +51,20 @@ func checkExpectedVersion(t *testing.T, store eventstore.Store, length int, expe
 	actual := eventstore.Version(length)
 	if !expected.Holds(actual) {
 		wantConflict(t, store, id, expected, actual, writes...)
-		if got := len(readStream(t, store, id, eventstore.Range{})); got != length {
-			t.Errorf("a rejected append left %d events, want %d", got, length)
-		}
-		if got := len(readStream(t, store, other, eventstore.Range{})); got != 0 {
-			t.Errorf("a rejected append wrote %d events to the other stream", got)
-		}
+		wantLength(t, store, id, length)
+		wantLength(t, store, other, 0)
 		return
 	}
 	result := mustAppend(t, store, writes...)
 	want := map[eventstore.StreamID]eventstore.Version{id: actual + eventstore.Version(n)}
-	written := 0
-	if n > 0 {
-		written++
-	}
 	if withOther {
 		want[other] = 1
-		written++
 	}
 	wantVersions(t, result, want)
-	if got := len(readStream(t, store, id, eventstore.Range{})); got != length+n {
-		t.Errorf("the stream has %d events, want %d", got, length+n)
-	}
-	if result.Token.IsZero() != (written == 0) || result.RecordedAt.IsZero() != (written == 0) || result.Repeated {
-		t.Errorf("wrong result for %d written streams: %+v", written, result)
+	wantLength(t, store, id, length+n)
+	onlyChecked := n == 0 && !withOther
+	if result.Token.IsZero() != onlyChecked || result.RecordedAt.IsZero() != onlyChecked || result.Repeated {
+		t.Errorf("got %+v, want a new result that has a token and a time only if events were appended", result)
 	}
 }
 

@@ -3,6 +3,7 @@ package eventstoretest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -84,16 +85,7 @@ func testInvalid(t *testing.T, open Open) {
 
 	t.Run("reading an invalid stream ID", func(t *testing.T) {
 		for _, id := range []eventstore.StreamID{{}, eventstore.NewStreamID("a-b", "c"), eventstore.NewStreamID("a", "\x00")} {
-			n := 0
-			for e, err := range store.ReadStream(context.Background(), id, eventstore.Range{}) {
-				n++
-				if !errors.Is(err, eventstore.ErrInvalid) || e.Version != 0 {
-					t.Errorf("reading %q yielded %+v, %v, want ErrInvalid", id, e, err)
-				}
-			}
-			if n != 1 {
-				t.Errorf("reading %q yielded %d times, want one error", id, n)
-			}
+			wantOneError(t, fmt.Sprintf("stream %q", id), store.ReadStream(context.Background(), id, eventstore.Range{}), eventstore.ErrInvalid)
 		}
 	})
 
@@ -107,21 +99,17 @@ func testInvalid(t *testing.T, open Open) {
 			if len(got) != 1 || got[0].Stream != id || got[0].Type != text || got[0].ContentType != text || string(got[0].Data) != text {
 				t.Errorf("name %q was read back as %+v", text, got)
 			}
-			if n := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{Types: []string{text}})); n != 1 {
-				t.Errorf("the log has %d events of type %q, want 1", n, text)
-			}
+			wantLogLength(t, store, eventstore.Filter{Types: []string{text}}, 1)
 		}
 		odd := eventstore.NewStreamID(`o_%'"\d`, uuid.NewString())
 		mustAppend(t, store, eventstore.To(odd, eventstore.NoStream, event("x", "")))
-		if n := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{odd.Category}})); n != 1 {
-			t.Errorf("the log has %d events of category %q, want 1", n, odd.Category)
-		}
+		wantLogLength(t, store, eventstore.Filter{Categories: []string{odd.Category}}, 1)
 	})
 
 	t.Run("invalid filter", func(t *testing.T) {
 		for _, f := range []eventstore.Filter{{Categories: []string{"a\x00"}}, {Types: []string{"\xff"}}} {
 			for e, err := range store.ReadAll(context.Background(), eventstore.Position{}, f) {
-				if err == nil || !errors.Is(err, eventstore.ErrInvalid) {
+				if !errors.Is(err, eventstore.ErrInvalid) {
 					t.Errorf("filter %+v yielded %+v, %v; want nothing or ErrInvalid", f, e, err)
 				}
 			}

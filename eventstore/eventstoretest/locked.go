@@ -230,10 +230,8 @@ func testLocked(t *testing.T, open Open) {
 				}
 			}
 			_, err = store.Append(ctx, eventstore.To(free, eventstore.AnyVersion, event("locked.happened", "1"))) // allowed, because free is not locked
-			return errors.Join(err, func() error {
-				_, err := s.AppendOnce(ctx, c, doneOutcome(""), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
-				return err
-			}())
+			_, onceErr = s.AppendOnce(ctx, c, doneOutcome(""), eventstore.To(id, eventstore.NoStream, event("locked.happened", "1")))
+			return errors.Join(err, onceErr)
 		})
 		wantPayloads(t, readStream(t, store, free, eventstore.Range{}), "1")
 		wantPayloads(t, readStream(t, store, id, eventstore.Range{}), "1")
@@ -289,7 +287,7 @@ func testLockedRaces(t *testing.T, open Open) {
 		return v
 	}
 	const rounds = 5
-	outcomes := concurrently(callers, func(i int) (result eventstore.AppendResult, err error) {
+	runConcurrently(t, callers, func(i int) error {
 		ids := []eventstore.StreamID{a, b}
 		if i%2 == 1 {
 			ids = []eventstore.StreamID{b, a}
@@ -297,7 +295,7 @@ func testLockedRaces(t *testing.T, open Open) {
 		for range rounds {
 			if i%4 == 3 { // an optimistic writer, which takes no locks
 				if err := appendOnceWithRetry(store, newClaim(), ids[0], "optimistic"); err != nil {
-					return result, err
+					return err
 				}
 				continue
 			}
@@ -306,16 +304,11 @@ func testLockedRaces(t *testing.T, open Open) {
 					eventstore.To(ids[1], eventstore.Exactly(version(ctx, ids[1])), event("locked.happened", "both")))
 				return err
 			}); err != nil {
-				return result, err
+				return err
 			}
 		}
-		return result, nil
+		return nil
 	})
-	for i, o := range outcomes {
-		if o.err != nil {
-			t.Errorf("caller %d: %v", i, o.err)
-		}
-	}
 	got := map[string]int{}
 	for _, id := range []eventstore.StreamID{a, b} {
 		for _, text := range payloads(readStream(t, store, id, eventstore.Range{})) {

@@ -140,12 +140,8 @@ func checkPage(t *testing.T, log Log, all []eventstore.RecordedEvent, after even
 	if page.Through.Before(after) || len(page.Events) > limit {
 		t.Fatalf("page of %d after %s has %d events through %s: over the limit, or moved backward", limit, after, len(page.Events), page.Through)
 	}
-	var want []eventstore.RecordedEvent
-	for _, e := range applyFilter(all, after, eventstore.Filter{Categories: f.Categories, Types: f.Types}) {
-		if !e.Position.After(page.Through) {
-			want = append(want, e)
-		}
-	}
+	want := applyFilter(all, after, eventstore.Filter{Categories: f.Categories, Types: f.Types})
+	want = slices.DeleteFunc(want, func(e eventstore.RecordedEvent) bool { return e.Position.After(page.Through) })
 	if len(want) != len(page.Events) {
 		t.Fatalf("page of %d after %s, filter %+v, through %s: got %q, want %q", limit, after, f, page.Through, payloads(page.Events), payloads(want))
 	}
@@ -180,24 +176,18 @@ func testLogConcurrent(t *testing.T, open Open, logOf func(eventstore.Store) Log
 	}
 	watcher.WatchFiltered(ctx, "pages of 2, filtered", ReadingPages(logOf(store), eventstore.Filter{Types: []string{"rare"}}, 2),
 		func(e eventstore.RecordedEvent) bool { return e.Type == "rare" })
-	for w, o := range concurrently(8, func(w int) (eventstore.AppendResult, error) {
-		var result eventstore.AppendResult
+	runConcurrently(t, 8, func(w int) error {
+		id := eventstore.NewStreamID("log", fmt.Sprint(w%3))
 		for i := range testscale.N(300) {
 			name := "usual"
 			if i%10 == 0 {
 				name = "rare"
 			}
-			var err error
-			result, err = store.Append(ctx, eventstore.To(eventstore.NewStreamID("log", fmt.Sprint(w%3)), eventstore.AnyVersion, events(name, 1+i%3)...))
-			if err != nil {
-				return result, err
+			if _, err := store.Append(ctx, eventstore.To(id, eventstore.AnyVersion, events(name, 1+i%3)...)); err != nil {
+				return err
 			}
 		}
-		return result, nil
-	}) {
-		if o.err != nil {
-			t.Errorf("writer %d: %v", w, o.err)
-		}
-	}
+		return nil
+	})
 	wantCleanReports(t, store, watcher, stop)
 }

@@ -13,20 +13,15 @@ import (
 
 func testMetadata(t *testing.T, open Open) {
 	store := open(t)
-	// roundTrip appends an event with metadata m under ctx, and returns the stored metadata.
-	roundTrip := func(t *testing.T, ctx context.Context, m eventstore.Metadata) eventstore.Metadata {
-		t.Helper()
-		id := newStream("meta")
-		e := event("meta.happened", "")
-		e.Metadata = m
-		if _, err := store.Append(ctx, eventstore.To(id, eventstore.NoStream, e)); err != nil {
-			t.Fatal(err)
-		}
-		return readStream(t, store, id, eventstore.Range{})[0].Metadata
-	}
 	request := eventstore.WithMetadata(context.Background(), eventstore.Metadata{
 		Tenant: "tenant", CorrelationID: "corr", Actor: "request", Headers: map[string]string{"traceparent": "00-x", "k": "request"},
 	})
+	unusual := func() eventstore.Metadata {
+		return eventstore.Metadata{
+			Tenant: `\u0000`, Actor: "ä🜚\u200d\ufffd", CorrelationID: "\t\r\n'\"\\", CausationID: strings.Repeat("c", 1024),
+			Headers: map[string]string{`\u0000`: `a\u0000b`, "\x01": "\x7f", strings.Repeat("n", 1024): strings.Repeat("v", 8192)},
+		}
+	}
 	tests := []struct {
 		name string
 		ctx  context.Context
@@ -41,18 +36,16 @@ func testMetadata(t *testing.T, open Open) {
 		{"the event overrides the context", request, eventstore.Metadata{Actor: "event", CausationID: "cause", Headers: map[string]string{"k": "event"}}, eventstore.Metadata{
 			Tenant: "tenant", CorrelationID: "corr", CausationID: "cause", Actor: "event", Headers: map[string]string{"traceparent": "00-x", "k": "event"},
 		}},
-		// Unusual and long text is preserved.
-		{"unusual text", context.Background(), eventstore.Metadata{
-			Tenant: `\u0000`, Actor: "ä🜚\u200d\ufffd", CorrelationID: "\t\r\n'\"\\", CausationID: strings.Repeat("c", 1024),
-			Headers: map[string]string{`\u0000`: `a\u0000b`, "\x01": "\x7f", strings.Repeat("n", 1024): strings.Repeat("v", 8192)},
-		}, eventstore.Metadata{
-			Tenant: `\u0000`, Actor: "ä🜚\u200d\ufffd", CorrelationID: "\t\r\n'\"\\", CausationID: strings.Repeat("c", 1024),
-			Headers: map[string]string{`\u0000`: `a\u0000b`, "\x01": "\x7f", strings.Repeat("n", 1024): strings.Repeat("v", 8192)},
-		}},
+		{"unusual text", context.Background(), unusual(), unusual()},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := roundTrip(t, tt.ctx, tt.m); !reflect.DeepEqual(got, tt.want) {
+			id, e := newStream("meta"), event("meta.happened", "")
+			e.Metadata = tt.m
+			if _, err := store.Append(tt.ctx, eventstore.To(id, eventstore.NoStream, e)); err != nil {
+				t.Fatal(err)
+			}
+			if got := readStream(t, store, id, eventstore.Range{})[0].Metadata; !reflect.DeepEqual(got, tt.want) {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})

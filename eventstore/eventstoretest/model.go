@@ -178,10 +178,8 @@ func (m *model) readAll(t *rapid.T) {
 	// The model has no positions, so read the first skip events to find where to start.
 	after, skip := eventstore.Position{}, rapid.IntRange(0, len(selected)).Draw(t, "skip")
 	if skip > 0 {
-		for e, err := range m.store.ReadAll(context.Background(), eventstore.Position{}, eventstore.Filter{Categories: f.Categories, Types: f.Types, Limit: skip}) {
-			if err != nil {
-				t.Fatalf("read log: %v", err)
-			}
+		first := eventstore.Filter{Categories: f.Categories, Types: f.Types, Limit: skip}
+		for _, e := range collect(t, m.store.ReadAll(context.Background(), eventstore.Position{}, first)) {
 			after = e.Position
 		}
 	}
@@ -193,13 +191,7 @@ func (m *model) readAll(t *rapid.T) {
 }
 
 func (m *model) compare(t *rapid.T, read iter.Seq2[eventstore.RecordedEvent, error], want []modelEvent) {
-	var got []eventstore.RecordedEvent
-	for e, err := range read {
-		if err != nil {
-			t.Fatalf("read events: %v", err)
-		}
-		got = append(got, e)
-	}
+	got := collect(t, read)
 	if len(got) != len(want) {
 		t.Fatalf("got %d events, want %d", len(got), len(want))
 	}

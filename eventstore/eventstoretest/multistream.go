@@ -53,9 +53,7 @@ func testSeveralStreams(t *testing.T, open Open) {
 				writes[wrong].Expected = eventstore.Exactly(7)
 				wantConflict(t, store, writes[wrong].Stream, eventstore.Exactly(7), 0, writes...)
 				for _, w := range writes {
-					if n := len(readStream(t, store, w.Stream, eventstore.Range{})); n != 0 {
-						t.Errorf("stream %q has %d events of a rejected append", w.Stream, n)
-					}
+					wantLength(t, store, w.Stream, 0)
 				}
 			})
 		}

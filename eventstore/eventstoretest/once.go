@@ -142,9 +142,7 @@ func testOnce(t *testing.T, open Open) {
 				t.Errorf("outcome stream %+v: got %v, want ErrInvalid", s, err)
 			}
 		}
-		if n := len(readStream(t, store, id, eventstore.Range{})); n != 2 {
-			t.Errorf("got %d events, want 2", n)
-		}
+		wantLength(t, store, id, 2)
 	})
 
 	t.Run("key reused for a different request", func(t *testing.T) {
@@ -192,9 +190,8 @@ func testOnce(t *testing.T, open Open) {
 			first := mustAppendOnce(t, store, retryOf(c), doneOutcome(name), eventstore.Check(a, eventstore.Exactly(3)))
 			wantStoredOutcome(t, store, c, first)
 		}
-		if n := len(readStream(t, store, a, eventstore.Range{})) + len(readStream(t, store, b, eventstore.Range{})); n != 3 {
-			t.Errorf("got %d events, want 3", n)
-		}
+		wantLength(t, store, a, 3)
+		wantLength(t, store, b, 0)
 	})
 
 	t.Run("retry within one call", func(t *testing.T) {
@@ -210,8 +207,7 @@ func testOnce(t *testing.T, open Open) {
 		if got, found, err := store.FirstOutcome(context.Background(), c); err != nil || !found || got.Repeated {
 			t.Errorf("FirstOutcome with the same Call = %+v, %t, %v, want it found and not Repeated", got, found, err)
 		}
-		var anonymous eventstore.Claim
-		anonymous.Key = uuid.NewString()
+		anonymous := eventstore.Claim{Key: uuid.NewString()}
 		mustAppendOnce(t, store, anonymous, doneOutcome(""))
 		if got := mustAppendOnce(t, store, anonymous, doneOutcome("")); !got.Repeated {
 			t.Error("a retry with a zero Call is not marked Repeated")

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/uuid"
@@ -23,35 +25,24 @@ func testOnceRaces(t *testing.T, open Open) {
 	race := func(t *testing.T, c eventstore.Claim, write func(i int) eventstore.Write) []eventstore.Outcome {
 		t.Helper()
 		got := make([]eventstore.Outcome, callers)
-		concurrently(callers, func(i int) (eventstore.AppendResult, error) {
-			var err error
-			if got[i], err = store.AppendOnce(context.Background(), retryOf(c), doneOutcome("ok"), write(i)); err != nil {
-				t.Errorf("caller %d: %v", i, err)
-			}
-			return eventstore.AppendResult{}, nil
+		runConcurrently(t, callers, func(i int) (err error) {
+			got[i], err = store.AppendOnce(context.Background(), retryOf(c), doneOutcome("ok"), write(i))
+			return err
 		})
 		return got
 	}
 	wantOneExecution := func(t *testing.T, c eventstore.Claim, got []eventstore.Outcome) {
 		t.Helper()
-		var first *eventstore.Outcome
-		for i := range got {
-			if !got[i].Repeated {
-				if first != nil {
-					t.Fatal("more than one outcome is not marked Repeated")
-				}
-				first = &got[i]
-			}
-		}
-		if first == nil {
+		first := slices.IndexFunc(got, func(o eventstore.Outcome) bool { return !o.Repeated })
+		if first < 0 {
 			t.Fatal("every outcome is marked Repeated")
 		}
 		for i := range got {
-			if &got[i] != first {
-				wantRepeat(t, *first, got[i])
+			if i != first {
+				wantRepeat(t, got[first], got[i])
 			}
 		}
-		wantStoredOutcome(t, store, c, *first)
+		wantStoredOutcome(t, store, c, got[first])
 	}
 
 	t.Run("one stream", func(t *testing.T) {
@@ -60,9 +51,7 @@ func testOnceRaces(t *testing.T, open Open) {
 			wantOneExecution(t, c, race(t, c, func(i int) eventstore.Write {
 				return eventstore.To(id, eventstore.NoStream, event("race.happened", fmt.Sprint(i)))
 			}))
-			if n := len(readStream(t, store, id, eventstore.Range{})); n != 1 {
-				t.Fatalf("got %d events, want 1", n)
-			}
+			wantLength(t, store, id, 1)
 		}
 	})
 
@@ -147,22 +136,19 @@ func testOnceRaces(t *testing.T, open Open) {
 		if _, err := store.HoldKey(ctx, c); !errors.Is(err, context.Canceled) {
 			t.Errorf("HoldKey with a cancelled context: got %v, want context.Canceled", err)
 		}
-		held := 0
-		var mu sync.Mutex
-		concurrently(callers, func(int) (eventstore.AppendResult, error) {
+		var held atomic.Int32
+		runConcurrently(t, callers, func(int) error {
 			release, err := store.HoldKey(context.Background(), eventstore.Claim{Key: c.Key + "all"})
-			mu.Lock()
-			defer mu.Unlock()
 			if err == nil {
 				t.Cleanup(release)
-				held++
+				held.Add(1)
 			} else if !errors.Is(err, eventstore.ErrInProgress) {
-				t.Errorf("HoldKey: %v", err)
+				return err
 			}
-			return eventstore.AppendResult{}, nil
+			return nil
 		})
-		if held != 1 {
-			t.Errorf("%d callers hold the key, want 1", held)
+		if n := held.Load(); n != 1 {
+			t.Errorf("%d callers hold the key, want 1", n)
 		}
 	})
 }

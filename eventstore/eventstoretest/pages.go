@@ -63,8 +63,11 @@ func testInterleaved(t *testing.T, store eventstore.Store) {
 		}
 		for key, id := range streams {
 			whole := wantOf(0, string(key))
+			next := func(last eventstore.RecordedEvent) []eventstore.RecordedEvent {
+				return readStream(t, store, id, eventstore.Range{From: last.Version + 1, Limit: size})
+			}
 			for _, start := range []int{0, len(whole) / 2, len(whole)} {
-				got := payloads(readStreamInPages(t, store, id, eventstore.Version(start), size))
+				got := payloads(readPages(t, eventstore.RecordedEvent{Version: eventstore.Version(start)}, size, next))
 				if want := whole[start:]; !slices.Equal(got, want) {
 					t.Errorf("stream %c in pages of %d from %d: got %q, want %q", key, size, start, got, want)
 				}
@@ -76,39 +79,22 @@ func testInterleaved(t *testing.T, store eventstore.Store) {
 // readAllInPages reads the log with one ReadAll call per page, like a consumer that resumes from its checkpoint.
 func readAllInPages(t *testing.T, store eventstore.AllReader, after eventstore.Position, f eventstore.Filter) []eventstore.RecordedEvent {
 	t.Helper()
-	var list []eventstore.RecordedEvent
-	for {
-		page := readAll(t, store, after, f)
-		if len(page) == 0 {
-			return list
-		}
-		if len(page) > f.Limit {
-			t.Fatalf("a page with limit %d has %d events", f.Limit, len(page))
-		}
-		if list = append(list, page...); len(list) > 1_000 {
-			t.Fatal("paging does not terminate")
-		}
-		after = page[len(page)-1].Position
-	}
+	return readPages(t, eventstore.RecordedEvent{Position: after}, f.Limit, func(last eventstore.RecordedEvent) []eventstore.RecordedEvent {
+		return readAll(t, store, last.Position, f)
+	})
 }
 
-// readStreamInPages reads the events that follow version after, with one ReadStream call per page.
-func readStreamInPages(
-	t *testing.T, store eventstore.StreamReader, id eventstore.StreamID, after eventstore.Version, size int,
-) []eventstore.RecordedEvent {
+// readPages calls next with the last event read until it returns an empty page, and returns the events of all pages.
+func readPages(t *testing.T, last eventstore.RecordedEvent, limit int, next func(eventstore.RecordedEvent) []eventstore.RecordedEvent) []eventstore.RecordedEvent {
 	t.Helper()
 	var list []eventstore.RecordedEvent
-	for {
-		page := readStream(t, store, id, eventstore.Range{From: after + 1, Limit: size})
-		if len(page) == 0 {
-			return list
-		}
-		if len(page) > size {
-			t.Fatalf("a page with limit %d has %d events", size, len(page))
+	for page := next(last); len(page) > 0; page = next(page[len(page)-1]) {
+		if len(page) > limit {
+			t.Fatalf("a page with limit %d has %d events", limit, len(page))
 		}
 		if list = append(list, page...); len(list) > 1_000 {
 			t.Fatal("paging does not terminate")
 		}
-		after = page[len(page)-1].Version
 	}
+	return list
 }

@@ -33,6 +33,16 @@ func concurrently(n int, f func(i int) (eventstore.AppendResult, error)) []appen
 	return attempts
 }
 
+// runConcurrently starts n calls of f at the same time, and fails the test for each one that returns an error.
+func runConcurrently(t *testing.T, n int, f func(i int) error) {
+	t.Helper()
+	for i, a := range concurrently(n, func(i int) (eventstore.AppendResult, error) { return eventstore.AppendResult{}, f(i) }) {
+		if a.err != nil {
+			t.Errorf("caller %d: %v", i, a.err)
+		}
+	}
+}
+
 // testRaces appends to one stream concurrently. Every successful append must be stored, every other must return a
 // ConflictError, and the stream must remain writable.
 func testRaces(t *testing.T, open Open) {
@@ -54,9 +64,7 @@ func testRaces(t *testing.T, open Open) {
 				t.Errorf("append %d returned version %d, which holds %v", i, v, payloads(got))
 			}
 		}
-		if got := len(readStream(t, store, id, eventstore.Range{})); got != n {
-			t.Errorf("got %d events, want %d", got, n)
-		}
+		wantLength(t, store, id, n)
 		wantOneWinner(t, store, id, n, func(i int) eventstore.Write {
 			return eventstore.To(id, eventstore.Exactly(n), event("race.happened", fmt.Sprint("second ", i)))
 		})
@@ -82,25 +90,21 @@ func testRaces(t *testing.T, open Open) {
 	t.Run("with conflict retry", func(t *testing.T) {
 		id := newStream("race")
 		const writers = 50
-		for i, o := range concurrently(writers, func(int) (eventstore.AppendResult, error) {
+		runConcurrently(t, writers, func(int) error {
 			for {
 				expected := eventstore.Exactly(0)
 				for e, err := range store.ReadStream(context.Background(), id, eventstore.Range{}) {
 					if err != nil {
-						return eventstore.AppendResult{}, err
+						return err
 					}
 					expected = eventstore.Exactly(e.Version)
 				}
-				result, err := store.Append(context.Background(), eventstore.To(id, expected, event("race.happened", "")))
+				_, err := store.Append(context.Background(), eventstore.To(id, expected, event("race.happened", "")))
 				if !errors.Is(err, eventstore.ErrConflict) {
-					return result, err
+					return err
 				}
 			}
-		}) {
-			if o.err != nil {
-				t.Errorf("append %d: %v", i, o.err)
-			}
-		}
+		})
 		result := mustAppend(t, store, eventstore.To(id, eventstore.Exactly(writers), event("race.happened", "last")))
 		wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{id: writers + 1})
 	})
@@ -171,9 +175,7 @@ func wantOneWinner(t *testing.T, store eventstore.Store, id eventstore.StreamID,
 		t.Fatalf("%d of 32 appends with the same expected version succeeded, want 1", wins)
 	}
 	after := version + eventstore.Version(size)
-	if got := len(readStream(t, store, id, eventstore.Range{})); got != int(after) {
-		t.Errorf("the stream has %d events, want %d", got, after)
-	}
+	wantLength(t, store, id, int(after))
 	result := mustAppend(t, store, eventstore.To(id, eventstore.Exactly(after), event("race.after", uuid.NewString())))
 	wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{id: after + 1})
 }

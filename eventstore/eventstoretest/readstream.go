@@ -2,7 +2,6 @@ package eventstoretest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 
@@ -61,24 +60,13 @@ func testReadStream(t *testing.T, open Open) {
 			eventstore.NewStreamID(id.Category, id.ID+"x"), eventstore.NewStreamID(id.Category, id.ID[:len(id.ID)-1]),
 			eventstore.NewStreamID(id.Category+"x", id.ID), eventstore.NewStreamID("READ", id.ID), eventstore.NewStreamID(id.Category, id.ID+" "),
 		} {
-			if got := readStream(t, store, other, eventstore.Range{}); len(got) != 0 {
-				t.Errorf("reading %q returned %d events of %q", other, len(got), id)
-			}
+			wantLength(t, store, other, 0)
 		}
 	})
 
 	t.Run("negative bounds", func(t *testing.T) {
 		for _, r := range []eventstore.Range{{From: -1}, {To: -1}, {Limit: -1}} {
-			yields := 0
-			for e, err := range store.ReadStream(context.Background(), id, r) {
-				yields++
-				if !errors.Is(err, eventstore.ErrInvalid) || e.Version != 0 {
-					t.Errorf("range %+v yielded %+v, %v, want ErrInvalid", r, e, err)
-				}
-			}
-			if yields != 1 {
-				t.Errorf("%+v yielded %d times, want one error", r, yields)
-			}
+			wantOneError(t, fmt.Sprintf("range %+v", r), store.ReadStream(context.Background(), id, r), eventstore.ErrInvalid)
 		}
 	})
 

@@ -20,6 +20,15 @@ func eventsWithIDs(n int) []eventstore.EventData {
 	return list
 }
 
+// wantRepeatedResult checks that got, the result of a retry, equals first except that Repeated is set.
+func wantRepeatedResult(t *testing.T, first, got eventstore.AppendResult) {
+	t.Helper()
+	if !got.Repeated || got.Token.String() != first.Token.String() || !got.RecordedAt.Equal(first.RecordedAt) {
+		t.Errorf("the retry returned %+v, want %+v marked as repeated", got, first)
+	}
+	wantVersions(t, got, first.Versions)
+}
+
 // testRepeated checks that a retried append is recognized by its event IDs and returns the original result.
 func testRepeated(t *testing.T, open Open) {
 	store := open(t)
@@ -29,13 +38,8 @@ func testRepeated(t *testing.T, open Open) {
 		t.Helper()
 		before := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{}))
 		got := mustAppend(t, store, writes...)
-		if !got.Repeated || got.Token.String() != first.Token.String() || !got.RecordedAt.Equal(first.RecordedAt) {
-			t.Errorf("the retry returned %+v, want %+v marked as repeated", got, first)
-		}
-		wantVersions(t, got, first.Versions)
-		if after := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{})); after != before {
-			t.Errorf("the retry wrote %d events", after-before)
-		}
+		wantRepeatedResult(t, first, got)
+		wantLogLength(t, store, eventstore.Filter{}, before)
 	}
 
 	t.Run("a new stream", func(t *testing.T) {
@@ -139,9 +143,7 @@ func testRepeated(t *testing.T, open Open) {
 		if !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrReusedID) {
 			t.Errorf("got %v, want ErrConflict or ErrReusedID", err)
 		}
-		if n := len(readStream(t, store, id, eventstore.Range{})); n != 2 {
-			t.Errorf("the stream has %d events, want 2", n)
-		}
+		wantLength(t, store, id, 2)
 	})
 
 	t.Run("concurrent duplicates are stored once", func(t *testing.T) {

@@ -13,12 +13,6 @@ import (
 // event IDs among the stream's last [eventstore.RepeatWindow] events.
 func testRepeatWindow(t *testing.T, open Open) {
 	store := open(t)
-	wantLength := func(t *testing.T, id eventstore.StreamID, want int) {
-		t.Helper()
-		if n := len(readStream(t, store, id, eventstore.Range{})); n != want {
-			t.Errorf("the stream has %d events, want %d", n, want)
-		}
-	}
 
 	t.Run("a retry gets the first result", func(t *testing.T) {
 		for _, c := range []struct{ size, later int }{{2, 0}, {2, eventstore.RepeatWindow - 1}, {eventstore.RepeatWindow + 5, 1}} {
@@ -28,13 +22,9 @@ func testRepeatWindow(t *testing.T, open Open) {
 			for _, expected := range []eventstore.ExpectedVersion{
 				eventstore.AnyVersion, eventstore.StreamExists, eventstore.Exactly(eventstore.Version(c.size + c.later)), eventstore.Exactly(1),
 			} {
-				got := mustAppend(t, store, eventstore.To(id, expected, list...))
-				if !got.Repeated || got.Token.String() != first.Token.String() || !got.RecordedAt.Equal(first.RecordedAt) {
-					t.Errorf("%+v, expecting %v: the retry returned %+v, want %+v marked as repeated", c, expected, got, first)
-				}
-				wantVersions(t, got, first.Versions)
+				wantRepeatedResult(t, first, mustAppend(t, store, eventstore.To(id, expected, list...)))
 			}
-			wantLength(t, id, c.size+c.later)
+			wantLength(t, store, id, c.size+c.later)
 		}
 	})
 
@@ -74,17 +64,16 @@ func testRepeatWindow(t *testing.T, open Open) {
 				t.Errorf("new idempotency key: got %v, want ErrReusedID; outcome stored: %v, %v", err, found, lookErr)
 			}
 		}
-		wantLength(t, id, 2)
-		wantLength(t, other, 0)
+		wantLength(t, store, id, 2)
+		wantLength(t, store, other, 0)
 	})
 
 	t.Run("concurrent retries are stored once", func(t *testing.T) {
 		w := eventstore.To(newStream("owned"), eventstore.AnyVersion, eventsWithIDs(2)...)
-		for _, r := range concurrently(16, func(int) (eventstore.AppendResult, error) { return store.Append(t.Context(), w) }) {
-			if r.err != nil {
-				t.Errorf("append: %v", r.err)
-			}
-		}
+		runConcurrently(t, 16, func(int) error {
+			_, err := store.Append(t.Context(), w)
+			return err
+		})
 		if locker, ok := store.(eventstore.StreamLocker); ok {
 			err := locker.WithStreamsLocked(t.Context(), nil, []eventstore.StreamID{w.Stream}, func(ctx context.Context, s eventstore.LockedStreams) error {
 				_, err := s.Append(ctx, w)
@@ -94,6 +83,6 @@ func testRepeatWindow(t *testing.T, open Open) {
 				t.Errorf("retry with the stream locked: %v", err)
 			}
 		}
-		wantLength(t, w.Stream, 2)
+		wantLength(t, store, w.Stream, 2)
 	})
 }

@@ -40,12 +40,8 @@ func testSizes(t *testing.T, open Open) {
 		e.Metadata.Tenant = strings.Repeat("t", 255)
 		mustAppend(t, store, eventstore.Write{Stream: id, Events: []eventstore.EventData{e}, PartitionKey: strings.Repeat("k", 512)})
 		mustAppend(t, store, eventstore.To(id, eventstore.AnyVersion, e))
-		if n := len(readStream(t, store, id, eventstore.Range{})); n != 2 {
-			t.Errorf("got %d events, want 2", n)
-		}
-		if n := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{id.Category}, Types: []string{e.Type}})); n != 2 {
-			t.Errorf("the log has %d events, want 2", n)
-		}
+		wantLength(t, store, id, 2)
+		wantLogLength(t, store, eventstore.Filter{Categories: []string{id.Category}, Types: []string{e.Type}}, 2)
 	})
 
 	t.Run("a stream longer than any page", func(t *testing.T) {
@@ -66,9 +62,7 @@ func testSizes(t *testing.T, open Open) {
 				}
 			}
 		}
-		if got := len(readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{"pages"}})); got != n {
-			t.Errorf("the log has %d events, want %d", got, n)
-		}
+		wantLogLength(t, store, eventstore.Filter{Categories: []string{"pages"}}, n)
 	})
 }
 

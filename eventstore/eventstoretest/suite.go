@@ -2,11 +2,13 @@ package eventstoretest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"testing"
 
 	"github.com/google/uuid"
+	"pgregory.net/rapid"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -128,7 +130,7 @@ func readAll(t testing.TB, store eventstore.AllReader, after eventstore.Position
 }
 
 // collect returns the events of a read, and fails the test if it yields an error.
-func collect(t testing.TB, read iter.Seq2[eventstore.RecordedEvent, error]) []eventstore.RecordedEvent {
+func collect(t rapid.TB, read iter.Seq2[eventstore.RecordedEvent, error]) []eventstore.RecordedEvent {
 	t.Helper()
 	var list []eventstore.RecordedEvent
 	for e, err := range read {
@@ -138,6 +140,35 @@ func collect(t testing.TB, read iter.Seq2[eventstore.RecordedEvent, error]) []ev
 		list = append(list, e)
 	}
 	return list
+}
+
+func wantLength(t *testing.T, store eventstore.StreamReader, id eventstore.StreamID, want int) {
+	t.Helper()
+	if n := len(readStream(t, store, id, eventstore.Range{})); n != want {
+		t.Errorf("stream %q has %d events, want %d", id, n, want)
+	}
+}
+
+func wantLogLength(t *testing.T, store eventstore.AllReader, f eventstore.Filter, want int) {
+	t.Helper()
+	if n := len(readAll(t, store, eventstore.Position{}, f)); n != want {
+		t.Errorf("the log has %d events that match %+v, want %d", n, f, want)
+	}
+}
+
+// wantOneError checks that a read yields exactly once, with no event and an error that matches want.
+func wantOneError(t *testing.T, name string, read iter.Seq2[eventstore.RecordedEvent, error], want error) {
+	t.Helper()
+	yields := 0
+	for e, err := range read {
+		yields++
+		if !errors.Is(err, want) || e.Version != 0 {
+			t.Errorf("%s yielded %+v, %v, want %v", name, e, err, want)
+		}
+	}
+	if yields != 1 {
+		t.Errorf("%s yielded %d times, want one error", name, yields)
+	}
 }
 
 func payloads(list []eventstore.RecordedEvent) []string {

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // Reading is the read function of a [Watcher]. It returns the events that follow after, and the position at which to
@@ -112,7 +113,7 @@ func (w *Watcher) WatchFiltered(ctx context.Context, name string, read Reading, 
 			r.after = next
 			r.mu.Unlock()
 			if idle {
-				pause(ctx)
+				backoff.Sleep(ctx, time.Millisecond)
 			}
 		}
 	})
@@ -127,7 +128,7 @@ func (w *Watcher) Finish(ctx context.Context, stop context.CancelFunc, finalLog 
 	w.mu.Unlock()
 	for _, r := range readers {
 		for ctx.Err() == nil && !r.finished(finalLog) {
-			pause(ctx)
+			backoff.Sleep(ctx, time.Millisecond)
 		}
 	}
 	stop()
@@ -137,14 +138,6 @@ func (w *Watcher) Finish(ctx context.Context, stop context.CancelFunc, finalLog 
 		reports[i] = r.report(finalLog)
 	}
 	return reports
-}
-
-// pause waits briefly between polls.
-func pause(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(time.Millisecond):
-	}
 }
 
 // finished reports whether the reader has failed or has passed the last event that it selects.

@@ -77,12 +77,7 @@ func randomAppend(r *rand.Rand, streams []eventstore.StreamID, known map[eventst
 				expected = eventstore.StreamExists
 			}
 		}
-		n := r.IntN(4) // 0 makes the write a check
-		list := events("many.happened", n)
-		for k := range list {
-			list[k].ID = uuid.New()
-		}
-		writes = append(writes, eventstore.To(id, expected, list...))
+		writes = append(writes, eventstore.To(id, expected, eventsWithIDs(r.IntN(4))...)) // without events, the write is a check
 	}
 	return writes
 }
@@ -99,32 +94,28 @@ func testManyWriters(t *testing.T, open Open) {
 	acks := &ackLog{stored: map[uuid.UUID]location{}}
 	// Run for 30 seconds at full size, but cap the appends so that Check can still read the log of a fast store.
 	maxAppends, until := reducedRounds(2_000), time.Now().Add(testscale.Duration(30*time.Second))
-	var wg sync.WaitGroup
 	var conflicts, successes atomic.Int64
-	for w := range 64 {
-		wg.Go(func() {
-			r := rand.New(rand.NewPCG(seed, uint64(w)))
-			known := map[eventstore.StreamID]eventstore.Version{}
-			for i := 0; i < maxAppends && time.Now().Before(until); i++ {
-				writes := randomAppend(r, streams, known)
-				result, err := store.Append(context.Background(), writes...)
-				var conflict *eventstore.ConflictError
-				switch {
-				case err == nil:
-					successes.Add(1)
-					acks.acknowledge(writes, result)
-					maps.Copy(known, result.Versions)
-				case errors.As(err, &conflict):
-					conflicts.Add(1)
-					known[conflict.Stream] = conflict.Actual
-				default:
-					t.Errorf("writer %d: %v", w, err)
-					return
-				}
+	runConcurrently(t, 64, func(w int) error {
+		r := rand.New(rand.NewPCG(seed, uint64(w)))
+		known := map[eventstore.StreamID]eventstore.Version{}
+		for i := 0; i < maxAppends && time.Now().Before(until); i++ {
+			writes := randomAppend(r, streams, known)
+			result, err := store.Append(context.Background(), writes...)
+			var conflict *eventstore.ConflictError
+			switch {
+			case err == nil:
+				successes.Add(1)
+				acks.acknowledge(writes, result)
+				maps.Copy(known, result.Versions)
+			case errors.As(err, &conflict):
+				conflicts.Add(1)
+				known[conflict.Stream] = conflict.Actual
+			default:
+				return err
 			}
-		})
-	}
-	wg.Wait()
+		}
+		return nil
+	})
 	if successes.Load() == 0 {
 		t.Error("no append succeeded")
 	}
@@ -144,25 +135,21 @@ func testWatched(t *testing.T, open Open) {
 	watcher.WatchFiltered(ctx, "filtered", ReadingAll(store, eventstore.Filter{Types: []string{"watched.even"}, Limit: 7}), func(e eventstore.RecordedEvent) bool {
 		return e.Type == "watched.even"
 	})
-	var wg sync.WaitGroup
-	for w := range 16 {
-		wg.Go(func() {
-			r := rand.New(rand.NewPCG(seed, uint64(w)))
-			for i := range reducedRounds(200) {
-				list := make([]eventstore.EventData, 1+r.IntN(4))
-				for k := range list {
-					list[k] = event([]string{"watched.even", "watched.odd"}[k%2], fmt.Sprint(i))
-				}
-				if _, err := store.Append(ctx,
-					eventstore.To(newStream("watched"), eventstore.NoStream, list[0]),
-					eventstore.To(eventstore.NewStreamID("watched", fmt.Sprint(w%4)), eventstore.AnyVersion, list[1:]...)); err != nil {
-					t.Errorf("append: %v", err)
-					return
-				}
+	runConcurrently(t, 16, func(w int) error {
+		r := rand.New(rand.NewPCG(seed, uint64(w)))
+		for i := range reducedRounds(200) {
+			list := make([]eventstore.EventData, 1+r.IntN(4))
+			for k := range list {
+				list[k] = event([]string{"watched.even", "watched.odd"}[k%2], fmt.Sprint(i))
 			}
-		})
-	}
-	wg.Wait()
+			if _, err := store.Append(ctx,
+				eventstore.To(newStream("watched"), eventstore.NoStream, list[0]),
+				eventstore.To(eventstore.NewStreamID("watched", fmt.Sprint(w%4)), eventstore.AnyVersion, list[1:]...)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 	wantCleanReports(t, store, watcher, stop)
 }
 

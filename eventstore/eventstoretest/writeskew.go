@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -16,18 +15,14 @@ func testWriteSkew(t *testing.T, open Open) {
 	store := open(t)
 	rounds := reducedRounds(10_000)
 	const workers = 4
-	var wg sync.WaitGroup
-	for w := range workers {
-		wg.Go(func() {
-			for round := w; round < rounds; round += workers {
-				if err := skewRound(store, round); err != nil {
-					t.Errorf("round %d: %v", round, err)
-					return
-				}
+	runConcurrently(t, workers, func(w int) error {
+		for round := w; round < rounds; round += workers {
+			if err := skewRound(store, round); err != nil {
+				return fmt.Errorf("round %d: %w", round, err)
 			}
-		})
-	}
-	wg.Wait()
+		}
+		return nil
+	})
 }
 
 func skewRound(store eventstore.Store, round int) error {
