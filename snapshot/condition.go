@@ -38,6 +38,13 @@ type bounded interface {
 	bound() (events int, promised bool)
 }
 
+func boundOf(c Condition) (events int, promised bool) {
+	if b, ok := c.(bounded); ok {
+		return b.bound()
+	}
+	return 0, false
+}
+
 type every int
 
 func (n every) Due(f Facts) bool { return n > 0 && f.Version-f.Last >= eventstore.Version(n) }
@@ -69,10 +76,8 @@ func (conditions or) Due(f Facts) bool {
 // bound returns the smallest bound, because any one condition triggers a snapshot.
 func (conditions or) bound() (least int, promised bool) {
 	for _, c := range conditions {
-		if b, ok := c.(bounded); ok {
-			if n, ok := b.bound(); ok && (!promised || n < least) {
-				least, promised = n, true
-			}
+		if n, ok := boundOf(c); ok && (!promised || n < least) {
+			least, promised = n, true
 		}
 	}
 	return least, promised
@@ -87,11 +92,7 @@ func (conditions and) Due(f Facts) bool {
 // bound returns the largest bound, provided that every condition has one.
 func (conditions and) bound() (most int, promised bool) {
 	for _, c := range conditions {
-		b, ok := c.(bounded)
-		if !ok {
-			return 0, false
-		}
-		n, ok := b.bound()
+		n, ok := boundOf(c)
 		if !ok {
 			return 0, false
 		}

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -100,12 +101,7 @@ func (p Policy) Due(f Facts) bool { return f.Version > f.Last && p.condition().D
 // Bound returns the maximum number of events that a load replays after a snapshot, assuming that every due snapshot was
 // saved. promised reports whether the policy has such a bound. [Every] has one, [Or] has one if any of its policies
 // does, and [And] if all of them do.
-func (p Policy) Bound() (events int, promised bool) {
-	if b, ok := p.condition().(bounded); ok {
-		return b.bound()
-	}
-	return 0, false
-}
+func (p Policy) Bound() (events int, promised bool) { return boundOf(p.condition()) }
 
 func (p Policy) condition() Condition {
 	if p.When == nil {
@@ -119,12 +115,8 @@ func (p Policy) WithDefaults() Policy {
 	if p.Keep < 1 {
 		p.Keep = 2
 	}
-	if p.Codec == nil {
-		p.Codec = eventstore.Msgpack
-	}
-	if p.Logger == nil {
-		p.Logger = slog.Default()
-	}
+	p.Codec = cmp.Or(p.Codec, eventstore.Msgpack)
+	p.Logger = cmp.Or(p.Logger, slog.Default())
 	if p.Clock == nil {
 		p.Clock = time.Now
 	}

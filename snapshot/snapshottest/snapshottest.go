@@ -62,9 +62,8 @@ func (f *fixture) appendEvents(t *testing.T, from, to eventstore.Version) {
 	for v := from + 1; v <= to; v++ {
 		events = append(events, eventstore.EventData{Type: "snapshottest.happened", Data: fmt.Append(nil, v)})
 	}
-	if _, err := f.events.Append(t.Context(), eventstore.To(f.stream, eventstore.Exactly(from), events...)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := f.events.Append(t.Context(), eventstore.To(f.stream, eventstore.Exactly(from), events...))
+	must(t, err)
 }
 
 // snapshotAt returns an unsaved snapshot of the stream at version v.
@@ -75,9 +74,7 @@ func (f *fixture) snapshotAt(t *testing.T, v eventstore.Version) snapshot.Snapsh
 		TakenAt: time.Date(2020, 2, 3, 4, 5, 6, 7000, time.UTC),
 	}
 	for e, err := range f.events.ReadStream(t.Context(), f.stream, eventstore.Range{From: v, To: v}) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		s.Position = e.Position
 	}
 	return s
@@ -85,7 +82,12 @@ func (f *fixture) snapshotAt(t *testing.T, v eventstore.Version) snapshot.Snapsh
 
 func (f *fixture) save(t *testing.T, s snapshot.Snapshot) {
 	t.Helper()
-	if err := f.snapshots.Save(t.Context(), s, 2); err != nil {
+	must(t, f.snapshots.Save(t.Context(), s, 2))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -100,17 +102,13 @@ func (f *fixture) wantLoad(t *testing.T, fingerprint string, version, first, las
 func (f *fixture) wantLoadBefore(t *testing.T, fingerprint string, before, version, first, last eventstore.Version) snapshot.Snapshot {
 	t.Helper()
 	got, events, err := f.snapshots.Load(t.Context(), f.stream, fingerprint, before)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if got.Version != version || got.IsZero() != (version == 0) {
 		t.Fatalf("fingerprint %q: got a snapshot at version %d, want %d", fingerprint, got.Version, version)
 	}
 	next := first
 	for e, err := range events {
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if e.Version != next || e.Stream != f.stream || !bytes.Equal(e.Data, fmt.Append(nil, next)) {
 			t.Fatalf("got version %d of %s with payload %q, want version %d", e.Version, e.Stream, e.Data, next)
 		}
@@ -220,12 +218,8 @@ func testKeep(t *testing.T, f *fixture) {
 	} {
 		other := f.snapshotAt(t, step.version)
 		other.Fingerprint = "two" // retention applies to each fingerprint separately
-		if err := f.snapshots.Save(t.Context(), other, 100); err != nil {
-			t.Fatal(err)
-		}
-		if err := f.snapshots.Save(t.Context(), f.snapshotAt(t, step.version), step.keep); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.snapshots.Save(t.Context(), other, 100))
+		must(t, f.snapshots.Save(t.Context(), f.snapshotAt(t, step.version), step.keep))
 		f.wantRetained(t, "one", 9, step.retained...)
 	}
 	f.wantRetained(t, "two", 9, 9, 8, 7, 6, 5, 3, 2)
@@ -235,9 +229,7 @@ func testKeep(t *testing.T, f *fixture) {
 func testOlder(t *testing.T, f *fixture) {
 	f.appendEvents(t, 0, 9)
 	for _, v := range []eventstore.Version{2, 5, 8} {
-		if err := f.snapshots.Save(t.Context(), f.snapshotAt(t, v), 9); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.snapshots.Save(t.Context(), f.snapshotAt(t, v), 9))
 	}
 	for before, version := range map[eventstore.Version]eventstore.Version{1: 0, 2: 0, 3: 2, 5: 2, 6: 5, 8: 5, 9: 8, 100: 8, 0: 8} {
 		f.wantLoadBefore(t, "one", before, version, max(version, 1), 9)
@@ -251,20 +243,13 @@ func testLongTail(t *testing.T, f *fixture) {
 	f.wantLoad(t, "one", 2, 2, length)
 	// The caller may leave the iterator unread, or stop early.
 	for range 50 {
-		_, events, err := f.snapshots.Load(t.Context(), f.stream, "one", 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = events
+		_, _, err := f.snapshots.Load(t.Context(), f.stream, "one", 0)
+		must(t, err)
 	}
 	_, events, err := f.snapshots.Load(t.Context(), f.stream, "one", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, err := range events {
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		break
 	}
 }
@@ -279,21 +264,15 @@ func testMismatch(t *testing.T, f *fixture) {
 	before := f.snapshotAt(t, 3)
 	before.Position = f.snapshotAt(t, 1).Position
 	for _, s := range []snapshot.Snapshot{future, elsewhere, before} {
-		if err := f.snapshots.Delete(t.Context(), f.stream); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.snapshots.Delete(t.Context(), f.stream))
 		f.save(t, s)
 		got, events, err := f.snapshots.Load(t.Context(), f.stream, "one", 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if got.IsZero() {
 			continue
 		}
 		for e, err := range events {
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			if e.Version == got.Version && e.Position == got.Position {
 				t.Errorf("mismatched snapshot %+v appears to match event %d at %s", s, e.Version, e.Position)
 			}
@@ -312,9 +291,7 @@ func testDelete(t *testing.T, f *fixture) {
 	neighbour.appendEvents(t, 0, 2)
 	neighbour.save(t, neighbour.snapshotAt(t, 1))
 	for range 2 { // the second call has nothing to delete
-		if err := f.snapshots.Delete(t.Context(), f.stream); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.snapshots.Delete(t.Context(), f.stream))
 		f.wantLoad(t, "one", 0, 1, 3)
 		f.wantLoad(t, "two", 0, 1, 3)
 	}
