@@ -94,11 +94,7 @@ func drop(ctx context.Context, conn *pgx.Conn, name string) error {
 
 func (db database) rollBackPrepared(ctx context.Context) error {
 	return withConn(ctx, db.url(), func(conn *pgx.Conn) error {
-		const find = `SELECT gid FROM pg_prepared_xacts WHERE database = current_database()`
-		rows, err := conn.Query(ctx, find)
-		if err != nil {
-			return err
-		}
+		rows, _ := conn.Query(ctx, `SELECT gid FROM pg_prepared_xacts WHERE database = current_database()`) // CollectRows returns the error
 		ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
 		if err != nil {
 			return err

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -66,7 +66,7 @@ func createTemplate(ctx context.Context, conn *pgx.Conn, adminURL, name string, 
 	if err := create(ctx, conn, unfinished, "template0"); err != nil {
 		return err
 	}
-	if err := migrate(ctx, withDatabase(adminURL, unfinished), cfg); err != nil {
+	if err := migrate(ctx, database{adminURL: adminURL, name: unfinished}, cfg); err != nil {
 		return errors.Join(err, drop(ctx, conn, unfinished))
 	}
 	// Forbid connections, because PostgreSQL cannot copy a database that is in use.
@@ -81,13 +81,8 @@ func createTemplate(ctx context.Context, conn *pgx.Conn, adminURL, name string, 
 	return nil
 }
 
-func migrate(ctx context.Context, url string, cfg postgres.MigrateConfig) error {
-	pc, err := pgxpool.ParseConfig(url)
-	if err != nil {
-		return errors.New("the server's URL is not a valid pool configuration") // the cause may quote the password
-	}
-	pc.MaxConns = 2
-	pool, err := pgxpool.NewWithConfig(ctx, pc)
+func migrate(ctx context.Context, db database, cfg postgres.MigrateConfig) error {
+	pool, err := db.connect(ctx, config{maxConns: 2})
 	if err != nil {
 		return err
 	}
@@ -103,20 +98,15 @@ func execWhenFree(ctx context.Context, conn *pgx.Conn, sql string) error {
 		if !pgsql.Is(err, objectInUse) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return errors.Join(err, ctx.Err())
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }
 
 // dropAbandoned drops the old databases of killed tests. It ignores errors, and leaves databases that are in use.
 func dropAbandoned(ctx context.Context, conn *pgx.Conn, now time.Time) {
-	rows, err := conn.Query(ctx, `SELECT datname FROM pg_database WHERE starts_with(datname, $1)`, databasePrefix)
-	if err != nil {
-		return
-	}
+	rows, _ := conn.Query(ctx, `SELECT datname FROM pg_database WHERE starts_with(datname, $1)`, databasePrefix) // CollectRows returns the error
 	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return
