@@ -96,11 +96,7 @@ func RegisterOrders(app *daybook.App) *aggregate.Repository[Order, Event] {
 }
 
 // RegisterShop registers the orders, their status view and the checkout saga.
-func RegisterShop(app *daybook.App) {
-	RegisterOrders(app)
-	app.Project(OrderStatus)
-	app.Sagas(Checkout)
-}
+func RegisterShop(app *daybook.App) { WithSagas(Checkout)(app) }
 
 // WithSagas returns a function like [RegisterShop] that registers the given sagas instead of checkout.
 func WithSagas(definitions ...saga.Definition) func(*daybook.App) {

@@ -46,9 +46,7 @@ func Spawn(t testing.TB, c Child) *Process {
 		t.Fatal("crash tests need Unix signals: run them on Linux or macOS")
 	}
 	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	Check(t, err)
 	p := &Process{t: t, cmd: exec.Command(exe, "-test.run=^$"), lines: make(chan string, 1000), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), c.Env...)
 	if c.DB != nil {
@@ -56,19 +54,13 @@ func Spawn(t testing.TB, c Child) *Process {
 	}
 	p.cmd.Stderr = os.Stderr
 	out, err := p.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	Check(t, err)
 	if c.Input != nil {
 		in, err := p.cmd.StdinPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
+		Check(t, err)
 		c.Input(in)
 	}
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	Check(t, p.cmd.Start())
 	go func() {
 		defer close(p.exited)
 		s := bufio.NewScanner(out)
@@ -106,9 +98,7 @@ func (p *Process) Resume() { p.Signal(sigContinue) }
 // Signal sends the process a signal.
 func (p *Process) Signal(s os.Signal) {
 	p.t.Helper()
-	if err := p.cmd.Process.Signal(s); err != nil {
-		p.t.Fatal(err)
-	}
+	Check(p.t, p.cmd.Process.Signal(s))
 }
 
 // WaitForLine waits for a line of output that contains text, and returns it. It discards earlier lines.

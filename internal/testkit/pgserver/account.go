@@ -1,6 +1,7 @@
 package pgserver
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -55,9 +56,7 @@ func (a account) tempBase() (string, error) {
 		if err == nil {
 			return real, nil
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return "", fmt.Errorf("find a temporary directory for the server: %w", first)
 }

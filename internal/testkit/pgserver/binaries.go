@@ -1,13 +1,14 @@
 package pgserver
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -138,7 +139,7 @@ func installDirs(root string) []string {
 		"/opt/local/lib/postgresql*/bin", // MacPorts
 	} {
 		matches, _ := filepath.Glob(filepath.Join(root, pattern)) // the patterns are constants and well formed
-		sort.Slice(matches, func(i, j int) bool { return version(matches[i]) > version(matches[j]) })
+		slices.SortFunc(matches, func(a, b string) int { return cmp.Compare(version(b), version(a)) })
 		dirs = append(dirs, matches...)
 	}
 	return dirs

@@ -46,14 +46,10 @@ func FromEnv(variable string) Source {
 
 // redact removes password from the text of err.
 func redact(err error, password string) error {
-	if password == "" {
+	if password == "" || !strings.Contains(err.Error(), password) {
 		return err
 	}
-	clean := strings.ReplaceAll(err.Error(), password, "xxxxx")
-	if clean == err.Error() {
-		return err
-	}
-	return errors.New(clean)
+	return errors.New(strings.ReplaceAll(err.Error(), password, "xxxxx"))
 }
 
 // ping connects to a server and returns its version. While the server is starting up, it retries until timeout.
@@ -62,16 +58,10 @@ func ping(ctx context.Context, text string, timeout time.Duration) (string, erro
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, text)
-		if err == nil {
-			return version, nil
-		}
 		// 57P03 (cannot_connect_now) means starting up or recovering. Other errors are not retried.
-		var pg *pgconn.PgError
-		if !errors.As(err, &pg) || pg.Code != "57P03" {
-			return "", err
-		}
-		if !backoff.Sleep(ctx, 50*time.Millisecond) {
-			return "", err
+		pgErr, ok := errors.AsType[*pgconn.PgError](err)
+		if !ok || pgErr.Code != "57P03" || !backoff.Sleep(ctx, 50*time.Millisecond) {
+			return version, err
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 )
@@ -79,16 +80,14 @@ func (i installer) command(ctx context.Context) ([]string, error) {
 	if i.getenv("DAYBOOK_NO_INSTALL") == "1" {
 		return nil, unavailable("disabled by DAYBOOK_NO_INSTALL=1")
 	}
-	var pm packageManager
-	for _, m := range packageManagers {
-		if _, err := i.lookPath(m.program); err == nil {
-			pm = m
-			break
-		}
-	}
-	if pm.program == "" {
+	found := slices.IndexFunc(packageManagers, func(m packageManager) bool {
+		_, err := i.lookPath(m.program)
+		return err == nil
+	})
+	if found < 0 {
 		return nil, unavailable("no supported package manager was found")
 	}
+	pm := packageManagers[found]
 	argv := []string{"sh", "-c", pm.script}
 	if i.isRoot {
 		return argv, nil

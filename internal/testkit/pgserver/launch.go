@@ -165,10 +165,7 @@ func (e *earlyExitError) hasLeftovers() bool {
 // tail joins the last five lines of out into one, for error messages.
 func tail(out []byte) string {
 	lines := strings.Split(string(bytes.TrimSpace(out)), "\n")
-	if len(lines) > 5 {
-		lines = lines[len(lines)-5:]
-	}
-	return strings.Join(lines, " | ")
+	return strings.Join(lines[max(len(lines)-5, 0):], " | ")
 }
 
 // waitForExit waits for a process that is not a child of this one, and reports whether it exited within timeout.

@@ -69,7 +69,7 @@ func StopPersistent(ctx context.Context, dir string) (bool, error) {
 		return false, fmt.Errorf("pgserver: stop: %w", err)
 	}
 	defer unlock()
-	pid := p.runningPID()
+	pid := runningPID(p.data())
 	if pid == 0 {
 		return false, nil
 	}
@@ -121,7 +121,7 @@ func (p *persistentServer) open(ctx context.Context) (Handle, error) {
 		return Handle{}, err
 	}
 	if err := p.makeDirs(); err != nil {
-		return Handle{}, err
+		return Handle{}, withDirRemedy(err)
 	}
 	unlock, err := p.lock(ctx)
 	if err != nil {
@@ -134,7 +134,7 @@ func (p *persistentServer) open(ctx context.Context) (Handle, error) {
 		return Handle{}, err
 	}
 	how := "found running"
-	if p.runningPID() == 0 {
+	if runningPID(p.data()) == 0 {
 		how = "started"
 		bin, err := p.matchingBinaries(bins)
 		if err != nil {
@@ -168,18 +168,15 @@ func (p *persistentServer) makeDirs() error {
 		mode = 0o711 // the server's user can enter the directory, but not list it
 	}
 	if err := os.MkdirAll(p.dir, mode); err != nil {
-		return withDirRemedy(err)
+		return err
 	}
 	if err := p.as.checkAccess(p.dir); err != nil {
-		return withDirRemedy(err)
+		return err
 	}
 	if err := os.MkdirAll(p.home(), 0o700); err != nil {
-		return withDirRemedy(err)
+		return err
 	}
-	if err := p.as.chown(p.home()); err != nil {
-		return withDirRemedy(err)
-	}
-	return nil
+	return p.as.chown(p.home())
 }
 
 // lock acquires the file lock that serializes commands, and returns a function that releases it.
@@ -194,14 +191,6 @@ func (p *persistentServer) lock(ctx context.Context) (func(), error) {
 		}
 	}
 	return func() { _ = f.Close() }, nil
-}
-
-// runningPID returns the server's process ID, or 0 if it is not running.
-func (p *persistentServer) runningPID() int {
-	if pid := readPID(p.data()); pid > 1 && alive(pid) && servesDataDir(pid, p.data()) {
-		return pid
-	}
-	return 0
 }
 
 // ensureData creates the data directory on first use, and returns the server's state.
@@ -275,7 +264,7 @@ func (p *persistentServer) await(ctx context.Context, state persistentState) (st
 	defer cancel()
 	for {
 		version, err := pingOnce(ctx, localURL(state.Port, state.Password, "postgres"))
-		if err == nil || p.runningPID() == 0 || !backoff.Sleep(ctx, 20*time.Millisecond) {
+		if err == nil || runningPID(p.data()) == 0 || !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return version, err
 		}
 	}
@@ -289,11 +278,8 @@ func ensureDatabase(ctx context.Context, admin, name string) error {
 	defer conn.Close(ctx)
 	var exists bool
 	const find = `SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1)`
-	if err := conn.QueryRow(ctx, find, name).Scan(&exists); err != nil {
+	if err := conn.QueryRow(ctx, find, name).Scan(&exists); err != nil || exists {
 		return err
-	}
-	if exists {
-		return nil
 	}
 	_, err = conn.Exec(ctx, "CREATE DATABASE "+pgx.Identifier{name}.Sanitize())
 	return err

@@ -112,8 +112,7 @@ func (s *Server) prepare(ctx context.Context) (err error) {
 			return err
 		}
 		err := s.launch(ctx)
-		var exitErr *earlyExitError
-		if err == nil || !errors.As(err, &exitErr) || !exitErr.portTaken() || attempt == 5 {
+		if exitErr, ok := errors.AsType[*earlyExitError](err); !ok || !exitErr.portTaken() || attempt == 5 {
 			return err
 		}
 	}
@@ -172,12 +171,11 @@ func (s *Server) Restart(ctx context.Context) error {
 	deadline := time.Now().Add(startTimeout)
 	for {
 		err := s.launch(ctx)
-		var exitErr *earlyExitError
-		switch {
-		case err == nil:
+		if err == nil {
 			return nil
-		case errors.As(err, &exitErr) && exitErr.hasLeftovers() && time.Now().Before(deadline) && backoff.Sleep(ctx, 50*time.Millisecond):
-		default:
+		}
+		exitErr, ok := errors.AsType[*earlyExitError](err)
+		if !ok || !exitErr.hasLeftovers() || !time.Now().Before(deadline) || !backoff.Sleep(ctx, 50*time.Millisecond) {
 			return fmt.Errorf("pgserver: restart: %w", err)
 		}
 	}

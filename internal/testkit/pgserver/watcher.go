@@ -112,8 +112,7 @@ func sweepOne(dir string) {
 	case !os.IsNotExist(err):
 		return
 	}
-	data := filepath.Join(dir, "data")
-	if pid := readPID(data); pid > 1 && alive(pid) && servesDataDir(pid, data) {
+	if pid := runningPID(filepath.Join(dir, "data")); pid != 0 {
 		if stopImmediate(pid) != nil {
 			return
 		}
@@ -122,13 +121,12 @@ func sweepOne(dir string) {
 	_ = removeAll(dir)
 }
 
-// readPID returns the process ID in a data directory's postmaster.pid, or 0 if there is none.
-func readPID(data string) int {
-	text, err := os.ReadFile(filepath.Join(data, "postmaster.pid"))
-	if err != nil {
-		return 0
-	}
+// runningPID returns the process ID of the server that runs on a data directory, or 0 if there is none.
+func runningPID(data string) int {
+	text, _ := os.ReadFile(filepath.Join(data, "postmaster.pid")) // an unreadable file names no process
 	first, _, _ := strings.Cut(string(text), "\n")
-	pid, _ := strconv.Atoi(strings.TrimSpace(first))
-	return pid
+	if pid, _ := strconv.Atoi(strings.TrimSpace(first)); pid > 1 && alive(pid) && servesDataDir(pid, data) {
+		return pid
+	}
+	return 0
 }
