@@ -91,7 +91,6 @@ func Join(catalogs ...*Catalog) *Catalog {
 	return joined
 }
 
-// mustBeValid panics if there are errors or the catalog is empty.
 func (c *Catalog) mustBeValid(operation string, errs []error, remedy string) {
 	if len(errs) == 0 && len(c.stored) == 0 {
 		errs = append(errs, fmt.Errorf("there are no event types: %s", remedy))

@@ -41,7 +41,7 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 	return e, nil
 }
 
-// unknownGoTypeError explains why event cannot be encoded, and recognizes the common mistakes.
+// unknownGoTypeError explains why event cannot be encoded, with a specific remedy for each common mistake.
 func (c *Catalog) unknownGoTypeError(event any) error {
 	invalid := &InvalidError{
 		Field: "event", Value: fmt.Sprintf("%T", event), Reason: "has a Go type that is in no catalog",

@@ -168,7 +168,6 @@ func checkText(field, text string) error {
 	return nil
 }
 
-// checkEventText is checkSizedText for the text fields that accompany a payload.
 func checkEventText(field, text string, limit int) error {
 	return checkSizedText(field, text, limit, "put large values into the payload")
 }

@@ -59,7 +59,6 @@ type lockedStreams struct {
 	outcome  *storedOutcome
 }
 
-// Append buffers the events until the callback succeeds; see [eventstore.LockedStreams].
 func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
 	prepared, ownIDs, err := prepare(ctx, writes)
 	if err != nil {
@@ -77,7 +76,6 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	return l.batch.result, nil
 }
 
-// AppendOnce buffers the events and the outcome until the callback succeeds; see [eventstore.OnceAppender].
 func (l *lockedStreams) AppendOnce(
 	ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write,
 ) (eventstore.Outcome, error) {

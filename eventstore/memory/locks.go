@@ -103,7 +103,6 @@ func (l lockTable) held(name string) bool {
 	return held
 }
 
-// tryLock acquires a lock if it is free, and reports whether it did.
 func (l lockTable) tryLock(name string) bool {
 	if l.held(name) {
 		return false

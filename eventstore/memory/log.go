@@ -71,7 +71,6 @@ func (l *Log) ReadSequence(
 	return page, nil
 }
 
-// checkRead validates the context and the arguments of a page read.
 func (l *Log) checkRead(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) error {
 	if limit < 1 {
 		return &eventstore.InvalidError{

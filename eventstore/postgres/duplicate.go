@@ -127,12 +127,10 @@ func sameContent(a, b eventstore.EventData) (bool, error) {
 // storedIDError refuses an append because a stream already has one of its event IDs.
 type storedIDError struct{ stream eventstore.StreamID }
 
-// Error names the stream and the remedy.
 func (e *storedIDError) Error() string {
 	return fmt.Sprintf("%v: stream %q already has an event ID of this append: retry the original append, or use new IDs", e.Unwrap(), e.stream)
 }
 
-// Unwrap returns [eventstore.ErrReusedID].
 func (*storedIDError) Unwrap() error { return eventstore.ErrReusedID }
 
 // queueIDSearch queues a search for the caller's event IDs among the last [eventstore.RepeatWindow] events of each

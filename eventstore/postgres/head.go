@@ -37,7 +37,6 @@ type head struct {
 	risen signal
 }
 
-// raise sets v to the given value if that is greater.
 func raise(v *atomic.Int64, to int64) {
 	for {
 		old := v.Load()
@@ -97,7 +96,6 @@ func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 	return s.head.safe.Load(), true
 }
 
-// lostCommitsError returns the error for a log that no longer reaches the known position.
 func (s *Store) lostCommitsError(known int64) error {
 	return &eventstore.HistoryError{
 		Reason: fmt.Sprintf("the log ended at position %d or later and now ends before it: commits were lost, "+

@@ -81,7 +81,6 @@ func (s *Store) lockOrder(streams []eventstore.StreamID) (names []string, partit
 	return names, partitions, nil
 }
 
-// lockStreams opens a transaction and takes the locks.
 func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names []string, partitions []int32) (pgx.Tx, error) {
 	tx, err := s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
 	if err != nil {
@@ -126,7 +125,6 @@ type lockedStreams struct {
 	appended *plan // nil until an append succeeds
 }
 
-// Append writes into the transaction; see [eventstore.LockedStreams].
 func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
 	if replay.Active(ctx) {
 		return eventstore.AppendResult{}, nil
@@ -147,8 +145,7 @@ func (l *lockedStreams) Append(ctx context.Context, writes ...eventstore.Write) 
 	return result, err
 }
 
-// AppendOnce writes into the transaction; see [eventstore.OnceAppender]. It looks for a stored outcome before it
-// writes, so that a duplicate does not abort the transaction.
+// AppendOnce looks for a stored outcome before it writes, so that a duplicate does not abort the transaction.
 func (l *lockedStreams) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (_ eventstore.Outcome, err error) {
 	if replay.Active(ctx) {
 		outcome.Repeated = true

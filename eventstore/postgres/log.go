@@ -170,7 +170,6 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	return page.upTo(through, limit, byteLimit(f.PageBytes)), nil
 }
 
-// beyondEndError returns the error for a position that the log has not reached.
 func beyondEndError(after, end int64) error {
 	return &eventstore.HistoryError{
 		Reason: fmt.Sprintf("position %d lies beyond the end of the log at %d: commits that it was made from were lost", after, end),
@@ -231,7 +230,6 @@ SELECT `+eventrows.Columns+`
    AND (cardinality($5::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($5::text[]))
  ORDER BY e.position LIMIT $3`)
 
-// eventPage is the result of one query for events.
 type eventPage struct {
 	events []eventstore.RecordedEvent
 	bytes  int // of payloads and headers, exactly as the query counted them

@@ -240,7 +240,6 @@ func checkVersion(ctx context.Context, q pgsql.DB, schema string, have, want int
 	return nil
 }
 
-// schemaName validates name and applies the default.
 func schemaName(name string) (string, error) {
 	if err := pgsql.CheckSchema(name); err != nil {
 		return "", fmt.Errorf("postgres: Schema: %w", err)

@@ -24,7 +24,6 @@ var errKnownKey = errors.New("postgres: key known")
 // likely only if keys are retained for about as long as an append takes.
 const maxOutcomeLookups = 3
 
-// keyedCommand holds the idempotency key and outcome of an AppendOnce.
 type keyedCommand struct {
 	claim   eventstore.Claim
 	outcome eventstore.Outcome

@@ -57,7 +57,6 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	return page, err
 }
 
-// outboxRead holds the state of one ReadPage call.
 type outboxRead struct {
 	query            eventstore.OutboxQuery
 	after, upTo, end int64

@@ -40,7 +40,7 @@ func (s *Store) newReadPipeline() *pipeline {
 	return p
 }
 
-// add queues a statement with parameters of type int64, int, string or []string. read may be nil.
+// add queues a statement. read may be nil.
 func (p *pipeline) add(sql string, read func(pgx.Rows) error, args ...any) {
 	if read == nil {
 		read = func(rows pgx.Rows) error {

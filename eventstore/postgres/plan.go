@@ -33,7 +33,6 @@ type plan struct {
 	once     *keyedCommand // nil without an idempotency key
 }
 
-// writeState is the state of one stream in an append.
 type writeState struct {
 	stream       eventstore.StreamID
 	partition    int32
@@ -275,7 +274,6 @@ func (p *plan) result(epoch uuid.UUID) eventstore.AppendResult {
 	return r
 }
 
-// lockOneSQL locks the row of an existing stream.
 const lockOneSQL = `SELECT version, closed FROM {schema}.streams WHERE stream_id = $1 FOR NO KEY UPDATE`
 
 // lockAllSQL locks the streams $1 in a fixed order. It inserts a row at version 0 for each new stream, and leaves

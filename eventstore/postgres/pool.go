@@ -76,7 +76,6 @@ func (p *ownPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	return batchRow{p.sendOne(ctx, sql, args)}
 }
 
-// Exec runs a statement.
 func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	if p.direct(ctx) {
 		return p.Pool.Exec(ctx, sql, args...)
@@ -114,13 +113,11 @@ type heldBatch struct {
 	unlock func()
 }
 
-// Close closes the results and unlocks the connection.
 func (b heldBatch) Close() error {
 	defer b.unlock()
 	return b.BatchResults.Close()
 }
 
-// sendOne is SendBatch for one statement.
 func (p *ownPool) sendOne(ctx context.Context, sql string, args []any) pgx.BatchResults {
 	if len(args) > 0 {
 		if _, ok := args[0].(pgx.QueryExecMode); ok { // a batch always uses the mode of the pool
@@ -132,22 +129,20 @@ func (p *ownPool) sendOne(ctx context.Context, sql string, args []any) pgx.Batch
 	return p.SendBatch(ctx, b)
 }
 
-// batchRow is the only result of a batch.
+// batchRow is the row of a batch with one statement. Scanning it closes the batch.
 type batchRow struct{ results pgx.BatchResults }
 
-// Scan reads the row and closes the batch.
 func (r batchRow) Scan(dest ...any) error {
 	return cmp.Or(r.results.QueryRow().Scan(dest...), r.results.Close())
 }
 
-// batchRows are the only result of a batch.
+// batchRows are the rows of a batch with one statement. Closing or exhausting them closes the batch.
 type batchRows struct {
 	pgx.Rows
 	results pgx.BatchResults
 	err     error
 }
 
-// Close closes the batch too.
 func (r *batchRows) Close() {
 	if r.results != nil {
 		r.Rows.Close()
@@ -155,7 +150,6 @@ func (r *batchRows) Close() {
 	}
 }
 
-// Next closes the batch after the last row.
 func (r *batchRows) Next() bool {
 	if r.Rows.Next() {
 		return true
@@ -164,5 +158,5 @@ func (r *batchRows) Next() bool {
 	return false
 }
 
-// Err includes a failed commit.
+// Err also returns the error of a failed commit.
 func (r *batchRows) Err() error { return cmp.Or(r.Rows.Err(), r.err) }

@@ -11,7 +11,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
-// rangeCheckInterval is how often Run checks whether table partitions are needed.
 const rangeCheckInterval = time.Minute
 
 const keysNotRemoved = "daybook: removing expired idempotency keys failed"

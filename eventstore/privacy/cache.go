@@ -86,7 +86,7 @@ func (c *cache) renew(began time.Time, changes keyring.Changes) {
 	c.checkedAt, c.version = began, next
 }
 
-// Expect implements personal.Source.
+// Expect adds a subject whose key is not cached to the open batch; see personal.Source.
 func (c *cache) Expect(subject []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 // keyTimeout limits the wait for one batch of keys. It is needed because decoding takes no context.
 const keyTimeout = 10 * time.Second
 
-// source implements personal.Source.
+// source loads, creates and caches the keys of subjects. It implements personal.Source.
 type source struct {
 	*cache
 	roots    *rootStore

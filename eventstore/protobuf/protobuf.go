@@ -39,7 +39,6 @@ var Codec eventstore.Codec = codec{}
 
 type codec struct{}
 
-// ContentType implements eventstore.Codec.
 func (codec) ContentType() string { return "application/protobuf" }
 
 // CheckMessageType lets catalogs accept pointers as event types.
@@ -66,7 +65,6 @@ func isMessage(t reflect.Type) bool {
 	return ok && len(state.Index) == 1
 }
 
-// Marshal implements eventstore.Codec.
 func (codec) Marshal(v any) ([]byte, error) {
 	if variable, ok := pointerVariable(v); ok {
 		v = variable.Interface()
@@ -78,7 +76,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
 }
 
-// Unmarshal implements eventstore.Codec. v is a message, or the address of a variable that receives a new one.
+// Unmarshal decodes into v, which is a message or the address of a variable that receives a new one.
 func (c codec) Unmarshal(data []byte, v any) error {
 	_, err := c.UnmarshalReport(data, v)
 	return err

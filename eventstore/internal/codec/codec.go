@@ -18,12 +18,10 @@ const maxDepth = 1000
 // InvalidArgFunc builds the error for an invalid argument of Marshal or Unmarshal.
 type InvalidArgFunc func(field string, v any, reason, remedy string) error
 
-// NewMsgpack returns the MessagePack codec.
 func NewMsgpack(invalid InvalidArgFunc) *Msgpack {
 	return &Msgpack{planner{dialect: dialectMsgpack, invalid: invalid}}
 }
 
-// NewJSON returns the JSON codec.
 func NewJSON(invalid InvalidArgFunc) *JSON {
 	return &JSON{planner{dialect: dialectJSON, invalid: invalid}}
 }

@@ -16,11 +16,10 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// JSON wraps encoding/json. Before encoding, it rejects values that JSON would alter. After decoding, it converts times
-// to UTC.
+// JSON is an eventstore.Codec that wraps encoding/json. Before encoding, it rejects values that JSON would alter. After
+// decoding, it converts times to UTC.
 type JSON struct{ planner }
 
-// ContentType implements eventstore.Codec.
 func (c *JSON) ContentType() string { return "application/json" }
 
 type jsonWriter struct {
@@ -35,7 +34,6 @@ var jsonWriters = sync.Pool{New: func() any {
 	return w
 }}
 
-// Marshal implements eventstore.Codec.
 func (c *JSON) Marshal(v any) ([]byte, error) {
 	value, p, err := c.encodeSource(v)
 	if err != nil {
@@ -137,7 +135,6 @@ func checkJSONMembers(p *plan, v reflect.Value, depth int) error {
 	return nil
 }
 
-// Unmarshal implements eventstore.Codec.
 func (c *JSON) Unmarshal(data []byte, v any) error {
 	if personal.IsEnvelope(data) {
 		_, err := c.unmarshalEnvelope(c, data, v, nil, false)

@@ -21,7 +21,6 @@ var (
 	errNilPayload     = errors.New("there is no value, only nil")
 )
 
-// Unmarshal implements eventstore.Codec.
 func (c *Msgpack) Unmarshal(data []byte, v any) error {
 	_, err := c.UnmarshalFields(data, v, nil, false)
 	return err

@@ -16,14 +16,13 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Msgpack is the MessagePack codec. It is compatible with vmihailenco/msgpack in field names, tags and byte layout, but
+// Msgpack is an eventstore.Codec. It is compatible with vmihailenco/msgpack in field names, tags and byte layout, but
 // uses that library only for types with EncodeMsgpack and DecodeMsgpack methods.
 //
 // The library's own reflection is unsuitable for stored events. It wraps integers on overflow, writes maps in random
 // order, allocates any slice length that the input declares, and decodes nil embedded pointers as zero structs.
 type Msgpack struct{ planner }
 
-// ContentType implements eventstore.Codec.
 func (c *Msgpack) ContentType() string {
 	if c.dialect == dialectJSONTags {
 		return jsonTagsContentType
@@ -37,7 +36,6 @@ var scratch = sync.Pool{New: func() any { b := make([]byte, 0, 512); return &b }
 // memory.
 const maxScratch = 64 << 10
 
-// Marshal implements eventstore.Codec.
 func (c *Msgpack) Marshal(v any) ([]byte, error) {
 	value, p, err := c.encodeSource(v)
 	if err != nil {
@@ -222,7 +220,6 @@ func appendMap(b []byte, p *plan, v reflect.Value, depth int) ([]byte, error) {
 
 var errNotOneValue = errors.New("did not write exactly one MessagePack value")
 
-// appendMarshaler encodes v with its marshal method.
 func appendMarshaler(b []byte, p *plan, v reflect.Value) ([]byte, error) {
 	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
 		if v.IsNil() {

@@ -24,7 +24,6 @@ func (r *msgpackReader) peek() (byte, error) {
 	return r.data[r.pos], nil
 }
 
-// take returns the next n bytes.
 func (r *msgpackReader) take(n int) ([]byte, error) {
 	if n > len(r.data)-r.pos {
 		return nil, errTruncated

@@ -7,7 +7,6 @@ import (
 	"unicode"
 )
 
-// fieldTag is a parsed struct tag.
 type fieldTag struct {
 	name      string
 	skip      bool

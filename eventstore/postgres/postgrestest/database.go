@@ -17,7 +17,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// database is one test's database.
 type database struct {
 	adminURL string // URL of the server
 	name     string

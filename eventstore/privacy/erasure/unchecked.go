@@ -47,7 +47,7 @@ func incompleteFinding(detail string) finding.Finding {
 	}
 }
 
-// addUnchecked fills in Status.Unchecked.
+// addUnchecked fills in Status.Unchecked for the completed erasures of page.
 func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	bySubject, subjects := map[string]*Status{}, []string{}
 	for i, s := range page {

@@ -16,7 +16,6 @@ type account struct {
 	switchUser bool // the account differs from the caller's
 }
 
-// chown makes the account the owner of a file or directory.
 func (a account) chown(path string) error {
 	if !a.switchUser {
 		return nil

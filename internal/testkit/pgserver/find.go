@@ -28,7 +28,6 @@ type Handle struct {
 // UnavailableError reports that a source cannot provide a server.
 type UnavailableError struct{ Reason string }
 
-// Error returns the reason.
 func (e *UnavailableError) Error() string { return e.Reason }
 
 func unavailable(format string, args ...any) error {

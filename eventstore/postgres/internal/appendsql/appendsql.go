@@ -21,7 +21,6 @@ type Statements struct {
 // messages too.
 type variants struct{ plain, whole, runs, mapped string }
 
-// New returns the statements for schema.
 func New(schema string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return Statements{

@@ -60,7 +60,6 @@ func uniform[T comparable](column []T) []T {
 	return column[:1]
 }
 
-// uniformBytes is [uniform] for bytes.
 func uniformBytes(column [][]byte) [][]byte {
 	for _, v := range column[1:] {
 		if !bytes.Equal(v, column[0]) {

@@ -121,7 +121,6 @@ const groupMappedSQL = insertMappedSQL + `
            WHERE b.ok[u.w]) z
   RETURNING first_position AS position)`
 
-// groupStatements holds the statements of a [Group] for one schema.
 type groupStatements struct {
 	create, lock   string
 	unkeyed, keyed variants

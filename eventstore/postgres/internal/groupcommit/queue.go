@@ -151,7 +151,6 @@ func (q *Queue[T]) endWorker(b *batch) {
 	q.startWorker()
 }
 
-// work runs one batch.
 func (q *Queue[T]) work() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

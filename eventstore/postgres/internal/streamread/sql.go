@@ -32,7 +32,6 @@ type Statements struct {
 	Head, FromSnapshot, Missing string
 }
 
-// NewStatements returns the statements for a schema.
 func NewStatements(schema string) Statements {
 	const from = "(SELECT version FROM start)"
 	return Statements{
