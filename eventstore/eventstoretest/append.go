@@ -1,8 +1,12 @@
 package eventstoretest
 
 import (
+	"bytes"
+	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -157,4 +161,140 @@ func wantToken(t *testing.T, store eventstore.Store, result eventstore.AppendRes
 	if e, ok := store.(interface{ Epoch() uuid.UUID }); ok && e.Epoch() != result.Token.Epoch() {
 		t.Errorf("token has epoch %s, want the store's epoch %s", result.Token.Epoch(), e.Epoch())
 	}
+}
+
+func testSeveralStreams(t *testing.T, open Open) {
+	store := open(t)
+
+	t.Run("positions follow the order of the writes", func(t *testing.T) {
+		// The stream IDs are deliberately unsorted.
+		z, a, m := newStream("z"), newStream("a"), newStream("m")
+		result := mustAppend(t, store,
+			eventstore.To(z, eventstore.NoStream, event("x", "1"), event("x", "2")),
+			eventstore.Check(newStream("none"), eventstore.NoStream),
+			eventstore.To(a, eventstore.NoStream, event("x", "3")),
+			eventstore.To(m, eventstore.AnyVersion, event("x", "4"), event("x", "5")))
+		got := readAll(t, store, eventstore.Position{}, eventstore.Filter{Categories: []string{"z", "a", "m"}})
+		wantPayloads(t, got, "1", "2", "3", "4", "5")
+		wantToken(t, store, result, z, a, m)
+	})
+
+	t.Run("all kinds of expected version", func(t *testing.T) {
+		streams := make([]eventstore.StreamID, 5)
+		for i := range streams {
+			streams[i] = newStream("mixed")
+			if i > 0 {
+				mustAppend(t, store, eventstore.To(streams[i], eventstore.NoStream, events("mixed.before", i)...))
+			}
+		}
+		result := mustAppend(t, store,
+			eventstore.To(streams[4], eventstore.AnyVersion, events("mixed.after", 2)...),
+			eventstore.Check(streams[3], eventstore.StreamExists),
+			eventstore.To(streams[0], eventstore.NoStream, events("mixed.after", 1)...),
+			eventstore.To(streams[2], eventstore.StreamExists, events("mixed.after", 1)...),
+			eventstore.To(streams[1], eventstore.Exactly(1), events("mixed.after", 3)...))
+		wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{
+			streams[0]: 1, streams[1]: 4, streams[2]: 3, streams[3]: 3, streams[4]: 6,
+		})
+		wantToken(t, store, result, streams[0], streams[1], streams[2], streams[4])
+	})
+
+	t.Run("one conflict rejects all writes", func(t *testing.T) {
+		for wrong := range 3 {
+			t.Run(fmt.Sprint("at ", wrong), func(t *testing.T) {
+				writes := make([]eventstore.Write, 3)
+				for i := range writes {
+					writes[i] = eventstore.To(newStream("refused"), eventstore.NoStream, events("refused.happened", 2)...)
+				}
+				writes[wrong].Expected = eventstore.Exactly(7)
+				wantConflict(t, store, writes[wrong].Stream, eventstore.Exactly(7), 0, writes...)
+				for _, w := range writes {
+					wantLength(t, store, w.Stream, 0)
+				}
+			})
+		}
+	})
+
+	t.Run("fifty streams", func(t *testing.T) {
+		var writes []eventstore.Write
+		want := map[eventstore.StreamID]eventstore.Version{}
+		var ids []eventstore.StreamID
+		for i := range 50 {
+			id := newStream("many")
+			ids = append(ids, id)
+			want[id] = eventstore.Version(i%3 + 1)
+			writes = append(writes, eventstore.To(id, eventstore.NoStream, events("many.happened", i%3+1)...))
+		}
+		result := mustAppend(t, store, writes...)
+		wantVersions(t, result, want)
+		wantToken(t, store, result, ids...)
+	})
+}
+
+// testSizes checks that large events, appends and streams behave like small ones.
+func testSizes(t *testing.T, open Open) {
+	store := open(t)
+
+	t.Run("event of 1 MB", func(t *testing.T) {
+		data := make([]byte, 1<<20)
+		random := rand.NewChaCha8([32]byte{1})
+		_, _ = random.Read(data) // never fails
+		id := newStream("large")
+		mustAppend(t, store, eventstore.To(id, eventstore.NoStream, eventstore.EventData{Type: "large.happened", Data: data}))
+		if got := readStream(t, store, id, eventstore.Range{})[0]; !bytes.Equal(got.Data, data) {
+			t.Errorf("the payload read back (%d bytes) differs from the one appended", len(got.Data))
+		}
+	})
+
+	t.Run("500 events in an append", func(t *testing.T) {
+		id := newStream("long")
+		result := mustAppend(t, store, eventstore.To(id, eventstore.NoStream, events("long.happened", 500)...))
+		wantVersions(t, result, map[eventstore.StreamID]eventstore.Version{id: 500})
+		list := readStream(t, store, id, eventstore.Range{})
+		if len(list) != 500 || string(list[499].Data) != "500" {
+			t.Errorf("got %d events, want 500 in order", len(list))
+		}
+	})
+
+	t.Run("longest names", func(t *testing.T) {
+		id := eventstore.NewStreamID(strings.Repeat("c", 255), strings.Repeat("i", 256))
+		e := event(strings.Repeat("t", 128), "")
+		e.Metadata.Tenant = strings.Repeat("t", 255)
+		mustAppend(t, store, eventstore.Write{Stream: id, Events: []eventstore.EventData{e}, PartitionKey: strings.Repeat("k", 512)})
+		mustAppend(t, store, eventstore.To(id, eventstore.AnyVersion, e))
+		wantLength(t, store, id, 2)
+		wantLogLength(t, store, eventstore.Filter{Categories: []string{id.Category}, Types: []string{e.Type}}, 2)
+	})
+
+	t.Run("a stream longer than any page", func(t *testing.T) {
+		id := newStream("pages")
+		const n = 2500
+		for at := 0; at < n; at += 500 {
+			mustAppend(t, store, eventstore.To(id, eventstore.Exactly(eventstore.Version(at)), events("pages.happened", 500)...))
+		}
+		for _, r := range []eventstore.Range{{}, {From: 2}, {Limit: n - 1}, {From: 3, To: n - 3}} {
+			want := versionsInRange(n, r)
+			got := readStream(t, store, id, r)
+			if len(got) != len(want) {
+				t.Fatalf("range %+v: got %d events, want %d", r, len(got), len(want))
+			}
+			for i, e := range got {
+				if e.Version != want[i] {
+					t.Fatalf("range %+v: got version %d at index %d, want %d", r, e.Version, i, want[i])
+				}
+			}
+		}
+		wantLogLength(t, store, eventstore.Filter{Categories: []string{"pages"}}, n)
+	})
+}
+
+// versionsInRange returns the versions that r selects from a stream of n events.
+func versionsInRange(n int, r eventstore.Range) []eventstore.Version {
+	var versions []eventstore.Version
+	for v := eventstore.Version(1); v <= eventstore.Version(n); v++ {
+		if v >= r.From && (r.To == 0 || v <= r.To) && (r.Limit == 0 || len(versions) < r.Limit) {
+			versions = append(versions, v)
+		}
+	}
+	return versions
 }

@@ -3,12 +3,18 @@ package apptest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
@@ -87,5 +93,60 @@ func WantError(t *testing.T, err error, parts ...string) {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("the error lacks %q: %v", part, err)
 		}
+	}
+}
+
+// ConnCount counts the connections made from one pool's settings.
+type ConnCount struct {
+	mu         sync.Mutex
+	open, peak int
+}
+
+// Add changes the count by n, and returns the current and the highest count.
+func (c *ConnCount) Add(n int) (open, peak int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.open += n
+	c.peak = max(c.peak, c.open)
+	return c.open, c.peak
+}
+
+// CountConns returns a new pool with the settings of pool, and a counter of the connections made from those settings.
+func CountConns(t *testing.T, pool *pgxpool.Pool) (*pgxpool.Pool, *ConnCount) {
+	cfg, c := pool.Config(), new(ConnCount)
+	cfg.MaxConnIdleTime = 2 * time.Second // longer than the polling intervals
+	cfg.AfterConnect = func(context.Context, *pgx.Conn) error { c.Add(1); return nil }
+	cfg.BeforeClose = func(*pgx.Conn) { c.Add(-1) }
+	return livetest.Connect(t, cfg), c
+}
+
+// Recorder is a fake publisher that counts messages by topic. Publish fails while Down is set.
+type Recorder struct {
+	Down   atomic.Bool
+	mu     sync.Mutex
+	topics map[string]int
+}
+
+func NewRecorder() *Recorder { return &Recorder{topics: map[string]int{}} }
+
+func (r *Recorder) Publish(topic string, messages ...*message.Message) error {
+	if r.Down.Load() {
+		return errors.New("connection refused")
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.topics[topic] += len(messages)
+	return nil
+}
+
+func (*Recorder) Close() error { return nil }
+
+// Want checks the number of messages that were published to each topic.
+func (r *Recorder) Want(t *testing.T, topics map[string]int) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !maps.Equal(r.topics, topics) {
+		t.Errorf("published %v, want %v", r.topics, topics)
 	}
 }

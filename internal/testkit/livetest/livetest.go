@@ -1,3 +1,7 @@
+// Package livetest provides helpers for tests of running workers. They start and stop workers, inspect logs and the
+// database, and run child processes that are killed or suspended at named crash points.
+//
+// Every wait is limited by [Timeout], which a passing test should never approach.
 package livetest
 
 import (
@@ -7,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"go.uber.org/goleak"
 )
 
 // Timeout limits every wait in this package.
@@ -85,3 +91,18 @@ func (l *LogBuffer) String() string {
 
 // Logger returns a logger that writes text to l.
 func (l *LogBuffer) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+
+// Goroutines returns a function that waits until all goroutines started after this call have ended. It ignores the reader
+// that pgx starts during a slow write, which stays until the connection is next used. The test must not be parallel.
+func Goroutines(t testing.TB) (wait func()) {
+	before := goleak.IgnoreCurrent()
+	reader := goleak.IgnoreAnyFunction("github.com/jackc/pgx/v5/pgconn/internal/bgreader.(*BGReader).bgRead")
+	return func() {
+		t.Helper()
+		var err error
+		Eventually(t, "new goroutines end", func() bool {
+			err = goleak.Find(before, reader)
+			return err == nil
+		}, func() string { return err.Error() })
+	}
+}
