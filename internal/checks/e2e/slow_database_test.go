@@ -101,7 +101,7 @@ func TestZeroWaitQueryOnASlowDatabase(t *testing.T) {
 		},
 	})
 	api.want(http.StatusOK, "current", "GET /view", "", "Prefer", "wait=0", commandhttp.TokenHeader, current.String())
-	api.want(http.StatusServiceUnavailable, "is behind", "GET /view", "", "Prefer", "wait=0", commandhttp.TokenHeader, missing.String())
+	api.want(http.StatusServiceUnavailable, "is out of date", "GET /view", "", "Prefer", "wait=0", commandhttp.TokenHeader, missing.String())
 }
 
 func TestAppWorksOnASlowDatabase(t *testing.T) {

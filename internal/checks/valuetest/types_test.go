@@ -101,7 +101,7 @@ func diff(want, got any) string {
 }
 
 // remedy matches the advice that every rejection must include.
-var remedy = regexp.MustCompile(`: (use|give|export|remove|call|convert|clone|store|replace|limit|leave|hold|return) `)
+var remedy = regexp.MustCompile(`: (use|give|export|remove|call|convert|clone|store|replace|limit|leave|hold|return|rename|name) `)
 
 // check stores v in every place and reads it back. The places in refused must reject v with an error that includes a
 // remedy. Every other place must return v unchanged, or the converted value that becomes lists for that place.
