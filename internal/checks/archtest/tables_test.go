@@ -60,7 +60,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",
-		reads: "consumers erasures events letters outbox parked projection_checks segments shapes store subject_keys subscribers",
+		reads: "consumers erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
 	},
 	"internal/ops/viewcheck": {
 		owns:  "projection_checks",
