@@ -105,17 +105,16 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 	own, _ := c.selectClaims(func(*claim) bool { return true })
 	var positions []int64
 	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
-	if err := c.sendBatch(c.work, c.conns.Background, func(b *pgx.Batch) {
-		b.Queue(c.expand(claimSQL), c.bus.Types(), c.name, own, free, c.cfg.Lease.Seconds()).Query(func(rows pgx.Rows) error {
-			var position int64
-			var token string
-			_, err := pgx.ForEachRow(rows, []any{&position, &token}, func() error {
-				positions, tokens[position] = append(positions, position), token
-				return nil
-			})
-			return err
+	read := func(rows pgx.Rows) error {
+		var position int64
+		var token string
+		_, err := pgx.ForEachRow(rows, []any{&position, &token}, func() error {
+			positions, tokens[position] = append(positions, position), token
+			return nil
 		})
-	}); err != nil || len(positions) == 0 {
+		return err
+	}
+	if err := c.query(c.work, c.conns.Background, read, claimSQL, c.bus.Types(), c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
 		return err
 	}
 	c.lastBusy = time.Now()
@@ -186,9 +185,7 @@ func (c *claimant) renew() {
 	}
 	var renewed []int64
 	expires := time.Now().Add(c.cfg.Lease)
-	if err := c.sendBatch(c.work, c.conns.Leases, func(b *pgx.Batch) {
-		b.Queue(c.expand(renewSQL), positions, tokens, c.cfg.Lease.Seconds()).Query(collectInto(&renewed, pgx.RowTo))
-	}); err != nil {
+	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), renewSQL, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
 		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
 		return
 	}
@@ -221,7 +218,7 @@ func (c *claimant) finish() error {
 	if err := pgx.BeginTxFunc(ctx, c.db, shortTxOptions(c.cfg.Lease), func(tx pgx.Tx) error {
 		fence, store := &pgx.Batch{}, &pgx.Batch{}
 		fence.Queue(indexPlansSQL)
-		fence.Queue(c.expand(completeSQL), positions, tokens).Query(collectInto(&deleted, pgx.RowTo))
+		fence.Queue(c.expand(completeSQL), positions, tokens).Query(collectInto(&deleted))
 		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
 			return err
 		}

@@ -33,8 +33,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	}
 	var now *time.Time
 	if d.cfg.Clock != nil {
-		at := d.cfg.Clock().UTC()
-		now = &at
+		now = new(d.cfg.Clock().UTC())
 	}
 	var pending *time.Time
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {

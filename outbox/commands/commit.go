@@ -133,8 +133,7 @@ func finishArgs(finished []*entry) []any {
 		deadlines[i] = deadlineOf(c)
 		accepted[i] = e.event.RecordedAt
 		if res.state != bus.OperationExpired && !e.began.IsZero() {
-			age := time.Since(e.began).Seconds()
-			ages[i] = &age
+			ages[i] = new(time.Since(e.began).Seconds())
 		}
 	}
 	return []any{ids, scopes, types, states, fractions, notes, codes, reasons, contentTypes, results, streams, versions, tokens, deadlines, accepted, ages}

@@ -86,7 +86,7 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 	}
 	if len(ids) > 0 {
 		var finished []uuid.UUID
-		if err := d.sendBatch(ctx, d.db, func(b *pgx.Batch) { b.Queue(d.expand(finishedSQL), ids).Query(collectInto(&finished, pgx.RowTo)) }); err != nil {
+		if err := d.query(ctx, d.db, collectInto(&finished), finishedSQL, ids); err != nil {
 			return nil, fmt.Errorf("commands: check for finished commands: %w", err)
 		}
 		entries = slices.DeleteFunc(entries, func(e *entry) bool { return slices.Contains(finished, e.event.ID) })
@@ -96,12 +96,10 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 
 // readCommands runs a query that selects commandColumns.
 func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) (events []eventstore.RecordedEvent, err error) {
-	err = d.sendBatch(ctx, d.db, func(b *pgx.Batch) {
-		b.Queue(d.expand(sql), args...).Query(func(rows pgx.Rows) (err error) {
-			events, _, err = eventrows.Collect(rows, 0)
-			return err
-		})
-	})
+	err = d.query(ctx, d.db, func(rows pgx.Rows) (err error) {
+		events, _, err = eventrows.Collect(rows, 0)
+		return err
+	}, sql, args...)
 	if err != nil {
 		return nil, fmt.Errorf("commands: read the outbox: %w", err)
 	}

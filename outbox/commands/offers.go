@@ -45,7 +45,7 @@ func (l *leader) adoptOffers() (err error) {
 			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {
 				b.Queue(l.expand(withdrawAllSQL), l.term.Epoch())
-				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(collectInto(&l.adopted, pgx.RowTo))
+				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(collectInto(&l.adopted))
 			}
 		})
 	}
@@ -79,9 +79,7 @@ func (l *leader) takeNext() *entry {
 func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, error) {
 	if e.offer.stored {
 		var withdrawn []int64
-		if err := l.sendBatch(ctx, l.db, func(b *pgx.Batch) {
-			b.Queue(l.expand(withdrawSQL), l.term.Epoch(), e.position()).Query(collectInto(&withdrawn, pgx.RowTo))
-		}); err != nil {
+		if err := l.query(ctx, l.db, collectInto(&withdrawn), withdrawSQL, l.term.Epoch(), e.position()); err != nil {
 			return result{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
 		}
 		if len(withdrawn) == 0 {
@@ -162,14 +160,12 @@ func (l *leader) pollOffers() error {
 		return nil
 	}
 	states := make(map[int64]string, len(ids))
-	if err := l.sendBatch(l.work, l.db, func(b *pgx.Batch) {
-		b.Queue(l.expand(offerStatesSQL), positions, ids).Query(func(rows pgx.Rows) error {
-			var position int64
-			var state string
-			_, err := pgx.ForEachRow(rows, []any{&position, &state}, func() error { states[position] = state; return nil })
-			return err
-		})
-	}); err != nil {
+	if err := l.query(l.work, l.db, func(rows pgx.Rows) error {
+		var position int64
+		var state string
+		_, err := pgx.ForEachRow(rows, []any{&position, &state}, func() error { states[position] = state; return nil })
+		return err
+	}, offerStatesSQL, positions, ids); err != nil {
 		return fmt.Errorf("commands: poll the offers: %w", err)
 	}
 	l.mu.Lock()

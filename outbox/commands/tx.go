@@ -44,10 +44,15 @@ func (d *Dispatcher) sendBatch(ctx context.Context, db *pgxpool.Pool, queue func
 
 func (d *Dispatcher) expand(sql string) string { return pgsql.Expand(sql, d.schema) }
 
-// collectInto returns a callback that collects the rows of a queued statement in all.
-func collectInto[T any](all *[]T, scan pgx.RowToFunc[T]) func(pgx.Rows) error {
+// query runs one statement with sendBatch, and passes its rows to read.
+func (d *Dispatcher) query(ctx context.Context, db *pgxpool.Pool, read func(pgx.Rows) error, sql string, args ...any) error {
+	return d.sendBatch(ctx, db, func(b *pgx.Batch) { b.Queue(d.expand(sql), args...).Query(read) })
+}
+
+// collectInto returns a callback that collects the only column of a query in all.
+func collectInto[T any](all *[]T) func(pgx.Rows) error {
 	return func(rows pgx.Rows) (err error) {
-		*all, err = pgx.CollectRows(rows, scan)
+		*all, err = pgx.CollectRows(rows, pgx.RowTo[T])
 		return err
 	}
 }
