@@ -95,15 +95,8 @@ func (e *encoder) encodeDiscarded(m eventstore.OutboxMessage, previous eventstor
 }
 
 func (e *encoder) encodeMarker(m eventstore.OutboxMessage, previous eventstore.Position, label string) *message.Message {
-	h := make(message.Metadata, 12)
-	h[HeaderKind] = string(KindSkip)
-	e.setChainHeaders(h, m.Topic, m.Partition, m.Position, previous)
-	id := e.deriveID(h, m.Topic, label)
-	h[HeaderID] = id
-	h[HeaderType] = skipType
-	h[HeaderPartitionKey] = escape(partitionKeyOf(m))
-	msg := message.NewMessage(id, nil)
-	msg.Metadata = h
+	msg := e.encodeControl(KindSkip, skipType, m.Topic, m.Partition, m.Position, previous, label)
+	msg.Metadata[HeaderPartitionKey] = escape(partitionKeyOf(m))
 	return msg
 }
 
@@ -117,21 +110,19 @@ func partitionKeyOf(m eventstore.OutboxMessage) string {
 
 // encodeHead returns a head message, which states that the topic and partition have no message in (previous, position].
 func (e *encoder) encodeHead(topic string, partition int, position, previous eventstore.Position) *message.Message {
-	h := make(message.Metadata, 10)
-	h[HeaderKind] = string(KindHead)
-	e.setChainHeaders(h, topic, partition, position, previous)
-	id := e.deriveID(h, topic)
-	h[HeaderID] = id
-	h[HeaderType] = headType
-	msg := message.NewMessage(id, nil)
-	msg.Metadata = h
-	return msg
+	return e.encodeControl(KindHead, headType, topic, partition, position, previous)
 }
 
-// deriveID returns the ID of a head or marker. The ID is a hash, so it is the same when the message is sent again.
-func (e *encoder) deriveID(h message.Metadata, topic string, label ...string) string {
+// encodeControl returns a head or marker. Its ID is a hash, so it is the same when the message is sent again.
+func (e *encoder) encodeControl(kind Kind, typ, topic string, partition int, position, previous eventstore.Position, label ...string) *message.Message {
+	h := make(message.Metadata, 12)
+	e.setChainHeaders(h, topic, partition, position, previous)
 	name := strings.Join(append([]string{topic, h[HeaderPartition], h[HeaderPosition]}, label...), "\x00")
-	return uuid.NewSHA1(e.epoch, []byte(name)).String()
+	h[HeaderKind], h[HeaderType] = string(kind), typ
+	h[HeaderID] = uuid.NewSHA1(e.epoch, []byte(name)).String()
+	msg := message.NewMessage(h[HeaderID], nil)
+	msg.Metadata = h
+	return msg
 }
 
 // setChainHeaders sets the headers that all kinds of messages have.

@@ -79,8 +79,10 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 		}}
 	}
 	cols, err := prepare(service.TelemetryOf(ctx, tx, string(s)).Inject(ctx), messages)
-	if err != nil {
-		return wrapEnqueue(err)
+	if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok {
+		return &enqueueError{invalid}
+	} else if err != nil {
+		return fmt.Errorf("outbox: enqueue: %w", err)
 	}
 	if s == "" {
 		s = DefaultSchema

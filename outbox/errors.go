@@ -73,14 +73,6 @@ func (e *enqueueError) Error() string {
 
 func (e *enqueueError) Unwrap() error { return e.InvalidError }
 
-// wrapEnqueue adds the prefix of Enqueue to err.
-func wrapEnqueue(err error) error {
-	if invalid, ok := errors.AsType[*eventstore.InvalidError](err); ok {
-		return &enqueueError{invalid}
-	}
-	return fmt.Errorf("outbox: enqueue: %w", err)
-}
-
 // NotInstalledError reports that the outbox tables are missing. Migrate the store.
 type NotInstalledError struct {
 	// Schema is the PostgreSQL schema that was searched.

@@ -105,47 +105,44 @@ func (r *receiver) accept(ctx context.Context, msg *message.Message) (item, bool
 	switch {
 	case err != nil:
 		r.reject("cannot be decoded", err)
-		return item{}, false
 	case got.Topic != r.sub.cfg.Topic:
 		r.reject("belongs to another topic", fmt.Errorf("its topic header is %q", got.Topic))
-		return item{}, false
 	case got.Epoch != r.sub.rows.Epoch():
 		return r.checkEpoch(ctx, got.Epoch)
 	case got.Partition < 0 || got.Partition >= r.sub.rows.Partitions():
 		r.reject("has an invalid partition", fmt.Errorf("partition %d of %d", got.Partition, r.sub.rows.Partitions()))
-		return item{}, false
+	default:
+		return item{Received: got}, true
 	}
-	return item{Received: got}, true
+	return item{}, false
 }
 
 // checkEpoch handles a message whose epoch is not the one the store was opened with. A message of an ended epoch is
 // skipped, because a restore undid that history. An unknown epoch, or a change of the store's epoch, yields an item
 // that stops all consumers.
 func (r *receiver) checkEpoch(ctx context.Context, epoch uuid.UUID) (item, bool) {
-	if slices.Contains(r.endedEpochs, epoch) {
-		r.reject("belongs to an earlier epoch", fmt.Errorf("epoch %s", epoch))
-		return item{}, false
+	if !slices.Contains(r.endedEpochs, epoch) {
+		current, earlier, err := r.sub.rows.Epochs(ctx)
+		if err != nil { // skipping is safe: gaps are filled from the outbox
+			r.reject("belongs to another epoch", err)
+			return item{}, false
+		}
+		r.endedEpochs = earlier
+		switch {
+		case current != r.sub.rows.Epoch():
+			return item{err: &eventstore.HistoryError{
+				Reason: fmt.Sprintf("the store's epoch has changed from %s to %s", r.sub.rows.Epoch(), current),
+				Remedy: "restart the program, and rebuild the consumers that are ahead of the log",
+			}}, true
+		case !slices.Contains(earlier, epoch):
+			return item{err: &eventstore.HistoryError{
+				Reason: fmt.Sprintf("topic %q carries a message of epoch %s, but the store's epoch is %s", r.sub.cfg.Topic, epoch, current),
+				Remedy: "find out which store publishes on this topic, or whether this database was restored without `daybook epoch new`",
+			}}, true
+		}
 	}
-	current, earlier, err := r.sub.rows.Epochs(ctx)
-	if err != nil { // skipping is safe: gaps are filled from the outbox
-		r.reject("belongs to another epoch", err)
-		return item{}, false
-	}
-	r.endedEpochs = earlier
-	switch {
-	case current != r.sub.rows.Epoch():
-		return item{err: &eventstore.HistoryError{
-			Reason: fmt.Sprintf("the store's epoch has changed from %s to %s", r.sub.rows.Epoch(), current),
-			Remedy: "restart the program, and rebuild the consumers that are ahead of the log",
-		}}, true
-	case slices.Contains(r.endedEpochs, epoch):
-		r.reject("belongs to an earlier epoch", fmt.Errorf("epoch %s", epoch))
-		return item{}, false
-	}
-	return item{err: &eventstore.HistoryError{
-		Reason: fmt.Sprintf("topic %q carries a message of epoch %s, but the store's epoch is %s", r.sub.cfg.Topic, epoch, current),
-		Remedy: "find out which store publishes on this topic, or whether this database was restored without `daybook epoch new`",
-	}}, true
+	r.reject("belongs to an earlier epoch", fmt.Errorf("epoch %s", epoch))
+	return item{}, false
 }
 
 func (r *receiver) reject(problem string, err error) {

@@ -171,13 +171,6 @@ func (r *Relay) Run(ctx context.Context) error {
 	})
 }
 
-// clearOutage resets the outage state without logging a recovery.
-func (s *segment) clearOutage() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.outageErr = nil
-}
-
 // register creates the relay's consumer and segment rows if they do not exist.
 func (r *Relay) register(ctx context.Context, db *pgxpool.Pool) error {
 	if err := r.checkInstalled(ctx, db); err != nil {

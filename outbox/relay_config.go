@@ -138,9 +138,7 @@ func (c Config) withDefaults() Config {
 	c.Retention = cmp.Or(c.Retention, defaultRetention)
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultCleanEvery)
 	c.commitEvery = cmp.Or(c.commitEvery, defaultCommitEvery)
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.slowCall = cmp.Or(c.slowCall, defaultSlowCall)
 	if c.Observer == nil {
 		c.Observer = eventstore.NopObserver{}

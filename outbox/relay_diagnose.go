@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -171,12 +172,9 @@ func (l *publishLoop) probeHead(topic string, partition int) (head job, ok bool)
 
 // firstOfChain reports whether job i is the first unpublished job of its topic and partition.
 func (l *publishLoop) firstOfChain(q *publishQueue, i int) bool {
-	for _, o := range q.jobs[q.next:i] {
-		if !o.done && o.topic == q.jobs[i].topic && o.partition == q.jobs[i].partition {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(q.jobs[q.next:i], func(o job) bool {
+		return !o.done && o.topic == q.jobs[i].topic && o.partition == q.jobs[i].partition
+	})
 }
 
 // chainExtent returns the position up to which a chain is published, and the position of its last published message. No

@@ -80,12 +80,6 @@ func (l *publishLoop) yieldToRedrive() error {
 	return errors.New("outbox: blocked partition keys have reached Config.MaxParked: restarting the segment to run redrives first")
 }
 
-// endOutage records that the broker is available.
-func (l *publishLoop) endOutage() {
-	l.outage.Reset()
-	l.recordRecovery()
-}
-
 // cannotBlock reports whether the limit of blocked keys prevents blocking a rejected job. A key that is already blocked
 // does not count again.
 func (l *publishLoop) cannotBlock(j *job) bool {

@@ -106,12 +106,18 @@ func (s *segment) recordOutage(err *PublishError) {
 	}
 }
 
-func (s *segment) recordRecovery() {
-	s.mu.Lock()
-	was, since := s.outageErr, s.outageSince
-	s.outageErr = nil
-	s.mu.Unlock()
-	if was != nil {
-		s.log.Info("relay no longer waits for the broker", "attempts", was.Attempt, "waited", time.Since(since))
+// endOutage records that the broker is available, and logs the end of an outage.
+func (l *publishLoop) endOutage() {
+	l.outage.Reset()
+	if was, since := l.clearOutage(); was != nil {
+		l.log.Info("relay no longer waits for the broker", "attempts", was.Attempt, "waited", time.Since(since))
 	}
+}
+
+// clearOutage resets the outage state. It returns the latest error, or nil if there was no outage.
+func (s *segment) clearOutage() (was *PublishError, since time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	was, s.outageErr = s.outageErr, nil
+	return was, s.outageSince
 }

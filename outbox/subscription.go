@@ -143,9 +143,7 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	}
 	cfg.Buffer = cmp.Or(cfg.Buffer, defaultBuffer)
 	cfg.Silence = cmp.Or(cfg.Silence, defaultSilence)
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
 	component := fmt.Sprintf("subscription %s of %s", cfg.Group, cfg.Topic)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -90,8 +89,14 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 	s.mu.Lock()
 	pools := slices.Collect(maps.Values(s.pools))
 	s.mu.Unlock()
+	sql := pgsql.Expand(relayProgressSQL, s.rows.Schema())
 	for _, db := range pools {
-		progress, err := s.queryRelayProgress(ctx, db)
+		rows, _ := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
+		progress, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (partitionProgress, error) {
+			var tail, through int64
+			err := row.Scan(&tail, &through)
+			return partitionProgress{eventstore.PositionAt(tail), eventstore.PositionAt(through)}, err
+		})
 		if err != nil {
 			continue
 		}
@@ -101,16 +106,6 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 		return progress
 	}
 	return nil
-}
-
-func (s *Subscription) queryRelayProgress(ctx context.Context, db *pgxpool.Pool) (relayProgress, error) {
-	sql := pgsql.Expand(relayProgressSQL, s.rows.Schema())
-	rows, _ := db.Query(ctx, sql, relayName, relayVersion, s.cfg.Topic, s.rows.Epoch().String())
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (partitionProgress, error) {
-		var tail, through int64
-		err := row.Scan(&tail, &through)
-		return partitionProgress{eventstore.PositionAt(tail), eventstore.PositionAt(through)}, err
-	})
 }
 
 // A relay commits its checkpoint and its tails in one transaction, so one statement sees a consistent pair.
