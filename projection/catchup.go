@@ -2,6 +2,7 @@ package projection
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -25,12 +26,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 	if token.IsZero() || len(r.defined) == 0 {
 		return nil
 	}
-	var until eventstore.Position
-	for _, m := range token.Marks() {
-		if m.Position.After(until) {
-			until = m.Position
-		}
-	}
+	until := slices.MaxFunc(token.Marks(), func(a, b eventstore.Mark) int { return a.Position.Compare(b.Position) }).Position
 	bounded := &Runner{pool: r.pool, source: consumer.UpTo(r.source, until), cfg: r.cfg, defined: r.defined, bounded: true}
 	refs := make([]Named, len(r.defined))
 	for i, d := range r.defined {

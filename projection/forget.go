@@ -79,15 +79,15 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 
 // runTapped wraps runAll to support erasures. It keeps erased values from colliding in unique indexes, and records
 // which read models the handlers read.
-func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx, reads *handlertx.Reads) error {
+func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx) error {
 	tap := handlertx.NewTap(tx)
 	if err := p.runDistinct(ctx, tap); err != nil {
 		return err
 	}
 	if p.h.guard == nil || p.h.inline {
-		return reads.Record(ctx, tap, tx)
+		return p.h.reads.Record(ctx, tap, tx)
 	}
-	return reads.Record(ctx, tap, p.h.guard.Pool)
+	return p.h.reads.Record(ctx, tap, p.h.guard.Pool)
 }
 
 // runDistinct runs the handlers. If erased values violate a constraint, it runs them again and gives each erased event

@@ -212,7 +212,7 @@ func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err e
 			defer func() { err = cmp.Or(err, restore()) }()
 		}
 	}
-	if err = p.runTapped(ctx, tx, p.h.reads); p.h.guard != nil {
+	if err = p.runTapped(ctx, tx); p.h.guard != nil {
 		err = p.h.guard.Check(ctx, tx, err)
 	}
 	return err

@@ -92,16 +92,6 @@ func requireInHook(active versions.Build, defined []*definition) error {
 		"keep its definition in Install and Inline until the switch, or run daybook projection switch", active.Version)
 }
 
-// maintainInline advances an inline view for about a second, or until it has caught up.
-func (d *definition) maintainInline(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
-	for start := time.Now(); time.Since(start) < time.Second; {
-		if more, err := d.advanceInline(ctx, pool, b.Ref); err != nil || !more {
-			return err
-		}
-	}
-	return nil
-}
-
 // advanceInline runs one step of an inline view's build in a transaction: it starts queuing new events, or folds one
 // batch of past or queued events. It reports whether work remains.
 func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) (more bool, err error) {

@@ -236,9 +236,6 @@ SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> '
 // created indexes, which a switch copies. Undeclared expression indexes are created only on an empty table, because
 // building an index blocks writes.
 func (d *definition) ensureIndexes(ctx context.Context, tx pgx.Tx) error {
-	if d.table == nil {
-		return nil
-	}
 	lists, extra, err := d.table.IndexColumns(d.indexes)
 	if err != nil {
 		return err

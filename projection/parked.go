@@ -142,10 +142,8 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 	case found == nil:
 		return draining, nil
 	}
-	err = queryByIndex(ctx, db, func(rows pgx.Rows) error { // no row if the dead letter was closed meanwhile
-		_, err := pgx.ForEachRow(rows, []any{&found.Letter}, func() error { return nil })
-		return err
-	}, pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
+	// There is no row if the dead letter was closed meanwhile.
+	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}

@@ -44,6 +44,14 @@ func query(ctx context.Context, db Querier, read func(pgx.Rows) error, sql strin
 	return rows.Err()
 }
 
+// scanInto returns a callback that scans the only row of a query into targets. Without a row, they keep their values.
+func scanInto(targets ...any) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, targets, func() error { return nil })
+		return err
+	}
+}
+
 // guardSQL saves enable_seqscan and turns it off for the transaction. unguardSQL restores the saved value.
 const (
 	guardSQL   = `SELECT set_config('daybook.seqscan', current_setting('enable_seqscan'), true), set_config('enable_seqscan', 'off', true)`

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -94,10 +95,16 @@ func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) e
 	return err
 }
 
-// maintain does the work on a build that no worker does: it advances an inline view or prepares a shadow.
+// maintain does the work on a build that no worker does. It advances an inline view for up to about a second, or
+// prepares a shadow.
 func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	if d.inline {
-		return d.maintainInline(ctx, pool, b)
+		for start := time.Now(); time.Since(start) < time.Second; {
+			if more, err := d.advanceInline(ctx, pool, b.Ref); err != nil || !more {
+				return err
+			}
+		}
+		return nil
 	}
 	if b.Prepared {
 		return nil

@@ -107,10 +107,8 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 	}
 	var canReadStore, canReadTable, canReadView bool
 	var published int
-	err = query(ctx, r.db, func(rows pgx.Rows) error {
-		_, err := pgx.ForEachRow(rows, []any{&canReadStore, &canReadTable, &canReadView, &published}, func() error { return nil })
-		return err
-	}, accessSQL, r.ref.Store, r.own.Quoted, pgsql.Quote(r.own.Schema, r.ref.Name))
+	err = query(ctx, r.db, scanInto(&canReadStore, &canReadTable, &canReadView, &published),
+		accessSQL, r.ref.Store, r.own.Quoted, pgsql.Quote(r.own.Schema, r.ref.Name))
 	switch {
 	case err != nil:
 		return false, err

@@ -167,7 +167,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	var builds []versions.Build
 	setup := func(ctx context.Context, db *pgxpool.Pool) (err error) {
 		if err = r.prepare(ctx, db); err == nil {
-			builds, err = r.poll(ctx, db)
+			builds, err = versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 		}
 		return err
 	}
@@ -193,10 +193,6 @@ func (r *Runner) refs() (refs []registry.Ref) {
 		refs = append(refs, registry.Ref(d.ref))
 	}
 	return refs
-}
-
-func (r *Runner) poll(ctx context.Context, db *pgxpool.Pool) ([]versions.Build, error) {
-	return versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 }
 
 // definitionOf returns the definition that b is built from, or nil if this runner lacks it.

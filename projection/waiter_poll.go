@@ -127,12 +127,8 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 // checkHead returns an error if the log does not reach the token's position. The query is planned with its argument, so
 // that it reads only the newest table partitions.
 func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
-	rows, err := db.Query(ctx, pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want)
-	if err != nil {
-		return fmt.Errorf("projection: wait: %w", err)
-	}
-	exists, err := pgx.CollectExactlyOneRow(rows, pgx.RowTo[bool])
-	if err != nil {
+	var exists bool
+	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want); err != nil {
 		return fmt.Errorf("projection: wait: %w", err)
 	}
 	if !exists {

@@ -93,12 +93,7 @@ func (t *Table) At(schema, name string) *Table {
 // TableName returns the name of the table, or of the schema, that holds one version of a projection.
 func TableName(name string, version int) string { return fmt.Sprintf("%s_v%d", name, version) }
 
-func typeName(t reflect.Type) string {
-	if t.Name() == "" {
-		return t.String()
-	}
-	return t.Name()
-}
+func typeName(t reflect.Type) string { return cmp.Or(t.Name(), t.String()) }
 
 // build sets the fingerprint and the SQL statements. The fingerprint is stored in the database, so its format must not
 // change.
