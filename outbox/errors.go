@@ -22,12 +22,16 @@ type PublishError struct {
 	// Attempt counts from 1.
 	Attempt int
 	Err     error
+
+	marker bool // a skip marker failed
 }
 
 // Error names the message and the cause.
 func (e *PublishError) Error() string {
 	subject := "message " + e.ID.String()
-	if e.ID == uuid.Nil {
+	if e.marker {
+		subject = "skip marker"
+	} else if e.ID == uuid.Nil {
 		subject = "head"
 	}
 	return fmt.Sprintf("outbox: publish %s on topic %q at position %s (partition %d, attempt %d): %v",

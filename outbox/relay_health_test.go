@@ -118,3 +118,27 @@ func TestShutdownErrorOfARelay(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestPublishErrorNamesItsSubject(t *testing.T) {
+	t.Parallel()
+	m := typicalEvent()
+	broker := &recordingBroker{before: func(string, Received) error { return errors.New("rejected") }}
+	for _, c := range []struct {
+		job  job
+		want string
+	}{
+		{job{}, "head"},
+		{job{message: &m}, "message " + m.ID.String()},
+		{job{message: &m, as: asRedriven}, "message " + m.ID.String()},
+		{job{message: &m, as: asSkip}, "skip marker"},
+		{job{message: &m, as: asDiscarded}, "skip marker"},
+	} {
+		queues := newQueueSet(1, newEncoder(testEpoch, "daybook"), broker)
+		c.job.topic, c.job.position = m.Topic, m.Position
+		queues.add(c.job)
+		_, _, err := queues.publishRound(t.Context())
+		if want := "outbox: publish " + c.want + " on topic"; err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("got %v, want prefix %q", err, want)
+		}
+	}
+}
