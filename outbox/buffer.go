@@ -9,7 +9,6 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
-// errBufferClosed is returned to the writers and readers of a closed buffer.
 var errBufferClosed = errors.New("outbox: buffer closed")
 
 // buffer is a ring buffer that delivers every entry, in order, to each of its readers. Its size is limited by its
@@ -45,7 +44,6 @@ func newItemBuffer(capacity int) *buffer[item] {
 	return b
 }
 
-// at returns the slot of entry n.
 func (b *buffer[T]) at(n uint64) *T { return &b.ring[n%uint64(len(b.ring))] }
 
 // put adds an entry, waiting while the buffer is full. If ctx ends or the buffer is closed first, it returns an error

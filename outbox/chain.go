@@ -2,7 +2,6 @@ package outbox
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// verdict is the result of checkChain.
 type verdict int
 
 const (

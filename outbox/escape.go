@@ -19,7 +19,6 @@ func escape(text string) string {
 	return text
 }
 
-// escapeName percent-encodes a header name.
 func escapeName(name string) string { return escapeWhere(name, needsNameEscape) }
 
 func escapeWhere(text string, mustEscape func(byte) bool) string {

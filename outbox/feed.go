@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
-// feed delivers a subscription's messages to one consumer, in order. It has three modes:
+// feed is the [consumer.Feed] that delivers a subscription's messages to one consumer, in order. It has three modes:
 //
 //   - While the consumer is far behind, it catches up by reading the topic from the store.
 //   - When a partition has a gap, it reads the missing messages from the outbox.
@@ -62,7 +62,6 @@ func (s *Subscription) follow(ctx context.Context, follower consumer.Follower) *
 	return f
 }
 
-// Close implements [consumer.Feed].
 func (f *feed) Close() {
 	if f.catchUpFeed != nil {
 		f.catchUpFeed.Close()
@@ -70,7 +69,6 @@ func (f *feed) Close() {
 	f.sub.detach(f.reader)
 }
 
-// Next implements [consumer.Feed].
 func (f *feed) Next(ctx context.Context, until time.Time) (consumer.Batch, error) {
 	if f.advancedAt.IsZero() { // first call: catch up from the consumer's checkpoint
 		if err := f.pollStore(ctx); err != nil {

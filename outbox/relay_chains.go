@@ -63,7 +63,6 @@ func (c *chains) at(topic string, partition int) *chainState {
 	return s
 }
 
-// restore sets the tail of a chain to its stored value.
 func (c *chains) restore(topic string, partition int, tail eventstore.Position) {
 	s := c.at(topic, partition)
 	s.tail, s.announced, s.needsHead = tail, tail, true
@@ -113,7 +112,6 @@ func (c *chains) dirtyTails() tailRows {
 	return t
 }
 
-// markCommitted marks all chains as clean.
 func (c *chains) markCommitted() {
 	for _, s := range c.dirty {
 		s.dirty = false

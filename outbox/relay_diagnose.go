@@ -129,8 +129,8 @@ func (l *publishLoop) probe(q *publishQueue, j job) bool {
 	return l.queues.send(q, p) == nil
 }
 
-// acceptsOtherTopics reports whether the broker accepts messages on a topic other than j's. Unless it has done so since
-// began, the method publishes a queued job of another topic out of turn, or else a head.
+// acceptsOtherTopics reports whether the broker accepts messages on a topic other than j's. If the broker has accepted
+// none since began, the method publishes a queued job of another topic out of turn, or else a head.
 func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time) bool {
 	if l.accepted.otherTopicSince(j.topic, began) {
 		return true

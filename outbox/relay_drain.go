@@ -19,7 +19,7 @@ const (
 	firstLookback = 256
 )
 
-// Drain implements [parking.Deliverer]. It publishes each queued message as redriven.
+// Drain publishes a page of the key's queued messages as redriven, and releases the key if none remain.
 func (l *publishLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Failure, error) {
 	previous, err := l.publishDiscards(key)
 	if errors.Is(err, parking.ErrPostpone) {

@@ -36,7 +36,6 @@ func newHeadSchedule(now time.Time, c *chains, cfg Config, partitions int, throu
 	return h
 }
 
-// follow sets the topics that get heads.
 func (h *headSchedule) follow(now time.Time, topics []string) {
 	if h.chains.follow(topics) && h.every > 0 {
 		h.roundThrough = eventstore.Position{}

@@ -20,7 +20,7 @@ import (
 const refreshEvery = time.Second
 
 // publishLoop publishes one segment for one lease term. It runs on one goroutine, while another prefetches the next
-// page.
+// page. It implements [parking.Deliverer] for the retries of blocked keys.
 type publishLoop struct {
 	*segment
 	first, last int // the segment's partitions

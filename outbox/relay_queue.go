@@ -82,12 +82,10 @@ func newQueueSet(n int, e *encoder, publisher message.Publisher) *queueSet {
 	return s
 }
 
-// forPartition returns the queue of a partition.
 func (s *queueSet) forPartition(partition int) *publishQueue {
 	return s.all[uint(partition)%uint(len(s.all))]
 }
 
-// add appends a job to the queue of its partition.
 func (s *queueSet) add(j job) {
 	q := s.forPartition(j.partition)
 	q.jobs = append(q.jobs, j)
@@ -106,7 +104,6 @@ func (s *queueSet) oldestCall() (oldest publishCall, ok bool) {
 	return oldest, ok
 }
 
-// clear empties all queues.
 func (s *queueSet) clear() {
 	for _, q := range s.all {
 		clear(q.jobs) // release the messages

@@ -40,7 +40,6 @@ func (l *publishLoop) retryBlocked() (progress bool, err error) {
 	return ran && err == nil && !l.outage.Active(), err
 }
 
-// Deliver implements [parking.Deliverer].
 func (l *publishLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	m := &eventstore.OutboxMessage{RecordedEvent: a.DeadLetter.Message, Topic: a.Key.Topic}
 	// After an operator's action, Key.Previous may be earlier than the predecessor.
@@ -54,13 +53,11 @@ func (l *publishLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	return nil, l.CommitChanges(a.Success)
 }
 
-// CommitChanges implements [parking.Deliverer].
 func (l *publishLoop) CommitChanges(c *parking.Changes) error {
 	l.changes = c
 	return l.commit()
 }
 
-// ReportFailure implements [parking.Deliverer].
 func (l *publishLoop) ReportFailure(f parking.Failure, attempt int) { l.term.ReportFailure(f, attempt) }
 
 // logRelease logs the release of a key if it is the last blocked one.

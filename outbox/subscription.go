@@ -95,7 +95,6 @@ type Subscription struct {
 	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
 }
 
-// counts holds the counters behind [Stats].
 type counts struct{ received, repeated, filled, overruns, refused, silences atomic.Int64 }
 
 // Stats holds the counters of a [Subscription] since its creation, summed over its consumers.

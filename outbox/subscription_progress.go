@@ -70,7 +70,8 @@ func (r *receiver) watchRelay(ctx context.Context) {
 	}
 }
 
-// nextHead waits until the log may have moved and returns a position it has reached. After a failure it backs off and returns after.
+// nextHead waits until the log may have moved, and returns a position that the log has reached. If a query fails, it
+// backs off and returns the position that it was given.
 func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) eventstore.Position {
 	if s.rows.Wait(ctx, after) == nil {
 		// Unlike SafeHead, ReadPage rearms Wait. The partition does not exist, so no payload is read.
@@ -108,7 +109,7 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 	return nil
 }
 
-// A relay commits its checkpoint and its tails in one transaction, so one statement sees a consistent pair.
+// relayProgressSQL sees a consistent checkpoint and tails, because a relay commits them in one transaction.
 const relayProgressSQL = `
 SELECT coalesce(t.position, 0), g.floor
   FROM {schema}.segments g CROSS JOIN generate_series(g.first_partition, g.last_partition) AS p(n)

@@ -75,7 +75,7 @@ func notifyWatchers(entries ...*entry) {
 	watchers.notify(ids)
 }
 
-// collectReplies sets b.replies from the rows that finishSQL returns.
+// collectReplies sets p.replies from the rows that finishSQL returns.
 func (p *commitPlan) collectReplies(rows pgx.Rows) error {
 	var id uuid.UUID
 	p.replies = nil

@@ -85,7 +85,6 @@ func (c Config) leaseConfig() lease.Config {
 	return lease.Config{Lease: c.Lease, BatchSize: c.BatchSize, Logger: c.Logger, Observer: c.Observer, Probe: c.probe}
 }
 
-// validate returns the errors of all invalid fields, joined.
 func (c Config) validate() error {
 	var f service.ConfigErrors
 	f.Add(c.leaseConfig().Validate())

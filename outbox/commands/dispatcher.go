@@ -34,10 +34,9 @@ const (
 // holds the lease orders the commands. When its workers are busy, or it lacks a handler, it offers commands to the
 // others. Their sources may differ, because they all act as the store's consumer "commands".
 //
-// Commands of one target run in the order in which they were sent. Commands without a target run on any free worker. A
-// result and its reply are committed in one transaction, and the checkpoint never passes an unfinished command. If a
-// process dies before the commit, the command runs again, and its idempotency key returns the first outcome. The key is
-// the command's ID unless the sender set one. No transaction of the dispatcher waits for a handler.
+// The package documentation lists the guarantees. The checkpoint never passes an unfinished command, and no transaction
+// of the dispatcher waits for a handler. Commands without a target run on any free worker. A command's idempotency key
+// is its ID unless the sender set one.
 //
 // A Dispatcher is safe for concurrent use, but only one call of Run may be active.
 //

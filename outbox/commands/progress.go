@@ -55,14 +55,12 @@ func (p *progress) markChanged() {
 	p.changed = true
 }
 
-// last returns the latest values.
 func (p *progress) last() (fraction float64, note string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.fraction, p.note
 }
 
-// progressReport is the progress of a running command.
 type progressReport struct {
 	*entry
 	fraction float64

@@ -58,7 +58,6 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	return q, nil
 }
 
-// operationNamespace is the UUID namespace of OperationID.
 var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
 
 // OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
@@ -143,8 +142,8 @@ func deadlineOf(c bus.Command) *time.Time {
 	return &c.Deadline
 }
 
-// request returns the keyed hash of the command's content. The key prevents readers of the table from guessing the
-// content.
+// request returns the command's content for hashing. The hash is keyed with the store's secret, so that readers of the
+// table cannot guess the content.
 func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
 	secret := q.secret.Load()
 	if secret == nil {

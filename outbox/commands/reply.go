@@ -60,7 +60,6 @@ func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err er
 	return command, r, nil
 }
 
-// encodeReply returns the reply message for a finished command.
 func encodeReply(e *entry) (outbox.Message, error) {
 	res, c := e.result, e.command
 	data, err := eventstore.Msgpack.Marshal(Reply{

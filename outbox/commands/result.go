@@ -64,7 +64,6 @@ const (
 	maxResult = 1 << 20
 )
 
-// result describes how a command finished.
 type result struct {
 	state        bus.OperationState
 	code, reason string

@@ -39,7 +39,6 @@ func WasCarriedOut(ctx context.Context) (done, known bool) {
 // middleware lie between the dispatcher and the user's handler.
 type undoStatusKey struct{}
 
-// undoStatus holds the results of WasCarriedOut.
 type undoStatus struct{ done, known bool }
 
 // sagaRow is a command's row in saga_commands.

@@ -41,7 +41,6 @@ func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (r
 	return res, nil
 }
 
-// settlement is the result of settle.
 type settlement struct {
 	result result
 	ok     bool  // result is valid
