@@ -15,26 +15,22 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
-// extended is a projection with its own applier. It is installed and switched like a [Projection] with Tables.
-// A rebuild copies its empty tables instead of running Setup.
+// extended is a [Definition] with its own applier. It is installed and switched like a [Projection] with Tables. A
+// rebuild copies its empty tables instead of running Setup.
 type extended struct{ spec extension.Spec }
 
 // NewExtension returns a [Definition] that applies events with the functions of spec. It exists for package window.
 // Applications define a [View] or a [Projection].
 func NewExtension(spec extension.Spec) *extended { return &extended{spec} }
 
-// ConsumerRef implements [Named].
 func (x *extended) ConsumerRef() consumer.Ref {
 	return refFor(x.spec.StoreSchema, x.spec.Name, x.spec.Version)
 }
 
-// IsInline implements [Definition].
 func (x *extended) IsInline() bool { return false }
 
-// Catalog implements [Definition].
 func (x *extended) Catalog() *eventstore.Catalog { return x.spec.Events }
 
-// Err returns the validation errors of the spec.
 func (x *extended) Err() error {
 	return errors.Join(checkName(x.spec.Name, x.spec.Version), x.spec.Err)
 }

@@ -113,7 +113,6 @@ func recovered(operation string, err *error) {
 	}
 }
 
-// decoder decodes the events of one projection.
 type decoder struct {
 	catalog *eventstore.Catalog
 	handled []string // current type names that have a fold or handler

@@ -176,7 +176,6 @@ func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.App
 // Relaxed returns false: commits must be durable, because handlers may append events or enqueue messages.
 func (h *handlers) Relaxed() bool { return false }
 
-// Plan implements [consumer.Applier].
 func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	p := &handlerPlan{h: h, events: events, parts: make([]decoded, 0, len(events))}
 	for i := range events {
@@ -188,6 +187,7 @@ func (h *handlers) Plan(_ context.Context, events []eventstore.RecordedEvent) (c
 	return p, nil
 }
 
+// handlerPlan is the [consumer.Plan] that runs the handlers for one batch.
 type handlerPlan struct {
 	consumer.Spans
 	h      *handlers
@@ -195,10 +195,8 @@ type handlerPlan struct {
 	parts  []decoded
 }
 
-// Load implements [consumer.Plan].
 func (p *handlerPlan) Load(*pgx.Batch) {}
 
-// Apply implements [consumer.Plan].
 func (p *handlerPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) (err error) {
 	if p.h.replaying {
 		ctx = replay.Mark(ctx)

@@ -32,7 +32,7 @@ type inlineBatch struct {
 func planBatch(ctx context.Context, ref registry.Ref, applier consumer.Applier, events []eventstore.RecordedEvent) *inlineBatch {
 	plan, err := applier.Plan(ctx, events)
 	if err != nil {
-		plan = nil
+		plan = nil // it may hold a nil pointer
 	}
 	return &inlineBatch{ref: ref, events: events, plan: plan, planErr: err}
 }

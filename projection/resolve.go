@@ -80,7 +80,6 @@ type reader struct {
 	lenient  bool
 }
 
-// use selects the table of b for the read.
 func (r *reader) use(b versions.Build) {
 	if r.from = r.own; b.Version != r.ref.Version {
 		r.from, r.fallback = r.own.At(b.Home, mapping.TableName(r.ref.Name, b.Version)), b.Version

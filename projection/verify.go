@@ -58,7 +58,6 @@ type replayedRows[K comparable, S any] struct {
 	keySeen  bool
 }
 
-// SelectHashes implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
 	r.selected = func(k K) bool {
 		hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
@@ -67,7 +66,6 @@ func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
 	maps.DeleteFunc(r.rows, func(k K, _ S) bool { return !r.selected(k) })
 }
 
-// SelectKey implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 	cells, targets := r.c.table.Keys.Cells()
 	if err := row.Scan(targets...); err != nil {
@@ -89,18 +87,14 @@ func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 	return key, err
 }
 
-// Fold implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
 	return r.c.replay(events, r.rows, func(k K, _ *eventstore.RecordedEvent) bool { return r.selected(k) })
 }
 
-// KeySeen implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) KeySeen() bool { return r.keySeen }
 
-// Len implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) Len() int { return len(r.rows) }
 
-// Encode implements [viewcheck.Rows].
 func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
 		p := viewPlan[K, S]{keys: keys, rows: make([]row[S], len(keys))}
@@ -122,7 +116,7 @@ func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	return nil
 }
 
-// Extra implements [viewcheck.Rows]. A key that cannot be decoded is extra too.
+// Extra reports the selected keys that have no replayed row. A key that cannot be decoded is extra too.
 func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(string)) error {
 	var text string
 	cells, targets := r.c.table.Keys.Cells()

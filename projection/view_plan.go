@@ -19,7 +19,8 @@ import (
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
-// viewPlan is one attempt to apply a batch of events. It lists the affected keys and the folds to run on their rows.
+// viewPlan is the [consumer.Plan] of one attempt to apply a batch of events. It lists the affected keys and the folds
+// to run on their rows.
 type viewPlan[K comparable, S any] struct {
 	c      *compiled[K, S]
 	events []eventstore.RecordedEvent
@@ -58,7 +59,7 @@ func (r *row[S]) markNormalized(columns mapping.Columns) error {
 	return nil
 }
 
-// normalize normalizes the state to the value that the table would return.
+// normalize sets the state to the value that the table would return.
 func (r *row[S]) normalize(columns mapping.Columns) error {
 	for i := range columns {
 		if err := columns[i].SettleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
@@ -81,7 +82,6 @@ func (r *row[S]) doc(columns mapping.Columns, i int) *wire.DocNode {
 // Relaxed returns true: a view's commits need not be durable, because its rows can be recomputed from the log.
 func (c *compiled[K, S]) Relaxed() bool { return true }
 
-// Plan implements [consumer.Applier].
 func (c *compiled[K, S]) Plan(ctx context.Context, events []eventstore.RecordedEvent) (consumer.Plan, error) {
 	return c.checkedPlan(ctx, events)
 }
@@ -153,7 +153,6 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 	return nil
 }
 
-// Load implements [consumer.Plan].
 func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 	if len(p.keys) == 0 {
 		return
@@ -177,7 +176,7 @@ func (p *viewPlan[K, S]) Load(b *pgx.Batch) {
 	})
 }
 
-// Apply implements [consumer.Plan]. It only queues statements on b, and does not use the transaction.
+// Apply only queues statements on b, and does not use the transaction.
 func (p *viewPlan[K, S]) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 	if err := p.fold(); err != nil {
 		return err

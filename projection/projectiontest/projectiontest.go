@@ -193,13 +193,12 @@ func (h *history) add(t testing.TB, catalog *eventstore.Catalog, events Events) 
 	}
 }
 
-// source serves a history to a runner. It signals on end when the runner has read all events.
+// source is the [projection.Source] of a history. It signals on end when the runner has read all events.
 type source struct {
 	h   *history
 	end chan<- struct{}
 }
 
-// ReadPage implements [projection.Source].
 func (s source) ReadPage(_ context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
 	page := eventstore.Page{Through: after}
 	for _, e := range s.h.all[min(int(after.Ordinal()), len(s.h.all)):] {
@@ -214,7 +213,6 @@ func (s source) ReadPage(_ context.Context, after eventstore.Position, f eventst
 	return page, nil
 }
 
-// Wait implements [projection.Source].
 func (s source) Wait(ctx context.Context, after eventstore.Position) error {
 	if after.Before(s.h.end()) {
 		return nil

@@ -90,8 +90,8 @@ func (t *Table) column(field, name string) (int, error) {
 	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: "use one of " + strings.Join(names, ", ")}
 }
 
-func (p *Column) term(index int, order wire.Order) wire.Term {
-	return wire.Term{Order: order, Index: index, Name: p.Name, Quoted: p.quoted(), SQL: p.SQL, Null: p.pointer || p.Nullable}
+func (c *Column) term(index int, order wire.Order) wire.Term {
+	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable}
 }
 
 // Ordering returns the sort terms for the named columns, followed by the remaining key columns, which make the order
