@@ -14,6 +14,22 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
+// Received is a decoded message from a broker.
+type Received struct {
+	// OutboxMessage is the published event or message.
+	eventstore.OutboxMessage
+	// Kind distinguishes events and messages from heads and skip markers. [Live] delivers only events and messages.
+	Kind Kind
+	// Epoch is the epoch of the store that published the message.
+	Epoch uuid.UUID
+	// Previous is the position of the previous message of the same topic and partition, or zero for the first. A
+	// consumer that has not seen that position has missed a message.
+	Previous eventstore.Position
+	// Redriven is true if the message was published late, after messages with higher positions. That happens when the
+	// broker rejected it or an earlier message of its partition key.
+	Redriven bool
+}
+
 // prerequisite returns the position up to which a consumer must have applied the partition before it can apply r. That
 // is normally the predecessor. For a skip marker it is r's own position, so that a subscription sees a gap and reads
 // the skipped message from the outbox. The same holds for a redriven message, which is new only if its marker was lost.

@@ -6,26 +6,7 @@ import (
 	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/google/uuid"
-
-	"github.com/daybook-go/daybook/eventstore"
 )
-
-// Received is a decoded message from a broker.
-type Received struct {
-	// OutboxMessage is the published event or message.
-	eventstore.OutboxMessage
-	// Kind distinguishes events and messages from heads and skip markers. [Live] delivers only events and messages.
-	Kind Kind
-	// Epoch is the epoch of the store that published the message.
-	Epoch uuid.UUID
-	// Previous is the position of the previous message of the same topic and partition, or zero for the first. A
-	// consumer that has not seen that position has missed a message.
-	Previous eventstore.Position
-	// Redriven is true if the message was published late, after messages with higher positions. That happens when the
-	// broker rejected it or an earlier message of its partition key.
-	Redriven bool
-}
 
 // ErrSubscriberClosed is returned by [Live] when the subscriber closes its channel. Subscribe again to continue.
 var ErrSubscriberClosed = errors.New("outbox: the subscriber closed the subscription")

@@ -3,6 +3,9 @@ package outbox
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -169,4 +172,184 @@ func (l *publishLoop) enqueue(m *eventstore.OutboxMessage) {
 	if !l.cfg.isLocal(m.Topic) { // a local topic is still chained, or subscriptions would consider it empty
 		l.queues.add(j)
 	}
+}
+
+// fault is the diagnosed cause of a publish error.
+type fault uint8
+
+const (
+	faultNone    fault = iota // a retry succeeded
+	faultBroker               // the broker is unavailable, so the segment waits
+	faultTopic                // the broker rejects everything on this topic
+	faultMessage              // the broker rejects this message
+)
+
+// topicAccept records when the broker last accepted a job on a topic.
+type topicAccept struct {
+	topic string
+	at    time.Time
+}
+
+// acceptTimes records when the broker last accepted a job on each topic, across all segments of a relay.
+type acceptTimes struct {
+	mu sync.Mutex
+	at map[string]time.Time
+}
+
+func (t *acceptTimes) record(queues *queueSet) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, q := range queues.all {
+		for _, accept := range q.accepted {
+			if t.at == nil {
+				t.at = map[string]time.Time{}
+			}
+			if accept.at.After(t.at[accept.topic]) {
+				t.at[accept.topic] = accept.at
+			}
+		}
+	}
+}
+
+// otherTopicSince reports whether the broker accepted a job after at, on any topic but except.
+func (t *acceptTimes) otherTopicSince(except string, at time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for topic, when := range t.at {
+		if topic != except && when.After(at) {
+			return true
+		}
+	}
+	return false
+}
+
+// otherTopics returns up to maxProbeTopics other topics on which the broker has accepted a job.
+func (t *acceptTimes) otherTopics(topic string) []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var all []string
+	for o := range t.at {
+		if o != topic && len(all) < maxProbeTopics {
+			all = append(all, o)
+		}
+	}
+	return all
+}
+
+// maxProbeTopics limits the probes of other topics that one diagnosis sends.
+const maxProbeTopics = 3
+
+// diagnose finds the cause of the failure of q's next job. It asks Config.Classify if that is set, and probes the
+// broker otherwise.
+func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) {
+	j := q.jobs[q.next]
+	if l.cfg.Classify != nil {
+		kind := l.classify(q.err.Err)
+		switch {
+		case kind == eventstore.Environment || l.cannotBlock(&j):
+			return faultBroker, eventstore.Environment
+		case !j.isMessage(): // a head or marker is not worth waiting for
+			return faultTopic, kind
+		}
+		return faultMessage, kind
+	}
+	began := time.Now()
+	if q.tries == 1 { // retry once, in case an idle connection was broken
+		if q.err = l.queues.publishNext(q); q.err == nil {
+			return faultNone, eventstore.Transient
+		}
+	}
+	switch {
+	case l.cannotBlock(&j):
+	case j.isMessage() && l.probe(q, j):
+		// The broker accepted the probe, but it may have only just recovered.
+		if q.err = l.queues.publishNext(q); q.err == nil {
+			return faultNone, eventstore.Transient
+		}
+		return faultMessage, eventstore.Transient
+	case l.acceptsOtherTopics(q, j, began):
+		return faultTopic, eventstore.Transient
+	}
+	return faultBroker, eventstore.Environment
+}
+
+// classify calls Config.Classify. A panic counts as an outage, so that it blocks no key.
+func (l *publishLoop) classify(err error) (kind eventstore.FailureKind) {
+	defer func() {
+		if p := recover(); p != nil {
+			l.log.Error("Config.Classify panicked: the relay waits instead", "panic", fmt.Sprint(p))
+			kind = eventstore.Environment
+		}
+	}()
+	return l.cfg.Classify(err)
+}
+
+// probe publishes a harmless message on the topic and partition of the rejected job j, and reports whether the broker
+// accepted it. The probe is a head just before j. If j's predecessor has that position, the probe is j's skip marker.
+func (l *publishLoop) probe(q *publishQueue, j job) bool {
+	p := job{message: j.message, topic: j.topic, partition: j.partition, position: j.position, previous: j.previous, as: asSkip}
+	if before := eventstore.PositionAt(j.position.Ordinal() - 1); j.previous.Before(before) {
+		p = job{topic: j.topic, partition: j.partition, position: before, previous: j.previous}
+	}
+	return l.queues.send(q, p) == nil
+}
+
+// acceptsOtherTopics reports whether the broker accepts messages on a topic other than j's. If the broker has accepted
+// none since began, the method publishes a queued job of another topic out of turn, or else a head.
+func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time) bool {
+	if l.accepted.otherTopicSince(j.topic, began) {
+		return true
+	}
+	probes := 0
+	for i := q.next + 1; i < len(q.jobs) && probes < maxProbeTopics; i++ {
+		other := &q.jobs[i]
+		if other.done || other.topic == j.topic || !l.firstOfChain(q, i) {
+			continue
+		}
+		probes++
+		if l.queues.send(q, *other) == nil {
+			other.done = true
+			return true
+		}
+	}
+	for _, topic := range l.accepted.otherTopics(j.topic) {
+		if head, ok := l.probeHead(topic, j.partition); ok && l.queues.send(q, head) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// probeHead returns a head that can be published on topic as a probe. It tries the given partition first and then the
+// others of the segment, because a head needs a position after the chain's last message.
+func (l *publishLoop) probeHead(topic string, partition int) (head job, ok bool) {
+	for p := l.first - 1; p <= min(l.last, l.rows.Partitions()-1); p++ {
+		head = job{topic: topic, partition: p}
+		if p < l.first {
+			head.partition = partition
+		}
+		if head.position, head.previous = l.chainExtent(topic, head.partition); head.previous.Before(head.position) {
+			return head, true
+		}
+	}
+	return head, false
+}
+
+// firstOfChain reports whether job i is the first unpublished job of its topic and partition.
+func (l *publishLoop) firstOfChain(q *publishQueue, i int) bool {
+	return !slices.ContainsFunc(q.jobs[q.next:i], func(o job) bool {
+		return !o.done && o.topic == q.jobs[i].topic && o.partition == q.jobs[i].partition
+	})
+}
+
+// chainExtent returns the position up to which a chain is published, and the position of its last published message. No
+// queue may be running.
+func (l *publishLoop) chainExtent(topic string, partition int) (position, previous eventstore.Position) {
+	q := l.queues.forPartition(partition)
+	for _, o := range q.jobs[q.next:] {
+		if !o.done && o.topic == topic && o.partition == partition {
+			return eventstore.PositionAt(o.position.Ordinal() - 1), o.previous
+		}
+	}
+	return l.queuedThrough, l.chains.at(topic, partition).tail
 }

@@ -1,9 +1,15 @@
 package outbox
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -125,3 +131,136 @@ func (l *publishLoop) backOff(refused *PublishError) error {
 	}
 	return parking.ErrPostpone
 }
+
+const (
+	// drainPage is how many queued messages of one key are published before other work continues.
+	drainPage = 50
+	// firstLookback is the range of positions in which the search for a predecessor starts.
+	firstLookback = 256
+)
+
+// Drain publishes a page of the key's queued messages as redriven, and releases the key if none remain.
+func (l *publishLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.Failure, error) {
+	previous, err := l.publishDiscards(key)
+	if errors.Is(err, parking.ErrPostpone) {
+		return nil, nil, nil
+	} else if err != nil {
+		return nil, nil, err
+	}
+	after := eventstore.PositionAt(key.First.Ordinal() - 1)
+	page, err := l.rows.ReadPage(l.term.Work, eventstore.OutboxQuery{
+		Topic: key.Topic, Partition: key.Partition, PartitionKey: key.PartitionKey, After: after, UpTo: l.through, Limit: drainPage,
+		PageBytes: pagesize.Bytes,
+	})
+	switch {
+	case err != nil:
+		return nil, nil, fmt.Errorf("outbox: read the queued messages after position %s: %w", after, err)
+	case page.Cleaned.After(after) && page.Cleaned.After(key.Previous):
+		return nil, nil, lease.Stop(fmt.Errorf("outbox: key %q on topic %q is blocked from position %s, but the outbox is cleaned up to %s: "+
+			"rows were removed by hand; find out which, and delete the key from the table parked", key.PartitionKey, key.Topic, key.First, page.Cleaned))
+	}
+	c := l.pendingChanges()
+	for i := range page.Messages {
+		m := &page.Messages[i]
+		switch f, err := l.republish(m, previous, 1); {
+		case f != nil:
+			return c, f, nil
+		case errors.Is(err, parking.ErrPostpone):
+			l.term.Blocked.Postpone(key.Key, l.term.Retrier.Now())
+			return nil, nil, l.commit()
+		case err != nil:
+			return nil, nil, errors.Join(err, l.commit())
+		}
+		previous = m.Position
+		c.Advance(key.Key, m.Position, 1)
+		c.SetPrevious(key.Key, m.Position)
+	}
+	if !page.Through.Before(l.through) {
+		c.Release(key.Key)
+		l.logRelease(key)
+	} else if page.Through.After(after) {
+		c.Advance(key.Key, page.Through, 0)
+	}
+	return nil, nil, l.commit()
+}
+
+// publishDiscards publishes a marker for each of the key's discarded dead letters, because a subscriber that holds a
+// placeholder for one would wait forever. It returns the position of the key's last published or discarded message. If
+// the broker rejects a marker, the error is [parking.ErrPostpone], and the key must not drain yet.
+func (l *publishLoop) publishDiscards(key parking.BlockedKey) (previous eventstore.Position, err error) {
+	previous = key.Previous
+	if l.cfg.isLocal(key.Topic) {
+		return previous, nil
+	}
+	rows, _ := l.term.Pool.Work.Query(l.term.Work, l.sql(discardedSQL), l.ref.Name, l.ref.Version, key.Topic, key.PartitionKey,
+		key.Previous.Ordinal(), key.First.Ordinal())
+	positions, err := pgx.CollectRows(rows, pgx.RowTo[int64])
+	if err != nil {
+		return previous, fmt.Errorf("outbox: read the discarded dead letters: %w", err)
+	}
+	for _, position := range positions {
+		m := &eventstore.OutboxMessage{Topic: key.Topic, RecordedEvent: eventstore.RecordedEvent{
+			Position: eventstore.PositionAt(position), Partition: key.Partition, PartitionKey: key.PartitionKey,
+		}}
+		if previous, err = l.predecessor(m, previous); err != nil {
+			return previous, err
+		}
+		refused := l.publishAfterMarker(job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: previous}, asDiscarded)
+		l.queues.clear()
+		if err := l.term.Work.Err(); err != nil {
+			return previous, err
+		}
+		if refused != nil {
+			l.term.Blocked.Postpone(key.Key, l.term.Retrier.Now().Add(parking.PollInterval))
+			return previous, l.backOff(refused)
+		}
+		l.endOutage()
+		previous = m.Position
+	}
+	if len(positions) > 0 {
+		l.pendingChanges().SetPrevious(key.Key, previous)
+	}
+	return previous, nil
+}
+
+// predecessor returns the position of the message before m in its topic and partition. after is an earlier message of
+// both. No query is needed if its position is adjacent to m's.
+func (l *publishLoop) predecessor(m *eventstore.OutboxMessage, after eventstore.Position) (eventstore.Position, error) {
+	last := eventstore.PositionAt(m.Position.Ordinal() - 1)
+	for span := int64(firstLookback); after.Before(last); span *= 8 {
+		from := eventstore.PositionAt(max(last.Ordinal()-span, after.Ordinal()))
+		found, err := l.lastIn(m, from, last)
+		if err != nil || !found.IsZero() {
+			return found, err
+		}
+		if from == after {
+			break
+		}
+	}
+	return after, nil
+}
+
+// lastIn returns the position of the last message of m's topic and partition in (after, upTo], or zero.
+func (l *publishLoop) lastIn(m *eventstore.OutboxMessage, after, upTo eventstore.Position) (last eventstore.Position, err error) {
+	for after.Before(upTo) {
+		page, err := l.rows.ReadPage(l.term.Work, eventstore.OutboxQuery{
+			Topic: m.Topic, Partition: m.Partition, After: after, UpTo: upTo, Limit: l.cfg.BatchSize, PageBytes: pagesize.Bytes,
+		})
+		if err != nil {
+			return last, fmt.Errorf("outbox: read the message before position %s: %w", m.Position, err)
+		}
+		if n := len(page.Messages); n > 0 {
+			last = page.Messages[n-1].Position
+		}
+		if !page.Through.After(after) {
+			return last, fmt.Errorf("outbox: read the message before position %s: the safe head has not reached it", m.Position)
+		}
+		after = page.Through
+	}
+	return last, nil
+}
+
+const discardedSQL = `
+SELECT position FROM {schema}.letters
+ WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state = 'discarded' AND position > $5 AND position < $6
+ ORDER BY position`

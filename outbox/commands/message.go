@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -211,4 +212,99 @@ func decodeCommand(e eventstore.RecordedEvent) (bus.Command, error) {
 		}
 	}
 	return c, firstErr
+}
+
+// ReplyType is the message type of a [Reply].
+const ReplyType = "daybook.command.reply"
+
+// Reply is the result of a command, sent as a message to the topic in Command.ReplyTo. Read it with [DecodeReply].
+//
+// The message's ID is [ReplyID], its CausationID is the command's ID, and its key is the command's target. The outbox
+// stores one reply per command, but a broker may deliver it more than once.
+type Reply struct {
+	// State is done, refused, expired or failed.
+	State bus.OperationState
+	// Code and Reason explain a refusal or failure. See [CodeUnknownType] and the constants that follow it.
+	Code, Reason string
+	// Result is the handler's result, encoded as ContentType.
+	Result      []byte
+	ContentType string
+	// Stream is the ID of the stream that the command addressed, and Version is its version after the command. Token is
+	// a consistency token in text form; a read that waits for it sees the command's events.
+	Stream  string
+	Version eventstore.Version
+	Token   string
+}
+
+// ReplyID returns the ID of the message that carries a command's reply.
+func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte("reply")) }
+
+// DecodeReply decodes a message from a reply topic. It returns the ID of the command and its reply.
+func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
+	if command, r, err = decodeReply(e); err == nil {
+		r.Result, err = revealResult(command, r.ContentType, r.Result)
+	}
+	return command, r, err
+}
+
+// decodeReply is DecodeReply without decrypting the result.
+func decodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
+	if e.Type != ReplyType {
+		return command, r, fmt.Errorf("commands: decode reply: type %q is not a reply: let only dispatchers publish on the topic", e.Type)
+	}
+	if command, err = uuid.Parse(e.Metadata.CausationID); err != nil {
+		return command, r, fmt.Errorf("commands: decode reply %s: the causation ID is not a command ID: %w", e.ID, err)
+	}
+	if err := eventstore.Msgpack.Unmarshal(e.Data, &r); err != nil {
+		return command, r, fmt.Errorf("commands: decode reply %s: %w", e.ID, err)
+	}
+	return command, r, nil
+}
+
+func encodeReply(e *entry) (outbox.Message, error) {
+	res, c := e.result, e.command
+	data, err := eventstore.Msgpack.Marshal(Reply{
+		State: res.state, Code: res.code, Reason: res.reason, Result: res.value, ContentType: res.contentType, Stream: textOf(res.stream), Version: res.version,
+		Token: textOf(res.token),
+	})
+	if err != nil {
+		return outbox.Message{}, fmt.Errorf("commands: encode the reply to %s: %w", c.ID, err)
+	}
+	return outbox.Message{
+		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: ReplyID(c.ID), Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
+		Metadata: eventstore.Metadata{
+			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
+			Headers: replyHeaders(e),
+		},
+	}, nil
+}
+
+// textOf returns the text of a stream ID or token, which is empty for the zero value.
+func textOf(v interface {
+	fmt.Stringer
+	IsZero() bool
+}) string {
+	if v.IsZero() {
+		return ""
+	}
+	return v.String()
+}
+
+// replyHeaders returns the trace context and baggage that a reply inherits from its command. A stale trace context is
+// dropped, because the reply's own time would make it look recent.
+func replyHeaders(e *entry) (headers map[string]string) {
+	sent, names := e.command.Metadata.Headers, []string{instrument.HeaderBaggage}
+	if sent[eventstore.HeaderTraceparent] != "" && !(instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {
+		names = append(names, eventstore.HeaderTraceparent, eventstore.HeaderTracestate)
+	}
+	for _, name := range names {
+		if sent[name] == "" {
+			continue
+		}
+		if headers == nil {
+			headers = map[string]string{}
+		}
+		headers[name] = sent[name]
+	}
+	return headers
 }
