@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -106,3 +108,135 @@ func definedNames(defined []*definition) (names []string) {
 
 // droppedSQL returns the zero-based indexes of the tables in $1 that do not exist. It ignores empty names.
 const droppedSQL = `SELECT array_agg(nth - 1) FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
+
+// ownBuilds returns the builds of d: its version and that version's shadow.
+func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {
+	return slices.DeleteFunc(versions.Named(builds, d.ref.Name), func(b versions.Build) bool { return b.Number() != d.ref.Version })
+}
+
+func (d *definition) typesChanged(b versions.Build) bool {
+	return b.Types == nil || b.Fields == nil && d.table.Fields() != nil || len(b.ChangedTypes(d.types)) > 0
+}
+
+// outdated reports whether update may have work to do on b.
+func (d *definition) outdated(b versions.Build) bool {
+	return d.typesChanged(b) || !b.Prepared || d.segments != 0 && d.segments != b.Segments ||
+		b.Role == versions.Building && b.Intent != d.declared().Intent
+}
+
+// update stores the changes of an installed definition. The caller holds [versions.Lock].
+func (d *definition) update(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
+	for _, b := range d.ownBuilds(builds) {
+		if !b.IsInline() && versions.MaySegment(b) {
+			if err := registry.Resegment(ctx, tx, b.Ref, d.segments); err != nil {
+				return err
+			}
+		}
+		if err := versions.SetIntent(ctx, tx, b, d.declared().Intent); err != nil {
+			return err
+		}
+		if !b.Prepared {
+			if err := d.prepare(ctx, tx, b, true); err != nil {
+				return err
+			}
+		}
+	}
+	return d.storeTypes(ctx, tx, builds)
+}
+
+// storeTypes records the event types and jsonb fields of d. It returns a [*ShapeError] if the change needs a new
+// version.
+func (d *definition) storeTypes(ctx context.Context, tx pgx.Tx, builds []versions.Build) error {
+	for _, b := range d.ownBuilds(builds) {
+		if err := versions.RecordFields(ctx, tx, b, d.table.Fields()); err != nil {
+			return err
+		}
+		if ok, err := versions.SetTypes(ctx, tx, b, d.types); err != nil {
+			return err
+		} else if !ok {
+			return d.shapeError("event types", b.Types, d.types)
+		}
+		gained := slices.DeleteFunc(b.ChangedTypes(d.types), func(t string) bool { return slices.Contains(b.Types, t) })
+		if b.IsInline() && !b.IsView() && len(gained) > 0 { // Install has no logger of its own
+			slog.WarnContext(ctx, "inline handler projection has new event types, which older replicas skip: replace them before they append such events",
+				"consumer", b.Name, "version", b.Version, "types", gained)
+		}
+	}
+	return nil
+}
+
+// adopt registers any builds that an earlier release installed, and returns all builds of the definitions.
+func adopt(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, error) {
+	store, names := defined[0].ref.Store, definedNames(defined)
+	if err := versions.Adopt(ctx, db, store, names...); err != nil {
+		return nil, err
+	}
+	return versions.List(ctx, db, store, names...)
+}
+
+// reconcile stores the event types of the definitions when a runner starts, because code can be deployed without
+// Install. It also requests a retry of failed switches.
+func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) error {
+	builds, err := adopt(ctx, pool, defined)
+	for _, d := range defined {
+		err = errors.Join(err, versions.RetrySwitches(ctx, pool, builds, registry.Ref(d.ref)), versions.DeclareErasure(ctx, pool, registry.Ref(d.ref), d.erasure))
+		if slices.ContainsFunc(d.ownBuilds(builds), d.typesChanged) {
+			err = errors.Join(err, versions.Transact(ctx, pool, d.ref.Store, d.ref.Name, func(tx pgx.Tx, builds []versions.Build) error {
+				return d.storeTypes(ctx, tx, builds)
+			}))
+		}
+	}
+	return err
+}
+
+// maintain does the work on a build that no worker does. It advances an inline view for up to about a second, or
+// prepares a shadow.
+func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
+	if d.inline {
+		for start := time.Now(); time.Since(start) < time.Second; {
+			if more, err := d.advanceInline(ctx, pool, b.Ref); err != nil || !more {
+				return err
+			}
+		}
+		return nil
+	}
+	if b.Prepared {
+		return nil
+	}
+	return versions.Transact(ctx, pool, b.Store, b.Name, func(tx pgx.Tx, builds []versions.Build) error {
+		shadow, ok := versions.Find(builds, b.Version)
+		if !ok || shadow.Prepared {
+			return nil
+		}
+		return d.prepare(ctx, tx, shadow, false)
+	})
+}
+
+// prepare runs Setup for the shadow of a handler projection. It records a failure on the shadow instead of returning
+// it, so that a failed rebuild cannot prevent a process from starting.
+//
+// A shadow stays unprepared while an erasure cleans the read models that it reads. If early is true, prepare creates
+// its tables anyway, because the workers may lack the privilege to do so later.
+func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build, early bool) error {
+	waits, err := versions.AwaitsSources(ctx, tx, shadow.Store, shadow.Name)
+	if err != nil || waits && !early {
+		return err
+	}
+	err = pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
+		created, err := versions.HasShadowSchema(ctx, tx, shadow)
+		if err == nil && !created {
+			_, _, err = d.runSetup(ctx, tx, shadow)
+		}
+		if err != nil {
+			return err
+		}
+		if waits {
+			return versions.SetProblem(ctx, tx, shadow, "")
+		}
+		return versions.Prepare(ctx, tx, shadow)
+	})
+	if err == nil || pgsql.IsTransient(err) {
+		return err
+	}
+	return versions.SetProblem(ctx, tx, shadow, "Setup has not created its tables: "+err.Error())
+}

@@ -12,8 +12,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
+
+// Querier runs SQL queries. *pgxpool.Pool, *pgx.Conn and pgx.Tx implement it.
+type Querier interface {
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+}
 
 // ReadOption configures a read of a view.
 type ReadOption func(*readOptions)
@@ -184,3 +190,114 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 	}
 	return nil
 }
+
+// Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
+type Query struct {
+	// Where maps columns to the values they must equal. Nil matches NULL. A value must have the field's type, be a
+	// number that fits the field, or be a string if the field has UnmarshalText. A type like sql.Null also accepts its
+	// inner value.
+	Where map[string]any
+	// OrderBy lists the columns to sort by; the key breaks ties. Columns sort like their Go values, and NULL sorts
+	// last. Find rejects a column if SQL cannot derive that order from the stored form.
+	OrderBy []string
+	// Descending reverses the whole order.
+	Descending bool
+	// After is the [Page.Next] cursor of the previous page. Both queries must have the same order.
+	After string
+	// Limit is the page size. Default 100, at most 10,000.
+	Limit int
+}
+
+// Page is a result of [View.Find].
+type Page[K comparable, S any] struct {
+	Rows []Row[K, S]
+	// Next is the cursor for Query.After, or empty on the last page. It is safe in a URL and stays valid across
+	// versions. It contains the last row's key and sort values, unencrypted.
+	Next string
+}
+
+// Find returns one page of the rows that q selects. For a large view, declare an index in [View.Indexes] on the Where
+// columns followed by the OrderBy columns. Each page is a separate read, so a row whose sort values change between
+// pages may be missed or repeated.
+//
+// Find returns a [*eventstore.InvalidError] for an invalid query. During a rebuild it chooses a version as [View.Get]
+// does.
+func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (Page[K, S], error) {
+	r, err := v.reader(db)
+	if err != nil {
+		return Page[K, S]{}, err
+	}
+	s, err := mapping.NewSearch(r.own, mapping.Query(q))
+	if err != nil {
+		return Page[K, S]{}, r.wrapError(err)
+	}
+	if err := r.wait(ctx, v, opts); err != nil {
+		return Page[K, S]{}, err
+	}
+	page := Page[K, S]{Rows: []Row[K, S]{}}
+	var next string
+	err = scanRows(ctx, r, s.Clauses, s.Args, func(row Row[K, S], cells []wire.Cell) bool {
+		if len(page.Rows) == s.Limit {
+			page.Next = next
+		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.Limit {
+			next = s.Cursor(cells)
+		}
+		return true
+	})
+	if err != nil {
+		return Page[K, S]{}, err
+	}
+	return page, nil
+}
+
+// batcher is a Querier that can send several statements in one round trip, such as a pool, connection or transaction.
+type batcher interface {
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+}
+
+// queryByIndex runs a query with sequential scans disabled. Otherwise a plan that was cached while a table was empty
+// would keep scanning the table after it has grown. The setting applies to this query only and costs no extra round
+// trip. If db cannot send batches, the query runs without the setting.
+func queryByIndex(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
+	send, ok := db.(batcher)
+	if !ok {
+		return query(ctx, db, read, sql, args...)
+	}
+	b := &pgx.Batch{}
+	queueQueryByIndex(b, db, read, sql, args...)
+	return send.SendBatch(ctx, b).Close()
+}
+
+func queueQueryByIndex(b *pgx.Batch, db Querier, read func(pgx.Rows) error, sql string, args ...any) {
+	b.Queue(guardSQL)
+	b.Queue(sql, args...).Query(read)
+	if _, inTx := db.(pgx.Tx); inTx { // without a transaction, the setting ends with the batch
+		b.Queue(unguardSQL)
+	}
+}
+
+func query(ctx context.Context, db Querier, read func(pgx.Rows) error, sql string, args ...any) error {
+	rows, err := db.Query(ctx, sql, args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	if err := read(rows); err != nil {
+		return err
+	}
+	return rows.Err()
+}
+
+// scanInto returns a callback that scans the only row of a query into targets. Without a row, they keep their values.
+func scanInto(targets ...any) func(pgx.Rows) error {
+	return func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, targets, func() error { return nil })
+		return err
+	}
+}
+
+// guardSQL saves enable_seqscan and turns it off for the transaction. unguardSQL restores the saved value.
+const (
+	guardSQL   = `SELECT set_config('daybook.seqscan', current_setting('enable_seqscan'), true), set_config('enable_seqscan', 'off', true)`
+	unguardSQL = `SELECT set_config('enable_seqscan', coalesce(nullif(current_setting('daybook.seqscan', true), ''), 'on'), true)`
+)
