@@ -20,7 +20,6 @@ type failureState struct {
 	outage        backoff.Exponential
 	queuedThrough eventstore.Position // everything up to here is published or queued
 	extraKeys     int                 // keys allowed beyond MaxParked, because the messages of one position stay together
-	redriving     bool                // the last task was a redrive item
 	readAt        time.Time           // of the last read that readWhileRetrying caused
 }
 

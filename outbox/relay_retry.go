@@ -16,15 +16,15 @@ import (
 // readWhileRetrying is how often a relay with blocked keys reads the outbox without being woken.
 const readWhileRetrying = 50 * time.Millisecond
 
-// retrying reports whether a key is blocked or more redrive items may be due.
-func (l *publishLoop) retrying() bool { return l.term.Blocked.Len() > 0 || l.redriving }
+// retrying reports whether a key is blocked or a redrive may be running.
+func (l *publishLoop) retrying() bool { return l.term.Retrier.Active() }
 
 // nextRetry returns when to call retryBlocked again, or zero if there is nothing to wait for.
 func (l *publishLoop) nextRetry() time.Time {
 	if !l.retrying() {
 		return time.Time{}
 	}
-	return l.term.Retrier.WakeAt(parking.PollInterval)
+	return l.term.Retrier.WakeAt(l.term.Retrier.UntilRedrive())
 }
 
 // retryBlocked runs one retry, redrive or drain, if one is due. It reports whether that made progress, which it does not
@@ -34,7 +34,6 @@ func (l *publishLoop) retryBlocked() (progress bool, err error) {
 		return false, nil
 	}
 	task, ok, err := l.term.Retrier.Next(l.term.Work)
-	l.redriving = task.Item != nil
 	if !ok {
 		return false, err
 	}
