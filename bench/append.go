@@ -21,15 +21,15 @@ const (
 	appendsPerName  = 20 // a new stream after this many appends
 )
 
-// payload is the data of every event: 300 bytes that do not compress to nothing.
+// payload is the data of every event: 300 bytes that compress poorly.
 var payload = bytes.Repeat([]byte("0123456789abcdefghijklmnopqrst"), 10)
 
 var sample = eventstore.Metadata{
 	Tenant: "tenant-1", CorrelationID: "0192f0c1-7b1a-7c3e-8f00-000000000001", CausationID: "0192f0c1-7b1a-7c3e-8f00-000000000002", Actor: "clerk-17",
 }
 
-// appendFigures compares appends with what pgbench reaches by inserting the same rows into a flat table with the same
-// two indexes and no check at all, with as many clients.
+// appendFigures compares appends with pgbench, which inserts the same rows from as many clients into a flat table with
+// the same two indexes and no checks.
 func appendFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, DisableGroupCommit: true})
 	if err != nil {
@@ -73,7 +73,7 @@ func appendFigures(ctx context.Context, e *env) ([]figure, error) {
 
 var benchRun atomic.Int64
 
-// appendFor lets callers append for a time and returns appends per second.
+// appendFor appends from several callers for a duration, and returns appends per second.
 func appendFor(ctx context.Context, store eventstore.Appender, callers int, d time.Duration) (float64, error) {
 	ctx = eventstore.WithMetadata(ctx, sample)
 	run := benchRun.Add(1)
@@ -89,7 +89,7 @@ func appendFor(ctx context.Context, store eventstore.Appender, callers int, d ti
 	})
 }
 
-// pgbenchScript writes the transaction: one INSERT of three rows with the bytes and columns of our events.
+// pgbenchScript writes the pgbench transaction: one INSERT of three rows with the size and columns of the events.
 func pgbenchScript() (path string, remove func(), err error) {
 	row := fmt.Sprintf("(nextval('flat_position'), :v%%d, clock_timestamp(), gen_random_uuid(), 7, 1, 0, 'account-' || :client_id || '-' || :s, '', "+
 		"'account.deposited', 'application/msgpack', '%s', '%s', '%s', '%s', '', '%s'::bytea)",
@@ -98,7 +98,7 @@ func pgbenchScript() (path string, remove func(), err error) {
 	for k := range eventsPerAppend {
 		rows = append(rows, fmt.Sprintf(row, k+1))
 	}
-	// A stream name that never comes back keeps (stream_id, version) unique without a check.
+	// Stream names are never reused, which keeps (stream_id, version) unique without a check.
 	text := "\\set s random(1, 1000000000000000)\n\\set v1 1\n\\set v2 2\n\\set v3 3\nINSERT INTO flat VALUES " + strings.Join(rows, ", ") + ";\n"
 	dir, err := os.MkdirTemp("", "daybook-bench")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 type counters = aggregate.Repository[int64, counted]
 
-// singleFigure makes an entry of one measurement.
+// singleFigure turns one measurement into an entry.
 func singleFigure(measure func(context.Context, *env) (figure, error)) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) ([]figure, error) {
 		f, err := measure(ctx, e)
@@ -27,7 +27,7 @@ func singleFigure(measure func(context.Context, *env) (figure, error)) func(cont
 	}
 }
 
-// alternately measures a pair in turns and returns the ratios of the second to the first.
+// alternately measures two sides in alternation, and returns the ratios of the second to the first.
 func alternately(name string, first, second func() (float64, error)) ([]float64, error) {
 	values, err := compare(name, side{"first", first}, side{"second", second})
 	if err != nil {
@@ -36,8 +36,9 @@ func alternately(name string, first, second func() (float64, error)) ([]float64,
 	return divide(values[1], values[0]), nil
 }
 
-// laneFigure lets 64 callers command one aggregate, with and without lanes. Both have a cache, so that the length of the
-// stream does not count. The baseline retries with the default backoff, but without a limit, so that no command fails.
+// laneFigure sends commands from 64 callers to one aggregate, with and without the per-stream queue. Both sides have a
+// cache, so the stream's length does not matter. The baseline retries with the default backoff but no limit, so no
+// command fails.
 func laneFigure(ctx context.Context, e *env) (figure, error) {
 	const callers = 64
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: callers})
@@ -90,7 +91,7 @@ func cacheFigure(ctx context.Context, e *env) (figure, error) {
 
 // snapshotFigure compares loading a stream of 30,000 events that has a snapshot with loading one of 100 events.
 func snapshotFigure(ctx context.Context, e *env) (figure, error) {
-	const length, behind = 30_000, 99 // as far back as Every(100) lets it be
+	const length, behind = 30_000, 99 // the oldest snapshot that Every(100) allows
 	store, err := postgres.New(ctx, e.pool, postgres.Config{})
 	if err != nil {
 		return figure{}, err
@@ -155,7 +156,7 @@ func outcomeFigure(ctx context.Context, e *env) (figure, error) {
 	return newFigure("commands", "append with an outcome, 3 events, 32 callers", "×", "the same appends without", 0.8, true, ratios), err
 }
 
-// keyed appends each time under a new key.
+// keyed uses a new idempotency key for each append.
 type keyed struct{ *postgres.Store }
 
 func (k keyed) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
@@ -177,8 +178,8 @@ func note(int) ([]noted, error) {
 	return events, nil
 }
 
-// commandsFor lets callers command for a time and returns commands per second. target names the aggregate of a caller's
-// n-th command.
+// commandsFor sends commands from several callers for a duration, and returns commands per second. target names the
+// aggregate of a caller's n-th command.
 func commandsFor[S, E any](ctx context.Context, r *aggregate.Repository[S, E], callers int, target func(caller, n int) string,
 	decide func(S) ([]E, error), option func() aggregate.HandleOption,
 ) (float64, error) {

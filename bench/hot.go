@@ -20,10 +20,9 @@ const (
 	quietEvery   = 5 * time.Millisecond
 )
 
-// hotFigures measures how long a quiet stream takes from its commit to the read model, alone and beside 64 writers that
-// queue for one hot stream. A writer that waits must not hold the head of the log: if waiting writers were registered
-// already, the quiet stream would become readable hundreds of milliseconds later. The hot stream's own load on the
-// machine is part of the ratio.
+// hotFigures measures the time from the commit of a quiet stream to its row in the read model, alone and while 64
+// writers queue for one hot stream. A waiting writer must not hold back the safe head, which would delay the quiet
+// stream by hundreds of milliseconds. The ratio includes the hot stream's load on the machine.
 func hotFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: hotWriters + 8})
 	if err != nil {
@@ -54,7 +53,7 @@ func hotRatios(ctx context.Context, e *env, store *postgres.Store) ([]float64, e
 		for range hotWriters {
 			writers.Go(func() {
 				for writing.Err() == nil {
-					// The end of the round cuts the last append off; its answer does not matter.
+					// The end of the round cancels the last append, so its error is ignored.
 					_, _ = store.Append(writing, eventstore.To(hot, eventstore.AnyVersion, count()))
 				}
 			})
@@ -71,7 +70,7 @@ func hotRatios(ctx context.Context, e *env, store *postgres.Store) ([]float64, e
 	return ratios, nil
 }
 
-// quietDelay is the median time from the answer of an append to its row.
+// quietDelay returns the median time from the return of an append until its row is readable.
 func quietDelay(ctx context.Context, e *env, store *postgres.Store) (time.Duration, error) {
 	var delays []time.Duration
 	ticker := time.NewTicker(quietEvery)

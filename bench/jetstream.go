@@ -13,7 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// jetStream is a JetStream in this process, which publishers reach after a delay in each direction.
+// jetStream is an in-process JetStream server, which publishers reach through a proxy that adds a delay in each
+// direction.
 type jetStream struct {
 	server *server.Server
 	door   net.Listener
@@ -35,7 +36,7 @@ func startJetStream(delay time.Duration) (*jetStream, error) {
 	b := &jetStream{server: s, delay: delay, dir: dir}
 	if !s.ReadyForConnections(10 * time.Second) {
 		b.close()
-		return nil, errors.New("JetStream does not start")
+		return nil, errors.New("JetStream did not start")
 	}
 	if b.door, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		b.close()
@@ -61,7 +62,7 @@ func startJetStream(delay time.Duration) (*jetStream, error) {
 
 func (b *jetStream) close() {
 	if b.door != nil {
-		_ = b.door.Close() // nobody comes any more
+		_ = b.door.Close() // ends the accept loop
 	}
 	b.server.Shutdown()
 	b.server.WaitForShutdown()
@@ -69,12 +70,12 @@ func (b *jetStream) close() {
 	_ = os.RemoveAll(b.dir)
 }
 
-// publisher waits for the acknowledgement of each message.
+// publisher returns a publisher that waits for the acknowledgement of each message.
 func (b *jetStream) publisher() (message.Publisher, error) {
 	return wnats.NewPublisher(wnats.PublisherConfig{URL: "nats://" + b.door.Addr().String(), Marshaler: &wnats.NATSMarshaler{}}, nil)
 }
 
-// direct is a publisher without the delay.
+// direct returns a publisher without the delay.
 func (b *jetStream) direct() (message.Publisher, error) {
 	return wnats.NewPublisher(wnats.PublisherConfig{URL: b.server.ClientURL(), Marshaler: &wnats.NATSMarshaler{}}, nil)
 }
@@ -95,22 +96,22 @@ func (b *jetStream) accept() {
 	}
 }
 
-// packet is what came at once, and when it is due at the other end.
+// packet holds the bytes of one read, and the time at which to forward them.
 type packet struct {
 	data []byte
 	due  time.Time
 }
 
-// wire carries bytes with a delay and in their order, as many as come.
+// wire forwards bytes in order, with a delay and without a bandwidth limit.
 func (b *jetStream) wire(from, to net.Conn) {
 	defer from.Close()
 	packets := make(chan packet, 10_000)
 	b.wires.Go(func() {
 		defer to.Close()
 		for p := range packets {
-			<-time.After(time.Until(p.due)) // the distance
+			<-time.After(time.Until(p.due)) // the simulated network delay
 			if _, err := to.Write(p.data); err != nil {
-				for range packets { // until the other side notices
+				for range packets { // drain until the reader notices the close
 				}
 				return
 			}

@@ -30,7 +30,7 @@ var (
 	}
 )
 
-// commandsPerRound are measured one by one, each after the system has come to rest.
+// commandsPerRound is the number of commands in a round. Each is measured alone, on an idle system.
 const commandsPerRound = 300
 
 // latencyFigures measures from the call of a command to the moment at which its row can be read, on an idle system:
@@ -113,9 +113,9 @@ func commandToVisible(ctx context.Context, pool *pgxpool.Pool, counters *aggrega
 		return 0, err
 	}
 	took := time.Since(start)
-	total, err := totals.Get(ctx, pool, id) // what the waiter promised, and not part of the time
+	total, err := totals.Get(ctx, pool, id) // checks that the row is readable; not timed
 	if err == nil && total != 1 {
-		err = fmt.Errorf("the read model says %d, want 1", total)
+		err = fmt.Errorf("the read model has %d, want 1", total)
 	}
 	return took, err
 }

@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// setAside is how many sequences are parked.
+	// setAside is the number of parked partition keys.
 	setAside = 10_000
-	// letterParts times applyEvents are the events of a round.
+	// A round applies letterParts times applyEvents events.
 	letterParts = 10
 )
 
-// letterFigures measures what sequences that are set aside cost the others.
+// letterFigures measures how much parked partition keys slow down the other keys.
 func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
 	if err != nil {
@@ -31,7 +31,7 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 		return nil, err
 	}
 	if _, err := e.pool.Exec(ctx, parkSQL, setAside, with.Name); err != nil {
-		return nil, fmt.Errorf("set sequences aside: %w", err)
+		return nil, fmt.Errorf("park partition keys: %w", err)
 	}
 	runners, spans := make([]*projection.Runner, 2), make([]*span, 2)
 	for i, view := range []projection.Definition{without, with} {
@@ -62,15 +62,15 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 		if round == 0 {
 			continue // warms connections and plans
 		}
-		fmt.Printf("  %d events applied in %s, with %d sequences set aside in %s\n",
+		fmt.Printf("  %d events applied in %s, with %d parked keys in %s\n",
 			letterParts*applyEvents, took[0].Round(time.Millisecond), setAside, took[1].Round(time.Millisecond))
 		ratios = append(ratios, took[0].Seconds()/took[1].Seconds())
 	}
 	return []figure{newFigure("letters", fmt.Sprintf("events/s beside %d parked sequences", setAside), "", "none parked", 0.9, true, ratios)}, nil
 }
 
-// span is the time from the begin of the first batch to the end of the last: reading what is set aside, when the lease is
-// taken, is not part of it.
+// span measures from the start of the first batch to the end of the last. It excludes loading the blocked keys when the
+// lease is acquired.
 type span struct {
 	eventstore.NopObserver
 	mu          sync.Mutex
@@ -97,7 +97,7 @@ func (s *span) took() time.Duration {
 	return d
 }
 
-// parkSQL sets sequences aside as a worker would, each with its letter.
+// parkSQL parks partition keys as a worker would, each with a dead letter.
 const parkSQL = `
 WITH n AS (SELECT i, 'counter-parked-' || i AS sequence FROM generate_series(1, $1::int) AS i),
 p AS (

@@ -1,5 +1,5 @@
 // Command bench measures Daybook against named limits and peers. Each figure is a ratio of two measurements that are
-// made in turns on the same server, five times; the median counts. It prints one line for each figure and writes
+// made alternately on the same server, five times; the median counts. It prints one line for each figure and writes
 // figures.json. A bound that is missed is reported as "short".
 //
 //	go run .                       all groups, except those whose name ends in -long
@@ -36,7 +36,7 @@ var (
 
 // -quick lowers these.
 var (
-	// rounds is how often each pair is measured, in turns.
+	// rounds is how often each pair is measured.
 	rounds = 5
 	// slot is how long one side of a round runs.
 	slot = 2 * time.Second
@@ -50,7 +50,7 @@ type figure struct {
 	Measured float64   `json:"measured"`
 	Rounds   []float64 `json:"rounds"`
 	Unit     string    `json:"unit"`
-	// Bound is the least (AtLeast) or the greatest value that is good.
+	// Bound is the lowest acceptable value if AtLeast is set, and otherwise the highest.
 	Bound   float64 `json:"bound"`
 	AtLeast bool    `json:"at_least"`
 	OK      bool    `json:"ok"`
@@ -137,7 +137,7 @@ var groups = []group{
 	{"operations/pages", pageFigures},
 }
 
-// env is what a group works with.
+// env holds the database resources of a group.
 type env struct {
 	server *pgserver.Server
 	pool   *pgxpool.Pool

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// peerConns is the pool size of every contestant, whatever the number of callers.
+// peerConns is the pool size of every contestant, for any number of callers.
 const peerConns = 32
 
 const (

@@ -77,7 +77,7 @@ type order struct {
 
 func (o order) id() string { return strconv.FormatUint(o.Number, 10) }
 
-// work stands for a call to another service. The order's number and step decide whether it is slow.
+// work simulates a call to another service. The order's number and step decide whether it is slow.
 func (o order) work() {
 	if o.Slow && rand.New(rand.NewPCG(o.Number, uint64(o.Step))).IntN(100) == 0 {
 		time.Sleep(slowStep)

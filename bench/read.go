@@ -19,10 +19,10 @@ import (
 
 const (
 	logEvents = 1_000_000
-	readSlice = 300_000 // events of one timed reading
+	readSlice = 300_000 // events in one timed read
 )
 
-// posted is a payload of the usual kind: ten fields, among them ids, a time and nested lines.
+// posted is a typical payload: ten fields, including IDs, a time and nested lines.
 type posted struct {
 	Entry    uuid.UUID
 	Account  uuid.UUID
@@ -52,8 +52,8 @@ func samplePosted() posted {
 	}
 }
 
-// readFigures compares reading the log in Go, decoded to values, with what psql needs to copy the same rows in binary
-// form to nowhere; and it watches the memory of reading a million events.
+// readFigures compares a decoded read of the log with psql, which copies the same rows in binary form and discards
+// them. It also measures the memory for reading a million events.
 func readFigures(ctx context.Context, e *env) ([]figure, error) {
 	catalog := eventstore.NewCatalog(postedType)
 	if err := fillLog(ctx, e, catalog, logEvents); err != nil {
@@ -110,7 +110,7 @@ func readDecoded(ctx context.Context, store *postgres.Store, catalog *eventstore
 	return n, nil
 }
 
-// peakMemory is the most memory, in MiB, that the process held from the system while it read the whole log.
+// peakMemory returns the most memory, in MiB, that the process held while it read the whole log.
 func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.Catalog) (float64, error) {
 	runtime.GC()
 	var peak uint64
@@ -127,7 +127,7 @@ func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.
 	return float64(peak) / (1 << 20), err
 }
 
-// fillLog writes n events with their streams in one statement, of 20 events a stream.
+// fillLog writes n events and their streams in one statement, with 20 events per stream.
 func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog, n int) error {
 	data, err := catalog.Encode(samplePosted())
 	if err != nil {

@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// forwarded is how many messages one round of the comparison with the forwarder publishes: so many that it is not the start
-	// of either that is measured.
+	// forwarded is the number of messages per round in the comparison with the forwarder. It is large enough that
+	// start-up time does not matter.
 	forwarded = 60_000
 	// forwardedToJetStream is lower because both sides are slower there.
 	forwardedToJetStream = 21_000
-	// delivered is how many one round of the comparison of one relay with four publishes.
+	// delivered is the number of messages per round in the comparison of one relay with four.
 	delivered = 6_000
-	// distance is how long a message needs to the broker, and its acknowledgement back.
+	// distance is the simulated network delay to the broker, in each direction.
 	distance = 2 * time.Millisecond
 )
 
@@ -44,7 +44,7 @@ func withRoutedStore(measure func(context.Context, *env, *postgres.Store) ([]fig
 	}
 }
 
-// counting is a broker that costs nothing, and tells when it has got so many events.
+// counting is a publisher that only counts events, and signals when it has received the expected number.
 type counting struct {
 	want int64
 	got  atomic.Int64
@@ -69,7 +69,7 @@ func (c *counting) Publish(_ string, messages ...*message.Message) error {
 
 func (*counting) Close() error { return nil }
 
-// until runs something in the background until a broker has got all, and returns how long that took.
+// until runs run in the background until all is closed, and returns the elapsed time.
 func until(ctx context.Context, all <-chan struct{}, run func(context.Context) error) (time.Duration, error) {
 	ctx, stop := context.WithTimeout(ctx, 2*time.Minute)
 	defer stop()
@@ -82,7 +82,7 @@ func until(ctx context.Context, all <-chan struct{}, run func(context.Context) e
 		stop()
 		return took, <-ended
 	case err := <-ended:
-		return 0, errors.Join(errors.New("it ended before the broker had all"), err)
+		return 0, errors.Join(errors.New("the publisher stopped before the broker had all messages"), err)
 	case <-ctx.Done():
 		return 0, errors.Join(ctx.Err(), <-ended)
 	}
@@ -169,7 +169,7 @@ func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name str
 	return []figure{newFigure("relays", "relay into "+name, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios)}, nil
 }
 
-// forwarderTopic is where messages wait for the forwarder.
+// forwarderTopic is the topic that the forwarder reads.
 const forwarderTopic = "bench_forwarder"
 
 func fillQueue(ctx context.Context, pool *pgxpool.Pool, queue wsql.SubscriberConfig, n int) error {
@@ -212,10 +212,10 @@ func forward(ctx context.Context, pool *pgxpool.Pool, queue wsql.SubscriberConfi
 	return errors.Join(f.Run(ctx), from.Close())
 }
 
-// appenders is how many append at one time what is to be published.
+// appenders is the number of concurrent callers that fill the outbox.
 const appenders = 32
 
-// appendEvents appends n events, three at a time, to as many streams, so that all partitions have their share.
+// appendEvents appends n events, three per stream, so that they spread over all partitions.
 func appendEvents(ctx context.Context, store *postgres.Store, n int) error {
 	ctx = eventstore.WithMetadata(ctx, sample)
 	run := benchRun.Add(1)
@@ -248,8 +248,8 @@ func appendEvents(ctx context.Context, store *postgres.Store, n int) error {
 	return err
 }
 
-// fourRelays compares four relays with one, before a JetStream that is some milliseconds away: on this machine all share
-// the processors, so that without a distance nothing but these would be measured.
+// fourRelays compares four relays with one. JetStream is a few milliseconds away, because all relays share this
+// machine's processors: without a delay, only the processors would be measured.
 func fourRelays(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
 	broker, err := startJetStream(distance)
 	if err != nil {
@@ -270,12 +270,12 @@ func fourRelays(ctx context.Context, e *env, store *postgres.Store) ([]figure, e
 	return []figure{newFigure("relays", fmt.Sprintf("four relays, JetStream %s away", 2*distance), "", "one relay", 2, true, ratios)}, nil
 }
 
-// publishWith lets relays share the segments first, so that only publishing is measured.
+// publishWith waits until the relays have divided the segments, so that only publishing is measured.
 func publishWith(ctx context.Context, e *env, store *postgres.Store, broker *jetStream, n int) (time.Duration, error) {
 	ctx, stop := context.WithTimeout(ctx, 2*time.Minute)
 	defer stop()
 	to := newCounting(delivered)
-	open := make(chan struct{}) // closed until all is appended, so that appending is not measured
+	open := make(chan struct{}) // blocks publishing until all events are appended, so that appending is not measured
 	ended := make(chan error, n)
 	for range n {
 		publisher, err := broker.publisher()
@@ -290,7 +290,7 @@ func publishWith(ctx context.Context, e *env, store *postgres.Store, broker *jet
 		go func() { ended <- relay.Run(ctx) }()
 	}
 	if err := eventually(ctx, func() (bool, error) { return shared(ctx, e.pool, n) }); err != nil {
-		return 0, fmt.Errorf("the relays do not share: %w", err)
+		return 0, fmt.Errorf("the relays did not divide the segments: %w", err)
 	}
 	if err := appendEvents(ctx, store, delivered); err != nil {
 		return 0, err
@@ -311,7 +311,7 @@ func publishWith(ctx context.Context, e *env, store *postgres.Store, broker *jet
 	return took, err
 }
 
-// shared reports whether n relays own all segments, and have published all that there was.
+// shared reports whether n relays own all segments and have published every message.
 func shared(ctx context.Context, pool *pgxpool.Pool, n int) (ok bool, err error) {
 	err = pool.QueryRow(ctx, `
 SELECT count(DISTINCT owner) FILTER (WHERE owner <> '' AND expires_at > clock_timestamp()) = $1 AND bool_and(owner <> '')
@@ -335,7 +335,7 @@ func eventually(ctx context.Context, ok func() (bool, error)) error {
 	}
 }
 
-// then publishes when it may, and counts what was taken.
+// then is a publisher that waits until open is closed, and counts the accepted messages.
 type then struct {
 	message.Publisher
 	count *counting

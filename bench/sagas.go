@@ -24,8 +24,8 @@ const (
 	tripsAlone = trips * tripSteps // plain commands of a round
 )
 
-// sagaFigures measures what a step of a saga costs: the command, its answer, the reply, the state, the history. The peer are
-// the same commands, stored by their sender and carried out by the same dispatcher.
+// sagaFigures measures the cost of a saga step, including its command, reply, state and history. The baseline enqueues
+// the same commands directly, for the same dispatcher.
 func sagaFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32})
 	if err != nil {
@@ -51,7 +51,7 @@ func sagaFigures(ctx context.Context, e *env) ([]figure, error) {
 	for round := range rounds + 1 {
 		var took [2]time.Duration
 		for i := range took {
-			i = (i + round) % 2 // no side always comes first
+			i = (i + round) % 2 // alternates the side that starts
 			began := time.Now()
 			if i == 0 {
 				err = sendAlone(ctx, e, store, b, round)
@@ -73,7 +73,7 @@ func sagaFigures(ctx context.Context, e *env) ([]figure, error) {
 	return []figure{newFigure("sagas", "steps/s", "", "the same commands alone, by the same dispatcher", 0.3, true, ratios)}, nil
 }
 
-// meanwhile runs things until the function that it returns is called, which waits for them.
+// meanwhile starts runs in the background. stop cancels them and waits.
 func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -87,7 +87,7 @@ func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop f
 	return func() { cancel(); all.Wait() }
 }
 
-// sendAlone stores the commands in pages, and waits until all are carried out.
+// sendAlone enqueues the commands in pages, and waits until all are executed.
 func sendAlone(ctx context.Context, e *env, store *postgres.Store, b *bus.Bus, round int) error {
 	const page = 100
 	for first := 0; first < tripsAlone; first += page {
@@ -109,7 +109,7 @@ func sendAlone(ctx context.Context, e *env, store *postgres.Store, b *bus.Bus, r
 		tripsAlone*(round+1))
 }
 
-// travel begins sagas in pages, and waits until all have completed.
+// travel starts sagas in pages, and waits until all have completed.
 func travel(ctx context.Context, e *env, store *postgres.Store, round int) error {
 	const page = 25
 	for first := 0; first < trips; first += page {
@@ -128,7 +128,7 @@ func travel(ctx context.Context, e *env, store *postgres.Store, round int) error
 	return reaches(ctx, e, fmt.Sprintf("saga%d-", round), "SELECT count(*) FROM daybook.sagas WHERE saga = 'trip' AND state = 'completed'", trips*(round+1))
 }
 
-// reaches asks until a query counts so many.
+// reaches polls a count query until it reaches want.
 func reaches(ctx context.Context, e *env, what, sql string, want int) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

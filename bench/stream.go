@@ -22,8 +22,8 @@ const topic = "bench"
 
 var route = []eventstore.Route{{Topic: topic}}
 
-// streamFigures measures what publishing costs an append, how fast a relay publishes, and how fast what comes by a Go
-// channel is applied.
+// streamFigures measures the cost of the outbox for an append, the rate of a relay, and the rate at which a
+// subscription to a Go channel applies events.
 func streamFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 32, Routes: route})
 	if err != nil {
@@ -76,7 +76,7 @@ func outboxCost(ctx context.Context, e *env, with *postgres.Store) ([]figure, er
 
 // relayRate compares how fast a relay empties the outbox into a Go channel with how fast appends filled it.
 func relayRate(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
-	if err := relayAll(ctx, e.pool, store, discard{}); err != nil { // what the figures before have left
+	if err := relayAll(ctx, e.pool, store, discard{}); err != nil { // messages left by earlier figures
 		return nil, err
 	}
 	ratios := make([]float64, 0, rounds)
@@ -136,13 +136,13 @@ func relayAll(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, to
 	return errors.Join(err, <-ended)
 }
 
-// discard is a broker that keeps nothing.
+// discard is a publisher that drops every message.
 type discard struct{}
 
 func (discard) Publish(string, ...*message.Message) error { return nil }
 func (discard) Close() error                              { return nil }
 
-// recorder is a broker that keeps what was published.
+// recorder is a publisher that retains the published messages.
 type recorder struct {
 	mu       sync.Mutex
 	messages []*message.Message
@@ -157,7 +157,8 @@ func (r *recorder) Publish(_ string, messages ...*message.Message) error {
 
 func (r *recorder) Close() error { return nil }
 
-// handOver is a broker that costs nothing: what is sent is received. Acknowledgements are not waited for.
+// handOver is an in-memory broker that passes messages straight to its subscriber, without waiting for
+// acknowledgements.
 type handOver chan *message.Message
 
 func (h handOver) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
@@ -182,11 +183,11 @@ func (h handOver) Subscribe(ctx context.Context, _ string) (<-chan *message.Mess
 
 func (handOver) Close() error { return nil }
 
-// applyEvents are the events of one round.
+// applyEvents is the number of events in a round.
 const applyEvents = 20_000
 
-// applyRate compares a read model that is fed by a subscription with one that reads the log, over the same events. The
-// broker is none, so that what is measured is the subscription.
+// applyRate compares a read model that is fed by a subscription with one that reads the log, over the same events.
+// There is no real broker, so only the subscription is measured.
 func applyRate(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
 	byLog, byStream := totals, totals
 	byLog.Name, byStream.Name = "by_log", "by_stream"
@@ -195,7 +196,7 @@ func applyRate(ctx context.Context, e *env, store *postgres.Store) ([]figure, er
 	}
 	channel := make(handOver)
 	source, err := outbox.NewSubscription(store.Outbox(), channel, outbox.SubscriptionConfig{
-		Topic: topic, Group: "bench", CatchUp: store.Log(), Silence: time.Hour, // the store must not help
+		Topic: topic, Group: "bench", CatchUp: store.Log(), Silence: time.Hour, // prevents catching up from the store
 	})
 	if err != nil {
 		return nil, err
@@ -213,7 +214,7 @@ func applyRate(ctx context.Context, e *env, store *postgres.Store) ([]figure, er
 		return nil, err
 	}
 	if s := source.Stats(); s.Filled > 0 || s.Silences > 0 {
-		return nil, fmt.Errorf("the outbox was read beside the channel: %+v", s)
+		return nil, fmt.Errorf("the subscription read the outbox instead of the channel: %+v", s)
 	}
 	return []figure{newFigure("stream", "subscription → applied, events/s", "", "applying the same events from the log", 0.5, true, ratios)}, nil
 }
@@ -248,7 +249,7 @@ func applyRatios(ctx context.Context, e *env, store *postgres.Store, channel han
 		}
 		stream := time.Since(start)
 		if round == 0 {
-			continue // the first also passes by what other figures have left
+			continue // the first round also skips the events of earlier figures
 		}
 		fmt.Printf("  %d events applied from the log in %s, from the subscription in %s\n", applyEvents, log.Round(time.Millisecond), stream.Round(time.Millisecond))
 		ratios = append(ratios, log.Seconds()/stream.Seconds())

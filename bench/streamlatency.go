@@ -17,8 +17,8 @@ import (
 
 const pacedCallers = 8
 
-// streamLatencyFigures measures from the answer of an append to the moment at which its row can be read, through relay
-// and Go channel, while appends come at half the rate that the whole pipeline reaches.
+// streamLatencyFigures measures the time from the return of an append until its row is readable, through a relay and a
+// Go channel. Appends arrive at half of the pipeline's highest rate.
 func streamLatencyFigures(ctx context.Context, e *env) ([]figure, error) {
 	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: 16, Routes: route})
 	if err != nil {
@@ -45,7 +45,7 @@ func streamLatencyFigures(ctx context.Context, e *env) ([]figure, error) {
 	return []figure{newFigure("streamlatency", "commit → applied by relay and channel, half load", "×", "the round trip of SELECT 1 under the same load", 60, false, ratios)}, nil
 }
 
-// pipeline runs relay and read model until stop is called.
+// pipeline runs a relay and a read model until stop is called.
 func pipeline(ctx context.Context, e *env, store *postgres.Store) (stop func() error, err error) {
 	if err := projection.Install(ctx, e.pool, totals); err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func pacedRatio(ctx context.Context, e *env, store *postgres.Store, round int) (
 				return
 			}
 			trips = append(trips, trip)
-			time.Sleep(5 * time.Millisecond) // the questions must not be a load themselves
+			time.Sleep(5 * time.Millisecond) // keeps the polling from adding load
 		}
 		asked <- nil
 	}()
@@ -114,7 +114,7 @@ func pacedRatio(ctx context.Context, e *env, store *postgres.Store, round int) (
 	return float64(middle(half)) / float64(middle(trips)), nil
 }
 
-// sustained is the rate of appends, with as many callers, at which everything is applied as well.
+// sustained returns the highest rate of appends that the read model keeps up with.
 func sustained(ctx context.Context, e *env, store *postgres.Store, name string) (float64, error) {
 	var mu sync.Mutex
 	var all eventstore.Token
@@ -149,7 +149,7 @@ func sustained(ctx context.Context, e *env, store *postgres.Store, name string) 
 	return float64(n) / time.Since(start).Seconds(), err
 }
 
-// paced appends three events per caller and waits until they are applied, one append every so often.
+// paced appends three events at a fixed interval, and returns how long each append took to be applied.
 func paced(ctx context.Context, e *env, store *postgres.Store, name string, every, d time.Duration) ([]time.Duration, error) {
 	var mu sync.Mutex
 	var took []time.Duration

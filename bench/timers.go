@@ -16,15 +16,16 @@ import (
 
 const (
 	claimBatch  = 500
-	claimTimers = 20_000           // of each side of a round
-	herdTimers  = 100_000          // due at one moment
-	calmTimers  = 20_000           // due one after the other
-	timersFor   = 4 * time.Second  // how long timers come at half the rate
-	otherTimers = 200              // of another queue, beside the herd, one every 10 ms
+	claimTimers = 20_000           // per side and round
+	herdTimers  = 100_000          // all due at the same moment
+	calmTimers  = 20_000           // due at different times
+	timersFor   = 4 * time.Second  // how long timers become due at half of the highest rate
+	otherTimers = 200              // in another queue during the herd, one every 10 ms
 	timersWait  = 60 * time.Second // bounds each drain
 )
 
-// timerFigures measures claims against bare ones, how late timers are, and what a herd does to its queue and to another.
+// timerFigures measures the rate of claims, the lateness of timers, and the effect of a herd of simultaneous timers on
+// its own queue and on another.
 func timerFigures(ctx context.Context, e *env) ([]figure, error) {
 	claims, rate, err := claimFigure(ctx, e)
 	if err != nil {
@@ -38,8 +39,8 @@ func timerFigures(ctx context.Context, e *env) ([]figure, error) {
 	return append([]figure{claims, late}, herd...), err
 }
 
-// claimFigure claims timers as runners do, and with an update that takes what is due, on one connection each. It returns
-// the median of claims too.
+// claimFigure compares the claims of a runner with a plain UPDATE of due timers, on one connection each. It also
+// returns the median claim rate.
 func claimFigure(ctx context.Context, e *env) (figure, float64, error) {
 	conn, err := e.pool.Acquire(ctx)
 	if err != nil {
@@ -84,7 +85,7 @@ func claimFigure(ctx context.Context, e *env) (figure, float64, error) {
 	return newFigure("timers", fmt.Sprintf("claims/s, %d at a time", claimBatch), "", "UPDATE … RETURNING of what is due", 0.5, true, ratios), median(rates), nil
 }
 
-// drainedBy sets timers that are due, claims them all, and returns how many a second.
+// drainedBy sets timers that are due, claims them all, and returns claims per second.
 func drainedBy(ctx context.Context, conn *pgxpool.Conn, queue string, claim func() (int, error)) (float64, error) {
 	if err := freshTimers(ctx, conn, queue, claimTimers, "clock_timestamp() - interval '1 hour' + i * interval '1 millisecond'"); err != nil {
 		return 0, err
@@ -103,7 +104,7 @@ func drainedBy(ctx context.Context, conn *pgxpool.Conn, queue string, claim func
 	return claimTimers / time.Since(begun).Seconds(), nil
 }
 
-// freshTimers empties the table and sets n timers; i counts them.
+// freshTimers empties the table and sets n timers. due is an SQL expression, in which i numbers the timers.
 func freshTimers(ctx context.Context, db timers.DB, queue string, n int, due string) error {
 	b := &pgx.Batch{}
 	b.Queue(`DELETE FROM daybook.timers WHERE queue = $1`, queue)
@@ -121,13 +122,13 @@ func freshTimers(ctx context.Context, db timers.DB, queue string, n int, due str
 	return db.SendBatch(ctx, b).Close()
 }
 
-// firings are what handlers have finished, by the database's time.
+// firings records the timers that handlers have finished, by the database's clock.
 type firings struct {
 	mu    sync.Mutex
 	names map[string]int
 	late  []float64 // seconds
 	last  time.Time
-	done  chan struct{} // when there are want
+	done  chan struct{} // closed after want firings
 	want  int
 }
 
@@ -158,7 +159,7 @@ func (f *firings) handler(pool *pgxpool.Pool) timers.Handler {
 	}
 }
 
-// wait waits for the last one, and looks whether any came twice or early.
+// wait waits for the last timer, and fails if any fired twice or early.
 func (f *firings) wait(ctx context.Context) error {
 	timer := time.NewTimer(timersWait)
 	defer timer.Stop()
@@ -185,10 +186,10 @@ func (f *firings) wait(ctx context.Context) error {
 	return nil
 }
 
-// p99 of the lateness, after wait.
+// p99 returns the 99th percentile of the lateness. Call it after wait.
 func (f *firings) p99() float64 { return f.late[len(f.late)*99/100] }
 
-// beside runs a runner of each queue while do is at work.
+// beside runs a runner for each queue while do runs.
 func beside(ctx context.Context, pool *pgxpool.Pool, handlers map[string]timers.Handler, do func() error) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -208,7 +209,7 @@ func beside(ctx context.Context, pool *pgxpool.Pool, handlers map[string]timers.
 	return err
 }
 
-// lateFigure lets timers come due at a rate, and looks when they are finished.
+// lateFigure makes timers due at a fixed rate, and measures how late they finish.
 func lateFigure(ctx context.Context, e *env, rate float64) (figure, error) {
 	var values []float64
 	n := int(rate * timersFor.Seconds())
@@ -226,7 +227,8 @@ func lateFigure(ctx context.Context, e *env, rate float64) (figure, error) {
 	return newFigure("timers", fmt.Sprintf("p99 lateness at %.0f a second", rate), "s", "due by the database's time, at half the rate of claims", 1, false, values), nil
 }
 
-// herdFigures drains timers that are due at one moment and such that are not, each with an idle queue beside it.
+// herdFigures drains timers that are due at the same moment, and timers that are due at different times. An otherwise
+// idle queue runs alongside.
 func herdFigures(ctx context.Context, e *env) ([]figure, error) {
 	var others []float64
 	drain := func(n int, due string) (float64, error) {
@@ -264,8 +266,8 @@ func herdFigures(ctx context.Context, e *env) ([]figure, error) {
 	}, nil
 }
 
-// The least that takes each due timer: no token, no lease that others respect, no thought of who claims beside it. Plan and
-// index are those of claims by timers.
+// The baseline is the simplest claim of due timers, without a token, a lease or concurrent claimants. It uses the same
+// plan and index as package timers.
 const (
 	plainPlanSQL  = `SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off; SET jit = off`
 	plainClaimSQL = `

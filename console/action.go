@@ -31,8 +31,8 @@ type action struct {
 	Danger      bool
 	// Back is the page that shows the result.
 	Back string
-	// State identifies the situation that the operator saw. A submission is refused if it has changed. This also stops a
-	// duplicate that reaches another process.
+	// State summarizes the situation that the operator saw. A submission is refused if it has changed. This also stops
+	// a duplicate submission that reaches another process.
 	State string
 	// Run makes the change and records the user and the reason.
 	Run func(ctx context.Context, reason string) (message string, err error)
@@ -95,7 +95,7 @@ func (c *Console) submit(w http.ResponseWriter, r *request, describe actionFunc)
 	if nonce == "" {
 		return page{}, badRequest("The action was not confirmed. Submit it from its confirmation page.")
 	}
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.user.Name, r.with(), nonce))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.user.Name, r.addressWith(), nonce))
 	return c.submissions.once(key, func() (page, error) {
 		// A second click aborts the first request, which must still finish.
 		return c.run(context.WithoutCancel(r.http.Context()), r, describe.execute)
@@ -112,7 +112,7 @@ func newSubmissions() *submissions {
 	return &submissions{results}
 }
 
-// once runs a form unless it is running or has succeeded.
+// once calls run and returns its result. If the same form is running or has succeeded, it returns that result instead.
 func (s *submissions) once(key [sha256.Size]byte, run func() (page, error)) (page, error) {
 	result := sync.OnceValues(func() (page, error) {
 		p, err := run()

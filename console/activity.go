@@ -31,7 +31,7 @@ func newest(all []activity, limit int) []activity {
 }
 
 func activityPage(ctx context.Context, r *request) (page, error) {
-	all, err := letterActivity(ctx, r, "")
+	all, err := deadLetterActivity(ctx, r, "")
 	if err != nil {
 		return page{}, err
 	}
@@ -75,9 +75,9 @@ func projectionActivity(a projections.Action) activity {
 	return activity{At: a.At, Actor: a.Actor, Action: a.Action, Reason: a.Reason, State: a.State}
 }
 
-// letterActivity returns the redrives and discards of a consumer, or of all.
-func letterActivity(ctx context.Context, r *request, consumer string) (all []activity, err error) {
-	plans, err := r.letters().Plans(ctx, consumer, false)
+// deadLetterActivity returns the redrives and discards of a consumer, or of all.
+func deadLetterActivity(ctx context.Context, r *request, consumer string) (all []activity, err error) {
+	plans, err := r.deadLetters().Plans(ctx, consumer, false)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func letterActivity(ctx context.Context, r *request, consumer string) (all []act
 		entry.Target, entry.URL = plural(p.Items, "dead letter")+" of "+p.Consumer, link("deadletters", "consumer", p.Consumer)
 		all = append(all, entry)
 	}
-	actions, err := r.letters().History(ctx, consumer)
+	actions, err := r.deadLetters().History(ctx, consumer)
 	for _, a := range actions {
 		entry := activity{At: a.At, Actor: a.Actor, Action: a.What, Reason: a.Reason, State: "done", Target: a.Consumer, URL: link("deadletters", "consumer", a.Consumer)}
 		if a.Letter != uuid.Nil {

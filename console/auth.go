@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Role says what a [User] may do. The zero value grants no access.
+// Role determines the pages and actions that a [User] may use. The zero value grants no access.
 type Role string
 
 const (
@@ -38,8 +38,8 @@ type User struct {
 // An authorizer can also write its own response, such as a redirect to a login page. That denies access too.
 type Authorizer func(w http.ResponseWriter, r *http.Request) (User, error)
 
-// BasicAuth admits one user with HTTP Basic authentication, by user.Name and password. An empty password admits nobody.
-// Use it over HTTPS and with a long random password: it does not limit attempts.
+// BasicAuth admits one user with HTTP Basic authentication, by user.Name and password. With an empty password, it
+// denies every request. Use it over HTTPS and with a long random password: it does not limit attempts.
 func BasicAuth(user User, password string) Authorizer {
 	want := sha256.Sum256([]byte(user.Name + ":" + password))
 	return func(w http.ResponseWriter, r *http.Request) (User, error) {

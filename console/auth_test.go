@@ -12,7 +12,7 @@ import (
 	"github.com/daybook-go/daybook/console"
 )
 
-func TestNewNamesTheMistake(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	app, pool := emptyApp(t)
 	valid := console.Config{Authorize: console.Loopback(viewer)}
@@ -32,7 +32,7 @@ func TestNewNamesTheMistake(t *testing.T) {
 	}
 }
 
-func TestEveryRouteIsClosed(t *testing.T) {
+func TestEveryRouteNeedsAuthorization(t *testing.T) {
 	t.Parallel()
 	app, pool := emptyApp(t)
 	for _, result := range []struct {
@@ -60,7 +60,7 @@ func TestBasicAuth(t *testing.T) {
 	app, _ := emptyApp(t)
 	b := serve(t, newConsole(t, app, console.BasicAuth(viewer, "pä:ss")), "/")
 	if challenge := b.get("").want(401).header.Get("WWW-Authenticate"); !strings.HasPrefix(challenge, "Basic ") {
-		t.Errorf("challenge %q", challenge)
+		t.Errorf("challenge %q, want Basic", challenge)
 	}
 	signIn := func(credentials string) response {
 		b.header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(credentials)))
@@ -82,7 +82,7 @@ func TestLoginRedirectEndsTheRequest(t *testing.T) {
 		return operator, nil
 	}).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
 	if w.Code != http.StatusFound || strings.Contains(w.Body.String(), "Daybook") {
-		t.Errorf("status %d, body %s", w.Code, w.Body)
+		t.Errorf("got status %d and body %s, want only the redirect", w.Code, w.Body)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestLoopback(t *testing.T) {
 	} {
 		r := &http.Request{Host: c.host, RemoteAddr: c.peer, Header: http.Header{"X-Forwarded-For": {c.forwarded}}}
 		if _, err := console.Loopback(viewer)(nil, r); (err == nil) != c.admitted {
-			t.Errorf("%+v: error %v", c, err)
+			t.Errorf("%+v: got error %v", c, err)
 		}
 	}
 }

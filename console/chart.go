@@ -85,7 +85,8 @@ func roundUp(v float64) float64 {
 	return math.Ceil(v/unit) * unit
 }
 
-// roundUpSeconds rounds within the largest unit of time. Its minimum keeps a healthy lag from filling the chart.
+// roundUpSeconds rounds v up within the largest unit of time that fits. It returns at least 1, so that a healthy lag
+// does not fill the chart.
 func roundUpSeconds(v float64) float64 {
 	for _, unit := range []float64{86400, 3600, 60} {
 		if v > unit/2 {

@@ -94,7 +94,7 @@ func (c *Console) Close() {
 // ServeHTTP serves the page named by the last segment of the path.
 func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	_, name := path.Split(req.URL.Path)
-	if asset, ok := c.site.assets[name]; ok { // public, because the page that denies access needs them
+	if asset, ok := c.site.assets[name]; ok { // assets need no authorization, because the access-denied page uses them
 		asset.serve(w, req.URL.Query().Get("v") == c.site.version)
 		return
 	}
@@ -126,7 +126,8 @@ func addSlash(req *http.Request, name string) (target string, ok bool) {
 	return "./" + path.Base(original.EscapedPath()) + "/", name == "" || strings.HasSuffix(req.Pattern, "/"+name)
 }
 
-// redirect keeps target relative. [http.Redirect] would resolve it against a path that may have lost its prefix.
+// redirect redirects to a relative target. [http.Redirect] would resolve it against a path that may have lost its
+// prefix.
 func redirect(w http.ResponseWriter, target string) {
 	w.Header().Set("Location", target)
 	w.WriteHeader(http.StatusSeeOther)

@@ -27,7 +27,7 @@ type database struct {
 
 	latency pgsql.Latency
 
-	lock   chan struct{} // guards the fields below; a context can give up on it
+	lock   chan struct{} // guards the fields below; a channel, so that waiting can be cancelled
 	pool   *pgxpool.Pool
 	closed bool
 }

@@ -10,42 +10,43 @@ import (
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
-// maxDiscards is the size of a discard that fits in one request. Unlike a redrive, it is not done by a worker.
+// maxDiscards limits a discard to the size that fits in one request. Unlike a redrive, a discard is not done by a
+// worker.
 const maxDiscards = 500
 
-// selectedLetters is one dead letter, or the parked ones of a cause.
-type selectedLetters struct {
+// deadLetterSelection is one dead letter, or all parked dead letters with one cause.
+type deadLetterSelection struct {
 	deadletter.Preview
 	selection deadletter.Selection
 	back      string
 }
 
-func selectLetters(ctx context.Context, r *request) (s selectedLetters, err error) {
+func selectDeadLetters(ctx context.Context, r *request) (s deadLetterSelection, err error) {
 	if r.param("cause") == "" {
-		d, err := showLetter(ctx, r)
+		d, err := readDeadLetter(ctx, r)
 		if err != nil {
 			return s, err
 		}
 		s.selection, s.back = deadletter.One(d.ID), link("deadletter", "id", d.ID)
 	} else {
-		f, err := letterFilter(r)
+		f, err := deadLetterFilter(r)
 		if err != nil {
 			return s, err
 		}
 		s.selection, s.back = deadletter.Matching(f), "deadletters"
 	}
-	s.Preview, err = r.letters().Preview(ctx, s.selection)
+	s.Preview, err = r.deadLetters().Preview(ctx, s.selection)
 	if errors.Is(err, deadletter.ErrNotFound) || errors.Is(err, deadletter.ErrRefused) {
 		err = conflict("These dead letters have been resolved or retried meanwhile. Open the list again.")
 	}
 	if len(s.Examples) > 0 {
-		r.hideLetterErrors(ctx, letterError{s.Examples[0].ID.String(), &s.Examples[0].Error})
+		r.hideDeadLetterErrors(ctx, deadLetterError{s.Examples[0].ID.String(), &s.Examples[0].Error})
 	}
 	return s, err
 }
 
 // confirmation describes an action on count of the selected dead letters.
-func (s selectedLetters) confirmation(label, text string, count int) (action, error) {
+func (s deadLetterSelection) confirmation(label, text string, count int) (action, error) {
 	if count == 0 {
 		return action{}, conflict("These dead letters are already being redriven, or wait behind earlier ones of their keys.")
 	}
@@ -64,22 +65,22 @@ func (s selectedLetters) confirmation(label, text string, count int) (action, er
 	return a, nil
 }
 
-func redriveLetters(ctx context.Context, r *request) (action, error) {
-	s, err := selectLetters(ctx, r)
+func redriveDeadLetters(ctx context.Context, r *request) (action, error) {
+	s, err := selectDeadLetters(ctx, r)
 	if err != nil {
 		return action{}, err
 	}
 	a, err := s.confirmation("Redrive", "A worker processes each message again, then the messages waiting behind it. "+
 		"The redrive stops at the first one that fails again.", s.Letters-s.NotFirst-s.Planned)
 	a.Run = func(ctx context.Context, reason string) (string, error) {
-		plan, err := r.letters().Redrive(ctx, s.selection, deadletter.Options{Actor: r.user.Name, Reason: reason, Expect: s.Letters})
+		plan, err := r.deadLetters().Redrive(ctx, s.selection, deadletter.Options{Actor: r.user.Name, Reason: reason, Expect: s.Letters})
 		return "Redrive of " + plural(plan.Items, "dead letter") + " requested.", err
 	}
 	return a, err
 }
 
-func discardLetters(ctx context.Context, r *request) (action, error) {
-	s, err := selectLetters(ctx, r)
+func discardDeadLetters(ctx context.Context, r *request) (action, error) {
+	s, err := selectDeadLetters(ctx, r)
 	if err != nil {
 		return action{}, err
 	}
@@ -91,7 +92,7 @@ func discardLetters(ctx context.Context, r *request) (action, error) {
 		"Once a later message of the key is processed, this cannot be reversed.", s.Letters-s.NotFirst)
 	a.Danger = true
 	a.Run = func(ctx context.Context, reason string) (string, error) {
-		done, err := r.letters().Discard(ctx, s.selection, deadletter.Options{Actor: r.user.Name, Reason: reason, Expect: s.Letters})
+		done, err := r.deadLetters().Discard(ctx, s.selection, deadletter.Options{Actor: r.user.Name, Reason: reason, Expect: s.Letters})
 		message := "Discarded " + plural(len(done.Letters), "dead letter") + "."
 		if err != nil && len(done.Letters) > 0 {
 			return message + " The rest was interrupted: discard again to continue.", nil

@@ -8,15 +8,15 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
-const parkedLetters = "SELECT count(*) = $1 FROM daybook.letters WHERE state = 'parked'"
+const parkedCountSQL = "SELECT count(*) = $1 FROM daybook.letters WHERE state = 'parked'"
 
-func TestADeadLetterIsRedriven(t *testing.T) {
+func TestRedriveDeadLetter(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	stop := d.install(d.view(1))()
 	d.order(awkwardKey, awkwardKey)
-	d.until(parkedLetters, 1)
+	d.until(parkedCountSQL, 1)
 	address := d.get("deadletters").want(200, "the <scale> is broken", awkwardKey).offers("redrive discard").linkTo("deadletter?")
 	letter := d.await(address, "1 later message").want(200, parcelContent, "What to do").lacks("<scale>", "<i>").offers("redrive discard")
 	d.get(letter.linkTo("stream?")).want(200, "parcel.ordered")
@@ -37,13 +37,13 @@ func TestADeadLetterIsRedriven(t *testing.T) {
 	d.get("deadletters?state=closed").want(200, awkwardKey, "applied", "too early")
 }
 
-func TestGroupActionsCoverOnlyWhatWasConfirmed(t *testing.T) {
+func TestGroupActionsAffectOnlyConfirmedDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	d.install(d.view(1))()
 	d.order("1", "2", "3")
-	d.until(parkedLetters, 3)
+	d.until(parkedCountSQL, 3)
 	list := d.get("deadletters")
 	discard := list.linkTo("deadletter-discard")
 	form := d.get(discard).want(200, "Discard 3 dead letters?", "parcel-1, parcel-2, parcel-3").form("test orders")
@@ -51,7 +51,7 @@ func TestGroupActionsCoverOnlyWhatWasConfirmed(t *testing.T) {
 	d.act(d.get(list.linkTo("deadletter?")).linkTo("deadletter-discard"), "duplicate").want(200, "Discarded by ada", "duplicate").offers("")
 	form = d.send(http.MethodPost, discard, form).want(409, "Discard 2 dead letters?").form("test orders")
 	d.order("4", "5")
-	d.until(parkedLetters, 4)
+	d.until(parkedCountSQL, 4)
 	list = d.send(http.MethodPost, discard, form).want(200, "Discarded 2 dead letters", "parcel-4", "parcel-5").lacks("parcel-3")
 
 	d.broken.Store(false)
@@ -61,13 +61,13 @@ func TestGroupActionsCoverOnlyWhatWasConfirmed(t *testing.T) {
 	d.get("activity").want(200, "ada discard 1 dead letter of parcels test orders", "ada redrive 2 dead letters of parcels scale repaired")
 }
 
-func TestAGroupCountsParkedAndRetryingApart(t *testing.T) {
+func TestGroupCountsParkedAndRetryingSeparately(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
 	stop := d.install(d.view(1))()
 	d.order("1", "2", "3")
-	d.until(parkedLetters, 3)
+	d.until(parkedCountSQL, 3)
 	stop()
 	d.get("deadletters").want(200, "3 parked Redrive").lacks("retrying")
 	livetest.Exec(t, d.pool, "UPDATE daybook.letters SET state = 'retrying' WHERE sequence = 'parcel-3'")

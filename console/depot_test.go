@@ -37,8 +37,8 @@ type (
 var parcelType = aggregate.Define("parcel", func(n int, _ parcelOrdered) int { return n + 1 },
 	eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered")))
 
-// depot is a store with an operator at a standalone console, which has only the run-time grants.
-// Its workers run in separate Apps.
+// depot is the fixture of a parcel service: a store, and a standalone console that is opened as an operator and has only
+// the runtime grants. Its workers run in separate Apps.
 type depot struct {
 	*browser
 	pool   *pgxpool.Pool
@@ -54,7 +54,7 @@ func newDepot(t *testing.T) *depot {
 	return &depot{browser: visit(t, appOn(t, limited), operator), pool: pool, app: app}
 }
 
-// install returns a function that starts workers.
+// install registers and migrates a new App, and returns a function that starts its workers.
 func (d *depot) install(register func(*daybook.App)) (start func() (stop func())) {
 	const poll = 20 * time.Millisecond
 	app := daybook.New(d.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler),

@@ -12,7 +12,7 @@
 //
 // # Access
 //
-// An [Authorizer] decides on every request. A [Viewer] reads, and an [Operator] can also run actions. Each action needs a
+// An [Authorizer] identifies the user of every request. A [Viewer] reads, and an [Operator] can also run actions. Each action needs a
 // confirmation and a reason, which is recorded with the user's name. Seeing payloads is a separate permission.
 //
 // # Limits

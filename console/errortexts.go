@@ -10,9 +10,10 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-// An error text can quote the value that caused it, so it needs User.Payloads wherever that value can be personal. Dead
-// letters and saga instances are judged by their payloads. No payload is stored with any other error, so those are hidden
-// in every store that has personal data. Pages call these functions after reading, and a check that fails hides the text.
+// An error text can quote the value that caused it, so showing it needs User.Payloads if that value can be personal.
+// For dead letters and saga instances, the stored payload shows whether it is. Other errors have no stored payload, so
+// they are hidden in every store that has personal data. Pages call these functions after reading. If a check fails,
+// the text is hidden.
 
 const hiddenError = "Error text hidden: it can quote personal data, which needs the payload permission."
 
@@ -46,25 +47,25 @@ func (r *request) hidesSagaErrors(ctx context.Context, saga, key string) bool {
 	return found || err != nil
 }
 
-// quotesLetter matches the description of a saga's problem that repeats the error of a dead letter.
-var quotesLetter = regexp.MustCompile(`dead letter [0-9a-f]{8}-`)
+// quotesDeadLetter matches the description of a saga's problem that repeats the error of a dead letter.
+var quotesDeadLetter = regexp.MustCompile(`dead letter [0-9a-f]{8}-`)
 
 // hideSagaText replaces an error of an instance. reason is the code of its problem, or "".
 func (r *request) hideSagaText(ctx context.Context, saga, key, reason string, text *string) {
 	switch {
 	case *text == "" || reason == admin.ReasonPaused:
-	case reason == admin.ReasonOutboxBlocked || quotesLetter.MatchString(*text), r.hidesSagaErrors(ctx, saga, key):
+	case reason == admin.ReasonOutboxBlocked || quotesDeadLetter.MatchString(*text), r.hidesSagaErrors(ctx, saga, key):
 		r.hideErrors(ctx, text)
 	}
 }
 
-// letterError is an error text of the dead letter with an ID.
-type letterError struct {
+// deadLetterError points to an error text of the dead letter id.
+type deadLetterError struct {
 	id   string
 	text *string
 }
 
-func (r *request) hideLetterErrors(ctx context.Context, all ...letterError) {
+func (r *request) hideDeadLetterErrors(ctx context.Context, all ...deadLetterError) {
 	if r.user.Payloads || len(all) == 0 {
 		return
 	}
@@ -99,11 +100,11 @@ func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Read
 }
 
 func (r *request) hideMatchErrors(ctx context.Context, m browse.Matches) {
-	var letters []letterError
+	var letters []deadLetterError
 	for i, l := range m.DeadLetters {
-		letters = append(letters, letterError{l.ID, &m.DeadLetters[i].Error})
+		letters = append(letters, deadLetterError{l.ID, &m.DeadLetters[i].Error})
 	}
-	r.hideLetterErrors(ctx, letters...)
+	r.hideDeadLetterErrors(ctx, letters...)
 	for i, s := range m.Sagas {
 		if s.State == "stuck" {
 			r.hideSagaText(ctx, s.Name, s.Key, "", &m.Sagas[i].Detail)
@@ -136,7 +137,7 @@ func (r *request) hideSagaErrors(ctx context.Context, v *sagaView) {
 		}
 	}
 	for i, s := range v.Other {
-		if s.Text != "" { // the prefix tells a failure from a refusal
+		if s.Text != "" { // the prefix distinguishes a failure from a refusal
 			v.Other[i].Text = overview.EntryKind(admin.Entry{Kind: "refused", Text: s.Text}) + ": " + hiddenError
 		}
 	}

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	personalLetter = "0190f5fe-7c00-7a00-8000-000000000001"
-	plainLetter    = "0190f5fe-7c00-7a00-8000-000000000002"
-	sagaLetter     = "0190f5fe-7c00-7a00-8000-000000000003"
+	personalDeadLetter = "0190f5fe-7c00-7a00-8000-000000000001"
+	plainDeadLetter    = "0190f5fe-7c00-7a00-8000-000000000002"
+	sagaDeadLetter     = "0190f5fe-7c00-7a00-8000-000000000003"
 )
 
 // failuresSQL stores the text "ann@example" in every place that holds an error, except for one dead letter.
@@ -23,8 +23,8 @@ INSERT INTO letters (letter, consumer, version, sequence, partition, position, s
     last_failed_at, handler, program, id, type, schema_version, flags, content_type, tenant, correlation_id, causation_id, actor, headers, data, recorded_at)
   SELECT id::uuid, consumer, 1, key, 0, n, 'parked', 'permanent', 1, 1, n, ARRAY[text, text], ARRAY[text], now(), now(), '', '', id::uuid, 'parcel.ordered',
     1, 0, '', '', '', '', '', '', data::bytea, now()
-  FROM (VALUES (1, '` + personalLetter + `', 'parcels', 'parcel-1', 'ann@example', '\301DBPRIVs'), (2, '` + plainLetter + `', 'parcels', 'parcel-2', 'no scale', '{}'),
-    (3, '` + sagaLetter + `', 'saga-delivery', '1', 'ann@example', '{}')) l(n, id, consumer, key, text, data);
+  FROM (VALUES (1, '` + personalDeadLetter + `', 'parcels', 'parcel-1', 'ann@example', '\301DBPRIVs'), (2, '` + plainDeadLetter + `', 'parcels', 'parcel-2', 'no scale', '{}'),
+    (3, '` + sagaDeadLetter + `', 'saga-delivery', '1', 'ann@example', '{}')) l(n, id, consumer, key, text, data);
 INSERT INTO parked (consumer, version, sequence, partition, state, first_position, last_position)
   SELECT consumer, version, sequence, 0, 'parked', position, position FROM letters;
 INSERT INTO sagas (saga, key, run, version, kind, state, stuck, stuck_step, stuck_text, stuck_since, progress, content_type, data, started_by, correlation_id, entries)
@@ -40,7 +40,7 @@ INSERT INTO schedules (job, tenant, expression, zone, missed, overlap, too_late,
   VALUES ('mail', '', '@daily', 'UTC', 'skip', 'skip', '1 h', now() + interval '1 h', now());
 INSERT INTO schedule_firings (job, tenant, slot, state, error, started_at, ended_at) VALUES ('mail', '', now(), 'failed', 'ann@example', now(), now())`
 
-func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
+func TestPersonalErrorTextsNeedPayloadPermission(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.install(d.view(1))
@@ -48,13 +48,13 @@ func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
 	livetest.Exec(t, d.pool, failuresSQL)
 	eventID := livetest.QueryValue[string](t, d.pool, "SELECT id::text FROM daybook.events")
 	restricted := visit(t, d.app, console.User{Name: "otto", Role: console.Operator})
-	restricted.get("deadletter?id="+personalLetter).want(200, "payload permission").lacks("ann@example")
+	restricted.get("deadletter?id="+personalDeadLetter).want(200, "payload permission").lacks("ann@example")
 	restricted.get("saga?saga=delivery&key=1").want(200, "ann@example") // the store has no personal data yet
 
 	livetest.Exec(t, d.pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	for _, address := range []string{
-		"", "deadletters", "deadletter?id=" + personalLetter, "deadletter?id=" + sagaLetter, "deadletter-redrive?id=" + personalLetter,
-		"deadletter-discard?id=" + personalLetter, "projection?name=parcels", "sagas", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1",
+		"", "deadletters", "deadletter?id=" + personalDeadLetter, "deadletter?id=" + sagaDeadLetter, "deadletter-redrive?id=" + personalDeadLetter,
+		"deadletter-discard?id=" + personalDeadLetter, "projection?name=parcels", "sagas", "saga?saga=delivery&key=1", "search?q=1", "stream?id=parcel-1",
 		"trace?id=" + eventID, "schedules", "schedule?job=mail",
 	} {
 		d.get(address).want(200, "ann@example")
@@ -74,5 +74,5 @@ func TestErrorTextsOfPersonalDataNeedThePayloadPermission(t *testing.T) {
 		livetest.Exec(t, d.pool, "SET LOCAL search_path = daybook; "+change)
 		restricted.get("trace?id="+eventID).want(200, "payload permission").lacks("ann@example")
 	}
-	restricted.get("deadletter?id="+plainLetter).want(200, "no scale")
+	restricted.get("deadletter?id="+plainDeadLetter).want(200, "no scale")
 }

@@ -26,7 +26,7 @@ type failure struct {
 
 func (f *failure) Error() string { return f.Text }
 
-// Detail is the cause without repeated lines. pgx reports each address twice: with TLS and without.
+// Detail returns the cause without repeated lines. pgx reports each address twice: with TLS and without.
 func (f *failure) Detail() string {
 	if f.Cause == nil {
 		return ""

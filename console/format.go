@@ -21,7 +21,7 @@ var templateFuncs = template.FuncMap{
 	"prose": proseHTML, "command": safetext.Command,
 }
 
-// number formats an integer of any type with thousands separators, and a float64 rounded to one.
+// number formats an integer of any type, or a rounded float64, with thousands separators.
 func number(n any) string {
 	text := fmt.Sprintf("%d", n)
 	if f, ok := n.(float64); ok {
@@ -33,7 +33,7 @@ func number(n any) string {
 	return text
 }
 
-// plural counts a noun whose plural ends in s.
+// plural formats a count and its noun, whose plural must end in s.
 func plural(n any, noun string) string {
 	if number(n) != "1" {
 		noun += "s"
@@ -122,7 +122,7 @@ func emptyHTML(title, hint string) template.HTML {
 
 var backquoted = regexp.MustCompile("`([^`]+)`")
 
-// proseHTML sets the backquoted parts of a sentence as code.
+// proseHTML renders the backquoted parts of a sentence as code.
 func proseHTML(text string) template.HTML {
 	return template.HTML(backquoted.ReplaceAllString(template.HTMLEscapeString(text), "<code>$1</code>"))
 }

@@ -25,7 +25,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-func TestJSONStaysText(t *testing.T) {
+func TestJSONIsEscaped(t *testing.T) {
 	ownTags := regexp.MustCompile(`</?(pre|span)( class="\w+")?>|\s`)
 	for _, text := range []string{`{"<b>\":":["</pre>&amp;\\",-1.5e+3,null,9007199254740993]}`, `<b>invalid`, `"é"`, ``} {
 		got := ownTags.ReplaceAllString(string(jsonHTML(text)), "")
@@ -35,7 +35,7 @@ func TestJSONStaysText(t *testing.T) {
 	}
 }
 
-func TestJSONLinesCarryTheirDepthAndDecimalsTakeOne(t *testing.T) {
+func TestJSONIndentsLinesAndCollapsesDecimals(t *testing.T) {
 	got := regexp.MustCompile(`</?pre[^>]*>|</span>|<span class="(key|string)">`).ReplaceAllString(
 		string(jsonHTML(`{"Total":{"$decimal":"19.90","$hex":"fffffffe0207c6"},"Raw":{"$hex":"00"}}`)), "")
 	const want = `<span class="d0">{
@@ -49,7 +49,7 @@ func TestJSONLinesCarryTheirDepthAndDecimalsTakeOne(t *testing.T) {
 	}
 }
 
-func TestAFailurePrintsARepeatedLineOnce(t *testing.T) {
+func TestFailureOmitsRepeatedLines(t *testing.T) {
 	f := failure{Cause: errors.New("failed to connect:\n\ta: refused\n\ta: refused\n\tb: refused")}
 	if got, want := f.Detail(), "failed to connect:\na: refused\nb: refused"; got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -38,7 +38,7 @@ func TestMountsUnderAnyPrefix(t *testing.T) {
 	for _, prefix := range []string{"/plain", "/tenant/7/sagas", "/both", "/slash", "/stripped", "/proxied"} {
 		home := b.get(prefix).want(200, "Nothing needs attention")
 		if policy := home.header.Get("Content-Security-Policy"); !strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
-			t.Errorf("policy %q", policy)
+			t.Errorf("Content-Security-Policy is %q, want a strict one", policy)
 		}
 		for _, match := range regexp.MustCompile(`(?:href|src|action)="([^"]*)"`).FindAllStringSubmatch(home.body, -1) {
 			target, err := home.url.Parse(match[1])

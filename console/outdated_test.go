@@ -24,7 +24,7 @@ func TestAnErasureDoesNotFailAFinishedVerification(t *testing.T) {
 	d.get("activity").want(200, "routine erased").lacks("failed")
 }
 
-func TestADeploymentOutdatesEarlierResults(t *testing.T) {
+func TestDeploymentMarksResultsOutdated(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	deploy := func(version int) {
@@ -52,7 +52,7 @@ func TestABlockedKeyIsNotReportedAsHealthy(t *testing.T) {
 	d.broken.Store(true)
 	stop := d.install(d.view(1))()
 	d.order("1")
-	d.until(parkedLetters, 1)
+	d.until(parkedCountSQL, 1)
 	d.act("projection-verify?name=parcels", "missing row").want(200)
 	d.await(parcelsPage, "no differences").want(200, "Blocked and discarded events were left out")
 

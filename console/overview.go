@@ -61,7 +61,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 	return nil
 }
 
-// NeedsRemedy reports whether p takes more than an action in the console.
+// NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
 	return p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters
 }
@@ -101,14 +101,14 @@ func (d overviewData) Stats() []stat {
 	}
 	return []stat{
 		d.consumerStat(),
-		{"Outbox age", duration(d.Outbox.Age), amount(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
+		{"Outbox age", duration(d.Outbox.Age), formatBacklog(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
 		{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")},
 		{"Stuck sagas", d.Capped(stuck, moreStuck), "of " + d.Capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
 		{"Overdue timers", d.Capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
 	}
 }
 
-// consumerStat leads with the workers, because a dead worker on an idle store has no lag.
+// consumerStat shows the number of running consumers, not the lag, because a dead worker on an idle store has no lag.
 func (d overviewData) consumerStat() stat {
 	var working, all int
 	for _, c := range d.Consumers {
@@ -119,7 +119,7 @@ func (d overviewData) consumerStat() stat {
 			working++
 		}
 	}
-	hint := "highest lag " + duration(slowest(d.Reading).age)
+	hint := "highest lag " + duration(highestLag(d.Reading).age)
 	if working < all {
 		hint = number(all-working) + " not running"
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-func TestADiscardAboveTheCapIsLeftToTheCLI(t *testing.T) {
+func TestDiscardAboveLimitRefersToCLI(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)
@@ -22,7 +22,7 @@ func TestADiscardAboveTheCapIsLeftToTheCLI(t *testing.T) {
 		d.order(fmt.Sprint(n))
 	}
 	stop := start()
-	d.until(parkedLetters, 501)
+	d.until(parkedCountSQL, 501)
 	stop()
 	list := d.get("deadletters").want(200, "500+ parked").lacks("retrying")
 	all, one := list.linkTo("deadletter-discard"), d.get(list.linkTo("deadletter?")).linkTo("deadletter-discard")

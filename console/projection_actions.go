@@ -14,7 +14,7 @@ type projectionFunc func(p *admin.Projections, ctx context.Context, name string,
 // projectionVerbs has an entry for each value of [admin.Status.Allowed].
 var projectionVerbs = map[string]struct {
 	label, title, text string
-	result             string // empty if a worker has yet to do the work
+	result             string // empty if the action only requests work from a worker
 	run                projectionFunc
 }{
 	"pause": {label: "Pause", title: "Pause", result: "Paused.", run: (*admin.Projections).Pause,
@@ -54,7 +54,7 @@ func projectionAction(verb string) actionFunc {
 		if err != nil {
 			return action{}, err
 		}
-		versions, history, err := showProjection(ctx, r)
+		versions, history, err := readProjection(ctx, r)
 		if err != nil {
 			return action{}, err
 		}

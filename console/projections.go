@@ -58,8 +58,8 @@ type projectionView struct {
 	History      []activity
 }
 
-// showProjection reads the history first, so that the versions reflect every action in it.
-func showProjection(ctx context.Context, r *request) (versions []admin.Status, history []admin.Action, err error) {
+// readProjection reads the history first, so that the versions reflect every action in it.
+func readProjection(ctx context.Context, r *request) (versions []admin.Status, history []admin.Action, err error) {
 	ops, name := admin.New(r.pool, r.schema), r.param("name")
 	if history, err = ops.History(ctx, name); err == nil {
 		versions, err = ops.Show(ctx, name)
@@ -93,7 +93,7 @@ func activeVersion(versions []admin.Status) int {
 }
 
 func projectionPage(ctx context.Context, r *request) (page, error) {
-	versions, history, err := showProjection(ctx, r)
+	versions, history, err := readProjection(ctx, r)
 	if err != nil {
 		return page{}, err
 	}

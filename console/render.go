@@ -39,7 +39,7 @@ type page struct {
 // button links to an action. Style is "", "primary" or "danger".
 type button struct{ Label, URL, Style string }
 
-// frame is the dot of every page template.
+// frame is the data passed to every page template.
 type frame struct {
 	page
 	User             User

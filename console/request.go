@@ -27,12 +27,12 @@ type request struct {
 
 	app    appview.App
 	schema string
-	pool   *pgxpool.Pool // hold one connection at a time
+	pool   *pgxpool.Pool // use only one connection at a time
 
-	personalStore *bool // nil until hidesErrors has asked
+	personalStore *bool // whether the store has personal data; nil until hidesErrors has checked
 }
 
-// checkQuery rejects parameters that PostgreSQL cannot take, and those that [url.URL.Query] would silently drop.
+// checkQuery rejects parameters that PostgreSQL cannot accept, and those that [url.URL.Query] would silently drop.
 func checkQuery(raw string) error {
 	if len(raw) > maxQueryBytes {
 		return badRequest("The address has more than %s bytes of parameters. Use a shorter search text.", number(maxQueryBytes))
@@ -60,8 +60,10 @@ func (r *request) intParam(name string) (int, error) {
 	return n, nil
 }
 
-// with returns the request's address with some parameters replaced. An empty value removes its parameter.
-func (r *request) with(pairs ...any) string { return address(r.name, maps.Clone(r.query), pairs) }
+// addressWith returns the request's address with some parameters replaced. An empty value removes its parameter.
+func (r *request) addressWith(pairs ...any) string {
+	return address(r.name, maps.Clone(r.query), pairs)
+}
 
 // link returns the relative address of a route. It takes parameters as names and values, and omits empty values.
 func link(route string, pairs ...any) string { return address(route, url.Values{}, pairs) }
@@ -84,10 +86,10 @@ type pager struct{ First, Next string }
 func (r *request) pager(param, next string) pager {
 	var p pager
 	if r.param(param) != "" {
-		p.First = r.with(param, "")
+		p.First = r.addressWith(param, "")
 	}
 	if next != "" {
-		p.Next = r.with(param, next)
+		p.Next = r.addressWith(param, next)
 	}
 	return p
 }

@@ -38,8 +38,8 @@ var routes = map[string]route{
 
 	"deadletters":        {section: "deadletters", page: deadLettersPage},
 	"deadletter":         {section: "deadletters", page: deadLetterPage},
-	"deadletter-redrive": {section: "deadletters", action: redriveLetters},
-	"deadletter-discard": {section: "deadletters", action: discardLetters},
+	"deadletter-redrive": {section: "deadletters", action: redriveDeadLetters},
+	"deadletter-discard": {section: "deadletters", action: discardDeadLetters},
 
 	"findings": {section: "findings", page: findingsPage},
 	"activity": {section: "activity", page: activityPage},

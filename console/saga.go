@@ -65,7 +65,7 @@ func sagaPage(ctx context.Context, r *request) (page, error) {
 
 func (v sagaView) name() string { return v.Saga + " " + v.Key }
 
-// Headline says where the instance stands.
+// Headline summarizes the state of the instance.
 func (v sagaView) Headline() string {
 	at := ""
 	if len(v.Problems) > 0 && v.Problems[0].Step != "" {
@@ -88,7 +88,7 @@ func (v sagaView) Headline() string {
 	return "Running normally"
 }
 
-// Tone is the colour of the explanation.
+// Tone returns the color of the explanation.
 func (v sagaView) Tone() string { return sagaTone(sagaStatus(v.State, v.Reason, v.Stuck)) }
 
 var sagaProblems = map[string]string{
@@ -105,13 +105,13 @@ var sagaProblems = map[string]string{
 // Meaning translates the reason code of a problem.
 func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
 
-// KindOf is the label of a timeline entry.
+// KindOf returns the label of a timeline entry.
 func (sagaView) KindOf(e admin.Entry) string { return overview.EntryKind(e) }
 
-// Detail is the text of a timeline entry without the codes that repeat its kind.
+// Detail returns the text of a timeline entry, without the codes that repeat its kind.
 func (sagaView) Detail(e admin.Entry) string { return overview.EntryText(e) }
 
-// ToneOf is the colour of a timeline entry.
+// ToneOf returns the color of a timeline entry.
 func (sagaView) ToneOf(kind string) string { return sagaTone(kind) }
 
 func sagaTone(word string) string {
@@ -128,5 +128,5 @@ func sagaTone(word string) string {
 	return "info"
 }
 
-// PreviousRun is 0 for the first run.
+// PreviousRun returns the number of the previous run, or 0 for the first run.
 func (v sagaView) PreviousRun() int { return v.Run - 1 }

@@ -36,7 +36,7 @@ func (v sagaView) buttons() (remedies, others []button) {
 		}
 		offer(&remedies, "retry", step, label, "primary")
 	}
-	for _, l := range v.Letters { // one that only shares the trace is not named by a problem
+	for _, l := range v.Letters { // no problem names a dead letter that only shares the trace
 		if slices.ContainsFunc(v.Problems, func(p admin.Problem) bool { return strings.Contains(p.Text, l.ID.String()) }) {
 			remedies = append(remedies, button{Label: "Redrive " + l.Type, Style: "primary", URL: link("deadletter-redrive", "id", l.ID)})
 		}

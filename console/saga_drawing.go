@@ -22,7 +22,8 @@ type stepBox struct {
 
 func (b stepBox) Tone() string { return sagaTone(b.State) }
 
-// stepLabel renames the final command, which is stored under the state that it leads to.
+// stepLabel returns the display name of a step. The final command is stored under the state that it leads to, and is
+// shown as "finish".
 func stepLabel(name string) string {
 	if flow.State(name).Over() {
 		return "finish"

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func TestTheDrawingMarksAFailedCompensation(t *testing.T) {
+func TestDrawingMarksFailedCompensation(t *testing.T) {
 	v := sagaView{Explanation: admin.Explanation{
 		Order:       []string{"seat", "room", "car", "pay", "mail"},
 		Done:        []admin.StepInfo{{Name: "seat", State: "done"}},
@@ -30,7 +30,7 @@ func TestTheDrawingMarksAFailedCompensation(t *testing.T) {
 	}
 }
 
-func TestTheDrawingTellsAFailedStepFromARefusedOne(t *testing.T) {
+func TestDrawingDistinguishesFailureFromRefusal(t *testing.T) {
 	steps := sagaView{Explanation: admin.Explanation{
 		Order: []string{"pay"},
 		Other: []admin.StepInfo{{Name: "pay", State: "refused", Text: "failed (attempts_exhausted): 503"}},
@@ -40,13 +40,13 @@ func TestTheDrawingTellsAFailedStepFromARefusedOne(t *testing.T) {
 	}
 }
 
-func TestOnlyABlockingDeadLetterIsOfferedAsARemedy(t *testing.T) {
+func TestRemediesOfferOnlyBlockingDeadLetter(t *testing.T) {
 	blocking := uuid.New()
 	remedies, _ := sagaView{Explanation: admin.Explanation{
 		Letters:  []admin.LetterInfo{{ID: uuid.New()}, {ID: blocking}},
 		Problems: []admin.Problem{{Reason: admin.ReasonDeadLetter, Text: "payment.taken is dead letter " + blocking.String()}},
 	}}.buttons()
 	if len(remedies) != 1 || remedies[0].URL != "deadletter-redrive?id="+blocking.String() {
-		t.Errorf("remedies: %+v", remedies)
+		t.Errorf("got remedies %+v, want one redrive of the blocking dead letter", remedies)
 	}
 }

@@ -20,7 +20,7 @@ type sagaList struct {
 	Pager       pager
 }
 
-// Count marks a number at which counting stopped.
+// Count formats n, with a plus sign if counting stopped at its limit.
 func (sagaList) Count(n int) string {
 	if n == admin.CountsCap {
 		return number(n) + "+"

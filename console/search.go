@@ -37,7 +37,7 @@ func searchNames(ctx context.Context, r *request, text string) (found []nameMatc
 	return slices.DeleteFunc(slices.Compact(found), func(m nameMatch) bool { return !strings.Contains(strings.ToLower(m.Name), text) }), nil
 }
 
-// scheduleNames reads one schedule of each job, however many tenants it has.
+// scheduleNames lists the scheduled jobs. It reads one schedule per job, however many tenants the job has.
 func scheduleNames(ctx context.Context, r *request) (found []nameMatch, err error) {
 	for from := ""; ; {
 		list, err := schedule.List(ctx, r.pool, schedule.InSchema(r.schema), schedule.From(from, ""), schedule.AtMost(1))

@@ -83,7 +83,8 @@ type asset struct {
 	content     []byte
 }
 
-// serve permits caching only of the current version. During a deploy, the page may come from another release.
+// serve writes the asset. Only the current version may be cached, because during a deployment the page may come from
+// another release.
 func (a asset) serve(w http.ResponseWriter, current bool) {
 	h := w.Header()
 	h.Set("Content-Type", a.contentType)

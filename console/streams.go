@@ -77,7 +77,7 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	}
 	r.hideMatchErrors(ctx, v.Related)
 	r.hideTraceErrors(ctx, v.Tree.Trace)
-	for _, s := range v.Tree.Sagas { // they may have another key than the stream
+	for _, s := range v.Tree.Sagas { // their keys may differ from the stream's
 		if !slices.ContainsFunc(v.Related.Sagas, func(o browse.Saga) bool { return o.Name == s.Name && o.Key == s.Key }) {
 			v.Related.Sagas = append(v.Related.Sagas, s)
 		}

@@ -203,7 +203,7 @@ func TestIncompleteTraceOffersToContinue(t *testing.T) {
 	b.get(b.get("search?q=old").want(200, "covered positions").linkTo("trace?")).want(200, "tab-1").lacks("incomplete")
 }
 
-func TestTheTreeOfALongLogListsSagaCommands(t *testing.T) {
+func TestPartialTraceListsSagaCommands(t *testing.T) {
 	testscale.Long(t)
 	d := newDepot(t)
 	d.broken.Store(true)

@@ -43,14 +43,14 @@ func tracePage(ctx context.Context, r *request) (page, error) {
 	r.hideTraceErrors(ctx, t)
 	v := traceView{Trace: t}
 	if t.Earlier > 0 {
-		v.EarlierURL = r.with("from", t.Earlier)
+		v.EarlierURL = r.addressWith("from", t.Earlier)
 	}
 	if t.Later > 0 {
-		v.LaterURL = r.with("from", t.Later)
+		v.LaterURL = r.addressWith("from", t.Later)
 	}
 	costly := !t.Indexed && t.End > traceScan
 	if costly && query.Scan < wideScan {
-		v.WiderURL = r.with("wide", 1, "from", "")
+		v.WiderURL = r.addressWith("wide", 1, "from", "")
 	}
 	return page{
 		Template: "trace", Title: "Trace " + t.ID, Subtitle: "Events and commands with this correlation ID, each below its cause.", Data: v, Static: costly,

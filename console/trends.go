@@ -25,8 +25,8 @@ type lagSample struct {
 	age      time.Duration
 }
 
-// slowest returns the highest lag. It ignores rebuilds, which start at the first event and serve no readers.
-func slowest(reading overview.Reading) (worst lagSample) {
+// highestLag returns the highest lag. It ignores rebuilds, which start at the first event and serve no readers.
+func highestLag(reading overview.Reading) (worst lagSample) {
 	for _, c := range reading.Consumers {
 		if c.InService() && !c.Shadow && c.Role != "building" && c.Lag.Age > worst.age {
 			worst = lagSample{c.Name, c.Lag.Age}
@@ -46,7 +46,7 @@ func (t *trends) observe(reading *overview.Reading) {
 	if i == 0 || t.baselines == nil {
 		t.baselines = append([]overview.Reading{*reading}, t.baselines[:i+1]...)
 	}
-	current := slowest(*reading)
+	current := highestLag(*reading)
 	for w, lags := range t.lags {
 		maps.DeleteFunc(lags, func(start time.Time, _ lagSample) bool { return reading.At.Sub(start) > w.span })
 		if start := w.start(reading.At, chartSteps-1); current.age >= lags[start].age {
@@ -63,12 +63,12 @@ func newTrends() *trends {
 	return t
 }
 
-// lagChart fills the intervals without a sample with a lower bound: an event that is waiting now has waited since it
-// was recorded.
+// lagChart returns the chart of the highest lag. An interval without a sample shows a lower bound, because an event
+// that is waiting now has waited since it was recorded.
 func (t *trends) lagChart(reading overview.Reading, w window) chart {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	current := slowest(reading)
+	current := highestLag(reading)
 	c := chart{Title: "Consumer lag", Summary: current.String(), Note: "Age of the oldest unprocessed event, sampled while this page is open."}
 	for i := range chartSteps {
 		bound := lagSample{current.consumer, current.age - max(reading.At.Sub(w.start(reading.At, i+1)), 0)}
@@ -101,13 +101,13 @@ func appendChart(ctx context.Context, r *request, reading overview.Reading, w wi
 	var total overview.Backlog
 	for i, n := range counts {
 		total.Count, total.Estimated = total.Count+n.Count, total.Estimated || n.Estimated
-		c.Bars = append(c.Bars, bar{value: float64(n.Count) / w.step().Seconds(), Tip: amount(n, "event"), Partial: i == chartSteps-1})
+		c.Bars = append(c.Bars, bar{value: float64(n.Count) / w.step().Seconds(), Tip: formatBacklog(n, "event"), Partial: i == chartSteps-1})
 	}
-	c.Summary = amount(total, "event") + " in " + w.Name
+	c.Summary = formatBacklog(total, "event") + " in " + w.Name
 	return c.plot(w, reading.At, roundUp, rateLabel), nil
 }
 
-func amount(b overview.Backlog, noun string) string {
+func formatBacklog(b overview.Backlog, noun string) string {
 	if b.Estimated {
 		return "about " + plural(b.Count, noun)
 	}

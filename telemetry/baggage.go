@@ -20,7 +20,7 @@ const (
 	maxBaggageMember = 256
 )
 
-// baggageKeys are the members of baggage that are stored. The zero value stores none.
+// baggageKeys lists the baggage members that are stored with events. The zero value stores none.
 type baggageKeys struct {
 	keys   []string
 	logger *slog.Logger
@@ -62,7 +62,8 @@ func (b baggageKeys) encode(ctx context.Context) string {
 	return strings.Join(members, ",")
 }
 
-// parse reads each member separately, so that a malformed one does not lose the others.
+// parse returns the listed members in headers. It parses each separately, so that a malformed member does not lose the
+// others.
 func (b baggageKeys) parse(headers map[string]string) (listed baggage.Baggage) {
 	if len(b.keys) == 0 {
 		return listed

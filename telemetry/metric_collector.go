@@ -17,8 +17,8 @@ import (
 // collectTimeout is half of Prometheus's default scrape timeout, so counters still arrive while the database hangs.
 const collectTimeout = 5 * time.Second
 
-// collector reads the gauges from the database whenever the SDK collects. It caches nothing, so no value is stale. Every
-// process collects, so any survivor reports the dead workers.
+// collector reads the gauges from the database whenever the SDK collects. It caches nothing, so no value is stale.
+// Every process collects, so a dead worker is reported as long as any process survives.
 type collector struct {
 	*instruments
 	app     appview.App

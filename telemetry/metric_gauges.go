@@ -117,7 +117,7 @@ func (g *stateGauges) reportConsumer(set setGauge, c overview.Consumer) {
 	}
 }
 
-// reportDeadLetters adds up the versions of each consumer.
+// reportDeadLetters reports the dead letters of each consumer, summed over its versions.
 func (g *stateGauges) reportDeadLetters(set setGauge, consumers []overview.Consumer) {
 	totals, retrying := map[string]overview.Backlog{}, map[string]int64{}
 	for _, c := range consumers {
@@ -143,7 +143,7 @@ func (g *stateGauges) reportSaga(set setGauge, s overview.Saga) {
 	}
 }
 
-// lagSeconds grows for a dead worker even if the store is idle.
+// lagSeconds returns a consumer's lag. Without a worker, the lag grows even if the store is idle.
 func lagSeconds(c overview.Consumer) float64 {
 	if c.State == overview.NoWorker {
 		return max(c.Lag.Age, c.NoWorkerFor, time.Millisecond).Seconds()

@@ -62,7 +62,7 @@ type histogram struct {
 	labels     *labelCache
 }
 
-// record uses the span of ctx, if any, as an exemplar.
+// record records d. The span of ctx, if any, becomes an exemplar.
 func (h histogram) record(ctx context.Context, d time.Duration, values labelValues) {
 	h.instrument.Record(ctx, d.Seconds(), h.labels.get(values).record...)
 }

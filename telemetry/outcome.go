@@ -10,7 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// commandOutcome returns accepted, duplicate, rejected or failed. A rejection is an answer, not a fault.
+// commandOutcome returns "accepted", "duplicate", "rejected" or "failed". A rejection is a business result, not a
+// failure.
 func commandOutcome(reply bus.Reply, err error) string {
 	switch state := bus.StateOf(reply, err); {
 	case state == bus.OperationDone && reply.Repeated, errors.Is(err, eventstore.ErrInProgress):

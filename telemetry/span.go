@@ -19,7 +19,7 @@ type recorder struct{ span trace.Span }
 
 func (r recorder) Rename(name string) { r.span.SetName(name) }
 
-// Set omits empty strings. It repairs invalid UTF-8, which would fail the export of a whole batch.
+// Set adds attributes, except empty strings. It repairs invalid UTF-8, which would fail the export of a whole batch.
 func (r recorder) Set(attrs ...slog.Attr) {
 	converted := make([]attribute.KeyValue, 0, len(attrs))
 	for _, a := range attrs {
@@ -39,7 +39,7 @@ func (r recorder) Set(attrs ...slog.Attr) {
 	r.span.SetAttributes(converted...)
 }
 
-// Finish records only the type of err, because its text may quote a payload.
+// Finish ends the span. It records only the type of err, because the text may quote a payload.
 func (r recorder) Finish(err error) {
 	if err != nil {
 		kind := errorType(err)

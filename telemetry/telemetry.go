@@ -25,13 +25,14 @@ type Config struct {
 
 // New returns the value for [daybook.Config].Telemetry.
 //
-// Counters and histograms measure the work of one process: sum them. Gauges describe the whole store, and every process
-// reports them during App.Run: take their maximum. Each collection reads them on one connection of the workers' pool or,
-// without workers, of the pool passed to [daybook.New]. If that fails or takes over five seconds, the gauges are absent
-// and daybook.collector.up is 0.
+// Counters and histograms measure the work of one process, so sum them. Gauges describe the whole store, and every
+// process reports them during App.Run, so take their maximum. Each collection reads the gauges on one connection of the
+// workers' pool or, without workers, of the pool passed to [daybook.New]. If that fails or takes over five seconds, the
+// gauges are absent and daybook.collector.up is 0.
 //
-// In a process with several Apps, token waits and outbox.Enqueue report to the App that owns their store, and gates to the
-// App of their bus. A call that could belong to several Apps, such as a direct call of a gate, reports to none.
+// In a process with several Apps, token waits and outbox.Enqueue report to the App that owns their store. Admission
+// gates report to the App of their bus. A call that could belong to several Apps, such as a direct call of a gate,
+// reports to none.
 //
 // The package's directory has Prometheus alert rules (alerts.yaml) and a Grafana dashboard (dashboard.json).
 func New(cfg Config) daybook.Telemetry {

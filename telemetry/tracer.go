@@ -32,7 +32,8 @@ var spanKinds = [...]trace.SpanKind{
 // tracer implements [instrument.Tracer].
 type tracer struct {
 	otel trace.Tracer
-	// placeholder is the global provider, if the application had not set one when the App was created.
+	// placeholder is OpenTelemetry's default global provider. It is nil if the application had set a provider when the
+	// App was created.
 	placeholder trace.TracerProvider
 	baggage     baggageKeys
 
@@ -40,6 +41,7 @@ type tracer struct {
 	siblings map[family]int
 }
 
+// family identifies the spans that have the same name and stored parent.
 type family struct {
 	parent trace.SpanID
 	name   string
@@ -92,7 +94,7 @@ func (t *tracer) Start(ctx context.Context, op instrument.Op) (context.Context, 
 	return ctx, instrument.Span{Recorder: recorder{span}}
 }
 
-// admit counts a span, and reports whether its family has room for it.
+// admit counts a span, and reports whether its family is still within maxSiblings.
 func (t *tracer) admit(f family) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

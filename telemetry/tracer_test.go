@@ -39,7 +39,7 @@ func TestTracingAllocatesNothingWhenOff(t *testing.T) {
 			end(h.StartWait(ctx, []string{"a", "b"}))
 		})
 		if allocations != 0 {
-			t.Errorf("%s: %v allocations", name, allocations)
+			t.Errorf("%s: %v allocations, want 0", name, allocations)
 		}
 	}
 }
@@ -50,6 +50,6 @@ func TestStoredTraceContextOmitsLongAndInheritedTracestate(t *testing.T) {
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Headers: map[string]string{"tracestate": "old=1", "own": "kept"}})
 	ctx = h.Tracer.Continue(ctx, map[string]string{"traceparent": parent, "tracestate": "a=" + long + ",b=" + long})
 	if got := eventstore.MetadataFrom(h.Inject(ctx)).Headers; !maps.Equal(got, map[string]string{"traceparent": parent, "own": "kept"}) {
-		t.Errorf("stored headers: %v", got)
+		t.Errorf("stored headers: %v, want only traceparent and own", got)
 	}
 }

@@ -21,7 +21,7 @@ type App struct {
 	// Pooler is set if the configuration declares a transaction pooler, and SessionPooler for one in session mode.
 	Pooler, SessionPooler bool
 	Logger                *slog.Logger
-	// Latency is measured on the App's connections, and extends timeouts. It may be nil.
+	// Latency is the round-trip time measured on the App's connections. It extends timeouts, and may be nil.
 	Latency *pgsql.Latency
 	// Commands and Projections return the registered names. Call them only after registration.
 	Commands, Projections func() []string
@@ -39,7 +39,7 @@ type Aggregate struct {
 // Telemetry holds the parts that package telemetry adds to an App. Every field may be zero.
 type Telemetry struct {
 	instrument.Hooks
-	// Middleware precedes the application's own.
+	// Middleware runs before the application's own middleware.
 	Middleware []bus.Middleware
 	// Run is called by App.Run in every role, and must block until ctx ends.
 	Run func(ctx context.Context, db *pgxpool.Pool) error

@@ -17,7 +17,7 @@ import (
 const (
 	// Timeout limits one call of Publish or Subscribe, including connecting and the creation of its topic.
 	Timeout = 30 * time.Second
-	// Retention is how long a created topic keeps messages. It equals the outbox's default.
+	// Retention is how long a topic that an adapter creates keeps messages. It equals the outbox's default.
 	Retention = 7 * 24 * time.Hour
 	// UUIDHeader carries the message ID, as in Watermill's own adapters.
 	UUIDHeader = "_watermill_message_uuid"
@@ -29,13 +29,13 @@ type Driver interface {
 	// Publish returns when the broker has confirmed the messages.
 	Publish(ctx context.Context, topic string, messages []*message.Message) error
 	// Subscribe returns once later messages are certain to reach the Receiver. durable is the name under which the
-	// broker stores the progress; nil selects new messages only.
+	// broker stores the subscriber's progress. If it is nil, the subscriber receives only new messages.
 	Subscribe(ctx context.Context, topic string, durable *string) (Receiver, error)
 	// Close is called once, after all other calls and all Receivers have returned.
 	Close() error
 }
 
-// Auditor is a Driver that can read the settings of a topic.
+// Auditor is implemented by a Driver that can read the settings of a topic.
 type Auditor interface {
 	// Audit reports the settings under which the durable subscriber can lose messages. It changes nothing.
 	Audit(ctx context.Context, topic, durable string) ([]finding.Finding, error)
@@ -68,7 +68,7 @@ func Dial(kind string, classify eventstore.Classifier, open func(context.Context
 	return c
 }
 
-// Connect connects before the first use.
+// Connect connects at once, instead of on first use.
 func (c *Client) Connect() error {
 	_, err := c.driver.Get(context.Background())
 	return err
@@ -123,8 +123,8 @@ func Size(msg *message.Message) int {
 	return size
 }
 
-// calls tracks running operations so that Close can cancel them and wait.
-type calls struct {
+// callGroup tracks running operations so that Close can cancel them and wait.
+type callGroup struct {
 	mu      sync.Mutex
 	closed  bool
 	cancels map[context.Context]context.CancelCauseFunc
@@ -132,7 +132,7 @@ type calls struct {
 }
 
 // start registers an operation until done is called. After close, the returned context is already cancelled.
-func (c *calls) start(ctx context.Context) (_ context.Context, done func()) {
+func (c *callGroup) start(ctx context.Context) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -154,7 +154,7 @@ func (c *calls) start(ctx context.Context) (_ context.Context, done func()) {
 	}
 }
 
-func (c *calls) close() {
+func (c *callGroup) close() {
 	c.mu.Lock()
 	c.closed = true
 	for _, cancel := range c.cancels {

@@ -12,10 +12,10 @@ type Calls struct {
 	running sync.WaitGroup
 }
 
-// NewCalls returns Calls that run at most limit functions at once, including those whose callers have left.
+// NewCalls returns Calls that run at most limit functions at once, including those whose callers have stopped waiting.
 func NewCalls(limit int) *Calls { return &Calls{slots: make(chan struct{}, limit)} }
 
-// Do returns the result of f, or the cause of ctx if that ends first. f may then still be running.
+// Do runs f and returns its result. If ctx ends first, Do returns its cause, and f may still be running.
 func (c *Calls) Do(ctx context.Context, f func() error) error {
 	select {
 	case c.slots <- struct{}{}:
@@ -35,5 +35,5 @@ func (c *Calls) Do(ctx context.Context, f func() error) error {
 	}
 }
 
-// Wait waits for all functions. The caller first makes them fail, by closing their connections.
+// Wait waits until all functions have returned. Close their connections first, so that they fail.
 func (c *Calls) Wait() { c.running.Wait() }

@@ -15,7 +15,8 @@ type Checks struct {
 	warned sync.Map // topic and cause
 }
 
-// Run calls check unless the topic has passed within interval. While a check is repeated, other callers do not wait.
+// Run calls check, unless the topic has passed a check within interval. While one caller checks the topic again, the
+// others continue without waiting.
 func (c *Checks) Run(topic string, interval time.Duration, check func() error) error {
 	if at, ok := c.passed.Load(topic); ok && (time.Since(at.(time.Time)) < interval || !c.passed.CompareAndSwap(topic, at, time.Now())) {
 		return nil
@@ -31,7 +32,8 @@ func (c *Checks) Run(topic string, interval time.Duration, check func() error) e
 // Forget makes the next Run check the topic.
 func (c *Checks) Forget(topic string) { c.passed.Delete(topic) }
 
-// Warn logs each loss of a topic once. A publisher continues, because the topic's readers may all be subscriptions.
+// Warn logs each loss of a topic once. Publishers only warn, because all readers of the topic may be subscriptions,
+// which recover lost messages from the outbox.
 func (c *Checks) Warn(topic string, losses ...Loss) {
 	for _, f := range Findings(topic, losses) {
 		if _, warned := c.warned.LoadOrStore([2]string{topic, f.Cause}, true); !warned {
@@ -41,7 +43,7 @@ func (c *Checks) Warn(topic string, losses ...Loss) {
 	}
 }
 
-// Unverified is the finding for a user who may not read the settings that decide whether a topic keeps its messages.
+// Unverified returns the finding that the broker's user may not read the settings of a topic.
 func Unverified(topic, cause, remedy string) finding.Finding {
 	return finding.Finding{Code: "broker-settings-unknown", Subject: topic, Cause: cause, Remedy: remedy}
 }
@@ -54,8 +56,8 @@ func RefusalWithOptOut(losses []Loss) error {
 	return nil
 }
 
-// Losses remembers that a broker deleted messages before a durable subscriber had read them. The evidence on the server
-// disappears when the subscriber continues. The zero value works, and it is safe for concurrent use.
+// Losses records that a broker deleted messages before a durable subscriber had read them. The server has no evidence
+// of that once the subscriber continues. The zero value works, and it is safe for concurrent use.
 type Losses struct {
 	last sync.Map // topic and durable name to Loss
 }

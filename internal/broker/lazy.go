@@ -12,7 +12,7 @@ var errClosed = errors.New("the client is closed")
 
 // Lazy opens a client on first use. It is safe for concurrent use.
 type Lazy[C io.Closer] struct {
-	// Open gets the context of the Get that calls it. The client must outlive that context.
+	// Open receives the context of the Get that calls it. The client must outlive that context.
 	Open func(context.Context) (C, error)
 
 	mu             sync.Mutex

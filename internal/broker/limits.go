@@ -9,23 +9,23 @@ import (
 )
 
 const (
-	// MinMessages is the lowest accepted limit for a topic that drops its oldest messages. One burst of a relay overruns a
-	// lower limit, even while the consumer runs.
+	// MinMessages is the lowest accepted length limit of a topic that drops its oldest messages. A single burst from a
+	// relay can overrun a lower limit, even while the consumer runs.
 	MinMessages = 1000
-	// MinAge is the shortest retention that is not reported.
+	// MinAge is the shortest retention that causes no finding.
 	MinAge = 24 * time.Hour
 )
 
 // Loss is a setting under which a durable subscriber can lose messages.
 type Loss struct {
 	Cause, Remedy string
-	// Refuse is set if messages are lost in normal use, and not only while the subscriber lags.
+	// Refuse makes Subscribe fail. It is set if messages are lost in normal use, not only while the subscriber lags.
 	Refuse bool
-	// Unknown is set if the user may not read the settings.
+	// Unknown is set if the broker's user may not read the settings.
 	Unknown bool
 }
 
-// Refusal returns the error of Subscribe for the first loss that is refused, or nil.
+// Refusal returns an error for the first loss that has Refuse set, or nil.
 func Refusal(losses []Loss) error {
 	for _, l := range losses {
 		if l.Refuse {

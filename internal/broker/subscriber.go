@@ -19,7 +19,7 @@ type Receiver func(out chan<- *message.Message)
 type subscriber struct {
 	client  *Client
 	durable *string
-	calls   calls
+	calls   callGroup
 }
 
 func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {

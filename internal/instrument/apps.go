@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// App identifies an open App to code that applications call without one, such as a token wait.
+// App describes an open daybook.App. Calls that are not given an App, such as a token wait, use it to find their
+// telemetry.
 type App struct {
 	// Hooks is nil if the App has no telemetry.
 	Hooks *Hooks
@@ -28,7 +29,7 @@ func openApps() []*App {
 	return registry.apps
 }
 
-// Register adds a to the open Apps, unless it is one of them.
+// Register adds a to the open Apps. A second call does nothing.
 func (a *App) Register() {
 	registry.Lock()
 	defer registry.Unlock()
@@ -68,11 +69,12 @@ func ForBus(ctx context.Context, bus any) context.Context {
 	return ctx
 }
 
-// OfStore returns the hooks of the App that owns the store behind db. If several Apps share the store, the one that was
-// created with the pool db has precedence, then the one that ctx belongs to, then the newest with telemetry. If no App
-// owns the store, the result is that of [Current].
+// OfStore returns the hooks of the App that owns the store behind db. If several Apps share the store, it prefers the
+// App that was created with the pool db, then the App that ctx belongs to, then the newest App with telemetry. If no
+// App owns the store, the result is that of [Current].
 //
-// locate returns the store as in App.Store. It is called only if several Apps are open and one has telemetry.
+// locate returns the store in the format of App.Store. It is called only if several Apps are open and one has
+// telemetry.
 func OfStore(ctx context.Context, db any, locate func() string) *Hooks {
 	apps := openApps()
 	hasHooks := func(a *App) bool { return a.Hooks != nil }

@@ -2,8 +2,8 @@ package instrument
 
 import "github.com/daybook-go/daybook/eventstore"
 
-// Beside returns an observer that reports to both h and the application's own observer, which may be nil. It carries h
-// for [Of].
+// Beside returns an observer that reports both to h and to the application's own observer, which may be nil. [Of]
+// returns h for the result.
 func (h *Hooks) Beside(own eventstore.Observer) eventstore.Observer {
 	if h == nil {
 		return own

@@ -2,10 +2,11 @@ package instrument
 
 import "time"
 
-// SettleDeadline marks a dispatch that only fences a command or looks up its outcome. It is not an attempt to run it.
+// SettleDeadline returns the deadline that marks a dispatch which only fences a command or looks up its outcome.
+// Telemetry does not count such a dispatch as an attempt.
 func SettleDeadline() time.Time { return time.Unix(0, 0) }
 
-// QueueFailure reports an asynchronous command that the dispatcher has ended as failed.
+// QueueFailure reports that an asynchronous command has failed and will not be retried.
 func (h *Hooks) QueueFailure(commandType string) {
 	if h == nil {
 		return

@@ -25,7 +25,7 @@ func (h *Hooks) StartLoad(ctx context.Context, stream eventstore.StreamID) (cont
 }
 
 // StartAppend starts the span of an append, named after its first stream. Events appended with the returned context
-// store that span.
+// store the span's trace context.
 func (h *Hooks) StartAppend(ctx context.Context, writes []eventstore.Write) (context.Context, Span) {
 	if !h.Tracing() {
 		return ctx, Span{}
@@ -70,13 +70,13 @@ type Destination struct {
 	ChildOnly bool
 }
 
-// StartProcess starts the span of a consumer's work on a message.
+// StartProcess starts the span in which a consumer processes a message.
 func (h *Hooks) StartProcess(ctx context.Context, to Destination, e *eventstore.RecordedEvent) (context.Context, Span) {
 	if !h.Tracing() {
 		return ctx, Span{}
 	}
 	cause := h.CauseOf(e)
-	if to.ChildOnly && (cause.Stale() || len(cause.Headers) == 0) { // keeps catching up fast
+	if to.ChildOnly && (cause.Stale() || len(cause.Headers) == 0) { // skips the tracer, so that catching up stays fast
 		return h.WithBaggageOf(ctx, e), Span{}
 	}
 	ctx, span := h.Tracer.Start(ctx, Op{Name: "process " + to.Name, Kind: Consumer, Cause: cause, ChildOnly: to.ChildOnly})

@@ -14,13 +14,13 @@ const HeaderBaggage = "baggage"
 
 // Tracer creates spans, and converts trace context and the configured baggage keys to and from headers.
 type Tracer interface {
-	// Enabled reports whether there is anything to record spans. It must not allocate.
+	// Enabled reports whether tracing is on. It must not allocate.
 	Enabled() bool
 	Start(context.Context, Op) (context.Context, Span)
 	// Headers returns the trace context of ctx, or nil.
 	Headers(ctx context.Context) map[string]string
-	// Continue adds the trace context in headers to ctx, unless it is malformed or ctx has a span. It also adds the
-	// baggage that ctx lacks.
+	// Continue adds the trace context in headers to ctx, unless the headers are malformed or ctx already has a span. It
+	// also adds the baggage that ctx lacks.
 	Continue(ctx context.Context, headers map[string]string) context.Context
 	// WithSpanOf replaces the span and baggage of ctx with those of other.
 	WithSpanOf(ctx, other context.Context) context.Context
@@ -42,9 +42,9 @@ const (
 type Op struct {
 	Name string
 	Kind Kind
-	// Cause is set for asynchronous work, and takes the place of the context's span.
+	// Cause is set for asynchronous work. It is the parent, instead of the context's span.
 	Cause *Cause
-	// ChildOnly omits the span if it would start a trace.
+	// ChildOnly omits the span if it has no parent.
 	ChildOnly bool
 }
 
@@ -54,7 +54,7 @@ type Cause struct {
 	Age     time.Duration
 }
 
-// Stale reports whether the trace is too old to add spans to. The work then starts a trace that links to it.
+// Stale reports whether the trace is too old for new spans. A new trace is then started, with a link to the old one.
 func (c Cause) Stale() bool { return c.Age > time.Hour }
 
 // Recorder is a span that is being recorded.
@@ -73,7 +73,7 @@ var ErrPanic = errors.New("panicked")
 // Recording reports whether the span takes attributes.
 func (s Span) Recording() bool { return s.Recorder != nil }
 
-// End ends the span with *err. If it is deferred it also records a panic, which continues.
+// End ends the span with *err. When deferred, it also records a panic and then panics again.
 func (s Span) End(err *error) {
 	if !s.Recording() {
 		return
@@ -119,7 +119,7 @@ func (h *Hooks) Inject(ctx context.Context) context.Context {
 		return ctx
 	}
 	ctx = eventstore.WithMetadata(ctx, eventstore.Metadata{Headers: headers})
-	if headers[eventstore.HeaderTraceparent] != "" && headers[eventstore.HeaderTracestate] == "" { // an inherited one belongs to the replaced traceparent
+	if headers[eventstore.HeaderTraceparent] != "" && headers[eventstore.HeaderTracestate] == "" { // an inherited tracestate belongs to the replaced traceparent
 		delete(eventstore.MetadataFrom(ctx).Headers, eventstore.HeaderTracestate)
 	}
 	return ctx
@@ -131,7 +131,7 @@ func (h *Hooks) CauseOf(e *eventstore.RecordedEvent) *Cause {
 	if h.Clock != nil {
 		now = h.Clock
 	}
-	if !e.RecordedAt.IsZero() { // a foreign message may have no time
+	if !e.RecordedAt.IsZero() { // a message from another system may have no time
 		cause.Age = now().Sub(e.RecordedAt)
 	}
 	return cause

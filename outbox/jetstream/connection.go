@@ -10,7 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// connect abandons the attempt when ctx ends. The client takes no context, and waits two seconds for each server.
+// connect connects to NATS, and abandons the attempt when ctx ends. The client takes no context, and waits two seconds
+// for each server.
 func connect(ctx context.Context, url string, options []nats.Option) (*nats.Conn, error) {
 	type result struct {
 		conn *nats.Conn
@@ -33,8 +34,8 @@ func connect(ctx context.Context, url string, options []nats.Option) (*nats.Conn
 	}
 }
 
-// request makes one call of the JetStream API, whose subject contains api. The server does not answer a forbidden call,
-// and reports the violation to the connection instead.
+// request makes one call of the JetStream API. api is a part of the call's subject. The server does not answer a
+// forbidden call, but reports the violation to the connection, so request looks there after a timeout.
 func request[T any](ctx context.Context, d *driver, api string, call func(context.Context) (T, error)) (T, error) {
 	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -50,8 +51,8 @@ func request[T any](ctx context.Context, d *driver, api string, call func(contex
 	return result, err
 }
 
-// disconnectOnWriteError makes the client reconnect after a failed write. Otherwise it would continue behind half a
-// message, and each caller would wait for its own write to time out.
+// disconnectOnWriteError makes the client reconnect after a failed write. Otherwise the client would keep writing after
+// a partial message, and each caller would wait for its own write to time out.
 func disconnectOnWriteError(o *nats.Options) error {
 	switch {
 	case o.CustomDialer != nil:

@@ -1,8 +1,11 @@
-// Package jetstream connects Daybook to NATS JetStream.
+// Package jetstream connects Daybook to NATS JetStream. Pass the broker to App.Publish, App.Subscribe or App.Inbox:
 //
 //	broker, err := jetstream.New("nats://localhost:4222", jetstream.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
 // A topic is one subject. If no stream covers it, one is created that keeps messages on disk for seven days. Existing
 // streams are never changed. A durable subscriber refuses a stream that keeps fewer than 1,000 messages.
@@ -31,7 +34,7 @@ type Config struct {
 	TLS *tls.Config
 	// Options are applied last, for example [nats.UserCredentials].
 	Options []nats.Option
-	// Replicas of a created stream. Default 3 in a cluster, otherwise 1.
+	// Replicas is the number of replicas of a created stream. The default is 3 in a cluster, and otherwise 1.
 	Replicas int
 	// NoCreate makes a missing stream an error.
 	NoCreate bool
@@ -100,7 +103,8 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 	return nil
 }
 
-// send sets no deduplication ID: after a leader change, the server could reject retries for two minutes.
+// send publishes one message. It sets no deduplication ID, because after a leader change the server could reject
+// retries for two minutes.
 func (d *driver) send(ctx context.Context, topic string, msg *message.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -113,7 +117,7 @@ func (d *driver) send(ctx context.Context, topic string, msg *message.Message) e
 	return err
 }
 
-// ensureStream returns the name of the stream that covers a topic.
+// ensureStream returns the name of the stream that covers a topic, and creates the stream if there is none.
 func (d *driver) ensureStream(ctx context.Context, topic string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -151,7 +155,7 @@ const (
 	headersTooLarge nats.ErrorCode = 10097 // 64 KiB
 )
 
-// Classify classifies a publish error.
+// Classify reports whether a publish error is caused by the message or by the environment.
 func Classify(err error) eventstore.FailureKind {
 	var api *nats.APIError
 	switch {

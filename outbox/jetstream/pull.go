@@ -19,15 +19,15 @@ const (
 	heartbeat      = time.Second
 	cleanupTimeout = time.Second
 
-	// A puller measures time in ticks, so that a pause of this process is not taken for the server's silence.
+	// A puller measures time in ticks, so that it does not mistake a pause of this process for a silent server.
 	tick        = 250 * time.Millisecond
 	silentTicks = int(3 * heartbeat / tick)
 	idleTicks   = int(pullExpiry / tick)
 )
 
-// puller reads a pull consumer and delivers one message at a time. The client's iterator is not used for three reasons:
-// it hides prefetched messages, whose AckWait then expires; it drops messages when heartbeats have filled its buffer;
-// and it takes an empty message with a Status header for a status of the server.
+// puller reads a pull consumer and delivers one message at a time. It replaces the client's iterator, which has three
+// faults. The iterator hides prefetched messages, so their AckWait expires. It drops messages when heartbeats have
+// filled its buffer. And it mistakes an empty message with a Status header for a status of the server.
 type puller struct {
 	conn     *nats.Conn
 	consumer *jetstream.ConsumerInfo
@@ -36,7 +36,7 @@ type puller struct {
 	incoming chan *nats.Msg
 
 	held       []*nats.Msg // received and not acknowledged; the first is being delivered
-	requested  int         // messages that the open pull request may still bring
+	requested  int         // messages that the open pull request may still deliver
 	reconnects uint64      // of conn, at the last tick
 	failed     bool        // the subscription ends after the held messages
 
@@ -66,7 +66,7 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 	var unsent chan<- *message.Message
 	var acked, nacked <-chan struct{}
 	settle := func(answer string) {
-		p.answer(p.held[0], answer)
+		p.acknowledge(p.held[0], answer)
 		p.held[0] = nil
 		p.held, current, acked, nacked = p.held[1:], nil, nil, nil
 	}
@@ -82,13 +82,13 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 		case <-acked:
 			settle("+ACK")
 		case <-nacked:
-			if ctx.Err() == nil { // otherwise release returns it
+			if ctx.Err() == nil { // otherwise release hands the message back
 				settle("-NAK")
 			}
 		case reply := <-p.incoming:
 			p.receive(reply)
 		case <-ticker.C:
-			p.check()
+			p.onTick()
 		case <-ctx.Done():
 		}
 	}
@@ -97,8 +97,8 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 	}
 }
 
-// pull requests messages when half of the prefetch is free. For a slow subscriber it asks earlier, because the server
-// deletes a consumer that is not durable after a minute without a request.
+// pull requests messages when half of the prefetch buffer is free. For a slow subscriber it requests them earlier,
+// because the server deletes an ephemeral consumer after a minute without a request.
 func (p *puller) pull() {
 	free := p.prefetch - len(p.held)
 	if p.failed || p.requested > 0 || free <= 0 || free < p.prefetch/2 && p.sincePull < idleTicks {
@@ -129,12 +129,12 @@ func (p *puller) receive(reply *nats.Msg) {
 	}
 }
 
-// check runs at each tick.
-func (p *puller) check() {
+// onTick runs at each tick. It extends the AckWait of held messages, and detects a lost connection or consumer.
+func (p *puller) onTick() {
 	if p.sinceExtension++; time.Duration(p.sinceExtension)*tick >= p.consumer.Config.AckWait/4 {
 		p.sinceExtension = 0
 		for _, msg := range p.held {
-			p.answer(msg, "+WPI") // restarts AckWait
+			p.acknowledge(msg, "+WPI") // restarts AckWait
 		}
 	}
 	if reconnects := p.conn.Stats().Reconnects; reconnects != p.reconnects || p.conn.IsReconnecting() {
@@ -156,14 +156,14 @@ func (p *puller) check() {
 	p.failed = p.failed || missed || p.sinceReply > silentTicks || p.conn.IsClosed()
 }
 
-// answer ignores errors: the server then redelivers after AckWait.
-func (p *puller) answer(msg *nats.Msg, text string) {
+// acknowledge sends an acknowledgement of any kind. It ignores errors, because the server then redelivers after AckWait.
+func (p *puller) acknowledge(msg *nats.Msg, text string) {
 	if p.consumer.Config.AckPolicy != jetstream.AckNonePolicy {
 		_ = p.conn.Publish(msg.Reply, []byte(text))
 	}
 }
 
-// release returns the prefetched messages, so that the next subscriber does not wait for AckWait.
+// release hands the prefetched messages back to the server, so that the next subscriber does not wait for AckWait.
 func (p *puller) release() {
 	if p.consumer.Config.AckPolicy == jetstream.AckNonePolicy {
 		_ = p.replies.Unsubscribe()
@@ -175,7 +175,7 @@ func (p *puller) release() {
 		p.receive(<-p.incoming)
 	}
 	for _, msg := range p.held {
-		p.answer(msg, "-NAK")
+		p.acknowledge(msg, "-NAK")
 	}
 }
 

@@ -56,8 +56,9 @@ func losses(cfg jetstream.StreamConfig) (all []broker.Loss) {
 	return all
 }
 
-// unfit names a setting of an existing consumer that would lose messages or prevent reading, or returns "".
-func unfit(cfg jetstream.ConsumerConfig, filter, subject string) string {
+// unsuitableSetting names a setting of an existing consumer that would lose messages or prevent reading. It returns "" if there is
+// none.
+func unsuitableSetting(cfg jetstream.ConsumerConfig, filter, subject string) string {
 	switch {
 	case cfg.MaxDeliver > 0:
 		return fmt.Sprint("MaxDeliver ", cfg.MaxDeliver)

@@ -14,7 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// Subscribe does not use watermill-nats v2.1.3, which panics if a subscription ends while a message arrives.
+// Subscribe implements [broker.Driver]. It does not use watermill-nats v2.1.3, which panics if a subscription ends
+// while a message arrives.
 func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
 	stream, err := d.findStream(ctx, topic)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -81,7 +82,8 @@ func (d *driver) findStream(ctx context.Context, topic string) (jetstream.Stream
 	return open(name)
 }
 
-// subscribeDurable writes the consumer only if it is missing or unfit, so an existing one needs no right to do so.
+// subscribeDurable creates or updates the consumer only if it is missing or unsuitable. A user of an existing consumer
+// therefore needs no permission to change it.
 func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream string, cfg jetstream.ConsumerConfig) (broker.Receiver, error) {
 	cfg.Durable, cfg.AckWait = broker.NATSName(durable), 10*time.Second
 	if stream != broker.NATSName(topic) {
@@ -93,7 +95,7 @@ func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream st
 	})
 	if err != nil {
 		consumer, err = d.putConsumer(ctx, stream, cfg)
-	} else if setting := unfit(existing.CachedInfo().Config, cfg.FilterSubject, broker.NATSSubject(topic)); setting == "" {
+	} else if setting := unsuitableSetting(existing.CachedInfo().Config, cfg.FilterSubject, broker.NATSSubject(topic)); setting == "" {
 		consumer = existing.CachedInfo()
 	} else if consumer, err = d.putConsumer(ctx, stream, cfg); err != nil {
 		err = fmt.Errorf("consumer %q has %s and cannot be updated: reset that setting or delete the consumer: %w", cfg.Durable, setting, err)
@@ -118,8 +120,8 @@ func (d *driver) putConsumer(ctx context.Context, stream string, cfg jetstream.C
 	return consumer.CachedInfo(), nil
 }
 
-// watchStream tells an idle puller about the stream's newest message until stop is called. After the loss of a node, a
-// consumer can send heartbeats but no messages.
+// watchStream reports the stream's newest message to an idle puller, until stop is called. This detects a consumer that
+// sends heartbeats but no messages, which can happen after the loss of a node.
 func (d *driver) watchStream(ctx context.Context, stream jetstream.Stream, topic string, p *puller) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})

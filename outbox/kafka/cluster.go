@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// cluster has what is needed to create sarama clients.
+// cluster holds the addresses and settings for new sarama clients.
 type cluster struct {
 	servers  []string
 	settings *sarama.Config
@@ -31,7 +31,7 @@ func connect(lifetime context.Context, servers []string, settings *sarama.Config
 	}
 	s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, dialer(broker.DialUntil(lifetime, dial))
 
-	hurry := func(fixed time.Duration, custom func(int, int) time.Duration) func(int, int) time.Duration {
+	skipAfterClose := func(fixed time.Duration, custom func(int, int) time.Duration) func(int, int) time.Duration {
 		return func(retries, maxRetries int) time.Duration {
 			switch {
 			case lifetime.Err() != nil:
@@ -42,9 +42,9 @@ func connect(lifetime context.Context, servers []string, settings *sarama.Config
 			return fixed
 		}
 	}
-	s.Metadata.Retry.BackoffFunc = hurry(s.Metadata.Retry.Backoff, s.Metadata.Retry.BackoffFunc)
-	s.Producer.Retry.BackoffFunc = hurry(s.Producer.Retry.Backoff, s.Producer.Retry.BackoffFunc)
-	s.Producer.Transaction.Retry.BackoffFunc = hurry(s.Producer.Transaction.Retry.Backoff, s.Producer.Transaction.Retry.BackoffFunc)
+	s.Metadata.Retry.BackoffFunc = skipAfterClose(s.Metadata.Retry.Backoff, s.Metadata.Retry.BackoffFunc)
+	s.Producer.Retry.BackoffFunc = skipAfterClose(s.Producer.Retry.Backoff, s.Producer.Retry.BackoffFunc)
+	s.Producer.Transaction.Retry.BackoffFunc = skipAfterClose(s.Producer.Transaction.Retry.Backoff, s.Producer.Transaction.Retry.BackoffFunc)
 	return cluster{servers, &s}
 }
 
@@ -58,7 +58,7 @@ func (d dialer) Dial(network, address string) (net.Conn, error) {
 	return d(context.Background(), network, address)
 }
 
-// withTopic calls f with a new client that knows only one topic.
+// withTopic calls f with a new client that loads the metadata of only one topic.
 func (c cluster) withTopic(name string, f func(topic) error) error {
 	s := *c.settings
 	if s.Metadata.Full = false; !s.Metadata.AllowAutoTopicCreation {

@@ -1,8 +1,11 @@
-// Package kafka connects Daybook to Apache Kafka.
+// Package kafka connects Daybook to Apache Kafka. Pass the broker to App.Publish, App.Subscribe or App.Inbox:
 //
 //	broker, err := kafka.New("kafka://localhost:9092", kafka.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
 // Messages are keyed by [outbox.PartitionKey], use the [outbox.KafkaBinding] and are confirmed by all in-sync replicas.
 // A missing topic is created with the cluster's default partition count, replication factor and retention. A durable
@@ -101,8 +104,8 @@ type driver struct {
 	compacted sync.Map // consumer group to the error with which it stopped at removed records
 }
 
-// open checks that the cluster accepts the client. The producer starts with the first publish, because it needs the right
-// to write.
+// open returns a driver after checking that the cluster accepts the client. The producer starts only with the first
+// publish, because it needs write permission.
 func open(ctx context.Context, servers []string, settings *sarama.Config, cfg Config) (broker.Driver, error) {
 	client, err := sarama.NewClient(servers, connect(ctx, servers, settings).settings)
 	if err != nil {
@@ -161,14 +164,15 @@ func (d *driver) Close() error {
 
 var legalTopic = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
 
-// TopicName returns the Kafka topic to create for a Daybook topic. It is the same name, unless Kafka forbids or reserves
-// it; then it is a readable prefix with a hash. The broker takes the Daybook name.
+// TopicName returns the name in Kafka of a Daybook topic. It is the same name unless Kafka forbids or reserves it; then
+// it is a readable prefix with a hash. Use it to create topics yourself, but pass the Daybook name to the broker.
 func TopicName(topic string) string {
 	reserved := []string{".", "..", "__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"}
 	return broker.Name(topic, legalTopic.MatchString(topic) && !slices.Contains(reserved, topic))
 }
 
-// Classify classifies a publish error. No error that sarama retries is Permanent.
+// Classify reports whether a publish error is caused by the message, is transient, or is caused by the environment. No
+// error that sarama retries is Permanent.
 func Classify(err error) eventstore.FailureKind {
 	var settings sarama.ConfigurationError
 	switch {

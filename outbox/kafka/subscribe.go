@@ -19,7 +19,7 @@ import (
 // leaveTimeout is how long a subscription that ends may take to commit its offsets and leave its group.
 const leaveTimeout = 3 * time.Second
 
-// subscription adds to Watermill's subscriber through its hooks: it is the logger, the tracer and the unmarshaler.
+// subscription extends Watermill's subscriber through its hooks, by acting as its logger, tracer and unmarshaler.
 type subscription struct {
 	watermill.NopLogger
 	driver         *driver
@@ -30,7 +30,7 @@ type subscription struct {
 
 	mu   sync.Mutex
 	next map[int32]int64 // the expected offset of each claimed partition
-	// trustedUntil spares topics with transaction markers a check for each one.
+	// trustedUntil suspends gap checks, so that a topic with transaction markers is not checked at each marker.
 	trustedUntil time.Time
 }
 
@@ -85,13 +85,13 @@ func (s *subscription) prepare(t topic) error {
 	} else if err, ok := d.compacted.Load(s.group); ok {
 		return err.(error)
 	}
-	return t.checkRights(s.group)
+	return t.checkPermissions(s.group)
 }
 
 // With implements [watermill.LoggerAdapter].
 func (s *subscription) With(watermill.LogFields) watermill.LoggerAdapter { return s }
 
-// Error ends a subscription that has lost its rights, so that the next Subscribe reports it.
+// Error ends a subscription that has lost its permissions, so that the next Subscribe returns the error.
 func (s *subscription) Error(_ string, err error, _ watermill.LogFields) {
 	if errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrGroupAuthorizationFailed) ||
 		errors.Is(err, sarama.ErrSASLAuthenticationFailed) {
@@ -99,7 +99,7 @@ func (s *subscription) Error(_ string, err error, _ watermill.LogFields) {
 	}
 }
 
-// Unmarshal implements [kafka.Unmarshaler]. It accepts any record, but does not let a group pass compacted ones.
+// Unmarshal implements [kafka.Unmarshaler]. It accepts any record, but stops a group at a gap left by compaction.
 func (s *subscription) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
 	if s.group != "" && !s.driver.cfg.AllowDataLoss {
 		if err := s.advance(record.Partition, record.Offset); err != nil {
@@ -122,8 +122,8 @@ func (s *subscription) advance(partition int32, offset int64) error {
 	return nil
 }
 
-// checkGap tells compaction from transaction markers, which also use up offsets. This finds compaction that was turned
-// on later, and works for users who may not read the topic's settings.
+// checkGap fails if a gap in the offsets was left by compaction, and not by transaction markers. It detects compaction
+// that was turned on after Subscribe, and works for users who may not read the topic's settings.
 func (s *subscription) checkGap(t topic, partition int32, from, to int64) error {
 	if err := t.find(); err != nil {
 		return err
@@ -150,9 +150,9 @@ func (s *subscription) checkGap(t topic, partition int32, from, to int64) error 
 	return err
 }
 
-// begin finds the first offset of each claimed partition. sarama skips to the oldest message, without an error, when
-// retention has passed the committed offset.
-func (s *subscription) begin(t topic, partitions []int32) error {
+// findOffsets finds the first offset of each claimed partition, and reports records that retention has deleted unread. sarama
+// would skip to the oldest record without an error.
+func (s *subscription) findOffsets(t topic, partitions []int32) error {
 	if err := t.find(); err != nil {
 		return err
 	}
@@ -192,15 +192,15 @@ type groupHandler struct {
 
 func (h groupHandler) Setup(session sarama.ConsumerGroupSession) error {
 	if partitions := session.Claims()[h.s.name]; len(partitions) > 0 {
-		if err := h.s.cluster.withTopic(h.s.name, func(t topic) error { return h.s.begin(t, partitions) }); err != nil {
+		if err := h.s.cluster.withTopic(h.s.name, func(t topic) error { return h.s.findOffsets(t, partitions) }); err != nil {
 			return err
 		}
 	}
 	return h.ConsumerGroupHandler.Setup(session)
 }
 
-// partitionConsumer ends a subscription without a group when one of its partitions ends, as after retention has passed
-// it. Watermill would continue with the other partitions only.
+// partitionConsumer ends a subscription without a group when one of its partitions stops, for example because retention
+// has deleted its next record. Watermill would continue with only the other partitions.
 type partitionConsumer struct {
 	sarama.PartitionConsumer
 	stop context.CancelFunc

@@ -20,7 +20,7 @@ type topic struct {
 	name   string
 }
 
-// find loads the topic's metadata. A topic without a leader exists.
+// find loads the topic's metadata. A topic without a leader counts as found.
 func (t topic) find() error {
 	if err := t.client.RefreshMetadata(t.name); !errors.Is(err, sarama.ErrLeaderNotAvailable) {
 		return err
@@ -28,8 +28,8 @@ func (t topic) find() error {
 	return nil
 }
 
-// prepare creates a missing topic and refuses one that destroys messages. verified is false if its settings are
-// unknown. It needs the right to create topics only if the topic is missing.
+// prepare creates a missing topic, and refuses a topic whose settings lose messages. verified is false if the settings
+// are unknown. The permission to create topics is needed only if the topic is missing.
 func (t topic) prepare(create, allowLoss bool) (verified bool, err error) {
 	if err = t.find(); create && errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
 		if err = t.create(); err == nil {
@@ -57,8 +57,8 @@ func (t topic) create() error {
 	}, false)
 }
 
-// settings returns nothing if the server does not tell. That takes the right DescribeConfigs, which neither producers nor
-// consumers need, and some compatible servers lack the request.
+// settings returns the topic's settings, or nil if they cannot be read. Reading needs the permission DescribeConfigs,
+// which producers and consumers often lack, and some compatible servers do not support it.
 func (t topic) settings() map[string]string {
 	admin, err := sarama.NewClusterAdminFromClient(t.client)
 	if err != nil {
@@ -128,8 +128,9 @@ func (t topic) fetch(partition int32, offset int64) ([]*sarama.Records, error) {
 	}
 }
 
-// checkRights fails if the user may not read the topic or find the group. A subscriber would retry both forever.
-func (t topic) checkRights(group string) error {
+// checkPermissions fails if the user may not read the topic or find the group. A subscriber would retry either error
+// forever.
+func (t topic) checkPermissions(group string) error {
 	if _, err := t.fetch(0, 0); errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
 		return fmt.Errorf("grant Read on topic %q: %w", t.name, err)
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
-// connection has one channel in confirm mode and one user at a time, so an error belongs to that user's message.
+// connection has one channel in confirm mode. Only one caller uses it at a time, so an error belongs to that caller's
+// message.
 type connection struct {
 	*amqp091.Channel
 	conn     *amqp091.Connection
@@ -58,7 +59,8 @@ func (d *driver) dial(ctx context.Context) (_ *connection, err error) {
 	return c, nil
 }
 
-// close also interrupts calls that wait for a server that has stopped reading. The client ignores contexts.
+// close closes the connection. This also interrupts calls that wait for a server that has stopped reading, because the
+// client ignores contexts.
 func (c *connection) close() {
 	if c == nil {
 		return
@@ -70,8 +72,8 @@ func (c *connection) close() {
 	})
 }
 
-// try calls f with a channel of its own, because the server closes a channel when it refuses a call.
-func (c *connection) try(f func(*amqp091.Channel) error) error {
+// withChannel calls f with a channel of its own, because the server closes a channel when it refuses a call.
+func (c *connection) withChannel(f func(*amqp091.Channel) error) error {
 	channel, err := c.conn.Channel()
 	if err != nil {
 		return err
@@ -80,9 +82,10 @@ func (c *connection) try(f func(*amqp091.Channel) error) error {
 	return f(channel)
 }
 
-func forbidden(err error) bool { return hasCode(err, amqp091.AccessRefused) }
+func isForbidden(err error) bool { return hasCode(err, amqp091.AccessRefused) }
 
-// publish needs a channel in confirm mode, and the notification of its end.
+// publish sends a message and waits for its confirmation. channel must be in confirm mode, and closed must come from
+// its NotifyClose.
 func publish(channel *amqp091.Channel, closed <-chan *amqp091.Error, exchange, key string, headers amqp091.Table, body []byte) error {
 	confirm, err := channel.PublishWithDeferredConfirm(exchange, key, false, false,
 		amqp091.Publishing{DeliveryMode: amqp091.Persistent, Headers: headers, Body: body})
@@ -97,9 +100,9 @@ func publish(channel *amqp091.Channel, closed <-chan *amqp091.Error, exchange, k
 	return cmp.Or(err, errors.New("delivery not confirmed: a queue is full or unavailable"))
 }
 
-// enqueue publishes to one queue. It needs the right to write to amq.default, which a consumer may lack.
+// enqueue publishes to one queue. It needs the permission to write to amq.default, which a consumer may lack.
 func (c *connection) enqueue(queue string, headers amqp091.Table, body []byte) error {
-	return c.try(func(channel *amqp091.Channel) error {
+	return c.withChannel(func(channel *amqp091.Channel) error {
 		closed := channel.NotifyClose(make(chan *amqp091.Error, 1))
 		if err := channel.Confirm(false); err != nil {
 			return err
@@ -119,7 +122,7 @@ func (d *driver) declareTopic(ctx context.Context, channel *amqp091.Channel, top
 		return false, context.Cause(ctx)
 	}
 	if err := channel.ExchangeDeclare(broker.AMQPExchange(topic), "fanout", true, false, false, false, nil); err != nil || d.cfg.NoHistory {
-		return forbidden(err), err
+		return isForbidden(err), err
 	}
 	_, err = channel.QueueDeclare(historyName(topic), true, false, false, false, amqp091.Table{
 		"x-queue-type": "stream", "x-max-age": fmt.Sprintf("%.0fs", broker.Retention.Seconds()),
@@ -129,13 +132,13 @@ func (d *driver) declareTopic(ctx context.Context, channel *amqp091.Channel, top
 		err = channel.QueueBind(historyName(topic), "", broker.AMQPExchange(topic), false, nil)
 	}
 	if err != nil { // not wrapped: no message is at fault
-		return forbidden(err), fmt.Errorf("declare the history stream: %v: set Config.NoHistory if the server does not allow streams", err)
+		return isForbidden(err), fmt.Errorf("declare the history stream: %v: set Config.NoHistory if the server does not allow streams", err)
 	}
 	return false, nil
 }
 
 func (c *connection) queueExists(name string) (bool, error) {
-	err := c.try(func(channel *amqp091.Channel) error {
+	err := c.withChannel(func(channel *amqp091.Channel) error {
 		_, err := channel.QueueDeclarePassive(name, true, false, false, false, nil)
 		return err
 	})
@@ -147,14 +150,14 @@ func (c *connection) queueExists(name string) (bool, error) {
 
 // declareQueue declares a durable queue.
 func (c *connection) declareQueue(name string, args amqp091.Table) error {
-	return c.try(func(channel *amqp091.Channel) error {
+	return c.withChannel(func(channel *amqp091.Channel) error {
 		_, err := channel.QueueDeclare(name, true, false, false, false, args)
 		return err
 	})
 }
 
 func (c *connection) deleteQueue(name string) error {
-	return c.try(func(channel *amqp091.Channel) error {
+	return c.withChannel(func(channel *amqp091.Channel) error {
 		_, err := channel.QueueDelete(name, false, false, false)
 		return err
 	})

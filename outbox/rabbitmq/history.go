@@ -24,11 +24,11 @@ const (
 
 func historyName(topic string) string { return "history." + broker.DeriveName(topic) }
 
-// replayFlag names an empty queue that exists until a subscriber of queue has read the history. It makes an interrupted
-// replay start again.
+// replayFlag returns the name of an empty queue that exists until a subscriber of queue has read the history. While it
+// exists, an interrupted replay starts again.
 func replayFlag(queue string) string { return "replay." + broker.DeriveName(queue) }
 
-// replay is a reading of the history up to the moment when it was opened.
+// replay reads the history stream up to the point at which the replay was opened.
 type replay struct {
 	channel    *amqp091.Channel // closing it discards the messages prefetched beyond the end
 	deliveries <-chan amqp091.Delivery
@@ -36,17 +36,18 @@ type replay struct {
 	last       int64  // the offset of the end if the marker could not be written; -1 for an empty stream
 }
 
-// openReplay returns nil if there is no history, or if the user may not read it, which Audit reports.
+// openReplay starts a replay. It returns nil if there is no history or the user may not read it; Audit reports the
+// latter.
 func (c *connection) openReplay(ctx context.Context, topic string) (_ *replay, err error) {
 	r := &replay{marker: rand.Text(), last: math.MaxInt64}
 	if r.channel, err = c.conn.Channel(); err != nil {
 		return nil, err
 	}
-	if r.deliveries, err = readStream(r.channel, topic, "first", prefetch); unreadable(err) {
+	if r.deliveries, err = readStream(r.channel, topic, "first", prefetch); isUnreadable(err) {
 		return nil, nil
 	}
 	if err == nil {
-		if err = c.enqueue(historyName(topic), amqp091.Table{endHeader: r.marker}, []byte(r.marker)); forbidden(err) {
+		if err = c.enqueue(historyName(topic), amqp091.Table{endHeader: r.marker}, []byte(r.marker)); isForbidden(err) {
 			r.last, err = c.lastOffset(ctx, topic)
 		}
 	}
@@ -56,7 +57,7 @@ func (c *connection) openReplay(ctx context.Context, topic string) (_ *replay, e
 	return r, nil
 }
 
-func unreadable(err error) bool { return forbidden(err) || hasCode(err, amqp091.NotFound) }
+func isUnreadable(err error) bool { return isForbidden(err) || hasCode(err, amqp091.NotFound) }
 
 func readStream(channel *amqp091.Channel, topic, from string, prefetch int) (<-chan amqp091.Delivery, error) {
 	if err := channel.Qos(prefetch, 0, false); err != nil {
@@ -65,10 +66,11 @@ func readStream(channel *amqp091.Channel, topic, from string, prefetch int) (<-c
 	return channel.Consume(historyName(topic), "history", false, false, false, false, amqp091.Table{offsetHeader: from})
 }
 
-// lastOffset reads the stream's last chunk. The server sends a whole chunk before it answers the cancellation.
+// lastOffset returns the stream's last offset, or -1 if it is empty. It reads the last chunk, which the server sends in
+// full before it confirms the cancellation.
 func (c *connection) lastOffset(ctx context.Context, topic string) (last int64, err error) {
 	last = -1
-	err = c.try(func(channel *amqp091.Channel) error {
+	err = c.withChannel(func(channel *amqp091.Channel) error {
 		deliveries, err := readStream(channel, topic, "last", math.MaxUint16)
 		if err != nil {
 			return err
@@ -99,7 +101,7 @@ func (c *connection) lastOffset(ctx context.Context, topic string) (last int64, 
 	return last, err
 }
 
-// deliver reports whether it reached the end.
+// deliver sends the history to out, and reports whether it reached the end.
 func (r *replay) deliver(ctx context.Context, out chan<- *message.Message) bool {
 	defer r.channel.Close()
 	if r.last < 0 {

@@ -1,11 +1,15 @@
-// Package rabbitmq connects Daybook to RabbitMQ 3.9 or later.
+// Package rabbitmq connects Daybook to RabbitMQ 3.9 or later. Pass the broker to App.Publish, App.Subscribe or
+// App.Inbox:
 //
 //	broker, err := rabbitmq.New("amqp://guest:guest@localhost:5672", rabbitmq.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
-// A topic is a fanout exchange, and a durable subscriber is the quorum queue topic.name. RabbitMQ discards messages that
-// reach no queue, so each topic also has a stream with seven days of history, which a new durable subscriber reads
+// A topic is a fanout exchange, and a durable subscriber is the quorum queue topic.name. RabbitMQ discards messages
+// that reach no queue, so each topic also has a stream with seven days of history, which a new durable subscriber reads
 // first. Publishing uses up to eight connections, and each subscription uses one.
 //
 // A created queue has no delivery limit. On an existing queue with a limit, a message that has used half of it moves to
@@ -65,14 +69,14 @@ const (
 	headerOverhead = 6
 )
 
-// driver does not use watermill-amqp v3.0.2, which has a data race on disconnect, cannot time out, and does not report
-// why the server rejected a message.
+// driver implements [broker.Driver]. It does not use watermill-amqp v3.0.2, which has a data race on disconnect, cannot
+// time out, and does not report why the server rejected a message.
 type driver struct {
 	url  string
 	cfg  Config
-	pool chan *connection // for publishing; nil stands for one that is not open
+	pool chan *connection // for publishing; a nil element is a connection that is not open yet
 
-	declaring chan struct{} // a lock
+	declaring chan struct{} // a mutex for declareTopic
 }
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) (err error) {
@@ -145,7 +149,7 @@ func encodeHeaders(msg *message.Message) (amqp091.Table, error) {
 	return headers, nil
 }
 
-// Classify classifies a publish error.
+// Classify reports whether a publish error is caused by the message or by the environment.
 func Classify(err error) eventstore.FailureKind {
 	switch {
 	case errors.Is(err, amqp091.ErrFieldType), errors.Is(err, errHeaders):

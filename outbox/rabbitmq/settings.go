@@ -38,17 +38,17 @@ type settings struct {
 
 var inequivalent = regexp.MustCompile(`(?s)inequivalent arg '([^']+)'.* but current is (?:none|(?:the value )?'([^']*)')`)
 
-// readSettings declares an existing queue until the server agrees. AMQP has no call that returns the arguments, but each
-// refusal names one that differs, and its value.
+// readSettings finds the arguments of an existing queue. AMQP has no call that returns them, so it redeclares the queue
+// until the server accepts. Each refusal names one argument that differs, and its value.
 func (c *connection) readSettings(queue string) (settings, error) {
 	version, _ := c.conn.Properties["version"].(string)
 	s := settings{queue, durableArguments(), map[string]bool{"durable": true}, strings.HasPrefix(version, "3.")}
 	for range 20 { // more than a queue has arguments
-		err := c.try(func(channel *amqp091.Channel) error {
+		err := c.withChannel(func(channel *amqp091.Channel) error {
 			_, err := channel.QueueDeclare(queue, s.flags["durable"], s.flags["auto_delete"], false, false, s.arguments)
 			return err
 		})
-		if !hasCode(err, amqp091.PreconditionFailed) && !forbidden(err) {
+		if !hasCode(err, amqp091.PreconditionFailed) && !isForbidden(err) {
 			return s, err
 		}
 		reply, _ := errors.AsType[*amqp091.Error](err)
@@ -145,7 +145,7 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) ([]finding.Fi
 }
 
 func (c *connection) queueLosses(queue string) ([]broker.Loss, error) {
-	if exists, err := c.queueExists(queue); !exists && !forbidden(err) {
+	if exists, err := c.queueExists(queue); !exists && !isForbidden(err) {
 		return nil, err
 	}
 	s, err := c.readSettings(queue)
@@ -160,7 +160,7 @@ func (c *connection) queueLosses(queue string) ([]broker.Loss, error) {
 		}), nil
 	}
 	if limit := s.deliveryLimit(); limit < unlimited {
-		if err = c.enqueue(rand.Text(), nil, nil); forbidden(err) { // no queue has that name
+		if err = c.enqueue(rand.Text(), nil, nil); isForbidden(err) { // no queue has that name
 			return append(losses, broker.Loss{
 				Cause:  fmt.Sprintf("queue %q drops a message after %d redeliveries, such as restarts of its subscriber", queue, limit),
 				Remedy: "set a policy with delivery-limit -1, or grant the right to write to amq.default",
@@ -170,17 +170,17 @@ func (c *connection) queueLosses(queue string) ([]broker.Loss, error) {
 	return losses, err
 }
 
-// historyLosses checks the rights that a replay needs.
+// historyLosses reports a loss if the user lacks the permissions that a replay needs.
 func (c *connection) historyLosses(topic, queue string) ([]broker.Loss, error) {
-	err := c.try(func(channel *amqp091.Channel) error {
+	err := c.withChannel(func(channel *amqp091.Channel) error {
 		_, err := readStream(channel, topic, "next", 1)
 		return err
 	})
-	if err == nil { // the server checks the right before it rejects the argument
+	if err == nil { // the server checks the permission before it rejects the argument
 		err = c.declareQueue(replayFlag(queue), amqp091.Table{"x-max-length": "invalid"})
 	}
 	switch {
-	case forbidden(err):
+	case isForbidden(err):
 		return []broker.Loss{{
 			Cause:  fmt.Sprintf("the subscriber of queue %q can miss the messages published before it first subscribed", queue),
 			Remedy: fmt.Sprintf("grant the rights to read %q and to configure %q, or set Config.NoHistory", historyName(topic), replayFlag(queue)),

@@ -22,8 +22,8 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 		return nil, err
 	}
 	context.AfterFunc(ctx, c.close) // the caller also cancels ctx after an error
-	err = c.try(func(channel *amqp091.Channel) error {
-		if denied, err := d.declareTopic(ctx, channel, topic); !denied { // a consumer may leave this to the publisher
+	err = c.withChannel(func(channel *amqp091.Channel) error {
+		if denied, err := d.declareTopic(ctx, channel, topic); !denied { // a consumer without the permission relies on the publisher
 			return err
 		}
 		return nil
@@ -90,7 +90,7 @@ func (c *connection) subscribeDurable(ctx context.Context, topic, queue string, 
 			if !earlier.deliver(ctx, out) {
 				return
 			}
-			if err := c.deleteQueue(replayFlag(queue)); err != nil && !forbidden(err) || r.fetch() != nil {
+			if err := c.deleteQueue(replayFlag(queue)); err != nil && !isForbidden(err) || r.fetch() != nil {
 				return
 			}
 		}
@@ -99,13 +99,13 @@ func (c *connection) subscribeDurable(ctx context.Context, topic, queue string, 
 }
 
 // declareDurable creates and binds a queue if it is missing, and reports whether its subscriber must read the history
-// first. An existing queue needs only the right to read it.
+// first. For an existing queue, the user needs only read permission.
 func (c *connection) declareDurable(topic, queue string, history bool) (unread bool, err error) {
 	bind := func(channel *amqp091.Channel) error {
 		return channel.QueueBind(queue, "", broker.AMQPExchange(topic), false, nil)
 	}
-	if exists, err := c.queueExists(queue); exists || forbidden(err) {
-		if err := c.try(bind); !history || err != nil && !forbidden(err) {
+	if exists, err := c.queueExists(queue); exists || isForbidden(err) {
+		if err := c.withChannel(bind); !history || err != nil && !isForbidden(err) {
 			return false, unlessForbidden(err)
 		}
 		unread, err = c.queueExists(replayFlag(queue))
@@ -121,14 +121,14 @@ func (c *connection) declareDurable(topic, queue string, history bool) (unread b
 	if err := c.declareQueue(queue, durableArguments()); err != nil {
 		return false, err
 	}
-	if err = c.try(bind); forbidden(err) { // the next subscriber would wait on a queue that receives nothing
+	if err = c.withChannel(bind); isForbidden(err) { // the next subscriber would wait on a queue that receives nothing
 		err = errors.Join(err, c.deleteQueue(queue))
 	}
 	return history, err
 }
 
 func unlessForbidden(err error) error {
-	if forbidden(err) {
+	if isForbidden(err) {
 		return nil
 	}
 	return err
@@ -183,8 +183,8 @@ func (r *queueReader) deliver(ctx context.Context, out chan<- *message.Message) 
 	}
 }
 
-// settle delivers a message. One that has used half of the delivery limit is replaced by a copy at the end of the queue
-// instead, if the user may write it: the limit of an existing queue cannot be changed.
+// settle delivers a message. If the message has used half of the delivery limit, settle instead replaces it with a copy
+// at the end of the queue, provided that the user may write there. The limit of an existing queue cannot be changed.
 func (r *queueReader) settle(ctx context.Context, got amqp091.Delivery, out chan<- *message.Message) bool {
 	if count, _ := got.Headers["x-delivery-count"].(int64); count > 0 && count >= (r.limit+1)/2 {
 		headers := amqp091.Table{}

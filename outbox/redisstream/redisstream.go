@@ -1,12 +1,15 @@
-// Package redisstream connects Daybook to Redis Streams.
+// Package redisstream connects Daybook to Redis Streams. Pass the broker to App.Publish, App.Subscribe or App.Inbox:
 //
 //	broker, err := redisstream.New("redis://localhost:6379", redisstream.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
 // A topic is a stream, and a durable subscriber is a consumer group. Confirmed messages survive a crash only if the
-// server runs with appendonly yes and appendfsync always. Durable subscribers refuse a stream that the server may evict
-// or that expires, and publishers log a warning. Redis Cluster is not supported.
+// server runs with appendonly yes and appendfsync always. If the server may evict a stream, or the stream expires,
+// durable subscribers refuse it and publishers log a warning. Redis Cluster is not supported.
 package redisstream
 
 import (
@@ -112,7 +115,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 }
 
 func (d *driver) add(ctx context.Context, entry *redis.XAddArgs) error {
-	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.warnOfSettings(ctx, entry.Stream) }); err != nil {
+	if err := d.checks.Run(entry.Stream, time.Minute, func() error { return d.warnAboutSettings(ctx, entry.Stream) }); err != nil {
 		return err
 	}
 	if err := d.planTrim(ctx, entry); err != nil {
@@ -128,7 +131,7 @@ func (d *driver) Close() error {
 	return err
 }
 
-// Classify classifies a publish error.
+// Classify reports whether a publish error is caused by the message or by the environment.
 func Classify(err error) eventstore.FailureKind {
 	if errors.Is(err, errTooLarge) || redis.HasErrorPrefix(err, "WRONGTYPE") { // the topic's key is not a stream
 		return eventstore.Permanent

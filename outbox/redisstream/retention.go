@@ -23,8 +23,8 @@ const (
 	trimLimit = 10_000
 )
 
-// unavailable reports that the user may not run a command, or that the server lacks it.
-func unavailable(err error) bool {
+// isUnavailable reports whether err means that the user may not run a command, or that the server lacks it.
+func isUnavailable(err error) bool {
 	return redis.HasErrorPrefix(err, "NOPERM") || redis.HasErrorPrefix(err, "unknown command") || redis.HasErrorPrefix(err, "unknown subcommand")
 }
 
@@ -35,7 +35,7 @@ func millis(id string) int64 {
 	return ms
 }
 
-// planTrim makes every hundredth entry remove the entries beyond MaxLen that no group needs.
+// planTrim adds trim options to every hundredth XADD. They remove the entries beyond MaxLen that no group needs.
 func (d *driver) planTrim(ctx context.Context, entry *redis.XAddArgs) error {
 	counter, _ := d.published.LoadOrStore(entry.Stream, new(atomic.Uint64))
 	if counter.(*atomic.Uint64).Add(1)%trimEvery != 1 {
@@ -55,7 +55,7 @@ func (d *driver) planTrim(ctx context.Context, entry *redis.XAddArgs) error {
 		needed, err = d.oldestNeeded(ctx, entry.Stream)
 	}
 	switch {
-	case unavailable(err): // an unbounded stream would stop the whole server; subscribers report the loss
+	case isUnavailable(err): // an unbounded stream would stop the whole server; subscribers report the loss
 		entry.MaxLen = d.cfg.MaxLen
 	case err != nil:
 		return err
@@ -67,8 +67,8 @@ func (d *driver) planTrim(ctx context.Context, entry *redis.XAddArgs) error {
 	return nil
 }
 
-// oldestNeeded returns an ID before which all groups have acknowledged all entries, or the entries are older than
-// [broker.Retention]. It is empty for a stream without groups.
+// oldestNeeded returns the ID below which entries may be trimmed, because all groups have acknowledged them or they are
+// older than [broker.Retention]. It returns "" for a stream without groups.
 func (d *driver) oldestNeeded(ctx context.Context, stream string) (string, error) {
 	groups, err := d.client.XInfoGroups(ctx, stream).Result()
 	if err != nil || len(groups) == 0 {
@@ -90,8 +90,8 @@ func (d *driver) oldestNeeded(ctx context.Context, stream string) (string, error
 	return fmt.Sprintf("%d-0", max(oldest, time.Now().Add(-broker.Retention).UnixMilli())), nil
 }
 
-// reportTrimmed reports entries that were removed before a group had read them. It needs Redis 7 and the right to run
-// XINFO.
+// reportTrimmed reports entries that were removed before a group had read them. It needs Redis 7 and the permission to
+// run XINFO.
 func (d *driver) reportTrimmed(ctx context.Context, client *redis.Client, stream, group string) {
 	info, err := client.XInfoStream(ctx, stream).Result()
 	if err != nil {
@@ -113,25 +113,25 @@ func (d *driver) checkSettings(ctx context.Context, client *redis.Client, stream
 	if d.cfg.AllowDataLoss {
 		return nil
 	}
-	losses, err := deletions(ctx, client, stream)
+	losses, err := deletionRisks(ctx, client, stream)
 	return cmp.Or(err, broker.RefusalWithOptOut(losses))
 }
 
-// warnOfSettings is checkSettings for a publisher.
-func (d *driver) warnOfSettings(ctx context.Context, stream string) error {
+// warnAboutSettings logs a warning if the server may delete the stream as a whole.
+func (d *driver) warnAboutSettings(ctx context.Context, stream string) error {
 	if d.cfg.AllowDataLoss {
 		return nil
 	}
-	losses, err := deletions(ctx, d.client, stream)
+	losses, err := deletionRisks(ctx, d.client, stream)
 	d.checks.Warn(stream, losses...)
 	return err
 }
 
-// deletions lists the settings under which the server deletes a whole stream, as far as the user may read them. It uses
+// deletionRisks lists the settings under which the server deletes a whole stream, as far as the user may read them. It uses
 // INFO, because managed servers disable CONFIG.
-func deletions(ctx context.Context, client *redis.Client, stream string) (losses []broker.Loss, _ error) {
+func deletionRisks(ctx context.Context, client *redis.Client, stream string) (losses []broker.Loss, _ error) {
 	memory := client.InfoMap(ctx, "memory")
-	if err := memory.Err(); err != nil && !unavailable(err) {
+	if err := memory.Err(); err != nil && !isUnavailable(err) {
 		return nil, err
 	}
 	if policy := memory.Item("Memory", "maxmemory_policy"); strings.HasPrefix(policy, "allkeys-") && memory.Item("Memory", "maxmemory") != "0" {
@@ -140,7 +140,7 @@ func deletions(ctx context.Context, client *redis.Client, stream string) (losses
 		})
 	}
 	ttl, err := client.PTTL(ctx, stream).Result()
-	if err != nil && !unavailable(err) {
+	if err != nil && !isUnavailable(err) {
 		return nil, err
 	}
 	if ttl > 0 {
@@ -153,12 +153,12 @@ func deletions(ctx context.Context, client *redis.Client, stream string) (losses
 func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []finding.Finding, _ error) {
 	client := connect(ctx, d.options)
 	defer client.Close()
-	losses, err := deletions(ctx, client, topic)
+	losses, err := deletionRisks(ctx, client, topic)
 	if err != nil {
 		return nil, err
 	}
 	persistence := client.InfoMap(ctx, "persistence")
-	if err := persistence.Err(); unavailable(err) {
+	if err := persistence.Err(); isUnavailable(err) {
 		findings = append(findings, broker.Unverified(topic, "the Redis server's eviction policy and persistence cannot be read", "allow the user INFO"))
 	} else if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []f
 	return append(findings, broker.Findings(topic, append(losses, d.losses.Last(topic, durable)...))...), nil
 }
 
-// isReply reports that err is an answer of the server.
+// isReply reports whether err is an error reply from the server.
 func isReply(err error) bool {
 	_, ok := errors.AsType[redis.Error](err)
 	return ok

@@ -21,18 +21,18 @@ import (
 const (
 	// abandonedAfter is the idle time after which a group member takes over the message of another.
 	abandonedAfter = 5 * time.Second
-	// claimInterval is how often a member looks for abandoned messages, and renews the claim on its own.
+	// claimInterval is how often a member looks for abandoned messages, and renews the claim on its own message.
 	claimInterval = time.Second
-	// block is how long a read waits for an entry.
-	block = 100 * time.Millisecond
+	// blockTime is how long a read waits for an entry.
+	blockTime = 100 * time.Millisecond
 	// leaveTimeout is how long a subscription that ends may take to acknowledge or return its last message.
 	leaveTimeout = time.Second
 	// noEntry is an ID that no entry can have.
 	noEntry = "0-0"
 )
 
-// subscription does not use the subscriber of watermill-redisstream v1.4.5, which ends at an entry in another format and
-// claims its own message again if the handler is slow.
+// subscription reads one stream. It replaces the subscriber of watermill-redisstream v1.4.5, which stops at an entry in
+// another format, and claims its own message again if the handler is slow.
 type subscription struct {
 	driver *driver
 	client *redis.Client
@@ -74,7 +74,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 				d.losses.Report(topic, s.group, fmt.Sprintf("Redis has lost group %q, and possibly its unread messages", s.group),
 					"publish the lost messages again, and check the server's persistence")
 				return
-			case needsSubscribe(err):
+			case isFatal(err):
 				return
 			default:
 				retry.Sleep(ctx)
@@ -83,13 +83,14 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	}, nil
 }
 
-// needsSubscribe reports an error that waiting does not cure. The next Subscribe returns it.
-func needsSubscribe(err error) bool {
+// isFatal reports whether retrying cannot fix err. The subscription then ends, and the next Subscribe returns
+// the error.
+func isFatal(err error) bool {
 	return slices.ContainsFunc([]string{"NOPERM", "NOAUTH", "WRONGPASS", "WRONGTYPE"},
 		func(prefix string) bool { return redis.HasErrorPrefix(err, prefix) })
 }
 
-// findEnd starts after the newest entry. "$" would miss messages between two reads.
+// findEnd positions the subscription after the newest entry. Reading from "$" would miss messages between two reads.
 func (s *subscription) findEnd(ctx context.Context) error {
 	newest, err := s.client.XRevRangeN(ctx, s.stream, "+", "-", 1).Result()
 	if err != nil {
@@ -98,7 +99,7 @@ func (s *subscription) findEnd(ctx context.Context) error {
 	if s.last = noEntry; len(newest) > 0 {
 		s.last = newest[0].ID
 	}
-	// This read only checks the user's rights.
+	// This read only checks the user's permissions.
 	if err := s.client.XRead(ctx, &redis.XReadArgs{Streams: []string{s.stream, "$"}, Block: -1}).Err(); !errors.Is(err, redis.Nil) {
 		return err
 	}
@@ -106,7 +107,7 @@ func (s *subscription) findEnd(ctx context.Context) error {
 }
 
 func (s *subscription) receiveNew(ctx context.Context, out chan<- *message.Message) error {
-	streams, err := s.client.XRead(ctx, &redis.XReadArgs{Streams: []string{s.stream, s.last}, Count: 16, Block: block}).Result()
+	streams, err := s.client.XRead(ctx, &redis.XReadArgs{Streams: []string{s.stream, s.last}, Count: 16, Block: blockTime}).Result()
 	for _, stream := range streams {
 		for _, entry := range stream.Messages {
 			if !deliver(ctx, out, entry) {
@@ -118,17 +119,18 @@ func (s *subscription) receiveNew(ctx context.Context, out chan<- *message.Messa
 	return err
 }
 
-// join creates the group only if it is missing: that needs a further right, and a full server refuses it.
+// join joins the group. It creates the group only if it is missing, because that needs another permission and fails on
+// a server that is out of memory.
 func (s *subscription) join(ctx context.Context) error {
 	if err := s.driver.checkSettings(ctx, s.client, s.stream); err != nil {
 		return err
 	}
-	err := s.checkRights(ctx)
+	err := s.checkPermissions(ctx)
 	if redis.HasErrorPrefix(err, "NOGROUP") {
 		if err := s.client.XGroupCreateMkStream(ctx, s.stream, s.group, "0").Err(); err != nil && !redis.HasErrorPrefix(err, "BUSYGROUP") {
 			return fmt.Errorf("create group %q: %w", s.group, err)
 		}
-		err = s.checkRights(ctx)
+		err = s.checkPermissions(ctx)
 	}
 	if err != nil {
 		return err
@@ -144,8 +146,8 @@ func (s *subscription) join(ctx context.Context) error {
 	return nil
 }
 
-// checkRights runs the commands of a group member so that they have no effect.
-func (s *subscription) checkRights(ctx context.Context) error {
+// checkPermissions checks the user's permissions by running the commands of a group member in forms that have no effect.
+func (s *subscription) checkPermissions(ctx context.Context) error {
 	_, err := s.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		p.XPending(ctx, s.stream, s.group)
 		p.XReadGroup(ctx, &redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, noEntry}, Block: -1})
@@ -165,7 +167,7 @@ func (s *subscription) receiveInGroup(ctx context.Context, out chan<- *message.M
 	if err == nil && len(entries) == 0 {
 		var streams []redis.XStream
 		streams, err = s.client.XReadGroup(s.lifetime,
-			&redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, ">"}, Count: 1, Block: block}).Result()
+			&redis.XReadGroupArgs{Group: s.group, Consumer: s.consumer, Streams: []string{s.stream, ">"}, Count: 1, Block: blockTime}).Result()
 		if len(streams) > 0 {
 			entries = streams[0].Messages
 		}
@@ -237,7 +239,8 @@ func deliver(ctx context.Context, out chan<- *message.Message, entry redis.XMess
 	return false
 }
 
-// decode turns an entry in another format into a message with the entry's ID, and its fields as a JSON object.
+// decode converts an entry to a message. An entry in another format gets its entry ID as the message ID, and its fields
+// as a JSON payload.
 func decode(entry redis.XMessage) *message.Message {
 	msg, err := redisstream.DefaultMarshallerUnmarshaller{}.Unmarshal(entry.Values)
 	if err != nil {

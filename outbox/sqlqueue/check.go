@@ -10,8 +10,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
-// checkTables renumbers tables that came from another cluster. It skips a table that the user may not read. losses has
-// the settings that only AllowDataLoss permits.
+// checkTables renumbers tables that came from another cluster, and returns the settings that only AllowDataLoss
+// permits. It skips a table that the user may not read.
 func (d *driver) checkTables(ctx context.Context, name string) (losses []broker.Loss, err error) {
 	var unlogged, readsMessages, readsOffsets bool
 	err = d.pool.QueryRow(ctx, tablesSQL, messagesTable(name), messagesTable("offsets_"+name)).Scan(&unlogged, &readsMessages, &readsOffsets)
@@ -61,9 +61,10 @@ SELECT EXISTS (SELECT FROM pg_class WHERE oid = m AND relpersistence = 'u'),
        coalesce(has_table_privilege(m, 'SELECT'), false), coalesce(has_table_privilege(o, 'SELECT'), false)
   FROM to_regclass($1) m, to_regclass($2) o`
 
-	// writerSQL is the transaction that wrote a row in this cluster. No row that originates here stores a later ID, so a
-	// later one proves a move, even after this cluster's counter has passed it. xmin has only 32 bits; this takes the
-	// highest ID that it can mean. The margin covers transactions that are newer than the snapshot.
+	// writerSQL is the ID of the transaction that wrote a row in this cluster. A row that originates here never stores
+	// a later ID. A later ID therefore proves that the row came from another cluster, even after this cluster's counter
+	// has passed it. xmin has only 32 bits, so this takes the highest full ID that it can mean. The margin covers
+	// transactions that are newer than the snapshot.
 	writerSQL = `(SELECT n - (n - xmin::text::bigint) % 4294967296 FROM (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint + (1 << 30)) s(n))`
 	// An xmin below 3 is not a transaction.
 	movedMessageSQL = `(xmin::text::bigint >= 3 AND transaction_id::text::numeric > ` + writerSQL + `)`

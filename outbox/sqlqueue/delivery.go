@@ -18,8 +18,8 @@ var errUnlocked = fmt.Errorf("sqlqueue: the message's transaction has ended: cal
 
 type beginFunc func(context.Context) (pgx.Tx, error)
 
-// delivery is the context of one attempt to deliver a message. It answers [sql.TxFromContext], and begins the
-// transaction only then, because one that writes hides new messages from all subscribers of the server.
+// delivery is the context of one attempt to deliver a message. It begins a transaction only when the handler calls
+// [sql.TxFromContext], because a transaction that writes hides new messages from all subscribers of the server.
 type delivery struct {
 	context.Context
 	begin beginFunc
@@ -29,7 +29,8 @@ type delivery struct {
 	err error // of begin, or pgx.ErrTxClosed after finish
 }
 
-// Value recognizes the unexported key of watermill-sql by its package.
+// Value returns the transaction for the context key of watermill-sql. The key is unexported, so it is recognized by its
+// package.
 func (d *delivery) Value(key any) any {
 	if key == nil || reflect.TypeOf(key).PkgPath() != reflect.TypeFor[sql.PgxTx]().PkgPath() {
 		return d.Context.Value(key)
@@ -45,8 +46,8 @@ func (d *delivery) Value(key any) any {
 	return sql.TxFromPgx(boundTx{d.tx, d.Context})
 }
 
-// finish commits the handler's writes if it has acknowledged, and rolls them back otherwise. asked reports whether the
-// handler has asked for the transaction.
+// finish commits the handler's writes if the message was acknowledged, and rolls them back otherwise. done reports
+// whether the delivery succeeded, and asked whether the handler asked for the transaction.
 func (d *delivery) finish(acked bool) (done, asked bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -39,7 +39,7 @@ func expand(sql, name string) string {
 	return strings.NewReplacer("{messages}", messagesTable(name), "{offsets}", messagesTable("offsets_"+name)).Replace(sql)
 }
 
-// lookUp returns the name of a topic.
+// lookUp returns the name that a topic has in its table names.
 func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 	if name, ok := n.known.Load(topic); ok {
 		return name.(string), nil
@@ -67,7 +67,7 @@ func (n *tableNames) lookUp(ctx context.Context, topic string) (string, error) {
 	return topic, nil
 }
 
-// create calls initialize with the name of a topic to create its tables, and returns that name.
+// create calls initialize, under an advisory lock, to create the tables of a topic. It returns the name that they use.
 func (n *tableNames) create(ctx context.Context, topic string, initialize func(name string) error) (string, error) {
 	select {
 	case n.creating <- struct{}{}:
@@ -98,8 +98,8 @@ func (n *tableNames) create(ctx context.Context, topic string, initialize func(n
 	return name, initialize(name)
 }
 
-// recordOwner comments a table with a truncated name, unless it has a comment or belongs to another role. A table that
-// already has messages belongs to their topic.
+// recordOwner stores the owning topic in the comment of a table with a truncated name, unless the table has a comment
+// or belongs to another role. If the table already has messages, their topic is the owner.
 func (n *tableNames) recordOwner(ctx context.Context, topic string) (owner string, err error) {
 	var comment string
 	table := messagesTable(topic)

@@ -1,17 +1,21 @@
-// Package sqlqueue connects Daybook to PostgreSQL tables in the format of watermill-sql.
+// Package sqlqueue connects Daybook to PostgreSQL tables in the format of watermill-sql. Pass the broker to
+// App.Publish, App.Subscribe or App.Inbox:
 //
 //	broker, err := sqlqueue.New("postgres://localhost/queue", sqlqueue.Config{})
+//	if err != nil {
+//		return err
+//	}
 //	defer broker.Close()
-//	app.Publish("orders", broker) // or pass it to outbox.NewRelay, outbox.NewSubscription or inbox.New
+//	app.Publish("orders", broker) // without an App, pass it to outbox.NewRelay
 //
 // A topic is the table watermill_<topic>. Rows are never deleted. A message is delivered once all earlier transactions
 // of its server have ended.
 //
-// A handler that passes a message's context to watermill-sql's TxFromContext gets a transaction on the queue's database.
-// It commits with the acknowledgement.
+// A handler that passes a message's context to watermill-sql's TxFromContext gets a transaction on the queue's
+// database. It commits with the acknowledgement.
 //
-// The format orders messages by transaction ID. After a dump into another cluster, the first publisher or subscriber with
-// SELECT and UPDATE on a topic's two tables renumbers them. Other users get an error until then.
+// The format orders messages by transaction ID. After a dump is restored into another cluster, the first publisher or
+// subscriber with SELECT and UPDATE on a topic's two tables renumbers them. Other users get an error until then.
 package sqlqueue
 
 import (
@@ -108,7 +112,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 }
 
 func (d *driver) insert(ctx context.Context, topic, name string, messages []*message.Message) error {
-	// A running publisher can be switched to another cluster.
+	// The check is repeated, because the database can move to another cluster while a publisher runs.
 	if err := d.checks.Run(name, 5*time.Second, func() error {
 		losses, err := d.checkTables(ctx, name)
 		d.checks.Warn(topic, losses...)
@@ -130,7 +134,8 @@ func (d *driver) insert(ctx context.Context, topic, name string, messages []*mes
 // durableSQL makes the commit wait for the disk, whatever the default of the server or role is.
 const durableSQL = `WITH durable AS MATERIALIZED (SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off') `
 
-// ensureTables returns the name of a topic. It needs the permission to create tables only if they are missing.
+// ensureTables creates the tables of a topic if they are missing, and returns the name that they use. Existing tables
+// need no permission to create.
 func (d *driver) ensureTables(ctx context.Context, topic string) (string, error) {
 	name, err := d.lookUp(ctx, topic)
 	if _, exists := d.known.Load(topic); exists || err != nil || d.cfg.NoCreate {
@@ -143,8 +148,8 @@ func (d *driver) ensureTables(ctx context.Context, topic string) (string, error)
 	return name, nil
 }
 
-// createTables creates the tables that are missing. A user who may not create the offsets table can do without it, unless
-// it subscribes durably.
+// createTables creates the tables that are missing. It succeeds without the offsets table if the user may not create
+// it, because only durable subscribers need that table.
 func (d *driver) createTables(ctx context.Context, name string) error {
 	messages, err := schema.SchemaInitializingQueries(sql.SchemaInitializingQueriesParams{Topic: name})
 	if err != nil {
@@ -178,7 +183,7 @@ func (d *driver) Close() error {
 	return nil
 }
 
-// Classify classifies a publish error.
+// Classify reports whether a publish error is caused by the message, is transient, or is caused by the environment.
 func Classify(err error) eventstore.FailureKind {
 	var pg *pgconn.PgError
 	var connect *pgconn.ConnectError
@@ -191,7 +196,7 @@ func Classify(err error) eventstore.FailureKind {
 	switch class := pg.Code[:2]; {
 	case pg.Routine == "GetNewTransactionId": // wraparound protection stops all writes, with class 54
 		return eventstore.Environment
-	case class == "22", class == "23", class == "54": // the value, a constraint, or a limit of the program
+	case class == "22", class == "23", class == "54": // a data exception, a constraint violation or a program limit
 		return eventstore.Permanent
 	case pg.Code == "42P01": // the topic has no table
 		return eventstore.Permanent

@@ -27,7 +27,7 @@ const (
 // errMoved ends a subscription, so that the next Subscribe renumbers the tables or reports that it cannot.
 var errMoved = errors.New("the tables have moved to another cluster")
 
-// position is a place in the order of a topic.
+// position identifies a message in the order of its topic.
 type position struct {
 	transaction string
 	offset      int64
@@ -39,9 +39,9 @@ type row struct {
 	payload, metadata []byte
 }
 
-// subscription does not use the subscriber of watermill-sql v4.1.2. That one stops at a row with unexpected metadata,
-// never gets past a message that takes over 30 s, and holds a transaction ID while it waits for an acknowledgement, which
-// hides new messages from all subscribers of the server.
+// subscription polls one topic. It replaces the subscriber of watermill-sql v4.1.2, which has three faults. It stops at
+// a row with unexpected metadata. It never gets past a message that takes over 30 s. And it holds a transaction ID
+// while it waits for an acknowledgement, which hides new messages from all subscribers of the server.
 type subscription struct {
 	driver *driver
 	name   string
@@ -74,7 +74,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 		for ctx.Err() == nil {
 			switch delivered, err := poll(ctx, out); {
 			case errors.Is(err, errMoved), errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err), pgsql.Is(err, insufficientPrivilege, "28000", "28P01"):
-				return // waiting cures none of these; the next Subscribe does, or returns the error
+				return // retrying fixes none of these; the next Subscribe does, or returns the error
 			case err != nil:
 				backoff.Sleep(ctx, 5*pollInterval)
 			case !delivered:
@@ -104,7 +104,7 @@ func (s *subscription) pollNew(ctx context.Context, out chan<- *message.Message)
 	return len(rows) > 0, err
 }
 
-// join adds the group if it is missing, and checks the user's rights.
+// join adds the group if it is missing, and checks the user's permissions.
 func (s *subscription) join(ctx context.Context) error {
 	pool := s.driver.pool
 	_, _, err := s.checkpoint(ctx, pool)
@@ -169,7 +169,7 @@ func (s *subscription) pollInGroup(ctx context.Context, out chan<- *message.Mess
 		defer close(unlocked)
 		_ = tx.Rollback(finishing) // closes the connection if it fails
 	})
-	var shared bool // with a handler, whose writes commit with the position or not at all
+	var shared bool // a handler uses tx, so its writes commit with the position or not at all
 	to := deliver(ctx, out, from, rows, func(ctx context.Context) (pgx.Tx, error) {
 		if shared = shared || unlock.Stop(); !shared {
 			return nil, errUnlocked
@@ -204,8 +204,8 @@ func (s *subscription) read(ctx context.Context, db pgsql.DB, after position) ([
 	})
 }
 
-// deliver repeats each row until it is acknowledged, and returns the position of the last one that was. Once a handler has
-// asked for a transaction, a failure ends the batch instead, which commits the earlier work.
+// deliver repeats each row until it is acknowledged, and returns the position of the last acknowledged row. Once a
+// handler has asked for a transaction, a failure ends the batch instead, so that the earlier work commits.
 func deliver(ctx context.Context, out chan<- *message.Message, at position, rows []row, begin beginFunc) position {
 	began, transactional := time.Now(), false
 	for _, r := range rows {
@@ -226,7 +226,7 @@ func deliver(ctx context.Context, out chan<- *message.Message, at position, rows
 	return at
 }
 
-// message passes on metadata that is not an object of strings as the value of the header "metadata".
+// message converts the row. Metadata that is not a JSON object of strings becomes the value of the header "metadata".
 func (r row) message() *message.Message {
 	msg := message.NewMessage(r.uuid, r.payload)
 	var headers message.Metadata
@@ -241,7 +241,7 @@ func (r row) message() *message.Message {
 const (
 	joinSQL = `INSERT INTO {offsets} (consumer_group, offset_acked, last_processed_transaction_id) VALUES ($1, 0, '0') ON CONFLICT DO NOTHING`
 
-	// Messages of a running transaction, and all after them, have to wait: they could appear behind the position.
+	// Messages are delivered only below the oldest running transaction, which could still add one before the position.
 	completeSQL = `m.transaction_id < pg_snapshot_xmin(pg_current_snapshot())`
 
 	checkpointSQL = `
@@ -261,7 +261,7 @@ SELECT m.transaction_id::text, m."offset", m.uuid, m.payload, m.metadata FROM {m
  WHERE (m.transaction_id, m."offset") > ($1::text::xid8, $2::bigint) AND ` + completeSQL + `
  ORDER BY m.transaction_id, m."offset" LIMIT 100`
 
-	// storeSQL leaves a position that another member, or renumbering, has changed since it was read.
+	// storeSQL changes nothing if another member, or renumbering, has moved the position since it was read.
 	storeSQL = `
 UPDATE {offsets} SET last_processed_transaction_id = $4::text::xid8, offset_acked = $5
  WHERE consumer_group = $1 AND last_processed_transaction_id = $2::text::xid8 AND coalesce(offset_acked, 0) = $3`

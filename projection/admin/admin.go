@@ -1,6 +1,8 @@
-// Package admin inspects and operates projections from any process. It needs a database connection, but no definitions.
+// Package admin inspects and operates projections from any process. It needs a database connection, but no projection
+// definitions. The console and the command `daybook projection` are built on it.
 //
-// Rebuilds, switches and checks are stored as requests, which the application's workers carry out:
+// Pass the pool and schema of your App to [New]. Rebuilds, switches and verifications are stored as requests, which the
+// workers of a running App execute:
 //
 //	ops := admin.New(pool, "")
 //	if err := ops.Rebuild(ctx, "balances"); err != nil {
@@ -41,36 +43,36 @@ func New(pool *pgxpool.Pool, schema string) *Projections {
 	return &Projections{pool: pool, schema: cmp.Or(schema, pgsql.DefaultSchema)}
 }
 
-// Pause stops a version in all processes, or with version 0 all versions. No batch commits after it has returned.
-// Of an inline view, only a rebuild can be paused.
+// Pause stops a version in all processes. Version 0 selects all versions. No batch commits after Pause has returned. An
+// inline view cannot be paused, but its rebuild can.
 func (p *Projections) Pause(ctx context.Context, name string, version int) error {
-	return p.onVersion(ctx, "pause", name, version, versions.Pause)
+	return p.changeVersion(ctx, "pause", name, version, versions.Pause)
 }
 
 // Resume restarts a paused or stopped version. Version 0 selects all, except cancelled and replaced ones.
 func (p *Projections) Resume(ctx context.Context, name string, version int) error {
-	return p.onVersion(ctx, "resume", name, version, versions.Resume)
+	return p.changeVersion(ctx, "resume", name, version, versions.Resume)
 }
 
 // Switch makes a version active once it has caught up. Version 0 selects the one that is being built.
 // It returns at once; see [Projections.Wait].
 func (p *Projections) Switch(ctx context.Context, name string, version int) error {
-	return p.onVersion(ctx, "switch", name, version, versions.Request)
+	return p.changeVersion(ctx, "switch", name, version, versions.Request)
 }
 
-// Drop deletes a version with its checkpoints, dead letters and tables. It refuses one that is still deployed. The database
-// role must own the tables. Those of a handler projection without Tables are left in place.
+// Drop deletes a version with its checkpoints, dead letters and tables. It refuses a version that is still deployed.
+// The database role must own the tables. The tables of a handler projection that declares no Tables are left in place.
 //
 // The active version can be dropped only if it is the only one, paused and not inline. That deletes the projection with
 // its SQL views, and a later installation starts it afresh.
 func (p *Projections) Drop(ctx context.Context, name string, version int) error {
-	return p.onVersion(ctx, "drop", name, version, versions.Drop)
+	return p.changeVersion(ctx, "drop", name, version, versions.Drop)
 }
 
-// Rebuild replays the active version beside its rows, and replaces them when it has caught up. If a build is already
-// pending, it resumes that instead. It returns at once; see [Projections.Wait].
+// Rebuild replays the log into a copy of the active version, which replaces the current rows when it has caught up. If
+// a build is already pending, Rebuild resumes that instead. It returns at once; see [Projections.Wait].
 func (p *Projections) Rebuild(ctx context.Context, name string) error {
-	return p.on(ctx, "rebuild", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "rebuild", name, func([]versions.Build) error {
 		return versions.Rebuild(ctx, p.recording("rebuild", name, 0), p.schema, name)
 	})
 }
@@ -78,21 +80,22 @@ func (p *Projections) Rebuild(ctx context.Context, name string) error {
 // Rollback switches to the lower version that was active last. A process must run that version, so that it can catch up.
 // Higher versions then stay inactive until [Projections.Switch] names them.
 func (p *Projections) Rollback(ctx context.Context, name string) error {
-	return p.on(ctx, "roll back", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "roll back", name, func([]versions.Build) error {
 		return versions.Rollback(ctx, p.recording("rollback", name, 0), p.schema, name)
 	})
 }
 
 // Cancel ends the pending rebuild, switch or rollback. A new version keeps its progress for [Projections.Switch].
 func (p *Projections) Cancel(ctx context.Context, name string) error {
-	return p.on(ctx, "cancel the rebuild of", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "cancel the rebuild of", name, func([]versions.Build) error {
 		return versions.Cancel(ctx, p.recording("cancel", name, 0), p.schema, name)
 	})
 }
 
-// Throttle limits the current or next rebuild, until the switch. It never slows the active version. 0 removes the limit.
+// Throttle limits the speed of the current or next rebuild, until the switch. It never slows the active version. A rate
+// of 0 removes the limit.
 func (p *Projections) Throttle(ctx context.Context, name string, eventsPerSecond int) error {
-	return p.on(ctx, "throttle", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "throttle", name, func([]versions.Build) error {
 		if eventsPerSecond < 0 || eventsPerSecond > math.MaxInt32 {
 			return fmt.Errorf("%w: rate %d: use 1 to %d events per second, or 0 for no limit", ErrRefused, eventsPerSecond, math.MaxInt32)
 		}
@@ -100,14 +103,14 @@ func (p *Projections) Throttle(ctx context.Context, name string, eventsPerSecond
 	})
 }
 
-func (p *Projections) onVersion(ctx context.Context, verb, name string, version int, f func(context.Context, versions.Beginner, registry.Ref) error) error {
-	return p.on(ctx, verb, name, func([]versions.Build) error {
+func (p *Projections) changeVersion(ctx context.Context, verb, name string, version int, f func(context.Context, versions.Beginner, registry.Ref) error) error {
+	return p.withBuilds(ctx, verb, name, func([]versions.Build) error {
 		return f(ctx, p.recording(verb, name, version), registry.Ref{Store: p.schema, Name: name, Version: version})
 	})
 }
 
-// on calls f with the builds of an installed projection.
-func (p *Projections) on(ctx context.Context, verb, name string, f func([]versions.Build) error) error {
+// withBuilds calls f with the builds of an installed projection.
+func (p *Projections) withBuilds(ctx context.Context, verb, name string, f func([]versions.Build) error) error {
 	builds, err := p.builds(ctx, safetext.Clean(name))
 	if err == nil && (len(builds) == 0 || builds[0].Name != name) {
 		err = fmt.Errorf("%w: no such projection is installed: see `daybook projection list`", ErrRefused)

@@ -15,8 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// As returns a copy of p that records who acts and why, in at most 200 and 4,000 bytes. The record commits with each
-// change and is permanent, so leave personal data out. Without As, the actor is the database user.
+// As returns a copy of p that records an actor and a reason, of at most 200 and 4,000 bytes, with each change. The
+// record is permanent, so leave personal data out. Without As, the actor is the database user.
 //
 // Before schema version 14, a change with a reason is refused, and others are not recorded.
 func (p *Projections) As(actor, reason string) *Projections {
@@ -84,7 +84,7 @@ func (p *Projections) readVerification(ctx context.Context, a *Action) error {
 	return err
 }
 
-// recorder starts transactions that contain the record of an action, so a refused change leaves none.
+// recorder begins transactions that first insert the record of an action, so a refused change leaves no record.
 type recorder struct {
 	*Projections
 	action, name string

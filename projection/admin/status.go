@@ -61,7 +61,7 @@ func (p *Projections) List(ctx context.Context) (all []Status, err error) {
 
 // Show is [Projections.List] for one projection. It also reads [Status.Window].
 func (p *Projections) Show(ctx context.Context, name string) (all []Status, err error) {
-	err = p.on(ctx, "show", name, func(builds []versions.Build) (err error) {
+	err = p.withBuilds(ctx, "show", name, func(builds []versions.Build) (err error) {
 		all, err = p.describe(ctx, builds...)
 		for i, b := range builds {
 			if err == nil && b.IsWindow() {
@@ -81,7 +81,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 	all := make([]Status, len(builds))
 	for i, b := range builds {
 		named, end := versions.Named(builds, b.Name), head
-		for _, other := range named { // a checkpoint also passes outbox messages, which may follow the last event
+		for _, other := range named { // a checkpoint also advances over outbox messages, which may follow the last event
 			end = max(end, other.Floor)
 		}
 		all[i] = statusOf(b, end)
@@ -106,8 +106,8 @@ func statusOf(b versions.Build, head int64) Status {
 	if b.IsShadow() {
 		s.Role = "shadow"
 	}
-	levelWithLog := b.IsInline() && b.Complete && !b.HasPending && (b.Tracked || b.Role == versions.Active)
-	if levelWithLog {
+	caughtUp := b.IsInline() && b.Complete && !b.HasPending && (b.Tracked || b.Role == versions.Active)
+	if caughtUp {
 		s.Applied = s.Head
 	}
 	switch {
@@ -118,7 +118,7 @@ func statusOf(b versions.Build, head int64) Status {
 		s.State, s.Reason = "no worker", registry.NeedsNewerCode
 	case awaitsSwitch(b):
 		s.State, s.Reason = "ready", "run `"+safetext.Command("daybook projection switch %s", b.Name)+"`"
-	case !b.Live && !levelWithLog && (!b.IsInline() || b.Rate == 0 || b.Complete): // Install builds inline views without a worker
+	case !b.Live && !caughtUp && (!b.IsInline() || b.Rate == 0 || b.Complete): // Install builds inline views without a worker
 		s.State = "no worker"
 	case !b.Complete || b.Role == versions.Building || b.Intent == versions.Requested:
 		s.State = versions.Rebuilding

@@ -34,14 +34,14 @@ type Difference struct {
 	Columns []string `json:"columns,omitempty"`
 }
 
-// Verify has a worker recompute the active version of a view from its events, and compare the result with one snapshot
-// of its rows. Events that are blocked or discarded are left out. Differences are not an error.
+// Verify asks a worker to recompute the active version of a view from its events, and to compare the result with one
+// snapshot of its rows. Events that are blocked or discarded are left out. Differences are not an error.
 //
-// It calls progress, unless that is nil, several times a second. It fails after 30 seconds without a worker.
-// The end of ctx cancels the verification.
+// Verify calls progress, unless that is nil, several times a second. It fails after 30 seconds without a worker.
+// Cancelling ctx cancels the verification.
 //
-// The worker holds one connection and about 64 MiB of rows; it reads the log several times for a larger view.
-// Events are folded in log order, so folds that depend on the order across partition keys can show differences.
+// The worker holds one connection and about 64 MiB of rows; it reads the log several times for a larger view. Events
+// are folded in log order, so folds that depend on the order across partition keys can show differences.
 func (p *Projections) Verify(ctx context.Context, name string, progress func(Status)) (Report, error) {
 	found, err := p.check(ctx, "verify", name, nil, progress)
 	if err != nil {
@@ -61,9 +61,9 @@ func reportOf(found *viewcheck.Report) Report {
 // StartVerify requests a verification like [Projections.Verify], and returns at once. [Projections.History] reports its
 // progress and result. It is refused while another one waits for a worker.
 func (p *Projections) StartVerify(ctx context.Context, name string) error {
-	return p.on(ctx, "verify", name, func([]versions.Build) error {
+	return p.withBuilds(ctx, "verify", name, func([]versions.Build) error {
 		return versions.Transact(ctx, p.pool, p.schema, name, func(tx pgx.Tx, builds []versions.Build) error {
-			b, err := checkable(builds, nil)
+			b, err := checkableBuild(builds, nil)
 			if err != nil {
 				return err
 			}
@@ -79,8 +79,8 @@ func (p *Projections) StartVerify(ctx context.Context, name string) error {
 	})
 }
 
-// checkable returns the active build if it can be recomputed.
-func checkable(builds []versions.Build, key *string) (versions.Build, error) {
+// checkableBuild returns the active build if it can be recomputed.
+func checkableBuild(builds []versions.Build, key *string) (versions.Build, error) {
 	b, _ := versions.ActiveOf(builds)
 	switch {
 	case !b.IsView():
@@ -93,16 +93,16 @@ func checkable(builds []versions.Build, key *string) (versions.Build, error) {
 	return b, nil
 }
 
-// Repair has a worker recompute one key of a view, and store or delete its row. The key is written as in [Difference].
-// The worker reads the whole log while the view keeps running. Repair waits like [Projections.Verify].
+// Repair asks a worker to recompute one key of a view, and to store or delete its row. The key is written as in
+// [Difference]. The worker reads the whole log while the view keeps running. Repair waits like [Projections.Verify].
 func (p *Projections) Repair(ctx context.Context, name, key string) error {
 	_, err := p.check(ctx, "repair", name, &key, nil)
 	return err
 }
 
 func (p *Projections) check(ctx context.Context, verb, name string, key *string, progress func(Status)) (report *viewcheck.Report, err error) {
-	err = p.on(ctx, verb, name, func(builds []versions.Build) error {
-		b, err := checkable(builds, key)
+	err = p.withBuilds(ctx, verb, name, func(builds []versions.Build) error {
+		b, err := checkableBuild(builds, key)
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			return err
 		}
 		began := time.Now()
-		return poll(ctx, b, func() (done, attended bool, err error) {
+		return poll(ctx, b, func() (done, hasWorker bool, err error) {
 			state, err := request.State(ctx, p.pool)
 			if state.Error != "" {
 				err = errors.New(state.Error)

@@ -15,9 +15,9 @@ import (
 // It calls progress, unless that is nil, several times a second.
 //
 // It fails if the build is cancelled, paused, stopped or blocked, and after 30 seconds without a worker or database.
-// The end of ctx does not cancel the build.
+// Cancelling ctx does not cancel the build.
 func (p *Projections) Wait(ctx context.Context, name string, progress func(Status)) error {
-	return p.on(ctx, "wait for", name, func(builds []versions.Build) error {
+	return p.withBuilds(ctx, "wait for", name, func(builds []versions.Build) error {
 		before, _ := versions.ActiveOf(builds)
 		awaited, pending := versions.Pending(builds)
 		if !pending {
@@ -27,13 +27,13 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 			return err
 		}
 		var switcher versions.Switcher
-		floor := awaited.Floor
-		return poll(ctx, awaited, func() (done, attended bool, err error) {
+		checkpoint := awaited.Floor
+		return poll(ctx, awaited, func() (done, hasWorker bool, err error) {
 			builds, err := versions.List(ctx, p.pool, p.schema, name)
 			if err != nil {
 				return false, false, err
 			}
-			b, err := follow(builds, awaited, before)
+			b, err := findAwaited(builds, awaited, before)
 			if err != nil {
 				return false, false, err
 			}
@@ -52,14 +52,14 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 			case b.Intent == versions.Requested && !b.IsShadow(): // workers of an earlier release catch up, but cannot switch
 				_, err = switcher.Step(ctx, p.pool, builds)
 			}
-			attended, floor = b.Live || b.Floor != floor, b.Floor
-			return awaitsSwitch(b), attended, err
+			hasWorker, checkpoint = b.Live || b.Floor != checkpoint, b.Floor
+			return awaitsSwitch(b), hasWorker, err
 		})
 	})
 }
 
-// follow returns the current state of the awaited build. A finished shadow has become part of the active version.
-func follow(builds []versions.Build, awaited, activeBefore versions.Build) (versions.Build, error) {
+// findAwaited returns the current state of the awaited build. A finished shadow has become part of the active version.
+func findAwaited(builds []versions.Build, awaited, activeBefore versions.Build) (versions.Build, error) {
 	b, found := versions.Find(builds, awaited.Version)
 	active, _ := versions.ActiveOf(builds)
 	next, _ := versions.Pending(builds)
@@ -72,19 +72,19 @@ func follow(builds []versions.Build, awaited, activeBefore versions.Build) (vers
 	return b, fmt.Errorf("the build of version %d was cancelled or superseded; version %d is active", awaited.Number(), active.Version)
 }
 
-const maxUnattended = 30 * time.Second
+const maxWithoutWorker = 30 * time.Second
 
 // poll calls step until it is done or fails. It tolerates a limited time without a worker for b or without the database.
-func poll(ctx context.Context, b versions.Build, step func() (done, attended bool, err error)) error {
-	lastAttended := time.Now()
+func poll(ctx context.Context, b versions.Build, step func() (done, hasWorker bool, err error)) error {
+	lastSeen := time.Now()
 	for delay := (backoff.Exponential{Min: 10 * time.Millisecond, Max: 200 * time.Millisecond}); ; {
-		switch done, attended, err := step(); {
+		switch done, hasWorker, err := step(); {
 		case done || err != nil && !service.Unavailable(err):
 			return err
-		case attended:
-			lastAttended = time.Now()
-		case time.Since(lastAttended) >= maxUnattended:
-			return cmp.Or(err, fmt.Errorf("no worker has run version %d for %v: start a process with that version", b.Number(), maxUnattended))
+		case hasWorker:
+			lastSeen = time.Now()
+		case time.Since(lastSeen) >= maxWithoutWorker:
+			return cmp.Or(err, fmt.Errorf("no worker has run version %d for %v: start a process with that version", b.Number(), maxWithoutWorker))
 		}
 		if !delay.Sleep(ctx) {
 			return ctx.Err()

@@ -11,7 +11,7 @@ import (
 
 // Window describes a version of a projection of package window.
 type Window struct {
-	// Definition is the stored description of its windows. It is meant for people.
+	// Definition describes the windows for display. Do not parse it.
 	Definition string `json:"definition"`
 	// Watermark is zero if there is none yet.
 	Watermark time.Time `json:"watermark,omitzero"`

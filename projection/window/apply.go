@@ -25,20 +25,21 @@ const (
 // applier writes the tables of one build. It caches no state, so retries, crashes and takeovers need no special care.
 type applier[S any] struct {
 	*View[S]
-	callsBack       bool
+	callsOnFire     bool
 	rowSQL, lateSQL *mapping.Table
 	clockTable      string
 	load, mark, due string
 }
 
-// bind returns the applier of one build. An inactive build never passes the active one, which has called OnFire already.
+// bind returns the applier of one build. Only the active build calls OnFire. An inactive build never gets ahead of the
+// active one, so no call is missed.
 func (v *View[S]) bind(schema string, active bool) *applier[S] {
 	rows, load := v.rows.in(schema), loadFixedSQL
 	if v.spec.sessions {
 		load = loadSessionsSQL
 	}
 	return &applier[S]{
-		View: v, callsBack: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.in(schema), clockTable: pgsql.Quote(schema, clockTable),
+		View: v, callsOnFire: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.in(schema), clockTable: pgsql.Quote(schema, clockTable),
 		load: expand(load, rows), mark: expand(markSQL, rows), due: expand(dueSQL, rows),
 	}
 }
@@ -63,7 +64,8 @@ type plan[S any] struct {
 	unfinished bool // see fireAhead
 }
 
-// Load implements [consumer.Plan]. Apply does the reading, so that it can tell a missing grant from a failing event.
+// Load implements [consumer.Plan]. It reads nothing: Apply does, so that it can distinguish a missing grant from a
+// failing event.
 func (p *plan[S]) Load(*pgx.Batch) {}
 
 // loadChunk selects the next chunk, and sends b together with the reads for it.
@@ -93,7 +95,7 @@ func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 		if err := p.loadChunk(ctx, tx, b); err != nil {
 			return err
 		}
-		if first && p.callsBack {
+		if first && p.callsOnFire {
 			if err := p.fireAhead(ctx, tx, b); err != nil {
 				return err
 			}
@@ -109,11 +111,11 @@ func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	return nil
 }
 
-// applyChunk folds the chunk and fires the windows that became due. It leaves its last statements on b.
+// applyChunk folds the chunk and fires the windows that became due. Its last statements stay queued in b.
 func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	var fire func(Row[S]) error
-	if p.callsBack {
-		fire = func(row Row[S]) error { return p.callBack(ctx, tx, row) }
+	if p.callsOnFire {
+		fire = func(row Row[S]) error { return p.callOnFire(ctx, tx, row) }
 	}
 	from := time.UnixMicro(p.clock.Watermark)
 	changed, err := p.spec.run(&p.clock, p.stored, p.chunk, fire)
@@ -133,8 +135,8 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 	if !to.After(from) {
 		return nil
 	}
-	if p.callsBack {
-		if err := p.callBackDue(ctx, tx, b, from, to); err != nil {
+	if p.callsOnFire {
+		if err := p.callOnFireForDue(ctx, tx, b, from, to); err != nil {
 			return err
 		}
 	}

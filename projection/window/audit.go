@@ -37,7 +37,8 @@ func (v *View[S]) subject() viewcheck.Subject {
 	return s
 }
 
-// sampleSQL leaves out the windows that a late event has missed, because a recount includes it.
+// sampleSQL selects the first and last windows. It leaves out those that a late event has missed, because a recount
+// would include that event.
 const sampleSQL = `
 SELECT {columns} FROM {table} x
  WHERE (x.key, x.window_start) IN (

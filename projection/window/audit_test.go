@@ -16,7 +16,7 @@ import (
 func TestAuditComparesWindowsWithARecount(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	token := w.append("a", clicksAt(knownTimes...)...) // one is late
 	for name, windows := range map[string]window.Windows{"sliding": window.Sliding(10*time.Second, 5*time.Second), "sessions": window.Sessions(2 * time.Second)} {
 		same, changed := counting(name), counting(name)
@@ -41,7 +41,7 @@ func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 	cfg.Windows = window.Days(time.UTC)
 	final := cfg
 	final.HistoryAge = 1<<63 - 1
-	w, now := newWorld(t, window.New(cfg)), time.Now().Unix()
+	w, now := newFixture(t, window.New(cfg)), time.Now().Unix()
 	token := w.append("live", clicksAt(now, now)...)
 	for day := range int64(10) {
 		token = w.append("import", click{Second: now - (day+2)*86400})
@@ -56,13 +56,13 @@ func TestRebuildCountsHistoryThatWasLate(t *testing.T) {
 	}
 	livetest.Check(t, w.runner(projection.Config{}, window.New(final)).CatchUp(w.ctx, token))
 	if sum, warned := state(); sum != 2 || !warned {
-		t.Errorf("with final windows: %d sales, warning %t", sum, warned)
+		t.Errorf("with final windows: %d sales, warning %t, want 2 and a warning", sum, warned)
 	}
 	w.start(projection.Config{}, window.New(cfg))
 	livetest.Check(t, admin.New(w.pool, "").As("test", "test").Rebuild(w.ctx, "sales"))
 	livetest.Until(t, w.pool, "the switch", "SELECT count(*) = 1 FROM daybook.projection_versions")
 	rowsOf(w, window.New(cfg), w.append("import", click{Second: now - 20*86400}))
 	if sum, warned := state(); sum != 13 || warned {
-		t.Errorf("after a rebuild and another import: %d sales, warning %t", sum, warned)
+		t.Errorf("after a rebuild and another import: %d sales, warning %t, want 13 and no warning", sum, warned)
 	}
 }

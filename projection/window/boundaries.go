@@ -2,7 +2,7 @@ package window
 
 import "time"
 
-// A local time is the reading of a zone's clocks, in microseconds since they showed 1970-01-01 00:00.
+// In this file, a local time is a zone's wall-clock time, in microseconds since 1970-01-01 00:00 on that clock.
 
 // firstMonday is the time from the Unix epoch to the start of the next calendar week.
 const firstMonday = 4 * oneDay
@@ -68,7 +68,7 @@ func (w Windows) localStart(local int64) int64 {
 	return local - past
 }
 
-// nextLocalStart relies on the step of months being the longest month.
+// nextLocalStart returns the boundary after start. It works for months because their step is the longest month.
 func (w Windows) nextLocalStart(start int64) int64 {
 	return w.localStart(start + w.step.Microseconds())
 }

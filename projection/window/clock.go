@@ -5,7 +5,7 @@ import "time"
 // maxSkew is how far a producer's clock may be ahead of the store's.
 const maxSkew = time.Minute
 
-// clock tracks event time. It is stored as JSON. Its zero value precedes the end of every window.
+// clock tracks event time. It is stored as JSON. With the zero value, no window has ended.
 type clock struct {
 	Watermark int64       `json:"watermark"`
 	High      reading     `json:"high,omitzero"`      // the highest trusted event time
@@ -56,8 +56,8 @@ func (s *spec[S]) observe(c *clock, it *item[S]) {
 	c.Watermark = max(c.Watermark, reached-s.MaxDelay.Microseconds())
 }
 
-// consider trusts a plausible event time at once. Of two consecutive jumps it trusts the lower, so a single wrong
-// date has no effect. The first event counts as a jump.
+// consider advances High to a plausible event time at once. A jump waits for the next event, and of two consecutive
+// jumps the lower is trusted, so a single wrong date has no effect. The first event counts as a jump.
 func (c *clock) consider(r reading, maxJump int64) {
 	previous := c.Candidate
 	switch {
@@ -81,7 +81,8 @@ func (c *clock) consider(r reading, maxJump int64) {
 	}
 }
 
-// plausible allows for the time that has passed in the store, so a pause in live traffic is not a jump.
+// plausible reports whether r is at most maxJump ahead of High. The time that has passed in the store is added to the
+// limit, so a pause in live traffic is not a jump.
 func (c *clock) plausible(r reading, maxJump int64) bool {
 	return c.High != reading{} && r.At-c.High.At <= maxJump+max(0, r.Recorded-c.High.Recorded)
 }
@@ -108,7 +109,7 @@ func (c *clock) creditSegment(r reading) {
 	}
 }
 
-// slowest returns the event time that all segments with an event recorded after since have reached.
+// slowest returns the lowest event time among the segments that have an event recorded after since.
 func (c *clock) slowest(since int64) int64 {
 	low := c.High.At
 	for _, g := range c.Segments {

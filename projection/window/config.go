@@ -39,10 +39,12 @@ type Config[S any] struct {
 	MaxDelay time.Duration
 	// Lateness allows corrections while the watermark is at most this far past a window's end. 0 allows none.
 	Lateness time.Duration
-	// HistoryAge tells imported history from late traffic. An event that was recorded more than this long after its event
-	// time is history. It counts in its windows even if they are closed. The default is MaxDelay plus Lateness plus an
-	// hour, and closed windows then change without firing: a warning is logged instead of calling OnFire. If HistoryAge
-	// is set, they fire again. With math.MaxInt64 a closed window never changes.
+	// HistoryAge distinguishes imported history from late traffic. An event is history if it was recorded more than
+	// this long after its event time. History counts in its windows even if they are closed.
+	//
+	// The default is MaxDelay plus Lateness plus an hour. With the default, a closed window changes without firing, and
+	// a warning is logged instead of calling OnFire. If HistoryAge is set, the window fires again. With math.MaxInt64,
+	// a closed window never changes.
 	HistoryAge time.Duration
 	// MaxJump limits the effect of a wrong date. An event that would advance event time by this much more than the
 	// store's clock has advanced moves the watermark only if the next event confirms it. The default is MaxDelay plus
@@ -74,7 +76,7 @@ type spec[S any] struct {
 	perEvent int      // the most windows that contain one event
 	sessions bool
 	warnings warnings
-	// settler, if set, returns a function that gives one row's value the form it has after storing and loading.
+	// settler, if set, returns a function for one row that converts its value to the form that the table would return.
 	settler func() func(*S) error
 }
 

@@ -27,7 +27,7 @@ type Fold[S any] struct {
 	event  reflect.Type
 	locate func(part) (string, time.Time)
 	apply  func(S, part) (S, error)
-	keyOf  func(eventstore.StreamID) string // of an event without a payload
+	keyOf  func(eventstore.StreamID) string // returns the key of an event with a zero payload, for audits
 }
 
 // On returns the fold for events of type E. at returns the event's key and event time. fold adds the event to a
@@ -85,7 +85,7 @@ func controlWrite(name string, flush bool, to time.Time) eventstore.Write {
 		eventstore.EventData{Type: control.Type, ContentType: "application/json", Data: data})
 }
 
-// decode appends the items of events to dst. They point into events. The error is a [*consumer.EventError].
+// decode appends the items of events to dst. The items point into events. The error is a [*consumer.EventError].
 func (s *spec[S]) decode(dst []item[S], events []eventstore.RecordedEvent) (_ []item[S], err error) {
 	dst = slices.Grow(dst, len(events))
 	for i := range events {

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 )
 
-// changes is the result of a run. put and removed have no key and start in common.
+// changes is the result of a run. No row is in both put and removed.
 type changes[S any] struct {
 	put, removed []Row[S]
 	late         []LateEvent
@@ -53,8 +53,9 @@ func (s *spec[S]) newEngine(c *clock) *engine[S] {
 	return &engine[S]{spec: s, clock: c, rows: map[rowID]*entry[S]{}, byKey: map[string][]*entry[S]{}}
 }
 
-// probes returns distinct pairs that locate the stored rows that items can change. A time is a window's start, or for
-// sessions a limit: only the key's last two sessions that start before it can overlap the event.
+// probes returns the distinct pairs of key and time that locate the stored rows that items can change. The time is a
+// window's start. For sessions it is an upper bound: only the key's last two sessions that start before it can overlap
+// the event.
 func (s *spec[S]) probes(items []item[S]) (keys []string, times []time.Time) {
 	seen := map[rowID]bool{}
 	var spans []span
@@ -82,7 +83,7 @@ func (s *spec[S]) probes(items []item[S]) (keys []string, times []time.Time) {
 // The error is a [*consumer.EventError]; c is then invalid.
 //
 // A row that is due fires just before it changes. The caller fires the remaining ones and handles flush items. A row
-// has the same value either way, so its firings do not depend on batch borders.
+// has the same value either way, so its firings do not depend on batch boundaries.
 func (s *spec[S]) run(c *clock, stored []Row[S], items []item[S], fire func(Row[S]) error) (changes[S], error) {
 	g := s.newEngine(c)
 	g.fire = fire
@@ -120,7 +121,7 @@ func (g *engine[S]) step(it *item[S]) error {
 		g.observe(g.clock, it)
 	case it.fold != nil:
 		g.observe(g.clock, it)
-		g.importing = g.imported(g.clock, it)
+		g.importing = g.isImport(g.clock, it)
 		return g.add(it)
 	}
 	return nil
@@ -155,7 +156,7 @@ func (g *engine[S]) add(it *item[S]) (err error) {
 func (g *engine[S]) open(key string, w span) (*entry[S], error) {
 	if g.sessions {
 		overlapping := g.overlapping(key, w)
-		if g.revives(overlapping, w) {
+		if g.revivesClosedSession(overlapping, w) {
 			return nil, nil
 		}
 		if len(overlapping) > 0 {

@@ -113,7 +113,7 @@ func TestEngineAndRecountMatchANaiveModel(t *testing.T) {
 	}
 }
 
-func TestEngineDoesNotDependOnBatchBorders(t *testing.T) {
+func TestEngineIgnoresBatchBoundaries(t *testing.T) {
 	testscale.Long(t)
 	for seed := range uint64(60) {
 		r, log := rand.New(rand.NewPCG(seed, 2)), &tickLog{}

@@ -59,7 +59,7 @@ func TestOneWrongDateMakesNothingLate(t *testing.T) {
 			got := playTicks(t, tickConfig(Tumbling(10*time.Second)), importedTicks(slices.Insert(slices.Clone(knownTicks), i, wrong)...))
 			wantTickCounts(t, got.Fired, "[0,10)=5 [10,20)=5")
 			if got.Watermark != 26 || len(got.Late) != 1 || len(got.Rows) != 5 {
-				t.Errorf("%d at index %d: %+v", wrong, i, got)
+				t.Errorf("%d at index %d: got %+v, want watermark 26, 1 late event and 5 rows", wrong, i, got)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func TestWatermarkRules(t *testing.T) {
 		"advance":                 {log: importedTicks(20).advance(90000, now), want: 89995},
 		"advance backwards":       {log: importedTicks(20, 21).advance(time.Time{}.Unix(), now), want: 16},
 		"advance into the future": {log: importedTicks().advance(1<<60, now), want: now - 5},
-		"advance of another":      {log: importedTicks(20, 21).write(controlWrite("other", false, time.Unix(99, 0)), now, 0), want: 16},
+		"advance of other view":   {log: importedTicks(20, 21).write(controlWrite("other", false, time.Unix(99, 0)), now, 0), want: 16},
 		"slowest segment":         {segments: 2, log: twoSegments().tick("", 110, now+59, 2), want: 15},
 		"idle segment":            {segments: 2, log: twoSegments().tick("", 110, now+60, 0), want: 105},
 		"returning segment":       {segments: 2, log: twoSegments().tick("", 110, now+60, 0).tick("", 21, now+61, 1), want: 105},
@@ -124,7 +124,7 @@ func TestEngineListsInvalidEvents(t *testing.T) {
 	wantTickCounts(t, got.Rows, "[0,10)=1:open")
 	wantTickCounts(t, recountTicks(t, cfg, log, 10), "[0,10)=1")
 	if len(got.Late) != 7 {
-		t.Fatalf("late events: %v", got.Late)
+		t.Fatalf("late events: %v, want 7", got.Late)
 	}
 	for i, e := range got.Late {
 		if badTime := i < 4; e.Key != "" || e.At.IsZero() != badTime || (e.Reason == "invalid time") != badTime || e.Reason == "late" {
@@ -162,10 +162,10 @@ func TestEngineErrorsNameTheEvent(t *testing.T) {
 			_, err = s.run(&clock{}, nil, items, nil)
 		}
 		if e, ok := errors.AsType[*consumer.EventError](err); !ok || e.Index != 2 || !strings.Contains(e.Error(), "broken") {
-			t.Errorf("%s: %#v", name, err)
+			t.Errorf("%s: got %#v, want an EventError for index 2", name, err)
 		}
 		if err := firstRecountError(t.Context(), s, log); err == nil || !strings.Contains(err.Error(), "position 3") {
-			t.Errorf("%s: recount: %v", name, err)
+			t.Errorf("%s: recount: got %v, want an error at position 3", name, err)
 		}
 	}
 }
@@ -191,11 +191,11 @@ func TestRecountPassesReadTheSameEvents(t *testing.T) {
 	livetest.Check(t, firstRecountError(ctx, s, log))
 	cancel()
 	if err := firstRecountError(ctx, s, log); !errors.Is(err, context.Canceled) {
-		t.Errorf("cancelled recount: %v", err)
+		t.Errorf("cancelled recount: got %v, want context.Canceled", err)
 	}
 }
 
-func TestCompileRefusals(t *testing.T) {
+func TestCompileRejectsInvalidConfig(t *testing.T) {
 	fold := tickConfig(Windows{}).Folds[0]
 	for want, cfg := range map[string]Config[string]{
 		"Windows: is not set":     {},
@@ -226,7 +226,7 @@ func TestCompileRefusals(t *testing.T) {
 		}
 	}
 	if _, err := compile(Config[*int]{}); err == nil || !strings.Contains(err.Error(), "pointer: use int") {
-		t.Errorf("pointer value: %v", err)
+		t.Errorf("pointer value: got %v, want an error with the remedy", err)
 	}
 	_, err := compile(tickConfig(Sliding(1000*time.Second, time.Second)))
 	livetest.Check(t, err)

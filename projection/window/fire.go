@@ -13,17 +13,18 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
-// A transaction that has enqueued a message holds the safe head, so fireAhead ends it at these limits.
+// A transaction that has enqueued a message holds back the safe head, so fireAhead ends the transaction at these
+// limits.
 const (
 	duePage  = 1000 // also the rows read at once
 	fireTime = time.Second
 )
 
 // fireAhead fires the windows that the items make due, except those of the items' own keys. The items cannot change
-// these rows, so they can fire first and in transactions of their own. It leaves its last statement on b.
+// these rows, so the rows can fire first, in separate transactions. The last statement stays queued in b.
 func (p *plan[S]) fireAhead(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	from := time.UnixMicro(p.clock.Watermark)
-	to, keys := p.spec.reach(p.clock, p.items)
+	to, keys := p.spec.lookAhead(p.clock, p.items)
 	if !to.After(from) {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (p *plan[S]) fireAhead(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	fired := 0
 	for began := time.Now(); fired < len(page) && time.Since(began) < fireTime; fired++ {
 		page[fired].markFired()
-		if err := p.callBack(ctx, tx, page[fired]); err != nil {
+		if err := p.callOnFire(ctx, tx, page[fired]); err != nil {
 			return err
 		}
 	}
@@ -45,8 +46,8 @@ func (p *plan[S]) fireAhead(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 // Unfinished implements [consumer.Partial].
 func (p *plan[S]) Unfinished() bool { return p.unfinished }
 
-// reach returns the latest window end that items make due, and the keys whose rows they can change.
-func (s *spec[S]) reach(c clock, items []item[S]) (due time.Time, keys []string) {
+// lookAhead returns the latest window end that items make due, and the keys whose rows they can change.
+func (s *spec[S]) lookAhead(c clock, items []item[S]) (due time.Time, keys []string) {
 	c.Segments, keys = slices.Clone(c.Segments), []string{}
 	flushes := false
 	for i := range items {
@@ -72,8 +73,8 @@ func (a *applier[S]) readDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after
 	return page, err
 }
 
-// callBackDue sends b and calls OnFire for the open windows that end in (from, to].
-func (a *applier[S]) callBackDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) (err error) {
+// callOnFireForDue sends b and calls OnFire for the open windows that end in (from, to].
+func (a *applier[S]) callOnFireForDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, from, to time.Time) (err error) {
 	var page []Row[S]
 	for after := (Row[S]{End: from.Add(time.Microsecond)}); ; after = page[duePage-1] {
 		if page, err = a.readDue(ctx, tx, b, after, to, []string{}); err != nil {
@@ -81,7 +82,7 @@ func (a *applier[S]) callBackDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, f
 		}
 		for _, row := range page {
 			row.markFired()
-			if err := a.callBack(ctx, tx, row); err != nil {
+			if err := a.callOnFire(ctx, tx, row); err != nil {
 				return err
 			}
 		}
@@ -91,8 +92,8 @@ func (a *applier[S]) callBackDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, f
 	}
 }
 
-// callBack calls OnFire with the context and transaction that a handler would get.
-func (a *applier[S]) callBack(ctx context.Context, tx pgx.Tx, row Row[S]) (err error) {
+// callOnFire calls OnFire with the context and transaction that a handler would get.
+func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err error) {
 	defer recoverAs("OnFire", &err)
 	if err := ctx.Err(); err != nil {
 		return err

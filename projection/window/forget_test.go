@@ -39,7 +39,7 @@ func loginsPerAddress(version int) *window.View[int] {
 func TestForgetCleansEveryVersionWithoutDDLRights(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	worker, keyset := livetest.RuntimeRole(t, w.pool, "daybook"), filepath.Join(t.TempDir(), "keyset")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
 	deploy := func(version int, work func(context.Context, *daybook.App) error) {

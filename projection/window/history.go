@@ -7,12 +7,13 @@ import (
 )
 
 const (
-	// importGrace is how long an import counts as running after an event of history, measured in RecordedAt. An import
-	// that reaches the present ends with events that are too young to be history.
+	// importGrace is how long an import counts as running after its last historical event, measured in RecordedAt. It
+	// covers the final events of an import that reaches the present, which are too recent to be history.
 	importGrace = time.Minute
 	// importKeys is how many keys must receive history together for an import to cover all keys.
 	importKeys = 16
-	// replayDisorder separates an import from the replay of a recorded stream with short windows.
+	// replayDisorder applies to short windows. An old event that is at most this far behind the watermark counts as
+	// disorder in a replayed stream, and does not start an import.
 	replayDisorder = time.Minute
 )
 
@@ -44,15 +45,15 @@ func (s *spec[S]) historyAge() int64 {
 	return s.MaxDelay.Microseconds() + s.Lateness.Microseconds() + time.Hour.Microseconds()
 }
 
-// imported reports whether an item is part of an import, and may therefore change closed windows.
-func (s *spec[S]) imported(c *clock, it *item[S]) bool {
+// isImport reports whether an item is part of an import, and may therefore change closed windows.
+func (s *spec[S]) isImport(c *clock, it *item[S]) bool {
 	recorded := max(it.event.RecordedAt.UnixMicro(), c.High.Recorded) // a subscription can deliver old events after new ones
 	importing := c.importing(it.key, recorded)
 	if recorded-it.at <= s.historyAge() {
 		return importing
 	}
 	behind := c.Watermark - it.at
-	if behind >= 0 && (importing || behind > replayDisorder.Microseconds() || !s.Windows.short()) {
+	if behind >= 0 && (importing || behind > replayDisorder.Microseconds() || !s.Windows.isShort()) {
 		c.extendImport(it.key, recorded)
 		return true
 	}
@@ -62,9 +63,9 @@ func (s *spec[S]) imported(c *clock, it *item[S]) bool {
 // firesOnce reports whether closed windows change without firing. Only an explicit HistoryAge lets history call OnFire.
 func (s *spec[S]) firesOnce() bool { return s.HistoryAge == 0 }
 
-// revives reports whether history in w would connect a closed session to one that can still fire, now or through a
+// revivesClosedSession reports whether history in w would connect a closed session to one that can still fire, now or through a
 // later event. OnFire would then get the closed session's events again.
-func (g *engine[S]) revives(overlapping []*entry[S], w span) bool {
+func (g *engine[S]) revivesClosedSession(overlapping []*entry[S], w span) bool {
 	first, last := w.end, w.end
 	if n := len(overlapping); n > 0 {
 		first, last = overlapping[0].End.UnixMicro(), max(last, overlapping[n-1].End.UnixMicro())
@@ -82,8 +83,8 @@ func (g *engine[S]) correctWithoutFiring(e *entry[S], it *item[S]) {
 	}
 }
 
-// short reports whether the step, or the gap of sessions, is below replayDisorder.
-func (w Windows) short() bool {
+// isShort reports whether the step, or the gap of sessions, is below replayDisorder.
+func (w Windows) isShort() bool {
 	if w.kind == kindSessions {
 		return w.size < replayDisorder
 	}

@@ -32,7 +32,7 @@ func valuesOf(rows []Row[string]) []Row[string] {
 	return rows
 }
 
-func TestImportedHistoryGetsTheBatchAnswer(t *testing.T) {
+func TestImportedHistoryMatchesRecount(t *testing.T) {
 	var days, upToNow []int64
 	for n := range int64(10) {
 		days = append(days, (n+1)*daySeconds)

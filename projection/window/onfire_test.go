@@ -21,7 +21,7 @@ import (
 const correctedRows, correctedMessages = "0=6/corrected 10=5 20=3 30=1", "0=5 0=6/corrected 10=5 20=3 30=1"
 
 func correcting(after func(context.Context) error) *window.View[int] {
-	cfg := announcing("clicks", after)
+	cfg := publishing("clicks", after)
 	cfg.Lateness = 10 * time.Second
 	return window.New(cfg)
 }
@@ -43,7 +43,7 @@ func TestOnFireSurvivesKill(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := correcting(nil)
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.flush(v)
 	for _, at := range []string{"enqueued:2:kill", "enqueued:4:kill"} { // in the correction, then in the flush
@@ -71,7 +71,7 @@ func TestOnFireIsRetried(t *testing.T) {
 		}
 		return nil
 	})
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.flush(v)
 	w.start(projection.Config{}, v)
@@ -84,7 +84,7 @@ func TestFailingOnFireStopsUntilFixed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	broken, fixed := correcting(func(context.Context) error { return errors.New("no recipient") }), correcting(nil)
-	w := newWorld(t, broken)
+	w := newFixture(t, broken)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.flush(broken)
 	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)
@@ -97,7 +97,7 @@ func TestFailingOnFireStopsUntilFixed(t *testing.T) {
 }
 
 // openWindows gives each of n keys one open window. It returns the messages of their firing.
-func (w *world) openWindows(n int) string {
+func (w *fixture) openWindows(n int) string {
 	var clicks []click
 	var want []string
 	for i := range n {
@@ -114,14 +114,14 @@ func TestOnFireForMoreWindowsThanOnePage(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := correcting(nil)
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	want := w.openWindows(1005)
 	livetest.Check(t, w.runner(projection.Config{Timeout: livetest.Timeout, BatchSize: 2000}, v).CatchUp(w.ctx, w.flush(v)))
 	expect(t, "messages", w.messages("clicks"), want)
 }
 
 // fireSome closes 1,005 windows with one event, and lets OnFire fail after 1,002 of them. It returns all their messages.
-func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
+func fireSome(t *testing.T) (w *fixture, token eventstore.Token, want string) {
 	var calls atomic.Int64
 	v := correcting(func(context.Context) error {
 		if calls.Add(1) > 1002 {
@@ -129,7 +129,7 @@ func fireSome(t *testing.T) (w *world, token eventstore.Token, want string) {
 		}
 		return nil
 	})
-	w = newWorld(t, v)
+	w = newFixture(t, v)
 	want = w.openWindows(1005)
 	runner := w.runner(projection.Config{Attempts: 1, Timeout: livetest.Timeout}, v)
 	livetest.Check(t, runner.CatchUp(w.ctx, w.append("b", click{Second: 12})))
@@ -158,7 +158,7 @@ func TestSwitchDuringAFiringRepeatsNoCallback(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	w, token, want := fireSome(t)
-	cfg := announcing("clicks", nil)
+	cfg := publishing("clicks", nil)
 	cfg.Version = 2
 	v2 := window.New(cfg)
 	livetest.Check(t, projection.Install(w.ctx, w.pool, v2))
@@ -171,11 +171,11 @@ func TestSwitchDuringAFiringRepeatsNoCallback(t *testing.T) {
 func TestOnFireOnceAcrossVersions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	cfg := announcing("clicks", nil)
+	cfg := publishing("clicks", nil)
 	v1 := window.New(cfg)
 	cfg.Version, cfg.ManualSwitch = 2, true
 	v2 := window.New(cfg)
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	ops := admin.New(w.pool, "daybook").As("test", "test")
 	var want []string
 	// appendUntil fires windows all through a change of versions.

@@ -28,7 +28,7 @@ func TestReadsUseOnlyVersionsWithTheSameWindows(t *testing.T) {
 	same := window.New(cfg)
 	cfg.Version, cfg.Windows = 3, window.Tumbling(time.Minute)
 	wider := window.New(cfg)
-	w := newWorld(t, v1)
+	w := newFixture(t, v1)
 	w.start(projection.Config{}, v1)
 	token := w.append("a", clicksAt(1, 11)...)
 	livetest.Check(t, projection.Install(w.ctx, w.pool, same))
@@ -47,7 +47,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, second := range []int64{1, 11, 21, 2} {
 		w.append("a", slices.Repeat(clicksAt(second), 400)...)
 	}
@@ -59,7 +59,7 @@ func TestFirstBuildInBulk(t *testing.T) {
 	expect(t, "late events", livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM readmodels.clicks_late"), 400)
 }
 
-// If other streams went on, they would close the window of the failed event and of those behind it.
+// If other streams continued, they would close the windows of the failed event and of the events behind it.
 func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -69,7 +69,7 @@ func TestFailedEventStopsTheWatermarkUntilFixed(t *testing.T) {
 		}
 		return n + 1, nil
 	}))
-	w := newWorld(t, broken)
+	w := newFixture(t, broken)
 	w.append("a", clicksAt(1, 2, 3)...)
 	token := w.append("b", clicksAt(4, 30)...)
 	err := w.runner(projection.Config{Attempts: 1}, broken).CatchUp(w.ctx, token)

@@ -6,13 +6,13 @@ import (
 	"github.com/google/uuid"
 )
 
-// Status tells whether a window has fired with its current value.
+// Status shows whether a window has fired with its current value.
 type Status string
 
 // The states of a window.
 const (
 	Open      Status = "open"      // has not fired with this value
-	Final     Status = "final"     // fired once, or made of history alone; Lateness or history may still correct it
+	Final     Status = "final"     // fired once, or holds only history; a late event or history may still correct it
 	Corrected Status = "corrected" // fired again, or changed by history
 )
 

@@ -33,7 +33,7 @@ func TestStoredKnownAnswers(t *testing.T) {
 
 func checkKnownAnswers(t *testing.T, size int) {
 	const tumbled, slid, split, recounted = "0=5 10=5 20=3 30=1", "0=5 5=5 10=5 15=3 20=3 25=3 30=1", "1=11 22=3 31=1", "0=6 10=5 20=3 30=1"
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append("a", clicksAt(knownTimes...)...)
 	for _, c := range []struct {
 		name                       string
@@ -46,7 +46,7 @@ func checkKnownAnswers(t *testing.T, size int) {
 		{"sliding", window.Sliding(10*time.Second, 5*time.Second), 0, slid, slid, "[8]", "0=6 5=6 10=5 15=3 20=3 25=3 30=1"},
 		{"sessions", window.Sessions(4 * time.Second), 0, split, split, "[]", split},
 	} {
-		for _, cfg := range []window.Config[int]{announcing(c.name, nil), counting(c.name + "_silent")} {
+		for _, cfg := range []window.Config[int]{publishing(c.name, nil), counting(c.name + "_silent")} {
 			cfg.Windows, cfg.Lateness = c.windows, c.lateness
 			v := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
@@ -62,10 +62,10 @@ func checkKnownAnswers(t *testing.T, size int) {
 	}
 }
 
-func TestStoredStateIgnoresBatchBorders(t *testing.T) {
+func TestStoredStateIgnoresBatchBoundaries(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w, random := newWorld(t), rand.New(rand.NewPCG(1, 2))
+	w, random := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	for i := range int64(60) {
 		at := func() click { return click{Key: string('a' + random.Int32N(3)), Second: 4*i + random.Int64N(50)} }
 		w.append(fmt.Sprint(i%7), at(), at())
@@ -74,7 +74,7 @@ func TestStoredStateIgnoresBatchBorders(t *testing.T) {
 	for kind, windows := range []window.Windows{window.Sessions(4 * time.Second), window.Sliding(200*time.Second, time.Second)} {
 		var results []string
 		for _, size := range []int{3, 500} {
-			cfg := announcing(fmt.Sprintf("k%d_%d", kind, size), nil)
+			cfg := publishing(fmt.Sprintf("k%d_%d", kind, size), nil)
 			cfg.Windows, cfg.Lateness, cfg.Segments = windows, 5*time.Second, 2
 			v := window.New(cfg)
 			livetest.Check(t, projection.Install(w.ctx, w.pool, v))
@@ -92,9 +92,9 @@ func TestStoredStateIgnoresBatchBorders(t *testing.T) {
 func TestTokensFlushAndAdvanceUnderTheRuntimeRole(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	v := window.New(announcing("clicks", nil))
-	owner := newWorld(t)
-	w := openWorld(t, livetest.RuntimeRole(t, owner.pool, "daybook"))
+	v := window.New(publishing("clicks", nil))
+	owner := newFixture(t)
+	w := openFixture(t, livetest.RuntimeRole(t, owner.pool, "daybook"))
 	livetest.Check(t, projection.Install(w.ctx, owner.pool, v))
 	token := w.append("a", clicksAt(1, 2, 11)...)
 	w.start(projection.Config{}, v)
@@ -117,7 +117,7 @@ func TestMissingGrantStopsTheProjection(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
-	w := openWorld(t, livetest.RuntimeRole(t, newWorld(t, v).pool, "daybook")) // the role is created after Install
+	w := openFixture(t, livetest.RuntimeRole(t, newFixture(t, v).pool, "daybook")) // the role is created after Install
 	err := w.runner(projection.Config{}, v).CatchUp(w.ctx, w.append("a", click{Second: 1}))
 	if _, ok := errors.AsType[*projection.StoppedError](err); !ok || !strings.Contains(err.Error(), "grant USAGE") {
 		t.Fatalf("got %v, want a StoppedError with the remedy", err)
@@ -128,7 +128,7 @@ func TestRangeFindAndLate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	v := window.New(counting("clicks"))
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	w.append("a", clicksAt(knownTimes...)...)
 	token := w.append("b", click{Key: "o'k", Second: 30}, click{Key: "\x00", Second: 30}, click{Second: -1})
 	livetest.Check(t, w.runner(projection.Config{}, v).CatchUp(w.ctx, token))
@@ -169,7 +169,7 @@ func TestStoredWatermarkWaitsForTheSlowestSegment(t *testing.T) {
 	cfg := counting("clicks")
 	cfg.Segments, cfg.Idle = 2, 24*time.Hour
 	v := window.New(cfg)
-	w := newWorld(t, v)
+	w := newFixture(t, v)
 	var streams [2]string // by segment
 	for _, stream := range strings.Split("abcdefgh", "") {
 		streams[w.append(stream, click{Second: 1}).Marks()[0].Partition%2] = stream
@@ -202,7 +202,7 @@ func TestStoredValueTypes(t *testing.T) {
 		})
 		cfg.Windows = window.Sliding(10*time.Second, 5*time.Second)
 		tags := window.New(cfg)
-		w := newWorld(t, sums, structs, tags)
+		w := newFixture(t, sums, structs, tags)
 		one := map[string]int{"x": 1}
 		token := w.append("a", click{"", 6, one}, click{"", 7, one}, click{"", 3, one})
 		w.start(projection.Config{BatchSize: size}, sums, structs, tags)
@@ -213,17 +213,17 @@ func TestStoredValueTypes(t *testing.T) {
 	}
 }
 
-func holding[S any](name string) *window.View[S] {
+func viewOf[S any](name string) *window.View[S] {
 	return window.New(folding(name, func(s S, _ click) (S, error) { return s, nil }))
 }
 
 func TestChangedDefinitionIsRefused(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newWorld(t, holding[int]("clicks"), holding[[]struct{ A int }]("lists"))
-	size, kind, segments, timing := counting("clicks"), counting("clicks"), counting("clicks"), announcing("clicks", nil)
+	w := newFixture(t, viewOf[int]("clicks"), viewOf[[]struct{ A int }]("lists"))
+	size, kind, segments, timing := counting("clicks"), counting("clicks"), counting("clicks"), publishing("clicks", nil)
 	size.Windows, kind.Windows, segments.Segments, timing.Lateness = window.Tumbling(time.Hour), window.Sessions(10*time.Second), 2, time.Hour
-	for i, v := range []projection.Definition{window.New(size), window.New(kind), window.New(segments), holding[string]("clicks"), holding[[]struct{ B int }]("lists")} {
+	for i, v := range []projection.Definition{window.New(size), window.New(kind), window.New(segments), viewOf[string]("clicks"), viewOf[[]struct{ B int }]("lists")} {
 		for _, err := range []error{projection.Install(w.ctx, w.pool, v), w.runner(projection.Config{}, v).Run(w.ctx)} {
 			if _, ok := errors.AsType[*projection.ShapeError](err); !ok {
 				t.Errorf("change %d: got %v, want a ShapeError", i, err)
@@ -231,16 +231,16 @@ func TestChangedDefinitionIsRefused(t *testing.T) {
 		}
 	}
 	livetest.Check(t, projection.Install(w.ctx, w.pool, window.New(timing)))
-	_, _, err := holding[int]("absent").Find(w.ctx, w.pool, projection.Query{})
+	_, _, err := viewOf[int]("absent").Find(w.ctx, w.pool, projection.Query{})
 	if _, ok := errors.AsType[*projection.NotInstalledError](err); !ok {
 		t.Errorf("got %v, want a NotInstalledError", err)
 	}
 }
 
 func TestInvalidViewFailsEveryMethod(t *testing.T) {
-	failsWith(t, holding[struct{ Key string }]("clicks"), `"key" is reserved`)
-	failsWith(t, holding[*int]("clicks"), "pointer")
-	failsWith(t, holding[int]("Clicks"), "field Name")
+	failsWith(t, viewOf[struct{ Key string }]("clicks"), `"key" is reserved`)
+	failsWith(t, viewOf[*int]("clicks"), "pointer")
+	failsWith(t, viewOf[int]("Clicks"), "field Name")
 	failsWith(t, window.New(window.Config[int]{}), "Windows")
 }
 

@@ -85,7 +85,7 @@ func (t table[R]) shape() []string {
 	return append([]string{t.Fingerprint}, slices.Sorted(slices.Values(t.Fields()))...)
 }
 
-// settler returns a function for one row that changes its Value to the one that the table would return.
+// settler returns a function for one row that converts its Value to the form that the table would return.
 func (t table[R]) settler() func(value reflect.Value) error {
 	var docs []wire.DocNode // by column; the state of the documents between calls
 	if slices.ContainsFunc(t.value, func(c mapping.Column) bool { return c.IsDocument() }) {
@@ -112,7 +112,7 @@ func (t table[R]) catchPanic(action string, err *error) {
 	}
 }
 
-// scan decodes rows and calls each, until that returns false.
+// scan decodes rows and passes them to each, until each returns false.
 func (t table[R]) scan(rows pgx.Rows, each func(R, []wire.Cell) bool) error {
 	var row R
 	columns, dst := t.Columns(), reflect.ValueOf(&row).Elem()

@@ -112,8 +112,8 @@ func (v *View[S]) Flush(ctx context.Context, store eventstore.Appender) (eventst
 	return v.appendControl(ctx, store, true, time.Time{})
 }
 
-// Advance appends an event that raises the watermark to the time to minus MaxDelay, so that the windows of a quiet stream
-// fire. A time in the future counts as the time of the append.
+// Advance appends an event that raises the watermark to MaxDelay before to, so that the windows of a quiet stream fire.
+// A time in the future counts as the time of the append.
 func (v *View[S]) Advance(ctx context.Context, store eventstore.Appender, to time.Time) (eventstore.Token, error) {
 	if to.Unix() < 0 || to.Year() >= 9999 {
 		return eventstore.Token{}, &eventstore.InvalidError{Field: "to", Value: to.String(), Reason: "is out of range", Remedy: "pass a time in the years 1970 to 9998"}
@@ -132,9 +132,9 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	return result.Token, nil
 }
 
-// Recount computes all windows from the log, including late events but not invalid ones, and yields them as [Final] rows ordered by key and
-// start. It writes nothing and does not call OnFire. Above 100,000 rows it reads the log several times to bound its
-// memory. An error ends the sequence.
+// Recount computes all windows from the log, including late events but not invalid ones. It yields them as [Final]
+// rows, ordered by key and start. It writes nothing and does not call OnFire. Above 100,000 rows it reads the log
+// several times to bound its memory. An error ends the sequence.
 func (v *View[S]) Recount(ctx context.Context, log eventstore.AllReader) iter.Seq2[Row[S], error] {
 	if v.err != nil {
 		return func(yield func(Row[S], error) bool) { yield(Row[S]{}, v.err) }

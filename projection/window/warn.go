@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// warnings logs the first event of each kind that points to a mistake in a fold or a producer. Like a catalog, a view
-// has no logger of its own.
+// warnings logs the first event of each kind that suggests a mistake in a fold or a producer. A view has no logger of
+// its own, so it uses the default logger.
 type warnings struct {
 	logger *slog.Logger // nil selects the default
-	logged sync.Map     // by message
+	logged sync.Map     // the messages that were logged
 }
 
 func (s *spec[S]) warnAbout(items []item[S]) {
@@ -24,7 +24,8 @@ func (s *spec[S]) warnAbout(items []item[S]) {
 	}
 }
 
-// warnUnfired logs once per batch, because each change may need an operator.
+// warnUnfired logs that history has changed closed windows. It logs for every batch, because each change may need an
+// operator.
 func (s *spec[S]) warnUnfired(first *item[S], changes int) {
 	cmp.Or(s.warnings.logger, slog.Default()).Warn("window: history changed closed windows without calling OnFire: set HistoryAge if OnFire can handle corrections",
 		"consumer", s.Name, "changes", changes, "type", first.event.Type, "position", first.event.Position.String())

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func TestSuspectEventsWarnOncePerKind(t *testing.T) {
+func TestSuspiciousEventsWarnOncePerKind(t *testing.T) {
 	d, lines := newEngineDriver(t, tickConfig(Tumbling(10*time.Second))), new(livetest.LogBuffer)
 	d.spec.warnings.logger = lines.Logger()
 	log := importedTicks(1, 30, 2).tick("", importedAt+60, importedAt, 0) // a late event and a small skew are normal

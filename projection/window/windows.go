@@ -157,8 +157,8 @@ type span struct{ start, end int64 }
 
 func timeAt(micros int64) time.Time { return time.UnixMicro(micros).UTC() }
 
-// assign appends the windows that contain t, earliest first. For sessions, that is the window before any merge.
-// Of the windows that would start before 1970, the last starts then and the others are left out.
+// assign appends the windows that contain t, earliest first. For sessions, that is the window before any merge. If
+// windows would start before 1970, the last of them starts at 1970 instead and the others are left out.
 func (w Windows) assign(dst []span, t int64) []span {
 	if w.kind == kindSessions {
 		return append(dst, span{t, t + w.size.Microseconds()})

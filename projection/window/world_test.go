@@ -56,8 +56,8 @@ func counting(name string) window.Config[int] {
 	return cfg
 }
 
-// announcing is counting with an OnFire that enqueues the row on the topic name and then calls after, if any.
-func announcing(name string, after func(context.Context) error) window.Config[int] {
+// publishing is counting with an OnFire that enqueues the row on the topic name and then calls after, if any.
+func publishing(name string, after func(context.Context) error) window.Config[int] {
 	cfg := counting(name)
 	cfg.OnFire = func(ctx context.Context, tx pgx.Tx, r window.Row[int]) error {
 		err := outbox.Enqueue(ctx, tx, outbox.Message{Topic: name, Key: describe(r), Type: "fired", Data: []byte("{}")})
@@ -91,28 +91,28 @@ func expect[T comparable](t *testing.T, subject string, got, want T) {
 	}
 }
 
-// world is a store in its own database.
-type world struct {
+// fixture is a store in its own database.
+type fixture struct {
 	t     *testing.T
 	ctx   context.Context
 	pool  *pgxpool.Pool
 	store *postgres.Store
 }
 
-func newWorld(t *testing.T, views ...projection.Definition) *world {
+func newFixture(t *testing.T, views ...projection.Definition) *fixture {
 	t.Helper()
-	w := openWorld(t, postgrestest.New(t))
+	w := openFixture(t, postgrestest.New(t))
 	livetest.Check(t, projection.Install(w.ctx, w.pool, views...))
 	return w
 }
 
-func openWorld(t *testing.T, pool *pgxpool.Pool) *world {
+func openFixture(t *testing.T, pool *pgxpool.Pool) *fixture {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*livetest.Timeout)
 	t.Cleanup(cancel)
-	return &world{t, ctx, pool, livetest.Store(t, pool, postgres.Config{})}
+	return &fixture{t, ctx, pool, livetest.Store(t, pool, postgres.Config{})}
 }
 
-func (w *world) runner(cfg projection.Config, views ...projection.Definition) *projection.Runner {
+func (w *fixture) runner(cfg projection.Config, views ...projection.Definition) *projection.Runner {
 	w.t.Helper()
 	cfg.Logger = slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	r, err := projection.NewRunner(w.pool, w.store.Log(), cfg, views...)
@@ -120,11 +120,11 @@ func (w *world) runner(cfg projection.Config, views ...projection.Definition) *p
 	return r
 }
 
-func (w *world) start(cfg projection.Config, views ...projection.Definition) (stop func()) {
+func (w *fixture) start(cfg projection.Config, views ...projection.Definition) (stop func()) {
 	return livetest.Start(w.t, w.runner(cfg, views...).Run)
 }
 
-func (w *world) append(stream string, clicks ...click) eventstore.Token {
+func (w *fixture) append(stream string, clicks ...click) eventstore.Token {
 	w.t.Helper()
 	var events []eventstore.EventData
 	for _, c := range clicks {
@@ -145,7 +145,7 @@ func clicksAt(seconds ...int64) (clicks []click) {
 	return clicks
 }
 
-func (w *world) flush(v *window.View[int]) eventstore.Token {
+func (w *fixture) flush(v *window.View[int]) eventstore.Token {
 	w.t.Helper()
 	token, err := v.Flush(w.ctx, w.store)
 	livetest.Check(w.t, err)
@@ -153,12 +153,12 @@ func (w *world) flush(v *window.View[int]) eventstore.Token {
 }
 
 // rowsOf describes the windows of the empty key.
-func rowsOf[S any](w *world, v *window.View[S], token eventstore.Token) string {
+func rowsOf[S any](w *fixture, v *window.View[S], token eventstore.Token) string {
 	w.t.Helper()
 	return describeAll(w.t, v.Range(w.ctx, w.pool, "", time.Time{}, time.Time{}, projection.AtLeast(token)))
 }
 
-func (w *world) messages(topic string) string {
+func (w *fixture) messages(topic string) string {
 	w.t.Helper()
 	return strings.Join(livetest.QueryColumn[string](w.t, w.pool, "SELECT key FROM daybook.outbox WHERE topic = $1 ORDER BY first_position", topic), " ")
 }

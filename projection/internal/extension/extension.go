@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 )
 
-// Spec describes a projection that has a schema per build and applies all events in log order, on one worker.
-// A failing event therefore stops it instead of becoming a dead letter.
+// Spec describes a projection that has a schema per build and applies all events in log order, on one worker. A failing
+// event therefore stops the projection instead of becoming a dead letter.
 type Spec struct {
 	// These fields are those of a projection.Projection. Setup must insert no rows.
 	Name, StoreSchema string
@@ -31,6 +31,6 @@ type Spec struct {
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil.
 	Bind func(schema string, active bool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
-	// Subject leaves Ref, Types and Personal to projection.Inspect.
+	// Subject describes the projection to audits. projection.Inspect fills in Ref, Types and Personal.
 	Subject func() viewcheck.Subject
 }

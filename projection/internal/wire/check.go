@@ -12,10 +12,10 @@ import (
 
 // jsonCheck describes how encoding/json treats a type.
 type jsonCheck struct {
-	unsupported  error // the type cannot be stored
-	lossy        error // see Codec.Lossy
-	needsAddress bool  // a marshal method with a pointer receiver is not called
-	seesSyntax   bool  // a value can depend on how the document is spelled
+	unsupported     error // the type cannot be stored
+	lossy           error // see Codec.Lossy
+	needsAddress    bool  // a marshal method with a pointer receiver is not called
+	syntaxSensitive bool  // the decoded value can depend on spacing, key order or number format
 
 	seen map[docKey]bool
 }
@@ -26,8 +26,8 @@ func checkJSON(t reflect.Type, path string, addressable bool) *jsonCheck {
 	return c
 }
 
-// report keeps the first fault.
-func report(to *error, format string, args ...any) {
+// keepFirstError stores an error in *to, unless it already holds one.
+func keepFirstError(to *error, format string, args ...any) {
 	if *to == nil {
 		*to = fmt.Errorf(format, args...)
 	}
@@ -39,9 +39,9 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 		return
 	}
 	c.seen[key] = true
-	c.seesSyntax = c.seesSyntax || roundtrip.Has(t, roundtrip.UnmarshalJSON) || t == reflect.TypeFor[json.Number]()
+	c.syntaxSensitive = c.syntaxSensitive || roundtrip.Has(t, roundtrip.UnmarshalJSON) || t == reflect.TypeFor[json.Number]()
 	if t == bigFloatType {
-		report(fault, "%s: big.Float loses digits in its text form: use big.Rat or a decimal type", path)
+		keepFirstError(fault, "%s: big.Float loses digits in its text form: use big.Rat or a decimal type", path)
 		return
 	}
 	if roundtrip.Has(t, roundtrip.WriteJSON) {
@@ -52,11 +52,11 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 			return
 		case reads:
 			c.needsAddress = true
-			report(&c.lossy, "%s: %s marshals through a pointer, which a map value does not have: use pointers as map values", path, t)
+			keepFirstError(&c.lossy, "%s: %s marshals through a pointer, which a map value does not have: use pointers as map values", path, t)
 		case called && !roundtrip.Has(t, roundtrip.MarshalJSON) && t.Kind() != reflect.String:
-			report(&c.lossy, "%s: %s has MarshalText but cannot be read back: add UnmarshalText", path, t)
+			keepFirstError(&c.lossy, "%s: %s has MarshalText but cannot be read back: add UnmarshalText", path, t)
 		case called:
-			fault = &c.lossy // its fields are read back without its help
+			fault = &c.lossy // it is read back field by field, without an unmarshal method
 		}
 	}
 	switch t.Kind() {
@@ -67,22 +67,22 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 	case reflect.Map:
 		if hasText(t.Key()) {
 			c.lossy = cmp.Or(c.lossy, checkPromoted(t.Key(), path+" key", roundtrip.UnmarshalText))
-		} else if !plainKey(t.Key()) {
-			report(fault, "%s: %s cannot be a key in jsonb: use a string, an integer, or a type with MarshalText and UnmarshalText", path, t.Key())
+		} else if !isPlainKey(t.Key()) {
+			keepFirstError(fault, "%s: %s cannot be a key in jsonb: use a string, an integer, or a type with MarshalText and UnmarshalText", path, t.Key())
 		}
 		c.visit(t.Elem(), path, false, fault)
 	case reflect.Struct:
 		c.fields(t, path, addressable, fault, map[string]string{})
 	case reflect.Interface, reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		report(fault, "%s: %s cannot be read back from jsonb: use a concrete type", path, t)
+		keepFirstError(fault, "%s: %s cannot be read back from jsonb: use a concrete type", path, t)
 	}
 }
 
-func plainKey(t reflect.Type) bool {
+func isPlainKey(t reflect.Type) bool {
 	return t.Kind() == reflect.String || t.Kind() >= reflect.Int && t.Kind() <= reflect.Uintptr
 }
 
-// fields checks a struct. Names maps the keys of its JSON object to the fields that use them.
+// fields checks a struct. names maps the keys of its JSON object to the fields that use them.
 func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault *error, names map[string]string) {
 	for f := range t.Fields() {
 		here, tag := path+"."+f.Name, f.Tag.Get("json")
@@ -97,16 +97,16 @@ func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault 
 		}
 		switch {
 		case !f.IsExported() && (!inline || pointer):
-			report(fault, "%s: the field is unexported and would be lost: export it, or give %s MarshalJSON and UnmarshalJSON", here, t)
+			keepFirstError(fault, "%s: the field is unexported and would be lost: export it, or give %s MarshalJSON and UnmarshalJSON", here, t)
 		case tag == "-":
-			report(&c.lossy, "%s: json:\"-\" would lose the field: remove the tag, or use a type without the field", here)
+			keepFirstError(&c.lossy, "%s: json:\"-\" would lose the field: remove the tag, or use a type without the field", here)
 		case names[name] != "":
-			report(&c.lossy, "%s and %s have the same name in JSON, so data would be lost: give one another json tag", names[name], here)
+			keepFirstError(&c.lossy, "%s and %s have the same name in JSON, so data would be lost: give one another json tag", names[name], here)
 		case inline && roundtrip.Has(inner, roundtrip.WriteJSON):
 			names[name] = here
 			var ignored error
 			if c.fields(inner, here, addressable || pointer, &ignored, names); ignored != nil {
-				report(&c.lossy, "%s: the marshal methods of the embedded type are not called: give it a field name", here)
+				keepFirstError(&c.lossy, "%s: the marshal methods of the embedded type are not called: give it a field name", here)
 			}
 		case inline:
 			names[name] = here
@@ -118,7 +118,7 @@ func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault 
 	}
 }
 
-// checkPromoted reports a struct that is read by a method of an embedded type, and holds more than that type.
+// checkPromoted fails for a struct that inherits its unmarshal method from an embedded type, but holds other data too.
 func checkPromoted(t reflect.Type, path string, read roundtrip.Methods) error {
 	if !roundtrip.Promoted(t, read) {
 		return nil

@@ -11,31 +11,31 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// After each event a jsonb value is settled: it becomes what the table would return, so that folds cannot see batch
-// borders. Encoding the whole value each time would make a growing list quadratic. Instead the value is split at its
-// slices and maps, and only the parts that a fold has changed are encoded and decoded.
+// After each event, a jsonb value is settled: it is replaced by the value that the table would return. The result of a
+// fold therefore does not depend on batch boundaries. Encoding the whole value each time would take quadratic time for
+// a growing list. So the value is split at its slices and maps, and only the changed parts are encoded and decoded.
 
 // maxDocDepth is the nesting limit of encoding/json. It also ends cycles.
 const maxDocDepth = 10_000
 
 var errDocDepth = errors.New("the value is cyclic or nested too deeply: refer to its parts by ID")
 
-// docKey is everything that decides how encoding/json treats a part of a document.
+// docKey holds the properties that determine how encoding/json treats a part of a document.
 type docKey struct {
 	typ         reflect.Type
 	options     string // of the field's json tag
 	addressable bool
 }
 
-// docPlan says how one part of a document is settled. It is immutable.
+// docPlan describes how one part of a document is settled. It is immutable.
 type docPlan struct {
 	docKey
-	box        reflect.Type // a struct with the part as its only field, so that the options apply
-	seesSyntax bool
-	omitEmpty  bool
-	verbatim   bool // a bool, integer or string that JSON does not alter
-	split      bool
-	parts      []*docPlan // the fields, or the one element type
+	box             reflect.Type // a struct with the part as its only field, so that the options apply
+	syntaxSensitive bool
+	omitEmpty       bool
+	verbatim        bool // a bool, integer or string that JSON does not alter
+	split           bool
+	parts           []*docPlan // the fields, or the one element type
 }
 
 type docPlans map[docKey]*docPlan
@@ -47,7 +47,7 @@ func (all docPlans) of(key docKey) *docPlan {
 	t := key.typ
 	check := checkJSON(t, "", key.addressable)
 	p := &docPlan{
-		docKey: key, seesSyntax: check.seesSyntax, omitEmpty: strings.Contains(key.options, "omitempty"),
+		docKey: key, syntaxSensitive: check.syntaxSensitive, omitEmpty: strings.Contains(key.options, "omitempty"),
 		box: reflect.StructOf([]reflect.StructField{{Name: "V", Type: t, Tag: reflect.StructTag(fmt.Sprintf("json:%q", "v,"+key.options))}}),
 	}
 	all[key] = p
@@ -56,13 +56,13 @@ func (all docPlans) of(key docKey) *docPlan {
 	if roundtrip.Has(t, own) || strings.Contains(key.options, "omitzero") && (t.Name() != "" || t.NumMethod() > 0) {
 		return p
 	}
-	p.verbatim = (t.Kind() == reflect.Bool || plainKey(t)) && !p.seesSyntax
+	p.verbatim = (t.Kind() == reflect.Bool || isPlainKey(t)) && !p.syntaxSensitive
 	switch t.Kind() {
 	case reflect.Slice:
 		p.split = t.Elem().Kind() != reflect.Uint8
 		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
 	case reflect.Map:
-		p.split = t.Key() == uuidType || plainKey(t.Key()) && !roundtrip.Has(t.Key(), own)
+		p.split = t.Key() == uuidType || isPlainKey(t.Key()) && !roundtrip.Has(t.Key(), own)
 		p.parts = []*docPlan{all.of(docKey{typ: t.Elem()})}
 	case reflect.Pointer:
 		p.parts = []*docPlan{all.of(docKey{typ: t.Elem(), addressable: true})}
@@ -80,30 +80,30 @@ func (all docPlans) of(key docKey) *docPlan {
 	return p
 }
 
-// whole reports whether v is settled in one piece.
-func (p *docPlan) whole(v reflect.Value) bool {
+// settlesWhole reports whether v is settled in one piece.
+func (p *docPlan) settlesWhole(v reflect.Value) bool {
 	return !p.split || v.Kind() != reflect.Struct && (v.IsNil() || p.omitEmpty && v.Kind() != reflect.Pointer && v.Len() == 0)
 }
 
-// DocNode remembers a part of a document as it was last settled. The zero value remembers nothing.
+// DocNode records a part of a document as it was last settled. With the zero value, the whole part counts as changed.
 type DocNode struct {
 	watch roundtrip.Watch
 	// owned is the memory of a slice, map or pointer that only this part refers to. Any other memory may be shared with
 	// an event or another row, and is copied first.
 	owned   unsafe.Pointer
 	parts   []*DocNode
-	entries reflect.Value // of a map: its keys to *DocNode
+	entries reflect.Value // for a map, the *DocNode of each key
 }
 
 // IsDocument reports whether the column is jsonb.
 func (w *Codec) IsDocument() bool { return w.document != nil }
 
-// SettleDocument is Settle for a document. N is its state from the previous call.
+// SettleDocument is Settle for a document. n holds the document's state from the previous call.
 func (w *Codec) SettleDocument(n *DocNode, v reflect.Value) error {
 	return docWalk{}.settle(w.document(), n, v)
 }
 
-// AdoptDocument records in n a document that is settled already.
+// AdoptDocument records in n a document that is already settled, such as one read from the table.
 func (w *Codec) AdoptDocument(n *DocNode, v reflect.Value) error {
 	return docWalk{adopt: true}.settle(w.document(), n, v)
 }
@@ -118,7 +118,7 @@ func (w docWalk) settle(p *docPlan, n *DocNode, v reflect.Value) (err error) {
 	if n.watch.Unchanged(v) {
 		return nil
 	}
-	if p.whole(v) {
+	if p.settlesWhole(v) {
 		if !w.adopt {
 			if err := p.roundTripJSON(v); err != nil {
 				return err
@@ -156,7 +156,7 @@ func (w docWalk) settle(p *docPlan, n *DocNode, v reflect.Value) (err error) {
 	return err
 }
 
-// part returns child i, which is at most one past the last.
+// part returns child i, and appends it if i is one past the last.
 func (n *DocNode) part(i int) *DocNode {
 	if i == len(n.parts) {
 		n.parts = append(n.parts, &DocNode{})
@@ -171,7 +171,7 @@ func (w docWalk) elements(p *docPlan, n *DocNode, v reflect.Value) error {
 		if node.watch.Unchanged(elem) {
 			continue
 		}
-		// Follow the insertion or removal of an element, so that those behind it still count as unchanged.
+		// Detect an inserted or removed element, so that the elements after it still count as unchanged.
 		switch {
 		case node.watch.Same(elem):
 		case i+1 < len(n.parts) && n.parts[i+1].watch.Same(elem):
@@ -189,7 +189,7 @@ func (w docWalk) elements(p *docPlan, n *DocNode, v reflect.Value) error {
 
 func (w docWalk) entries(p *docPlan, n *DocNode, v reflect.Value) error {
 	key, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(p.typ).Elem()
-	// Starting again drops the nodes of deleted keys.
+	// A new map drops the nodes of deleted keys.
 	if !n.entries.IsValid() || n.entries.Len() > 2*v.Len() {
 		n.entries = reflect.MakeMapWithSize(reflect.MapOf(key.Type(), reflect.TypeFor[*DocNode]()), v.Len())
 	}

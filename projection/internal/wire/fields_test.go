@@ -20,7 +20,7 @@ func TestFields(t *testing.T) {
 	}
 	want := []string{"c: object", "c.ok: boolean", "c.label: string", "c.at: custom", "c.sums.*[]: number", "c.children[]: custom"}
 	if got := Fields("c", reflect.TypeFor[node]()); !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -40,7 +40,7 @@ func TestLostFields(t *testing.T) {
 		{map[string]struct{ Cents int32 }{}, true},
 	} {
 		if lost := LostFields(stored, Fields("c", reflect.TypeOf(c.current))); len(lost) > 0 != c.lost {
-			t.Errorf("%T: lost %q", c.current, lost)
+			t.Errorf("%T: lost %q, want a loss: %t", c.current, lost, c.lost)
 		}
 	}
 }

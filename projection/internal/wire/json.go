@@ -14,8 +14,8 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// jsonWire stores a value as a jsonb document.
-func jsonWire(t reflect.Type, path string) (Codec, error) {
+// jsonCodec returns the codec that stores a value as a jsonb document.
+func jsonCodec(t reflect.Type, path string) (Codec, error) {
 	c := checkJSON(t, path, false)
 	byAddress := c.needsAddress
 	if byAddress {
@@ -24,18 +24,18 @@ func jsonWire(t reflect.Type, path string) (Codec, error) {
 	if c.unsupported != nil {
 		return Codec{}, c.unsupported
 	}
-	w := wireOf("text", "jsonb",
+	w := newCodec("text", "jsonb",
 		func(v reflect.Value) (string, error) {
 			data, err := encodeJSON(v, byAddress)
 			return string(data), err
 		},
-		func(s string, v reflect.Value) error { return decodeJSON([]byte(s), v, c.seesSyntax) })
+		func(s string, v reflect.Value) error { return decodeJSON([]byte(s), v, c.syntaxSensitive) })
 	w.Lossy = c.lossy
 	w.document = sync.OnceValue(func() *docPlan { return docPlans{}.of(docKey{typ: t, addressable: byAddress}) })
 	return w, nil
 }
 
-// encodeJSON calls marshal methods with a pointer receiver on v only if byAddress is set.
+// encodeJSON marshals v. Marshal methods of v with a pointer receiver are called only if byAddress is set.
 func encodeJSON(v reflect.Value, byAddress bool) ([]byte, error) {
 	if byAddress {
 		v = v.Addr()
@@ -50,8 +50,8 @@ func encodeJSON(v reflect.Value, byAddress bool) ([]byte, error) {
 	return data, CheckText(string(data))
 }
 
-// decodeJSON replaces v. With canonical set, the result is the same whether or not the data has been through jsonb,
-// which rewrites spaces, escapes, numbers and the order of keys.
+// decodeJSON unmarshals data into v. With canonical set, the result is the same whether or not the data has been
+// through jsonb, which rewrites spaces, escapes, numbers and the order of keys.
 func decodeJSON(data []byte, v reflect.Value, canonical bool) error {
 	if canonical {
 		var tree any
@@ -91,7 +91,8 @@ func plainNumbers(tree any) any {
 // PostgreSQL's numeric holds this many digits before and after the decimal point.
 const maxWholeDigits, maxFractionDigits = 131072, 16383
 
-// plainNumber spells a number as numeric does, without an exponent or a negative zero. Other text stays as it is.
+// plainNumber formats a number as PostgreSQL's numeric does, without an exponent or a negative zero. Other text is
+// unchanged.
 func plainNumber(s string) string {
 	mantissa, exponent, scientific := strings.Cut(strings.ToLower(s), "e")
 	if !scientific {
@@ -123,7 +124,7 @@ func (p *docPlan) roundTripJSON(v reflect.Value) error {
 	if err != nil {
 		return err
 	}
-	if err := decodeJSON(data, box, p.seesSyntax || hasNegativeZero(data)); err != nil {
+	if err := decodeJSON(data, box, p.syntaxSensitive || hasNegativeZero(data)); err != nil {
 		return fmt.Errorf("%s cannot be read back: %w: give it matching marshal and unmarshal methods", p.typ, err)
 	}
 	if err := roundtrip.Lost(v, box.Field(0), roundtrip.ReadJSON); err != nil {
@@ -137,7 +138,7 @@ func hasNegativeZero(data []byte) bool {
 	return bytes.Contains(data, []byte("-0,")) || bytes.Contains(data, []byte("-0]")) || bytes.Contains(data, []byte("-0}"))
 }
 
-// hasZeroEscape finds \u0000 whose backslash is not itself escaped.
+// hasZeroEscape reports whether b contains a \u0000 whose backslash is not itself escaped.
 func hasZeroEscape(b []byte) bool {
 	for i := 0; i+6 <= len(b); i++ {
 		if b[i] != '\\' {

@@ -23,11 +23,12 @@ type sqlValue interface {
 	sql.Scanner
 }
 
-// ForMethods stores a type whose fields cannot be stored through its methods, if it has suitable ones.
+// ForMethods returns a codec that uses the text or database/sql methods of t, if it has suitable ones. It serves types
+// whose fields cannot be stored.
 func ForMethods(t reflect.Type, path string) (w Codec, ok bool) {
 	switch {
 	case t == reflect.TypeFor[url.URL]():
-		return convertedWire("text", "text", roundtrip.MarshalBinary,
+		return convertedCodec("text", "text", roundtrip.MarshalBinary,
 			func(v reflect.Value) (string, error) {
 				s := v.Addr().Interface().(*url.URL).String()
 				return s, CheckText(s)
@@ -39,10 +40,10 @@ func ForMethods(t reflect.Type, path string) (w Codec, ok bool) {
 				return nil
 			}), true
 	case hasTextByAddress(t):
-		w = textWire(t, path, t == bigIntType || isDecimal(t))
+		w = textCodec(t, path, t == bigIntType || isDecimal(t))
 		w.Key = false // == may compare pointers in it
 	default:
-		if w, ok = valuerWire(t); !ok {
+		if w, ok = valuerCodec(t); !ok {
 			return w, false
 		}
 		w.Lossy = checkPromoted(t, path, roundtrip.Scan)
@@ -57,11 +58,12 @@ func hasTextByAddress(t reflect.Type) bool {
 	return p.Implements(textMarshalerType) && p.Implements(textUnmarshalerType) && t != bigFloatType
 }
 
-// convertedWire is a Codec for a type that converts itself with the given method. Decode always gets a zero value.
-func convertedWire[T any](
+// convertedCodec returns the codec of a type that converts itself with the given method. decode always receives a zero
+// value.
+func convertedCodec[T any](
 	name, sqlType string, method roundtrip.Methods, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error,
 ) Codec {
-	w := wireOf(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
+	w := newCodec(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
 	w.Settle = func(v reflect.Value) error {
 		stored, err := encode(v)
 		if err != nil {
@@ -78,8 +80,8 @@ func convertedWire[T any](
 	return w
 }
 
-// textWire stores a type with MarshalText and UnmarshalText as text or numeric.
-func textWire(t reflect.Type, path string, numeric bool) Codec {
+// textCodec returns the codec that stores a type with MarshalText and UnmarshalText as text or numeric.
+func textCodec(t reflect.Type, path string, numeric bool) Codec {
 	encode := func(v reflect.Value) (string, error) {
 		b, err := v.Addr().Interface().(encoding.TextMarshaler).MarshalText()
 		if err != nil {
@@ -94,7 +96,7 @@ func textWire(t reflect.Type, path string, numeric bool) Codec {
 	decode := func(s string, v reflect.Value) error {
 		return v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s))
 	}
-	// Types like uuid.NullUUID have a null value with no text that the column could return.
+	// Types like uuid.NullUUID have a null value whose text cannot be read back, so it is stored as NULL.
 	nullable := succeeds(func() bool {
 		zero := reflect.New(t).Elem()
 		if !isNull(zero) {
@@ -107,7 +109,7 @@ func textWire(t reflect.Type, path string, numeric bool) Codec {
 	if numeric {
 		sqlType = "numeric"
 	}
-	w := convertedWire("text", sqlType, roundtrip.UnmarshalText, func(v reflect.Value) (string, error) {
+	w := convertedCodec("text", sqlType, roundtrip.UnmarshalText, func(v reflect.Value) (string, error) {
 		if nullable && isNull(v) {
 			return "", ErrNull
 		}
@@ -127,14 +129,16 @@ func isNull(v reflect.Value) bool {
 	return value == nil && err == nil
 }
 
-// succeeds runs methods of the user's on a sample value, which they need not expect.
+// succeeds returns the result of try, or false if it panics. A type's methods need not accept the samples tried on
+// them.
 func succeeds(try func() bool) bool {
 	defer func() { _ = recover() }()
 	return try()
 }
 
-// valuerWire chooses the column by what Value returns for the zero value, or else for the first sample that Scan accepts.
-func valuerWire(t reflect.Type) (Codec, bool) {
+// valuerCodec returns the codec of a type with Value and Scan. The column type follows from the result of Value for the
+// zero value, or else for the first sample that Scan accepts.
+func valuerCodec(t reflect.Type) (Codec, bool) {
 	for _, sample := range []any{nil, "1", uuid.Max.String(), int64(1), 1.5, true, time.Unix(1, 0), []byte("{}")} {
 		probe, ok := reflect.New(t).Interface().(sqlValue)
 		if !ok {
@@ -153,22 +157,22 @@ func valuerWire(t reflect.Type) (Codec, bool) {
 		}
 		switch value.(type) {
 		case string:
-			return scannedWire("text", func(s string) (string, error) { return s, CheckText(s) }), true
+			return scannedCodec("text", func(s string) (string, error) { return s, CheckText(s) }), true
 		case []byte:
-			return scannedWire("bytea", func(b []byte) ([]byte, error) {
+			return scannedCodec("bytea", func(b []byte) ([]byte, error) {
 				if b == nil {
 					return nil, ErrNull
 				}
 				return bytes.Clone(b), nil
 			}), true
 		case time.Time:
-			return scannedWire("timestamptz", storedTime), true
+			return scannedCodec("timestamptz", storedTime), true
 		case int64:
-			return scannedWire("bigint", unchanged[int64]), true
+			return scannedCodec("bigint", unchanged[int64]), true
 		case float64:
-			return scannedWire("double precision", unchanged[float64]), true
+			return scannedCodec("double precision", unchanged[float64]), true
 		case bool:
-			return scannedWire("boolean", unchanged[bool]), true
+			return scannedCodec("boolean", unchanged[bool]), true
 		}
 	}
 	return Codec{}, false
@@ -176,9 +180,10 @@ func valuerWire(t reflect.Type) (Codec, bool) {
 
 func unchanged[T any](v T) (T, error) { return v, nil }
 
-// scannedWire stores a type whose Value returns a T or nil. Stored returns a T as the column holds it.
-func scannedWire[T any](sqlType string, stored func(T) (T, error)) Codec {
-	w := convertedWire(sqlType, sqlType, roundtrip.Scan,
+// scannedCodec returns the codec of a type whose Value returns a T or nil. stored converts a T to the form that the
+// column holds.
+func scannedCodec[T any](sqlType string, stored func(T) (T, error)) Codec {
+	w := convertedCodec(sqlType, sqlType, roundtrip.Scan,
 		func(v reflect.Value) (T, error) {
 			value, err := v.Addr().Interface().(sqlValue).Value()
 			typed, ok := value.(T)

@@ -5,20 +5,20 @@ import (
 	"reflect"
 )
 
-// Order tells how SQL compares a column's values as Go would. The zero value compares the column itself.
+// Order is an SQL expression that sorts a column's values as Go would. The zero value sorts by the column itself.
 type Order struct {
 	expression func(column string) string
-	// Safe: the expression is immutable and fails for no value, so an index can have it.
+	// Safe is set if the expression is immutable and never fails, so that it can be indexed.
 	Safe bool
-	// Loose: equal values can be stored differently, so equality needs the expression too.
+	// Loose is set if equal values can be stored differently, so that equality needs the expression too.
 	Loose bool
-	// Ties: different values can be equal in the expression, so a total order needs the column too.
+	// Ties is set if different values can be equal in the expression, so that a total order needs the column too.
 	Ties bool
-	// Collates: the expression only selects byte order, which a key column has already.
+	// Collates is set if the expression only selects byte order, which a key column already has.
 	Collates bool
 }
 
-// Of returns the expression that sorts a column or parameter. It is NULL only if that is.
+// Of returns the expression that sorts a column or parameter. The expression is NULL only if its input is.
 func (o Order) Of(column string) string {
 	if o.expression == nil {
 		return column
@@ -55,7 +55,7 @@ func (w *Codec) IsNull(t reflect.Type, column string) string {
 	return column + " IS NULL"
 }
 
-// documentOrder extracts the value of a document that holds just one.
+// documentOrder returns the order of a jsonb document that holds a single value.
 func documentOrder(t reflect.Type) (Order, error) {
 	refusal := fmt.Errorf("%s is stored as jsonb: sort by another field that holds a number, a time or a string", t)
 	value := t

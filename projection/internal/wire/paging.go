@@ -40,7 +40,7 @@ func (p *Paging) OrderBy() string {
 	return " ORDER BY " + strings.Join(terms, ", ")
 }
 
-// Equals returns the condition that a term has the value with this input text.
+// Equals returns the condition that a term equals a value, which is given as PostgreSQL input text.
 func (p *Paging) Equals(t Term, text string) string { return t.column() + " = " + p.bind(t, text) }
 
 func (p *Paging) bind(t Term, text string) string {
@@ -48,7 +48,8 @@ func (p *Paging) bind(t Term, text string) string {
 	return t.Of(fmt.Sprintf("$%d::text::%s", len(p.Args), t.SQL))
 }
 
-// After returns the condition for rows that follow a cursor, or false if that is not a cursor of this order.
+// After returns the condition for the rows that follow a cursor. ok is false if the cursor does not belong to this
+// order.
 func (p *Paging) After(cursor string) (condition string, ok bool) {
 	var values []*string
 	encoded, sum, _ := strings.Cut(cursor, ".")
@@ -67,7 +68,8 @@ func (p *Paging) after(terms []Term, values []*string) string {
 	if p.Descending {
 		beyond = " < "
 	}
-	// An index can seek to a row comparison. It never matches NULL, which is right where NULLs came first.
+	// An index can seek to a row comparison. The comparison never matches NULL, which is correct if NULLs sort before
+	// the cursor.
 	nullsFollow := func(t Term) bool { return !p.Descending && t.Null }
 	if !slices.Contains(values, nil) && !slices.ContainsFunc(terms, nullsFollow) {
 		var columns, bounds []string
@@ -101,7 +103,7 @@ func (p *Paging) Cursor(cells []Cell) string {
 	return base64.RawURLEncoding.EncodeToString(data) + "." + p.checksum(data)
 }
 
-// checksum detects a damaged cursor and one of another order. It is no signature.
+// checksum detects a cursor that is damaged or belongs to another order. It does not protect against forgery.
 func (p *Paging) checksum(data []byte) string {
 	text := fmt.Appendf(nil, "%s %t", data, p.Descending)
 	for _, t := range p.Terms {

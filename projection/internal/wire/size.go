@@ -50,7 +50,8 @@ func (s *sizer) elements(v reflect.Value) (n int) {
 	return n
 }
 
-// enter reports whether v refers to memory that has not been counted. A type that stores itself may be cyclic.
+// enter reports whether v refers to memory that has not been counted. A type with its own marshal methods may be
+// cyclic.
 func (s *sizer) enter(v reflect.Value) bool {
 	if v.IsNil() || s.seen[v.UnsafePointer()] {
 		return false

@@ -59,7 +59,7 @@ func CopyText(columns []Column, rows int) (data []byte) {
 	return data
 }
 
-// Literal converts a user's value to t, the type that w stores, and returns its input text. Nil stands for NULL.
+// Literal converts a user's value to t, the type that w stores, and returns its PostgreSQL input text, or nil for NULL.
 func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
 	if !from.IsValid() {

@@ -14,9 +14,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// A type that makes its own text does not declare how that text sorts, so its methods are tried on samples.
+// A type with its own text form does not declare how that text sorts, so its methods are tried on sample values.
 
-// textOrder returns the order of a text column, or false if it finds none that follows the values.
+// textOrder returns the order of a text column, or false if no expression sorts the texts like their values.
 func (w *Codec) textOrder(t reflect.Type) (Order, bool) {
 	zero := reflect.Zero(t)
 	switch {
@@ -91,13 +91,14 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 	return o, true
 }
 
-// numberOrNaN fails for no text, because samples cannot show every text of a type. Others, such as "n/a", sort last.
+// numberOrNaN returns an expression that converts text to a number and never fails, because samples cannot cover every
+// text of a type. Other texts, such as "n/a", become NaN and sort last.
 func numberOrNaN(text string) string {
 	return fmt.Sprintf("CASE WHEN length(%[1]s) > 400 OR %[1]s !~ '%[2]s' THEN 'NaN' ELSE %[1]s::numeric END", text,
 		"^[-+]?(([0-9]+[.]?[0-9]*|[.][0-9]+)([eE][-+]?[0-9]{1,3})?|[iI]nf(inity)?)$")
 }
 
-// byteOrder sorts by the text if the texts of ascending values ascend.
+// byteOrder returns the order by text. texts are those of ascending values; the result is false unless they ascend too.
 func byteOrder(texts []string) (Order, bool) {
 	ok := len(texts) > 1 && slices.IsSorted(texts)
 	if all := strings.Join(texts, ""); strings.ContainsFunc(all, unicode.IsLower) && strings.ContainsFunc(all, unicode.IsUpper) {
@@ -165,7 +166,7 @@ func parseNumber(text string) *big.Rat {
 	return n
 }
 
-// storable returns the texts of those values that survive storing.
+// storable returns the texts of those values that can be read back unchanged.
 func (w *Codec) storable(values ...reflect.Value) (texts []string) {
 	for _, v := range values {
 		if text, ok := w.textOf(v); ok {

@@ -22,10 +22,10 @@ var (
 	jsonMarshalerType   = reflect.TypeFor[json.Marshaler]()
 )
 
-// The driver counts microseconds in 64 bits and would wrap around beyond, without an error.
+// The driver counts microseconds in 64 bits, and would silently overflow outside these years.
 const minYear, maxYear = -4712, 294_000
 
-// IsScalar reports whether a type is one column although it is a struct or an array.
+// IsScalar reports whether t is stored in one column, and not in one column per field.
 func IsScalar(t reflect.Type) bool {
 	return t == timeType || t == uuidType || hasText(t) || t.Kind() != reflect.Struct
 }
@@ -34,7 +34,7 @@ func hasText(t reflect.Type) bool {
 	return t.Implements(textMarshalerType) && reflect.PointerTo(t).Implements(textUnmarshalerType)
 }
 
-// For chooses by the option of the db tag, then by type. path names the field in errors.
+// For returns the codec for t. The option of the db tag takes precedence over the type. path names the field in errors.
 func For(t reflect.Type, option, path string) (Codec, error) {
 	switch option {
 	case "":
@@ -42,9 +42,9 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 		if !hasTextByAddress(t) {
 			return Codec{}, fmt.Errorf("%s: numeric needs a type with MarshalText and UnmarshalText, not %s", path, t)
 		}
-		return textWire(t, path, true), nil
+		return textCodec(t, path, true), nil
 	case "jsonb":
-		return jsonWire(t, path)
+		return jsonCodec(t, path)
 	case "text":
 		w, err := For(t, "", path)
 		if w.sortsAsText = true; err == nil && w.SQL != "text" {
@@ -56,31 +56,31 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 	}
 	switch {
 	case t == timeType:
-		return timeWire(), nil
+		return timeCodec(), nil
 	case t == uuidType:
-		return uuidWire(), nil
+		return uuidCodec(), nil
 	case hasText(t):
-		return textWire(t, path, isDecimal(t)), nil
+		return textCodec(t, path, isDecimal(t)), nil
 	}
 	switch t.Kind() {
 	case reflect.String:
-		return stringWire(), nil
+		return stringCodec(), nil
 	case reflect.Bool:
-		w := wireOf("bool", "boolean", func(v reflect.Value) (bool, error) { return v.Bool(), nil },
+		w := newCodec("bool", "boolean", func(v reflect.Value) (bool, error) { return v.Bool(), nil },
 			func(b bool, v reflect.Value) error { v.SetBool(b); return nil })
 		w.Key = true
 		return w, nil
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
 		reflect.Uint8, reflect.Uint16, reflect.Uint32:
-		return intWire(), nil
+		return intCodec(), nil
 	case reflect.Uint, reflect.Uint64:
-		return uint64Wire(), nil
+		return uint64Codec(), nil
 	case reflect.Float32, reflect.Float64:
-		return wireOf("double precision", "double precision", func(v reflect.Value) (float64, error) { return v.Float(), nil },
+		return newCodec("double precision", "double precision", func(v reflect.Value) (float64, error) { return v.Float(), nil },
 			func(f float64, v reflect.Value) error { v.SetFloat(f); return nil }), nil
 	case reflect.Slice:
 		if t.Elem().Kind() == reflect.Uint8 {
-			return bytesWire(), nil
+			return bytesCodec(), nil
 		}
 		fallthrough
 	case reflect.Struct, reflect.Map, reflect.Array:
@@ -89,7 +89,7 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 				return w, nil
 			}
 		}
-		return jsonWire(t, path)
+		return jsonCodec(t, path)
 	}
 	return Codec{}, fmt.Errorf("%s: %s cannot be stored in a column: use a concrete type, or give it MarshalText and UnmarshalText", path, t)
 }
@@ -98,28 +98,28 @@ func For(t reflect.Type, option, path string) (Codec, error) {
 func ForKey(t reflect.Type, option, path string) (Codec, error) {
 	w, err := For(t, option, path)
 	if !w.Key && option == "" && t.Kind() == reflect.Array && t.ConvertibleTo(uuidType) { // as in: type OrderID uuid.UUID
-		w = uuidWire()
+		w = uuidCodec()
 	}
 	w.Nullable = false
 	return w, err
 }
 
-func stringWire() Codec {
-	w := wireOf("text", "text", func(v reflect.Value) (string, error) { return v.String(), CheckText(v.String()) },
+func stringCodec() Codec {
+	w := newCodec("text", "text", func(v reflect.Value) (string, error) { return v.String(), CheckText(v.String()) },
 		func(s string, v reflect.Value) error { v.SetString(s); return nil })
 	w.Settle = func(v reflect.Value) error { return CheckText(v.String()) }
 	w.Key, w.Text = true, true
 	return w
 }
 
-func intWire() Codec {
+func intCodec() Codec {
 	encode := func(v reflect.Value) (int64, error) {
 		if v.CanInt() {
 			return v.Int(), nil
 		}
 		return int64(v.Uint()), nil
 	}
-	w := wireOf("bigint", "bigint", encode, func(n int64, v reflect.Value) error {
+	w := newCodec("bigint", "bigint", encode, func(n int64, v reflect.Value) error {
 		switch {
 		case v.CanInt() && !v.OverflowInt(n):
 			v.SetInt(n)
@@ -134,9 +134,10 @@ func intWire() Codec {
 	return w
 }
 
-// uint64Wire also serves tables that an earlier release created with a bigint column.
-func uint64Wire() Codec {
-	w := wireOf("text", "numeric(20)", func(v reflect.Value) (string, error) { return strconv.FormatUint(v.Uint(), 10), nil },
+// uint64Codec returns the codec of uint and uint64. It also works with the bigint columns that an earlier release
+// created.
+func uint64Codec() Codec {
+	w := newCodec("text", "numeric(20)", func(v reflect.Value) (string, error) { return strconv.FormatUint(v.Uint(), 10), nil },
 		func(s string, v reflect.Value) error {
 			n, err := strconv.ParseUint(s, 10, v.Type().Bits())
 			if err != nil {
@@ -149,8 +150,8 @@ func uint64Wire() Codec {
 	return w
 }
 
-func bytesWire() Codec {
-	w := wireOf("bytea", "bytea",
+func bytesCodec() Codec {
+	w := newCodec("bytea", "bytea",
 		func(v reflect.Value) ([]byte, error) { return append([]byte{}, v.Bytes()...), nil }, // never nil: that would be NULL
 		func(b []byte, v reflect.Value) error { v.SetBytes(b); return nil })
 	w.Settle = func(v reflect.Value) error {
@@ -168,9 +169,9 @@ func storedTime(t time.Time) (time.Time, error) {
 	return t, nil
 }
 
-func timeWire() Codec {
+func timeCodec() Codec {
 	settled := func(v reflect.Value) (time.Time, error) { return storedTime(v.Interface().(time.Time)) }
-	w := wireOf("timestamptz", "timestamptz", settled,
+	w := newCodec("timestamptz", "timestamptz", settled,
 		func(t time.Time, v reflect.Value) error { v.Set(reflect.ValueOf(t.UTC())); return nil })
 	w.Settle = func(v reflect.Value) error {
 		t, err := settled(v)
@@ -181,8 +182,8 @@ func timeWire() Codec {
 	return w
 }
 
-func uuidWire() Codec {
-	w := wireOf("text", "uuid", func(v reflect.Value) (string, error) { return uuid.UUID(v.Bytes()).String(), nil },
+func uuidCodec() Codec {
+	w := newCodec("text", "uuid", func(v reflect.Value) (string, error) { return uuid.UUID(v.Bytes()).String(), nil },
 		func(s string, v reflect.Value) error {
 			id, err := uuid.Parse(s)
 			copy(v.Bytes(), id[:])

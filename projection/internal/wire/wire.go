@@ -8,21 +8,22 @@ import (
 	"unicode/utf8"
 )
 
-// Codec is how values of one Go type travel to PostgreSQL and back. Numerics, documents and UUIDs travel as text and
-// are cast in SQL, which is exact and needs no types registered with the driver.
+// Codec converts the values of one Go type to and from PostgreSQL. Numerics, documents and UUIDs are sent as text and
+// cast in SQL, which is exact and needs no types registered with the driver.
 type Codec struct {
 	SQL       string // the column's type
-	Transport string // the type that travels: the element of the array parameter, and what is selected
+	Transport string // the type in which values are sent and selected
 
 	NewColumn func(n int) Column
 	NewCell   func() Cell
-	// Settle makes a value what the table would give back, and refuses what it would refuse; nil when nothing changes.
+	// Settle replaces a value with the one that the table would return, and fails for a value that the table would
+	// reject. It is nil if storing changes no value.
 	Settle func(v reflect.Value) error
-	// Key: the type may be part of a key, because Go and PostgreSQL agree on which values are equal.
+	// Key is set if the type may be part of a key, because Go and PostgreSQL agree on which values are equal.
 	Key bool
-	// Text: the column is text, which has a collation.
+	// Text is set for a text column, which has a collation.
 	Text bool
-	// Nullable: the type has a value for NULL, for which encoding and settling return ErrNull.
+	// Nullable is set if the type has a value for NULL. Encoding and settling return ErrNull for that value.
 	Nullable bool
 	// FormerSQL is the column's type in tables of an earlier release, if it differs. Fingerprints keep it, and statements
 	// work with both types.
@@ -57,7 +58,7 @@ type Cell interface {
 	Literal() *string
 }
 
-func wireOf[T any](name, sql string, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error) Codec {
+func newCodec[T any](name, sql string, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error) Codec {
 	return Codec{
 		Transport: name, SQL: sql,
 		NewColumn: func(n int) Column { return &column[T]{encode: encode, all: make([]T, 0, n)} },
@@ -114,7 +115,7 @@ func (s *scanned[T]) Target() any                 { return &s.value }
 func (s *scanned[T]) IsNull() bool                { return s.value == nil }
 func (s *scanned[T]) Store(v reflect.Value) error { return s.decode(*s.value, v) }
 
-// CheckText refuses what PostgreSQL's text cannot hold.
+// CheckText fails for a string that PostgreSQL's text type cannot hold.
 func CheckText(s string) error {
 	switch {
 	case strings.IndexByte(s, 0) >= 0:
