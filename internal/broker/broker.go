@@ -11,7 +11,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 const (
@@ -19,6 +18,8 @@ const (
 	Timeout = 30 * time.Second
 	// Retention is how long a topic that an adapter creates keeps messages. It equals the outbox's default.
 	Retention = 7 * 24 * time.Hour
+	// RedeliveryDelay is the pause before a message that was not acknowledged is delivered again.
+	RedeliveryDelay = 100 * time.Millisecond
 	// UUIDHeader carries the message ID, as in Watermill's own adapters.
 	UUIDHeader = "_watermill_message_uuid"
 )
@@ -37,15 +38,9 @@ type Driver interface {
 
 // Auditor is implemented by a Driver that can read the settings of a topic.
 type Auditor interface {
-	// Audit reports the settings under which the durable subscriber can lose messages. It changes nothing.
-	Audit(ctx context.Context, topic, durable string) ([]finding.Finding, error)
+	// Audit lists the settings under which the durable subscriber can lose messages. It changes nothing.
+	Audit(ctx context.Context, topic, durable string) ([]Loss, error)
 }
-
-// The codes of the findings of an [Auditor]. Their subject is the topic.
-const (
-	Lossy   = "broker-drops-messages"
-	Unknown = "broker-settings-unknown"
-)
 
 // Client implements outbox.Broker.
 type Client struct {
@@ -53,11 +48,6 @@ type Client struct {
 	kind     string
 	classify eventstore.Classifier
 	driver   Lazy[Driver]
-}
-
-// New is [Dial] for a driver that does not wait for the server when it opens.
-func New(kind string, classify eventstore.Classifier, open func() (Driver, error)) *Client {
-	return Dial(kind, classify, func(context.Context) (Driver, error) { return open() })
 }
 
 // Dial returns a client that calls open on first use. open must return when its context ends, and the driver must

@@ -34,18 +34,13 @@ func (c *Checks) Forget(topic string) { c.passed.Delete(topic) }
 
 // Warn logs each loss of a topic once. Publishers only warn, because all readers of the topic may be subscriptions,
 // which recover lost messages from the outbox.
-func (c *Checks) Warn(topic string, losses ...Loss) {
-	for _, f := range Findings(topic, losses) {
+func (c *Checks) Warn(topic string, losses []Loss) {
+	for _, f := range findingsOf(topic, losses) {
 		if _, warned := c.warned.LoadOrStore([2]string{topic, f.Cause}, true); !warned {
 			f.Remedy += ", or set the broker's Config.AllowDataLoss if only subscriptions read the topic"
 			finding.Log(slog.Default(), f)
 		}
 	}
-}
-
-// Unverified returns the finding that the broker's user may not read the settings of a topic.
-func Unverified(topic, cause, remedy string) finding.Finding {
-	return finding.Finding{Code: "broker-settings-unknown", Subject: topic, Cause: cause, Remedy: remedy}
 }
 
 // RefusalWithOptOut is [Refusal] for a driver that has the option AllowDataLoss.

@@ -35,12 +35,12 @@ func Refusal(losses []Loss) error {
 	return nil
 }
 
-// Findings joins the losses of a topic into at most one finding for each code.
-func Findings(topic string, losses []Loss) (all []finding.Finding) {
+// findingsOf joins the losses of a topic into at most one finding for each code.
+func findingsOf(topic string, losses []Loss) (all []finding.Finding) {
 	for _, l := range losses {
-		code := Lossy
+		code := "broker-drops-messages"
 		if l.Unknown {
-			code = Unknown
+			code = "broker-settings-unknown"
 		}
 		all = Merge(all, finding.Finding{Code: code, Subject: topic, Cause: l.Cause, Remedy: l.Remedy})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
@@ -52,19 +53,20 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 }
 
 // Audit returns the findings of the driver, if it is an [Auditor] and the subscriber is durable.
-func (s *subscriber) Audit(ctx context.Context, topic string) (findings []finding.Finding, err error) {
+func (s *subscriber) Audit(ctx context.Context, topic string) ([]finding.Finding, error) {
 	ctx, done := s.client.calls.start(ctx)
 	defer done()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
+	var losses []Loss
 	driver, err := s.client.connected(ctx)
 	if auditor, ok := driver.(Auditor); ok && err == nil && s.durable != nil {
-		findings, err = auditor.Audit(ctx, topic, *s.durable)
+		losses, err = auditor.Audit(ctx, topic, *s.durable)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: read the settings of %q: %w", s.client.kind, topic, err)
 	}
-	return findings, nil
+	return findingsOf(topic, losses), nil
 }
 
 func (s *subscriber) Close() error {
@@ -103,4 +105,24 @@ func Deliver(ctx context.Context, out chan<- *message.Message, msg *message.Mess
 	case <-ctx.Done():
 	}
 	return !msg.Nack() // Nack fails only after Ack
+}
+
+// DeliverUntilAcked delivers a new result of decode until one is acknowledged. It returns false if ctx ends first.
+func DeliverUntilAcked(ctx context.Context, out chan<- *message.Message, decode func() *message.Message) bool {
+	for ctx.Err() == nil {
+		if Deliver(ctx, out, decode()) {
+			return true
+		}
+		backoff.Sleep(ctx, RedeliveryDelay)
+	}
+	return false
+}
+
+// CancelAfterGrace calls cancel, which ends lifetime, when ctx has been done for grace. It gives a subscription that ends
+// time to store its acknowledgements. stop is as in [context.AfterFunc].
+func CancelAfterGrace(ctx, lifetime context.Context, grace time.Duration, cancel func()) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		backoff.Sleep(lifetime, grace)
+		cancel()
+	})
 }

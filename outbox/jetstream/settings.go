@@ -9,24 +9,23 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // Audit implements [broker.Auditor].
-func (d *driver) Audit(ctx context.Context, topic, _ string) ([]finding.Finding, error) {
-	switch stream, err := d.findStream(ctx, topic); {
+func (d *driver) Audit(ctx context.Context, topic, _ string) ([]broker.Loss, error) {
+	stream, err := d.findStream(ctx, topic)
+	switch {
 	case errors.Is(err, jetstream.ErrStreamNotFound):
 		return nil, nil
 	case errors.Is(err, nats.ErrPermissionViolation):
-		return broker.Findings(topic, []broker.Loss{{
+		return []broker.Loss{{
 			Cause:  fmt.Sprintf("the limits of the stream of topic %q cannot be checked", topic),
 			Remedy: "allow the user to publish to $JS.API.STREAM.INFO.<stream> and $JS.API.STREAM.NAMES", Unknown: true,
-		}}), nil
+		}}, nil
 	case err != nil:
 		return nil, err
-	default:
-		return broker.Findings(topic, losses(stream.CachedInfo().Config)), nil
 	}
+	return losses(stream.CachedInfo().Config), nil
 }
 
 // losses lists the settings under which a stream drops messages that a durable consumer has not read.

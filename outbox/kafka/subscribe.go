@@ -12,7 +12,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
@@ -66,10 +65,7 @@ func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_
 	return func(out chan<- *message.Message) {
 		defer stop()
 		defer disconnect()
-		context.AfterFunc(ctx, func() {
-			backoff.Sleep(lifetime, leaveTimeout)
-			disconnect()
-		})
+		broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)
 		receive(out)
 	}, nil
 }

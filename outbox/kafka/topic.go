@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,7 +12,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // topic inspects and creates one Kafka topic.
@@ -143,9 +143,9 @@ func (t topic) checkPermissions(group string) error {
 }
 
 // Audit implements [broker.Auditor].
-func (d *driver) Audit(ctx context.Context, name, durable string) (findings []finding.Finding, err error) {
+func (d *driver) Audit(ctx context.Context, name, durable string) ([]broker.Loss, error) {
 	losses := d.losses.Last(name, durable)
-	err = connect(ctx, d.servers, d.settings).withTopic(TopicName(name), func(t topic) error {
+	err := connect(ctx, d.servers, d.settings).withTopic(TopicName(name), func(t topic) error {
 		if err := t.find(); errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
 			return nil
 		} else if err != nil {
@@ -153,8 +153,10 @@ func (d *driver) Audit(ctx context.Context, name, durable string) (findings []fi
 		}
 		settings := t.settings()
 		if len(settings) == 0 {
-			findings = append(findings, broker.Unverified(name,
-				"the Kafka topic's settings cannot be read, so compaction is noticed only after it has deleted messages", "grant DescribeConfigs on the topic"))
+			losses = slices.Insert(losses, 0, broker.Loss{
+				Cause:  "the Kafka topic's settings cannot be read, so compaction is noticed only after it has deleted messages",
+				Remedy: "grant DescribeConfigs on the topic", Unknown: true,
+			})
 		}
 		losses = append(losses, lossesOf(settings)...)
 		if replicas, _ := t.client.Replicas(t.name, 0); len(t.client.Brokers()) >= 3 && (len(replicas) == 1 || settings["min.insync.replicas"] == "1") {
@@ -164,5 +166,5 @@ func (d *driver) Audit(ctx context.Context, name, durable string) (findings []fi
 		}
 		return nil
 	})
-	return append(findings, broker.Findings(name, losses)...), err
+	return losses, err
 }

@@ -14,7 +14,6 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 const (
@@ -127,7 +126,7 @@ func (s settings) losses() (all []broker.Loss) {
 }
 
 // Audit implements [broker.Auditor].
-func (d *driver) Audit(ctx context.Context, topic, durable string) ([]finding.Finding, error) {
+func (d *driver) Audit(ctx context.Context, topic, durable string) ([]broker.Loss, error) {
 	c, err := d.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -136,12 +135,11 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) ([]finding.Fi
 	defer context.AfterFunc(ctx, c.close)()
 	queue := durableQueue(topic, durable)
 	losses, err := c.queueLosses(queue)
-	if err == nil && !d.cfg.NoHistory {
-		var more []broker.Loss
-		more, err = c.historyLosses(topic, queue)
-		losses = append(losses, more...)
+	if err != nil || d.cfg.NoHistory {
+		return losses, err
 	}
-	return broker.Findings(topic, losses), err
+	more, err := c.historyLosses(topic, queue)
+	return append(losses, more...), err
 }
 
 func (c *connection) queueLosses(queue string) ([]broker.Loss, error) {

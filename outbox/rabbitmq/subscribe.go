@@ -5,12 +5,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
 )
 
@@ -51,7 +49,11 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	}
 	return func(out chan<- *message.Message) {
 		defer c.close()
-		deliverAll(ctx, deliveries, out)
+		for got := range deliveries {
+			if !deliver(ctx, got, out) {
+				return
+			}
+		}
 	}, nil
 }
 
@@ -200,22 +202,9 @@ func (r *queueReader) settle(ctx context.Context, got amqp091.Delivery, out chan
 	return deliver(ctx, got, out)
 }
 
-func deliverAll(ctx context.Context, deliveries <-chan amqp091.Delivery, out chan<- *message.Message) {
-	for got := range deliveries {
-		if !deliver(ctx, got, out) {
-			return
-		}
-	}
-}
-
 // deliver repeats a message until it is acknowledged. Returning it to the server would count as a redelivery.
 func deliver(ctx context.Context, got amqp091.Delivery, out chan<- *message.Message) bool {
-	for !broker.Deliver(ctx, out, decode(got)) {
-		if !backoff.Sleep(ctx, 100*time.Millisecond) {
-			return false
-		}
-	}
-	return got.Ack(false) == nil
+	return broker.DeliverUntilAcked(ctx, out, func() *message.Message { return decode(got) }) && got.Ack(false) == nil
 }
 
 func decode(got amqp091.Delivery) *message.Message {

@@ -66,7 +66,7 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 		cfg.Configure(options)
 	}
 	cfg.MaxLen, cfg.MaxMessageBytes = cmp.Or(cfg.MaxLen, 1_000_000), cmp.Or(cfg.MaxMessageBytes, 16<<20)
-	return broker.New("redisstream", Classify, func() (broker.Driver, error) {
+	return broker.Dial("redisstream", Classify, func(context.Context) (broker.Driver, error) {
 		lifetime, disconnect := context.WithCancel(context.Background())
 		return &driver{cfg: cfg, options: *options, client: connect(lifetime, *options), disconnect: disconnect, calls: broker.NewCalls(1024)}, nil
 	}), nil

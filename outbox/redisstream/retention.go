@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -13,7 +14,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 const (
@@ -123,7 +123,7 @@ func (d *driver) warnAboutSettings(ctx context.Context, stream string) error {
 		return nil
 	}
 	losses, err := deletionRisks(ctx, d.client, stream)
-	d.checks.Warn(stream, losses...)
+	d.checks.Warn(stream, losses)
 	return err
 }
 
@@ -150,7 +150,7 @@ func deletionRisks(ctx context.Context, client *redis.Client, stream string) (lo
 }
 
 // Audit implements [broker.Auditor].
-func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []finding.Finding, _ error) {
+func (d *driver) Audit(ctx context.Context, topic, durable string) ([]broker.Loss, error) {
 	client := connect(ctx, d.options)
 	defer client.Close()
 	losses, err := deletionRisks(ctx, client, topic)
@@ -159,7 +159,9 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []f
 	}
 	persistence := client.InfoMap(ctx, "persistence")
 	if err := persistence.Err(); isUnavailable(err) {
-		findings = append(findings, broker.Unverified(topic, "the Redis server's eviction policy and persistence cannot be read", "allow the user INFO"))
+		losses = slices.Insert(losses, 0, broker.Loss{
+			Cause: "the Redis server's eviction policy and persistence cannot be read", Remedy: "allow the user INFO", Unknown: true,
+		})
 	} else if err != nil {
 		return nil, err
 	}
@@ -171,7 +173,7 @@ func (d *driver) Audit(ctx context.Context, topic, durable string) (findings []f
 	} else if mode := settings["appendfsync"]; mode != "" && mode != "always" {
 		losses = append(losses, broker.Loss{Cause: "Redis has appendfsync " + mode + ", so a power failure loses confirmed messages", Remedy: remedy})
 	}
-	return append(findings, broker.Findings(topic, append(losses, d.losses.Last(topic, durable)...))...), nil
+	return append(losses, d.losses.Last(topic, durable)...), nil
 }
 
 // isReply reports whether err is an error reply from the server.

@@ -62,10 +62,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	return func(out chan<- *message.Message) {
 		defer disconnect()
 		defer s.client.Close()
-		defer context.AfterFunc(ctx, func() {
-			backoff.Sleep(lifetime, leaveTimeout)
-			disconnect()
-		})()
+		defer broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)()
 		for retry := (backoff.Exponential{Max: time.Second}); ctx.Err() == nil; {
 			switch err := step(ctx, out); {
 			case err == nil, errors.Is(err, redis.Nil):
@@ -230,13 +227,7 @@ func (s *subscription) setIdle(id string, idle time.Duration) error {
 
 // deliver repeats an entry until it is acknowledged, and reports false if ctx ends first.
 func deliver(ctx context.Context, out chan<- *message.Message, entry redis.XMessage) bool {
-	for ctx.Err() == nil {
-		if broker.Deliver(ctx, out, decode(entry)) {
-			return true
-		}
-		backoff.Sleep(ctx, 100*time.Millisecond)
-	}
-	return false
+	return broker.DeliverUntilAcked(ctx, out, func() *message.Message { return decode(entry) })
 }
 
 // decode converts an entry to a message. An entry in another format gets its entry ID as the message ID, and its fields

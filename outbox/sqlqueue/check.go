@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/broker"
-	"github.com/daybook-go/daybook/internal/ops/finding"
 )
 
 // checkTables renumbers tables that came from another cluster, and returns the settings that only AllowDataLoss
@@ -90,7 +89,7 @@ func unloggedLoss(name string) broker.Loss {
 }
 
 // Audit implements [broker.Auditor].
-func (d *driver) Audit(ctx context.Context, topic, _ string) ([]finding.Finding, error) {
+func (d *driver) Audit(ctx context.Context, topic, _ string) (losses []broker.Loss, _ error) {
 	name, err := d.lookUp(ctx, topic)
 	if err != nil {
 		return nil, err
@@ -101,12 +100,11 @@ func (d *driver) Audit(ctx context.Context, topic, _ string) ([]finding.Finding,
 	if err != nil {
 		return nil, err
 	}
-	var losses []broker.Loss
 	if unlogged {
 		losses = append(losses, unloggedLoss(name))
 	}
 	if !fsync {
 		losses = append(losses, broker.Loss{Cause: "the queue's server has fsync=off, so a power failure loses confirmed messages", Remedy: "set fsync=on"})
 	}
-	return broker.Findings(topic, losses), nil
+	return losses, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/broker"
 )
 
 var errUnlocked = fmt.Errorf("sqlqueue: the message's transaction has ended: call TxFromContext within %v", lockTime)
@@ -57,10 +57,7 @@ func (d *delivery) finish(acked bool) (done, asked bool) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(d.Context), lockTime)
 	defer cancel()
-	defer context.AfterFunc(d.Context, func() {
-		backoff.Sleep(ctx, leaveTimeout)
-		cancel()
-	})()
+	defer broker.CancelAfterGrace(d.Context, ctx, leaveTimeout, cancel)()
 	if !acked {
 		// A pool's transaction has released its connection by now. A savepoint has not, and its batch must not commit.
 		if err := d.tx.Rollback(ctx); err != nil && !errors.Is(err, pgx.ErrTxClosed) {

@@ -64,7 +64,7 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.Configure != nil {
 		cfg.Configure(settings)
 	}
-	return broker.New("sqlqueue", Classify, func() (broker.Driver, error) { return open(settings.Copy(), cfg) }), nil
+	return broker.Dial("sqlqueue", Classify, func(context.Context) (broker.Driver, error) { return open(settings.Copy(), cfg) }), nil
 }
 
 // schema allows payloads that are not JSON.
@@ -115,7 +115,7 @@ func (d *driver) insert(ctx context.Context, topic, name string, messages []*mes
 	// The check is repeated, because the database can move to another cluster while a publisher runs.
 	if err := d.checks.Run(name, 5*time.Second, func() error {
 		losses, err := d.checkTables(ctx, name)
-		d.checks.Warn(topic, losses...)
+		d.checks.Warn(topic, losses)
 		return err
 	}); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (d *driver) createTables(ctx context.Context, name string) error {
 	for _, q := range append(messages, offsets...) {
 		b.Queue(q.Query, q.Args...)
 	}
-	if err = d.pool.SendBatch(ctx, b).Close(); pgsql.Is(err, insufficientPrivilege) {
+	if err = d.pool.SendBatch(ctx, b).Close(); pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		var exists bool
 		if d.pool.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", messagesTable(name)).Scan(&exists) == nil && exists {
 			return nil
@@ -171,8 +171,6 @@ func (d *driver) createTables(ctx context.Context, name string) error {
 	}
 	return err
 }
-
-const insufficientPrivilege = "42501"
 
 func (d *driver) Close() error {
 	defer time.AfterFunc(leaveTimeout, d.disconnect).Stop() // pgx waits 15 s for each interrupted connection

@@ -73,7 +73,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	return func(out chan<- *message.Message) {
 		for ctx.Err() == nil {
 			switch delivered, err := poll(ctx, out); {
-			case errors.Is(err, errMoved), errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err), pgsql.Is(err, insufficientPrivilege, "28000", "28P01"):
+			case errors.Is(err, errMoved), errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err), pgsql.Is(err, pgsql.InsufficientPrivilege, "28000", "28P01"):
 				return // retrying fixes none of these; the next Subscribe does, or returns the error
 			case err != nil:
 				backoff.Sleep(ctx, 5*pollInterval)
@@ -114,7 +114,7 @@ func (s *subscription) join(ctx context.Context) error {
 	if err == nil {
 		_, err = pool.Exec(ctx, s.sql(`UPDATE {offsets} SET offset_acked = 0, last_processed_transaction_id = '0' WHERE false`))
 	}
-	if pgsql.Is(err, insufficientPrivilege) {
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		return fmt.Errorf("%s: %w", s.sql("grant SELECT on {messages}, and SELECT, INSERT and UPDATE on {offsets}"), err)
 	}
 	return err
@@ -142,10 +142,7 @@ func (s *subscription) pollInGroup(ctx context.Context, out chan<- *message.Mess
 	// finishing outlives ctx, so that a subscription that ends stores its acknowledgements.
 	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() {
-		backoff.Sleep(finishing, leaveTimeout)
-		cancel()
-	})()
+	defer broker.CancelAfterGrace(ctx, finishing, leaveTimeout, cancel)()
 	defer tx.Rollback(finishing)
 
 	var locked bool
@@ -215,7 +212,7 @@ func deliver(ctx context.Context, out chan<- *message.Message, at position, rows
 			if transactional = transactional || asked; done {
 				break
 			}
-			if !backoff.Sleep(ctx, 100*time.Millisecond) || transactional {
+			if !backoff.Sleep(ctx, broker.RedeliveryDelay) || transactional {
 				return at
 			}
 		}
