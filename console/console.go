@@ -73,12 +73,8 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 			return nil, fmt.Errorf("console: Config.TrustedOrigins: %w: write scheme://host[:port]", err)
 		}
 	}
-	site, err := loadSite()
-	if err != nil {
-		return nil, fmt.Errorf("console: %w", err)
-	}
 	c := &Console{
-		app: view, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: site,
+		app: view, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: loadSite(),
 		db: newDatabase(view), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
 	}
 	c.lifetime, c.stop = context.WithCancel(context.Background())
@@ -106,7 +102,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if errors.Is(err, errResponded) {
 		return
 	}
-	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, app: c.app, schema: c.app.Schema}
+	r := &request{console: c, http: req, name: name, query: req.URL.Query(), user: user, schema: c.app.Schema}
 	var p page
 	if err == nil {
 		p, err = c.dispatch(w, r)

@@ -160,7 +160,7 @@ func deadLetterPage(ctx context.Context, r *request) (page, error) {
 		v.History = append(v.History, entry)
 	}
 	p := page{Template: "deadletter", Title: d.Type + " for " + d.Sequence, Badge: string(d.State), Data: v}
-	if blocksKey(d) && d.Plan == uuid.Nil {
+	if blocksKey(d) && !v.Redriving {
 		p.Actions = []button{{Label: "Redrive", URL: link("deadletter-redrive", "id", d.ID), Style: "primary"}}
 	}
 	if blocksKey(d) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -18,7 +19,8 @@ const maxJSONBytes = 256 << 10
 var templateFuncs = template.FuncMap{
 	"link": link, "number": number, "plural": plural, "duration": duration, "shorten": safetext.Shorten,
 	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
-	"prose": proseHTML, "command": safetext.Command,
+	"prose": proseHTML, "command": safetext.Command, "capped": capped,
+	"entryKind": overview.EntryKind, "entryText": overview.EntryText, "sagaTone": sagaTone,
 }
 
 // number formats an integer of any type, or a rounded float64, with thousands separators.

@@ -68,8 +68,8 @@ func (overviewData) NeedsRemedy(p overview.Problem) bool {
 
 func (overviewData) IsProjection(kind string) bool { return kind == "projection" || kind == "inline" }
 
-// Capped formats a number of saga instances, whose counting stops at a limit.
-func (overviewData) Capped(n int, more bool) string {
+// capped formats a number of saga instances, with a plus sign if more is set or counting stopped at its limit.
+func capped(n int, more bool) string {
 	if more || n >= admin.CountsCap {
 		return number(n) + "+"
 	}
@@ -103,8 +103,8 @@ func (d overviewData) Stats() []stat {
 		d.consumerStat(),
 		{"Outbox age", duration(d.Outbox.Age), formatBacklog(d.Outbox, "message") + " pending", d.tone(overview.OutboxStale), "#consumers"},
 		{"Dead letters", number(d.DeadLetters.Count), letters, d.tone(overview.DeadLetters), link("deadletters")},
-		{"Stuck sagas", d.Capped(stuck, moreStuck), "of " + d.Capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
-		{"Overdue timers", d.Capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
+		{"Stuck sagas", capped(stuck, moreStuck), "of " + capped(open, false) + " unfinished", d.tone(overview.SagaStuck), link("sagas", "state", "stuck")},
+		{"Overdue timers", capped(int(d.OverdueTimers.Count), false), oldest(d.OverdueTimers), d.tone(overview.TimersOverdue), link("schedules")},
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -25,7 +24,6 @@ type request struct {
 	query   url.Values
 	user    User
 
-	app    appview.App
 	schema string
 	pool   *pgxpool.Pool // use only one connection at a time
 

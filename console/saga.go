@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
-	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -104,15 +103,6 @@ var sagaProblems = map[string]string{
 
 // Meaning translates the reason code of a problem.
 func (sagaView) Meaning(reason string) string { return sagaProblems[reason] }
-
-// KindOf returns the label of a timeline entry.
-func (sagaView) KindOf(e admin.Entry) string { return overview.EntryKind(e) }
-
-// Detail returns the text of a timeline entry, without the codes that repeat its kind.
-func (sagaView) Detail(e admin.Entry) string { return overview.EntryText(e) }
-
-// ToneOf returns the color of a timeline entry.
-func (sagaView) ToneOf(kind string) string { return sagaTone(kind) }
 
 func sagaTone(word string) string {
 	switch word {

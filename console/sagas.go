@@ -20,14 +20,6 @@ type sagaList struct {
 	Pager       pager
 }
 
-// Count formats n, with a plus sign if counting stopped at its limit.
-func (sagaList) Count(n int) string {
-	if n == admin.CountsCap {
-		return number(n) + "+"
-	}
-	return number(n)
-}
-
 type sagaRow struct{ admin.Summary }
 
 func (s sagaRow) Status() string { return sagaStatus(s.State, s.Reason, s.Stuck) }

@@ -22,60 +22,42 @@ type site struct {
 	version   string // a hash of the assets
 }
 
-var loadSite = sync.OnceValues(func() (*site, error) {
+// loadSite panics if a template is invalid. The templates are embedded, so any test of this package would find that.
+var loadSite = sync.OnceValue(func() *site {
 	s := &site{templates: map[string]*template.Template{}, assets: map[string]asset{}}
-	if err := s.loadAssets(); err != nil {
-		return nil, err
-	}
-	return s, s.loadTemplates()
+	s.loadAssets()
+	s.loadTemplates()
+	return s
 })
 
 // loadTemplates combines each page's template with the shared ones, whose names start with an underscore.
-func (s *site) loadTemplates() error {
-	shared, err := template.New("_layout.html").Funcs(templateFuncs).ParseFS(embedded, "templates/_*.html")
-	if err != nil {
-		return err
-	}
-	return eachFile("templates/[^_]*.html", func(name string, text []byte) error {
-		t, err := shared.Clone()
-		if err != nil {
-			return err
-		}
+func (s *site) loadTemplates() {
+	shared := template.Must(template.New("_layout.html").Funcs(templateFuncs).ParseFS(embedded, "templates/_*.html"))
+	eachFile("templates/[^_]*.html", func(name string, text []byte) {
+		t := template.Must(shared.Clone())
+		template.Must(t.New("content").Parse(string(text)))
 		s.templates[strings.TrimSuffix(name, ".html")] = t
-		_, err = t.New("content").Parse(string(text))
-		return err
 	})
 }
 
 // loadAssets joins the files of each type, in the order of their names, into console.css, console.js and console.svg.
-func (s *site) loadAssets() error {
+func (s *site) loadAssets() {
 	types := map[string]string{".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml"}
 	hash := sha256.New()
-	err := eachFile("assets/*", func(name string, text []byte) error {
+	eachFile("assets/*", func(name string, text []byte) {
 		ext := path.Ext(name)
 		s.assets["console"+ext] = asset{types[ext], append(s.assets["console"+ext].content, text...)}
-		_, err := hash.Write(text)
-		return err
+		hash.Write(text)
 	})
 	s.version = fmt.Sprintf("%.6x", hash.Sum(nil))
-	return err
 }
 
-func eachFile(pattern string, visit func(name string, text []byte) error) error {
-	names, err := fs.Glob(embedded, pattern)
-	if err != nil {
-		return err
-	}
+func eachFile(pattern string, visit func(name string, text []byte)) {
+	names, _ := fs.Glob(embedded, pattern) // fails only for a malformed pattern
 	for _, name := range names {
-		text, err := embedded.ReadFile(name)
-		if err == nil {
-			err = visit(path.Base(name), text)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
+		text, _ := embedded.ReadFile(name) // an embedded file is always readable
+		visit(path.Base(name), text)
 	}
-	return nil
 }
 
 type asset struct {

@@ -115,7 +115,7 @@ func (v *streamView) readEvents(ctx context.Context, r *request) error {
 
 func (v *streamView) readState(ctx context.Context, r *request) error {
 	category, _, _ := strings.Cut(v.ID, "-")
-	typ, registered := r.app.Aggregate(category)
+	typ, registered := r.console.app.Aggregate(category)
 	if v.Registered = registered; !registered || !r.user.Payloads || v.Selected.Version > autoReplay && r.param("replay") == "" {
 		return nil
 	}

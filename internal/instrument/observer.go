@@ -18,59 +18,31 @@ func orNop(o eventstore.Observer) eventstore.Observer {
 	return o
 }
 
+type observer = eventstore.Observer
+
+// tee reports to two observers.
 type tee struct {
 	hooks        *Hooks
-	own, metrics eventstore.Observer
+	own, metrics observer
 }
 
 func (t *tee) TelemetryHooks() *Hooks { return t.hooks }
 
-func (t *tee) ObserveAppend(o eventstore.AppendObservation) {
-	t.own.ObserveAppend(o)
-	t.metrics.ObserveAppend(o)
+// both passes an observation to the same method of both observers.
+func both[O any](t *tee, observe func(observer, O), o O) {
+	observe(t.own, o)
+	observe(t.metrics, o)
 }
 
-func (t *tee) ObserveBatch(o eventstore.BatchObservation) {
-	t.own.ObserveBatch(o)
-	t.metrics.ObserveBatch(o)
-}
-
-func (t *tee) ObserveFailure(o eventstore.FailureObservation) {
-	t.own.ObserveFailure(o)
-	t.metrics.ObserveFailure(o)
-}
-
-func (t *tee) ObserveParked(o eventstore.ParkedObservation) {
-	t.own.ObserveParked(o)
-	t.metrics.ObserveParked(o)
-}
-
-func (t *tee) ObserveWait(o eventstore.WaitObservation) {
-	t.own.ObserveWait(o)
-	t.metrics.ObserveWait(o)
-}
-
-func (t *tee) ObservePublish(o eventstore.PublishObservation) {
-	t.own.ObservePublish(o)
-	t.metrics.ObservePublish(o)
-}
-
-func (t *tee) ObserveLoad(o eventstore.LoadObservation) {
-	t.own.ObserveLoad(o)
-	t.metrics.ObserveLoad(o)
-}
-
-func (t *tee) ObserveCommand(o eventstore.CommandObservation) {
-	t.own.ObserveCommand(o)
-	t.metrics.ObserveCommand(o)
-}
-
-func (t *tee) ObserveSnapshot(o eventstore.SnapshotObservation) {
-	t.own.ObserveSnapshot(o)
-	t.metrics.ObserveSnapshot(o)
-}
-
+func (t *tee) ObserveAppend(o eventstore.AppendObservation)     { both(t, observer.ObserveAppend, o) }
+func (t *tee) ObserveBatch(o eventstore.BatchObservation)       { both(t, observer.ObserveBatch, o) }
+func (t *tee) ObserveFailure(o eventstore.FailureObservation)   { both(t, observer.ObserveFailure, o) }
+func (t *tee) ObserveParked(o eventstore.ParkedObservation)     { both(t, observer.ObserveParked, o) }
+func (t *tee) ObserveWait(o eventstore.WaitObservation)         { both(t, observer.ObserveWait, o) }
+func (t *tee) ObservePublish(o eventstore.PublishObservation)   { both(t, observer.ObservePublish, o) }
+func (t *tee) ObserveLoad(o eventstore.LoadObservation)         { both(t, observer.ObserveLoad, o) }
+func (t *tee) ObserveCommand(o eventstore.CommandObservation)   { both(t, observer.ObserveCommand, o) }
+func (t *tee) ObserveSnapshot(o eventstore.SnapshotObservation) { both(t, observer.ObserveSnapshot, o) }
 func (t *tee) ObserveAdmission(o eventstore.AdmissionObservation) {
-	t.own.ObserveAdmission(o)
-	t.metrics.ObserveAdmission(o)
+	both(t, observer.ObserveAdmission, o)
 }

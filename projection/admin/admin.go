@@ -132,11 +132,10 @@ func (p *Projections) builds(ctx context.Context, names ...string) ([]versions.B
 	if err := pgsql.CheckSchema(p.schema); err != nil {
 		return nil, err
 	}
-	const readOnly = "25006"
 	switch err := versions.Adopt(ctx, p.pool, p.schema, names...); {
 	case pgsql.IsMissing(err):
 		return nil, fmt.Errorf("schema %q has no store, or an outdated one: run `daybook migrate`: %w", p.schema, err)
-	case err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege, readOnly):
+	case err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction):
 		return nil, err
 	}
 	return versions.List(ctx, p.pool, p.schema, names...)

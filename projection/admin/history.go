@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -53,11 +54,8 @@ SELECT a.at, a.consumer, a.action, a.version, a.actor, a.reason, (SELECT c.id FR
 	all, err := bulk.Collect(rows, func(a *Action) []any {
 		return []any{&a.At, &a.Name, &a.Action, &a.Version, &a.Actor, &a.Reason, &a.check}
 	})
-	for i := range all {
-		if all[i].check != uuid.Nil {
-			err = p.readVerification(ctx, &all[i])
-			break
-		}
+	if i := slices.IndexFunc(all, func(a Action) bool { return a.check != uuid.Nil }); i >= 0 {
+		err = p.readVerification(ctx, &all[i])
 	}
 	if err != nil && !pgsql.IsMissing(err) {
 		return nil, fmt.Errorf("projection: history of %q: %w", name, err)

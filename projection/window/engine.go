@@ -2,6 +2,7 @@ package window
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -243,10 +244,7 @@ func (g *engine[S]) insert(e *entry[S]) {
 }
 
 func (g *engine[S]) sorted() []*entry[S] {
-	all := make([]*entry[S], 0, len(g.rows))
-	for _, e := range g.rows {
-		all = append(all, e)
-	}
+	all := slices.AppendSeq(make([]*entry[S], 0, len(g.rows)), maps.Values(g.rows))
 	slices.SortFunc(all, func(a, b *entry[S]) int { return a.id().compare(b.id()) })
 	return all
 }

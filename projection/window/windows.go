@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -94,19 +95,7 @@ func (w Windows) validate() error {
 	case w.offset.Abs() > maxSize || w.offset%time.Microsecond != 0:
 		return fmt.Errorf("offset %v: use whole microseconds, up to 100 years", w.offset)
 	}
-	return w.validateSliding()
-}
-
-// startsOnThursday reports whether weekly windows have the epoch's weekday by default.
-func (w Windows) startsOnThursday() bool {
-	return w.kind == kindSliding && w.step%oneWeek == 0 && !w.shifted
-}
-
-func (w Windows) validateSliding() error {
-	if err := validateDuration("size", w.size); err != nil {
-		return err
-	}
-	if err := validateDuration("step", w.step); err != nil {
+	if err := cmp.Or(validateDuration("size", w.size), validateDuration("step", w.step)); err != nil {
 		return err
 	}
 	if w.step > w.size {
@@ -116,6 +105,11 @@ func (w Windows) validateSliding() error {
 		return fmt.Errorf("size %v and step %v put an event in %d windows, above the limit of %d: use a longer step", w.size, w.step, n, maxPerEvent)
 	}
 	return nil
+}
+
+// startsOnThursday reports whether weekly windows have the epoch's weekday by default.
+func (w Windows) startsOnThursday() bool {
+	return w.kind == kindSliding && w.step%oneWeek == 0 && !w.shifted
 }
 
 func validateDuration(name string, d time.Duration) error {

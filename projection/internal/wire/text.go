@@ -109,7 +109,4 @@ func (w *Codec) convert(from, to reflect.Value) error {
 }
 
 // isNullWrapper reports whether t has the layout of sql.Null: a value, then Valid.
-func isNullWrapper(t reflect.Type) bool {
-	return t.Kind() == reflect.Struct && t.NumField() == 2 && t.Field(0).IsExported() &&
-		t.Field(1).Name == "Valid" && t.Field(1).Type.Kind() == reflect.Bool
-}
+func isNullWrapper(t reflect.Type) bool { return hasValidField(t) && t.NumField() == 2 }
