@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -135,4 +136,10 @@ func (d overviewData) tone(kinds ...overview.Kind) string {
 		}
 	}
 	return ""
+}
+
+func findingsPage(ctx context.Context, r *request) (page, error) {
+	found, err := findingstore.ListWithErasures(ctx, r.pool, r.schema)
+	return page{Template: "findings", Title: "Findings", Data: found,
+		Subtitle: "Risks of wrong or lost data. Each App looks for them when it starts, and every hour."}, err
 }

@@ -1,5 +1,19 @@
 package console
 
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
 // route is a page or an action.
 type route struct {
 	section string // the route that is marked in the sidebar
@@ -57,4 +71,82 @@ var sections = []section{
 	{"schedules", "Schedules", "schedules"},
 	{"findings", "Findings", "alert"},
 	{"activity", "Activity", "activity"},
+}
+
+const maxQueryBytes = 16 << 10
+
+// request is the input of a page or an action.
+type request struct {
+	console *Console
+	http    *http.Request
+	name    string // of the route
+	query   url.Values
+	user    User
+
+	schema string
+	pool   *pgxpool.Pool // use only one connection at a time
+
+	personalStore *bool // whether the store has personal data; nil until hidesErrors has checked
+}
+
+// checkQuery rejects parameters that PostgreSQL cannot accept, and those that [url.URL.Query] would silently drop.
+func checkQuery(raw string) error {
+	if len(raw) > maxQueryBytes {
+		return badRequest("The address has more than %s bytes of parameters. Use a shorter search text.", number(maxQueryBytes))
+	}
+	query, err := url.ParseQuery(raw)
+	if err != nil {
+		return badRequest("The address is malformed: %v. Use the search box, which escapes special characters.", err)
+	}
+	for name := range query {
+		if value := query.Get(name); !safetext.Valid(value) {
+			return badRequest("Parameter %q is %q. Use UTF-8 text without NUL bytes.", name, value)
+		}
+	}
+	return nil
+}
+
+func (r *request) param(name string) string { return r.query.Get(name) }
+
+// intParam returns a non-negative parameter, or 0 if it is absent.
+func (r *request) intParam(name string) (int, error) {
+	n, err := strconv.Atoi(cmp.Or(strings.TrimSpace(r.param(name)), "0"))
+	if err != nil || n < 0 {
+		return 0, badRequest("Parameter %q is %q. Use a whole number, 0 or greater.", name, r.param(name))
+	}
+	return n, nil
+}
+
+// addressWith returns the request's address with some parameters replaced. An empty value removes its parameter.
+func (r *request) addressWith(pairs ...any) string {
+	return address(r.name, maps.Clone(r.query), pairs)
+}
+
+// link returns the relative address of a route. It takes parameters as names and values, and omits empty values.
+func link(route string, pairs ...any) string { return address(route, url.Values{}, pairs) }
+
+func address(route string, query url.Values, pairs []any) string {
+	for i := 0; i < len(pairs); i += 2 {
+		if name, value := fmt.Sprint(pairs[i]), fmt.Sprint(pairs[i+1]); value == "" {
+			query.Del(name)
+		} else {
+			query.Set(name, value)
+		}
+	}
+	return strings.TrimSuffix(cmp.Or(route, "./")+"?"+query.Encode(), "?")
+}
+
+// pager holds the links below a list. Each is empty where it does not apply.
+type pager struct{ First, Next string }
+
+// pager returns the links of a list whose cursor is in param. next is empty on the last page.
+func (r *request) pager(param, next string) pager {
+	var p pager
+	if r.param(param) != "" {
+		p.First = r.addressWith(param, "")
+	}
+	if next != "" {
+		p.Next = r.addressWith(param, next)
+	}
+	return p
 }

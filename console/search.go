@@ -5,11 +5,38 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
+
+func searchPage(ctx context.Context, r *request) (page, error) {
+	text := strings.TrimSpace(r.param("q"))
+	if text == "" {
+		return page{Redirect: link("streams")}, nil
+	}
+	matches, err := r.reader().Search(ctx, r.param("q"))
+	if err != nil {
+		return page{}, err
+	}
+	names, err := searchNames(ctx, r, text)
+	if err != nil {
+		return page{}, err
+	}
+	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
+	r.hideMatchErrors(ctx, matches)
+	r.hideTraceErrors(ctx, t)
+	if len(matches.Sagas) == 0 {
+		matches.Sagas = t.Sagas
+	}
+	return page{Template: "search", Title: "Results for “" + text + "”", Data: struct {
+		browse.Matches
+		Names []nameMatch
+		Tree  traceView
+	}{matches, names, traceView{Trace: t}}}, err
+}
 
 type nameMatch struct{ Kind, Name, URL string }
 

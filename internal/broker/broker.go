@@ -5,7 +5,6 @@ package broker
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -111,45 +110,4 @@ func Size(msg *message.Message) int {
 		size += len(name) + len(value)
 	}
 	return size
-}
-
-// callGroup tracks running operations so that Close can cancel them and wait.
-type callGroup struct {
-	mu      sync.Mutex
-	closed  bool
-	cancels map[context.Context]context.CancelCauseFunc
-	running sync.WaitGroup
-}
-
-// start registers an operation until done is called. After close, the returned context is already cancelled.
-func (c *callGroup) start(ctx context.Context) (_ context.Context, done func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		cancel(errClosed)
-		return ctx, func() {}
-	}
-	if c.cancels == nil {
-		c.cancels = map[context.Context]context.CancelCauseFunc{}
-	}
-	c.cancels[ctx] = cancel
-	c.running.Add(1)
-	return ctx, func() {
-		cancel(nil)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.cancels, ctx)
-		c.running.Done()
-	}
-}
-
-func (c *callGroup) close() {
-	c.mu.Lock()
-	c.closed = true
-	for _, cancel := range c.cancels {
-		cancel(errClosed)
-	}
-	c.mu.Unlock()
-	c.running.Wait()
 }

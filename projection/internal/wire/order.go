@@ -2,7 +2,16 @@ package wire
 
 import (
 	"fmt"
+	"math"
+	"math/big"
 	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/google/uuid"
 )
 
 // Order is an SQL expression that sorts a column's values as Go would. The zero value sorts by the column itself.
@@ -129,4 +138,199 @@ func hasOrderMethod(t reflect.Type) bool {
 	_, less := p.MethodByName("Less")
 	_, before := p.MethodByName("Before")
 	return compare || cmp || less || before
+}
+
+// A type with its own text form does not declare how that text sorts, so its methods are tried on sample values.
+
+// textOrder returns the order of a text column, or false if no expression sorts the texts like their values.
+func (w *Codec) textOrder(t reflect.Type) (Order, bool) {
+	zero := reflect.Zero(t)
+	switch {
+	case t.Kind() == reflect.String:
+		return Order{}, true
+	case zero.CanInt() || zero.CanUint() || zero.CanFloat():
+		return w.numberOrder(t)
+	case t.Kind() == reflect.Bool:
+		return byteOrder(w.storable(zero, reflect.ValueOf(true).Convert(t)))
+	case t.Kind() == reflect.Array && t.Len() > 0 && t.Elem().Kind() == reflect.Uint8:
+		return byteOrder(w.storable(byteSamples(t)...))
+	case !holdsNumbers(t, map[reflect.Type]bool{}) && !hasOrderMethod(t):
+		return Order{}, true
+	}
+	return w.parsedOrder(t)
+}
+
+// numberOrder sorts by the number in the text, such as that of "9.50" or "INV-17", or else by the text.
+func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
+	var negative, others []reflect.Value
+	for _, n := range []int64{
+		-math.MaxInt64, -1_000_005, -1000, -100, -11, -9, -1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 20, 32, 50, 64, 99, 100, 101, 255,
+		900, 1000, 1005, 10_000, 99_999, 100_000, 123_456_789, 1e12 + 1, math.MaxInt64,
+	} {
+		switch v := reflect.ValueOf(n).Convert(t); {
+		case v.Convert(reflect.TypeFor[int64]()).Int() != n || n < 0 && v.CanUint():
+		case n < 0:
+			negative = append(negative, v)
+		default:
+			others = append(others, v)
+		}
+	}
+	below, texts := w.storable(negative...), w.storable(others...)
+	if len(texts) < 2 {
+		return Order{}, false
+	}
+	notDigit := func(r rune) bool { return r < '0' || r > '9' }
+	last := texts[len(texts)-1]
+	prefix := len([]rune(last)) - len([]rune(strings.TrimLeftFunc(last, notDigit)))
+	suffix := len([]rune(last)) - len([]rune(strings.TrimRightFunc(last, notDigit)))
+	digits := func(column string) string {
+		if prefix+suffix == 0 {
+			return column
+		}
+		return fmt.Sprintf("substr(%[1]s, %[2]d, greatest(length(%[1]s) - %[3]d, 0))", column, prefix+1, prefix+suffix)
+	}
+	o := Order{Safe: true, Ties: true, expression: func(column string) string { return numberOrNaN(digits(column)) }}
+	var previous *big.Rat
+	var minusOne []string
+	if reflect.Zero(t).CanInt() {
+		minusOne = w.storable(reflect.ValueOf(-1).Convert(t))
+	}
+	for i, text := range slices.Concat(below, texts) {
+		runes := []rune(text)
+		n := parseNumber(string(runes[min(prefix, len(runes)):max(len(runes)-suffix, min(prefix, len(runes)))]))
+		if n == nil && o.Safe && slices.Contains(minusOne, text) { // such as "unlimited"
+			const belowZero = "-1e-99"
+			others, literal := o.expression, strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text)
+			n, o.expression = parseNumber(belowZero), func(column string) string {
+				return fmt.Sprintf("CASE WHEN %s = E'%s' THEN %s ELSE %s END", column, literal, belowZero, others(column))
+			}
+		}
+		switch {
+		case n == nil && i < len(below): // many types are never negative; otherwise the query fails
+			o = Order{expression: func(column string) string { return digits(column) + "::numeric" }}
+		case n == nil || previous != nil && previous.Cmp(n) >= 0:
+			return byteOrder(slices.Concat(below, texts))
+		default:
+			previous = n
+		}
+	}
+	return o, true
+}
+
+// numberOrNaN returns an expression that converts text to a number and never fails, because samples cannot cover every
+// text of a type. Other texts, such as "n/a", become NaN and sort last.
+func numberOrNaN(text string) string {
+	return fmt.Sprintf("CASE WHEN length(%[1]s) > 400 OR %[1]s !~ '%[2]s' THEN 'NaN' ELSE %[1]s::numeric END", text,
+		"^[-+]?(([0-9]+[.]?[0-9]*|[.][0-9]+)([eE][-+]?[0-9]{1,3})?|[iI]nf(inity)?)$")
+}
+
+// byteOrder returns the order by text. texts are those of ascending values; the result is false unless they ascend too.
+func byteOrder(texts []string) (Order, bool) {
+	ok := len(texts) > 1 && slices.IsSorted(texts)
+	if all := strings.Join(texts, ""); strings.ContainsFunc(all, unicode.IsLower) && strings.ContainsFunc(all, unicode.IsUpper) {
+		return Order{Safe: true, Collates: true, expression: func(column string) string { return column + ` COLLATE "C"` }}, ok
+	}
+	return Order{}, ok
+}
+
+// byteSamples returns ascending byte arrays.
+func byteSamples(t reflect.Type) (samples []reflect.Value) {
+	for _, i := range slices.Compact([]int{t.Len() - 1, 0}) {
+		for _, b := range []uint64{1, 9, 10, 16, 40, 100, 120, 220, 255} {
+			v := reflect.New(t).Elem()
+			v.Index(i).SetUint(b)
+			samples = append(samples, v)
+		}
+	}
+	return samples
+}
+
+// parsedOrder recognizes numbers, times, dates and UUIDs by the texts that a type accepts.
+func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
+	rewrite := func(text string) (string, bool) {
+		if v, ok := w.valueOf(t, text); ok {
+			return w.textOf(v)
+		}
+		return "", false
+	}
+	unchanged := func(text string) bool { got, _ := rewrite(text); return got == text }
+	if unchanged("any text") {
+		return Order{}, false
+	}
+	if got, ok := rewrite("2020-01-02T03:04:05.5+01:00"); ok {
+		if _, err := time.Parse(time.RFC3339, got); err == nil {
+			return Order{expression: castTo("timestamptz"), Loose: true}, true
+		}
+	}
+	if slices.ContainsFunc([]string{"2020-01-02", "2020-01", "03:04:05", "2020-01-02T03:04:05", uuid.Max.String()}, unchanged) {
+		return Order{}, true
+	}
+	spellings := map[string]bool{} // of 9
+	for _, text := range []string{"9", "9.0", "9.00", "1.05", "0.50", "-3", "1000000", "1000000.25"} {
+		got, ok := rewrite(text)
+		if !ok {
+			continue
+		}
+		if n := parseNumber(got); n == nil || n.Cmp(parseNumber(text)) != 0 {
+			return Order{}, false
+		}
+		if text[0] == '9' {
+			spellings[got] = true
+		}
+	}
+	return Order{expression: castTo("numeric"), Loose: len(spellings) > 1}, len(spellings) > 0
+}
+
+var numberForm = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?$`)
+
+// parseNumber returns nil unless numeric accepts the text.
+func parseNumber(text string) *big.Rat {
+	if !numberForm.MatchString(text) {
+		return nil
+	}
+	n, _ := new(big.Rat).SetString(text)
+	return n
+}
+
+// storable returns the texts of those values that can be read back unchanged.
+func (w *Codec) storable(values ...reflect.Value) (texts []string) {
+	for _, v := range values {
+		if text, ok := w.textOf(v); ok {
+			if back, ok := w.valueOf(v.Type(), text); ok && back.Equal(v) {
+				texts = append(texts, text)
+			}
+		}
+	}
+	return texts
+}
+
+func (w *Codec) textOf(v reflect.Value) (text string, ok bool) {
+	addressable, column := reflect.New(v.Type()).Elem(), w.NewColumn(1)
+	if addressable.Set(v); !succeeds(func() bool { return column.Add(addressable) == nil }) {
+		return "", false
+	}
+	return column.LiteralAt(0)
+}
+
+func (w *Codec) valueOf(t reflect.Type, text string) (reflect.Value, bool) {
+	v, cell := reflect.New(t).Elem(), w.NewCell()
+	*cell.Target().(**string) = &text
+	return v, succeeds(func() bool { return cell.Store(v) == nil })
+}
+
+// holdsNumbers reports whether t can contain more than strings and bools.
+func holdsNumbers(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	seen[t] = true
+	switch t.Kind() {
+	case reflect.String, reflect.Bool:
+		return false
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return holdsNumbers(t.Elem(), seen)
+	case reflect.Struct:
+		return slices.ContainsFunc(slices.Collect(t.Fields()), func(f reflect.StructField) bool { return holdsNumbers(f.Type, seen) })
+	}
+	return true
 }
