@@ -23,10 +23,10 @@ func TestSleepReportsCancellation(t *testing.T) {
 	wake := make(chan struct{})
 	close(wake)
 	if !Sleep(ctx, 0) || !SleepOrWake(ctx, time.Hour, wake) {
-		t.Error("false for a live context")
+		t.Error("sleep with a live context: got false, want true")
 	}
 	cancel()
 	if Sleep(ctx, time.Hour) || Sleep(ctx, 0) {
-		t.Error("true for a cancelled context")
+		t.Error("sleep with a cancelled context: got true, want false")
 	}
 }

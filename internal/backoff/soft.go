@@ -16,7 +16,8 @@ func WithSoftTimeout(ctx context.Context, timeout time.Duration) (context.Contex
 	return context.WithTimeoutCause(ctx, timeout, softExpiry{ctx.Done()})
 }
 
-// Outlast returns a context that ends with ctx. If a soft timeout ends ctx, it lasts as long as that timeout's parent.
+// Outlast returns a context that ends with ctx, except that it ignores a soft timeout. After a soft timeout, it ends
+// with the parent that was passed to [WithSoftTimeout].
 func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, limited := ctx.Deadline(); !limited {
 		return ctx, func() {}

@@ -21,10 +21,10 @@ var (
 )
 
 const (
-	changed    = "does not read back as it was: export it, give it a unique name without \"-\", and check the marshal methods around it"
-	zoneLost   = "the time zone is not stored: call UTC, and keep the zone's name in another field"
-	emptyLost  = "nil and empty are stored alike: remove omitempty, or use nil for empty"
-	sharedLost = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
+	valueChanged = "does not read back as it was: export it, give it a unique name without \"-\", and check the marshal methods around it"
+	zoneLost     = "the time zone is not stored: call UTC, and keep the zone's name in another field"
+	emptyLost    = "nil and empty are stored alike: remove omitempty, or use nil for empty"
+	sharedLost   = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
 )
 
 // loss is a difference between a value and its copy.
@@ -51,7 +51,7 @@ func (l *loss) err() error {
 	return l
 }
 
-func unless(same bool, reason string) *loss {
+func lossUnless(same bool, reason string) *loss {
 	if same {
 		return nil
 	}
@@ -66,7 +66,7 @@ func Lost(value, back reflect.Value, trusted Methods) error {
 
 // LostInJSON returns an error when encoding/json would silently drop or alter a part of value, encoded by address.
 func LostInJSON(value any) error {
-	defer func() { _ = recover() }() // of an unmarshal method, which nothing else calls
+	defer func() { _ = recover() }() // ignores a panic in an unmarshal method, which only this check calls
 	return (&comparer{trusted: WriteJSON}).viaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
@@ -107,13 +107,13 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 	case reflect.Slice, reflect.Map:
 		switch {
 		case a.Len() != b.Len():
-			return &loss{reason: changed}
+			return &loss{reason: valueChanged}
 		case a.Len() == 0:
-			return unless(!c.strict || a.IsNil() == b.IsNil(), emptyLost)
+			return lossUnless(!c.strict || a.IsNil() == b.IsNil(), emptyLost)
 		case t.Kind() == reflect.Map:
 			return c.entries(a, b)
 		case t.Elem() == reflect.TypeFor[byte]():
-			return unless(bytes.Equal(a.Bytes(), b.Bytes()), changed)
+			return lossUnless(bytes.Equal(a.Bytes(), b.Bytes()), valueChanged)
 		}
 		return c.elements(a, b)
 	case reflect.Pointer:
@@ -121,7 +121,7 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 			if !c.strict && !a.IsNil() { // a pointer to a null value reads back as nil
 				return c.diff(a.Elem(), reflect.New(t.Elem()).Elem())
 			}
-			return unless(a.IsNil() == b.IsNil(), changed)
+			return lossUnless(a.IsNil() == b.IsNil(), valueChanged)
 		}
 		if c.visited(a, b) {
 			return nil
@@ -130,7 +130,7 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 	case reflect.Interface:
 		switch {
 		case a.IsNil():
-			return unless(b.IsNil(), changed)
+			return lossUnless(b.IsNil(), valueChanged)
 		case c.trusted == WriteJSON:
 			return c.viaJSON(a.Elem())
 		case b.IsNil() || a.Elem().Type() != b.Elem().Type():
@@ -139,18 +139,18 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 		return c.diff(addressable(a.Elem()), addressable(b.Elem()))
 	case reflect.Float32, reflect.Float64:
 		x, y := a.Float(), b.Float()
-		return unless(x == y && (!c.strict || math.Signbit(x) == math.Signbit(y)) || math.IsNaN(x) && math.IsNaN(y), changed)
+		return lossUnless(x == y && (!c.strict || math.Signbit(x) == math.Signbit(y)) || math.IsNaN(x) && math.IsNaN(y), valueChanged)
 	case reflect.Func:
-		return unless(a.Pointer() == b.Pointer(), changed)
+		return lossUnless(a.Pointer() == b.Pointer(), valueChanged)
 	case reflect.String:
 		if a.String() != b.String() && !utf8.ValidString(a.String()) {
 			return &loss{reason: "the text is not valid UTF-8: convert it, or use []byte"}
 		}
 	}
-	return unless(a.Equal(b), changed)
+	return lossUnless(a.Equal(b), valueChanged)
 }
 
-// trusts reports whether the methods of t decide what is stored of it.
+// trusts reports whether t has its own encoding methods, so that its values are not compared.
 func (c *comparer) trusts(t reflect.Type) bool {
 	var writers Methods
 	if c.trusted&UnmarshalJSON != 0 {
@@ -182,9 +182,9 @@ func (c *comparer) times(a, b time.Time) *loss {
 	_, x := a.Zone()
 	_, y := b.Zone()
 	if !a.Equal(b) && x%60 == 0 {
-		return &loss{reason: changed}
+		return &loss{reason: valueChanged}
 	}
-	return unless(a.Equal(b) && (!c.strict || x == y && a.Location().String() == b.Location().String()), zoneLost)
+	return lossUnless(a.Equal(b) && (!c.strict || x == y && a.Location().String() == b.Location().String()), zoneLost)
 }
 
 func (c *comparer) structs(a, b reflect.Value) *loss {
@@ -192,11 +192,11 @@ func (c *comparer) structs(a, b reflect.Value) *loss {
 	// These types have several representations of one value.
 	switch {
 	case t == bigIntType:
-		return unless(pointer[big.Int](a).Cmp(pointer[big.Int](b)) == 0, changed)
+		return lossUnless(pointer[big.Int](a).Cmp(pointer[big.Int](b)) == 0, valueChanged)
 	case t == bigRatType:
-		return unless(pointer[big.Rat](a).Cmp(pointer[big.Rat](b)) == 0, changed)
+		return lossUnless(pointer[big.Rat](a).Cmp(pointer[big.Rat](b)) == 0, valueChanged)
 	case t == locationType:
-		return unless(pointer[time.Location](a).String() == pointer[time.Location](b).String(), zoneLost)
+		return lossUnless(pointer[time.Location](a).String() == pointer[time.Location](b).String(), zoneLost)
 	case t.PkgPath() == shopspring:
 		type decimal interface {
 			Coefficient() *big.Int
@@ -204,7 +204,7 @@ func (c *comparer) structs(a, b reflect.Value) *loss {
 		}
 		if x, ok := a.Interface().(decimal); ok {
 			y := b.Interface().(decimal)
-			return unless(x.Exponent() == y.Exponent() && x.Coefficient().Cmp(y.Coefficient()) == 0,
+			return lossUnless(x.Exponent() == y.Exponent() && x.Coefficient().Cmp(y.Coefficient()) == 0,
 				"the decimal's scale is not stored: use the Msgpack codec, without omitempty")
 		}
 	}

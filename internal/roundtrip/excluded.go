@@ -15,8 +15,8 @@ type Exclusion struct {
 	Embedded bool
 }
 
-// Excluded returns the fields of t, at any depth, whose struct tag of the given key is "-". It trusts the types that
-// have one of the own methods.
+// Excluded returns the fields of t, at any depth, whose struct tag with the given key is "-". It skips types that have
+// one of the methods in own.
 func Excluded(t reflect.Type, tag string, own Methods) (found []Exclusion) {
 	seen := map[reflect.Type]bool{}
 	var walk func(t reflect.Type, path string)

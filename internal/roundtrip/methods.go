@@ -117,7 +117,7 @@ func byName(t reflect.Type, m Methods) (reflect.Method, bool) {
 
 const shopspring = "github.com/shopspring/decimal"
 
-// Immutable reports whether t is a library type whose values never change in place, whatever pointers they hold.
+// Immutable reports whether t is a library type whose values never change in place, even if they hold pointers.
 func Immutable(t reflect.Type) bool {
 	switch t.PkgPath() {
 	case "time":

@@ -10,14 +10,14 @@ import (
 
 // Verifier checks that encoded copies of values of one type are exact. It is safe for concurrent use.
 type Verifier struct {
-	opaque bool // only a decoded copy shows what the codec keeps
+	opaque bool // a value must be decoded to find out whether its copy is exact
 	times  bool // a time zone can be lost
 	shares bool // two references can lead to the same memory
 	shape  string
 }
 
 // NewVerifier analyses t for the built-in codec that reads the struct tag "msgpack" or "json". The codec must accept t.
-// An empty tag stands for an unknown codec.
+// An empty tag means an unknown codec.
 func NewVerifier(t reflect.Type, tag string) Verifier {
 	hash := sha256.New()
 	a := analysis{tag: tag, text: hash, inside: map[reflect.Type]bool{}, targets: map[[2]reflect.Type]bool{}}
@@ -34,8 +34,8 @@ func (v Verifier) Exact() bool { return !v.opaque && !v.times && !v.shares }
 // Shape is a digest of all fields of the type, including those that the codec does not see.
 func (v Verifier) Shape() string { return v.shape }
 
-// Verify returns an error when code could tell *value from its encoded copy. It calls decode, which returns a pointer to
-// the copy, only when the value alone does not show that the copy is exact.
+// Verify returns an error if *value differs observably from its encoded copy. decode returns a pointer to the copy. It
+// is called only if inspecting the value does not prove that the copy is exact.
 func (v Verifier) Verify(value any, decode func() (any, error)) error {
 	if v.Exact() {
 		return nil
@@ -52,7 +52,7 @@ func (v Verifier) Verify(value any, decode func() (any, error)) error {
 	return v.Compare(value, back)
 }
 
-// Compare returns an error when code could tell *value from *back, other than by addresses and slice capacities.
+// Compare returns an error if *value and *back differ in more than addresses and slice capacities.
 func (v Verifier) Compare(value, back any) error {
 	found := (&comparer{strict: true}).diff(reflect.ValueOf(value).Elem(), reflect.ValueOf(back).Elem())
 	if found != nil || !v.shares {
@@ -75,7 +75,7 @@ type analysis struct {
 	interior bool                     // a reference can point into the middle of another's memory
 }
 
-// visit analyses t. Repeated means that t lies in a collection.
+// visit analyses t. repeated is set if t is inside a slice, array or map.
 func (a *analysis) visit(t reflect.Type, repeated bool) {
 	fmt.Fprintf(a.text, "%s:%s;", t, t.Kind())
 	if Immutable(t) || t == bigIntType || t == bigRatType {

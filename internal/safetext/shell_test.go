@@ -39,7 +39,7 @@ func TestCommandSurvivesARealShell(t *testing.T) {
 	for _, v := range values {
 		line := Command("daybook why %s --step %s", v, v)
 		if Printable(line) != line || strings.Contains(line, "`") || strings.Contains(line, "  ") {
-			t.Errorf("%q would be changed on its way to the reader", line)
+			t.Errorf("%q has an unprintable character, a backquote or two spaces in a row", line)
 		}
 		script += line + "\n"
 		if strings.HasPrefix(v, "-") {

@@ -1,5 +1,5 @@
-// Package sentinel defines errors for packages that need pgx, so that package commandhttp can give them a status without
-// importing it. Each is documented where it is exported.
+// Package sentinel defines errors of packages that import pgx, so that package commandhttp can map them to a status
+// without importing pgx. Each error is documented where it is exported.
 package sentinel
 
 import "errors"
@@ -22,7 +22,7 @@ var (
 
 // Errors after which the same call can succeed.
 var (
-	ErrParked         = errors.New("projection: a sequence is set aside")
+	ErrParked         = errors.New("projection: a partition key is blocked")
 	ErrNoRange        = errors.New("postgres: no range for the next position: run ensure_ranges")
 	ErrStandby        = errors.New("postgres: the server is a standby: connect to the primary")
 	ErrErasurePending = errors.New("the key is destroyed, but the erasure is not complete")

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// SecureViews makes the SQL views that the role owns obey the row-level security of their tables.
+// SecureViews makes the SQL views that the current role owns obey the row-level security of their tables.
 func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	return Retry(ctx, func() error {
 		_, err := db.Exec(ctx, pgsql.Expand("SELECT {schema}.secure_views()", store))
@@ -20,9 +20,10 @@ func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 type Exposure struct {
 	// Kind is one of the constants below.
 	Kind string
-	// Relation is the relation at fault. Table is the table that an SQL view reads, or that of another version.
+	// Relation is the table or SQL view at fault. Table is the table that the SQL view reads or, for Unprotected, the
+	// protected table of another version.
 	Relation, Table string
-	// Role and Columns are set for Denied, as SQL.
+	// Role and Columns are quoted SQL identifiers. They are set only for Denied.
 	Role, Columns string
 }
 
@@ -35,7 +36,7 @@ const (
 	Stale       = "stale"       // an SQL view reads a retired version
 )
 
-// ListExposures examines the tables and SQL views of the named projections.
+// ListExposures returns the exposures among the tables and SQL views of the named projections.
 func ListExposures(ctx context.Context, db pgsql.DB, store string, names []string) ([]Exposure, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(exposuresSQL, store), pgsql.NotNull(names))
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[Exposure])

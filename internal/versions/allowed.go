@@ -1,6 +1,6 @@
 package versions
 
-// Allowed returns the operations that would change b, one of the builds of a projection.
+// Allowed returns the operator commands that would change b. builds are all builds of b's projection.
 func Allowed(builds []Build, b Build) (operations []string) {
 	active, found := ActiveOf(builds)
 	if !found || b.Overwritten {
@@ -15,7 +15,7 @@ func Allowed(builds []Build, b Build) (operations []string) {
 	isNext := pending && next.Version == b.Version
 	isPrevious := predecessor(builds, active).Version == b.Version
 	selectable := b.Role != Active && !b.IsShadow() && b.Intent != Requested
-	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // else it pauses with its version
+	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // other shadows pause with their version
 	allow("resume", b.Blocked() != "" && !b.needsSwitch())
 	allow("rebuild", b.Role == Active && !pending && b.hasStorage() && (b.IsView() || !b.IsInline()))
 	allow("verify", b.Role == Active && b.IsView() && !b.HasCheck && (b.Complete || !b.IsInline()))

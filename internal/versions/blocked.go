@@ -16,8 +16,8 @@ import (
 // blockedPrefix starts the stored problem of a build that has failed on an event.
 const blockedPrefix = "blocked: "
 
-// gap is a partition key that a build has blocked at an event which the active version has processed.
-// A switch would take that event away from readers.
+// gap is a partition key that a build has blocked at an event that the active version has already processed. After a
+// switch, readers would no longer see the effect of that event.
 type gap struct {
 	Key, Type, Failure string
 	Position           int64
@@ -25,7 +25,7 @@ type gap struct {
 }
 
 func findGaps(ctx context.Context, db pgsql.DB, active, next Build) ([]gap, error) {
-	applied, err := registry.Progress(ctx, db, active.Ref) // empty for an inline build, which has passed every event
+	applied, err := registry.Progress(ctx, db, active.Ref) // empty for an inline build, which has applied every event
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,8 @@ SELECT p.sequence, coalesce(l.type, ''), coalesce(l.errors[1], ''), p.first_posi
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[gap])
 }
 
-// unblock reports whether next has no gaps. It retries deferred events, and records the first failed one as the problem.
+// unblock reports whether next has no gaps. It retries the deferred events, and stores the first failed event as the
+// build's problem.
 func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bool, err error) {
 	var gaps []gap
 	if next.Parked > 0 {

@@ -29,12 +29,12 @@ const (
 	Retired  = "retired"
 )
 
-// The intents of a build say when it becomes active.
+// The intents of a build, which decide when it becomes active.
 const (
 	Auto      = "auto"      // when it is deployed and has caught up
 	Manual    = "manual"    // on request
 	Requested = "requested" // when it has caught up
-	Rejected  = "rejected"  // on request, because an operator cancelled it or rolled it back
+	Rejected  = "rejected"  // only on request, because an operator cancelled it or rolled it back
 )
 
 // Stored values of the table consumers.
@@ -45,7 +45,7 @@ const (
 	Handlers = "handlers"
 )
 
-// Build is the stored state of one version or shadow. Migration 010 describes the columns.
+// Build is the stored state of one version or shadow. Migration 010 describes the columns of projection_versions.
 type Build struct {
 	registry.Ref
 	Role, Intent                            string
@@ -60,10 +60,10 @@ type Build struct {
 	Generation                              uuid.UUID
 	RetiredAt                               time.Time // the Unix epoch if it was never retired
 
-	Kind, Fingerprint, State, Reason string // of the consumer
+	Kind, Fingerprint, State, Reason string // from the table consumers
 	Segments, Parked                 int
 	Floor                            int64    // the lowest checkpoint; Backfilled for an inline build
-	Owners                           []string // of unexpired leases, sorted
+	Owners                           []string // the owners of unexpired leases, sorted
 	Outdated                         bool     // a segment waits for newer code
 	Live                             bool     // a process has sent a heartbeat or holds a lease
 	Complete                         bool     // Floor has reached Target
@@ -74,7 +74,7 @@ type Build struct {
 // IsShadow reports whether b rebuilds an existing version.
 func (b Build) IsShadow() bool { return b.Version < 0 }
 
-// IsInline reports whether appends apply b.
+// IsInline reports whether b is applied in the transactions that append events.
 func (b Build) IsInline() bool { return b.Kind == KindInline }
 
 // IsView reports whether b is a view, as opposed to a handler projection.
@@ -91,14 +91,14 @@ func (b Build) Storage() string {
 	return fmt.Sprintf("%s_v%d", b.Name, b.Version)
 }
 
-// Find returns the build of a version among those of one projection.
+// Find returns the build with the given version. builds must belong to one projection.
 func Find(builds []Build, version int) (Build, bool) {
-	return first(builds, func(b Build) bool { return b.Version == version })
+	return findBuild(builds, func(b Build) bool { return b.Version == version })
 }
 
-// ActiveOf returns the active build among those of one projection.
+// ActiveOf returns the active build. builds must belong to one projection.
 func ActiveOf(builds []Build) (Build, bool) {
-	return first(builds, func(b Build) bool { return b.Role == Active })
+	return findBuild(builds, func(b Build) bool { return b.Role == Active })
 }
 
 // Named returns the builds of one projection.
@@ -111,20 +111,20 @@ func Named(builds []Build, name string) (named []Build) {
 	return named
 }
 
-func first(builds []Build, match func(Build) bool) (Build, bool) {
+func findBuild(builds []Build, match func(Build) bool) (Build, bool) {
 	if i := slices.IndexFunc(builds, match); i >= 0 {
 		return builds[i], true
 	}
 	return Build{}, false
 }
 
-// List returns the builds of the named projections, or of all, ordered by name and version.
+// List returns the builds of the named projections, ordered by name and version. Without names, it returns all builds.
 func List(ctx context.Context, db pgsql.DB, store string, names ...string) ([]Build, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(listSQL, store), pgsql.NotNull(names))
 	return collect(rows, store)
 }
 
-// QueueList queues [List]. The result is stored in builds when the batch has run.
+// QueueList adds the query of [List] to a batch. The result is stored in builds when the batch has run.
 func QueueList(b *pgx.Batch, builds *[]Build, store string, names ...string) {
 	b.Queue(pgsql.Expand(listSQL, store), pgsql.NotNull(names)).Query(func(rows pgx.Rows) (err error) {
 		*builds, err = collect(rows, store)
@@ -132,11 +132,11 @@ func QueueList(b *pgx.Batch, builds *[]Build, store string, names ...string) {
 	})
 }
 
-// Poll lists all builds of the projections in mine, which must not be empty. The same statement marks these versions
-// and their shadows as deployed for the length of a lease.
-func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, mine []registry.Ref) ([]Build, error) {
-	store, names, numbers := mine[0].Store, make([]string, len(mine)), make([]int, len(mine))
-	for i, ref := range mine {
+// Poll lists all builds of the deployed projections, of which there must be at least one. The same statement sends a
+// heartbeat, which marks the deployed versions and their shadows as live for the length of a lease.
+func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []registry.Ref) ([]Build, error) {
+	store, names, numbers := deployed[0].Store, make([]string, len(deployed)), make([]int, len(deployed))
+	for i, ref := range deployed {
 		names[i], numbers[i] = ref.Name, ref.Version
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(heartbeatSQL+listSQL, store), names, numbers, max(lease, minHeartbeat).Seconds())
@@ -145,7 +145,7 @@ func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, mine []registry
 		builds, err = List(ctx, db, store, names...)
 	}
 	for i, b := range builds { // the statement does not see its own heartbeat
-		builds[i].Live = b.Live || slices.Contains(mine, registry.Ref{Store: store, Name: b.Name, Version: b.Number()})
+		builds[i].Live = b.Live || slices.Contains(deployed, registry.Ref{Store: store, Name: b.Name, Version: b.Number()})
 	}
 	return builds, err
 }

@@ -15,10 +15,10 @@ import (
 // ErrTableInUse is returned by [Claim] for a table that replay must not write to.
 var ErrTableInUse = errors.New("it may hold the rows of another version")
 
-// Claim lets a handler projection write a table that its Setup neither created nor cleared. The name is
-// quoted and qualified. Versions that may write the same table are overwritten.
+// Claim lets a handler projection write to a table that its Setup neither created nor cleared. table is a quoted,
+// qualified name. Other versions that may write to the same table are marked as overwritten.
 func Claim(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, table string, mustBeEmpty bool) error {
-	// One attempt only: the caller's open transaction may be what blocks it.
+	// There is no retry, because the caller's own open transaction may hold the conflicting lock.
 	return transactOnce(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
 		var committed, partition, hasRows bool
@@ -34,7 +34,7 @@ func Claim(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, table stri
 		if err := overwrite(ctx, tx, ref, rivals); err != nil {
 			return err
 		}
-		if mustBeEmpty && committed { // after the fence, so that no rows can follow
+		if mustBeEmpty && committed { // overwrite has fenced the other writers, so an empty table stays empty
 			if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+table+")").Scan(&hasRows); err != nil {
 				return err
 			}
@@ -46,7 +46,8 @@ func Claim(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, table stri
 	})
 }
 
-// Overwrite pauses the other handler versions without Tables for good, because ref has taken their tables.
+// Overwrite permanently pauses the other handler versions that declare no Tables, because ref has taken over their
+// tables.
 func Overwrite(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
 	builds, err := List(ctx, tx, ref.Store, ref.Name)
 	if err != nil {

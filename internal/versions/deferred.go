@@ -10,8 +10,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// ResumesSQL is a condition on a row p of the table parked. It holds if the key is only deferred and needs no operator:
-// its build is due to become active, or the active version has not given up on the key.
+// ResumesSQL is a condition on a row p of the table parked. It holds if the key is only deferred and will resume
+// without an operator. That is so if the key's build is due to become active, or if the active version has not parked
+// the key.
 var ResumesSQL = `EXISTS (
 SELECT FROM {schema}.letters l JOIN {schema}.projection_versions v USING (consumer, version)
  WHERE l.consumer = p.consumer AND l.version = p.version AND l.topic = p.topic AND l.position = p.first_position

@@ -28,12 +28,12 @@ const (
 	EraseExceptEffects = "rebuild except effects"
 )
 
-// DeclareErasure records how a version takes part in erasures. The empty text changes nothing.
-func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, how string) error {
-	if how == "" {
+// DeclareErasure records how a version takes part in erasures. An empty method changes nothing.
+func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method string) error {
+	if method == "" {
 		return nil
 	}
-	err := Build{Ref: ref}.exec(ctx, db, "UPDATE {schema}.projection_versions SET on_erasure = $3 WHERE consumer = $1 AND version = $2 AND on_erasure <> $3", how)
+	err := Build{Ref: ref}.exec(ctx, db, "UPDATE {schema}.projection_versions SET on_erasure = $3 WHERE consumer = $1 AND version = $2 AND on_erasure <> $3", method)
 	if pgsql.Is(err, "42703") { // undefined column
 		return fmt.Errorf("projection %s has OnForget or personal fields, which need a newer schema: run `daybook migrate`: %w", ref, err)
 	}
@@ -43,10 +43,10 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, how stri
 // Aggregates is the source of a projection whose handlers load aggregates with personal fields.
 const Aggregates = "(aggregates)"
 
-// RecordSources adds to the projections that the handlers of a version read. It reports whether anything was new.
-// A role that may not record them changes nothing.
+// RecordSources records projections that the handlers of a version read, and whether the handlers write outside their
+// own tables. It reports whether the stored record changed. It does nothing if the role may not update the record.
 func RecordSources(ctx context.Context, db pgsql.DB, ref registry.Ref, sources []string, writesOutside bool) (recorded bool, err error) {
-	var allowed bool // an error would abort the transaction of an append
+	var allowed bool // checked first, because a permission error would abort the transaction of an append
 	if err := db.QueryRow(ctx, "SELECT has_table_privilege($1, 'UPDATE')", pgsql.Quote(ref.Store, "projection_versions")).Scan(&allowed); err != nil || !allowed {
 		return false, err
 	}
@@ -57,23 +57,25 @@ UPDATE {schema}.projection_versions SET sources = ARRAY(SELECT DISTINCT unnest(s
 	return tag.RowsAffected() > 0, err
 }
 
-// MarkErasure marks the builds that have a callback or read one of the event types in which a subject occurs.
-// The messages of a topic may have been cleaned, so for its readers any personal field counts if the subject had a key.
+// MarkErasure marks the builds that have an OnForget callback or read an event type in which a subject occurs. The
+// messages of a topic may have been deleted, so a build that reads a topic is marked if it has any personal field and
+// the subject had a key.
 func MarkErasure(ctx context.Context, tx pgx.Tx, store string, typesBySubject map[string][]string) error {
 	types, err := json.Marshal(typesBySubject)
 	if err != nil {
 		return err
 	}
-	return mark(ctx, tx, store, `
+	return insertMarks(ctx, tx, store, `
 SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {schema}.subject_keys k ON k.subject = s.key, `+definedSQL+`
  WHERE v.prepared AND (s.value ?| v.types OR v.types IS NULL AND s.value ->> 0 IS NOT NULL OR d.on_erasure = 'callback'
     OR d.on_erasure <> '' AND c.source <> '' AND k.had_key)`, string(types))
 }
 
-// MarkReaders marks the builds of the named projections that read other projections. It leaves those that write outside
-// their tables to [MarkUnchecked], unless the erasure cleans them anyway: their rebuild could never finish.
+// MarkReaders marks the builds of the named projections that read other projections. It leaves a build that writes
+// outside its tables to [MarkUnchecked], because its rebuild could never finish, unless the erasure cleans that build
+// anyway.
 func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names []string) error {
-	return mark(ctx, tx, store, `
+	return insertMarks(ctx, tx, store, `
 SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+definedSQL+`
  WHERE e.subject = ANY ($1::text[]) AND v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])
    AND (NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections))`, subjects, names)
@@ -85,10 +87,10 @@ func Unmark(ctx context.Context, tx pgx.Tx, store, subject string) error {
 	return err
 }
 
-// MarkUnchecked marks the consumers that completing erasures cannot vouch for. No erasure waits for these marks. An
-// OnForget that is deployed later is called for them.
+// MarkUnchecked marks the consumers that may still hold values of the subjects when their erasures complete. No erasure
+// waits for these marks. An OnForget callback that is deployed later is called for them.
 func MarkUnchecked(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
-	return mark(ctx, tx, store, `
+	return insertMarks(ctx, tx, store, `
 SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject), LATERAL (
     -- Inboxes, sagas that copy values to untagged fields, and a relay of messages without tags.
     SELECT c.consumer, c.version FROM {schema}.consumers c
@@ -115,9 +117,9 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
 const definedSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
   JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)`
 
-// mark inserts the marks that a query selects, while no build can start or end. It waits for a running switch without
-// giving up the work that tx has done.
-func mark(ctx context.Context, tx pgx.Tx, store, query string, args ...any) error {
+// insertMarks inserts the marks that query selects. It locks all projections, so that no build starts or ends
+// meanwhile. It waits for a running switch in a savepoint, which preserves the earlier work of tx.
+func insertMarks(ctx context.Context, tx pgx.Tx, store, query string, args ...any) error {
 	return Retry(ctx, func() error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
 			if err := Adopt(ctx, tx, store); err != nil {
@@ -138,10 +140,11 @@ func mark(ctx context.Context, tx pgx.Tx, store, query string, args ...any) erro
 	})
 }
 
-// Unerased is a marked build.
+// Unerased is a build that an erasure has marked and not yet cleaned.
 type Unerased struct {
 	Build
-	// Waits says what has to happen next. NeedsOperator reports that no worker will do it.
+	// Waits describes the next step, as a phrase that follows the build's name. NeedsOperator is set if no worker will
+	// take that step.
 	Waits         string
 	NeedsOperator bool
 	Callback      bool // the definition has OnForget
@@ -166,42 +169,42 @@ SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback'), 
 	}
 	all, err := List(ctx, db, store)
 	for i, u := range marked {
-		marked[i].plan(Named(all, u.Name))
+		marked[i].planNextStep(Named(all, u.Name))
 	}
 	return marked, err
 }
 
-func (u *Unerased) plan(builds []Build) {
+func (u *Unerased) planNextStep(builds []Build) {
 	b, found := Find(builds, u.Version)
 	if !found {
 		u.Waits = "is being replaced"
 		return
 	}
 	u.Build = b
-	ask := func(format string, args ...any) { u.Waits, u.NeedsOperator = fmt.Sprintf(format, args...), true }
+	needOperator := func(format string, args ...any) { u.Waits, u.NeedsOperator = fmt.Sprintf(format, args...), true }
 	shadow, rebuilding := Find(builds, -b.Number())
 	switching := b.Role == Building && b.Live && b.Automatic() && b.Blocked() == ""
 	inactive := b.Role != Active && !b.IsShadow() && !switching
 	switch {
 	case inactive && (b.IsView() || b.IsWindow()):
-		u.Waits, u.start = "is inactive and will be emptied", empty
+		u.Waits, u.start = "is inactive and will be emptied", emptyBuild
 	case inactive && !(u.Callback && b.Live && b.State != "paused"):
-		ask("is inactive: run `%s`, and delete any of its tables that remain", safetext.Command("daybook projection drop %s %d", b.Name, b.Version))
+		needOperator("is inactive: run `%s`, and delete any of its tables that remain", safetext.Command("daybook projection drop %s %d", b.Name, b.Version))
 	case b.State == "paused":
-		ask("is paused: run `%s`", safetext.Command("daybook projection resume %s", b.Name))
+		needOperator("is paused: run `%s`", safetext.Command("daybook projection resume %s", b.Name))
 	case u.Callback && u.failure != "":
 		u.Waits = "retries OnForget, which failed: " + u.failure
 	case u.Callback:
 		u.Waits = "waits for a worker to call OnForget"
 	case !b.hasStorage() || b.IsInline() && !b.IsView():
-		ask("cannot be rebuilt: deploy it with Projection.OnForget, which may do nothing if it stores no personal values")
+		needOperator("cannot be rebuilt: deploy it with Projection.OnForget, which may do nothing if it stores no personal values")
 		if len(u.sources) > 0 {
 			u.Waits = fmt.Sprintf("reads %s and %s", strings.Join(u.sources, ", "), u.Waits)
 		}
 	case rebuilding && strings.Contains(shadow.Blocked(), "(SQLSTATE 23505)"):
-		ask(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, shadow.Blocked())
+		needOperator(`cannot finish its rebuild: %s: if erased values collide, tag their field privacy:"personal,unique" and raise Version`, shadow.Blocked())
 	case rebuilding && shadow.Blocked() != "":
-		ask("cannot finish its rebuild: %s: see `%s`", shadow.Blocked(), safetext.Command("daybook projection show %s", b.Name))
+		needOperator("cannot finish its rebuild: %s: see `%s`", shadow.Blocked(), safetext.Command("daybook projection show %s", b.Name))
 	case rebuilding || switching:
 		u.Waits = "is rebuilding"
 	default:
@@ -231,8 +234,8 @@ func StartErasure(ctx context.Context, pool *pgxpool.Pool, store string, subject
 	return err
 }
 
-// empty deletes the rows of an inactive view or window. It replays the log if it runs again.
-func empty(ctx context.Context, tx pgx.Tx, b Build) error {
+// emptyBuild deletes the rows of an inactive view or window. The build replays the log if it runs again.
+func emptyBuild(ctx context.Context, tx pgx.Tx, b Build) error {
 	schema, tables := b.Home, []string{b.Storage()}
 	if b.IsWindow() {
 		schema, tables = b.Storage(), append([]string{WindowClock}, b.Tables...)
@@ -255,7 +258,8 @@ func empty(ctx context.Context, tx pgx.Tx, b Build) error {
 	return b.exec(ctx, tx, unmarkSQL)
 }
 
-// unmarkSQL removes the marks of a build whose rows were replaced. Those of [MarkUnchecked] stay if it writes other tables too.
+// unmarkSQL removes the marks of a build whose rows were replaced. The marks of [MarkUnchecked] stay if the build also
+// writes to other tables.
 const unmarkSQL = `
 DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
  WHERE m.consumer = $1 AND m.version = $2 AND v.consumer = $1 AND v.version = $2
@@ -264,7 +268,7 @@ DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
 
 // inheritMarks gives the active version the marks of the shadow that replaces its rows.
 func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
-	var usable bool // not on an older schema, or with grants that were written for one
+	var usable bool // false on an older schema, or with grants that were written for an older schema
 	err := tx.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(active.Store, "projection_erasures")).Scan(&usable)
 	if err != nil || !usable {
 		return err
@@ -283,7 +287,8 @@ func (b Build) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) e
 	return err
 }
 
-// EraseWith calls erase for some of the subjects that b is marked for. Each call commits with the removal of its mark.
+// EraseWith calls erase for up to 100 subjects that b is marked for. Each call commits together with the removal of its
+// mark.
 func EraseWith(ctx context.Context, pool *pgxpool.Pool, b Build, erase func(tx pgx.Tx, b Build, subject string) error) error {
 	rows, _ := pool.Query(ctx, pgsql.Expand(`
 SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2 ORDER BY error <> '', random() LIMIT 100`, b.Store), b.Name, b.Version)
@@ -327,5 +332,5 @@ func awaitAppends(ctx context.Context, tx pgx.Tx, b Build) error {
 		return err
 	}
 	_, err = BlockAppends(ctx, savepoint, b.Store)
-	return cmp.Or(err, savepoint.Rollback(ctx)) // which lets appends continue
+	return cmp.Or(err, savepoint.Rollback(ctx)) // the rollback releases the lock, so appends continue
 }

@@ -15,19 +15,19 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// HoldTime is how long a held version is frozen at most, for example when the process that held it dies. A slow database
-// extends it.
+// HoldTime is the longest time for which a switch freezes a version, even if the switching process dies. It is extended
+// for a slow database.
 const HoldTime = 5 * time.Second
 
 // errNotReady abandons one attempt to switch.
 var errNotReady = errors.New("the build is not ready to become active")
 
-// handOver holds the active version, lets next catch up with it, and switches. An inline version cannot be held, so next
-// only has to reach its earlier checkpoint goal.
+// handOver freezes the active version, lets next catch up with it, and switches. An inline version cannot be frozen, so
+// in that case next only has to reach goal, an earlier checkpoint of the active version.
 func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, next Build, goal registry.Cut) (err error) {
 	var held []Build
 	hold := func(b Build) error {
-		return unchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error {
+		return transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error {
 			held = append(held, b)
 			return registry.Hold(ctx, tx, b.Ref, s.Latency.Extend(HoldTime))
 		})
@@ -64,13 +64,13 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 			return err
 		}
 	}
-	settled := true
-	err = unchanged(ctx, pool, active, next, func(tx pgx.Tx, builds []Build) (err error) {
+	drained := true
+	err = transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, builds []Build) (err error) {
 		active, _ = Find(builds, active.Version)
 		next, _ = Find(builds, next.Version)
 		if next.IsInline() {
-			if settled, err = settleInline(ctx, tx, next, s.Drain); !settled || err != nil {
-				return err // the events that it has applied are committed
+			if drained, err = drainForSwitch(ctx, tx, next, s.Drain); !drained || err != nil {
+				return err // without an error, the drained events are committed
 			}
 		}
 		for _, b := range []Build{active, next} {
@@ -95,16 +95,17 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 		}
 		return activate(ctx, tx, builds, active, next)
 	})
-	if err == nil && !settled {
+	if err == nil && !drained {
 		return errNotReady
 	}
 	return err
 }
 
-// A throttle ends with its rebuild. Otherwise the retired version would lag for the replicas that still read it.
+// endThrottleSQL removes the throttle when a rebuild ends. Otherwise the retired version would lag for the replicas
+// that still read it.
 const endThrottleSQL = `UPDATE {schema}.projection_versions SET throttle = 0 WHERE consumer = $1 AND throttle > 0`
 
-// Release ends the holds of a change that has failed, even if ctx has ended.
+// Release unfreezes the held builds after a change has failed. It works even if ctx has ended.
 func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), HoldTime)
 	defer cancel()
@@ -113,13 +114,14 @@ func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
 	}
 }
 
-// unchanged calls f under [Lock] if the reasons for switching from active to next still hold.
-func unchanged(ctx context.Context, pool *pgxpool.Pool, active, next Build, f func(pgx.Tx, []Build) error) error {
+// transactIfUnchanged calls f under [Lock] if the switch from active to next is still wanted. Otherwise it returns
+// errNotReady.
+func transactIfUnchanged(ctx context.Context, pool *pgxpool.Pool, active, next Build, f func(pgx.Tx, []Build) error) error {
 	return transactOnce(ctx, pool, next.Store, next.Name, func(tx pgx.Tx, builds []Build) error {
 		a, _ := ActiveOf(builds)
 		n, _ := Find(builds, next.Version)
-		returned := a.Live && n.Intent == Auto && n.Number() < a.Version
-		if a.Generation != active.Generation || n.Generation != next.Generation || n.Intent != next.Intent || n.State != "running" || returned {
+		activeIsBack := a.Live && n.Intent == Auto && n.Number() < a.Version
+		if a.Generation != active.Generation || n.Generation != next.Generation || n.Intent != next.Intent || n.State != "running" || activeIsBack {
 			return errNotReady
 		}
 		return f(tx, builds)
@@ -131,7 +133,7 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 	if err := update(ctx, tx, active.Ref, "role = 'retired', retired_at = clock_timestamp(), "+restartWorkers); err != nil {
 		return err
 	}
-	if !next.IsView() { // it has only been allowed to get as far as its predecessor
+	if !next.IsView() { // a handler version cannot pass its predecessor, so it may not have reached its own target
 		next.Target = min(next.Target, max(active.Target, 0))
 	}
 	if err := update(ctx, tx, next.Ref, "role = 'active', intent = 'auto', target = $3, problem = '', rate = 0, "+restartWorkers, next.Target); err != nil {
@@ -142,7 +144,7 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 		if b.IsShadow() {
 			err = Discard(ctx, tx, b)
 		} else if next.Intent == Requested && next.Version < active.Version && b.Version > next.Version {
-			err = update(ctx, tx, b.Ref, "intent = 'rejected'") // or its running workers would undo the rollback
+			err = update(ctx, tx, b.Ref, "intent = 'rejected'") // otherwise its running workers would undo the rollback
 		}
 		if err != nil {
 			return err
@@ -160,12 +162,12 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 // replacedPrefix starts the stored reason of a version that [stopSharing] has paused.
 const replacedPrefix = "replaced by "
 
-// redeployed reports whether b runs again after [stopSharing] has paused it, with its tables intact.
+// redeployed reports whether b was deployed again after [stopSharing] paused it, and still has its tables.
 func (b Build) redeployed() bool {
 	return b.Live && b.Intent == Auto && !b.Overwritten && b.State == "paused" && strings.HasPrefix(b.Reason, replacedPrefix)
 }
 
-// stopSharing stops a predecessor without Tables that could write to the tables of next.
+// stopSharing pauses a predecessor that declares no Tables and could write to the tables of next.
 func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 	if !next.hasStorage() {
 		if former.hasStorage() || former.Overwritten || next.Claimed == nil || len(next.Claimed) > 0 {
@@ -177,7 +179,7 @@ func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 	if next.IsView() {
 		names = []string{next.Name}
 	}
-	var taken bool // publishing gives the name of this table to an SQL view
+	var taken bool // a table has a name that publishing will give to an SQL view
 	err := tx.QueryRow(ctx, `
 SELECT EXISTS (SELECT FROM unnest($2::text[]) t JOIN pg_class c ON c.oid = to_regclass(format('%I.%I', $1::text, t)) WHERE c.relkind <> 'v')`,
 		next.Home, names).Scan(&taken)
@@ -200,7 +202,7 @@ func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) (err error) {
 	if err := registry.CopyProgress(ctx, tx, shadow.Ref, active.Ref); err != nil {
 		return err
 	}
-	if err := active.letters().ReplaceWith(ctx, tx, shadow.letters()); err != nil {
+	if err := active.deadLetters().ReplaceWith(ctx, tx, shadow.deadLetters()); err != nil {
 		return err
 	}
 	if err := active.retryNow(ctx, tx, nil); err != nil {

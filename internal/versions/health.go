@@ -23,7 +23,8 @@ func (b Build) Blocked() string {
 // Automatic reports whether b needs no further command to serve readers.
 func (b Build) Automatic() bool { return b.Role == Active || b.Intent == Auto || b.Intent == Requested }
 
-// Unfinished returns the build of a version that has yet to catch up or become active.
+// Unfinished returns the build of a version, or its shadow, and reports whether that build has yet to catch up or
+// become active.
 func Unfinished(builds []Build, version int) (Build, bool) {
 	if shadow, found := Find(builds, -version); found {
 		return shadow, true
@@ -41,8 +42,8 @@ func Unfinished(builds []Build, version int) (Build, bool) {
 	return own, own.Intent == Auto && !active.Live && active.State != "paused" // deployed again, in place of its successor
 }
 
-// MayReturn reports whether b replaces a higher active version unless a worker takes that one's leases again.
-// A process releases its leases when it stops, but its heartbeat has to expire.
+// MayReturn reports whether b will replace a higher active version, unless a worker takes the leases of that version
+// again. It checks the leases because a stopping process releases them at once, whereas its heartbeat has to expire.
 func MayReturn(builds []Build, b Build) bool {
 	active, _ := ActiveOf(builds)
 	return b.Intent == Auto && !b.Overwritten && b.Version < active.Version &&
@@ -51,12 +52,12 @@ func MayReturn(builds []Build, b Build) bool {
 
 // Health reports the rebuild state of a projection for a program with the given version. Component is left empty.
 //
-// It is unready only while reads fail and waiting will end that. Anything that needs an operator or a worker is
-// degraded instead, because it affects all replicas alike.
+// The projection is unready only while reads fail and will recover without help. A state that needs an operator or a
+// worker is reported as degraded instead, because it affects all replicas alike.
 func Health(builds []Build, version int) eventstore.Health {
 	own, known := Find(builds, version)
 	_, readable := Serving(builds, version)
-	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // nothing guards those tables
+	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // reads of undeclared tables are never refused
 	b, unfinished := Unfinished(builds, version)
 
 	h := eventstore.Health{Ready: true, State: parking.Degraded}

@@ -12,9 +12,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// An inline view is tracked once some appenders may not know it. A trigger then queues the position of every new event
-// of its types, and the transaction that folds an event deletes that position. The events up to Target are its history,
-// which is folded first. An untracked view relies on every appender to fold its own events.
+// Each appender folds its own events into an untracked inline view. A view becomes tracked once some appenders may lack
+// its definition. A trigger then queues the position of every new event of the view's types, and the transaction that
+// folds an event deletes that position. The events up to Target are the view's history, which is folded first.
 
 // BlockAppends waits for running appends and blocks new ones until tx ends. It returns the position of the last event.
 func BlockAppends(ctx context.Context, tx pgx.Tx, store string) (end int64, err error) {
@@ -35,7 +35,7 @@ func ResetInline(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
 	return update(ctx, tx, ref, "backfilled = 0, tracked = tracked AND target = 0")
 }
 
-// IsInlineView reports whether b is a view that appends apply.
+// IsInlineView reports whether b is both inline and a view.
 func (b Build) IsInlineView() bool { return b.IsInline() && b.IsView() }
 
 // FoldsDirectly reports whether b is an active inline view without a queue.
@@ -43,7 +43,7 @@ func (b Build) FoldsDirectly() bool {
 	return b.IsInlineView() && b.Role == Active && b.Complete && !b.Tracked
 }
 
-// InlineHasWork reports whether b is an inline view with events to fold. builds are those of its projection.
+// InlineHasWork reports whether b is an inline view with events to fold. builds are all builds of b's projection.
 func InlineHasWork(builds []Build, b Build) bool {
 	active, _ := ActiveOf(builds)
 	switch {
@@ -56,12 +56,12 @@ func InlineHasWork(builds []Build, b Build) bool {
 	case b.Role == Building:
 		return b.Intent != Rejected
 	}
-	// An untracked retired version has to start again, which it does only in order to become active.
+	// An untracked retired version has to replay its history, which is only worthwhile if it is about to become active.
 	return b.Intent == Requested || b.Intent == Auto && b.Live && (b.Version > active.Version || !active.Live)
 }
 
-// Track starts the queues that are needed to deploy b: its own, and that of the inline view that it replaces.
-// It reports whether it started one, which blocks appends until tx ends.
+// Track starts the queues that deploying b needs: the queue of b, and that of the inline view that b replaces. It
+// reports whether it started a queue. If so, appends are blocked until tx ends.
 func Track(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started bool, err error) {
 	active, _ := ActiveOf(builds)
 	own := InlineHasWork(builds, b) && !b.Tracked
@@ -114,10 +114,10 @@ CREATE TRIGGER guard_inline BEFORE INSERT OR DELETE ON %s FOR EACH STATEMENT
 	return nil
 }
 
-// inlineReady reports whether an inline candidate lacks only queued events.
+// inlineReady reports whether an inline build has applied all events except the queued ones.
 func inlineReady(b Build) bool { return !b.IsView() || b.Tracked && b.Complete && !b.Stalled() }
 
-// inlineCut returns the position up to which an inline build has every committed event.
+// inlineCut returns the position up to which an inline build has applied every committed event.
 func inlineCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) {
 	var partitions int
 	var end int64
@@ -140,9 +140,9 @@ SELECT partitions, (SELECT coalesce(max(position), 0) FROM {schema}.events),
 // drainFunc folds one batch of queued events, and reports whether more are queued.
 type drainFunc = func(context.Context, pgx.Tx, Build) (more bool, err error)
 
-// settleInline drains a candidate in the transaction that activates it. For a shadow it blocks appends, so that
-// none folds onto a row that the merge replaces. drain is nil in a process without the definition.
-func settleInline(ctx context.Context, tx pgx.Tx, b Build, drain drainFunc) (ready bool, err error) {
+// drainForSwitch folds the queued events of b in the transaction that activates b. For a shadow it blocks appends, so
+// that no append folds into a row that the merge replaces. drain is nil in a process that lacks the definition.
+func drainForSwitch(ctx context.Context, tx pgx.Tx, b Build, drain drainFunc) (ready bool, err error) {
 	if !inlineReady(b) || !b.IsView() || drain == nil {
 		return inlineReady(b) && !b.IsShadow(), nil
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// InlineClaim tells a transaction which events to fold into an inline view.
+// InlineClaim lists the events that a transaction must fold into an inline view.
 type InlineClaim struct {
 	// Direct is true for an untracked view, into which each appender folds its own events.
 	Direct bool
@@ -26,15 +26,16 @@ type InlineClaim struct {
 	Types []string
 }
 
-// QueueInlineClaim claims up to limit positions. It claims none while the view's history is unfinished.
+// QueueInlineClaim adds a statement to b that claims up to limit positions and fills c. It claims none until the view
+// has folded its history.
 func QueueInlineClaim(b *pgx.Batch, c *InlineClaim, ref registry.Ref, limit int) {
 	b.Queue(pgsql.Expand(claimInlineSQL, ref.Store), ref.Name, ref.Version, limit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&c.Direct, &c.Types, &c.Positions)
 	})
 }
 
-// A version without a row was installed by an earlier release, or dropped. A dropped one is skipped if the active
-// version receives the event in another way.
+// claimInlineSQL also handles a version that has no row in projection_versions, because an earlier release installed it
+// or because it was dropped. A dropped version is skipped if the active version receives the event in another way.
 const claimInlineSQL = `
 SELECT CASE WHEN v.version IS NOT NULL THEN NOT v.tracked AND v.backfilled >= v.target AND (v.role = 'active' OR v.adopted)
             ELSE EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2)
@@ -45,7 +46,7 @@ SELECT CASE WHEN v.version IS NOT NULL THEN NOT v.tracked AND v.backfilled >= v.
          SELECT position FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2 ORDER BY position LIMIT $3 FOR UPDATE) END
   FROM (SELECT) one LEFT JOIN {schema}.projection_versions v ON v.consumer = $1 AND v.version = $2`
 
-// QueueFolded removes claimed events from the queue.
+// QueueFolded adds a statement to b that removes folded events from the view's queue.
 func QueueFolded(b *pgx.Batch, ref registry.Ref, events []eventstore.RecordedEvent) {
 	positions := make([]int64, len(events))
 	for i := range events {
@@ -61,8 +62,8 @@ func clearQueue(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
 	return err
 }
 
-// ReadQueued returns the events at the first of the positions, up to the size of a page. It stops before a missing
-// event, so that no later one overtakes it.
+// ReadQueued returns the events at the given positions, up to the byte limit of a page. It stops before a missing
+// event, so that no later event overtakes it.
 func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
 	events, err := readEvents(ctx, tx, store, "e.position = ANY ($1) ORDER BY e.position", positions)
 	n := 0
@@ -77,8 +78,8 @@ func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64)
 	return events[:n], err
 }
 
-// TakeHistory returns the next events of an inline view's history and records them as folded.
-// It empties the table before the first.
+// TakeHistory returns the next events of an inline view's history and records them as folded. The first call empties
+// the view's table.
 func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventstore.RecordedEvent, error) {
 	if b.Backfilled == 0 {
 		if _, err := tx.Exec(ctx, "DELETE FROM "+pgsql.Quote(b.Home, b.Storage())); err != nil {
@@ -110,19 +111,20 @@ func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any
 	return events, err
 }
 
-const inlineProblem = "inline: "
+const stalledPrefix = "inline: "
 
 // Stalled reports whether an inline view cannot fold its next event.
-func (b Build) Stalled() bool { return strings.HasPrefix(b.Problem, inlineProblem) }
+func (b Build) Stalled() bool { return strings.HasPrefix(b.Problem, stalledPrefix) }
 
-// QueueStalled records why an inline view cannot fold its next event. A nil cause clears that.
+// QueueStalled adds a statement to b that records why an inline view cannot fold its next event. A nil cause clears the
+// record.
 func QueueStalled(b *pgx.Batch, ref registry.Ref, cause error) {
 	var problem string
 	if cause != nil {
-		problem = safetext.Truncate(inlineProblem+cause.Error(), 2000)
+		problem = safetext.Truncate(stalledPrefix+cause.Error(), 2000)
 	}
 	b.Queue(pgsql.Expand(`
 UPDATE {schema}.projection_versions SET problem = $3
  WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR starts_with(problem, $4))`, ref.Store),
-		ref.Name, ref.Version, problem, inlineProblem)
+		ref.Name, ref.Version, problem, stalledPrefix)
 }

@@ -19,9 +19,9 @@ import (
 // keys: it derives the partition from the key. Build.KeyRule lists, one per line, the rules that all keys have
 // followed so far. It is empty before the first key, and one of these values when no rule is left.
 const (
-	noRule     = "none"    // before any row was written; waits for [MergeSegments]
-	ruleBroken = "broken"  // later; waits for [MergeSegments]
-	keyCrosses = "crosses" // the build has one segment for good
+	noRule     = "none"    // no rule fitted the first batch; the build waits for [MergeSegments]
+	ruleBroken = "broken"  // a later batch broke the last rule; the build waits for [MergeSegments]
+	keyCrosses = "crosses" // the build permanently has one segment
 )
 
 // KeyRules collects the rules that the keys of a batch follow. The zero value has seen no key.
@@ -70,7 +70,7 @@ func MaySegment(b Build) bool { return !MustMerge(b) && b.KeyRule != keyCrosses 
 // MustMerge reports whether b waits for [MergeSegments].
 func MustMerge(b Build) bool { return b.KeyRule == noRule || b.KeyRule == ruleBroken }
 
-// SegmentNote says why b ignores its configured number of segments. It is empty if b does not.
+// SegmentNote explains why b ignores its configured number of segments. It returns "" if b uses that number.
 func SegmentNote(b Build) string {
 	if MaySegment(b) {
 		return ""
@@ -97,9 +97,9 @@ func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) er
 			return err
 		}
 		if b.Role != Active {
-			return startAgain(ctx, tx, b, slices.Max(applied))
+			return replayFromStart(ctx, tx, b, slices.Max(applied))
 		}
-		if slices.ContainsFunc(builds, Build.IsShadow) { // it checks the same keys itself
+		if slices.ContainsFunc(builds, Build.IsShadow) { // the shadow checks the same keys itself
 			return nil
 		}
 		b.Segments, b.KeyRule = 1, keyCrosses
@@ -107,8 +107,9 @@ func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) er
 	})
 }
 
-// startAgain empties a fenced view, which is then incomplete until it has reached target.
-func startAgain(ctx context.Context, tx pgx.Tx, b Build, target int64) error {
+// replayFromStart empties a view and resets its checkpoints. The view is incomplete until it has reached target. The
+// caller has fenced b.
+func replayFromStart(ctx context.Context, tx pgx.Tx, b Build, target int64) error {
 	if err := registry.Reset(ctx, tx, b.Ref, eventstore.Position{}); err != nil {
 		return err
 	}
@@ -116,7 +117,7 @@ func startAgain(ctx context.Context, tx pgx.Tx, b Build, target int64) error {
 		return err
 	}
 	batch := &pgx.Batch{}
-	b.letters().Reset(batch, parking.By{Actor: "projection.Runner", Reason: "the view started again in one segment"})
+	b.deadLetters().Reset(batch, parking.By{Actor: "projection.Runner", Reason: "the view started again in one segment"})
 	batch.Queue("DELETE FROM " + pgsql.Quote(b.Home, b.Storage()))
 	return tx.SendBatch(ctx, batch).Close()
 }

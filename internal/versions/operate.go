@@ -88,7 +88,7 @@ func resume(ctx context.Context, tx pgx.Tx, b Build) error {
 	return update(ctx, tx, b.Ref, "problem = '', "+restartWorkers)
 }
 
-// Request asks for a switch to a version, or with version 0 to the pending build. It replaces an earlier request.
+// Request asks for a switch to a version. Version 0 selects the pending build. It replaces an earlier request.
 func Request(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
@@ -148,7 +148,7 @@ func request(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 	return update(ctx, tx, b.Ref, "intent = $3", Requested)
 }
 
-// withdraw ends a request. A lower version can still return by being deployed again.
+// withdraw cancels the request to switch to b. A lower version can still become active by being deployed again.
 func withdraw(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 	intent := Rejected
 	if active, _ := ActiveOf(builds); b.Version < active.Version {
@@ -179,8 +179,8 @@ func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 	})
 }
 
-// Drop deletes a version that is not deployed. An active one must be paused and the only version; its shadow and SQL
-// views go with it.
+// Drop deletes a version that is not deployed. An active version must be paused and must be the only version. Its
+// shadow and SQL views are deleted with it.
 func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	err := Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)

@@ -18,11 +18,12 @@ type Readers struct {
 	Subject string
 	Marked  []string // the projections that have marks, sorted
 	Due     []string // the readers that have yet to be cleaned after their sources
-	Next    []string // those of Due whose sources are clean
+	Next    []string // the readers in Due whose sources are clean
 }
 
-// ListReaders returns the progress of the subjects' erasures. For nil, it lists all that are cleaning projections.
-// Nothing is due for a role with the grants of an earlier release, which cannot store that progress.
+// ListReaders returns the progress of the subjects' erasures. If subjects is nil, it lists all erasures that are
+// cleaning projections. Due is empty for a role with the grants of an earlier release, which cannot store that
+// progress.
 func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []string) ([]Readers, error) {
 	sources, err := readSources(ctx, db, store)
 	if err != nil {
@@ -46,7 +47,7 @@ SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasur
 // AwaitsSources reports whether a rebuild of the projection should not begin yet, because an erasure would have to
 // repeat it and no erasure needs it now.
 func AwaitsSources(ctx context.Context, db pgsql.DB, store, name string) (waits bool, err error) {
-	var usable bool // not on an older schema, or with grants that were written for one
+	var usable bool // false on an older schema, or with grants that were written for an older schema
 	if err := db.QueryRow(ctx, `
 SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = 'readers' AND has_column_privilege(attrelid, attnum, 'UPDATE'))`,
 		pgsql.Quote(store, "erasures")).Scan(&usable); err != nil || !usable {
@@ -77,7 +78,7 @@ func readSources(ctx context.Context, db pgsql.DB, store string) (sourceGraph, e
 	return g, err
 }
 
-// due returns the readers of an affected projection, direct or not, that are not done.
+// due returns the projections that read an affected projection, directly or indirectly, and are not in done.
 func (g sourceGraph) due(affected, done []string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(g)), func(name string) bool {
 		return slices.Contains(done, name) || !slices.ContainsFunc(affected, func(source string) bool { return g.reads(name, source, map[string]bool{}) })

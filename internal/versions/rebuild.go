@@ -11,10 +11,10 @@ import (
 // Pending returns the build of a projection that is due to become active: a requested one, else a shadow, else the
 // highest new version that was not rejected.
 func Pending(builds []Build) (Build, bool) {
-	if b, ok := first(builds, func(b Build) bool { return b.Role != Active && b.Intent == Requested }); ok {
+	if b, ok := findBuild(builds, func(b Build) bool { return b.Role != Active && b.Intent == Requested }); ok {
 		return b, true
 	}
-	if b, ok := first(builds, Build.IsShadow); ok {
+	if b, ok := findBuild(builds, Build.IsShadow); ok {
 		return b, true
 	}
 	for _, b := range slices.Backward(builds) {
@@ -50,7 +50,8 @@ func Rebuild(ctx context.Context, pool Beginner, store, name string) error {
 	})
 }
 
-// addShadow registers a rebuild of the active version. The tables of a handler projection need its Setup: see [Prepare].
+// addShadow registers a rebuild of the active version. The shadow of a handler projection has no tables until its Setup
+// has run; see [Prepare].
 func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	switch {
 	case !active.IsView() && active.IsInline():
@@ -66,17 +67,18 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	return shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
 }
 
-// HasShadowSchema reports whether the schema of a handler projection's shadow exists. If not, it fails unless the current
-// role owns the active version's schema: the switch renames both with that owner's rights.
+// HasShadowSchema reports whether the schema of a handler projection's shadow exists. If it does not, the current role
+// must own the active version's schema, because the switch renames both schemas with that owner's rights. Any other
+// role gets an error.
 func HasShadowSchema(ctx context.Context, tx pgx.Tx, shadow Build) (exists bool, err error) {
 	active := shadow
 	active.Version = shadow.Number()
 	var owner string
-	var mine bool
+	var isOwner bool
 	err = tx.QueryRow(ctx, `
 SELECT r, r = current_user, EXISTS (SELECT FROM pg_namespace s WHERE s.nspname = $2 AND s.nspowner = n.nspowner)
-  FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`, active.Storage(), shadow.Storage()).Scan(&owner, &mine, &exists)
-	if err == nil && !exists && !mine {
+  FROM pg_namespace n, pg_get_userbyid(n.nspowner) r WHERE n.oid = $1::text::regnamespace`, active.Storage(), shadow.Storage()).Scan(&owner, &isOwner, &exists)
+	if err == nil && !exists && !isOwner {
 		err = fmt.Errorf("call projection.Install or App.Migrate with the role %q", owner)
 	}
 	return exists, err
@@ -93,6 +95,6 @@ func Prepare(ctx context.Context, tx pgx.Tx, shadow Build) error {
 // retryNow retries the deferred events of keys, or all dead letters if keys is nil. The caller has fenced b.
 func (b Build) retryNow(ctx context.Context, tx pgx.Tx, keys []string) error {
 	batch := &pgx.Batch{}
-	b.letters().RetryNow(batch, keys, keys != nil)
+	b.deadLetters().RetryNow(batch, keys, keys != nil)
 	return tx.SendBatch(ctx, batch).Close()
 }

@@ -15,10 +15,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Adopt records the versions that an earlier release installed, of the named projections or of all.
-// That release pointed readers at the version installed last, so it becomes active unless another one is.
+// Adopt registers the versions that an earlier release installed for the named projections, or for all projections if
+// there are no names. That release pointed readers at the version installed last, so this version becomes active unless
+// the projection already has an active version.
 func Adopt(ctx context.Context, db pgsql.DB, store string, names ...string) error {
-	var needed bool // looking first lets a role without write access list projections
+	var needed bool // checking first lets a role without write access list projections
 	err := db.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT "+unadoptedSQL+")", store), pgsql.NotNull(names)).Scan(&needed)
 	if err != nil || !needed {
 		return err
@@ -41,15 +42,15 @@ const unadoptedSQL = `
 // Add registers a version whose tables exist. others is the result of [Lock]. The first version of a projection is
 // active at once, but its SQL views refuse to be read until it has applied the events that exist now.
 func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
-	active, later := ActiveOf(others)
+	active, hasActive := ActiveOf(others)
 	b.Prepared, b.Role, b.Throttle = true, Building, active.Throttle
-	if !later {
+	if !hasActive {
 		b.Role, b.Intent = Active, Auto
 	}
 	if err := insert(ctx, tx, b); err != nil {
 		return err
 	}
-	if !later {
+	if !hasActive {
 		return b.ddl(ctx, tx, 0, "declare", "publish")
 	}
 	if err := b.ddl(ctx, tx, 0, "declare"); err != nil {
@@ -70,7 +71,7 @@ func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 		return err
 	}
 	target := lastEventSQL
-	if b.IsInlineView() { // it reads no earlier event beyond its target
+	if b.IsInlineView() { // it never reads existing events beyond its target, so the target also covers renamed types
 		target = "(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE " + upcast.SelectsSQL("$3::text[]") + ")"
 	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
@@ -83,8 +84,8 @@ VALUES ($1, $2, $3, `+target+`, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`, b.
 	return RequireHistory(ctx, tx, b.Store)
 }
 
-// RequireHistory fails if a table partition of the log is missing. A query for the events of some types must be followed
-// by it: a build would count as complete without the events that the query did not find.
+// RequireHistory fails if a table partition of the log is missing. Call it after a query for the events of some types.
+// Otherwise a build would count as complete without the events in the missing partition.
 func RequireHistory(ctx context.Context, db pgsql.DB, store string) error {
 	return eventrows.RequireHistory(ctx, db, store, 0, math.MaxInt64)
 }
@@ -112,7 +113,7 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 		}
 	}
 	batch := &pgx.Batch{}
-	b.letters().Reset(batch, parking.By{Actor: "projection.Install", Reason: "the projection was started again from the beginning of the log"})
+	b.deadLetters().Reset(batch, parking.By{Actor: "projection.Install", Reason: "the projection was started again from the beginning of the log"})
 	if err := tx.SendBatch(ctx, batch).Close(); err != nil || b.Role != Active {
 		return err
 	}
@@ -128,7 +129,8 @@ func RecordFields(ctx context.Context, tx pgx.Tx, b Build, fields []string) erro
 	return update(ctx, tx, b.Ref, "fields = $3", fields)
 }
 
-// SetIntent applies a change of ManualSwitch to a version that is still building. An operator's decision stays.
+// SetIntent applies a change of ManualSwitch to a version that is still building. It does not override an operator's
+// decision.
 func SetIntent(ctx context.Context, tx pgx.Tx, b Build, intent string) error {
 	if b.Role != Building || b.IsShadow() || b.Intent == intent || b.Intent == Requested || b.Intent == Rejected {
 		return nil
@@ -147,7 +149,7 @@ func Discard(ctx context.Context, tx pgx.Tx, b Build) error {
 		return err
 	}
 	batch := &pgx.Batch{}
-	b.letters().Purge(batch)
+	b.deadLetters().Purge(batch)
 	batch.Queue(pgsql.Expand("DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2", b.Store), b.Name, b.Version)
 	return tx.SendBatch(ctx, batch).Close()
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Serving returns the build that a program with the given version reads, among those of one projection. It reports
-// false if no build is both complete and readable by that program.
+// Serving returns the build that a program with the given version reads. builds must belong to one projection. It
+// reports false if no build is both complete and readable by that program.
 func Serving(builds []Build, version int) (Build, bool) {
 	own, known := Find(builds, version)
 	active, found := ActiveOf(builds)

@@ -18,7 +18,7 @@ func (b Build) delegate() string {
 	return pgsql.Quote(b.Home, fmt.Sprintf("%s_v%d$ddl", b.Name, b.Number()))
 }
 
-// ddlFunction names the SQL function that does the DDL of b.
+// ddlFunction returns the name of the SQL function that runs the DDL statements of b.
 func (b Build) ddlFunction() string {
 	if b.IsWindow() {
 		return "window_ddl"

@@ -27,7 +27,8 @@ const (
 // Switcher decides when a build of one projection becomes active, and switches to it. Any number of processes may run
 // one. It is not safe for concurrent use.
 type Switcher struct {
-	// Lease is how long the active version must be absent before a lower, deployed version replaces it. 0 means never.
+	// Lease is how long the active version must be absent before a lower, deployed version replaces it. If it is 0, a
+	// lower version never takes over automatically.
 	Lease time.Duration
 	// Drain applies one batch of an inline build's backlog. Without it, an inline shadow cannot be merged.
 	Drain func(context.Context, pgx.Tx, Build) (more bool, err error)
@@ -38,23 +39,23 @@ type Switcher struct {
 	watched                watch
 }
 
-// watch is what a Switcher remembers about the next build.
+// watch holds a Switcher's observations of the next build.
 type watch struct {
 	generation uuid.UUID
 
-	goal   registry.Cut // of the active version
+	goal   registry.Cut // a recent checkpoint of the active version
 	goalAt time.Time
 
-	floor   int64
-	floorAt time.Time
+	checkpoint   int64
+	checkpointAt time.Time
 
 	delay   backoff.Exponential
 	retryAt time.Time
 }
 
-// Step takes the current builds of the projection and switches if one is ready. It sends no statement unless a build
-// is pending or has blocked keys.
-// soon asks for another step after a short delay. A lasting failure is also stored as the build's problem.
+// Step takes the current builds of the projection and switches if a build is ready. It sends no statement unless a
+// build is pending or has blocked keys. soon reports that the caller should step again after a short delay. A lasting
+// failure is returned, and also stored as the build's problem.
 func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build) (soon bool, err error) {
 	active, ok := ActiveOf(builds)
 	if !ok {
@@ -63,7 +64,7 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	abandoned := s.abandoned(active, time.Now())
 	if abandoned && slices.ContainsFunc(builds, Build.redeployed) {
 		return true, Transact(ctx, pool, active.Store, active.Name, func(tx pgx.Tx, builds []Build) error {
-			if b, ok := first(builds, Build.redeployed); ok {
+			if b, ok := findBuild(builds, Build.redeployed); ok {
 				return resume(ctx, tx, b)
 			}
 			return nil
@@ -77,12 +78,12 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 		if next, ok = Pending(builds); !ok && active.Complete {
 			return false, nil
 		} else if !ok {
-			next = active // a first version, which only needs its rate
+			next = active // the first version needs no switch, but its rate is measured
 		}
 	}
 	w := &s.watched
 	if w.generation != next.Generation {
-		*w = watch{generation: next.Generation, floor: next.Floor, floorAt: time.Now()}
+		*w = watch{generation: next.Generation, checkpoint: next.Floor, checkpointAt: time.Now()}
 	}
 	if err := w.storeRate(ctx, pool, next); err != nil || next.Role == Active {
 		return false, err
@@ -91,10 +92,10 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 		return false, err
 	}
 	began := time.Now()
-	if soon, err = s.approach(ctx, pool, active, next); err == nil {
+	if soon, err = s.switchIfCaughtUp(ctx, pool, active, next); err == nil {
 		return soon, nil
 	}
-	// An attempt holds the active version, so failing attempts get at most a third of the time.
+	// An attempt freezes the active version, so failing attempts may take at most a third of the time.
 	w.retryAt = time.Now().Add(w.delay.Next() + 2*time.Since(began))
 	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
 		return true, nil
@@ -108,13 +109,14 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 // switchPrefix starts the stored problem of a build whose switch the database has refused.
 const switchPrefix = "the switch failed: "
 
-// RetrySwitches clears the problems that [Switcher.Step] has stored for these versions and their shadows, because the
-// cause may be gone. The next attempt stores one that persists. A connection without write access changes nothing.
-func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, mine ...registry.Ref) error {
+// RetrySwitches clears the problems that [Switcher.Step] has stored for the deployed versions and their shadows,
+// because the cause may be gone. The next attempt stores a problem again if it persists. RetrySwitches does nothing on
+// a connection without write access.
+func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ...registry.Ref) error {
 	const readOnlyTransaction = "25006"
 	for _, b := range builds {
 		retried := strings.HasPrefix(b.Problem, switchPrefix) || strings.HasPrefix(b.Problem, blockedPrefix) && b.Parked == 0
-		if !retried || !slices.ContainsFunc(mine, func(r registry.Ref) bool {
+		if !retried || !slices.ContainsFunc(deployed, func(r registry.Ref) bool {
 			return r.Name == b.Name && (r.Version == b.Version || r.Version == b.Number())
 		}) {
 			continue
@@ -141,31 +143,31 @@ func candidate(builds []Build, active Build, abandoned bool) (Build, bool) {
 	usable := slices.DeleteFunc(slices.Clone(builds), func(b Build) bool {
 		return b.Role == Active || b.Overwritten || !b.Prepared || b.State != "running"
 	})
-	if b, ok := first(usable, func(b Build) bool { return b.Intent == Requested }); ok {
+	if b, ok := findBuild(usable, func(b Build) bool { return b.Intent == Requested }); ok {
 		return b, true
 	}
 	slices.Reverse(usable) // highest version first, shadow last
-	return first(usable, func(b Build) bool {
+	return findBuild(usable, func(b Build) bool {
 		return b.Intent == Auto && (b.IsShadow() || b.Live && (b.Version > active.Version || abandoned))
 	})
 }
 
 func (w *watch) storeRate(ctx context.Context, db pgsql.DB, b Build) error {
-	elapsed := time.Since(w.floorAt)
-	if elapsed < time.Second || b.Floor == w.floor && elapsed < 10*time.Second { // large batches commit seconds apart
+	elapsed := time.Since(w.checkpointAt)
+	if elapsed < time.Second || b.Floor == w.checkpoint && elapsed < 10*time.Second { // large batches commit seconds apart
 		return nil
 	}
-	rate := float64(max(b.Floor-w.floor, 0)) / elapsed.Seconds()
-	w.floor, w.floorAt = b.Floor, time.Now()
+	rate := float64(max(b.Floor-w.checkpoint, 0)) / elapsed.Seconds()
+	w.checkpoint, w.checkpointAt = b.Floor, time.Now()
 	if rate == b.Rate {
 		return nil
 	}
 	return update(ctx, db, b.Ref, "rate = $3", rate)
 }
 
-// approach switches if next has reached a recent checkpoint of the active version. Under load it would never be seen
-// at the current one.
-func (s *Switcher) approach(ctx context.Context, pool *pgxpool.Pool, active, next Build) (soon bool, err error) {
+// switchIfCaughtUp switches if next has reached a recent checkpoint of the active version. Under load, next would never
+// be observed at the current checkpoint.
+func (s *Switcher) switchIfCaughtUp(ctx context.Context, pool *pgxpool.Pool, active, next Build) (soon bool, err error) {
 	w := &s.watched
 	fresh := w.goalAt.IsZero()
 	if fresh {
@@ -179,7 +181,7 @@ func (s *Switcher) approach(ctx context.Context, pool *pgxpool.Pool, active, nex
 	}
 	// Indexes are built before the active version is held, because that can take long.
 	if !next.IsShadow() || !next.IsView() {
-		err := unchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error { return next.ddl(ctx, tx, active.Version, "indexes") })
+		err := transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error { return next.ddl(ctx, tx, active.Version, "indexes") })
 		if err != nil {
 			return false, err
 		}
@@ -199,8 +201,8 @@ func readCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) {
 	return registry.ReadCut(ctx, db, b.Ref)
 }
 
-// reached reports whether b covers goal. A view must also have reached its target. A handler projection cannot be
-// asked to, because it never passes the active version.
+// reached reports whether b has applied all events up to goal. A view must also have reached its target. A handler
+// projection need not, because it never passes the active version.
 func reached(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
 	if b.IsView() && !b.Complete || b.IsInline() && !inlineReady(b) {
 		return false, nil

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOnlyAnObservedAbsenceAbandonsTheActiveVersion(t *testing.T) {
+func TestAbandonedCountsOnlyObservedAbsence(t *testing.T) {
 	s, now := Switcher{Lease: 4 * time.Second}, time.Now()
 	for _, step := range []struct {
 		name    string
@@ -22,7 +22,7 @@ func TestOnlyAnObservedAbsenceAbandonsTheActiveVersion(t *testing.T) {
 	} {
 		now = now.Add(step.seconds * time.Second)
 		if got := s.abandoned(step.active, now); got != step.want {
-			t.Errorf("%s: got %t", step.name, got)
+			t.Errorf("%s: got %t, want %t", step.name, got, step.want)
 		}
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// RaiseTargets is called before the first heartbeat of a runner. An inactive version that no process was running is
-// out of date, so it counts as incomplete until it has reached the active one.
-func RaiseTargets(ctx context.Context, db pgsql.DB, mine []registry.Ref) error {
-	all, err := List(ctx, db, mine[0].Store)
+// RaiseTargets raises the target of each deployed, inactive version that no process was running. Such a version is out
+// of date, so it counts as incomplete until it has caught up with the active version. A runner calls RaiseTargets
+// before its first heartbeat.
+func RaiseTargets(ctx context.Context, db pgsql.DB, deployed []registry.Ref) error {
+	all, err := List(ctx, db, deployed[0].Store)
 	for _, b := range all {
-		if err != nil || b.Role == Active || b.IsInline() || b.Live && b.Target >= 0 || !slices.Contains(mine, b.Ref) {
+		if err != nil || b.Role == Active || b.IsInline() || b.Live && b.Target >= 0 || !slices.Contains(deployed, b.Ref) {
 			continue
 		}
 		if active, _ := ActiveOf(Named(all, b.Name)); active.Floor > b.Target {
@@ -23,13 +24,14 @@ func RaiseTargets(ctx context.Context, db pgsql.DB, mine []registry.Ref) error {
 	return err
 }
 
-// EndAt makes versions readable that were built up to a chosen position. It reports false while one of them is still on its
-// way or about to become active. A version that another process has built further is left to that one.
-func EndAt(ctx context.Context, db pgsql.DB, mine []registry.Ref, position int64) (done bool, err error) {
-	all, err := List(ctx, db, mine[0].Store)
+// EndAt makes the deployed versions readable after they were built up to a chosen position. It reports false while one
+// of them is still catching up or is about to become active. It does not change a version that another process has
+// built further.
+func EndAt(ctx context.Context, db pgsql.DB, deployed []registry.Ref, position int64) (done bool, err error) {
+	all, err := List(ctx, db, deployed[0].Store)
 	done = true
 	for _, b := range all {
-		if err != nil || !slices.Contains(mine, b.Ref) {
+		if err != nil || !slices.Contains(deployed, b.Ref) {
 			continue
 		}
 		if b.Segments > 1 && b.Floor < position && b.State == "running" { // a token names only some partitions
@@ -49,7 +51,7 @@ func EndAt(ctx context.Context, db pgsql.DB, mine []registry.Ref, position int64
 	return done, err
 }
 
-// switchIsDue reports whether only its target can keep b from becoming active.
+// switchIsDue reports whether b would become active if it had reached its target.
 func switchIsDue(ctx context.Context, db pgsql.DB, builds []Build, b Build) (bool, error) {
 	active, _ := ActiveOf(builds)
 	if next, _ := candidate(builds, active, false); next.Ref != b.Ref || b.Problem != "" {

@@ -18,8 +18,8 @@ type Beginner interface {
 	BeginTx(context.Context, pgx.TxOptions) (pgx.Tx, error)
 }
 
-// Transact calls f in a transaction that excludes other changes to the projection's builds, which it passes.
-// If f has to wait for a lock, the transaction is rolled back and repeated until ctx ends.
+// Transact calls f with the projection's builds, in a transaction that excludes other changes to them. If f has to wait
+// for a lock, the transaction is rolled back and retried until ctx ends.
 func Transact(ctx context.Context, pool Beginner, store, name string, f func(tx pgx.Tx, builds []Build) error) error {
 	return Retry(ctx, func() error { return transactOnce(ctx, pool, store, name, f) })
 }
@@ -60,14 +60,14 @@ func Lock(ctx context.Context, tx pgx.Tx, store, name string) (builds []Build, e
 	return builds, err
 }
 
-// update assigns columns of one build. Its arguments are numbered from $3.
+// update assigns columns of one build. The placeholders of args start at $3.
 func update(ctx context.Context, db pgsql.DB, ref registry.Ref, assignments string, args ...any) error {
 	sql := "UPDATE {schema}.projection_versions SET " + assignments + " WHERE consumer = $1 AND version = $2"
 	_, err := db.Exec(ctx, pgsql.Expand(sql, ref.Store), append([]any{ref.Name, ref.Version}, args...)...)
 	return err
 }
 
-// restartWorkers is an assignment for [update].
+// restartWorkers is an assignment for [update]. Workers restart when the generation of their build changes.
 const restartWorkers = "generation = gen_random_uuid()"
 
 // SetTarget sets the position from which a build is complete.
@@ -75,7 +75,8 @@ func SetTarget(ctx context.Context, db pgsql.DB, ref registry.Ref, target int64)
 	return update(ctx, db, ref, "target = $3", target)
 }
 
-// SetProblem records why a build cannot become active, unless it has restarted since b was read. The empty text clears it.
+// SetProblem records why a build cannot become active, unless the build has restarted since b was read. An empty
+// problem clears the record.
 func SetProblem(ctx context.Context, db pgsql.DB, b Build, problem string) error {
 	if b.Problem == problem {
 		return nil
@@ -83,6 +84,6 @@ func SetProblem(ctx context.Context, db pgsql.DB, b Build, problem string) error
 	return update(ctx, db, b.Ref, "problem = CASE generation WHEN $4::text::uuid THEN $3 ELSE problem END", problem, b.Generation.String())
 }
 
-func (b Build) letters() parking.Owner {
+func (b Build) deadLetters() parking.Owner {
 	return parking.Owner{Schema: b.Store, Consumer: b.Name, Version: b.Version}
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// ChangedTypes returns the event types that were added to or removed from a definition since b was stored.
-// A type in b.Added may be absent: that is an older replica, which fence_projection stops before it skips an event.
+// ChangedTypes returns the event types that were added to or removed from a definition since b was stored. A missing
+// type that is in b.Added does not count. The definition is then that of an older replica, which the trigger
+// fence_projection stops before it skips an event.
 func (b Build) ChangedTypes(types []string) []string {
 	if b.Types == nil {
 		return nil
@@ -21,8 +22,8 @@ func (b Build) ChangedTypes(types []string) []string {
 	})
 }
 
-// AcceptsTypes reports whether b's rows are also the rows of a definition with these types. That holds if b has passed
-// no event of an added type, and the log has no event of a removed one.
+// AcceptsTypes reports whether a definition with these event types would have produced the same rows as b. That holds
+// if b has not skipped an event of an added type, and the log has no event of a removed type.
 func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok bool, err error) {
 	changed := b.ChangedTypes(types)
 	if len(changed) == 0 {

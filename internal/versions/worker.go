@@ -9,9 +9,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// SameWorkers reports whether workers that were made for b can run now, which is a later state of the same build.
-func (b Build) SameWorkers(now Build) bool {
-	return b.Generation == now.Generation && b.Segments == now.Segments && b.KeyRule == now.KeyRule && now.Runnable()
+// SameWorkers reports whether the workers that were created for b can also run later, a newer state of the same build.
+func (b Build) SameWorkers(later Build) bool {
+	return b.Generation == later.Generation && b.Segments == later.Segments && b.KeyRule == later.KeyRule && later.Runnable()
 }
 
 // Runnable reports whether a runner starts workers for b.
@@ -26,7 +26,8 @@ SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND 
 	return current, err
 }
 
-// OwnerSuffix tells the trigger fence_projection which of b's added types are among those that a worker handles.
+// OwnerSuffix returns the suffix of a worker's lease owner. The trigger fence_projection reads from it which of b's
+// added types the worker handles.
 func (b Build) OwnerSuffix(types []string) string {
 	if len(b.Added) == 0 {
 		return ""
@@ -42,8 +43,8 @@ func (b Build) OwnerSuffix(types []string) string {
 	return suffix
 }
 
-// Ceiling returns how far an inactive handler version may replay: the cut of the active one. builds may be out of date,
-// because a version that has retired since is never ahead of its successor.
+// Ceiling returns the checkpoints of the active version, which an inactive handler version must not pass. builds may be
+// out of date, because a version that has retired since is never ahead of its successor.
 func Ceiling(ctx context.Context, db pgsql.DB, builds []Build) (cut registry.Cut, err error) {
 	if active, ok := ActiveOf(builds); ok {
 		cut, err = registry.ReadCut(ctx, db, active.Ref)

@@ -1,5 +1,5 @@
-// Package keydetail lets the command bus add what it knows about a command to the request that package aggregate stores
-// with an idempotency key.
+// Package keydetail lets the command bus add a command's details, such as its target, to the request that package
+// aggregate stores with an idempotency key.
 package keydetail
 
 import (
@@ -11,9 +11,9 @@ import (
 // Key describes the idempotency key of a Handle or Transact call.
 type Key struct {
 	Name string
-	// Inherited: the key was in the context before the handler was called.
+	// Inherited is set if the key was in the context before the handler was called.
 	Inherited bool
-	// HasRequest: the key was given with ForRequest.
+	// HasRequest is set if the key was given with ForRequest.
 	HasRequest bool
 }
 
@@ -32,7 +32,7 @@ func With(ctx context.Context, f Func, target string) context.Context {
 	return context.WithValue(ctx, contextKey{}, command{f, target})
 }
 
-// From returns nil outside a handler.
+// From returns the Func that was passed to [With], or nil outside a handler.
 func From(ctx context.Context) Func {
 	c, _ := ctx.Value(contextKey{}).(command)
 	return c.detail
@@ -44,10 +44,11 @@ func TargetFrom(ctx context.Context) string {
 	return c.target
 }
 
-// Reporter is a store that wants to know of a duplicate whose request could not be compared.
+// Reporter is implemented by a store that reports duplicates whose requests could not be compared.
 type Reporter interface{ ReportUncheckedDuplicate(operation string) }
 
-// Target is the detail of a command whose target is not part of its payload. Its hash is stored: do not change the form.
+// Target returns the detail of a command whose target is not part of its payload. The format must not change, because
+// its hash is stored.
 func Target(target string) []byte { return []byte("\x00to\x00" + target) }
 
 // Hash is the stored hash of a request. It reveals neither the request nor that two keys share one. Scope and key

@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/snapshot"
 )
 
-// Read is a range of a valid stream or, with a Fingerprint, its latest snapshot and the events from there on.
+// Read describes one read of a stream, whose ID must be valid. It reads Range or, if Fingerprint is set, the latest
+// snapshot and the events from there on.
 type Read struct {
 	Stream      eventstore.StreamID
 	Range       eventstore.Range
@@ -32,8 +33,8 @@ type plan struct {
 	valid func() bool
 
 	mu      sync.Mutex
-	store   any      // that fetched the results
-	results []Result // by read; zero once taken
+	store   any      // the store that fetched the results
+	results []Result // parallel to reads; a result is zeroed when it is taken
 }
 
 // Announce returns a context for the given reads. Their results are used only while valid returns true.
@@ -41,8 +42,8 @@ func Announce(ctx context.Context, reads []Read, valid func() bool) context.Cont
 	return context.WithValue(ctx, planKey{}, &plan{reads: reads, valid: valid})
 }
 
-// Take returns the result of an announced read, once. The first call fetches all results. If there is no error and
-// Events is nil, the store must read as usual.
+// Take returns the result of an announced read. Each result can be taken once, and the first call fetches all results.
+// If there is no error and Events is nil, the store must read as usual.
 func Take[S comparable](ctx context.Context, store S, read Read, fetch func(S, context.Context, []Read) ([]Result, error)) (result Result, err error) {
 	p, ok := ctx.Value(planKey{}).(*plan)
 	if !ok {

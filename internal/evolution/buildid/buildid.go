@@ -1,5 +1,5 @@
-// Package buildid identifies the running executable. Types show how data is stored, but only a new build shows that a
-// function, such as Evolve or a decoder, may have changed.
+// Package buildid identifies the running executable. A changed Go type can be detected by reflection, but only a new
+// build shows that a function, such as Evolve or a decoder, may have changed.
 package buildid
 
 import (
@@ -11,8 +11,8 @@ import (
 	"sync"
 )
 
-// Current returns a short text that all processes of one executable share. The first call reads the executable. If that
-// fails, the process counts as a build of its own.
+// Current returns a short ID that all processes of one executable share. The first call reads the executable. If that
+// fails, the process gets a random ID.
 func Current() string { return current() }
 
 var current = sync.OnceValue(func() string {

@@ -20,9 +20,9 @@ type Checker struct {
 	Claims []Claim
 	// Program is the path of the main package, or empty if that is not known.
 	Program string
-	// Sagas are those of the store.
+	// Sagas lists the sagas that are installed in the store.
 	Sagas []InstalledSaga
-	// Accept lists the accepted findings, which also lifts their refusals.
+	// Accept lists the accepted findings. Check does not refuse an accepted rename.
 	Accept []string
 }
 
@@ -55,8 +55,8 @@ func (c Checker) Check(ctx context.Context) (record func() error, err error) {
 	}, errors.Join(refusals...)
 }
 
-// Renames returns the stored names that the release or an earlier one may have renamed. For a release that has started,
-// it also confirms that the claims are in use.
+// Renames reports the stored names that this release or an earlier one may have renamed. If this release has started,
+// Renames also records a heartbeat for its claims.
 func (c Checker) Renames(ctx context.Context) (found []finding.Finding, _ error) {
 	state, row, err := c.compare(ctx)
 	if err == nil && !state.changed {
@@ -107,16 +107,16 @@ func (c Checker) compare(ctx context.Context) (_ *comparison, _ *shapecheck.Row,
 		return nil, nil, err
 	}
 	state := newComparison(v, l, c.Program, c.Claims)
-	isFresh := func(kind Kind) bool {
-		return slices.ContainsFunc(state.fresh, func(claim Claim) bool { return claim.Kind == kind })
+	hasAdded := func(kind Kind) bool {
+		return slices.ContainsFunc(state.added, func(claim Claim) bool { return claim.Kind == kind })
 	}
-	if isFresh(Command) && slices.ContainsFunc(state.missing, isCommand) {
+	if hasAdded(Command) && slices.ContainsFunc(state.missing, isCommand) {
 		if err := c.markPending(ctx, v); err != nil {
 			return nil, nil, err
 		}
 	}
 	for _, old := range state.missing {
-		if isFresh(Aggregate) && old.Kind == Aggregate && old.undeclared {
+		if hasAdded(Aggregate) && old.Kind == Aggregate && old.undeclared {
 			if err := c.sampleEvents(ctx, old); err != nil {
 				return nil, nil, err
 			}
@@ -144,9 +144,9 @@ type rename struct {
 	certain bool
 }
 
-// renames omits the names whose rename can do no harm.
+// renames returns the suspected renames that can do harm.
 func (c Checker) renames(ctx context.Context, state *comparison) (found []rename, _ error) {
-	// A command is harmless once the idempotency keys from before its rename have expired.
+	// A renamed command is harmless once the idempotency keys from before the rename have expired.
 	renamed := slices.DeleteFunc(state.renamed(), func(old *storedName) bool {
 		return old.Kind == Command && state.turn >= state.ledger.of(old.Name).Turn+2
 	})

@@ -9,11 +9,11 @@ import (
 const (
 	// heartbeat is how often an application confirms its names. An App checks its findings at least that often.
 	heartbeat = time.Hour
-	// silence is how long another application's names count as claimed after its last confirmation.
-	silence = 24 * time.Hour
+	// claimTimeout is how long another application's names count as claimed after its last heartbeat.
+	claimTimeout = 24 * time.Hour
 )
 
-// ledger holds the entries by the keys of their names.
+// ledger maps the key of each name to its entry.
 type ledger map[string]*entry
 
 // entry is the history of a name. Its JSON is stored.
@@ -23,9 +23,10 @@ type entry struct {
 	Seen        time.Time `json:"seen,omitzero"`
 	// Programs lists the main packages that have claimed the name.
 	Programs []string `json:"programs,omitempty"`
-	// Dropped is set if its application has started without the name.
+	// Dropped is set if the application has started without the name.
 	Dropped bool `json:"dropped,omitempty"`
-	// Successor is a name that may have replaced it, and Turn the turn of the idempotency keys at that time.
+	// Successor is a name that may have replaced this one. Turn is the rotation number of the idempotency keys at that
+	// time.
 	Successor string `json:"successor,omitempty"`
 	Turn      int64  `json:"turn,omitempty"`
 }
@@ -41,26 +42,26 @@ func (l ledger) of(n Name) entry {
 // comparison relates the claims of one release to the store.
 type comparison struct {
 	inventory
-	ledger  ledger
-	program string
-	claimed map[Name]bool
-	fresh   []Claim       // that neither the store nor the ledger knows
-	missing []*storedName // that the release does not claim
-	own     map[int]bool  // the applications that the release continues
-	// certain holds the missing names that a fresh one clearly replaces.
+	ledger          ledger
+	program         string
+	claimed         map[Name]bool
+	added           []Claim       // claims that neither the store nor the ledger knows
+	missing         []*storedName // stored names that the release does not claim
+	ownApplications map[int]bool  // the applications of which this is a new release
+	// certain holds the missing names that an added name clearly replaces.
 	certain map[Name]bool
-	changed bool // the ledger has more news than heartbeats
+	changed bool // the ledger has changes other than heartbeats
 	stale   bool // a heartbeat is due
 }
 
 func newComparison(v inventory, l ledger, program string, claims []Claim) *comparison {
-	c := &comparison{inventory: v, ledger: l, program: program, claimed: map[Name]bool{}, own: map[int]bool{}, certain: map[Name]bool{}}
+	c := &comparison{inventory: v, ledger: l, program: program, claimed: map[Name]bool{}, ownApplications: map[int]bool{}, certain: map[Name]bool{}}
 	for _, claim := range claims {
 		c.claimed[claim.Name] = true
 		if application := l.of(claim.Name).Application; application == 0 && v.names[claim.Name] == nil {
-			c.fresh = append(c.fresh, claim)
+			c.added = append(c.added, claim)
 		} else if claim.identifiesApplication() {
-			c.own[application] = true
+			c.ownApplications[application] = true
 		}
 	}
 	for _, old := range v.sorted() {
@@ -77,11 +78,11 @@ func (c *comparison) isForeign(e entry) bool {
 }
 
 // owns reports whether an earlier release of this program may have claimed a name.
-func (c *comparison) owns(e entry) bool { return c.own[e.Application] && !c.isForeign(e) }
+func (c *comparison) owns(e entry) bool { return c.ownApplications[e.Application] && !c.isForeign(e) }
 
-// successor returns the fresh claim that most resembles old.
+// successor returns the added claim that most resembles old.
 func (c *comparison) successor(old *storedName) (name string, best likeness) {
-	for _, claim := range c.fresh {
+	for _, claim := range c.added {
 		if claim.Kind != old.Kind {
 			continue
 		}
@@ -92,22 +93,22 @@ func (c *comparison) successor(old *storedName) (name string, best likeness) {
 	return name, best
 }
 
-// findOwn adds the applications that have no name in common with the release, because it has renamed their aggregate or
-// all their names.
+// findOwn extends ownApplications by those that share no name with the release, because the release has renamed their
+// aggregate or all their names.
 func (c *comparison) findOwn() {
 	unexplained := map[int]bool{}
 	for _, old := range c.missing {
 		e := c.ledger.of(old.Name)
 		_, l := c.successor(old)
 		if old.Kind == Aggregate && l == same {
-			c.own[e.Application] = true
+			c.ownApplications[e.Application] = true
 		}
 		if old.identifiesApplication() && !old.undeclared {
 			unexplained[e.Application] = unexplained[e.Application] || l == unlike && !e.Dropped
 		}
 	}
 	for application, other := range unexplained {
-		c.own[application] = c.own[application] || !other
+		c.ownApplications[application] = c.ownApplications[application] || !other
 	}
 }
 
@@ -116,7 +117,7 @@ func (c *comparison) advance() {
 	c.findOwn()
 	for _, old := range c.missing {
 		e := c.ledger.of(old.Name)
-		if name, suspected, certain := c.suspect(old, e); suspected {
+		if name, suspected, certain := c.detectRename(old, e); suspected {
 			e.Successor, e.Turn, c.certain[old.Name] = name, c.turn, certain
 		}
 		e.Dropped = e.Dropped || c.owns(e)
@@ -138,8 +139,8 @@ func (c *comparison) advance() {
 	}
 }
 
-// suspect decides whether a fresh name replaces old.
-func (c *comparison) suspect(old *storedName, e entry) (successor string, suspected, certain bool) {
+// detectRename returns the added name that may replace old, and how strong the evidence is.
+func (c *comparison) detectRename(old *storedName, e entry) (successor string, suspected, certain bool) {
 	successor, l := c.successor(old)
 	own := c.owns(e)
 	// The application has lost one name and gained another in the same release.
@@ -152,7 +153,8 @@ func (c *comparison) suspect(old *storedName, e entry) (successor string, suspec
 	case Command:
 		return successor, own && l == same || swapped && old.state != empty, l == same
 	}
-	// A name without a recorded application may still be this one's. One that runs in an unknown program may be another's.
+	// A name without a recorded application may still belong to this application. A name that runs in an unknown
+	// program may belong to another.
 	certain = own && l == same && (old.state != running || slices.Contains(e.Programs, c.program))
 	return successor, l > unlike && old.state != expired && (own || e.Application == 0), certain
 }
@@ -162,7 +164,7 @@ func (c *comparison) application() int {
 	var own []int
 	var highest int
 	for _, e := range c.ledger {
-		if highest = max(highest, e.Application); e.Application > 0 && c.own[e.Application] {
+		if highest = max(highest, e.Application); e.Application > 0 && c.ownApplications[e.Application] {
 			own = append(own, e.Application)
 		}
 	}
@@ -178,8 +180,8 @@ func (c *comparison) set(n Name, e entry) {
 	}
 }
 
-// renamed returns the missing names that have a successor among the claims, unless another program has claimed them since.
-// The events of an aggregate are evidence in any program.
+// renamed returns the missing names that have a successor among the claims, unless only other programs have claimed
+// them. An aggregate counts in any program, because its events are evidence of the rename.
 func (c *comparison) renamed() []*storedName {
 	return slices.DeleteFunc(slices.Clone(c.missing), func(old *storedName) bool {
 		e := c.ledger.of(old.Name)
@@ -196,5 +198,5 @@ func (c *comparison) claimedElsewhere(old *storedName) bool {
 	case c.owns(e):
 		return old.state == running && old.Kind != Job // a job looks alive for minutes after its last process
 	}
-	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < silence // its own audit reports a dropped name
+	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < claimTimeout // a dropped name is reported by its own application
 }

@@ -1,8 +1,9 @@
-// Package names compares the names in a store with those that an application registers, to notice renames and leftovers.
+// Package names compares the names in a store with those that an application registers, to detect renames and
+// leftovers.
 //
-// Several applications can share a store, so a name that one of them lacks is not yet a fault. A ledger, which is a row of
-// the table shapes, records the application of each name. Releases that have a name in common are one application.
-// It may consist of several programs, which are told apart by their main packages.
+// Several applications can share a store, so a name that one of them lacks is not necessarily a fault. A ledger, which
+// is a row of the table shapes, records the application of each name. Releases that have a name in common belong to one
+// application. An application may consist of several programs, which are identified by their main packages.
 package names
 
 import (
@@ -43,8 +44,8 @@ type Claim struct {
 	Name
 	// Types holds the events of an aggregate, or the type of a command.
 	Types shape.Set
-	// Triggers are the causes of effects: the event types of a handler projection, the topic of an inbox, or the
-	// [Schedule] of a job.
+	// Triggers are the inputs that make the code run: the event types of a handler projection, the topic of an inbox,
+	// or the [Schedule] of a job.
 	Triggers []string
 }
 
@@ -56,11 +57,11 @@ type likeness int
 
 const (
 	unlike  likeness = iota
-	similar          // they may have the same work
+	similar          // some events or triggers match
 	same
 )
 
-// resembles compares a claim with a stored name of its kind. Sagas are left to their own installation.
+// resembles compares a claim with a stored name of its kind. Installing a saga has its own check for renames.
 func (c Claim) resembles(old *storedName) likeness {
 	switch c.Kind {
 	case Aggregate:

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// storedName is a name as the store has it.
+// storedName is a name that was found in the store.
 type storedName struct {
 	Name
 	state    activity
@@ -33,7 +33,7 @@ const (
 	empty   activity = "empty"   // nothing is stored under the name
 	idle    activity = "idle"    // no process works on it now
 	running activity = "running" // a process has worked on it just now
-	paused  activity = "paused"  // by an operator, who therefore knows of it
+	paused  activity = "paused"  // an operator has paused it, and therefore knows of it
 	expired activity = "expired" // a job that had already stopped firing while others ran
 	retired activity = "retired"
 )
@@ -42,7 +42,7 @@ const (
 type inventory struct {
 	names map[Name]*storedName
 	now   time.Time
-	turn  int64 // of the idempotency keys; those of one turn are gone two turns later
+	turn  int64 // the rotation number of the idempotency keys; a key expires after two rotations
 	keys  bool  // idempotency keys exist
 }
 
@@ -50,7 +50,7 @@ func (v inventory) sorted() []*storedName {
 	return slices.SortedFunc(maps.Values(v.names), func(a, b *storedName) int { return strings.Compare(a.key(), b.key()) })
 }
 
-// add returns the stored name, which is empty if it was not there.
+// add returns the entry of n, and creates an empty one if necessary.
 func (v inventory) add(n Name) *storedName {
 	if v.names[n] == nil {
 		v.names[n] = &storedName{Name: n, state: empty}
@@ -88,7 +88,8 @@ func (c Checker) readInventory(ctx context.Context) (v inventory, err error) {
 	return v, err
 }
 
-// InstalledSaga is a saga of the store. Unfinished ones have their own finding.
+// InstalledSaga is a saga that is installed in the store. A saga with unfinished instances is reported by a separate
+// finding.
 type InstalledSaga struct {
 	Name                string
 	Retired, Unfinished bool
@@ -104,7 +105,8 @@ func (s InstalledSaga) state() activity {
 	return idle
 }
 
-// markPending sets the state of the commands that may still run. It reads all of them, so starts rarely call it.
+// markPending sets the state of the commands that may still run. It reads all of them, so a start calls it only if it
+// suspects a rename.
 func (c Checker) markPending(ctx context.Context, v inventory) error {
 	types, err := shapecheck.LiveCommandTypes(ctx, c.Shapes.DB, c.Shapes.Schema)
 	for _, name := range types {

@@ -26,7 +26,8 @@ func (s Set) compare(e Entry) []Problem {
 	return r.problems
 }
 
-// successors returns the new types that can read a removed one, or only the one with the same Go type.
+// successors returns the new types that can read a removed type. If one of them has the same Go type, it returns only
+// that one.
 func (s Set) successors(removed Entry, recorded []Entry) (names []string, sameGoType bool) {
 	for _, e := range s.Entries() {
 		if removed.Name = e.Name; len(s.compare(removed)) > 0 || slices.ContainsFunc(recorded, func(r Entry) bool { return r.Name == e.Name }) {
@@ -103,7 +104,7 @@ const (
 	always
 )
 
-// fitOf ignores fields and elements.
+// fitOf compares the kinds of two nodes. It ignores their fields and elements.
 func fitOf(stored, now *Node) fit {
 	from, to := stored.Kind, now.Kind
 	switch {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// formLimits bounds the forms that are told apart for one decoder, at each level of [coarsen]. An enum stays below the
-// first limit. Amounts and IDs fill it, and then count only if they have a new pattern.
+// formLimits bounds the distinct forms that are recorded for one decoder, at each level of [coarsen]. An enum stays
+// below the first limit. Amounts and IDs reach it, and after that are sampled only if they have a new pattern.
 var formLimits = [...]int{300, 200, 100}
 
 // Decoders returns a key for each field of the entries that the code reads with the application's own decoder.
@@ -73,8 +73,8 @@ func (p *Sampler) reject(problem Problem) {
 	}
 }
 
-// note reports whether the value has a new form.
-func (p *Sampler) note(d decoder, value []byte) (novel bool) {
+// noteForm records the forms of a value, and reports whether one of them is new.
+func (p *Sampler) noteForm(d decoder, value []byte) (novel bool) {
 	levels := p.forms[d]
 	if levels == nil {
 		levels = &[...]map[uint64]bool{{}, {}, {}}

@@ -38,7 +38,7 @@ type Problem struct {
 	Change     Change
 	Candidates []string // fields or types that may have replaced the stored one
 	Renamed    bool     // a candidate is very likely the replacement
-	Unsure     bool     // only the stored values can tell whether the new type reads them
+	Unsure     bool     // whether the new type reads the data depends on the stored values
 	Unstored   bool     // no payload has the field yet, but a running process can write or read it
 	Position   int64    // of an event that has the problem, or 0
 	OwnDecoder bool     // the application's decoder rejects a value
@@ -134,7 +134,7 @@ func (p Problem) Explain() (cause, remedy string) {
 	return fmt.Sprintf("%s is stored as %q, which no codec reads", subject, p.contentType), "restore its EncodedAs option"
 }
 
-// add says where a step goes.
+// add returns the advice to declare a step, for the kind of type that has the problem.
 func (p Problem) add(format string, args ...any) string {
 	step := "eventstore." + fmt.Sprintf(format, args...)
 	switch p.kind {

@@ -34,7 +34,7 @@ type Set struct {
 // Scope is the set of one aggregate, consumer or saga state, or of the commands.
 type Scope struct {
 	Set
-	Name    string // stored
+	Name    string // the key of its row in the table shapes
 	Partial bool   // a consumer, which may read only some fields
 }
 
@@ -87,13 +87,13 @@ func (s Set) reader(e Entry) *reader {
 	return r
 }
 
-// resolve returns the field of n that reads the stored path, or "". A field that is declared as dropped is not kept.
+// resolve returns the field of n that reads the stored path, or "". kept is false if a step drops the field.
 func (r *reader) resolve(n *Node, path []string) (field string, kept bool) {
 	name, kept := r.chain.FieldAt(r.codec, r.base.version, path)
 	return n.field(name), kept
 }
 
-// problem translates the stored path to the names that a new step has to use.
+// problem returns a problem at a stored path. It translates the path to the field names that a new step has to use.
 func (r *reader) problem(change Change, path []string) Problem {
 	p := r.base
 	p.Change = change
@@ -106,7 +106,8 @@ func (r *reader) problem(change Change, path []string) Problem {
 
 func (r *reader) report(p Problem) { r.problems = Merge(r.problems, p) }
 
-// dropped reports one of the unknown stored fields of struct n. The fields that received no value are unfilled.
+// dropped reports a stored field that struct n does not read. unknown is the number of such fields. unfilled lists the
+// fields of n that received no value, which are the candidates for a rename.
 func (r *reader) dropped(n *Node, path []string, unknown int, unfilled []string, fits func(*Node) bool) {
 	p := r.problem(Dropped, path)
 	for _, name := range unfilled {
@@ -118,7 +119,7 @@ func (r *reader) dropped(n *Node, path []string, unknown int, unfilled []string,
 	r.report(p)
 }
 
-// without returns the sorted names of the other fields of n.
+// without returns the sorted field names of n, except the given names.
 func (n *Node) without(names []string) []string {
 	return slices.DeleteFunc(n.names(), func(name string) bool { return slices.Contains(names, name) })
 }

@@ -33,8 +33,9 @@ const maxUnreadable = 100
 
 var fieldName = regexp.MustCompile(`^[\pL_][\pL\pN_.-]{0,63}$`)
 
-// Survey checks stored payloads against the code, and derives their shapes. The code's types tell structs from maps,
-// and only names that the code knows are derived. Its memory therefore depends on the code and not on the payloads.
+// Survey checks stored payloads against the code, and derives their shapes. The Go types decide whether an object is a
+// struct or a map, and a derived shape has only names that the code knows. Memory use therefore depends on the code and
+// not on the payloads.
 type Survey struct {
 	set        Set
 	byKey      map[sampleKey]*sample
@@ -54,7 +55,7 @@ type sample struct {
 	splitter Splitter
 	sampler  *Sampler
 	opaque   bool
-	derived  map[*Node]*Node        // by the node that reads it
+	derived  map[*Node]*Node        // maps a node of the code to the shape of the values that it read
 	filled   map[string]bool        // names of the fields that received a value
 	resolved map[storedField]string // caches resolve
 }
@@ -106,8 +107,8 @@ func (s *Survey) Entries() (entries []Entry) {
 	return entries
 }
 
-// Saw reports whether payloads with the name, version and content type of e occurred. They are opaque if encryption
-// or their codec hid some of their structure.
+// Saw reports whether the survey has seen payloads with the name, version and content type of e. opaque is set if
+// encryption or the codec hid some of their structure.
 func (s *Survey) Saw(e Entry) (saw, opaque bool) {
 	m := s.byKey[sampleKey{e.Name, e.ContentType, e.Version}]
 	return m != nil, m != nil && m.opaque
@@ -133,7 +134,7 @@ func (n *Node) accepts(data []byte, form Form, members []Member) bool {
 	return n.Reads == nil || n.Reads(data)
 }
 
-// walk returns the derived node of a value, or nil if the value tells nothing.
+// walk checks a value against n and returns its derived node. It returns nil for an absent or unreadable value.
 func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 	form, members := m.splitter.Split(data)
 	if form == Absent {
@@ -167,19 +168,19 @@ func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 	return derived
 }
 
-// noteForms shows the sampler a value, or the keys of a map, that the application decodes.
+// noteForms passes a value, or the keys of a map, to the sampler if the application's own decoder reads them.
 func (m *sample) noteForms(data []byte, n *Node, members []Member, path []string) {
 	switch {
 	case m.sampler == nil:
 	case n.OwnDecoder:
-		if m.sampler.note(decoder{n.Kind, m.base.contentType}, data) && n.Zeroes != nil && n.Zeroes(data) {
+		if m.sampler.noteForm(decoder{n.Kind, m.base.contentType}, data) && n.Zeroes != nil && n.Zeroes(data) {
 			p := m.problem(Zeroed, path)
 			p.now = n.describe()
 			m.sampler.reject(p)
 		}
 	case n.Key != nil && n.Key.OwnDecoder:
 		for _, member := range members {
-			m.sampler.note(decoder{n.Key.Kind, m.base.contentType}, member.Key)
+			m.sampler.noteForm(decoder{n.Key.Kind, m.base.contentType}, member.Key)
 		}
 	}
 }

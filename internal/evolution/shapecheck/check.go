@@ -32,8 +32,8 @@ type Checker struct {
 	Budget   Budget
 }
 
-// Check returns all problems in one error, and writes only the progress of a long search for values. Call accept once the
-// application is certain to start.
+// Check returns all problems in one error. It writes nothing except the progress of a long search for values. Call
+// accept once the application is certain to start.
 func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
 	var refusals []error
 	var problems []shape.Problem
@@ -92,7 +92,7 @@ func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, p := range c.refuse(values.problems, func(p shape.Problem) bool { return !values.lenient && p.Change != shape.Zeroed }) {
+	for _, p := range c.selectRefusals(values.problems, func(p shape.Problem) bool { return !values.lenient && p.Change != shape.Zeroed }) {
 		if i := slices.IndexFunc(refused, p.Same); i < 0 {
 			refused = append(refused, p)
 		} else {
@@ -131,12 +131,12 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 	if err != nil || s.Partial {
 		return values.problems, err
 	}
-	// A later release has written the newest events, if any.
+	// The newest events are the most likely to come from a later release.
 	head, err := c.SafeHead()
 	if err != nil {
 		return nil, err
 	}
-	survey, _, err := c.survey(ctx, s, max(head-window, 0), nil, false)
+	survey, _, err := c.survey(ctx, s, max(head-windowRows, 0), nil, false)
 	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), err
 }
 
@@ -157,7 +157,8 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	suspected := s.changesTo(r.Declared...)
 	unread := func(e shape.Entry) bool { return s.Partial && !hasName(r.Declared, e.Name) }
 	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
-	// The record cannot answer for ignored problems, for values, or for data that a consumer did not read before.
+	// The whole log must be read if the record is not enough: after problems were ignored, if the answer depends on
+	// stored values, or if a consumer reads data that it did not read before.
 	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
 		slices.ContainsFunc(entries, unread) || s.Partial && (r.imported || len(suspected) > 0) ||
 		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
@@ -188,11 +189,12 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 			r.Ignored = append(r.Ignored, p.Name)
 		}
 	}
-	return r.row, c.refuse(problems, func(shape.Problem) bool { return true }), nil
+	return r.row, c.selectRefusals(problems, func(shape.Problem) bool { return true }), nil
 }
 
 // addLiveRenames adds the likely renames of event fields that were never stored, if an earlier release may still run.
-// Each release would read the other's field as zero. State and commands need no such rule: decoding holds them.
+// Each release would read the other's field as zero. State and commands need no such rule, because decoding them fails
+// instead.
 func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspected []shape.Problem) ([]shape.Problem, error) {
 	for _, p := range suspected {
 		if s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
@@ -210,7 +212,7 @@ func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspecte
 // checkAccepted checks code that has started before. Fields, types and versions that it lacks come from a later
 // release, and must not prevent a restart or a rollback. It is refused only for a field stored under another name.
 func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape.Problem, error) {
-	// State and commands are checked again when they are decoded, and finding them is not free.
+	// State and commands are checked again when they are decoded, and reading them here is expensive.
 	if s.Partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
 		return nil, nil
 	}
@@ -220,11 +222,11 @@ func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape
 	}
 	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
 	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues decides
-	return c.refuse(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
+	return c.selectRefusals(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
 }
 
-// refuse returns the fatal problems that are not ignored, and logs the others.
-func (c Checker) refuse(problems []shape.Problem, fatal func(shape.Problem) bool) (refused []shape.Problem) {
+// selectRefusals returns the fatal problems that are not ignored, and logs the others.
+func (c Checker) selectRefusals(problems []shape.Problem, fatal func(shape.Problem) bool) (refused []shape.Problem) {
 	for _, p := range problems {
 		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
 			refused = append(refused, p)

@@ -34,7 +34,7 @@ func HasImports(ctx context.Context, db pgsql.DB, schema string) (imported bool,
 	return imported, err
 }
 
-// importedAfter reports whether an import may have added events to the scope above position.
+// importedAfter reports whether an import may have added events to the scope after position.
 func (c Checker) importedAfter(ctx context.Context, s Scope, position int64) (imported bool, err error) {
 	if s.Kind != shape.Event {
 		return false, nil

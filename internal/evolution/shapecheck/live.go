@@ -18,13 +18,14 @@ type Payload struct {
 	Data        []byte
 }
 
-// LiveStates calls each for the limit oldest and limit newest unfinished instances of a saga version, which may overlap.
-// Rows are streamed, so each must not use db.
+// LiveStates calls each for the oldest and the newest unfinished instances of a saga version, up to limit at each end.
+// An instance may be passed twice. Rows are streamed, so each must not use db.
 func LiveStates(ctx context.Context, db pgsql.DB, schema, saga string, sagaVersion, limit int, each func(Payload) error) error {
 	return sample(ctx, db, schema, statesSQL, each, limit, saga, sagaVersion)
 }
 
-// LiveCommands is [LiveStates] for commands of a type: queued ones, those that a saga may send again, and delayed ones.
+// LiveCommands is like [LiveStates] for the commands of a type that may still run: queued commands, delayed commands,
+// and those that a saga may send again.
 func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
 	for _, sql := range []string{queuedSQL, sentSQL} {
 		if err := sample(ctx, db, schema, sql, each, limit, commandType); err != nil {
@@ -52,7 +53,7 @@ func payloadOf(contentType string, data []byte) Payload {
 	return Payload{base, version, data}
 }
 
-// sample reads both ends of a query that ends in ORDER BY. The first argument is the limit.
+// sample reads the first and last rows of a query that ends in ORDER BY. The first of args is the limit for each end.
 func sample(ctx context.Context, db pgsql.DB, schema, sql string, each func(Payload) error, args ...any) error {
 	var contentType string
 	var data []byte
@@ -78,7 +79,8 @@ const queuedFrom = `
    AND m.first_position > (SELECT coalesce(min(floor), 0) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
    AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
 
-// A command with a result is not run again, except a reactor's failed one while its reply is a dead letter.
+// sentFrom omits commands with a result, which do not run again. The exception is a reactor's failed command while its
+// reply is a dead letter.
 const sentFrom = `
   FROM {schema}.saga_commands c
  WHERE NOT c.closed

@@ -13,13 +13,15 @@ import (
 )
 
 const (
-	// window is the number of rows that one statement covers, and all that a check of compatible code reads.
-	window = 1000
+	// windowRows is the size of a window, the rows that one statement covers. A check of compatible code reads one
+	// window.
+	windowRows = 1000
 	// reportEvery is the number of windows between two progress messages.
 	reportEvery = 1000
 )
 
-// survey reads one window of the scope's payloads, or all of them. Events are read from after to the returned end.
+// survey reads one window of the scope's payloads, or all of them if all is set. For events, it starts behind the
+// position after and returns the position that it reached.
 func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []shape.Problem, all bool) (_ *shape.Survey, end int64, err error) {
 	survey := s.Survey()
 	add := func(e shape.Entry, data []byte, _ int64) {
@@ -44,7 +46,7 @@ type visitor func(e shape.Entry, data []byte, position int64)
 
 // readLive streams the saga states or commands that may still be decoded.
 func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool, add visitor) (err error) {
-	limit := window / 2 // applies to the oldest and to the newest rows
+	limit := windowRows / 2 // applies to the oldest and to the newest rows
 	if all {
 		limit = math.MaxInt32
 	}
@@ -65,19 +67,19 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 	return nil
 }
 
-// readEvents streams the scope's events, and returns the position that it has reached. After each full window, more
-// decides whether it continues.
+// readEvents streams the scope's events, and returns the position that it has reached. After each full window, it calls
+// more to decide whether to continue.
 func (c Checker) readEvents(
 	ctx context.Context, s Scope, names []string, after int64, add visitor, more func(windows int, end int64) (bool, error),
 ) (_ int64, complete bool, _ error) {
 	for page := 1; ; page++ {
 		var end, count int64
-		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, window).Scan(&end, &count); err != nil || count == 0 {
+		if err := c.DB.QueryRow(ctx, pgsql.Expand(windowSQL, c.Schema), pgx.QueryExecModeExec, after, windowRows).Scan(&end, &count); err != nil || count == 0 {
 			return after, true, err
 		}
 		rows, _ := c.DB.Query(ctx, pgsql.Expand(eventsSQL, c.Schema), pgx.QueryExecModeExec, after, end, s.category, names) // eachEvent returns the error
 		err := eachEvent(rows, add)
-		if after = end; err != nil || count < window {
+		if after = end; err != nil || count < windowRows {
 			return after, true, err
 		}
 		if again, err := more(page, after); err != nil || !again {

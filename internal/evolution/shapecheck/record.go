@@ -10,8 +10,8 @@ import (
 
 // record is a row of the table shapes. It grows with the changes to the code, and not with the data.
 type record struct {
-	Accepted []string      `json:"accepted"` // fingerprints of the code that passed the check
-	Declared []shape.Entry `json:"declared"` // shapes that this code may have written
+	Accepted []string      `json:"accepted"` // fingerprints of the releases that passed the check
+	Declared []shape.Entry `json:"declared"` // shapes that those releases may have written
 	Stored   []shape.Entry `json:"stored"`   // shapes derived from the events up to Position
 	Position int64         `json:"position"`
 	Ignored  []string      `json:"ignored,omitempty"` // types that were accepted despite problems
@@ -22,8 +22,8 @@ type record struct {
 	imported bool // an import has added events above Position
 }
 
-// advance records the code's entries and the survey of the events up to position. No stored data confirmed the
-// suspected changes, so the declarations that they concern are obsolete.
+// advance records the code's entries and the survey of the events up to position. It removes the declarations that the
+// suspected changes concern, because no stored data has those shapes.
 func (r *record) advance(s Scope, survey *shape.Survey, entries []shape.Entry, suspected []shape.Problem, position int64) {
 	r.Declared = slices.DeleteFunc(r.Declared, func(e shape.Entry) bool {
 		return slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return slices.ContainsFunc(suspected, p.Same) })

@@ -35,7 +35,8 @@ func (c Checker) Load(ctx context.Context, scope string, value any) (*Row, error
 	return row, err
 }
 
-// Save stores the value that was passed to Load. It reports false if the row has changed since, and is not optional.
+// Save stores the value that was passed to Load. It reports false if another process has changed the row since, unless
+// the row is Optional.
 func (c Checker) Save(ctx context.Context, row *Row) (bool, error) {
 	data, err := json.Marshal(row.value)
 	if err != nil {

@@ -16,8 +16,8 @@ const (
 	commandScope   = "commands"
 )
 
-// Scope is a part of the store with the types that read it. Each has its own record, which keeps the applications that
-// share a store apart.
+// Scope is a part of the store together with the types that read it. Each scope has its own record, so applications
+// that share a store do not affect each other.
 type Scope struct {
 	shape.Scope
 
@@ -61,21 +61,22 @@ func Commands(chains map[string]*upcast.Chain) Scope {
 
 func (s Scope) typeNames() []string { return slices.Sorted(maps.Keys(s.Types)) }
 
-// fingerprint identifies everything that decides how the code reads the scope, and what it encrypts.
+// fingerprint identifies how the code reads the scope and which fields it encrypts.
 func (s Scope) fingerprint(entries []shape.Entry, ignore []string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q %q", encode(entries), s.Readers(), ignore, s.withPersonal(nil)))
 	return fmt.Sprintf("%x", sum[:12])
 }
 
-// changesTo returns the incompatible changes to recorded shapes. Only an aggregate must know every name: elsewhere, a
-// missing one may be another application's, or no longer of interest.
+// changesTo returns the incompatible changes to recorded shapes. Only an aggregate must know every type name. In other
+// scopes, a missing type may belong to another application or may no longer be needed.
 func (s Scope) changesTo(recorded ...shape.Entry) []shape.Problem {
 	return slices.DeleteFunc(s.Compare(recorded...), func(p shape.Problem) bool {
 		return p.Change == shape.Removed && s.category == "" && !p.Renamed
 	})
 }
 
-// confirm returns the problems that affect stored data. The suspected ones are changes to the declared shapes.
+// confirm returns the problems that affect stored data. suspected lists the changes to the declared shapes, which may
+// never have been stored.
 func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Problem) (problems []shape.Problem) {
 	found := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
 	found = slices.DeleteFunc(found, func(p shape.Problem) bool { return p.Unsure })
@@ -93,13 +94,14 @@ func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Proble
 	misnamed := func(p shape.Problem) bool {
 		return slices.ContainsFunc(p.Candidates, func(field string) bool { return !survey.Filled(p.Name, field) })
 	}
-	for _, p := range suspected { // they have the better description
+	for _, p := range suspected { // these have more precise messages than the survey's problems
 		if slices.ContainsFunc(found, p.Same) && (!s.Partial || p.Change != shape.Dropped || misnamed(p)) {
 			problems = append(problems, p)
 		}
 	}
 	for _, p := range found {
-		// A new consumer has no earlier declaration to compare with, and imported events follow none.
+		// A new consumer has no earlier declaration to compare with, and imported events were not written from a
+		// declaration.
 		renamed := p.Change == shape.Dropped && p.Renamed && (r.imported || !hasName(r.Declared, p.Name)) && misnamed(p)
 		if !slices.ContainsFunc(suspected, p.Same) && (!s.Partial || renamed || p.Change == shape.Retyped) {
 			problems = append(problems, p)

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// withPersonal adds the personal fields that the code writes to fields, by type name.
+// withPersonal returns a copy of fields, extended by the personal fields that the code writes. The keys are type names.
 func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 	all := map[string][]string{}
 	maps.Copy(all, fields)

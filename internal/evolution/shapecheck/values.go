@@ -36,16 +36,18 @@ type Budget struct {
 // StartBudget returns the budget of a process that is about to serve.
 func StartBudget() Budget { return Budget{startWindows, time.Now().Add(startTime)} }
 
-// isSpent ignores the deadline for a backlog that one start can finish, so that the result does not depend on load.
+// isSpent reports whether the search must stop. It ignores the deadline for a backlog that one start can finish, so
+// that the result does not depend on load.
 func (b Budget) isSpent(windows int, backlog int64) bool {
-	return windows == b.windows || backlog > startWindows*window && !b.deadline.IsZero() && time.Now().After(b.deadline)
+	return windows == b.windows || backlog > startWindows*windowRows && !b.deadline.IsZero() && time.Now().After(b.deadline)
 }
 
 // valueBuilds is the row "builds <scope>". It exists if the scope has values with the application's own decoder. Such a
 // decoder can change while all shapes stay the same, so every start runs it on stored values.
 type valueBuilds struct {
-	Builds []string `json:"builds"` // that passed the check, oldest first
-	// Unfinished is set if the last build ran out of budget. It serves already, so later discoveries must not stop it.
+	Builds []string `json:"builds"` // the builds that passed the check, oldest first
+	// Unfinished is set if the last build ran out of budget. That build is already serving, so problems that are found
+	// later must not stop it.
 	Unfinished bool `json:"unfinished,omitempty"`
 }
 
@@ -58,7 +60,7 @@ type valueSample struct {
 // valueSearch describes a search for new values.
 type valueSearch struct {
 	decoders      []string
-	fromStart     bool // a field may have got a decoder
+	fromStart     bool // a field may have gained a decoder
 	savesProgress bool
 }
 
@@ -74,7 +76,7 @@ func (s Scope) decoders(r *record) []string {
 	return s.Decoders(slices.Concat(s.Entries(), r.Declared, r.Stored)...)
 }
 
-// checkValues runs the decoders on the sample and on the events since.
+// checkValues runs the decoders on the stored sample and on the events that were appended since.
 func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (v valueCheck, err error) {
 	if len(search.decoders) == 0 {
 		return v, nil
@@ -86,7 +88,7 @@ func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (
 	}
 	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(buildid.Current()+s.fingerprint(s.Entries(), c.Ignore))))
 	i := slices.Index(passed.Builds, build)
-	// As with shapes, a build that a later one has followed is a rollback.
+	// As with shapes, starting a build that is not the latest counts as a rollback.
 	v.lenient = i >= 0 && (i < len(passed.Builds)-1 || s.Partial || s.Kind == shape.Command || passed.Unfinished && c.Budget != Budget{})
 	sampler, complete := s.Sampler(), true
 	switch {
@@ -156,8 +158,8 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	return row, complete, err
 }
 
-// resumeAt returns the position up to which all decoders were sampled. An added field has no earlier values, and those of
-// a renamed one are in the sample, so an unknown decoder starts where the others have arrived.
+// resumeAt returns the position up to which all decoders were sampled. An unknown decoder starts at the same position
+// as the others: an added field has no earlier values, and the values of a renamed field are already in the sample.
 func (v *valueSample) resumeAt(decoders []string) int64 {
 	var furthest int64
 	for _, position := range v.Through {

@@ -19,9 +19,9 @@ import (
 // old process does not erase a field that a new one added.
 type Unknown map[string][]byte
 
-// DecodeState is [Decode] for a value that will be rewritten. An unknown field with a value inside a slice or map is an
-// error, because elements have no identity by which to put it back. So is one in a state with personal fields.
-// If the error has [Weak] evidence, the other results are valid too.
+// DecodeState is [Decode] for a state that will be written back. It fails on a non-zero unknown field inside a slice or
+// map, because an element has no identity by which the field could be restored. It also fails on such a field in a
+// state with personal fields. If the error has [Weak] evidence, the other results are valid too.
 func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unknown, error) {
 	base, version := ParseContentType(contentType)
 	if want := chain.Codec().ContentType(); base != want {

@@ -11,10 +11,10 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// ErrNewerVersion is eventstore.ErrNewerVersion.
+// ErrNewerVersion is exported as eventstore.ErrNewerVersion.
 var ErrNewerVersion = errors.New("eventstore: schema version is newer than the code")
 
-// NewerVersionError is eventstore.NewerVersionError.
+// NewerVersionError is exported as eventstore.NewerVersionError.
 type NewerVersionError struct{ Stored, Known int }
 
 // Error names both versions and the remedy.
@@ -30,7 +30,7 @@ func (e *NewerVersionError) Is(target error) bool { return target == ErrNewerVer
 // A payload is decoded once, into the input type of the next Convert step or else the current type. Renames and drops
 // apply during that decoding. The remaining Convert steps then pass Go values to each other.
 type Chain struct {
-	codecs   []Codec // the first one writes
+	codecs   []Codec // the first codec writes new payloads
 	steps    []Step
 	versions []version // from version 1
 }
@@ -152,7 +152,8 @@ func (c *Chain) TypeAt(stored int) reflect.Type {
 
 func (c *Chain) at(stored int) *version { return &c.versions[max(stored, 1)-1] }
 
-// Fingerprint identifies the steps, and is empty without any. It covers neither Go type names nor function bodies.
+// Fingerprint returns a digest of the steps, or "" if there are none. It covers neither Go type names nor function
+// bodies.
 func (c *Chain) Fingerprint() string {
 	var text []byte
 	for _, s := range c.steps {
@@ -182,7 +183,7 @@ func (c *Chain) Decode(codec Codec, stored int, data []byte) (any, []Dropped, er
 	return c.Read(codec, stored, data, true)
 }
 
-// Read is [Chain.Decode] that looks for dropped fields only if report is set.
+// Read is like [Chain.Decode], but looks for dropped fields only if report is set.
 func (c *Chain) Read(codec Codec, stored int, data []byte, report bool) (any, []Dropped, error) {
 	if err := c.CheckVersion(stored); err != nil {
 		return nil, nil, err

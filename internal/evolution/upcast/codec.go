@@ -18,8 +18,8 @@ type FieldCodec interface {
 	Codec
 	// CheckType reports whether the codec can store every value of t.
 	CheckType(t reflect.Type) error
-	// Fields returns the struct that t is, or holds in pointers, slices, arrays and map values, and its fields by stored
-	// name. The owner is nil if there is no such struct or it marshals itself.
+	// Fields returns the struct type that t is or contains, and its fields by stored name. It looks through pointers,
+	// slices, arrays and map values. owner is nil if there is no such struct or if the struct marshals itself.
 	Fields(t reflect.Type) (owner reflect.Type, fields map[string]Field)
 	// UnmarshalFields is Unmarshal with renames. If report is set, it returns the stored fields that neither v nor
 	// renames knows.
@@ -43,8 +43,8 @@ type Dropped struct {
 	Path string
 	// Zero is set if every dropped value was nil, false, zero or empty.
 	Zero bool
-	// Hidden is the length of the end of Path that may be data: a stored map that is read as a struct has its keys
-	// where field names are expected.
+	// Hidden is the number of bytes at the end of Path that may be user data. When a stored map is read as a struct,
+	// its keys appear in place of field names.
 	Hidden int
 }
 

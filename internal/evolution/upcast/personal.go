@@ -16,7 +16,8 @@ func (c *Chain) TaggedFields() (fields []personal.Field) {
 	return fields
 }
 
-// addTagged appends the tagged fields of a value of type t, which is stored at the given place inside the types outer.
+// addTagged appends the tagged fields of a value of type t. at is the location of the value, and outer lists the types
+// that enclose it.
 func (c *Chain) addTagged(fields []personal.Field, t reflect.Type, at personal.Field, outer []reflect.Type) []personal.Field {
 	const maxRecursion = 3
 	if len(slices.DeleteFunc(slices.Clone(outer), func(o reflect.Type) bool { return o != t })) >= maxRecursion ||
@@ -62,7 +63,8 @@ type namedField struct {
 	names []string
 }
 
-// storedFields returns nothing unless the codec stores t as named fields.
+// storedFields returns the fields of t with their stored names. It returns nil unless the codec stores t as named
+// fields.
 func (c *Chain) storedFields(t reflect.Type, version int) (stored []namedField) {
 	owner, current := c.fields(t)
 	if owner != t {

@@ -66,8 +66,8 @@ func HasReplacesSQL(headers string) string {
 	return fmt.Sprintf(`least(position('%s'::bytea IN %s), 1) = 1`, ReplacesHeader, headers)
 }
 
-// CheckReplaced decides about an event whose type a reader does not read. It returns nil if the event may be skipped.
-// If the event replaces one of the reader's current types, the error matches [ErrNewerVersion].
+// CheckReplaced checks an event of a type that a reader does not handle. It returns nil if the event may be skipped. If
+// the event replaces one of the reader's current types, the error matches [ErrNewerVersion].
 func CheckReplaced(current []string, name string, headers map[string]string) error {
 	earlier := replaced(current, name, headers)
 	if earlier == "" {

@@ -72,15 +72,16 @@ func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 	return nil
 }
 
-// reaches compares names, because joined catalogs may each have their own copy of a part.
+// reaches reports whether t is other or can be split into other. It compares names, because joined catalogs may each
+// have their own copy of a part.
 func (t *Type) reaches(other *Type) bool {
 	return t.Name == other.Name || slices.ContainsFunc(t.Parts, func(part *Type) bool { return part.reaches(other) })
 }
 
-// Expand passes the current events that value stands for to emit, in order. The value has the chain's Go type.
+// Expand calls emit, in order, for each current event that value decodes to. value has the chain's Go type.
 //
-// An event's key is its index in each split that led to it, without trailing zeros. The key of a part therefore stays
-// the same when another part is split or retired later.
+// An event's key lists its index in each split that led to it, without trailing zeros. The key of a part therefore
+// stays the same when another part is split or retired later.
 func (t *Type) Expand(value any, emit func(name, key string, payload any)) error {
 	return t.expand(value, "", emit)
 }
@@ -167,7 +168,8 @@ func (ts Types) Stored(names ...string) []string {
 	})
 }
 
-// Fingerprint identifies the declared changes of the types that [Types.Stored] selects, and is empty without any.
+// Fingerprint returns a digest of the declared changes of the types that [Types.Stored] selects, or "" if there are
+// none.
 func (ts Types) Fingerprint(names ...string) string {
 	var text []byte
 	for _, name := range ts.Stored(names...) {

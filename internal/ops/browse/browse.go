@@ -68,8 +68,8 @@ func (r Reader) event(e eventstore.RecordedEvent) Event {
 	return event
 }
 
-// query plans each statement with its arguments, which prefix searches and partition pruning need. The rows report
-// any error.
+// query plans each statement with its arguments, which prefix searches and partition pruning need. An error is reported
+// by the returned rows.
 func (r Reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 	rows, _ := r.DB.Query(ctx, pgsql.Expand(sql, r.Schema), append([]any{pgx.QueryExecModeExec}, args...)...)
 	return rows
@@ -86,8 +86,8 @@ func collect[T any](subject string, rows pgx.Rows) ([]T, error) {
 	return all, wrap(subject, err)
 }
 
-// end returns the highest committed position.
-func (r Reader) end(ctx context.Context) (int64, error) {
+// logEnd returns the highest committed position.
+func (r Reader) logEnd(ctx context.Context) (int64, error) {
 	end, err := pgx.CollectOneRow(r.query(ctx, `
 SELECT greatest(0, (SELECT max(position) FROM {schema}.events), (SELECT max(first_position) FROM {schema}.outbox))`), pgx.RowTo[int64])
 	return end, wrap("the end of the log", err)

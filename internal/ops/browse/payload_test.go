@@ -155,7 +155,7 @@ func TestStateIsBounded(t *testing.T) {
 	}
 }
 
-func TestStateTellsUnsetPersonalFieldsFromEncryptedOnes(t *testing.T) {
+func TestStateDistinguishesUnsetFromEncrypted(t *testing.T) {
 	type address struct{ Street string }
 	var s struct {
 		Email, Phone string   `privacy:"personal"`

@@ -137,7 +137,7 @@ func TestTraceStatesItsRange(t *testing.T) {
 	want(TraceQuery{Scan: 50, Limit: 2, From: 52}, "[101] false 1 0")
 }
 
-func TestALimitedTraceIncludesTheNearEvent(t *testing.T) {
+func TestLimitedTraceIncludesNearEvent(t *testing.T) {
 	testscale.Long(t)
 	r, store, pool := newStore(t)
 	add(t, store, "a-1", "c", 90)
@@ -156,7 +156,7 @@ func TestALimitedTraceIncludesTheNearEvent(t *testing.T) {
 	}
 }
 
-func TestALimitedTraceIncludesTheNearEventAfterLargeOnes(t *testing.T) {
+func TestLimitedTraceIncludesNearEventAfterLargeEvents(t *testing.T) {
 	r, store, _ := newStore(t)
 	large := eventstore.EventData{Type: "noted", Data: make([]byte, 900<<10), Metadata: eventstore.Metadata{CorrelationID: "c"}}
 	for range 7 {

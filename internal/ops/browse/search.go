@@ -44,7 +44,7 @@ type DeadLetter struct {
 	FailedAt                              time.Time
 }
 
-// Matches is everything that has a key.
+// Matches holds the streams, sagas and dead letters that have a key.
 type Matches struct {
 	Streams     []Stream
 	Sagas       []Saga // the latest run of each instance, and earlier ones that are open
@@ -93,7 +93,7 @@ const hasPrefixSQL = `s.stream_id = ANY (ARRAY(
      ORDER BY stream_id LIMIT $1) t
    WHERE starts_with(t.stream_id, p.prefix) LIMIT $1))`
 
-// searchKeys returns the stream IDs and keys that text can stand for.
+// searchKeys returns the stream IDs and keys that text may refer to.
 func searchKeys(text string, categories []string) []string {
 	plain := strings.Trim(strings.Join(strings.Fields(text), " "), `"'#`)
 	ids := []string{text, strings.TrimSpace(text), plain}
@@ -133,7 +133,7 @@ func (r Reader) Related(ctx context.Context, streams []Stream, keys ...string) (
 	if m.Sagas, err = collect[Saga]("sagas", r.query(ctx, sagasByKeySQL, keys, maxMatches)); err != nil && !pgsql.IsMissing(err) {
 		return m, err
 	}
-	m.DeadLetters, err = collect[DeadLetter]("dead letters", r.query(ctx, lettersByKeySQL, keys, maxMatches))
+	m.DeadLetters, err = collect[DeadLetter]("dead letters", r.query(ctx, deadLettersByKeySQL, keys, maxMatches))
 	m.Partial = max(len(m.Streams), len(m.Sagas), len(m.DeadLetters)) == maxMatches
 	return m, err
 }
@@ -154,16 +154,16 @@ SELECT ` + sagaColumns + ` FROM (
  WHERE s.run = s.latest OR s.ended_at IS NULL
  ORDER BY s.stuck = '', s.ended_at IS NOT NULL, s.saga, s.key, s.run LIMIT $2`
 
-	openLetters = `{schema}.letters WHERE state IN ('retrying', 'parked')`
+	openDeadLetters = `{schema}.letters WHERE state IN ('retrying', 'parked')`
 
-	lettersByKeySQL = `
+	deadLettersByKeySQL = `
 WITH RECURSIVE c AS (
-  (SELECT consumer, version, topic FROM ` + openLetters + ` ORDER BY 1, 2, 3 LIMIT 1)
+  (SELECT consumer, version, topic FROM ` + openDeadLetters + ` ORDER BY 1, 2, 3 LIMIT 1)
   UNION ALL
-  SELECT n.* FROM c, LATERAL (SELECT consumer, version, topic FROM ` + openLetters + `
+  SELECT n.* FROM c, LATERAL (SELECT consumer, version, topic FROM ` + openDeadLetters + `
                                  AND (consumer, version, topic) > (c.consumer, c.version, c.topic) ORDER BY 1, 2, 3 LIMIT 1) n)
 SELECT l.letter::text, l.consumer, l.sequence, l.state, l.type, coalesce(l.errors[1], ''), l.last_failed_at
-  FROM c, LATERAL (SELECT * FROM ` + openLetters + ` AND consumer = c.consumer AND version = c.version AND topic = c.topic
+  FROM c, LATERAL (SELECT * FROM ` + openDeadLetters + ` AND consumer = c.consumer AND version = c.version AND topic = c.topic
                       AND sequence = ANY ($1::text[]) ORDER BY sequence, position LIMIT $2) l
  ORDER BY l.position, l.letter LIMIT $2`
 )

@@ -38,7 +38,7 @@ func (r Reader) State(ctx context.Context, typ appview.Aggregate, stream string,
 	state, apply := typ.NewState()
 	before := &stateWriter{}
 	for at < version {
-		page, err := r.versions(ctx, stream, at, min(at+pageEvents, version))
+		page, err := r.readVersions(ctx, stream, at, min(at+pageEvents, version))
 		if err != nil {
 			return s, err
 		}

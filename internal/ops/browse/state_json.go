@@ -22,11 +22,11 @@ type stateWriter struct {
 	paths             []string
 	values            map[string]string // empty for a container with elements
 	redacted, partial bool
-	pointers          []any // those being followed
+	pointers          []any // the pointers on the current path, to detect cycles
 	count, depth      int
 }
 
-// writeState takes a pointer to the state.
+// writeState converts the value that state points to.
 func writeState(state any, redacted bool) *stateWriter {
 	w := &stateWriter{values: map[string]string{}, redacted: redacted}
 	w.json = w.value(reflect.ValueOf(state).Elem(), "")
@@ -144,7 +144,7 @@ func (w *stateWriter) entries(out []byte, v reflect.Value, path string) []byte {
 	return out
 }
 
-// scalar returns nil if v has parts to visit.
+// scalar returns the JSON of v, or nil if v has parts to visit.
 func (w *stateWriter) scalar(v reflect.Value) []byte {
 	switch kind := v.Kind(); {
 	case slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice}, kind) && v.IsNil():

@@ -102,7 +102,7 @@ SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`, maxCategories), pgx.RowTo[s
 // Events returns up to limit events of s after a version, or fewer if they reach 4 MiB. next is the value of after for
 // the following page, or 0 at the end.
 func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (events []Event, next int64, err error) {
-	page, err := r.versions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
+	page, err := r.readVersions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
 	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
 		return nil, 0, eventrows.MissingVersion(after + 1)
 	}
@@ -119,7 +119,7 @@ func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (e
 	return events, next, err
 }
 
-func (r Reader) versions(ctx context.Context, stream string, after, through int64) ([]eventstore.RecordedEvent, error) {
+func (r Reader) readVersions(ctx context.Context, stream string, after, through int64) ([]eventstore.RecordedEvent, error) {
 	const sql = `SELECT * FROM {schema}.events WHERE stream_id = $1 AND version > $2 AND version <= $3 ORDER BY version`
 	return r.queryEvents(ctx, pagesize.SQL(eventrows.Columns, sql, "version", pagesize.EventSize, pagesize.Bytes), stream, after, through)
 }

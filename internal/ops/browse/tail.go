@@ -94,7 +94,7 @@ func (r Reader) tailStart(ctx context.Context, q TailQuery, head int64) (int64, 
 		}
 	}
 	if q.After != nil {
-		end, err := r.end(ctx)
+		end, err := r.logEnd(ctx)
 		if err == nil && (*q.After < 0 || *q.After > end) {
 			err = invalid("after", *q.After, "is outside the log", fmt.Sprintf("give a position from 0 to %d", end))
 		}

@@ -97,7 +97,7 @@ func (r Reader) traceRange(ctx context.Context, q TraceQuery) (t Trace, err erro
 	if t.Indexed, err = pgx.CollectOneRow(r.query(ctx, indexedSQL), pgx.RowTo[bool]); err != nil {
 		return t, wrap("indexes", err)
 	}
-	if t.End, err = r.end(ctx); err != nil {
+	if t.End, err = r.logEnd(ctx); err != nil {
 		return t, err
 	}
 	if q.From < 0 || q.From > max(t.End, 1) {

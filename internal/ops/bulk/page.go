@@ -24,7 +24,8 @@ func (c Conditions) String() string { return cmp.Or(strings.Join(c, " AND "), "t
 
 // Query collects the conditions and arguments of a statement.
 type Query struct {
-	// An index finds the rows that meet Indexed, sorted by Order. Residual is tested row by row.
+	// Indexed holds the conditions that an index serves, in the sort order Order. Residual holds the conditions that
+	// are tested row by row.
 	Indexed, Residual Conditions
 	Order             string
 	Args              []any
@@ -103,7 +104,7 @@ func DecodeCursor[C any](v Validator, text string, valid func(C) bool) (*C, erro
 	var cursor C
 	data, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || json.Unmarshal(data, &cursor) != nil || !valid(cursor) {
-		return nil, v.Invalid("Filter.After", text, "is not the Next of a page of this filter", "pass it on unchanged, with the same filter")
+		return nil, v.Invalid("Filter.After", text, "is not a cursor of this filter", "pass the previous page's Next unchanged, with the same filter")
 	}
 	return &cursor, nil
 }

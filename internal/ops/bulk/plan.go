@@ -17,7 +17,8 @@ func Lock(ctx context.Context, tx pgx.Tx, name string) error {
 	return err
 }
 
-// Confirmed fails if a selection has grown beyond the size that the operator confirmed. Expect 0 accepts any size.
+// Confirmed returns an error if a selection has grown beyond the size that the operator confirmed. If expect is 0, any
+// size is accepted.
 func Confirmed(selected, expect int, items string) error {
 	if expect > 0 && selected > expect {
 		return fmt.Errorf("%d %s are selected by now, not %d: look again", selected, items, expect)

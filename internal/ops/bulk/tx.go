@@ -87,7 +87,7 @@ func (c *converted[T]) Scan(src any) error {
 	return err
 }
 
-// Collect reads all rows into the targets of a new T each, adapted by [Into]. It also reports the error of the query.
+// Collect scans each row into a new T, whose targets are adapted by [Into]. It also reports the error of the query.
 func Collect[T any](rows pgx.Rows, targets func(*T) []any) ([]T, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (item T, err error) {
 		err = row.Scan(Into(targets(&item)...)...)

@@ -41,13 +41,13 @@ func (v Validator) Required(field, text string, limit int, remedy string) error 
 
 // Limit checks a page size.
 func (v Validator) Limit(limit int) error {
-	return v.That(limit >= 0 && limit <= MaxLimit, "Filter.Limit", limit, fmt.Sprintf("is not between 1 and %d", MaxLimit), "ask for less, and go on with After")
+	return v.That(limit >= 0 && limit <= MaxLimit, "Filter.Limit", limit, fmt.Sprintf("is not between 1 and %d", MaxLimit), "request smaller pages, and continue with Filter.After")
 }
 
 // Plan checks the fields Rate and Expect of the named struct. A rate below the minimum would overflow due times.
 func (v Validator) Plan(name, items string, rate float64, expect int) error {
 	return cmp.Or(
-		v.That(rate == 0 || rate >= 1e-6 && !math.IsInf(rate, 0), name+".Rate", rate, "is no rate",
-			"name "+items+" a second, at least 0.000001, or 0 for as fast as it goes"),
-		v.That(expect >= 0, name+".Expect", expect, "is below 0", "name a number of "+items+", or 0 for any"))
+		v.That(rate == 0 || rate >= 1e-6 && !math.IsInf(rate, 0), name+".Rate", rate, "is not a valid rate",
+			"set it to at least 0.000001 "+items+" per second, or to 0 for no limit"),
+		v.That(expect >= 0, name+".Expect", expect, "is negative", "set it to the expected number of "+items+", or to 0 to accept any number"))
 }

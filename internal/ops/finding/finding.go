@@ -13,17 +13,17 @@ type Finding struct {
 	Code string `json:"code"`
 	// Subject is the stored name of the event, projection or other part that is at risk. It may be empty.
 	Subject string `json:"subject"`
-	// Cause says what is wrong, and Remedy how to correct it.
+	// Cause describes the problem, and Remedy its correction.
 	Cause  string `json:"cause"`
 	Remedy string `json:"remedy"`
 	// Accepted is set if Config.Accept lists the finding.
 	Accepted bool `json:"accepted"`
 	// AfterRollback is set if a rollback or a rolling deployment can cause the finding, because the subject may belong
-	// to a newer release. It does not stop a release whose first start did not have it.
+	// to a newer release. Such a finding does not stop a release whose first start did not have it.
 	AfterRollback bool `json:"afterRollback"`
 }
 
-// ID returns "code:subject", which accepts this finding alone.
+// ID returns "code:subject". Listing it in Config.Accept accepts only this finding.
 func (f Finding) ID() string {
 	if f.Subject == "" {
 		return f.Code

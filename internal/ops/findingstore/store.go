@@ -1,4 +1,4 @@
-// Package findingstore keeps the findings of applications in PostgreSQL.
+// Package findingstore stores the findings of applications in PostgreSQL.
 package findingstore
 
 import (
@@ -31,12 +31,13 @@ const (
 type Store struct {
 	DB     *pgxpool.Pool
 	Schema string
-	// Program tells the applications of one event store apart, and Wiring the releases of one application.
+	// Program identifies an application among those of one event store. Wiring identifies a release of that
+	// application.
 	Program, Wiring string
 }
 
-// Replace makes findings the program's current ones of that kind. A release's first start is also kept, as the kind
-// "first".
+// Replace replaces the program's current findings of one kind. The findings of a release's first start are also stored
+// under the kind "first".
 func (s Store) Replace(ctx context.Context, kind Kind, findings []finding.Finding) error {
 	list, err := json.Marshal(pgsql.NotNull(findings))
 	if err != nil {
@@ -82,7 +83,7 @@ type Stored struct {
 }
 
 // List returns the current findings of all programs, the accepted ones last. It leaves out programs that have not run
-// for a week. Missing history is checked now, whatever they have recorded.
+// for a week. It checks for missing history itself, and does not rely on the recorded findings for that.
 func List(ctx context.Context, db pgsql.DB, schema string) ([]Stored, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT f.finding, latest.program, latest.kind, latest.checked_at

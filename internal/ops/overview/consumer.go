@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// State is what a consumer is doing.
+// State is the current activity of a consumer.
 type State string
 
 // The states of a consumer.
@@ -17,7 +17,7 @@ const (
 	Running    State = "running"
 	Rebuilding State = "rebuilding"
 	Ready      State = "ready"     // built, and waiting for a manual switch
-	NoWorker   State = "no worker" // at least one segment has no lease, whatever the lag
+	NoWorker   State = "no worker" // at least one segment has no lease, even if there is no lag
 	Waiting    State = "waiting"   // a build or shadow that no process runs; readers do not depend on it yet
 	Blocked    State = "blocked"   // a build that cannot become active
 	Paused     State = "paused"
@@ -26,7 +26,7 @@ const (
 	Retired    State = "retired"  // a previous version, a cancelled build, or retired by an operator
 )
 
-// Consumer is one version of a consumer, or its shadow, with its segments folded together.
+// Consumer is one version of a consumer, or its shadow, with the values of its segments combined.
 type Consumer struct {
 	Name    string `json:"name"`
 	Version int    `json:"version"`
@@ -39,10 +39,11 @@ type Consumer struct {
 	State State  `json:"state"`
 	// Reason may quote a handler's error.
 	Reason string `json:"reason,omitempty"`
-	// Checkpoint is the lowest of all segments. Ahead reports that one lies beyond the end of the log.
+	// Checkpoint is the lowest checkpoint of all segments. Ahead is set if a checkpoint lies beyond the end of the log.
 	Checkpoint int64 `json:"checkpoint"`
 	Ahead      bool  `json:"ahead,omitempty"`
-	// Lag holds the events of any type up to the safe head that it has not passed, or the messages of its topic.
+	// Lag counts the events of any type between the checkpoint and the safe head. For a consumer of a topic, it counts
+	// that topic's messages.
 	Lag Backlog `json:"lag"`
 	// LagUnknown is set for an inbox, whose positions belong to another store.
 	LagUnknown bool `json:"lag_unknown,omitempty"`
@@ -81,7 +82,7 @@ type CatchUp struct {
 	Never bool          `json:"never,omitempty"`
 }
 
-// String accepts a nil receiver.
+// String formats the estimate for display. It returns "-" for a nil receiver.
 func (c *CatchUp) String() string {
 	switch {
 	case c == nil:
@@ -127,8 +128,8 @@ func (c Consumer) title() string {
 // keepingUp is the lag of a healthy consumer under load. It counts as caught up.
 const keepingUp = 2 * time.Second
 
-// Estimate sets each lagging consumer's time to catch up from its progress since an earlier reading. The slowest segment
-// decides. Without it, CatchUp is known only for rebuilds and for consumers that keep up.
+// Estimate sets each lagging consumer's time to catch up from its progress since an earlier reading. The slowest
+// segment decides. Without a call of Estimate, CatchUp is known only for rebuilds and for consumers that keep up.
 func (r *Reading) Estimate(earlier Reading) {
 	seconds := r.At.Sub(earlier.At).Seconds()
 	rate := func(from, to int64) float64 { return float64(r.Log.distance(from, to)) / seconds }

@@ -24,8 +24,9 @@ type segmentRow struct {
 	deployed, replaying                      bool
 }
 
-// After a resume or switch, a process with a heartbeat has 15 seconds to take the leases before they count as missing.
-// A switch revokes leases without recording when. The heartbeat of the version dates those.
+// segmentsSQL reads one row per segment. After a resume or switch, a process with a heartbeat has 15 seconds to take
+// the leases before they count as missing. A switch revokes leases without recording the time, so the version's last
+// heartbeat is used instead.
 const segmentsSQL = `
 SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.floor, s.oldest, s.parked,
        CASE WHEN g.expires_at = '-infinity' AND s.state = 'running' AND v.seen_until > now()
@@ -56,7 +57,7 @@ func (r *reader) readConsumers(ctx context.Context) error {
 		for n < len(rows) && rows[n].name == rows[0].name && rows[n].version == rows[0].version {
 			n++
 		}
-		c, err := r.fold(ctx, rows[:n])
+		c, err := r.combineSegments(ctx, rows[:n])
 		if err != nil {
 			return err
 		}
@@ -91,8 +92,8 @@ func (r *reader) markDeployments() {
 	}
 }
 
-// fold combines the segments of one consumer.
-func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) {
+// combineSegments builds one consumer from the rows of its segments.
+func (r *reader) combineSegments(ctx context.Context, rows []segmentRow) (Consumer, error) {
 	first := &rows[0]
 	c := Consumer{
 		Name: first.name, Version: max(first.version, -first.version), Shadow: first.version < 0, Kind: first.kind, Role: first.role,
@@ -126,10 +127,10 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 	if c.Lag.Estimated { // the errors of the segments can add up
 		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
-	if c.Kind == "inline" && c.State == NoWorker { // it has no lease to tell the time
+	if c.Kind == "inline" && c.State == NoWorker { // an inline projection has no lease, so its heartbeat gives the time
 		c.NoWorkerFor = r.age(first.seen)
 	}
-	for _, l := range r.letters {
+	for _, l := range r.deadLetters {
 		if l.Consumer == first.name && l.Version == first.version {
 			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
 		}
@@ -139,24 +140,24 @@ func (r *reader) fold(ctx context.Context, rows []segmentRow) (Consumer, error) 
 			return c, err
 		}
 	}
-	r.settle(&c, first.intent)
+	r.finishConsumer(&c, first.intent)
 	return c, nil
 }
 
 // retire applies an operator's retirement, unless messages wait that only this relay or dispatcher can deliver.
 func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err error) {
-	if c.Kind == "relay" { // commands and replies do not need one
+	if c.Kind == "relay" { // commands and replies need no relay
 		c.Lag, err = r.sampleOutbox(ctx, false, c.Name)
 	}
 	if c.Lag.Count > 0 {
-		c.Reason = "retired, but still needed for " + c.Lag.of("undelivered message")
+		c.Reason = "retired, but still needed for " + c.Lag.describe("undelivered message")
 	} else {
 		c.State, c.Reason = Retired, note
 	}
 	return err
 }
 
-// describeBuild adds what projection/admin knows of a projection. An inline one has its checkpoint only there.
+// describeBuild adds the status from projection/admin, which is the only source of an inline projection's checkpoint.
 func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 	for _, p := range r.projections {
 		if p.Name != c.Name || p.Version != c.Version || (p.Role == "shadow") != c.Shadow {
@@ -175,8 +176,8 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 	}
 }
 
-// settle derives the values that depend on all segments.
-func (r *reader) settle(c *Consumer, intent string) {
+// finishConsumer derives the values that depend on all segments.
+func (r *reader) finishConsumer(c *Consumer, intent string) {
 	inactive := c.Role == versions.Building || c.Role == versions.Retired
 	c.candidate = inactive && !c.Shadow && c.Working() && (c.deployed || len(c.Owners) > 0) && (intent == versions.Auto || intent == versions.Requested)
 	switch {

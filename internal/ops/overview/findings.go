@@ -18,7 +18,7 @@ func (r *reader) readFindings(ctx context.Context, db pgsql.DB) error {
 	}
 	for _, f := range all {
 		if f.Code == findingstore.HistoryMissing {
-			r.missing = f.Finding
+			r.missingHistory = f.Finding
 		} else if !f.Accepted {
 			r.findings = append(r.findings, f)
 		}
@@ -32,7 +32,7 @@ func isHarmful(f findingstore.Stored) bool {
 }
 
 func (r *Reading) checkFindings() {
-	if f := r.missing; f.Code != "" {
+	if f := r.missingHistory; f.Code != "" {
 		r.report(Problem{}, Critical, HistoryMissing, "History is missing: "+f.Cause+".", "To repair the log, "+f.Remedy+".")
 	}
 	if len(r.findings) == 0 {

@@ -30,13 +30,13 @@ func (s *lagSample) targets() []any {
 	return []any{&s.scanned, &s.from, &s.through, &s.pending, &s.oldest}
 }
 
-// extrapolate returns the pending rows up to end, if the rest is like the sample.
+// extrapolate estimates the pending rows up to end, assuming that the rest of the log resembles the sample.
 func (s lagSample) extrapolate(l Log, end int64) int64 {
 	return int64(float64(s.pending) * float64(l.distance(s.from, end)) / float64(max(l.distance(s.from, s.through), 1)))
 }
 
-// readLag counts rows because positions have gaps, and a consumer of a quiet topic has no reason to pass them.
-// lowest is the lowest checkpoint of the consumer's segments.
+// readLag sets the lag of a segment. It counts rows, because positions have gaps and a consumer of a quiet topic does
+// not advance its checkpoint. lowest is the lowest checkpoint of the consumer's segments.
 func (r *reader) readLag(ctx context.Context, s *segmentRow, lowest int64, limit int) error {
 	if s.Checkpoint >= r.Log.SafeHead {
 		return nil
@@ -101,7 +101,7 @@ WITH w AS (
   SELECT position, partition, recorded_at, 1 AS n, true AS selected FROM {schema}.events
    WHERE position > $1::bigint AND position <= $2::bigint ORDER BY position LIMIT $3)` + lagSQL
 
-	// An outbox row can stand for several events. It never crosses a block of 4,096 positions.
+	// An outbox row can represent several events. It never crosses a block of 4,096 positions.
 	outboxLagSQL = `
 WITH w AS (
   SELECT last_position AS position, partition, recorded_at, least(` + messages + `, last_position - $1::bigint) AS n, $8::text IN ('', topic) AS selected

@@ -37,10 +37,10 @@ type Reading struct {
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
 
-	noRelay  bool
-	windows  []lateEvents
-	findings []findingstore.Stored // not accepted
-	missing  finding.Finding       // history, accepted or not
+	noRelay        bool
+	windows        []lateEvents
+	findings       []findingstore.Stored // not accepted
+	missingHistory finding.Finding       // set even if the finding is accepted
 }
 
 // Backlog is a number of waiting items and the age of the oldest.
@@ -60,7 +60,7 @@ type reader struct {
 	Reading
 	tx          pgx.Tx
 	projections []admin.Status
-	letters     []deadletter.ConsumerStatus
+	deadLetters []deadletter.ConsumerStatus
 }
 
 // Read uses one connection at a time and needs no write access. It fails if any part cannot be read, and ctx limits its time.
@@ -82,7 +82,7 @@ func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
 	if err != nil {
 		return err
 	}
-	if r.letters, err = letters.Status(ctx); err != nil {
+	if r.deadLetters, err = letters.Status(ctx); err != nil {
 		return err
 	}
 	if r.projections, err = admin.New(pool, r.Schema).List(ctx); err != nil {
@@ -110,13 +110,13 @@ func (r *reader) row(ctx context.Context, sql string, args []any, into ...any) e
 	return r.tx.QueryRow(ctx, pgsql.Expand(sql, r.Schema), args...).Scan(bulk.Into(into...)...)
 }
 
-// query leaves its error to the reader of the rows.
+// query runs a statement in the reading's transaction. An error is reported by the returned rows.
 func (r *reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 	rows, _ := r.tx.Query(ctx, pgsql.Expand(sql, r.Schema), args...)
 	return rows
 }
 
-// age is 0 for the zero time.
+// age returns the time from t to the reading, or 0 for the zero time.
 func (r *Reading) age(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0

@@ -12,8 +12,8 @@ type Severity string
 
 // The severities, in rising order.
 const (
-	OK       Severity = "ok"       // of a reading in which nothing needs attention
-	Info     Severity = "info"     // deliberate, or likely to pass by itself
+	OK       Severity = "ok"       // nothing needs attention
+	Info     Severity = "info"     // deliberate, or likely to resolve without help
 	Warning  Severity = "warning"  // some work is late or waits for an operator
 	Critical Severity = "critical" // processing has stopped, or data may be inconsistent
 )
@@ -51,12 +51,13 @@ func Kinds() []Kind {
 		DeadLetters, LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
 }
 
-// Problem is one finding. Its texts contain stored names and keys, which the caller must escape.
+// Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
+// must escape.
 type Problem struct {
 	Severity Severity `json:"severity"`
 	Kind     Kind     `json:"kind"`
 	Subject  Subject  `json:"subject"`
-	// Summary is one sentence. Remedy says what to do, with commands in backquotes.
+	// Summary is one sentence. Remedy gives the steps to take, with commands in backquotes.
 	Summary string `json:"summary"`
 	Remedy  string `json:"remedy"`
 	// Detail is a stored reason or error. It is the only field that may quote a payload.
@@ -64,7 +65,7 @@ type Problem struct {
 	Age    time.Duration `json:"age_ns,omitempty"`
 }
 
-// Subject is what a problem is about. It is zero for the store as a whole.
+// Subject identifies the consumer, saga or job that has a problem. It is zero for the store as a whole.
 type Subject struct {
 	Consumer     string `json:"consumer,omitempty"`
 	ConsumerKind string `json:"consumer_kind,omitempty"`
@@ -115,8 +116,8 @@ func (r *Reading) report(about Problem, severity Severity, kind Kind, summary, r
 	r.Problems = append(r.Problems, about)
 }
 
-// of words the count, such as "1 event" or "about 52000 events".
-func (b Backlog) of(noun string) string {
+// describe formats the count with a noun, such as "1 event" or "about 52000 events".
+func (b Backlog) describe(noun string) string {
 	if b.Count != 1 {
 		noun += "s"
 	}
@@ -126,4 +127,4 @@ func (b Backlog) of(noun string) string {
 	return fmt.Sprintf("%d %s", b.Count, noun)
 }
 
-func count(n int, noun string) string { return Backlog{Count: int64(n)}.of(noun) }
+func count(n int, noun string) string { return Backlog{Count: int64(n)}.describe(noun) }

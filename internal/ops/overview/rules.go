@@ -47,12 +47,12 @@ func (r *Reading) checkStore() {
 			"Let its reader catch up, or drop the slot before the disk fills. Daybook uses no slots.")
 	}
 	if o := r.Outbox; r.noRelay && o.Age >= lagLimit {
-		r.report(Problem{Age: o.Age}, Warning, OutboxStale, fmt.Sprintf("The outbox holds %s, but no relay has ever run.", o.of("message")),
+		r.report(Problem{Age: o.Age}, Warning, OutboxStale, fmt.Sprintf("The outbox holds %s, but no relay has ever run.", o.describe("message")),
 			"Start a process that has a broker and the Messaging role, or run outbox.Relay.")
 	}
 	if e := r.Erasures; e.Count > 0 {
 		r.report(Problem{Age: e.Age}, escalate(e.Age >= longLimit, Info, Warning), ErasurePending,
-			fmt.Sprintf("The store has %s, the oldest requested %s ago.", e.of("unfinished erasure"), Span(e.Age)), "See the cause with `daybook erasure list`.")
+			fmt.Sprintf("The store has %s, the oldest requested %s ago.", e.describe("unfinished erasure"), Span(e.Age)), "See the cause with `daybook erasure list`.")
 	}
 }
 
@@ -78,7 +78,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 			"Commits were lost, usually in a restore. Stop all processes, run `daybook epoch new`, and rebuild the consumer.")
 	}
 	if d := c.DeadLetters; d.Count > 0 {
-		r.report(Problem{Subject: about.Subject, Age: d.Age}, Warning, DeadLetters, fmt.Sprintf("%s has %s.", title, d.of("dead letter")),
+		r.report(Problem{Subject: about.Subject, Age: d.Age}, Warning, DeadLetters, fmt.Sprintf("%s has %s.", title, d.describe("dead letter")),
 			"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
 	} else if c.Retrying > 0 {
 		r.report(Problem{Subject: about.Subject}, Info, DeadLetters, fmt.Sprintf("%s is retrying %s.", title, count(int(c.Retrying), "failed message")),
@@ -147,9 +147,9 @@ func (r *Reading) checkLag(c Consumer) {
 	switch {
 	case c.Lag.Age < lagLimit:
 	case c.Kind == "relay":
-		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.of("unpublished message"), Span(c.Lag.Age)), remedy)
+		r.report(about, severity, OutboxStale, fmt.Sprintf("The outbox has %s, the oldest from %s ago.", c.Lag.describe("unpublished message"), Span(c.Lag.Age)), remedy)
 	default:
-		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.of("event")), remedy)
+		r.report(about, severity, Lagging, fmt.Sprintf("%s is %s behind (%s).", c.title(), Span(c.Lag.Age), c.Lag.describe("event")), remedy)
 	}
 }
 
@@ -238,7 +238,7 @@ const ifJobRemoved = " If you removed the job, delete its row from the table sch
 func (r *Reading) checkSchedules() {
 	s := r.Schedules
 	if s.Late.Count > 0 {
-		t, remedy := s.latest, startWorkers
+		t, remedy := s.mostLate, startWorkers
 		if t.Orphaned {
 			remedy = "No running process has this job. Start one." + ifJobRemoved
 		} else if t.Open {

@@ -46,15 +46,15 @@ func TestLaggingReplicationSlot(t *testing.T) {
 	r := Reading{Log: Log{Slots: []Slot{{Name: "search", Bytes: 5 << 29}}}}
 	r.diagnose()
 	if _, got := r.Headline(); got != `Replication slot "search" retains 2.5 GB of write-ahead log.` {
-		t.Error(got)
+		t.Errorf("got headline %q, want the slot and its size", got)
 	}
 }
 
-func TestAFailedScheduleMayHaveBeenRemoved(t *testing.T) {
+func TestFailedScheduleRemedyMentionsRemoval(t *testing.T) {
 	t.Parallel()
 	r := Reading{Schedules: Schedules{Failed: 1}}
 	r.diagnose()
 	if got := r.Problems[0].Remedy; !strings.Contains(got, "Fix the job") || !strings.Contains(got, "If you removed the job") {
-		t.Error(got)
+		t.Errorf("got remedy %q, want advice for both a broken and a removed job", got)
 	}
 }

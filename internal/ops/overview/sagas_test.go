@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func TestPausedInstancesHideNoStuckOne(t *testing.T) {
+func TestPausedInstancesDoNotHideStuckInstances(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
 	s.exec(consumer("saga-checkout", "saga", 1), consumer("saga-checkout-replies", "saga", 1))
@@ -27,7 +27,7 @@ func TestPausedInstancesHideNoStuckOne(t *testing.T) {
 	}
 }
 
-func TestStuckCountIsALowerBoundOnlyIfItMayBeTooLow(t *testing.T) {
+func TestStuckCountReportsLowerBound(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newSystem(t)
@@ -59,7 +59,7 @@ func TestEntryText(t *testing.T) {
 		{"ignored", "the instance is under way already: order.placed", "the instance is already running: order.placed"},
 	} {
 		if got := overview.EntryText(admin.Entry{Kind: c[0], Text: c[1]}); got != c[2] {
-			t.Errorf("%q: got %q", c, got)
+			t.Errorf("%q: got %q, want %q", c[:2], got, c[2])
 		}
 	}
 }

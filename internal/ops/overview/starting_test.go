@@ -2,7 +2,7 @@ package overview_test
 
 import "testing"
 
-func TestAProjectionHasTimeToTakeItsLeasesAgain(t *testing.T) {
+func TestResumedProjectionHasLeaseGracePeriod(t *testing.T) {
 	t.Parallel()
 	s := newSystem(t)
 	const ( // a time in the future stays recent however slowly the test runs

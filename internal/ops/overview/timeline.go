@@ -10,7 +10,7 @@ import (
 var notARefusal = regexp.MustCompile(`^(failed|expired)($|: | \(| \d+ times)`)
 
 // EntryKind returns the kind of a saga's history entry for display. A step that failed or expired is also stored as
-// "refused", and only its text tells the difference.
+// "refused", and differs only in its text.
 func EntryKind(e admin.Entry) string {
 	if match := notARefusal.FindStringSubmatch(e.Text); e.Kind == "refused" && match != nil {
 		return match[1]
@@ -18,7 +18,8 @@ func EntryKind(e admin.Entry) string {
 	return e.Kind
 }
 
-// EntryText rewords the stored text of a saga's history entry for display beside its kind.
+// EntryText rewords the stored text of a saga's history entry for display beside its kind. The texts that it matches
+// are stored data, so they must not change.
 func EntryText(e admin.Entry) string {
 	e.Kind = EntryKind(e)
 	if e.Text == e.Kind || e.Text == "done" || e.Text == "carried out" {

@@ -7,7 +7,7 @@ import (
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
-func TestOnlyARefusalIsShownAsRefused(t *testing.T) {
+func TestEntryKindSeparatesRefusalsFromFailures(t *testing.T) {
 	for _, c := range [][3]string{
 		{"refused", "failed (attempts_exhausted): carrier: 503", "failed|carrier: 503"},
 		{"refused", "failed 3 times, at last: failed (attempts_exhausted): 503", "failed|3 times, at last: failed (attempts_exhausted): 503"},
@@ -19,7 +19,7 @@ func TestOnlyARefusalIsShownAsRefused(t *testing.T) {
 	} {
 		e := admin.Entry{Kind: c[0], Text: c[1]}
 		if got := overview.EntryKind(e) + "|" + overview.EntryText(e); got != c[2] {
-			t.Errorf("%q: got %q", c, got)
+			t.Errorf("%q: got %q, want %q", c[:2], got, c[2])
 		}
 	}
 }

@@ -23,8 +23,8 @@ const (
 type lateEvents struct {
 	name       string
 	version    int
-	count      int       // up to lateSpan
-	many       time.Time // when they were last many; zero if never
+	count      int       // capped at lateSpan
+	lastBurst  time.Time // when the window last had many late events; zero if never
 	unreadable bool
 }
 
@@ -45,7 +45,7 @@ func (r *reader) readWindows(ctx context.Context, db pgsql.DB) error {
 		}
 		l, b := lateEvents{name: p.Name, version: p.Version}, versions.Build{Ref: registry.Ref{Name: p.Name, Version: p.Version}}
 		sql := pgsql.Expand(fmt.Sprintf(lateSQL, pgsql.Quote(b.Storage(), p.Name+"_late")), r.Schema)
-		err := db.QueryRow(ctx, sql, lateBurst, lateSpan).Scan(bulk.Into(&l.count, &l.many)...)
+		err := db.QueryRow(ctx, sql, lateBurst, lateSpan).Scan(bulk.Into(&l.count, &l.lastBurst)...)
 		if l.unreadable = pgsql.Is(err, pgsql.InsufficientPrivilege); err != nil && !l.unreadable && !pgsql.IsMissing(err) {
 			return fmt.Errorf("read the late events of %q: %w", p.Name, err)
 		}
@@ -57,11 +57,11 @@ func (r *reader) readWindows(ctx context.Context, db pgsql.DB) error {
 func (r *Reading) checkWindows() {
 	for _, l := range r.windows {
 		c := Consumer{Name: l.name, Version: l.version, Kind: "projection"}
-		switch age := r.age(l.many); {
+		switch age := r.age(l.lastBurst); {
 		case l.unreadable:
 			r.report(c.problem(0), Info, LateEvents, c.title()+" has a table of late events that this role cannot read.",
 				fmt.Sprintf("Grant USAGE on the schema %[1]s_v%[2]d, and SELECT on %[1]s_v%[2]d.%[1]s_late.", l.name, l.version))
-		case !l.many.IsZero():
+		case !l.lastBurst.IsZero():
 			events := count(l.count, "late event")
 			if l.count == lateSpan {
 				events = "at least " + events

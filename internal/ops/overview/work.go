@@ -10,10 +10,10 @@ import (
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
-// Saga counts the unfinished instances of a saga. Each number stops at [admin.CountsCap].
+// Saga counts the unfinished instances of a saga. Each number is capped at [admin.CountsCap].
 //
-// Stuck also counts the instances that `daybook saga list --stuck` finds on its first page, such as those with an overdue
-// reply. It leaves out those that are only paused.
+// Stuck also counts the instances that `daybook saga list --stuck` finds on its first page, such as those with an
+// overdue reply. It leaves out those that are only paused.
 type Saga struct {
 	admin.Count
 	// StuckBy divides Stuck by reason, such as [admin.ReasonCompensationFailed].
@@ -27,7 +27,7 @@ type Saga struct {
 // maxListed bounds the stuck instances of a saga, and the troubled schedules, that a reading lists.
 const maxListed = 20
 
-// maxSkipped bounds the instances stored as stuck that a reading inspects in order to list those after them.
+// maxSkipped bounds how many instances that are stored as stuck a reading skips in order to find other stuck instances.
 const maxSkipped = 200
 
 func (r *reader) readSagas(ctx context.Context) error {
@@ -114,7 +114,7 @@ type Schedules struct {
 	// Summary names the first of the late and failed ones, including removed ones.
 	Summary schedule.Summary `json:"-"`
 
-	latest, failed schedule.Trouble
+	mostLate, failed schedule.Trouble
 }
 
 func (r *reader) readSchedules(ctx context.Context) error {
@@ -124,14 +124,14 @@ func (r *reader) readSchedules(ctx context.Context) error {
 		err = r.row(ctx, schedulerSQL, nil, &running)
 	}
 	s := Schedules{Total: all.Schedules, Summary: all}
-	for _, t := range all.Troubled { // the latest comes first
+	for _, t := range all.Troubled { // sorted by lateness, worst first
 		if t.Orphaned && running {
 			s.Removed++
 			continue
 		}
 		if t.Late > 0 {
 			s.Late.add(Backlog{1, t.Late, all.More > 0})
-			s.latest = cmp.Or(s.latest, t)
+			s.mostLate = cmp.Or(s.mostLate, t)
 		}
 		if !t.Failed.IsZero() {
 			s.Failed++

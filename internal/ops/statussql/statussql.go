@@ -4,8 +4,9 @@ package statussql
 import "github.com/daybook-go/daybook/internal/worker/registry"
 
 const (
-	// registeredX rebuilds the position above which a writer registered from the 31 bits that its lock carries, near H.
-	// An X above H (registered after H was read) comes out above H and does not matter.
+	// registeredX computes X, the position above which an open append writes. The append's advisory lock carries only
+	// the low 31 bits of X, so the other bits come from H, the highest committed position. An append that registered
+	// after H was read gets an X above H, which does not lower the safe head.
 	registeredX = `h.h - ((h.h - l.objid::bigint + 16777216) & 2147483647) + 16777216`
 
 	registeredLocks = `l.locktype = 'advisory' AND l.granted AND l.objsubid = 2 AND l.classid = '{schema}.log_position'::regclass::oid
@@ -33,10 +34,11 @@ SELECT s.h, s.safe, s.start, s.drawn < greatest(s.h, s.start),
        set_config('daybook.safe', coalesce(s.safe, 0)::text, true)
   FROM s WHERE CASE WHEN s.drawn <= s.h THEN true ELSE {schema}.require_history(coalesce(s.h, $1::bigint - 1)) END`
 
-	// unrecorded stands for the start of a timeline that ensure_timeline has not recorded yet.
+	// unrecorded is used as the start of a timeline that ensure_timeline has not recorded yet.
 	unrecorded = `9223372036854775807`
 
-	// LastDrawn reads the last position that the sequence has handed out. It names the grant that a role lacks for that.
+	// LastDrawn reads the last position that the sequence has handed out. If the role may not read it, the error names
+	// the missing grant.
 	LastDrawn = `SELECT {schema}.last_drawn()`
 
 	// Blocker finds the open append with the lowest position. $1 is H.
@@ -63,9 +65,9 @@ SELECT slot_name::text, active, pg_wal_lsn_diff(pg_current_wal_lsn(), restart_ls
  WHERE pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn) >= $1::bigint
  ORDER BY slot_name`
 
-// OldestUnsent is when the first message that a relay's segment g has not sent was recorded: of each partition the first,
-// by the index on partitions, from the block of positions on that the floor is in.
-// BETWEEN keeps the planner off the primary key, which it would scan in full for each empty partition.
+// OldestUnsent selects the time of the oldest message that the relay segment g has not sent. It reads the first such
+// message of each partition by index, starting at the block of positions that contains the checkpoint. BETWEEN keeps
+// the planner off the primary key, which it would scan in full for each empty partition.
 const OldestUnsent = `
          (SELECT min(m.recorded_at) FROM generate_series(g.first_partition, g.last_partition) AS p(n), LATERAL (
             SELECT o.recorded_at FROM {schema}.outbox o

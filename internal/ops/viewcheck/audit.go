@@ -23,13 +23,14 @@ const (
 	// runEvents and runTime limit one run. A longer replay continues in the next run.
 	runEvents = 100_000
 	runTime   = 10 * time.Second
-	// cheapEvents limits a replay that reads only the streams of the sample, and one that is repeated after a good result.
+	// cheapEvents limits a replay that reads only the streams of the sample. A longer replay that finds no difference
+	// is not repeated.
 	cheapEvents = 10_000
 )
 
 // Log is the store that an audit reads.
 type Log struct {
-	// Pool lends one connection at a time, and none while events are folded.
+	// Pool provides one connection at a time. No connection is held while events are folded.
 	Pool     *pgxpool.Pool
 	SafeHead func(context.Context) (eventstore.Position, error)
 	// RunEvents, unless 0, replaces the limit of events per view and run.
@@ -46,7 +47,7 @@ type Audits struct {
 
 // audit is the state of one view between runs.
 type audit struct {
-	stamp  stamp
+	stamp  viewStamp
 	replay *replay // nil unless one is unfinished
 	done   bool    // an expensive replay found no difference
 	// compared and different count the rows of the last finished replay.
@@ -109,7 +110,7 @@ func (a *Audits) acquire(ctx context.Context) bool {
 // a foldError may also quote a payload.
 func inconclusive(err error) bool {
 	_, inFold := errors.AsType[foldError](err)
-	return inFold || errors.Is(err, errMoved) || errors.Is(err, eventstore.ErrHistory) ||
+	return inFold || errors.Is(err, errViewChanged) || errors.Is(err, eventstore.ErrHistory) ||
 		pgsql.IsMissing(err) || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege)
 }
 
@@ -144,7 +145,8 @@ func (a *audit) run(ctx context.Context, log Log, s Subject) (err error) {
 	return nil
 }
 
-// refresh forgets the results that a rebuild, a switch or an erasure has outdated. It reports whether s can be audited.
+// refresh discards the results that a rebuild, a switch or an erasure has invalidated. It reports whether s can be
+// audited.
 func (a *audit) refresh(ctx context.Context, db pgsql.DB, s Subject) (ready bool, err error) {
 	_, now, err := readStamp(ctx, db, s)
 	switch {

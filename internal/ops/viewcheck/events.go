@@ -28,7 +28,8 @@ type applied struct {
 	end          int64
 }
 
-// readApplied needs a snapshot, or locks that keep the view from advancing.
+// readApplied reads which events the view has applied. tx must have one snapshot, or hold locks that keep the view from
+// advancing.
 func (w Worker) readApplied(ctx context.Context, tx pgx.Tx) (a applied, err error) {
 	b := w.Build
 	if b.IsInline() {
@@ -102,7 +103,7 @@ func (w Worker) fold(ctx context.Context, db pgsql.DB, rows Rows, a applied, aft
 	return nil
 }
 
-// readTypes includes the event types that only other code of this version folds.
+// readTypes returns the event types to read, including those that only other deployments of this version fold.
 func (w Worker) readTypes() []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.Types, w.Build.Types))))
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// KeyKind tells how a key follows from the stream of an event.
+// KeyKind describes how a view's key is derived from the stream of an event.
 type KeyKind int
 
 // The kinds of keys.
@@ -30,8 +30,8 @@ const (
 )
 
 // KindOf recognizes the built-in key functions of package projection, whose import path is pkg. Instances of a generic
-// function cannot be compared, so it reads the name. Generic code wraps them in a function of its own.
-// OwnID and LikelyID hold only if [ReturnsID] confirms them.
+// function cannot be compared, so KindOf reads the function's name. Generic code wraps a built-in function in a
+// closure, which gives LikelyID. OwnID and LikelyID hold only if [ReturnsID] confirms them.
 func KindOf(key any, pkg string) KeyKind {
 	switch name, _, generic := strings.Cut(runtime.FuncForPC(reflect.ValueOf(key).Pointer()).Name(), "["); {
 	case name == pkg+".ByStream":

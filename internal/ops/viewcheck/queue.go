@@ -55,7 +55,7 @@ type State struct {
 	Done, Total int64
 	Report      *Report // nil until the check has succeeded
 	Error       string
-	// Attended: a worker runs this check, or another one that it may have to finish first.
+	// Attended is set if a worker runs this check, or another check that it may have to finish first.
 	Attended bool
 }
 

@@ -11,11 +11,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-var errMoved = errors.New("the view's dead letters or locks kept changing during the repair: try again, or pause the view first")
+var errViewChanged = errors.New("the view's dead letters or locks kept changing during the repair: try again, or pause the view first")
 
 func (c *check) repair(ctx context.Context) (err error) {
 	for range maxAttempts {
-		if err = c.tryRepair(ctx); !errors.Is(err, errMoved) {
+		if err = c.tryRepair(ctx); !errors.Is(err, errViewChanged) {
 			break
 		}
 	}
@@ -48,7 +48,7 @@ func (c *check) tryRepair(ctx context.Context) error {
 			return err
 		}
 		if finished || !now.continues(folded) {
-			return errMoved
+			return errViewChanged
 		}
 		finished = true // a repeated transaction must not fold the same events again
 		if err := c.fold(ctx, tx, rows, now, folded.settled, now.end, func(int64) {}); err != nil {
@@ -68,7 +68,7 @@ func (c *check) tryRepair(ctx context.Context) error {
 	})
 }
 
-// foldSettled continues rows up to the view's settled position.
+// foldSettled folds the events after folded.settled into rows, up to the view's current settled position.
 func (c *check) foldSettled(ctx context.Context, rows Rows, folded applied) (now applied, err error) {
 	read := func(tx pgx.Tx) (err error) {
 		now, err = c.readApplied(ctx, tx)
@@ -88,7 +88,7 @@ func (c *check) foldSettled(ctx context.Context, rows Rows, folded applied) (now
 		now.settled = min(now.settled, safe)
 	}
 	if !now.continues(folded) {
-		return now, errMoved
+		return now, errViewChanged
 	}
 	c.total.Store(now.settled)
 	return now, c.fold(ctx, c.Pool.Work, rows, now, folded.settled, now.settled, c.done.Store)

@@ -15,17 +15,20 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
-// stamp changes when stored rows stop being comparable with a replay.
-type stamp struct {
+// viewStamp identifies the contents of a view's table. When it changes, rows that were read earlier cannot be compared
+// with a replay.
+type viewStamp struct {
 	table    int64  // the OID; 0 unless the version is active
 	build    string // changes when a rebuild is merged into the table
 	erasures int64
 	ready    bool
 }
 
-func (s stamp) sameRows(other stamp) bool { return s.table == other.table && s.build == other.build }
+func (s viewStamp) sameRows(other viewStamp) bool {
+	return s.table == other.table && s.build == other.build
+}
 
-func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, now stamp, err error) {
+func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, now viewStamp, err error) {
 	builds, err := versions.List(ctx, db, s.Ref.Store, s.Ref.Name)
 	if b, _ = versions.Find(builds, s.Ref.Version); err != nil || b.Role != versions.Active {
 		return b, now, err
@@ -62,7 +65,7 @@ type replay struct {
 // scanStep limits the positions that one query passes.
 const scanStep = 50_000
 
-func beginReplay(ctx context.Context, log Log, s Subject, want stamp) (*replay, error) {
+func beginReplay(ctx context.Context, log Log, s Subject, want viewStamp) (*replay, error) {
 	safe, err := log.SafeHead(ctx)
 	if err != nil {
 		return nil, err
@@ -76,7 +79,7 @@ func beginReplay(ctx context.Context, log Log, s Subject, want stamp) (*replay, 
 		}
 		b, now, err := readStamp(ctx, tx, s)
 		if err == nil && now != want {
-			err = errMoved
+			err = errViewChanged
 		}
 		if err != nil {
 			return err
@@ -118,7 +121,7 @@ SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = 
 	r.scanEnd = min(r.scanEnd, safe)
 	err = tx.QueryRow(ctx, r.sql(`SELECT ARRAY(SELECT position FROM {schema}.events WHERE position > $1 ORDER BY 1 LIMIT $2)`), safe, cheapEvents).Scan(&r.listed)
 	if err == nil && len(r.listed) == cheapEvents {
-		return errMoved
+		return errViewChanged
 	}
 	return err
 }

@@ -11,7 +11,7 @@ import (
 
 // ViewSample implements [Sample] for a view with keys of type K and rows of type S.
 type ViewSample[K comparable, S any] struct {
-	// Choose may return a key several times.
+	// Choose selects the keys of the sample. It may return a key several times.
 	Choose func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error)
 	Read   func(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) error
 	Replay func(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
@@ -23,7 +23,7 @@ type ViewSample[K comparable, S any] struct {
 	stored, replayed map[K]S
 }
 
-// origin tells whether a row has events of several partition keys.
+// origin records whether a row has events of several partition keys.
 type origin struct {
 	first  string
 	shared bool

@@ -29,7 +29,8 @@ const SampleRows = 50
 
 // Sample holds a few rows as they are stored, and as a replay produces them.
 type Sample interface {
-	// Load chooses the rows and reads them. The first events of the log lead to rows that the table may lack.
+	// Load chooses the rows and reads them. first holds the first events of the log, whose keys reveal rows that the
+	// table lacks.
 	Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error
 	// Keys returns the chosen keys if they are strings.
 	Keys() []string

@@ -8,7 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Table describes a view's table. Its statements call the stored row x.
+// Table describes a view's table. Its statements use the alias x for the stored row.
 type Table struct {
 	Name         string // quoted
 	Keys, Values []Column

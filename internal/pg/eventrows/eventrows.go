@@ -64,7 +64,7 @@ var binaryTypes = [columnCount]uint32{
 
 // Decoder decodes the rows of one result. Events share the strings that repeat from row to row.
 type Decoder struct {
-	Bytes int // of all payloads and headers read
+	Bytes int // the size of all payloads and headers that were read
 
 	checked, binary bool
 	targets         []any
@@ -72,7 +72,7 @@ type Decoder struct {
 	interned        map[string]string
 }
 
-// Event reads a row of [Columns], which may follow others that go to before.
+// Event decodes the current row, which ends with [Columns]. Any leading columns are scanned into before.
 func (d *Decoder) Event(rows pgx.Rows, before ...any) (e eventstore.RecordedEvent, err error) {
 	raw := rows.RawValues()[len(before):]
 	if !d.checked {
@@ -93,10 +93,10 @@ func (d *Decoder) Event(rows pgx.Rows, before ...any) (e eventstore.RecordedEven
 	e.PartitionKey = d.text(raw, colStream)
 	e.Stream.Category, e.Stream.ID, _ = strings.Cut(e.PartitionKey, "-")
 	if len(raw[colKey]) > 0 {
-		e.PartitionKey = d.name(raw, colKey)
+		e.PartitionKey = d.internedText(raw, colKey)
 	}
-	e.Type, e.ContentType = d.name(raw, colType), d.name(raw, colContentType)
-	e.Metadata.Tenant, e.Metadata.Actor = d.name(raw, colTenant), d.name(raw, colActor)
+	e.Type, e.ContentType = d.internedText(raw, colType), d.internedText(raw, colContentType)
+	e.Metadata.Tenant, e.Metadata.Actor = d.internedText(raw, colTenant), d.internedText(raw, colActor)
 	e.Metadata.CorrelationID, e.Metadata.CausationID = d.text(raw, colCorrelation), d.text(raw, colCausation)
 	if e.Metadata.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
 		return e, fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
@@ -154,8 +154,9 @@ func (d *Decoder) text(raw [][]byte, column int) string {
 	return d.previous[column]
 }
 
-// name is text for a column with few distinct values, which are interned once there is more than one.
-func (d *Decoder) name(raw [][]byte, column int) string {
+// internedText is like text, for a column with few distinct values. It interns the values once it has seen more than
+// one.
+func (d *Decoder) internedText(raw [][]byte, column int) string {
 	if previous := d.previous[column]; previous != "" && previous != string(raw[column]) {
 		d.previous[column] = d.Intern(raw[column])
 	}

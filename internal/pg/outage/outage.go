@@ -29,8 +29,8 @@ func (markedError) Is(target error) bool { return target == ErrUnavailable }
 // MarkInterrupted returns an error with the text of err for which [Interrupted] is true.
 func MarkInterrupted(err error) error { return interruptedError{err} }
 
-// Interrupted reports whether a deadline passed during one of the store's own statements. That alone is no outage: the
-// caller may have used up the time before.
+// Interrupted reports whether a deadline passed during one of the store's own statements. That alone is not an outage,
+// because the caller may have used up the time earlier.
 func Interrupted(err error) bool {
 	_, ok := errors.AsType[interruptedError](err)
 	return ok

@@ -25,7 +25,7 @@ type Latency struct {
 	samples [16]atomic.Int64 // the latest round trips; 0 if unused
 }
 
-// Watch measures the connections of cfg. Its hooks stay in effect.
+// Watch measures the connections that are opened with cfg. The existing hooks of cfg stay in effect.
 func (l *Latency) Watch(cfg *pgxpool.Config) {
 	Configure(cfg, func(c *pgx.ConnConfig) {
 		build := c.BuildFrontend
@@ -58,8 +58,8 @@ func (l *Latency) WithTimeout(ctx context.Context, timeout time.Duration) (conte
 	return context.WithTimeout(ctx, l.Extend(timeout))
 }
 
-// WithConn calls f with a connection of pool. The wait for the connection and f each get the extended timeout: a
-// statement that is interrupted costs its connection, so it must not start with the remainder of a long wait.
+// WithConn calls f with a connection of pool. The wait for the connection and the call of f each get the full extended
+// timeout. Interrupting a statement closes its connection, so f must not start with the remainder of a long wait.
 func (l *Latency) WithConn(ctx context.Context, pool *pgxpool.Pool, timeout time.Duration, f func(context.Context, Conn) error) error {
 	waiting, cancel := l.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -68,8 +68,8 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 }
 
 func TestTimersRecoverOnTheSharedPool(t *testing.T) {
-	theirs, _ := demoted(t, postgrestest.New(t))
-	pool, err := pgsql.NewPool(t.Context(), theirs.Config())
+	appPool, _ := demoted(t, postgrestest.New(t))
+	pool, err := pgsql.NewPool(t.Context(), appPool.Config())
 	check(t, err)
 	defer pool.Close()
 	request := timers.ClaimRequest{Schema: "daybook", Queue: "q", Owner: "test", Limit: 1, Lease: time.Minute}
@@ -82,10 +82,10 @@ func TestTimersRecoverOnTheSharedPool(t *testing.T) {
 
 func TestReadOnlyConnectionIsReplacedWithoutAWrite(t *testing.T) {
 	testscale.Long(t)
-	theirs, promoted := demoted(t, postgrestest.Empty(t))
+	appPool, promoted := demoted(t, postgrestest.Empty(t))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	pool, err := pgsql.NewPool(ctx, theirs.Config())
+	pool, err := pgsql.NewPool(ctx, appPool.Config())
 	check(t, err)
 	defer pool.Close()
 	check(t, pool.Ping(ctx))

@@ -14,8 +14,9 @@ import (
 // DefaultSchema holds the store unless the application names another schema.
 const DefaultSchema = "daybook"
 
-// CheckSchema reports whether a store can be installed in schema. The empty name stands for [DefaultSchema].
-// Migrations use the name inside literals, format strings and comments, which rules out quotes, percent and line ends.
+// CheckSchema returns an error if a store cannot be installed in schema. The empty name means [DefaultSchema].
+// Migrations use the name inside literals, format strings and comments, which rules out quotes, percent signs and line
+// ends.
 func CheckSchema(schema string) error {
 	if len(schema) > 63 || !utf8.ValidString(schema) || strings.ContainsFunc(schema, unicode.IsControl) ||
 		strings.ContainsAny(schema, `'"\{}$%`) || strings.HasPrefix(schema, "pg_") || schema == "information_schema" {
@@ -25,7 +26,7 @@ func CheckSchema(schema string) error {
 	return nil
 }
 
-// Expand replaces {schema} in sql with the quoted schema. The empty name stands for [DefaultSchema].
+// Expand replaces {schema} in sql with the quoted schema. The empty name means [DefaultSchema].
 func Expand(sql, schema string) string {
 	return strings.ReplaceAll(sql, "{schema}", Quote(cmp.Or(schema, DefaultSchema)))
 }

@@ -20,7 +20,7 @@ func TestExpand(t *testing.T) {
 
 func TestLockKeyIsFNV1a(t *testing.T) {
 	if got := uint64(pgsql.LockKey("a")); got != 0xaf63dc4c8601ec8c {
-		t.Errorf("got %x", got)
+		t.Errorf("got %x, want af63dc4c8601ec8c", got)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 // Lease is how long a process uses cached keys without checking for erasures. All releases must agree on it.
 const Lease = 2 * time.Second
 
-// Conns is the number of connections that open keys may use.
+// Conns is the number of connections that an open keyring may use.
 const Conns = 2
 
 // Destroy removes the key of subject and prevents a new one. It returns the number of forgotten subjects, and is
@@ -36,7 +36,7 @@ UPDATE {schema}.keyring SET erasures = coalesce((SELECT erasure FROM destroyed),
 	return erasures, err
 }
 
-// Finder finds the open keys of one store. The zero value works. It is safe for concurrent use.
+// Finder finds the open keyring of one store. The zero value is ready to use. It is safe for concurrent use.
 type Finder struct {
 	known atomic.Pointer[personal.Keyring]
 }

@@ -25,7 +25,8 @@ func (t Table) row(ctx context.Context, sql string, args ...any) pgx.Row {
 	return t.DB.QueryRow(ctx, pgsql.Expand(sql, t.Schema), args...)
 }
 
-// write commits one statement durably and under READ COMMITTED, whatever the role's defaults are.
+// write commits one statement durably and under READ COMMITTED, regardless of the role's defaults. It reports whether
+// the statement returned a row.
 func (t Table) write(ctx context.Context, sql string, args ...any) (done bool, err error) {
 	var b pgx.Batch
 	b.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
@@ -47,14 +48,14 @@ func (t Table) Root(ctx context.Context) (ring personal.Keyring, root []byte, er
 	return personal.Keyring{ID: id.Bytes, Location: pgsql.Quote(database, cmp.Or(t.Schema, pgsql.DefaultSchema))}, root, err
 }
 
-// SetRoot replaces the root keyset, and reports false if it is no longer old.
+// SetRoot replaces the root keyset. It reports false if the stored keyset differs from old.
 func (t Table) SetRoot(ctx context.Context, id uuid.UUID, old, root []byte) (bool, error) {
 	return t.write(ctx, `UPDATE {schema}.keyring SET id = $1, root = $3 WHERE coalesce(root, '') = $2 RETURNING 1`, id.String(), pgsql.NotNull(old), root)
 }
 
 // Keys are subjects' keys as of one snapshot.
 type Keys struct {
-	Root     []byte // wraps the keys
+	Root     []byte // the keyset that wraps the keys
 	Subjects []string
 	Wrapped  [][]byte // parallel to Subjects; nil if forgotten
 }
@@ -77,7 +78,7 @@ func (t Table) Page(ctx context.Context, after string, limit int) (Keys, error) 
 	return t.keys(ctx, `SELECT subject, wrapped FROM {schema}.subject_keys WHERE subject > $1 AND wrapped IS NOT NULL ORDER BY subject LIMIT $2`, after, limit)
 }
 
-// store writes nothing unless k.Root is current. The lock keeps a rotation from retiring it before the commit.
+// store writes the keys if k.Root is current. Its lock keeps a rotation from retiring that root before the commit.
 func (t Table) store(ctx context.Context, k Keys, onConflict string) (bool, error) {
 	return t.write(ctx, `
 WITH ring AS (SELECT FROM {schema}.keyring WHERE root = $1 FOR SHARE),

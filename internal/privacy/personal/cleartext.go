@@ -85,13 +85,14 @@ func (c Cleartext) Subject() string {
 	}
 }
 
-// MayBelongTo reports whether the payload leaves open that the value is one of subject.
+// MayBelongTo reports whether the value may belong to subject although [Cleartext.Subject] cannot confirm it.
 func (c Cleartext) MayBelongTo(subject string) bool {
 	_, binary := c.subject.([]byte)
 	return c.Subject() == "" || binary && uuid.Validate(subject) != nil
 }
 
-// Traces returns byte strings of which at least one occurs in every payload that names subject, encrypted or not.
+// Traces returns byte strings to search for. Every payload that names subject, encrypted or not, contains at least one
+// of them.
 func Traces(subject string) [][]byte {
 	quoted, _ := json.Marshal(subject) // a string always encodes
 	traces := [][]byte{[]byte(subject), quoted[1 : len(quoted)-1]}

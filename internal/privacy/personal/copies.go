@@ -51,7 +51,7 @@ func CheckNames(t reflect.Type, events []reflect.Type) (errs []error) {
 	return errs
 }
 
-// roleOf counts a field that no codec stores as public.
+// roleOf returns the role of f. A field that no codec stores counts as public.
 func roleOf(f reflect.StructField) Role {
 	if !f.IsExported() && !f.Anonymous {
 		return RolePublic
@@ -89,7 +89,8 @@ func CheckCopies(input any, outputs ...any) (err error) {
 	return err
 }
 
-// Holds reports whether v needs [Marshal], or has such a value in an interface.
+// Holds reports whether v has personal fields or invalid privacy tags. Unlike [Has], it also looks inside interface
+// values.
 func Holds(v any) (found bool) {
 	walkValues(v, func(v reflect.Value, _ string, _ Role) { found = found || !surveyOf(v.Type()).plain() })
 	return found

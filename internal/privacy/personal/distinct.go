@@ -26,12 +26,13 @@ func Number(text string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// WithSuffix returns the erased string for n.
+// WithSuffix returns [Erased] followed by n in base 36.
 func WithSuffix(n uint64) string { return Erased + strconv.FormatUint(n, 36) }
 
-// Distinguish replaces the erased values in the settable v by those for n, and reports whether there were any.
+// Distinguish replaces each erased value in v by a placeholder that is derived from n, so that the values of different
+// subjects do not collide. v must be settable. Distinguish reports whether v had erased values.
 func Distinguish(v reflect.Value, n uint64) (changed bool) {
-	edit(v, func(v reflect.Value, _ string, _ Role) {
+	editValues(v, func(v reflect.Value, _ string, _ Role) {
 		if isErasedLeaf(v) {
 			changed = true
 			setDistinct(v, n)
@@ -42,7 +43,7 @@ func Distinguish(v reflect.Value, n uint64) (changed bool) {
 
 // DistinguishFields returns a copy of payload in which the erased personal values that pick selects are distinct.
 func DistinguishFields(payload any, pick func(field string) (n uint64, ok bool)) any {
-	edit(reflect.ValueOf(&payload).Elem(), func(v reflect.Value, field string, role Role) {
+	editValues(reflect.ValueOf(&payload).Elem(), func(v reflect.Value, field string, role Role) {
 		if role == RolePersonal && isErasedLeaf(v) {
 			if n, ok := pick(field); ok {
 				setDistinct(v, n)
@@ -56,7 +57,7 @@ func DistinguishFields(payload any, pick func(field string) (n uint64, ok bool))
 // value itself if there are none.
 func DistinguishTexts(value any, pick func() (n uint64, ok bool)) any {
 	edited, changed := value, false
-	edit(reflect.ValueOf(&edited).Elem(), func(v reflect.Value, _ string, _ Role) {
+	editValues(reflect.ValueOf(&edited).Elem(), func(v reflect.Value, _ string, _ Role) {
 		if v.Kind() == reflect.String && strings.Contains(v.String(), Erased) {
 			if n, ok := pick(); ok {
 				changed = true
@@ -76,7 +77,8 @@ func isBytes(t reflect.Type) bool {
 
 func isTime(t reflect.Type) bool { return t == reflect.TypeFor[time.Time]() }
 
-// isErasedLeaf reports whether v has its erased value, and a type with enough other values.
+// isErasedLeaf reports whether v has the erased value of its type, and the type is large enough for distinct
+// placeholders.
 func isErasedLeaf(v reflect.Value) bool {
 	switch t := v.Type(); {
 	case t.Kind() == reflect.String:
@@ -92,7 +94,8 @@ func isErasedLeaf(v reflect.Value) bool {
 	}
 }
 
-// setDistinct prefers values that real data is unlikely to have: negative numbers, and times before the year 1000.
+// setDistinct sets v to the placeholder for n. It prefers values that real data is unlikely to have: negative numbers,
+// and times before the year 1000.
 func setDistinct(v reflect.Value, n uint64) {
 	const days, microsPerDay = 360_000, 24 * 60 * 60 * 1_000_000
 	switch t := v.Type(); {
@@ -115,8 +118,9 @@ func setDistinct(v reflect.Value, n uint64) {
 	}
 }
 
-// edit is [walkValues] for changes to the settable root. It copies whatever root refers to before it visits that.
-func edit(root reflect.Value, visit func(v reflect.Value, field string, role Role)) {
+// editValues is like [walkValues], but lets visit change the values. root must be settable. Memory that root refers to
+// is copied before it is visited, so shared values do not change.
+func editValues(root reflect.Value, visit func(v reflect.Value, field string, role Role)) {
 	budget := 10_000
 	var walk func(reflect.Value, string, Role)
 	copyOf := func(v reflect.Value, field string, role Role) reflect.Value {

@@ -146,17 +146,18 @@ func (e *envelope) parsePrefix(data []byte) int {
 	return end + crc32.Size
 }
 
-// splice appends the body with the values of each subject put back. A subject whose reader has nil stays erased.
+// splice appends the body to plain, with the personal values restored. values has a reader for each subject. If a
+// reader has no data, the values of its subject stay erased.
 func (e *envelope) splice(plain []byte, values []reader) ([]byte, error) {
 	body, slots := reader{rest: e.body}, reader{rest: e.slots}
 	for len(slots.rest) > 0 {
 		plain = append(plain, body.take(slots.number(len(e.body)))...)
 		value := body.take(slots.number(len(e.body)))
-		of := &values[slots.number(len(values)-1)]
-		if of.rest != nil {
-			value = of.chunk()
+		secrets := &values[slots.number(len(values)-1)]
+		if secrets.rest != nil {
+			value = secrets.chunk()
 		}
-		if body.failed || slots.failed || of.failed {
+		if body.failed || slots.failed || secrets.failed {
 			return nil, errMalformed
 		}
 		plain = append(plain, value...)

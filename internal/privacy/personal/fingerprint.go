@@ -42,7 +42,8 @@ func (r Request) Fingerprint() (hash, digests []byte, err error) {
 	return r.Hash(Redacted(r.Data)), digests, err
 }
 
-// digests tolerates a damaged command, which cannot run but must be able to fail under its key.
+// digests calls each with the digest of every subject's values. It tolerates a damaged command, which cannot run but
+// must still be able to store a failure under its idempotency key.
 func (r Request) digests(each func(subject string, digest []byte)) error {
 	err := eachSecret(r.Data, func(subject string, values []byte) {
 		digest := sha256.Sum256(values)
@@ -58,7 +59,7 @@ func (r Request) digests(each func(subject string, digest []byte)) error {
 func (r Request) Matches(stored []byte) (bool, error) {
 	hash, sealed := stored[:min(len(stored), sha256.Size)], stored[min(len(stored), sha256.Size):]
 	if !hmac.Equal(hash, r.Hash(Redacted(r.Data))) {
-		plain, _, err := Reveal(r.Data) // the first call may precede the tags
+		plain, _, err := Reveal(r.Data) // the fingerprint may have been stored before the fields were tagged
 		return err == nil && hmac.Equal(stored, r.Hash(plain)), err
 	}
 	if len(sealed) == 0 {

@@ -33,7 +33,7 @@ type Source interface {
 	WriteKeys(ctx context.Context, subjects []string) (map[string]Key, error)
 	// Expect announces a call of ReadKey, so that keys can be loaded in batches. It does no I/O.
 	Expect(subject []byte)
-	// Erasures counts the forgotten subjects. ReadKey returns nil for all of them afterwards.
+	// Erasures returns the number of forgotten subjects. After it returns, ReadKey returns nil for all of them.
 	Erasures(ctx context.Context) (uint64, error)
 }
 

@@ -84,8 +84,8 @@ func walkFields(t reflect.Type, seen map[reflect.Type]bool, visit func(owner ref
 
 type survey struct {
 	personal bool
-	optedIn  bool  // a tag other than "public" is valid; else the key may belong to another library
-	err      error // of the invalid tags
+	optedIn  bool  // the type has a valid tag other than "public"; otherwise the tag key may belong to another library
+	err      error // reports the invalid tags
 }
 
 // plain reports whether the type is stored as if it had no tags.
@@ -162,7 +162,7 @@ func Marshal(codec Codec, v any) ([]byte, error) {
 	return mark(data, values), nil
 }
 
-// CheckSubject reports whether subject can have a key.
+// CheckSubject returns an error if subject is not a valid subject ID.
 func CheckSubject(subject string) error {
 	if subject == "" || len(subject) > 512 || !utf8.ValidString(subject) || strings.ContainsRune(subject, 0) {
 		return errors.New("a subject must be 1 to 512 bytes of UTF-8 without zero bytes")
