@@ -5,9 +5,6 @@ import (
 	"slices"
 )
 
-// WriteMsgpack holds the methods that the MessagePack codecs call.
-const WriteMsgpack = EncodeMsgpack | MarshalMsgpack | MarshalBinary | MarshalText
-
 // Exclusion is a field that callers can set, and that a codec leaves out.
 type Exclusion struct {
 	Path string

@@ -23,6 +23,8 @@ const (
 	// WriteJSON and ReadJSON are the methods that encoding/json calls.
 	WriteJSON = MarshalJSON | MarshalText
 	ReadJSON  = UnmarshalJSON | UnmarshalText
+	// WriteMsgpack holds the methods that the MessagePack codecs call.
+	WriteMsgpack = EncodeMsgpack | MarshalMsgpack | MarshalBinary | MarshalText
 )
 
 // Has reports whether a variable of type t has one of the methods. It compares only names, so code that calls a method

@@ -3,6 +3,7 @@ package roundtrip
 import (
 	"bytes"
 	"reflect"
+	"slices"
 	"unsafe"
 )
 
@@ -37,15 +38,7 @@ func (w *Watch) Same(v reflect.Value) bool {
 
 // Unchanged reports whether v and the memory that it refers to are as WatchDeep found them.
 func (w *Watch) Unchanged(v reflect.Value) bool {
-	if !w.complete || !w.Same(v) {
-		return false
-	}
-	for _, b := range w.blocks {
-		if !bytes.Equal(b.live, b.saved) {
-			return false
-		}
-	}
-	return true
+	return w.complete && w.Same(v) && !slices.ContainsFunc(w.blocks, func(b block) bool { return !bytes.Equal(b.live, b.saved) })
 }
 
 func (w *Watch) follow(v reflect.Value) bool {

@@ -33,7 +33,7 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method s
 	if method == "" {
 		return nil
 	}
-	err := Build{Ref: ref}.exec(ctx, db, "UPDATE {schema}.projection_versions SET on_erasure = $3 WHERE consumer = $1 AND version = $2 AND on_erasure <> $3", method)
+	err := exec(ctx, db, ref, "UPDATE {schema}.projection_versions SET on_erasure = $3 WHERE consumer = $1 AND version = $2 AND on_erasure <> $3", method)
 	if pgsql.Is(err, "42703") { // undefined column
 		return fmt.Errorf("projection %s has OnForget or personal fields, which need a newer schema: run `daybook migrate`: %w", ref, err)
 	}
@@ -255,7 +255,7 @@ func emptyBuild(ctx context.Context, tx pgx.Tx, b Build) error {
 	if err := update(ctx, tx, b.Ref, "fields = $3", b.Fields); err != nil {
 		return err
 	}
-	return b.exec(ctx, tx, unmarkSQL)
+	return exec(ctx, tx, b.Ref, unmarkSQL)
 }
 
 // unmarkSQL removes the marks of a build whose rows were replaced. The marks of [MarkUnchecked] stay if the build also
@@ -273,18 +273,12 @@ func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
 	if err != nil || !usable {
 		return err
 	}
-	if err := active.exec(ctx, tx, unmarkSQL); err != nil {
+	if err := exec(ctx, tx, active.Ref, unmarkSQL); err != nil {
 		return err
 	}
-	return active.exec(ctx, tx, `
+	return exec(ctx, tx, active.Ref, `
 INSERT INTO {schema}.projection_erasures (consumer, version, subject, error)
 SELECT consumer, $2::int, subject, error FROM {schema}.projection_erasures WHERE consumer = $1 AND version = -$2::int ON CONFLICT DO NOTHING`)
-}
-
-// exec runs a statement whose first parameters are the name and version of b.
-func (b Build) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) error {
-	_, err := db.Exec(ctx, pgsql.Expand(sql, b.Store), append([]any{b.Name, b.Version}, args...)...)
-	return err
 }
 
 // EraseWith calls erase for up to 100 subjects that b is marked for. Each call commits together with the removal of its
@@ -314,7 +308,7 @@ SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version
 		})
 		if failed != nil && !pgsql.IsContention(failed) { // the text can quote personal values, so it is not logged
 			err = errors.Join(fmt.Errorf("OnForget of %s failed: see `daybook erasure list`", b.Ref),
-				b.exec(ctx, pool, "UPDATE {schema}.projection_erasures SET error = $4"+oneMark, subject, safetext.Truncate(failed.Error(), 2000)))
+				exec(ctx, pool, b.Ref, "UPDATE {schema}.projection_erasures SET error = $4"+oneMark, subject, safetext.Truncate(failed.Error(), 2000)))
 		}
 	}
 	return err

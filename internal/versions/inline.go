@@ -22,19 +22,6 @@ func BlockAppends(ctx context.Context, tx pgx.Tx, store string) (end int64, err 
 	return end, err
 }
 
-// TrackAdded tracks an active view that has gained a fold, which running appenders lack. The caller has blocked appends.
-func TrackAdded(ctx context.Context, tx pgx.Tx, b Build) error {
-	if !b.FoldsDirectly() {
-		return nil
-	}
-	return update(ctx, tx, b.Ref, "tracked = true, adopted = false")
-}
-
-// ResetInline makes an inline view fold its history again. The caller has set its target.
-func ResetInline(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
-	return update(ctx, tx, ref, "backfilled = 0, tracked = tracked AND target = 0")
-}
-
 // IsInlineView reports whether b is both inline and a view.
 func (b Build) IsInlineView() bool { return b.IsInline() && b.IsView() }
 
@@ -80,7 +67,7 @@ func Track(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started boo
 	if err := RequireHistory(ctx, tx, b.Store); err != nil {
 		return true, err
 	}
-	if err := clearQueue(ctx, tx, b.Ref); err != nil {
+	if err := exec(ctx, tx, b.Ref, clearQueueSQL); err != nil {
 		return true, err
 	}
 	return true, update(ctx, tx, b.Ref, "tracked = true, adopted = false, backfilled = 0, target = $3", end)
@@ -160,7 +147,7 @@ func drainForSwitch(ctx context.Context, tx pgx.Tx, b Build, drain drainFunc) (r
 		return false, err
 	}
 	live := registry.Ref{Store: b.Store, Name: b.Name, Version: b.Number()}
-	if err := clearQueue(ctx, tx, live); err != nil {
+	if err := exec(ctx, tx, live, clearQueueSQL); err != nil {
 		return false, err
 	}
 	return true, update(ctx, tx, live, "tracked = tracked OR backfilled < target, backfilled = target, problem = ''")

@@ -57,11 +57,6 @@ func QueueFolded(b *pgx.Batch, ref registry.Ref, events []eventstore.RecordedEve
 
 const clearQueueSQL = "DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2"
 
-func clearQueue(ctx context.Context, tx pgx.Tx, ref registry.Ref) error {
-	_, err := tx.Exec(ctx, pgsql.Expand(clearQueueSQL, ref.Store), ref.Name, ref.Version)
-	return err
-}
-
 // ReadQueued returns the events at the given positions, up to the byte limit of a page. It stops before a missing
 // event, so that no later event overtakes it.
 func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64) ([]eventstore.RecordedEvent, error) {
@@ -104,11 +99,8 @@ func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventsto
 }
 
 func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any) ([]eventstore.RecordedEvent, error) {
-	sql := pagesize.SQL(eventrows.Columns, "SELECT e.* FROM {schema}.events e WHERE "+where, "position", pagesize.EventSize, pagesize.Bytes)
-	// A cached plan would lock every partition of the log.
-	rows, _ := tx.Query(ctx, pgsql.Expand(sql, store), append([]any{pgx.QueryExecModeDescribeExec}, args...)...)
-	events, _, err := eventrows.Collect(rows, 0)
-	return events, err
+	args = append([]any{pgx.QueryExecModeDescribeExec}, args...) // a cached plan would lock every partition of the log
+	return eventrows.ReadPage(ctx, tx, store, "position", "SELECT e.* FROM {schema}.events e WHERE "+where, args...)
 }
 
 const stalledPrefix = "inline: "

@@ -107,8 +107,8 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 	if err := RequireHistory(ctx, tx, b.Store); err != nil {
 		return err
 	}
-	if b.IsInline() {
-		if err := ResetInline(ctx, tx, b.Ref); err != nil {
+	if b.IsInline() { // it folds its history again
+		if err := update(ctx, tx, b.Ref, "backfilled = 0, tracked = tracked AND target = 0"); err != nil {
 			return err
 		}
 	}
@@ -150,6 +150,6 @@ func Discard(ctx context.Context, tx pgx.Tx, b Build) error {
 	}
 	batch := &pgx.Batch{}
 	b.deadLetters().Purge(batch)
-	batch.Queue(pgsql.Expand("DELETE FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2", b.Store), b.Name, b.Version)
+	batch.Queue(pgsql.Expand(clearQueueSQL, b.Store), b.Name, b.Version)
 	return tx.SendBatch(ctx, batch).Close()
 }

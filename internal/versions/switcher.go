@@ -113,7 +113,6 @@ const switchPrefix = "the switch failed: "
 // because the cause may be gone. The next attempt stores a problem again if it persists. RetrySwitches does nothing on
 // a connection without write access.
 func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ...registry.Ref) error {
-	const readOnlyTransaction = "25006"
 	for _, b := range builds {
 		retried := strings.HasPrefix(b.Problem, switchPrefix) || strings.HasPrefix(b.Problem, blockedPrefix) && b.Parked == 0
 		if !retried || !slices.ContainsFunc(deployed, func(r registry.Ref) bool {
@@ -121,7 +120,7 @@ func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ..
 		}) {
 			continue
 		}
-		if err := SetProblem(ctx, db, b, ""); err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege) && !pgsql.Is(err, readOnlyTransaction) {
+		if err := SetProblem(ctx, db, b, ""); err != nil && !pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) {
 			return err
 		}
 	}

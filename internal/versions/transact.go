@@ -62,7 +62,11 @@ func Lock(ctx context.Context, tx pgx.Tx, store, name string) (builds []Build, e
 
 // update assigns columns of one build. The placeholders of args start at $3.
 func update(ctx context.Context, db pgsql.DB, ref registry.Ref, assignments string, args ...any) error {
-	sql := "UPDATE {schema}.projection_versions SET " + assignments + " WHERE consumer = $1 AND version = $2"
+	return exec(ctx, db, ref, "UPDATE {schema}.projection_versions SET "+assignments+" WHERE consumer = $1 AND version = $2", args...)
+}
+
+// exec runs a statement whose first two parameters are the name and version of ref.
+func exec(ctx context.Context, db pgsql.DB, ref registry.Ref, sql string, args ...any) error {
 	_, err := db.Exec(ctx, pgsql.Expand(sql, ref.Store), append([]any{ref.Name, ref.Version}, args...)...)
 	return err
 }

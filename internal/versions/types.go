@@ -29,7 +29,7 @@ func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok
 	if len(changed) == 0 {
 		return true, nil
 	}
-	if b.IsInlineView() && slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(types, t) }) {
+	if b.IsInlineView() && !containsAll(types, b.Types) {
 		return false, nil // only code with every stored type can drain its queue
 	}
 	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has passed every event outside its queue
@@ -71,8 +71,9 @@ func SetTypes(ctx context.Context, tx pgx.Tx, b Build, types []string) (ok bool,
 		return false, err
 	}
 	b.Types, b.Added = slices.Compact(slices.Sorted(slices.Values(slices.Concat(b.Types, types)))), slices.Concat(b.Added, changed)
-	if err := update(ctx, tx, b.Ref, "types = $3, added = $4, "+restartWorkers, b.Types, b.Added); err != nil || !b.IsInline() {
+	if err := update(ctx, tx, b.Ref, "types = $3, added = $4, "+restartWorkers, b.Types, b.Added); err != nil || !b.FoldsDirectly() {
 		return true, err
 	}
-	return true, TrackAdded(ctx, tx, b)
+	// Running appenders lack the new fold, so the view needs a queue.
+	return true, update(ctx, tx, b.Ref, "tracked = true, adopted = false")
 }

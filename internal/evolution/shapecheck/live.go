@@ -18,14 +18,8 @@ type Payload struct {
 	Data        []byte
 }
 
-// LiveStates calls each for the oldest and the newest unfinished instances of a saga version, up to limit at each end.
-// An instance may be passed twice. Rows are streamed, so each must not use db.
-func LiveStates(ctx context.Context, db pgsql.DB, schema, saga string, sagaVersion, limit int, each func(Payload) error) error {
-	return sample(ctx, db, schema, statesSQL, each, limit, saga, sagaVersion)
-}
-
-// LiveCommands is like [LiveStates] for the commands of a type that may still run: queued commands, delayed commands,
-// and those that a saga may send again.
+// LiveCommands calls each for the commands of a type that may still run: queued commands, delayed commands, and those
+// that a saga may send again. It reads the oldest and the newest of each kind, up to limit at each end.
 func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
 	for _, sql := range []string{queuedSQL, sentSQL} {
 		if err := sample(ctx, db, schema, sql, each, limit, commandType); err != nil {
@@ -53,7 +47,8 @@ func payloadOf(contentType string, data []byte) Payload {
 	return Payload{base, version, data}
 }
 
-// sample reads the first and last rows of a query that ends in ORDER BY. The first of args is the limit for each end.
+// sample reads the first and last rows of a query that ends in ORDER BY. The first of args is the limit for each end, and
+// the ends may overlap. Rows are streamed, so each must not use db.
 func sample(ctx context.Context, db pgsql.DB, schema, sql string, each func(Payload) error, args ...any) error {
 	var contentType string
 	var data []byte

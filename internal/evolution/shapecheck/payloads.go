@@ -56,7 +56,7 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 			return nil
 		}
 		if s.Kind == shape.State {
-			err = LiveStates(ctx, c.DB, c.Schema, s.saga, s.sagaVersion, limit, each)
+			err = sample(ctx, c.DB, c.Schema, statesSQL, each, limit, s.saga, s.sagaVersion)
 		} else {
 			err = LiveCommands(ctx, c.DB, c.Schema, name, limit, each)
 		}

@@ -24,9 +24,7 @@ func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 			continue
 		}
 		if paths, _ := personal.Paths(t.Chain.GoType()); len(paths) > 0 {
-			paths = append(paths, all[name]...)
-			slices.Sort(paths)
-			all[name] = slices.Compact(paths)
+			all[name] = slices.Compact(slices.Sorted(slices.Values(append(paths, all[name]...))))
 		}
 	}
 	return all

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -165,13 +164,13 @@ func (v *valueSample) resumeAt(decoders []string) int64 {
 	for _, position := range v.Through {
 		furthest = max(furthest, position)
 	}
-	at := int64(math.MaxInt64)
+	at := furthest
 	for _, d := range decoders {
 		if position, ok := v.Through[d]; ok {
 			at = min(at, position)
 		}
 	}
-	return min(at, furthest)
+	return at
 }
 
 const sampleSQL = `

@@ -75,8 +75,8 @@ func (r Reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
 	return rows
 }
 
-func (r Reader) queryEvents(ctx context.Context, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
-	events, _, err := eventrows.Collect(r.query(ctx, sql, args...), 0)
+func (r Reader) queryEvents(ctx context.Context, order, sql string, args ...any) ([]eventstore.RecordedEvent, error) {
+	events, err := eventrows.ReadPage(ctx, r.DB, r.Schema, order, sql, append([]any{pgx.QueryExecModeExec}, args...)...)
 	return events, wrap("events", err)
 }
 

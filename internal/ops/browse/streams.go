@@ -12,7 +12,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
-	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
 
 // ErrNotFound means that a stream has no events.
@@ -121,5 +120,5 @@ func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (e
 
 func (r Reader) readVersions(ctx context.Context, stream string, after, through int64) ([]eventstore.RecordedEvent, error) {
 	const sql = `SELECT * FROM {schema}.events WHERE stream_id = $1 AND version > $2 AND version <= $3 ORDER BY version`
-	return r.queryEvents(ctx, pagesize.SQL(eventrows.Columns, sql, "version", pagesize.EventSize, pagesize.Bytes), stream, after, through)
+	return r.queryEvents(ctx, "version", sql, stream, after, through)
 }

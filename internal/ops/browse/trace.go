@@ -155,7 +155,7 @@ func (t Trace) match() string {
 func (r Reader) traceLog(ctx context.Context, t *Trace, limit int) (*tree, error) {
 	match := t.match()
 	sql := `SELECT * FROM {schema}.events WHERE ` + match + ` AND position BETWEEN $2 AND $3 ORDER BY position LIMIT $4`
-	events, err := r.queryEvents(ctx, pagesize.SQL(eventrows.Columns, sql, "position", pagesize.EventSize, pagesize.Bytes), t.ID, t.From, t.Through, limit)
+	events, err := r.queryEvents(ctx, "position", sql, t.ID, t.From, t.Through, limit)
 	if err != nil {
 		return nil, err
 	}

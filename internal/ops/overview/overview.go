@@ -5,6 +5,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -66,9 +67,7 @@ type reader struct {
 // Read uses one connection at a time and needs no write access. It fails if any part cannot be read, and ctx limits its time.
 // Its cost depends on the number of segments, blocked keys and schedules, not on that of events or finished sagas.
 func Read(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
-	if schema == "" {
-		schema = pgsql.DefaultSchema
-	}
+	schema = cmp.Or(schema, pgsql.DefaultSchema)
 	r := reader{Reading: Reading{Schema: schema}}
 	if err := r.read(ctx, pool); err != nil {
 		return Reading{}, fmt.Errorf("read the status of schema %q: %w", schema, err)

@@ -124,12 +124,10 @@ func (w Worker) readSource(ctx context.Context, position int64) (eventstore.Page
 
 // readInline reads committed events that are not queued for the view. Unlike a source, it reads beyond the safe head.
 func (w Worker) readInline(ctx context.Context, db pgsql.DB, after, end int64) (eventstore.Page, error) {
-	sql := pagesize.SQL(eventrows.Columns, `
+	events, err := eventrows.ReadPage(ctx, db, w.Build.Store, "position", `
 SELECT e.* FROM {schema}.events e WHERE e.position > $3 AND e.position <= $4 AND `+upcast.SelectsSQL("$5::text[]")+`
    AND NOT EXISTS (SELECT FROM {schema}.projection_pending p WHERE p.consumer = $1 AND p.version = $2 AND p.position = e.position)
- ORDER BY e.position LIMIT $6`, "position", pagesize.EventSize, pagesize.Bytes)
-	rows, _ := db.Query(ctx, w.sql(sql), w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
-	events, _, err := eventrows.Collect(rows, 0)
+ ORDER BY e.position LIMIT $6`, w.Build.Name, w.Build.Version, after, end, w.readTypes(), pageEvents)
 	if err == nil {
 		err = eventrows.RequireHistory(ctx, db, w.Build.Store, after, end)
 	}

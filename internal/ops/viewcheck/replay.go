@@ -204,11 +204,8 @@ func (r *replay) nextPage(ctx context.Context, db pgsql.DB, size int) (events []
 
 // readEvents reads one page of the view's event types. The parameters of condition start at $3.
 func (r *replay) readEvents(ctx context.Context, db pgsql.DB, size int, condition string, args ...any) ([]eventstore.RecordedEvent, error) {
-	sql := pagesize.SQL(eventrows.Columns, "SELECT e.* FROM {schema}.events e WHERE "+condition+" AND "+upcast.SelectsSQL("$1::text[]")+
-		" ORDER BY e.position LIMIT $2", "position", pagesize.EventSize, pagesize.Bytes)
-	rows, _ := db.Query(ctx, r.sql(sql), append([]any{r.Types, size}, args...)...)
-	events, _, err := eventrows.Collect(rows, 0)
-	return events, err
+	sql := "SELECT e.* FROM {schema}.events e WHERE " + condition + " AND " + upcast.SelectsSQL("$1::text[]") + " ORDER BY e.position LIMIT $2"
+	return eventrows.ReadPage(ctx, db, r.Build.Store, "position", sql, append([]any{r.Types, size}, args...)...)
 }
 
 func (r *replay) onlyApplied(events []eventstore.RecordedEvent) []eventstore.RecordedEvent {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/big"
 	"reflect"
 	"slices"
@@ -154,12 +155,7 @@ func isBlank(value any) bool {
 	case []any:
 		return !slices.ContainsFunc(v, func(elem any) bool { return !isBlank(elem) })
 	case map[string]any:
-		for _, member := range v {
-			if !isBlank(member) {
-				return false
-			}
-		}
-		return true
+		return isBlank(slices.Collect(maps.Values(v)))
 	}
 	return reflect.ValueOf(value).IsZero()
 }

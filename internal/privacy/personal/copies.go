@@ -118,7 +118,7 @@ func walkValues(root any, visit func(v reflect.Value, field string, role Role)) 
 		case reflect.Pointer, reflect.Interface:
 			walk(v.Elem(), field, role)
 		case reflect.Slice, reflect.Array, reflect.Map:
-			if v.Kind() != reflect.Map && v.Type().Elem().Kind() == reflect.Uint8 {
+			if isBytes(v.Type()) {
 				return
 			}
 			for key, elem := range v.Seq2() {
