@@ -80,6 +80,13 @@ func (b Build) IsInline() bool { return b.Kind == KindInline }
 // IsView reports whether b is a view, as opposed to a handler projection.
 func (b Build) IsView() bool { return b.Fingerprint != Handlers }
 
+// WindowClock names the table that holds a window's watermark, beside its Tables. It is empty before the first event.
+const WindowClock = "_clock"
+
+// IsWindow reports whether b belongs to package window. It has a schema like a handler projection, and known columns
+// like a view.
+func (b Build) IsWindow() bool { return !b.IsView() && len(b.Fields) > 0 }
+
 // Number returns the Version of the definition that b is built from.
 func (b Build) Number() int { return max(b.Version, -b.Version) }
 

@@ -3,6 +3,7 @@ package shapecheck
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -86,3 +87,56 @@ const sentFrom = `
 const delayedSQL = `
 SELECT content_type, data FROM {schema}.sagas
  WHERE kind = 'after' AND ended_at IS NULL AND position($2::bytea IN data) > 0 ORDER BY changed_at`
+
+// sampleSize is the number of instances that is read at each end of a list.
+const sampleSize = 500
+
+// LiveCommandTypes returns the types of the commands that may still run. Of delayed commands it reads a sample.
+func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT m.type `+queuedFrom+` UNION SELECT c.type `+sentFrom, schema)) // CollectRows returns the error
+	types, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, fmt.Errorf("list the queued commands: %w", err)
+	}
+	err = sample(ctx, db, schema, delayedSQL, func(state Payload) error {
+		var c struct{ Type string }
+		if eventstore.Msgpack.Unmarshal(state.Data, &c) == nil && c.Type != "" && !slices.Contains(types, c.Type) {
+			types = append(types, c.Type)
+		}
+		return nil
+	}, sampleSize, []byte{})
+	return types, err
+}
+
+// LiveProgress calls each with the stored progress of the oldest and newest running and compensating instances of a saga version.
+func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func([]byte)) error {
+	for _, state := range []string{"running", "compensating"} { // the index orders the instances of one state
+		err := sample(ctx, db, schema, progressSQL, func(p Payload) error { each(p.Data); return nil }, sampleSize, saga, version, state)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const progressSQL = `
+SELECT '', progress FROM {schema}.sagas WHERE saga = $2 AND version = $3 AND state = $4 AND ended_at IS NULL ORDER BY changed_at`
+
+// SnapshotIDs returns up to 100 random IDs of a category's aggregates that have snapshots.
+func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]string, error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(snapshotIDsSQL, schema), category, pgsql.Quote(schema, "stream_snapshots")) // CollectRows returns the error
+	ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, fmt.Errorf("sample the snapshots of %q: %w", category, err)
+	}
+	return ids, nil
+}
+
+// The statement reads about 8 MB of the table. The first rows by index cover a category that is too small for that sample.
+const snapshotIDsSQL = `
+SELECT substr(stream_id, length($1::text) + 2) FROM (
+  SELECT stream_id FROM {schema}.stream_snapshots TABLESAMPLE SYSTEM (least(100, 8e8 / (pg_relation_size($2::text::regclass) + 1)))
+   WHERE starts_with(stream_id, $1::text || '-')
+  UNION
+  (SELECT stream_id FROM {schema}.stream_snapshots WHERE stream_id >= $1::text || '-' AND stream_id < $1::text || '.' ORDER BY stream_id LIMIT 100)
+) s ORDER BY random() LIMIT 100`

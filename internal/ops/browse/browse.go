@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,7 +15,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/outbox/commands"
 )
 
 // Reader reads one store, with one connection at a time.
@@ -109,4 +112,71 @@ func checkText(field, text string) error {
 		return invalid(field, text, "has a zero byte or invalid UTF-8", "remove those bytes")
 	}
 	return nil
+}
+
+// SagaData is the part of a saga instance that its explanation omits.
+type SagaData struct {
+	State json.RawMessage // nil with HidePayloads
+	// Streams holds the stream of the start event, and the existing streams that its latest 100 commands address.
+	Streams []string
+}
+
+// SagaData reads one run of an instance. The result is zero if there is none.
+func (r Reader) SagaData(ctx context.Context, saga, key string, run int) (d SagaData, err error) {
+	var codec string
+	var state []byte
+	_, err = pgx.ForEachRow(r.query(ctx, `
+SELECT s.content_type, s.data, ARRAY(
+         SELECT t.stream_id FROM {schema}.streams t WHERE t.stream_id = ANY (ARRAY(
+           SELECT e.stream_id FROM {schema}.events e WHERE e.position = s.began
+           UNION ALL
+           (SELECT c.target COLLATE "C" FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC LIMIT 100)))
+          ORDER BY 1)
+  FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND s.run = $3`, saga, key, run), []any{&codec, &state, &d.Streams}, func() error {
+		if !r.HidePayloads {
+			d.State = PayloadJSON(codec, state)
+		}
+		return nil
+	})
+	return d, wrap("the saga's state", err)
+}
+
+// HasPersonalData reports whether the store has ever encrypted a personal value.
+func (r Reader) HasPersonalData(ctx context.Context) (bool, error) {
+	found, err := pgx.CollectOneRow(r.query(ctx, `SELECT EXISTS (SELECT FROM {schema}.subject_keys WHERE had_key)`), pgx.RowTo[bool])
+	if pgsql.IsMissing(err) {
+		return false, nil
+	}
+	return found, wrap("the subjects", err)
+}
+
+// PublicLetters reports, by ID, which dead letters have errors that cannot quote a personal payload. A saga's error can
+// also quote its state, and a reply holds the error of a command. Both therefore count as personal if the store has
+// personal data.
+func (r Reader) PublicLetters(ctx context.Context, ids []string, hasPersonalData bool) (map[string]bool, error) {
+	var id, consumer, messageType string
+	var header []byte
+	public := map[string]bool{}
+	rows := r.query(ctx, `SELECT letter::text, consumer, type, substr(data, 1, 64) FROM {schema}.letters WHERE letter = ANY ($1::text[]::uuid[])`, ids)
+	_, err := pgx.ForEachRow(rows, []any{&id, &consumer, &messageType, &header}, func() error {
+		indirect := strings.HasPrefix(consumer, "saga-") || messageType == commands.ReplyType
+		public[id] = !personal.IsEnvelope(header) && !(indirect && hasPersonalData)
+		return nil
+	})
+	return public, wrap("dead letters", err)
+}
+
+// IsPersonalSaga reports whether a run of an instance has personal data in its state, its commands or an input. The
+// start event does not count, because an error about it is a dead letter.
+func (r Reader) IsPersonalSaga(ctx context.Context, saga, key string) (bool, error) {
+	found, err := pgx.CollectOneRow(r.query(ctx, `
+SELECT EXISTS (SELECT FROM (
+  SELECT data FROM {schema}.sagas WHERE saga = $1 AND key = $2
+  UNION ALL SELECT data FROM {schema}.saga_commands WHERE saga = $1 AND key = $2
+  UNION ALL SELECT body FROM {schema}.saga_inputs WHERE saga = $1 AND key = $2
+  UNION ALL SELECT (SELECT e.data FROM {schema}.events e WHERE e.position = h.position LIMIT 1)
+    FROM {schema}.saga_history h JOIN {schema}.sagas s USING (saga, key, run)
+   WHERE h.saga = $1 AND h.key = $2 AND h.event <> s.started_by
+) payloads WHERE position('\301DBPRIV'::bytea IN data) > 0)`, saga, key), pgx.RowTo[bool])
+	return found, wrap("the saga's payloads", err)
 }

@@ -135,3 +135,13 @@ func Span(d time.Duration) string {
 	}
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
+
+func (r *reader) readErasures(ctx context.Context) error {
+	var oldest time.Time
+	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest)
+	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
+	return err
+}
+
+const erasuresSQL = `
+SELECT count(*), min(requested_at) FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`

@@ -198,3 +198,11 @@ func (d *Decoder) Intern(b []byte) string {
 // Columns selects an event from the alias e.
 const Columns = `e.position, e.version, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, e.stream_id, e.partition_key, e.type,
        e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
+
+// SQL expressions for a row of events or outbox. The optional correlation indexes store them, so they must not change.
+const (
+	// TraceID is the correlation ID. A row without one starts a trace under its own ID.
+	TraceID = `coalesce(nullif(correlation_id, ''), id::text)`
+	// TraceHash has a fixed size, so no ID is too long for the index.
+	TraceHash = `hashtextextended(` + TraceID + `, 0)`
+)

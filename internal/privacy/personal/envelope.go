@@ -227,3 +227,31 @@ func CheckOwner(data []byte, owner uuid.UUID) error {
 	}
 	return nil
 }
+
+// Masked is [Redacted] for display: every personal value becomes placeholder, so that a hidden number does not read as
+// zero. The placeholder is one value in the codec's format. ok is false unless data is an undamaged envelope.
+func Masked(data, placeholder []byte) (masked []byte, ok bool) {
+	var e envelope
+	if !e.parse(data) {
+		return nil, false
+	}
+	body, slots := reader{rest: e.body}, reader{rest: e.slots}
+	for len(slots.rest) > 0 {
+		masked = append(append(masked, body.take(slots.number(len(e.body)))...), placeholder...)
+		body.take(slots.number(len(e.body)))
+		slots.number(e.count - 1)
+		if body.failed || slots.failed {
+			return nil, false
+		}
+	}
+	return append(masked, body.rest...), true
+}
+
+// Loggable returns the text of a failure to process data, unless it could quote personal values. An erasure reaches the
+// stored text, but not a log.
+func Loggable(data []byte, text string) string {
+	if IsEnvelope(data) {
+		return "(not logged, because the payload has personal fields: see its dead letter or result)"
+	}
+	return text
+}

@@ -1,13 +1,19 @@
 package overview
 
 import (
-	"cmp"
 	"context"
-	"slices"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/saga/admin"
-	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 // Saga counts the unfinished instances of a saga. Each number is capped at [admin.CountsCap].
@@ -102,58 +108,82 @@ const stuckSQL = `
 SELECT json_object_agg(stuck, n) FROM (
   SELECT stuck, count(*) AS n FROM (SELECT stuck FROM {schema}.sagas WHERE saga = $1 AND stuck <> '' ORDER BY stuck_since LIMIT $2) s GROUP BY stuck) g`
 
-// Schedules summarizes the cron schedules.
-type Schedules struct {
-	Total int     `json:"total"`
-	Late  Backlog `json:"late"`
-	// Failed counts the schedules whose last run failed.
-	Failed int `json:"failed"`
-	// Removed counts the late or failed schedules that no process defines, although a scheduler runs. Their rows outlive
-	// the job or tenant, so Late and Failed leave them out.
-	Removed int `json:"removed"`
-	// Summary names the first of the late and failed ones, including removed ones.
-	Summary schedule.Summary `json:"-"`
-
-	mostLate, failed schedule.Trouble
+// Timer is a timer of a saga instance.
+type Timer struct {
+	Saga, Key, Name string
+	Due             time.Time
+	// Error is that of the last failed attempt.
+	Error string
 }
 
-func (r *reader) readSchedules(ctx context.Context) error {
-	all, err := schedule.Summarize(ctx, r.tx, schedule.InSchema(r.Schema), schedule.AtMost(maxCounted))
-	var running bool
-	if err == nil && len(all.Troubled) > 0 {
-		err = r.row(ctx, schedulerSQL, nil, &running)
-	}
-	s := Schedules{Total: all.Schedules, Summary: all}
-	for _, t := range all.Troubled { // sorted by lateness, worst first
-		if t.Orphaned && running {
-			s.Removed++
-			continue
+// ListOverdueTimers returns the oldest of the timers that [Reading.OverdueTimers] counts.
+func ListOverdueTimers(ctx context.Context, pool *pgxpool.Pool, schema string, limit int) (timers []Timer, err error) {
+	err = bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {
+		sagas, err := admin.Names(ctx, tx, admin.InSchema(schema))
+		if err != nil {
+			return err
 		}
-		if t.Late > 0 {
-			s.Late.add(Backlog{1, t.Late, all.More > 0})
-			s.mostLate = cmp.Or(s.mostLate, t)
+		// With stale statistics, the planner would read and sort every overdue timer.
+		if _, err := tx.Exec(ctx, "SELECT set_config('enable_sort', 'off', true)"); err != nil {
+			return err
 		}
-		if !t.Failed.IsZero() {
-			s.Failed++
-			s.failed = cmp.Or(s.failed, t)
-		}
+		rows, _ := tx.Query(ctx, pgsql.Expand(overdueTimersSQL, schema), sagas, limit)
+		timers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (t Timer, err error) {
+			err = row.Scan(&t.Saga, &t.Name, &t.Due, &t.Error)
+			t.Key, t.Name = splitTimerName(t.Name)
+			return t, err
+		})
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the overdue timers of schema %q: %w", schema, err)
 	}
-	if extra := len(all.Troubled) - maxListed; extra > 0 {
-		s.Summary.Troubled, s.Summary.More = slices.Clone(all.Troubled[:maxListed]), all.More+extra
-	}
-	r.Schedules = s
-	return err
+	return timers, nil
 }
 
-// schedulerSQL looks for a schedule that is not orphaned.
-const schedulerSQL = `SELECT EXISTS (SELECT FROM {schema}.schedules WHERE seen_at > clock_timestamp() - interval '5 minutes')`
-
-func (r *reader) readErasures(ctx context.Context) error {
-	var oldest time.Time
-	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest)
-	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
-	return err
+// splitTimerName parses the stored form "length of key:key:run:name".
+func splitTimerName(stored string) (key, name string) {
+	length, rest, _ := strings.Cut(stored, ":")
+	n, err := strconv.Atoi(length)
+	if err != nil || n < 0 || n >= len(rest) {
+		return "", stored
+	}
+	_, name, _ = strings.Cut(rest[n+1:], ":")
+	return rest[:n], name
 }
 
-const erasuresSQL = `
-SELECT count(*), min(requested_at) FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`
+const overdueTimersSQL = `
+SELECT s.saga, t.name, t.due_at, t.error FROM unnest($1::text[]) s(saga), LATERAL (
+  SELECT name, due_at, error FROM {schema}.timers
+   WHERE queue || '' = 'saga:' || s.saga AND visible_at < now() - interval '30 seconds' ORDER BY visible_at LIMIT $2::int) t
+ ORDER BY t.due_at, s.saga, t.name LIMIT $2::int`
+
+var notARefusal = regexp.MustCompile(`^(failed|expired)($|: | \(| \d+ times)`)
+
+// EntryKind returns the kind of a saga's history entry for display. A step that failed or expired is also stored as
+// "refused", and differs only in its text.
+func EntryKind(e admin.Entry) string {
+	if match := notARefusal.FindStringSubmatch(e.Text); e.Kind == "refused" && match != nil {
+		return match[1]
+	}
+	return e.Kind
+}
+
+// EntryText rewords the stored text of a saga's history entry for display beside its kind. The texts that it matches
+// are stored data, so they must not change.
+func EntryText(e admin.Entry) string {
+	e.Kind = EntryKind(e)
+	if e.Text == e.Kind || e.Text == "done" || e.Text == "carried out" {
+		return ""
+	}
+	if event, ok := strings.CutPrefix(e.Text, "the instance is under way already: "); ok {
+		return "the instance is already running: " + event
+	}
+	if code, rest, found := strings.Cut(e.Text, ": "); found && stuckCauses[code] != "" {
+		e.Text = rest
+	}
+	for _, prefix := range []string{"failed (attempts_exhausted): ", e.Kind + ": ", e.Kind + " "} {
+		e.Text = strings.TrimPrefix(e.Text, prefix)
+	}
+	return e.Text
+}
