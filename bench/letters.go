@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// setAside is the number of parked partition keys.
-	setAside = 10_000
+	// parkedKeys is the number of parked partition keys.
+	parkedKeys = 10_000
 	// A round applies letterParts times applyEvents events.
 	letterParts = 10
 )
@@ -30,13 +30,13 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 	if err := projection.Install(ctx, e.pool, without, with); err != nil {
 		return nil, err
 	}
-	if _, err := e.pool.Exec(ctx, parkSQL, setAside, with.Name); err != nil {
+	if _, err := e.pool.Exec(ctx, parkSQL, parkedKeys, with.Name); err != nil {
 		return nil, fmt.Errorf("park partition keys: %w", err)
 	}
 	runners, spans := make([]*projection.Runner, 2), make([]*span, 2)
 	for i, view := range []projection.Definition{without, with} {
 		spans[i] = &span{}
-		cfg := projection.Config{MaxParked: setAside + 1, Observer: spans[i]}
+		cfg := projection.Config{MaxParked: parkedKeys + 1, Observer: spans[i]}
 		if runners[i], err = projection.NewRunner(e.pool, store.Log(), cfg, view); err != nil {
 			return nil, err
 		}
@@ -63,10 +63,10 @@ func letterFigures(ctx context.Context, e *env) ([]figure, error) {
 			continue // warms connections and plans
 		}
 		fmt.Printf("  %d events applied in %s, with %d parked keys in %s\n",
-			letterParts*applyEvents, took[0].Round(time.Millisecond), setAside, took[1].Round(time.Millisecond))
+			letterParts*applyEvents, took[0].Round(time.Millisecond), parkedKeys, took[1].Round(time.Millisecond))
 		ratios = append(ratios, took[0].Seconds()/took[1].Seconds())
 	}
-	return []figure{newFigure("letters", fmt.Sprintf("events/s beside %d parked sequences", setAside), "", "none parked", 0.9, true, ratios)}, nil
+	return []figure{newFigure("letters", fmt.Sprintf("events/s beside %d parked sequences", parkedKeys), "", "none parked", 0.9, true, ratios)}, nil
 }
 
 // span measures from the start of the first batch to the end of the last. It excludes loading the blocked keys when the

@@ -100,7 +100,7 @@ func (w *relayFixture) deadLetters() *deadletter.Letters {
 
 func (w *relayFixture) redrive(topic, key string) {
 	w.t.Helper()
-	_, err := w.deadLetters().Redrive(context.Background(), deadletter.Sequence(relayName, 0, topic, key), deadletter.Options{Actor: "ada", Reason: "mended"})
+	_, err := w.deadLetters().Redrive(context.Background(), deadletter.Sequence(relayName, 0, topic, key), deadletter.Options{Actor: "ada", Reason: "fixed"})
 	if err != nil {
 		w.t.Fatal(err)
 	}

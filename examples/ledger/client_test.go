@@ -281,7 +281,7 @@ func TestAsyncCommands(t *testing.T) {
 		t.Errorf("repeat: got %v %s, want 202 with location %s", again.header, again.text, at)
 	}
 	c.post(t, "a1", entryJSON("", "expenses:food", "assets:cash", "5.00"), async...).wantStatus(t, http.StatusUnprocessableEntity, "key-used")
-	c.get(t, at, api.CallerHeader, "somebody-else").wantStatus(t, http.StatusNotFound, "not-found")
+	c.get(t, at, api.CallerHeader, "another-caller").wantStatus(t, http.StatusNotFound, "not-found")
 	if waits := c.get(t, at); waits.body.State != "accepted" {
 		t.Errorf("operation without a worker: got %s, want state accepted", waits.text)
 	}

@@ -76,9 +76,9 @@ func serveInMode(t *testing.T, mode string) string {
 	}
 	args, owner := []string{"pgbouncer.ini"}, os.Geteuid()
 	if owner == 0 { // PgBouncer does not run as root
-		nobody, err := user.Lookup("nobody")
+		account, err := user.Lookup("nobody")
 		check(t, err)
-		owner, err = strconv.Atoi(nobody.Uid)
+		owner, err = strconv.Atoi(account.Uid)
 		check(t, err)
 		args = append([]string{"--user=nobody"}, args...)
 	}

@@ -27,7 +27,7 @@ func TestReadWithToken(t *testing.T) {
 	for path, want := range map[string]string{
 		cashPath:           `{"account":"assets:cash","balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"}]}`,
 		"/balances":        `{"balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"},{"account":"expenses:food","amount":"4.00","commodity":"EUR"}]}`,
-		"/balances/nobody": `{"account":"nobody","balances":[]}`,
+		"/balances/unknown": `{"account":"unknown","balances":[]}`,
 	} {
 		a := w.send(t, http.MethodGet, path, "", tokenHeader(posted), "Prefer: wait=9")
 		if a.status != http.StatusOK || a.text != want+"\n" {
@@ -183,13 +183,13 @@ func TestReadWithParkedKey(t *testing.T) {
 	mark := token.Marks()[0]
 	// The parked key must not parse as a stream ID, or the read would ignore it as unrelated to the token.
 	_, err = w.pool.Exec(t.Context(), `INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)
-		SELECT consumer, version, 'of somebody', $1, 'parked', $2, $2 FROM daybook.consumers WHERE consumer = 'balances'`, mark.Partition, mark.Position.Ordinal())
+		SELECT consumer, version, 'of Zebulon', $1, 'parked', $2, $2 FROM daybook.consumers WHERE consumer = 'balances'`, mark.Partition, mark.Position.Ordinal())
 	if err != nil {
 		t.Fatal(err)
 	}
 	a := w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted))
 	a.expect(t, http.StatusServiceUnavailable, map[string]any{"type": "set-aside", "remedy": "is stored"})
-	if a.took > time.Second || a.header.Get("Retry-After") != "60" || a.body["since"] == nil || strings.Contains(a.text, "somebody") {
+	if a.took > time.Second || a.header.Get("Retry-After") != "60" || a.body["since"] == nil || strings.Contains(a.text, "Zebulon") {
 		t.Errorf("after %s: got %v %s, want a prompt response with Retry-After and without the key", a.took, a.header, a.text)
 	}
 	a = w.send(t, http.MethodGet, cashPath, "", tokenHeader(posted), "Prefer: handling=lenient")

@@ -101,7 +101,7 @@ func TestFormatCodecRules(t *testing.T) {
 		}
 	}
 	for _, b := range parsePage("", read(t, "docs/format.md")).blocks {
-		if b.lang == "text" && strings.HasPrefix(b.text, "what ") {
+		if b.lang == "text" && strings.HasPrefix(b.text, "feature ") {
 			if b.text != want.String() {
 				t.Errorf("docs/format.md:%d differs from the comment in eventstore/codec.go, which is:\n%s", b.line, want.String())
 			}
