@@ -140,7 +140,7 @@ func (l *publishLoop) step(ctx context.Context) error {
 	for i := range page.Messages {
 		l.enqueue(&page.Messages[i])
 	}
-	l.term.Config.Budget.First(l.term.Retrier.Now(), len(page.Messages))
+	l.term.Config.Budget.RecordFirstAttempts(l.term.Retrier.Now(), len(page.Messages))
 	l.heads.queue(time.Now(), page.Through, l.queues.add)
 	if slices.ContainsFunc(l.queues.all, func(q *publishQueue) bool { return len(q.jobs) > 0 }) {
 		if err := l.publish(ctx, page.Through); err != nil {

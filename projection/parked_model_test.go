@@ -167,7 +167,7 @@ func checkRetryModel(t *testing.T, seed uint64, classified bool) {
 	var source *steppedLog
 	p := loggingProjection("fated", func(ctx context.Context, _ pgx.Tx, e Event[added]) error {
 		seen.note(int(e.Payload.N), Attempt(ctx), source.now())
-		return retrytest.Fate(seed, int(e.Payload.N), Attempt(ctx))
+		return retrytest.Handle(seed, int(e.Payload.N), Attempt(ctx))
 	})
 	w := newFixture(t, p)
 	source = &steppedLog{Source: w.store.Log(), w: w, consumer: "fated", idle: make(chan struct{}), at: start.Add(-time.Second)}
@@ -270,12 +270,12 @@ func checkRetryModel(t *testing.T, seed uint64, classified bool) {
 		want, ok := l.Attempts, false
 		for round := 1; round <= 5 && !ok; round++ {
 			want++
-			err := retrytest.Fate(seed, m, want)
+			err := retrytest.Handle(seed, m, want)
 			if ok = err == nil; !ok && classified && retrytest.Classify(err) == eventstore.Permanent {
 				break
 			}
 		}
-		if !retrytest.Poison(seed, m) {
+		if !retrytest.IsPoison(seed, m) {
 			unlucky++
 		}
 		again, err := deadLetters.Show(t.Context(), l.ID)

@@ -143,7 +143,7 @@ func (r *recorder) retryIndefinitely(s *flow.Step, direction flow.Direction, tex
 	r.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: timerDescription})
 	r.note("failed", s.Name, text)
 	r.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
-	if !isStuck(r.i, s) && (Retry{}).policy().Spent(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
+	if !isStuck(r.i, s) && (Retry{}).policy().Exhausted(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {
 		r.markStuck(s.Name, flow.DeadLetter, "it keeps failing and is still being retried: "+s.Text)
 	}
 }

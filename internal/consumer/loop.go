@@ -126,7 +126,7 @@ type outcome struct {
 
 // apply commits a batch: in one transaction, or in several if events fail.
 func (l *batchLoop) apply(batch Batch) error {
-	l.Config.Budget.First(l.Retrier.Now(), len(batch.Events))
+	l.Config.Budget.RecordFirstAttempts(l.Retrier.Now(), len(batch.Events))
 	if err := l.checkRoom(batch.Held); err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
 	if c.Code == TimerFailed {
 		subject = "timer " + c.Timer
 	}
-	return Stuck{Reason: DeadLetter, Text: retry.Text(fmt.Sprintf("%s failed %d times: %v", subject, attempts, err)), Since: now, Cause: c}
+	return Stuck{Reason: DeadLetter, Text: retry.StorableText(fmt.Sprintf("%s failed %d times: %v", subject, attempts, err)), Since: now, Cause: c}
 }
 
 var legacyCause = regexp.MustCompile(`(?s)^(?:what was kept for it failed|timer (.+?) failed \d+ times: )`)

@@ -136,7 +136,7 @@ func (e *execution) begin(ctx context.Context) (attempt int, err error) {
 		}
 		attempt++
 		tooOld := attempt == 1 && s.isTooLate(now.Sub(e.slot))
-		exhausted := e.failures > 0 && e.job.policy.Spent(e.failures)
+		exhausted := e.failures > 0 && e.job.policy.Exhausted(e.failures)
 		number := attempt
 		if tooOld || exhausted {
 			number, attempt = attempt-1, 0
@@ -204,9 +204,9 @@ func (e *execution) retryWrite(ctx context.Context, write func() error) error {
 
 // recordFailure stores a failed attempt. It schedules a retry, or ends the firing if no attempts are left.
 func (e *execution) recordFailure(ctx context.Context, jobErr error) error {
-	text := retry.Text(jobErr.Error())
+	text := retry.StorableText(jobErr.Error())
 	failures := e.failures + 1
-	if e.job.policy.Spent(failures) {
+	if e.job.policy.Exhausted(failures) {
 		err := e.runner.inTx(ctx, func(tx pgx.Tx) error {
 			return e.end(ctx, tx, stateFailed, text, failures)
 		})

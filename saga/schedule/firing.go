@@ -101,7 +101,7 @@ func (f Firing) wrapError(op string, err error) error {
 	return fmt.Errorf("schedule: %s of %s for %s: %w", op, displayName(f.Job, f.Tenant), f.Slot.Format(slotLayout), err)
 }
 
-func isLost(err error) bool { return errors.Is(err, ErrLost) || timers.Lost(err) }
+func isLost(err error) bool { return errors.Is(err, ErrLost) || timers.IsLost(err) }
 
 func (e *execution) save(ctx context.Context, tx pgx.Tx, progress []byte) error {
 	if progress == nil {
@@ -121,7 +121,7 @@ func (e *execution) save(ctx context.Context, tx pgx.Tx, progress []byte) error 
 
 // lockTimer locks the firing's timer, which prevents a takeover until tx ends.
 func (e *execution) lockTimer(ctx context.Context, tx pgx.Tx) error {
-	held, err := timers.Held(ctx, tx, e.runner.cfg.Schema, []timers.Timer{e.timer})
+	held, err := timers.LockOwned(ctx, tx, e.runner.cfg.Schema, []timers.Timer{e.timer})
 	if err == nil && len(held) == 0 {
 		err = ErrLost
 	}

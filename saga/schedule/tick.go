@@ -135,7 +135,7 @@ func (t *decisionBatch) write(ctx context.Context, tx pgx.Tx, open map[key][]tim
 // rearm advances the schedules and sets their next ticks. It leaves the tick of a blocked schedule alone if the end of
 // the blocking firing has already replaced that tick.
 func (t *decisionBatch) rearm(ctx context.Context, tx pgx.Tx) error {
-	held, err := timers.Held(ctx, tx, t.r.cfg.Schema, append(t.blocked, t.obsolete...))
+	held, err := timers.LockOwned(ctx, tx, t.r.cfg.Schema, append(t.blocked, t.obsolete...))
 	if err != nil {
 		return err
 	}

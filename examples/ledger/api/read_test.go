@@ -25,8 +25,8 @@ func TestReadWithToken(t *testing.T) {
 	w.send(t, http.MethodGet, cashPath, "").expect(t, http.StatusOK, nil) // a read without a token does not wait
 	w.catchUp(t, posted.header.Get(api.TokenHeader))
 	for path, want := range map[string]string{
-		cashPath:           `{"account":"assets:cash","balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"}]}`,
-		"/balances":        `{"balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"},{"account":"expenses:food","amount":"4.00","commodity":"EUR"}]}`,
+		cashPath:            `{"account":"assets:cash","balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"}]}`,
+		"/balances":         `{"balances":[{"account":"assets:cash","amount":"-4.00","commodity":"EUR"},{"account":"expenses:food","amount":"4.00","commodity":"EUR"}]}`,
 		"/balances/unknown": `{"account":"unknown","balances":[]}`,
 	} {
 		a := w.send(t, http.MethodGet, path, "", tokenHeader(posted), "Prefer: wait=9")

@@ -172,7 +172,7 @@ func (w *Worker) standbyPoll() time.Duration { return min(w.cfg.Lease/4, time.Se
 // stop records why the worker has stopped. It tries at least once, and retries until ctx ends. The lease is not renewed
 // meanwhile, so another process may take over. stop then reports false, and the worker stands by.
 func (w *Worker) stop(ctx context.Context, t *Term, reason string) bool {
-	reason = retry.Text(reason)
+	reason = retry.StorableText(reason)
 	w.SetState(Stopped, reason)
 	var delay backoff.Exponential
 	for {

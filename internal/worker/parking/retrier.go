@@ -94,7 +94,7 @@ func (r *Retrier) Now() time.Time {
 // Schedule dates a failure and sets its next attempt, unless the failure is permanent or round is the last attempt.
 func (r *Retrier) Schedule(f Failure, round int) Failure {
 	f.At = r.Now()
-	if f.Kind != eventstore.Permanent && !r.Policy.Spent(round) {
+	if f.Kind != eventstore.Permanent && !r.Policy.Exhausted(round) {
 		f.Due = f.At.Add(r.Policy.Delay(round, nil))
 	}
 	return f
@@ -221,7 +221,7 @@ func (r *Retrier) Run(ctx context.Context, task Task, d Deliverer) (ran bool, er
 	case task.Key.State == Draining:
 		return true, r.drain(task.Key, d)
 	default:
-		if ok, wait := r.Budget.Retry(now); !ok {
+		if ok, wait := r.Budget.AllowRetry(now); !ok {
 			r.Set.Postpone(task.Key.Key, now.Add(wait))
 			return false, nil
 		}

@@ -75,7 +75,7 @@ func NewBudget(config BudgetConfig) (*Budget, error) {
 }
 
 // RecordFirstAttempts counts n first attempts. An attempt that is repeated after an outage counts as a first attempt.
-func (b *Budget) First(now time.Time, n int) {
+func (b *Budget) RecordFirstAttempts(now time.Time, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.advance(now)
@@ -87,7 +87,7 @@ func (b *Budget) First(now time.Time, n int) {
 // AllowRetry reports whether a retry may run now, and counts it if so. Otherwise the caller postpones the retry, which
 // uses no attempt, and asks again after wait, which is positive and at most 10 s. Waits are staggered at the rate that
 // the budget allows, but postponed retries have no order.
-func (b *Budget) Retry(now time.Time) (ok bool, wait time.Duration) {
+func (b *Budget) AllowRetry(now time.Time) (ok bool, wait time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.advance(now)

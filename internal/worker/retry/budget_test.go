@@ -26,7 +26,7 @@ func newBudget(t *testing.T, config retry.BudgetConfig) *retry.Budget {
 func countAllowed(budget *retry.Budget, now time.Time, asked int) int {
 	n := 0
 	for range asked {
-		if ok, _ := budget.Retry(now); ok {
+		if ok, _ := budget.AllowRetry(now); ok {
 			n++
 		}
 	}
@@ -39,7 +39,7 @@ func TestIdleBudgetAllowsFloor(t *testing.T) {
 	if got := countAllowed(&budget, start, 150); got != 100 {
 		t.Errorf("%d retries at once, want 10 a second over 10 s", got)
 	}
-	ok, wait := budget.Retry(start)
+	ok, wait := budget.AllowRetry(start)
 	if ok || wait <= 0 || wait > 10*time.Second {
 		t.Errorf("retry over budget: got %v, %v, want false and a wait of up to 10 s", ok, wait)
 	}
@@ -68,13 +68,13 @@ func TestBudgetIsAShareOfFirstAttempts(t *testing.T) {
 		{retry.BudgetConfig{Share: 1e300, Floor: math.MaxInt}, math.MaxInt, 5000},
 	} {
 		budget := newBudget(t, c.config)
-		budget.First(start, c.first)
+		budget.RecordFirstAttempts(start, c.first)
 		if got := countAllowed(budget, start, 5000); got != c.want {
 			t.Errorf("%+v, %d first attempts: %d retries, want %d", c.config, c.first, got, c.want)
 		}
 	}
 	budget := newBudget(t, retry.BudgetConfig{})
-	budget.First(start, 10_000)
+	budget.RecordFirstAttempts(start, 10_000)
 	if got := countAllowed(budget, start.Add(10*time.Second), 5000); got != 100 {
 		t.Errorf("after 10 s without work: %d retries, want the floor", got)
 	}
@@ -100,11 +100,11 @@ func TestBudgetHoldsOverEveryWindow(t *testing.T) {
 			}
 			if random.IntN(2) == 0 {
 				n := random.IntN(4)
-				budget.First(now, n)
+				budget.RecordFirstAttempts(now, n)
 				window, first = append(window, event{now, n, 0}), first+n
 				continue
 			}
-			ok, wait := budget.Retry(now)
+			ok, wait := budget.AllowRetry(now)
 			if !ok {
 				postponed++
 				if wait <= 0 || wait > 10*time.Second {
@@ -134,7 +134,7 @@ func TestBudgetSpreadsWaits(t *testing.T) {
 	countAllowed(&budget, start, 100)
 	last := time.Duration(0)
 	for i := range 500 {
-		ok, wait := budget.Retry(start)
+		ok, wait := budget.AllowRetry(start)
 		if ok || wait <= 0 || wait > 10*time.Second {
 			t.Fatalf("retry %d: got %v, %v, want false and a wait of up to 10 s", i, ok, wait)
 		}
@@ -143,7 +143,7 @@ func TestBudgetSpreadsWaits(t *testing.T) {
 		}
 		last = wait
 	}
-	if ok, _ := budget.Retry(start.Add(10*time.Second + 250*time.Millisecond)); !ok {
+	if ok, _ := budget.AllowRetry(start.Add(10*time.Second + 250*time.Millisecond)); !ok {
 		t.Error("postponed retries blocked a retry that was within the budget")
 	}
 }
@@ -155,11 +155,11 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 		countAllowed(&budget, start, 60)
 		countAllowed(&budget, start.Add(used), 40)
 		now := start.Add(9500 * time.Millisecond)
-		ok, wait := budget.Retry(now)
+		ok, wait := budget.AllowRetry(now)
 		if ok {
 			t.Fatalf("budget exhausted at %v: a retry over budget was allowed", used)
 		}
-		if ok, _ := budget.Retry(now.Add(wait)); !ok || wait > 750*time.Millisecond {
+		if ok, _ := budget.AllowRetry(now.Add(wait)); !ok || wait > 750*time.Millisecond {
 			t.Errorf("budget exhausted at %v: after waiting %v got %v, want true within 750 ms", used, wait, ok)
 		}
 	}
@@ -169,12 +169,12 @@ func TestBudgetWaitIsLongEnough(t *testing.T) {
 func TestBudgetWaitAccountsForExpiringAttempts(t *testing.T) {
 	t.Parallel()
 	var budget retry.Budget
-	budget.First(start, 10_000)
+	budget.RecordFirstAttempts(start, 10_000)
 	countAllowed(&budget, start, 1000)
 	countAllowed(&budget, start.Add(5*time.Second), 1000)
 	now := start.Add(9 * time.Second)
-	ok, wait := budget.Retry(now)
-	if again, _ := budget.Retry(now.Add(wait)); ok || !again || wait < 6*time.Second || wait > 6500*time.Millisecond {
+	ok, wait := budget.AllowRetry(now)
+	if again, _ := budget.AllowRetry(now.Add(wait)); ok || !again || wait < 6*time.Second || wait > 6500*time.Millisecond {
 		t.Errorf("got %v, and after %v got %v, want false, then true once the retries of second 5 expire", ok, wait, again)
 	}
 }
@@ -204,10 +204,10 @@ func TestBudgetSurvivesClockJumps(t *testing.T) {
 	countAllowed(&budget, start, 100)
 	for i := range 5000 {
 		at := start.Add(time.Duration(i) * time.Millisecond)
-		if ok, _ := budget.Retry(at); ok {
+		if ok, _ := budget.AllowRetry(at); ok {
 			t.Fatalf("a retry was allowed after only %v", at.Sub(start))
 		}
-		budget.First(at.Add(-500*time.Millisecond), 0)
+		budget.RecordFirstAttempts(at.Add(-500*time.Millisecond), 0)
 	}
 	var ahead retry.Budget
 	countAllowed(&ahead, start, 100)
@@ -224,8 +224,8 @@ func TestBudgetSharedByWorkers(t *testing.T) {
 	for w := range counts {
 		group.Go(func() {
 			for range 100 {
-				budget.First(start, 1)
-				if ok, _ := budget.Retry(start); ok {
+				budget.RecordFirstAttempts(start, 1)
+				if ok, _ := budget.AllowRetry(start); ok {
 					counts[w]++
 				}
 			}

@@ -34,7 +34,7 @@ func Chain(err error) []string {
 }
 
 // StorableText makes text safe to store in PostgreSQL: valid UTF-8 without NUL, and at most 10,000 bytes long.
-func Text(text string) string { return safetext.Truncate(text, maxStoredBytes) }
+func StorableText(text string) string { return safetext.Truncate(text, maxStoredBytes) }
 
 // walk visits err and the errors that it wraps, outermost first. An innermost error is one that wraps nothing.
 func walk(err error, visit func(err error, innermost bool)) {

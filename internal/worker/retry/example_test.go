@@ -12,7 +12,7 @@ import (
 func ExamplePolicy() {
 	policy := retry.Policy{}
 	half := func() float64 { return 0.5 } // real callers pass nil or rand.Float64
-	for failed := 1; !policy.Spent(failed); failed++ {
+	for failed := 1; !policy.Exhausted(failed); failed++ {
 		fmt.Println(failed, "failed: retry after", policy.Delay(failed, half))
 	}
 	fmt.Println("at most", policy.MaxTotalDelay(), "in total")
@@ -31,10 +31,10 @@ func ExampleBudget() {
 		return
 	}
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	budget.First(now, 60)
+	budget.RecordFirstAttempts(now, 60)
 	retries := 0
 	for {
-		ok, wait := budget.Retry(now)
+		ok, wait := budget.AllowRetry(now)
 		if !ok {
 			fmt.Println(retries, "retries for 60 first attempts; the next is postponed by", wait)
 			return

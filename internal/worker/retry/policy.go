@@ -53,7 +53,7 @@ func (p Policy) Validate() error {
 }
 
 // Exhausted reports whether a message with this many failed attempts must be parked.
-func (p Policy) Spent(failed int) bool { return failed >= p.WithDefaults().Attempts }
+func (p Policy) Exhausted(failed int) bool { return failed >= p.WithDefaults().Attempts }
 
 // Delay returns the delay after the given number of failed attempts, or 0 if none failed. It is uniform in [0, min(Cap,
 // Base·2^(failed-1))), so that messages that failed together are not retried together. random returns numbers in [0,

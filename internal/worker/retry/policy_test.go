@@ -104,11 +104,11 @@ func TestPolicyDelayIsUniform(t *testing.T) {
 func TestPolicyExhausted(t *testing.T) {
 	t.Parallel()
 	for failed, want := range map[int]bool{0: false, 4: false, 5: true, 6: true} {
-		if got := (retry.Policy{}).Spent(failed); got != want {
+		if got := (retry.Policy{}).Exhausted(failed); got != want {
 			t.Errorf("Exhausted(%d) = %v", failed, got)
 		}
 	}
-	if !(retry.Policy{Attempts: 1}).Spent(1) {
+	if !(retry.Policy{Attempts: 1}).Exhausted(1) {
 		t.Error("a policy of one attempt is not exhausted after one failure")
 	}
 }

@@ -82,7 +82,7 @@ func newWorker(seed uint64) *worker {
 	return &worker{
 		budget: new(retry.Budget), now: start, keys: map[int]*keyQueue{}, tally: new(retrytest.Tally),
 		classify: func(error) eventstore.FailureKind { return eventstore.Transient },
-		handle:   func(m message, attempt int, _ time.Time) error { return retrytest.Fate(seed, m.id, attempt) },
+		handle:   func(m message, attempt int, _ time.Time) error { return retrytest.Handle(seed, m.id, attempt) },
 		random:   func(m message, failed int) float64 { return retrytest.Random(seed+1e6, m.id, failed) },
 	}
 }
@@ -129,8 +129,8 @@ func (w *worker) run(end time.Time) error {
 func (w *worker) try(kq *keyQueue) {
 	m := kq.queue[0]
 	if kq.failed == 0 {
-		w.budget.First(w.now, 1)
-	} else if ok, wait := w.budget.Retry(w.now); !ok {
+		w.budget.RecordFirstAttempts(w.now, 1)
+	} else if ok, wait := w.budget.AllowRetry(w.now); !ok {
 		w.postponed++
 		w.schedule(w.now.Add(wait), kq, nil)
 		return
@@ -159,7 +159,7 @@ func (w *worker) try(kq *keyQueue) {
 		return
 	}
 	kq.failed++
-	if kind == eventstore.Permanent || w.policy.Spent(kq.failed) {
+	if kind == eventstore.Permanent || w.policy.Exhausted(kq.failed) {
 		w.tally.Parked(m.id, kq.failed, w.now.Sub(m.arrives))
 		kq.parked = true
 		w.parked = append(w.parked, kq)

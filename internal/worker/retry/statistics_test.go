@@ -183,7 +183,7 @@ func TestRedriveDeliversFlakyMessages(t *testing.T) {
 			}
 		}
 		for _, kq := range w.parked {
-			if m := kq.queue[0].id; !retrytest.Poison(seed, m) {
+			if m := kq.queue[0].id; !retrytest.IsPoison(seed, m) {
 				t.Errorf("seed %d: message %d is parked after %d attempts", seed, m, kq.attempts[m])
 			}
 		}

@@ -118,7 +118,7 @@ func (r *Runner) finishCall(c *call, err error) {
 			e.alone = true
 		}
 		r.requeue(c.entries...)
-	case Lost(err):
+	case IsLost(err):
 		r.status.Lost++
 		r.untrack(1)
 	default:
@@ -171,7 +171,7 @@ func (r *Runner) retryLater(c *call, cause error, after time.Duration) {
 }
 
 // MarkFailed marks err as an error of user code. It counts as an attempt even if it looks like a database outage.
-func Failed(err error) error { return failedError{err} }
+func MarkFailed(err error) error { return failedError{err} }
 
 type failedError struct{ error }
 

@@ -56,7 +56,7 @@ func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([
 	query.Query(func(rows pgx.Rows) (err error) {
 		claimed, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
 			t := Timer{Queue: request.Queue}
-			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Does, &t.Payload)
+			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Description, &t.Payload)
 			return t, err
 		})
 		return err
@@ -82,7 +82,7 @@ func Renew(ctx context.Context, db DB, schema string, now *time.Time, lease time
 
 // LockOwned locks timers in order of queue and name, and returns those that have not been cancelled, replaced or taken
 // over. The caller owns them until tx ends, so [Finish] will accept them.
-func Held(ctx context.Context, tx pgx.Tx, schema string, timers []Timer) ([]Timer, error) {
+func LockOwned(ctx context.Context, tx pgx.Tx, schema string, timers []Timer) ([]Timer, error) {
 	return queryOwned(ctx, "lock", timers, func(k keyColumns) (pgx.Rows, error) {
 		return tx.Query(ctx, pgsql.Expand(lockOwnedSQL, schema), k.queues, k.names, k.ids, k.tokens)
 	})

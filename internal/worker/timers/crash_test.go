@@ -103,7 +103,7 @@ func TestRecurringTimerWithSkewedClocks(t *testing.T) {
 	clock := &fakeClock{now: epoch}
 	handle := func(ctx context.Context, due []timers.Timer) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			held, err := timers.Held(ctx, tx, schema, due)
+			held, err := timers.LockOwned(ctx, tx, schema, due)
 			if err != nil {
 				return err
 			}

@@ -27,7 +27,7 @@ func ExampleRunner() {
 		ctx, stop := context.WithCancel(ctx)
 		runner, err := timers.NewRunner(timers.Config{Queue: "reminders"}, func(ctx context.Context, due []timers.Timer) error {
 			return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-				held, err := timers.Held(ctx, tx, "daybook", due) // omits timers that were cancelled after the claim
+				held, err := timers.LockOwned(ctx, tx, "daybook", due) // omits timers that were cancelled after the claim
 				if err != nil {
 					return err
 				}

@@ -14,7 +14,7 @@ const CodeLost = "DB007"
 
 // IsLost reports whether err means that a timer was taken over, replaced or cancelled. The whole transaction has then
 // failed and must be rolled back. [LockOwned] finds the timers that the caller still owns.
-func Lost(err error) bool { return pgsql.Is(err, CodeLost) }
+func IsLost(err error) bool { return pgsql.Is(err, CodeLost) }
 
 // Finish queues a statement that deletes timers. Send it in the transaction that holds their effects. It fails if the
 // caller has lost any of them; see [IsLost]. An expired lease does no harm until the timer is taken over.
@@ -39,7 +39,7 @@ func Retry(b *pgx.Batch, schema string, now *time.Time, failures []Failure) *pgx
 		list[i] = f.Timer
 		after[i] = f.After.Truncate(time.Microsecond)
 		if f.Err != nil {
-			texts[i] = retry.Text(f.Err.Error())
+			texts[i] = retry.StorableText(f.Err.Error())
 		}
 	}
 	k := keyColumnsOf(list)

@@ -53,7 +53,7 @@ func testLeaseTimeline(t *testing.T, pool *pgxpool.Pool) {
 	}
 	execute(t, tx, `INSERT INTO effects VALUES ('nightly-report')`)
 	err = finish(tx, byA...) // at 55
-	if !timers.Lost(err) || !strings.Contains(err.Error(), "1 of 1 timers") {
+	if !timers.IsLost(err) || !strings.Contains(err.Error(), "1 of 1 timers") {
 		t.Errorf("A finishes at 55: got %v, want a lost timer", err)
 	}
 	if err := tx.Commit(t.Context()); err == nil {
@@ -79,7 +79,7 @@ func testTakeover(t *testing.T, pool *pgxpool.Pool) {
 	if !slices.Equal(describe(byB), []string{"nightly-report token 8 until 175"}) {
 		t.Fatalf("claim at 145: got %v, want token 8 until 175", describe(byB))
 	}
-	if err := finish(pool, byA...); !timers.Lost(err) {
+	if err := finish(pool, byA...); !timers.IsLost(err) {
 		t.Errorf("A finishes: got %v, want a lost timer", err)
 	}
 	if err := finish(pool, byB...); err != nil {
@@ -116,7 +116,7 @@ func testPollingDelay(t *testing.T, pool *pgxpool.Pool) {
 func testLockOmitsLostTimers(t *testing.T, pool *pgxpool.Pool) {
 	const lease = 30 * time.Second
 	for _, name := range []string{"e-stays", "d-cancelled", "c-set-anew", "b-taken-over", "a-stays"} {
-		set(t, pool, at(0), timers.Setting{Name: name, Payload: []byte(name), Does: "does " + name})
+		set(t, pool, at(0), timers.Setting{Name: name, Payload: []byte(name), Description: "does " + name})
 	}
 	mine := claim(t, pool, "A", at(1), lease)
 	slices.Reverse(mine)
@@ -124,14 +124,14 @@ func testLockOmitsLostTimers(t *testing.T, pool *pgxpool.Pool) {
 	set(t, pool, at(2), timers.Setting{Name: "c-set-anew"})
 	execute(t, pool, `UPDATE daybook.timers SET token = token + 1, owner = 'B' WHERE name = 'b-taken-over'`)
 	err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
-		held, err := timers.Held(t.Context(), tx, schema, mine)
+		held, err := timers.LockOwned(t.Context(), tx, schema, mine)
 		if err != nil {
 			return err
 		}
 		if texts := describe(held); !slices.Equal(texts, []string{"a-stays token 1 until 31", "e-stays token 1 until 31"}) {
 			t.Errorf("got %v, want a-stays and e-stays", texts)
 		}
-		if held[0].Does != "does a-stays" || string(held[0].Payload) != "a-stays" {
+		if held[0].Description != "does a-stays" || string(held[0].Payload) != "a-stays" {
 			t.Errorf("got %+v, want the description and payload of a-stays", held[0])
 		}
 		return finish(tx, held...)

@@ -27,7 +27,7 @@ const createFiredSQL = `CREATE TABLE fired (name text, late double precision, ru
 func recordFirings(pool *pgxpool.Pool, runner string) timers.Handler {
 	return func(ctx context.Context, due []timers.Timer) error {
 		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-			held, err := timers.Held(ctx, tx, schema, due)
+			held, err := timers.LockOwned(ctx, tx, schema, due)
 			if err != nil {
 				return err
 			}
@@ -276,7 +276,7 @@ func TestFrozenHandlerIsFenced(t *testing.T) {
 	startRunner(t, pool, timers.Config{Owner: "B", Clock: clock.time, Poll: 10 * time.Millisecond}, recordFirings(pool, "B"))
 	eventually(t, "B has fired the timer", func() bool { return count(t, pool, "fired") == 1 })
 	close(thaw)
-	if err := <-refused; !timers.Lost(err) {
+	if err := <-refused; !timers.IsLost(err) {
 		t.Errorf("A commits: got %v, want a lost timer", err)
 	}
 	if by := queryValue[string](t, pool, `SELECT string_agg(runner, ',') FROM fired`); by != "B" {

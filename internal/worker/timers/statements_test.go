@@ -82,7 +82,7 @@ func testCancelIsIdempotent(t *testing.T, pool *pgxpool.Pool) {
 	if n := cancel("b"); n != 1 {
 		t.Errorf("a claimed timer: cancelled %d, want 1", n)
 	}
-	if err := finish(pool, claimed...); !timers.Lost(err) {
+	if err := finish(pool, claimed...); !timers.IsLost(err) {
 		t.Errorf("Finish after Cancel: got %v, want a lost timer", err)
 	}
 	if left := namesOf(t, pool); left != "other/a" {
@@ -98,7 +98,7 @@ func testCancelWaitsForHandler(t *testing.T, pool *pgxpool.Pool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if held, err := timers.Held(t.Context(), tx, schema, claimed); err != nil || len(held) != 1 {
+	if held, err := timers.LockOwned(t.Context(), tx, schema, claimed); err != nil || len(held) != 1 {
 		t.Fatal(held, err)
 	}
 	// Renewals and claims do not wait for the lock.
@@ -155,17 +155,17 @@ func testSetReplacesTimer(t *testing.T, pool *pgxpool.Pool) {
 	if err := tx.Rollback(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	set(t, pool, at(1), timers.Setting{Name: "reminder", After: 6 * time.Second, Does: "reminds", Payload: []byte{1}})
+	set(t, pool, at(1), timers.Setting{Name: "reminder", After: 6 * time.Second, Description: "reminds", Payload: []byte{1}})
 	old := claim(t, pool, "A", at(8), time.Minute)
-	if len(old) != 1 || old[0].Due.Sub(epoch) != 7*time.Second || old[0].Does != "reminds" || len(old[0].Payload) != 1 {
+	if len(old) != 1 || old[0].Due.Sub(epoch) != 7*time.Second || old[0].Description != "reminds" || len(old[0].Payload) != 1 {
 		t.Fatalf("claimed %+v, want the last setting", old)
 	}
 	set(t, pool, at(9), timers.Setting{Name: "reminder", After: time.Second})
-	if err := finish(pool, old...); !timers.Lost(err) {
+	if err := finish(pool, old...); !timers.IsLost(err) {
 		t.Errorf("Finish of a replaced timer: got %v, want a lost timer", err)
 	}
 	again := claim(t, pool, "A", at(10), time.Minute)
-	if len(again) != 1 || again[0].Token <= old[0].Token || again[0].Attempts != 0 || again[0].Does != "" || len(again[0].Payload) != 0 {
+	if len(again) != 1 || again[0].Token <= old[0].Token || again[0].Attempts != 0 || again[0].Description != "" || len(again[0].Payload) != 0 {
 		t.Fatalf("claimed %+v, want a reset timer with a higher token", again)
 	}
 	if err := finish(pool, again...); err != nil {
@@ -189,7 +189,7 @@ func testReusedNameFencesOldClaim(t *testing.T, pool *pgxpool.Pool) {
 	if len(next) != 1 || next[0].Token != old[0].Token || next[0].ID == old[0].ID {
 		t.Fatalf("claimed %+v, want the token of %+v with a new ID", next, old)
 	}
-	if err := finish(pool, old...); !timers.Lost(err) {
+	if err := finish(pool, old...); !timers.IsLost(err) {
 		t.Errorf("Finish of the old claim: got %v, want a lost timer", err)
 	}
 	send(t, pool, func(b *pgx.Batch) {
@@ -283,7 +283,7 @@ func testAheadRespectsLeases(t *testing.T, pool *pgxpool.Pool) {
 		t.Fatalf("claimed %v, %v, want only b", describe(ahead), err)
 	}
 	send(t, pool, func(b *pgx.Batch) { timers.Release(b, schema, append(ahead, mine...)) })
-	if err := finish(pool, ahead...); !timers.Lost(err) {
+	if err := finish(pool, ahead...); !timers.IsLost(err) {
 		t.Errorf("Finish of a released timer: got %v, want a lost timer", err)
 	}
 	if list := claim(t, pool, "C", at(29), time.Minute); !slices.Equal(describe(list), []string{"a token 3 until 89"}) {
@@ -302,7 +302,7 @@ func testPauseResumeRevive(t *testing.T, pool *pgxpool.Pool) {
 		timers.Retry(b, schema, at(13), []timers.Failure{{Timer: claimed[1], After: timers.Never, Err: errors.New("no\x00t yet")}})
 		timers.Pause(b, schema, queue, instance, at(15))
 	})
-	if err := finish(pool, claimed[0]); !timers.Lost(err) {
+	if err := finish(pool, claimed[0]); !timers.IsLost(err) {
 		t.Errorf("finishing a claim from before the pause: %v", err)
 	}
 	onlyDue := func(now *time.Time, want string) {

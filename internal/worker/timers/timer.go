@@ -29,7 +29,7 @@ type Timer struct {
 	ClaimedAt   time.Time
 	LeasedUntil time.Time
 	Attempts    int    // failed attempts, as counted by [Retry]
-	Does        string // for operators
+	Description string // for operators
 	Payload     []byte
 }
 
@@ -46,8 +46,8 @@ type Setting struct {
 	// is a hash of queue and name, so a timer always gets the same one.
 	Spread time.Duration
 	// Description tells operators what the timer does.
-	Does    string
-	Payload []byte
+	Description string
+	Payload     []byte
 }
 
 // DB is a pool, a connection or a transaction.
@@ -76,7 +76,7 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 		} else {
 			from = append(from, truncateMicros(&s.From))
 		}
-		does = append(does, s.Does)
+		does = append(does, s.Description)
 		payloads = append(payloads, s.Payload)
 	}
 	return b.Queue(pgsql.Expand(setSQL, schema), truncateMicros(now), queues, names, after, from, does, payloads)

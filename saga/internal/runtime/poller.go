@@ -309,7 +309,7 @@ func (t *txn) writeWithout(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *i
 func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) error {
 	attempts := p.failures[id].attempts + 1
 	state := errors.Is(cause, flow.ErrState)
-	if !p.policy.Spent(attempts) {
+	if !p.policy.Exhausted(attempts) {
 		p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Delay(attempts, nil)), state}
 		return nil
 	}

@@ -65,7 +65,7 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 	}
 	t := sg.newTxn()
 	err := t.run(ctx, t.beginLocked(ids...), func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
-		held, err := timers.Held(ctx, tx, sg.Store.Schema, due)
+		held, err := timers.LockOwned(ctx, tx, sg.Store.Schema, due)
 		if err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
 		sg.cfg.Probe("fired")
 		return t.write(ctx, tx, b)
 	})
-	if len(due) == 1 && causedByInput(err) && !errors.Is(err, eventstore.ErrNewerVersion) && sg.policy.Spent(due[0].Attempts+1) {
+	if len(due) == 1 && causedByInput(err) && !errors.Is(err, eventstore.ErrNewerVersion) && sg.policy.Exhausted(due[0].Attempts+1) {
 		return sg.exhaustTimer(ctx, due[0], err)
 	}
 	return err
@@ -108,8 +108,8 @@ func (sg *Saga) classifyTimerError(err error, alone bool) error {
 	case alone && errors.Is(err, eventstore.ErrNewerVersion): // leave the timer to a process with newer code
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 	case causedByInput(err):
-		return timers.Failed(err)
-	case err == nil, timers.Lost(err):
+		return timers.MarkFailed(err)
+	case err == nil, timers.IsLost(err):
 		return err
 	case databaseBusy(err), unavailable(err), alone && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
@@ -129,7 +129,7 @@ func (sg *Saga) exhaustTimer(ctx context.Context, timer timers.Timer, cause erro
 	var stuck flow.Stuck
 	t := sg.newTxn()
 	err := t.run(ctx, t.beginLocked(id), func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
-		if held, err := timers.Held(ctx, tx, sg.Store.Schema, []timers.Timer{timer}); err != nil || len(held) == 0 {
+		if held, err := timers.LockOwned(ctx, tx, sg.Store.Schema, []timers.Timer{timer}); err != nil || len(held) == 0 {
 			return err
 		}
 		t.counts[TimersFailed]++

@@ -94,7 +94,7 @@ func ignoreNoRows(err error) error {
 func (s Store) FinishItem(b *pgx.Batch, i PlanItem, refusal error) {
 	var state, result string
 	if refusal != nil {
-		state, result = "refused", retry.Text(refusal.Error())
+		state, result = "refused", retry.StorableText(refusal.Error())
 	} else if i.Number != nil {
 		state = "done"
 	}

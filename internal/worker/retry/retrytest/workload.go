@@ -24,8 +24,8 @@ var (
 
 // Handle returns the result of an attempt at a message: nil, or an error that wraps [ErrPoison] or [ErrFlaky]. Messages
 // are numbered from 0 and attempts from 1. Attempt numbers continue across a redrive.
-func Fate(seed uint64, message, attempt int) error {
-	if Poison(seed, message) {
+func Handle(seed uint64, message, attempt int) error {
+	if IsPoison(seed, message) {
 		return fmt.Errorf("message %d, attempt %d: %w", message, attempt, ErrPoison)
 	}
 	if Random(seed, message, attempt) < FlakyRate {
@@ -35,7 +35,7 @@ func Fate(seed uint64, message, attempt int) error {
 }
 
 // IsPoison reports whether the message always fails.
-func Poison(seed uint64, message int) bool {
+func IsPoison(seed uint64, message int) bool {
 	block := message / PoisonOneIn
 	return message%PoisonOneIn == int(Random(seed^0x9d5c, block, 0)*PoisonOneIn)
 }
@@ -44,7 +44,7 @@ func Poison(seed uint64, message int) bool {
 // is set, a poison message is parked after its first attempt, as with [Classify].
 func Outcome(seed uint64, message, limit int, classified bool) (attempts int, delivered bool) {
 	for attempts = 1; ; attempts++ {
-		err := Fate(seed, message, attempts)
+		err := Handle(seed, message, attempts)
 		if err == nil {
 			return attempts, true
 		}

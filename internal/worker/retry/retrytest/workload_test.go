@@ -17,15 +17,15 @@ func TestHandleIsDeterministic(t *testing.T) {
 	for seed := range uint64(5) {
 		poison := 0
 		for m := range 1000 {
-			if retrytest.Poison(seed, m) {
+			if retrytest.IsPoison(seed, m) {
 				poison++
 			}
 			for attempt := 1; attempt <= 6; attempt++ {
-				first, again := retrytest.Fate(seed, m, attempt), retrytest.Fate(seed, m, attempt)
+				first, again := retrytest.Handle(seed, m, attempt), retrytest.Handle(seed, m, attempt)
 				if (first == nil) != (again == nil) || first != nil && first.Error() != again.Error() {
 					t.Fatalf("seed %d, message %d, attempt %d: %v, then %v", seed, m, attempt, first, again)
 				}
-				if errors.Is(first, retrytest.ErrPoison) != retrytest.Poison(seed, m) {
+				if errors.Is(first, retrytest.ErrPoison) != retrytest.IsPoison(seed, m) {
 					t.Fatalf("seed %d, message %d, attempt %d: %v", seed, m, attempt, first)
 				}
 			}
