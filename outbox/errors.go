@@ -22,17 +22,13 @@ type PublishError struct {
 	// Attempt counts from 1.
 	Attempt int
 	Err     error
-
-	marker bool // a skip marker failed
 }
 
 // Error names the message and the cause.
 func (e *PublishError) Error() string {
 	subject := "message " + e.ID.String()
-	if e.marker {
-		subject = "skip marker"
-	} else if e.ID == uuid.Nil {
-		subject = "head"
+	if e.ID == uuid.Nil {
+		subject = "head or skip marker"
 	}
 	return fmt.Sprintf("outbox: publish %s on topic %q at position %s (partition %d, attempt %d): %v",
 		subject, e.Topic, e.Position, e.Partition, e.Attempt, e.Err)

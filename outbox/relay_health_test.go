@@ -127,11 +127,11 @@ func TestPublishErrorNamesItsSubject(t *testing.T) {
 		job  job
 		want string
 	}{
-		{job{}, "head"},
+		{job{}, "head or skip marker"},
 		{job{message: &m}, "message " + m.ID.String()},
 		{job{message: &m, as: asRedriven}, "message " + m.ID.String()},
-		{job{message: &m, as: asSkip}, "skip marker"},
-		{job{message: &m, as: asDiscarded}, "skip marker"},
+		{job{message: &m, as: asSkip}, "head or skip marker"},
+		{job{message: &m, as: asDiscarded}, "head or skip marker"},
 	} {
 		queues := newQueueSet(1, newEncoder(testEpoch, "daybook"), broker)
 		c.job.topic, c.job.position = m.Topic, m.Position

@@ -164,8 +164,6 @@ func (s *queueSet) publishNext(q *publishQueue) *PublishError {
 		refused := &PublishError{Topic: j.topic, Partition: j.partition, Position: j.position, Attempt: q.tries, Err: err}
 		if j.isMessage() {
 			refused.ID = j.message.ID
-		} else {
-			refused.marker = j.message != nil
 		}
 		return refused
 	}
