@@ -138,7 +138,7 @@ func TestReadRejectsInvalidTokens(t *testing.T) {
 		"cut off":        {token.String()[:20], 400, nil},
 		"long":           {strings.Repeat("A", 10_000), 400, nil},
 		"bad partition":  {eventstore.MakeToken(token.Epoch(), nowhere).String(), 400, nil},
-		"other epoch":    {eventstore.MakeToken(uuid.New(), mark).String(), 410, map[string]any{"remedy": "discard the token"}},
+		"other epoch":    {eventstore.MakeToken(uuid.New(), mark).String(), 410, map[string]any{"remedy": "drop the token"}},
 		"beyond the log": {eventstore.MakeToken(token.Epoch(), beyond).String(), 409, map[string]any{"detail": "beyond the log", "remedy": "discard the token"}},
 	} {
 		a := w.send(t, http.MethodGet, cashPath, "", api.TokenHeader+": "+c.token, "Prefer: handling=lenient")
