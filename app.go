@@ -110,12 +110,12 @@ func (a *App) setPhase(p phase) {
 }
 
 // Describe returns the App's settings and registrations. It neither connects nor ends registration. It exists for
-// packages console and telemetry; applications do not need it.
+// package console; applications do not need it.
 func (a *App) Describe() appview.App {
 	return appview.App{
 		Pool: a.pool, Schema: a.cfg.Schema, Logger: a.cfg.Logger, Latency: &a.latency,
 		Pooler: a.cfg.Store.TransactionPooler, SessionPooler: a.cfg.Store.SessionPooler,
-		Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames, Aggregate: a.findAggregate,
+		Aggregate: a.findAggregate,
 	}
 }
 

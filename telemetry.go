@@ -8,21 +8,23 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // Telemetry turns on OpenTelemetry traces and metrics. Create it with telemetry.New.
-type Telemetry func(appview.App) (appview.Telemetry, error)
+type Telemetry func(attach.App) (attach.Parts, error)
 
 func (a *App) attachTelemetry(*wiring) error {
 	c := &a.cfg
 	if c.Telemetry == nil {
 		return nil
 	}
-	parts, err := c.Telemetry(a.Describe())
+	parts, err := c.Telemetry(attach.App{
+		Schema: c.Schema, Logger: c.Logger, Latency: &a.latency, Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
+	})
 	if err != nil {
 		return fmt.Errorf("Config.Telemetry: %w", err)
 	}

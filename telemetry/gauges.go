@@ -12,7 +12,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
-	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -24,13 +24,13 @@ const collectTimeout = 5 * time.Second
 // Every process collects, so a dead worker is reported as long as any process survives.
 type collector struct {
 	*instruments
-	app     appview.App
+	app     attach.App
 	up      gauge
 	state   stateGauges
 	failing atomic.Bool
 }
 
-func newCollector(in *instruments, app appview.App) *collector {
+func newCollector(in *instruments, app attach.App) *collector {
 	up := in.gauge("collector.up", "{collector}", "1 if the other gauges were read from the database, 0 if they are absent.")
 	return &collector{instruments: in, app: app, up: up, state: newStateGauges(in)}
 }

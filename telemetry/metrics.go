@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
 const (
@@ -34,7 +34,7 @@ var shedReasons = map[admission.Reason]string{
 	admission.Stale:         "deadline",
 }
 
-func addMetrics(parts *appview.Telemetry, provider metric.MeterProvider, app appview.App) error {
+func addMetrics(parts *attach.Parts, provider metric.MeterProvider, app attach.App) error {
 	switch provider.(type) {
 	case noop.MeterProvider:
 		return nil
@@ -62,7 +62,7 @@ type workMetrics struct {
 	queueFailures                            counter
 }
 
-func newWorkMetrics(in *instruments, app appview.App) *workMetrics {
+func newWorkMetrics(in *instruments, app attach.App) *workMetrics {
 	return &workMetrics{
 		commandTypes: app.Commands, projections: sync.OnceValue(app.Projections),
 

@@ -14,12 +14,12 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
 func TestMeasuringACommandAllocatesNothing(t *testing.T) {
-	m := newWorkMetrics(&instruments{meter: noop.Meter{}}, appview.App{})
+	m := newWorkMetrics(&instruments{meter: noop.Meter{}}, attach.App{})
 	handler := m.measureCommands(func(context.Context, *bus.Command) (bus.Reply, error) {
 		m.ObserveLoad(eventstore.LoadObservation{Category: "order"})
 		m.ObserveAppend(eventstore.AppendObservation{Events: 1})

@@ -5,7 +5,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/internal/appview"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
 // scope is the instrumentation scope of all spans and metrics.
@@ -36,8 +36,8 @@ type Config struct {
 //
 // The package's directory has Prometheus alert rules (alerts.yaml) and a Grafana dashboard (dashboard.json).
 func New(cfg Config) daybook.Telemetry {
-	return func(app appview.App) (appview.Telemetry, error) {
-		var parts appview.Telemetry
+	return func(app attach.App) (attach.Parts, error) {
+		var parts attach.Parts
 		keys, err := parseBaggageKeys(cfg.Baggage, app.Logger)
 		if err != nil {
 			return parts, err

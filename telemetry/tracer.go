@@ -17,8 +17,8 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
 const (
@@ -52,7 +52,7 @@ type family struct {
 	name   string
 }
 
-func addTracing(parts *appview.Telemetry, provider trace.TracerProvider, keys baggageKeys) {
+func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggageKeys) {
 	t := &tracer{baggage: keys, siblings: map[family]int{}}
 	if provider == nil {
 		provider = otel.GetTracerProvider()

@@ -11,12 +11,12 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
 
-func tracingParts(provider trace.TracerProvider) *appview.Telemetry {
-	parts := new(appview.Telemetry)
+func tracingParts(provider trace.TracerProvider) *attach.Parts {
+	parts := new(attach.Parts)
 	addTracing(parts, provider, baggageKeys{})
 	return parts
 }

@@ -220,13 +220,14 @@ var rules = []rule{
 	{pkg: "examples/...", local: []string{"..."}, external: [][]string{{anyModule}}},
 
 	// Internal packages outside the groups below.
-	{pkg: "internal/appview", local: []string{"eventstore", "aggregate/bus"}, external: [][]string{pgx}},
+	{pkg: "internal/appview", local: []string{"eventstore"}, external: [][]string{pgx}},
 	{pkg: "internal/backoff"},
 	{pkg: "internal/broker", local: []string{"eventstore"}, external: [][]string{watermill}},
 	{pkg: "internal/consumer", local: withConsumerRuntime("internal/worker/logtail"), external: [][]string{ids, pgx, syncTools}},
 	{pkg: "internal/control"},
 	{pkg: "internal/flow", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids}},
 	{pkg: "internal/instrument", local: []string{"eventstore"}, external: [][]string{ids}},
+	{pkg: "internal/instrument/attach", local: []string{"aggregate/bus"}, external: [][]string{pgx}},
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/safetext"},
 	{pkg: "internal/sentinel"},
