@@ -69,12 +69,12 @@ func (v *View[S]) setup(ctx context.Context, tx pgx.Tx) error {
 // table stores structs of type R, whose first two fields are the primary key.
 type table[R any] struct {
 	*mapping.Table
-	value mapping.Columns // of the field Value, relative to that field
+	value *mapping.Columns // of the field Value, relative to that field; a pointer, so that a View is comparable
 }
 
 func newTable[R any](name string) (table[R], error) {
 	t, value, err := mapping.NewStructTable(name, reflect.TypeFor[R](), 2)
-	return table[R]{t, value}, err
+	return table[R]{t, &value}, err
 }
 
 // in returns the SQL for the table in a schema.
@@ -88,16 +88,16 @@ func (t table[R]) shape() []string {
 // settler returns a function for one row that converts its Value to the form that the table would return.
 func (t table[R]) settler() func(value reflect.Value) error {
 	var docs []wire.DocNode // by column; the state of the documents between calls
-	if slices.ContainsFunc(t.value, func(c mapping.Column) bool { return c.IsDocument() }) {
-		docs = make([]wire.DocNode, len(t.value))
+	if slices.ContainsFunc(*t.value, func(c mapping.Column) bool { return c.IsDocument() }) {
+		docs = make([]wire.DocNode, len(*t.value))
 	}
 	return func(value reflect.Value) error {
-		for i := range t.value {
+		for i := range *t.value {
 			var doc *wire.DocNode
 			if docs != nil {
 				doc = &docs[i]
 			}
-			if err := t.value[i].SettleIn(value, doc); err != nil {
+			if err := (*t.value)[i].SettleIn(value, doc); err != nil {
 				return err
 			}
 		}
