@@ -36,7 +36,7 @@ func (d *dev) checkAPI(ctx context.Context) error {
 //
 // apidiff reports a type that moved to another package behind an alias as changed, and does not look inside it. So the
 // old package is also compared with the type's new package, and changes that only reflect a move are dropped. A moved
-// type must keep its name.
+// type must keep its name. The same holds for an exposed type that moves from one internal package to another.
 func (d *dev) compareAPI(ctx context.Context, old, current string) error {
 	module, err := d.output(ctx, old, "go", "list", "-m")
 	if err != nil {
@@ -65,6 +65,10 @@ func (d *dev) compareAPI(ctx context.Context, old, current string) error {
 		reported[c.oldPkg+"."+c.name] = true
 		if pkg, ok := strings.CutSuffix(c.to, "."+c.name); ok && c.from == c.name && c.object == c.name {
 			moved[c.oldPkg+"."+c.name], moves[[2]string{c.oldPkg, pkg}] = c.to, true
+		}
+		if from, to := internalType.FindStringSubmatch(c.from), internalType.FindStringSubmatch(c.to); from != nil && to != nil &&
+			from[1] != to[1] && from[2] == to[2] {
+			moved[from[1]+"."+from[2]], moves[[2]string{from[1], to[1]}] = to[1]+"."+to[2], true
 		}
 	}
 	for move := range moves {
@@ -125,8 +129,12 @@ var (
 	changeLine     = regexp.MustCompile(`^- (?:\.(/[^.]+)\.)?((?:\(\*)?(\w+)[^:]*): (?:changed from (.+?) to (.+))?`)
 	typeName       = regexp.MustCompile(`\w[\w./-]*`)
 	internalChange = regexp.MustCompile(`^- (package )?\S*/internal/`)
+	// internalType matches a type of an internal package, or a pointer to or slice of one. It captures package and name.
+	internalType = regexp.MustCompile(`^[*\[\]]*(\S+/internal/[\w/]+)\.(\w+)$`)
 	// exposedType matches the internal types that the release exposes through aliases and signatures. apidiff reports
 	// changes to their members only under the internal name.
-	exposedType = regexp.MustCompile(`^- \./(internal/(consumer|flow|upcast)|saga/internal/store)\.(\(\*)?` +
-		`(HandlerError|ShutdownError|OnFailure|Source|Ref|Command|Reply|ReplyState|State|Reason|NewerVersionError|Installed)\b`)
+	exposedType = regexp.MustCompile(`^- \./(` +
+		`internal/consumer\.(\(\*)?(HandlerError|ShutdownError|OnFailure|Source|Ref)|` +
+		`internal/flow\.(\(\*)?(Ref|Command|Reply|ReplyState|State|Reason)|` +
+		`saga/internal/store\.(\(\*)?Installed)\b`)
 )
