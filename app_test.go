@@ -46,7 +46,7 @@ func TestPipelineOnFewestConnectionsInAnotherSchema(t *testing.T) {
 	})
 	for i := 1; i <= 5; i++ {
 		id := strconv.Itoa(i)
-		_, err := app.Enqueue(t.Context(), id, apptest.Place{500})
+		_, err := app.Enqueue(t.Context(), id, apptest.Place{Cents: 500})
 		livetest.Check(t, err)
 		app.Settle(t)
 		apptest.WantStatus(t, app.Pool, async, id, "shipped")
@@ -59,11 +59,11 @@ func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 	t.Parallel()
 	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
 	ctx, key := t.Context(), bus.WithKey("request-1")
-	if _, err := app.Send(ctx, "1", apptest.Place{-1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
+	if _, err := app.Send(ctx, "1", apptest.Place{Cents: -1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
 		t.Fatalf("got %v, want ErrInvalidCommand", err)
 	}
 	for _, repeated := range []bool{false, true} {
-		if reply, err := app.Send(ctx, "1", apptest.Place{500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
+		if reply, err := app.Send(ctx, "1", apptest.Place{Cents: 500}, key); err != nil || reply.Version != 1 || reply.Repeated != repeated {
 			t.Fatalf("reply %+v, error %v, want version 1 and Repeated %v", reply, err, repeated)
 		}
 	}
@@ -139,7 +139,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 			return nil
 		}})
 	})
-	_, err := app.Send(t.Context(), "1", apptest.Place{500})
+	_, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500})
 	livetest.Check(t, err)
 	app.Settle(t)
 	apptest.WantStatus(t, app.Pool, apptest.OrderStatus, "1", "placed")
@@ -151,7 +151,7 @@ func TestClockDrivesTimersAndSchedules(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout) // a real deadline, which is in the past by the fake clock
 	defer cancel()
-	_, err = app.Send(ctx, "2", apptest.Place{500})
+	_, err = app.Send(ctx, "2", apptest.Place{Cents: 500})
 	livetest.Check(t, err)
 }
 

@@ -48,7 +48,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	app.Subscribe(nil, outbox.SubscriptionConfig{Topic: "odrers"})
 	app.Inbox(nil, inbox.Config{}, nil)
 
-	_, sendErr := app.Send(t.Context(), "1", apptest.Place{1})
+	_, sendErr := app.Send(t.Context(), "1", apptest.Place{Cents: 1})
 	t.Log(sendErr)
 	for _, err := range []error{sendErr, app.Migrate(t.Context()), app.Run(t.Context())} {
 		apptest.WantError(t, err, "Config.MaxConns: 3", `"wroker"`, "BatchSize: -1", `aggregate "order" is registered twice`,

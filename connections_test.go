@@ -30,7 +30,7 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 		var callers errgroup.Group
 		for i := range 32 {
 			callers.Go(func() error {
-				_, err := app.Send(t.Context(), fmt.Sprint(prefix, i), apptest.Place{500})
+				_, err := app.Send(t.Context(), fmt.Sprint(prefix, i), apptest.Place{Cents: 500})
 				return err
 			})
 		}

@@ -81,7 +81,7 @@ func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 			terminate()
 			<-draining
 			wantProbes(t, app, 200, 503)
-			_, err := app.Send(r.Context(), "1", apptest.Place{500})
+			_, err := app.Send(r.Context(), "1", apptest.Place{Cents: 500})
 			fmt.Fprint(w, errors.Join(err, apptest.WaitIdle(t, app)))
 		}),
 	}
@@ -104,7 +104,7 @@ func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 	if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.segments WHERE expires_at > clock_timestamp()"); n != 0 {
 		t.Errorf("%d leases are still held", n)
 	}
-	_, err := app.Send(t.Context(), "2", apptest.Place{500})
+	_, err := app.Send(t.Context(), "2", apptest.Place{Cents: 500})
 	apptest.WantError(t, err, "the App has stopped")
 	apptest.WantError(t, app.Run(t.Context()), "already called")
 }

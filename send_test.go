@@ -48,7 +48,7 @@ func TestCommandsAreValidatedAsValuesAndPointers(t *testing.T) {
 	pool := postgrestest.New(t)
 	app := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	for command, want := range map[any]error{
-		apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{1}: nil,
+		apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{Cents: 1}: nil,
 		(*apptest.Place)(nil): bus.ErrUnknownCommand, nil: bus.ErrUnknownCommand,
 	} {
 		_, sent := app.Send(t.Context(), "1", command)

@@ -38,7 +38,7 @@ func TestServeRespondsDuringDrainPeriod(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("POST /ready", app.Readiness())
 	mux.HandleFunc("POST /order", func(w http.ResponseWriter, r *http.Request) {
-		_, err := app.Send(r.Context(), "1", apptest.Place{500})
+		_, err := app.Send(r.Context(), "1", apptest.Place{Cents: 500})
 		fmt.Fprint(w, errors.Join(err, apptest.WaitIdle(t, app)))
 	})
 	server, listening := newLocalServer(mux)

@@ -113,7 +113,7 @@ func TestHTTPStatusesOfARunningApp(t *testing.T) {
 		}
 		client.want(422, "sold out until May", "POST /orders/1", `{"Cents": 13}`, "Prefer", "respond-async, wait=30")
 		client.want(500, "fault", "POST /orders/1", `{"Cents": 14}`)
-		if reply, err := app.Send(t.Context(), "1", apptest.Place{13}); !errors.Is(err, errSoldOut) || !reply.Refused || reply.Code != "sold_out" {
+		if reply, err := app.Send(t.Context(), "1", apptest.Place{Cents: 13}); !errors.Is(err, errSoldOut) || !reply.Refused || reply.Code != "sold_out" {
 			t.Errorf("reply %+v, error %v", reply, err)
 		}
 		livetest.Until(t, app.Pool, "nothing was appended", "SELECT count(*) = 0 FROM daybook.events")

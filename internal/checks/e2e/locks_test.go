@@ -52,7 +52,7 @@ func TestQueuedCommandSucceedsAfterLockIsReleased(t *testing.T) {
 			defer tx.Rollback(context.WithoutCancel(t.Context()))
 			livetest.Exec(t, tx, lock)
 
-			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
+			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{Cents: 500})
 			livetest.Check(t, err)
 			livetest.Until(t, app.Pool, "the command has ended, or waits in a later attempt", `
 SELECT EXISTS (SELECT FROM daybook.operations WHERE state = 'failed') OR EXISTS (
@@ -85,7 +85,7 @@ func TestWorkersRetryAfterLockTimeouts(t *testing.T) {
 				id := strconv.Itoa(i)
 				livetest.Exec(t, holder, "BEGIN; LOCK TABLE daybook."+lock)
 				livetest.Eventually(t, "the command is accepted", func() bool {
-					_, err := app.Enqueue(t.Context(), id, apptest.Place{500}, bus.WithKey(id))
+					_, err := app.Enqueue(t.Context(), id, apptest.Place{Cents: 500}, bus.WithKey(id))
 					if err != nil && !errors.Is(err, eventstore.ErrUnavailable) {
 						t.Fatal(err)
 					}
@@ -124,7 +124,7 @@ func TestSlowInlineProjectionFailsItsCommand(t *testing.T) {
 				return err
 			})
 			app := daybooktest.Start(t, cfg, apptest.RegisterShop)
-			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
+			operation, err := app.Enqueue(t.Context(), "1", apptest.Place{Cents: 500})
 			livetest.Check(t, err)
 			if o := awaitOperation(t, app, operation); o.Code != code {
 				t.Errorf("got operation %+v, want code %s", o, code)

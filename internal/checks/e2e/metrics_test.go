@@ -109,10 +109,10 @@ func TestMetricsCountCommands(t *testing.T) {
 	}, daybook.API)
 	app.await(series{"eventstore.appended.events": 0, "command.retries order.place": 0, "outbox.published.messages": 0})
 	for range 2 {
-		_, err := app.Send(t.Context(), "812", apptest.Place{500}, bus.WithKey("once"))
+		_, err := app.Send(t.Context(), "812", apptest.Place{Cents: 500}, bus.WithKey("once"))
 		livetest.Check(t, err)
 	}
-	for _, command := range []any{apptest.Place{-1}, contended{}} {
+	for _, command := range []any{apptest.Place{Cents: -1}, contended{}} {
 		_, err := app.Send(t.Context(), "812", command)
 		apptest.WantError(t, err, "")
 	}

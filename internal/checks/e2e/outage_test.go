@@ -98,10 +98,10 @@ func testOutageUsesNoAttempts(t *testing.T, code string) {
 		fail("handler", "NEW.stream_id = 'order-of-handler'"),
 		fail("job", "NEW.stream_id = 'order-of-job'"),
 	}
-	if _, err := app.Send(t.Context(), "2", apptest.Place{500}); !errors.Is(err, eventstore.ErrUnavailable) {
+	if _, err := app.Send(t.Context(), "2", apptest.Place{Cents: 500}); !errors.Is(err, eventstore.ErrUnavailable) {
 		t.Errorf("a synchronous command returned %v, want ErrUnavailable", err)
 	}
-	_, err := app.Enqueue(t.Context(), "1", apptest.Place{500})
+	_, err := app.Enqueue(t.Context(), "1", apptest.Place{Cents: 500})
 	livetest.Check(t, err)
 	for _, endOutage := range endOutages {
 		endOutage()

@@ -156,7 +156,7 @@ func TestAppWorksOnASlowDatabase(t *testing.T) {
 		}
 	})
 
-	_, err = app.Enqueue(ctx, "2", apptest.Place{500})
+	_, err = app.Enqueue(ctx, "2", apptest.Place{Cents: 500})
 	livetest.Check(t, err)
 	reply := apptest.PlaceOrder(t, app, "3")
 	if got, err := views[1].Get(ctx, pool, "3", projection.AtLeast(reply.Token)); err != nil || got.Cents != 500 {

@@ -100,7 +100,7 @@ func TestEachAppGetsOnlyItsOwnTelemetry(t *testing.T) {
 			pass, err := s.gate.Admit(t.Context(), admission.Request{})
 			livetest.Check(t, err)
 			defer pass.Done(nil)
-			_, err = s.Send(t.Context(), "3", apptest.Place{500})
+			_, err = s.Send(t.Context(), "3", apptest.Place{Cents: 500})
 			apptest.WantError(t, err, string(admission.WaitedTooLong))
 
 			api, err := commandhttp.New(commandhttp.Config{Bus: s.Bus(), Gate: s.gate})

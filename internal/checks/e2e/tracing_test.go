@@ -86,7 +86,7 @@ func onPlaced(name string, f func(ctx context.Context, id string) error) project
 }
 
 func placedEvents(t *testing.T, id string, n int) eventstore.Write {
-	event, err := apptest.Events.Encode(apptest.Placed{5})
+	event, err := apptest.Events.Encode(apptest.Placed{Cents: 5})
 	livetest.Check(t, err)
 	return eventstore.To(apptest.OrderType.Stream(id), eventstore.NoStream, slices.Repeat([]eventstore.EventData{event}, n)...)
 }
@@ -172,7 +172,7 @@ func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
 	livetest.Check(t, workers.Migrate(t.Context()))
 	livetest.Start(t, func(ctx context.Context) error { return workers.Run(tr.recordSpan(ctx, "main")) })
 	for id, headers := range map[string]map[string]string{"none": nil, "malformed": {"traceparent": "00-xyz"}} {
-		_, err := api.Send(tr.recordSpan(t.Context(), "request"), id, apptest.Place{5}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
+		_, err := api.Send(tr.recordSpan(t.Context(), "request"), id, apptest.Place{Cents: 5}, bus.WithMetadata(eventstore.Metadata{Headers: headers}))
 		livetest.Check(t, err)
 		tr.await(checkoutPath+" > process order_status", "daybook.stream.id="+id)
 	}
@@ -191,8 +191,8 @@ func TestTraceContextDoesNotAffectDuplicates(t *testing.T) {
 	write.Events[0].ID = uuid.New()
 	for i, app := range []*daybook.App{traced, traced, plain.App} {
 		ctx := tr.recordSpan(t.Context(), "request")
-		reply, sendErr := app.Send(ctx, "sent", apptest.Place{5}, bus.WithKey("a"))
-		_, enqueueErr := app.Enqueue(ctx, "enqueued", apptest.Place{5}, bus.WithKey("b"))
+		reply, sendErr := app.Send(ctx, "sent", apptest.Place{Cents: 5}, bus.WithKey("a"))
+		_, enqueueErr := app.Enqueue(ctx, "enqueued", apptest.Place{Cents: 5}, bus.WithKey("b"))
 		result, err := app.Store().Append(ctx, write)
 		if livetest.Check(t, errors.Join(sendErr, enqueueErr, err)); reply.Repeated != (i > 0) || result.Repeated != (i > 0) {
 			t.Errorf("call %d: command repeated %v, append repeated %v", i, reply.Repeated, result.Repeated)
