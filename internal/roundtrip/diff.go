@@ -20,6 +20,7 @@ var (
 	numberType   = reflect.TypeFor[json.Number]()
 )
 
+// These texts explain why a field differs after encoding and decoding, and how to fix that.
 const (
 	valueChanged = "does not read back as it was: export it, give it a unique name without \"-\", and check the marshal methods around it"
 	zoneLost     = "the time zone is not stored: call UTC, and keep the zone's name in another field"
@@ -27,7 +28,7 @@ const (
 	sharedLost   = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
 )
 
-// loss is a difference between a value and its copy.
+// loss is an error that describes a difference between a value and its decoded copy.
 type loss struct{ path, reason string }
 
 func (l *loss) Error() string {
@@ -37,7 +38,7 @@ func (l *loss) Error() string {
 	return "field " + strings.TrimPrefix(l.path, ".") + ": " + l.reason
 }
 
-func (l *loss) at(step string) *loss {
+func (l *loss) prependPath(step string) *loss {
 	if l != nil {
 		l.path = step + l.path
 	}
@@ -58,23 +59,25 @@ func lossUnless(same bool, reason string) *loss {
 	return &loss{reason: reason}
 }
 
-// Lost returns an error when back, the decoded copy of value, lacks some of its data. Types that declare one of the
-// trusted methods are not compared. Times compare by instant, nil equals empty, and fields tagged json:"-" are ignored.
+// Lost returns an error if back, the decoded copy of value, lacks some of the data in value. It skips types that
+// declare one of the methods in trusted, because such types choose their own encoding. Times are equal if they are the
+// same instant, nil equals empty, and fields tagged json:"-" are ignored.
 func Lost(value, back reflect.Value, trusted Methods) error {
 	return (&comparer{trusted: trusted}).diff(addressable(value), addressable(back)).err()
 }
 
-// LostInJSON returns an error when encoding/json would silently drop or alter a part of value, encoded by address.
+// LostInJSON returns an error if encoding/json would silently drop or alter a part of value. It encodes a pointer to
+// the value, so marshal methods with pointer receivers apply.
 func LostInJSON(value any) error {
 	defer func() { _ = recover() }() // ignores a panic in an unmarshal method, which only this check calls
-	return (&comparer{trusted: WriteJSON}).viaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
+	return (&comparer{trusted: WriteJSON}).diffViaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
-// comparer walks two addressable values of one type.
+// comparer compares two addressable values of the same type, field by field.
 type comparer struct {
 	strict  bool
 	trusted Methods
-	seen    map[visit]bool // ends cycles
+	seen    map[visit]bool // the pairs of references already compared, so that cycles end
 }
 
 type visit struct {
@@ -82,11 +85,11 @@ type visit struct {
 	t    reflect.Type
 }
 
-func (c *comparer) viaJSON(v reflect.Value) *loss {
+func (c *comparer) diffViaJSON(v reflect.Value) *loss {
 	data, err := json.Marshal(v.Interface())
 	back := reflect.New(v.Type())
 	if err != nil || json.Unmarshal(data, back.Interface()) != nil {
-		return nil // a write-only type has no copy to compare
+		return nil // the type cannot be encoded and decoded, so there is no copy to compare
 	}
 	return c.diff(addressable(v), back.Elem())
 }
@@ -94,16 +97,16 @@ func (c *comparer) viaJSON(v reflect.Value) *loss {
 func (c *comparer) diff(a, b reflect.Value) *loss {
 	t := a.Type()
 	if t == timeType {
-		return c.times(*pointer[time.Time](a), *pointer[time.Time](b))
+		return c.diffTimes(*pointer[time.Time](a), *pointer[time.Time](b))
 	}
 	if !c.strict && c.trusts(t) {
 		return nil
 	}
 	switch t.Kind() {
 	case reflect.Struct:
-		return c.structs(a, b)
+		return c.diffStructs(a, b)
 	case reflect.Array:
-		return c.elements(a, b)
+		return c.diffElements(a, b)
 	case reflect.Slice, reflect.Map:
 		switch {
 		case a.Len() != b.Len():
@@ -111,11 +114,11 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 		case a.Len() == 0:
 			return lossUnless(!c.strict || a.IsNil() == b.IsNil(), emptyLost)
 		case t.Kind() == reflect.Map:
-			return c.entries(a, b)
+			return c.diffMapEntries(a, b)
 		case t.Elem() == reflect.TypeFor[byte]():
 			return lossUnless(bytes.Equal(a.Bytes(), b.Bytes()), valueChanged)
 		}
-		return c.elements(a, b)
+		return c.diffElements(a, b)
 	case reflect.Pointer:
 		if a.IsNil() || b.IsNil() {
 			if !c.strict && !a.IsNil() { // a pointer to a null value reads back as nil
@@ -132,7 +135,7 @@ func (c *comparer) diff(a, b reflect.Value) *loss {
 		case a.IsNil():
 			return lossUnless(b.IsNil(), valueChanged)
 		case c.trusted == WriteJSON:
-			return c.viaJSON(a.Elem())
+			return c.diffViaJSON(a.Elem())
 		case b.IsNil() || a.Elem().Type() != b.Elem().Type():
 			return &loss{reason: "reads back as another type: use a concrete type"}
 		}
@@ -162,7 +165,8 @@ func (c *comparer) trusts(t reflect.Type) bool {
 	if t.Kind() == reflect.Struct && (t.NumField() != 1 || !t.Field(0).Anonymous) {
 		return declares(t, c.trusted) && !Promoted(t, writers)
 	}
-	// A single value has no field to overlook. A marshal method that rounds it does so on purpose.
+	// t wraps a single value, so its marshal method cannot forget a field. If the method changes the value, for example
+	// by rounding, that is intended.
 	return t == numberType || declares(t, c.trusted) || declares(t, writers)
 }
 
@@ -178,7 +182,7 @@ func (c *comparer) visited(a, b reflect.Value) bool {
 	return false
 }
 
-func (c *comparer) times(a, b time.Time) *loss {
+func (c *comparer) diffTimes(a, b time.Time) *loss {
 	_, x := a.Zone()
 	_, y := b.Zone()
 	if !a.Equal(b) && x%60 == 0 {
@@ -187,7 +191,7 @@ func (c *comparer) times(a, b time.Time) *loss {
 	return lossUnless(a.Equal(b) && (!c.strict || x == y && a.Location().String() == b.Location().String()), zoneLost)
 }
 
-func (c *comparer) structs(a, b reflect.Value) *loss {
+func (c *comparer) diffStructs(a, b reflect.Value) *loss {
 	t := a.Type()
 	// These types have several representations of one value.
 	switch {
@@ -197,7 +201,7 @@ func (c *comparer) structs(a, b reflect.Value) *loss {
 		return lossUnless(pointer[big.Rat](a).Cmp(pointer[big.Rat](b)) == 0, valueChanged)
 	case t == locationType:
 		return lossUnless(pointer[time.Location](a).String() == pointer[time.Location](b).String(), zoneLost)
-	case t.PkgPath() == shopspring:
+	case t.PkgPath() == shopspringPath:
 		type decimal interface {
 			Coefficient() *big.Int
 			Exponent() int32
@@ -216,21 +220,21 @@ func (c *comparer) structs(a, b reflect.Value) *loss {
 		if Promoted(t, c.trusted) && !t.Field(i).Anonymous {
 			found.reason = "is hidden by the marshal methods of an embedded type: give the embedded type a field name"
 		}
-		return found.at("." + t.Field(i).Name)
+		return found.prependPath("." + t.Field(i).Name)
 	}
 	return nil
 }
 
-func (c *comparer) elements(a, b reflect.Value) *loss {
+func (c *comparer) diffElements(a, b reflect.Value) *loss {
 	for i := range a.Len() {
 		if found := c.diff(a.Index(i), b.Index(i)); found != nil {
-			return found.at("[]")
+			return found.prependPath("[]")
 		}
 	}
 	return nil
 }
 
-func (c *comparer) entries(a, b reflect.Value) *loss {
+func (c *comparer) diffMapEntries(a, b reflect.Value) *loss {
 	if c.visited(a, b) {
 		return nil
 	}
@@ -241,14 +245,14 @@ func (c *comparer) entries(a, b reflect.Value) *loss {
 		other := b.MapIndex(key)
 		if !other.IsValid() {
 			if Has(t.Key(), c.trusted) {
-				continue // the key's type chose another representation
+				continue // the key's marshal method may have normalized the key
 			}
 			return &loss{reason: "a map key does not read back as it was: use integers or valid UTF-8"}
 		}
 		x.SetIterValue(entry)
 		y.Set(other)
 		if found := c.diff(x, y); found != nil {
-			return found.at("[]")
+			return found.prependPath("[]")
 		}
 	}
 	return nil

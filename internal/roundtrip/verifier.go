@@ -1,7 +1,8 @@
 // Package roundtrip finds the data that a value loses when it is encoded and decoded.
 //
-// [Verifier] is strict. It serves snapshots and caches, which can be skipped when a copy is not exact. [Lost] is
-// lenient. It serves values that must be stored, and accepts losses that a type's own methods and tags ask for.
+// [Verifier] is strict. It is used for snapshots and caches, which can be skipped if the decoded copy is not exact.
+// [Lost] is lenient. It is used for values that must be stored, and accepts losses that a type's own marshal methods or
+// struct tags cause on purpose.
 //
 // Errors name the field and a remedy. They never contain a value or a map key.
 package roundtrip
@@ -17,30 +18,31 @@ import (
 	"time"
 )
 
-// Verifier checks that encoded copies of values of one type are exact. It is safe for concurrent use.
+// Verifier checks that values of one type are unchanged after they are encoded and decoded. It is safe for concurrent
+// use.
 type Verifier struct {
-	opaque bool // a value must be decoded to find out whether its copy is exact
-	times  bool // a time zone can be lost
-	shares bool // two references can lead to the same memory
-	shape  string
+	needsDecoding  bool // a value must be decoded to find out whether its copy is exact
+	hasTimes       bool // the type contains a time.Time, whose zone can be lost
+	mayShareMemory bool // two pointers, slices or maps in a value can share memory
+	shape          string
 }
 
-// NewVerifier analyses t for the built-in codec that reads the struct tag "msgpack" or "json". The codec must accept t.
-// An empty tag means an unknown codec.
+// NewVerifier returns a verifier for values of type t. tag is the struct tag that the codec reads, "msgpack" or "json",
+// or empty if the codec is not a built-in one. The codec must be able to encode t.
 func NewVerifier(t reflect.Type, tag string) Verifier {
 	hash := sha256.New()
 	a := analysis{tag: tag, text: hash, inside: map[reflect.Type]bool{}, targets: map[[2]reflect.Type]bool{}}
-	a.opaque = tag == ""
+	a.needsDecoding = tag == ""
 	a.visit(t, false)
-	a.shares = a.shares || a.interior && len(a.targets) > 1
+	a.mayShareMemory = a.mayShareMemory || a.interior && len(a.targets) > 1
 	a.shape = fmt.Sprintf("%x", hash.Sum(nil)[:8])
 	return a.Verifier
 }
 
 // Exact reports whether the codec copies every value of the type exactly.
-func (v Verifier) Exact() bool { return !v.opaque && !v.times && !v.shares }
+func (v Verifier) Exact() bool { return !v.needsDecoding && !v.hasTimes && !v.mayShareMemory }
 
-// Shape is a digest of all fields of the type, including those that the codec does not see.
+// Shape returns a hash of the names, types and tags of all fields of the type, including fields that the codec skips.
 func (v Verifier) Shape() string { return v.shape }
 
 // Verify returns an error if *value differs observably from its encoded copy. decode returns a pointer to the copy. It
@@ -49,8 +51,8 @@ func (v Verifier) Verify(value any, decode func() (any, error)) error {
 	if v.Exact() {
 		return nil
 	}
-	if !v.opaque {
-		if s := surveyOf(value, v.shares); !s.zoned && len(s.overlaps()) == 0 {
+	if !v.needsDecoding {
+		if s := surveyOf(value, v.mayShareMemory); !s.hasTimeZone && len(s.overlaps()) == 0 {
 			return nil
 		}
 	}
@@ -64,7 +66,7 @@ func (v Verifier) Verify(value any, decode func() (any, error)) error {
 // Compare returns an error if *value and *back differ in more than addresses and slice capacities.
 func (v Verifier) Compare(value, back any) error {
 	found := (&comparer{strict: true}).diff(reflect.ValueOf(value).Elem(), reflect.ValueOf(back).Elem())
-	if found != nil || !v.shares {
+	if found != nil || !v.mayShareMemory {
 		return found.err()
 	}
 	// A type's own unmarshal method may restore the sharing.
@@ -80,28 +82,28 @@ type analysis struct {
 	tag      string
 	text     io.Writer
 	inside   map[reflect.Type]bool
-	targets  map[[2]reflect.Type]bool // key and element types of the references
-	interior bool                     // a reference can point into the middle of another's memory
+	targets  map[[2]reflect.Type]bool // the key and element types of the pointers, slices and maps seen
+	interior bool                     // a pointer or slice may point into the middle of another value
 }
 
 // visit analyses t. repeated is set if t is inside a slice, array or map.
 func (a *analysis) visit(t reflect.Type, repeated bool) {
 	fmt.Fprintf(a.text, "%s:%s;", t, t.Kind())
 	if Immutable(t) || t == bigIntType || t == bigRatType {
-		a.times = a.times || t == timeType
-		a.opaque = a.opaque || a.tag == "json" && t.PkgPath() == shopspring
+		a.hasTimes = a.hasTimes || t == timeType
+		a.needsDecoding = a.needsDecoding || a.tag == "json" && t.PkgPath() == shopspringPath
 		return
 	}
-	if inside, seen := a.inside[t]; inside || seen && a.shares {
-		a.shares = true
+	if inside, seen := a.inside[t]; inside || seen && a.mayShareMemory {
+		a.mayShareMemory = true
 		return
 	}
 	a.inside[t] = true
 	defer func() { a.inside[t] = false }()
-	a.opaque = a.opaque || Has(t, ^Scan) || t == numberType
+	a.needsDecoding = a.needsDecoding || Has(t, ^Scan) || t == numberType
 	switch t.Kind() {
 	case reflect.Interface:
-		a.opaque, a.shares = true, true
+		a.needsDecoding, a.mayShareMemory = true, true
 	case reflect.Array:
 		a.interior = true
 		a.visit(t.Elem(), true)
@@ -110,9 +112,9 @@ func (a *analysis) visit(t reflect.Type, repeated bool) {
 		if t.Kind() == reflect.Map {
 			target[0] = t.Key()
 			a.visit(t.Key(), true)
-			a.opaque = a.opaque || t.Key().Kind() == reflect.Struct // it may hold a pointer, which == compares
+			a.needsDecoding = a.needsDecoding || t.Key().Kind() == reflect.Struct // a pointer in the key would be compared by address
 		}
-		a.shares = a.shares || repeated || a.targets[target]
+		a.mayShareMemory = a.mayShareMemory || repeated || a.targets[target]
 		a.targets[target] = true
 		a.interior = a.interior || t.Kind() == reflect.Pointer
 		a.visit(t.Elem(), repeated || t.Kind() != reflect.Pointer)
@@ -120,7 +122,7 @@ func (a *analysis) visit(t reflect.Type, repeated bool) {
 		for f := range t.Fields() {
 			fmt.Fprintf(a.text, "%s %q ", f.Name, f.Tag)
 			tag := f.Tag.Get(a.tag)
-			a.opaque = a.opaque || tag == "-" || strings.Contains(tag, "omit") && !omitsOnlyZero(f.Type)
+			a.needsDecoding = a.needsDecoding || tag == "-" || strings.Contains(tag, "omit") && !omitsOnlyZero(f.Type)
 			a.visit(f.Type, repeated)
 		}
 	}
@@ -132,12 +134,12 @@ func omitsOnlyZero(t reflect.Type) bool {
 	return (t.Kind() <= reflect.Uint64 || t.Kind() == reflect.String) && !reflect.PointerTo(t).Implements(zeroer)
 }
 
-// survey collects the properties of a value that encoded bytes do not carry: time zones and shared memory.
+// survey collects the properties of a value that encoding loses: time zones and shared memory.
 type survey struct {
-	zoned   bool
-	track   bool // collect regions
-	regions []region
-	seen    map[visit]bool
+	hasTimeZone  bool
+	trackRegions bool // whether to fill regions
+	regions      []region
+	seen         map[visit]bool
 }
 
 // region is the memory behind a pointer, slice or map.
@@ -146,7 +148,7 @@ type region struct {
 	owner
 }
 
-// owner is the struct field nearest to a value.
+// owner identifies the innermost struct field that contains a value. Errors use its name.
 type owner struct {
 	in    reflect.Type
 	field int
@@ -160,21 +162,21 @@ func (o owner) name() string {
 }
 
 func surveyOf(value any, track bool) *survey {
-	s := &survey{track: track}
+	s := &survey{trackRegions: track}
 	s.walk(reflect.ValueOf(value).Elem(), owner{})
 	return s
 }
 
-func scalar(k reflect.Kind) bool { return k <= reflect.Complex128 || k == reflect.String }
+func isScalar(k reflect.Kind) bool { return k <= reflect.Complex128 || k == reflect.String }
 
 func (s *survey) walk(v reflect.Value, o owner) {
 	switch t := v.Type(); v.Kind() {
 	case reflect.Struct:
 		if t == timeType {
-			s.zoned = s.zoned || pointer[time.Time](v).Location() != time.UTC
+			s.hasTimeZone = s.hasTimeZone || pointer[time.Time](v).Location() != time.UTC
 		} else if !Immutable(t) && t != bigIntType && t != bigRatType {
 			for i := range v.NumField() {
-				if !scalar(v.Field(i).Kind()) {
+				if !isScalar(v.Field(i).Kind()) {
 					s.walk(field(v, i), owner{t, i})
 				}
 			}
@@ -196,7 +198,7 @@ func (s *survey) walk(v reflect.Value, o owner) {
 			}
 		}
 	case reflect.Slice, reflect.Array:
-		// A slice reaches as far as append can write.
+		// The region of a slice includes its spare capacity, because append can write there.
 		if v.Kind() == reflect.Array || s.enter(v, uintptr(v.Cap())*t.Elem().Size(), o) {
 			for i := range v.Len() {
 				s.walk(v.Index(i), o)
@@ -205,10 +207,11 @@ func (s *survey) walk(v reflect.Value, o owner) {
 	}
 }
 
-// enter records a reference, and reports whether its target remains to be walked.
+// enter records the memory that the pointer, slice or map v refers to. It reports whether that memory still has to be
+// walked.
 func (s *survey) enter(v reflect.Value, size uintptr, o owner) bool {
-	deeper := size > 0 && !scalar(v.Type().Elem().Kind())
-	if !s.track || size == 0 {
+	deeper := size > 0 && !isScalar(v.Type().Elem().Kind())
+	if !s.trackRegions || size == 0 {
 		return deeper
 	}
 	s.regions = append(s.regions, region{v.Pointer(), v.Pointer() + size, o})

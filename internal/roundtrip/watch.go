@@ -7,24 +7,28 @@ import (
 	"unsafe"
 )
 
-// maxBlocks bounds the memory blocks that one Watch follows, which also ends cycles.
+// maxBlocks is the most memory blocks that one Watch records. The limit also stops the walk of a cyclic value.
 const maxBlocks = 256
 
-// Watch detects changes to a value by comparing memory, far faster than encoding it. It can report a change where there
-// is none, but misses none. The zero Watch matches no value. All values passed to it must be addressable.
+// Watch detects changes to a value by comparing its memory with a saved copy, which is far faster than encoding the
+// value. It may report a change where there is none, but never misses a change. The zero Watch reports every value as
+// changed. All values passed to it must be addressable.
 type Watch struct {
-	// The saved bytes lie in typed copies. These keep their targets alive, so an equal address is the same object.
+	// saved is the memory of a copy of the value. The copy is allocated with the value's type and not as bytes, so the
+	// garbage collector sees its pointers and does not free the objects that they point to. Their addresses therefore
+	// cannot be reused, and an equal pointer always means the same object.
 	saved    []byte
 	blocks   []block
 	complete bool // blocks cover all memory that the value refers to
 }
 
+// block is a piece of memory that the watched value refers to, and a saved copy of that memory.
 type block struct{ live, saved []byte }
 
-// WatchShallow records v without the memory that it refers to.
+// WatchShallow returns a Watch that records v, but not the memory that v refers to.
 func WatchShallow(v reflect.Value) Watch { return Watch{saved: memoryOf(Copy(v))} }
 
-// WatchDeep records v and the memory that it refers to.
+// WatchDeep returns a Watch that records v and the memory that v refers to.
 func WatchDeep(v reflect.Value) Watch {
 	w := WatchShallow(v)
 	w.complete = w.follow(v)
@@ -36,14 +40,14 @@ func (w *Watch) Same(v reflect.Value) bool {
 	return w.saved != nil && bytes.Equal(w.saved, unsafe.Slice(pointer[byte](v), len(w.saved)))
 }
 
-// Unchanged reports whether v and the memory that it refers to are as WatchDeep found them.
+// Unchanged reports whether v and the memory that it refers to have not changed since [WatchDeep] was called.
 func (w *Watch) Unchanged(v reflect.Value) bool {
 	return w.complete && w.Same(v) && !slices.ContainsFunc(w.blocks, func(b block) bool { return !bytes.Equal(b.live, b.saved) })
 }
 
 func (w *Watch) follow(v reflect.Value) bool {
 	ok := len(w.blocks) <= maxBlocks
-	if !ok || scalar(v.Kind()) || Immutable(v.Type()) {
+	if !ok || isScalar(v.Kind()) || Immutable(v.Type()) {
 		return ok
 	}
 	switch v.Kind() {
@@ -62,7 +66,7 @@ func (w *Watch) follow(v reflect.Value) bool {
 			size := uintptr(v.Len()) * v.Type().Elem().Size()
 			w.blocks = append(w.blocks, block{unsafe.Slice((*byte)(v.UnsafePointer()), size), unsafe.Slice((*byte)(saved.UnsafePointer()), size)})
 		}
-		for i := 0; ok && i < v.Len() && !scalar(v.Type().Elem().Kind()); i++ {
+		for i := 0; ok && i < v.Len() && !isScalar(v.Type().Elem().Kind()); i++ {
 			ok = w.follow(v.Index(i))
 		}
 	default:

@@ -1,5 +1,5 @@
-// Package buildid identifies the running executable. A changed Go type can be detected by reflection, but only a new
-// build shows that a function, such as Evolve or a decoder, may have changed.
+// Package buildid identifies the running executable. Reflection can detect that a Go type has changed, but not that the
+// body of a function, such as Evolve or UnmarshalJSON, has changed. A new build ID shows that it may have.
 package buildid
 
 import (

@@ -12,10 +12,10 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// ledgerScope is the ledger's row in the table shapes.
+// ledgerScope is the key of the row in the shapes table that stores the ledger.
 const ledgerScope = "names"
 
-// Checker checks the names of one release.
+// Checker compares the names that the running code registers with the names in the store.
 type Checker struct {
 	Shapes shapecheck.Checker
 	Claims []Claim
@@ -23,12 +23,12 @@ type Checker struct {
 	Program string
 	// Sagas lists the sagas that are installed in the store.
 	Sagas []InstalledSaga
-	// Accept lists the accepted findings. Check does not refuse an accepted rename.
+	// Accept lists the findings that the user has accepted in Config.Accept. Check allows a rename that is listed here.
 	Accept []string
 }
 
-// Check refuses the new names that clearly replace a stored one, and writes nothing. Call record once the release is
-// certain to start.
+// Check returns an error for each new name that clearly replaces a stored name. It writes nothing. The returned
+// function saves the registered names; call it once the application is certain to start.
 func (c Checker) Check(ctx context.Context) (record func() error, err error) {
 	state, row, err := c.compare(ctx)
 	if err != nil {
@@ -56,8 +56,8 @@ func (c Checker) Check(ctx context.Context) (record func() error, err error) {
 	}, errors.Join(refusals...)
 }
 
-// Renames reports the stored names that this release or an earlier one may have renamed. If this release has started,
-// Renames also records a heartbeat for its claims.
+// Renames returns a finding for each stored name that this release or an earlier one may have renamed. If this
+// release's names are already in the ledger, Renames also records that they are still in use.
 func (c Checker) Renames(ctx context.Context) (found []finding.Finding, _ error) {
 	state, row, err := c.compare(ctx)
 	if err == nil && !state.changed {
@@ -73,7 +73,8 @@ func (c Checker) Renames(ctx context.Context) (found []finding.Finding, _ error)
 	return found, err
 }
 
-// Unclaimed returns the stored names that no code seems to claim, other than the renamed ones.
+// Unclaimed returns a finding for each stored name that no running code seems to register. It omits the names that
+// [Checker.Renames] reports.
 func (c Checker) Unclaimed(ctx context.Context) (found []finding.Finding, _ error) {
 	state, _, err := c.compare(ctx)
 	if err == nil {
@@ -128,7 +129,7 @@ func (c Checker) compare(ctx context.Context) (_ *comparison, _ *shapecheck.Row,
 }
 
 func (c Checker) save(ctx context.Context, state *comparison, row *shapecheck.Row) (saved bool, err error) {
-	if !state.changed && !state.stale {
+	if !state.changed && !state.heartbeatDue {
 		return true, nil
 	}
 	row.Optional = !state.changed
@@ -149,7 +150,7 @@ type rename struct {
 func (c Checker) renames(ctx context.Context, state *comparison) (found []rename, _ error) {
 	// A renamed command is harmless once the idempotency keys from before the rename have expired.
 	renamed := slices.DeleteFunc(state.renamed(), func(old *storedName) bool {
-		return old.Kind == Command && state.turn >= state.ledger.of(old.Name).Turn+2
+		return old.Kind == Command && state.keyRotation >= state.ledger.entryOf(old.Name).Turn+2
 	})
 	if slices.ContainsFunc(renamed, isCommand) {
 		if err := c.markPending(ctx, state.inventory); err != nil {
@@ -157,8 +158,8 @@ func (c Checker) renames(ctx context.Context, state *comparison) (found []rename
 		}
 	}
 	for _, old := range renamed {
-		if old.state != empty || old.Kind == Command && state.keys {
-			f := []finding.Finding{renameFinding(old, state.ledger.of(old.Name).Successor)}
+		if old.state != empty || old.Kind == Command && state.hasKeys {
+			f := []finding.Finding{renameFinding(old, state.ledger.entryOf(old.Name).Successor)}
 			finding.Accept(f, c.Accept)
 			found = append(found, rename{f[0], state.certain[old.Name] && old.state != empty})
 		}

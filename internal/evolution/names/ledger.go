@@ -7,58 +7,61 @@ import (
 )
 
 const (
-	// heartbeat is how often an application confirms its names. An App checks its findings at least that often.
+	// heartbeat is how often an application records that it still uses its names. It does so when the App refreshes its
+	// findings, which happens at least this often.
 	heartbeat = time.Hour
-	// claimTimeout is how long another application's names count as claimed after its last heartbeat.
+	// claimTimeout is how long the names of another application count as in use after that application's last
+	// heartbeat.
 	claimTimeout = 24 * time.Hour
 )
 
-// ledger maps the key of each name to its entry.
+// ledger records which application has registered each name. Its keys are the results of [Name.key].
 type ledger map[string]*entry
 
-// entry is the history of a name. Its JSON is stored.
+// entry is the history of one name. It is stored as JSON.
 type entry struct {
-	// Application numbers the applications from 1. It is 0 if no release that keeps a ledger has claimed the name.
+	// Application is the number, from 1, of the application that registers the name. It is 0 if no registration has
+	// been recorded.
 	Application int       `json:"application,omitempty"`
 	Seen        time.Time `json:"seen,omitzero"`
-	// Programs lists the main packages that have claimed the name.
+	// Programs lists the main packages that have registered the name.
 	Programs []string `json:"programs,omitempty"`
-	// Dropped is set if the application has started without the name.
+	// Dropped is set if a later release of the application has started without registering the name.
 	Dropped bool `json:"dropped,omitempty"`
-	// Successor is a name that may have replaced this one. Turn is the rotation number of the idempotency keys at that
-	// time.
+	// Successor is a name that may have replaced this one. Turn is the rotation number of the idempotency keys when
+	// that was detected; it shows when the keys from before the rename have expired.
 	Successor string `json:"successor,omitempty"`
 	Turn      int64  `json:"turn,omitempty"`
 }
 
-// of returns a copy of the entry of n, which is zero if there is none.
-func (l ledger) of(n Name) entry {
+// entryOf returns a copy of the entry of n, which is zero if there is none.
+func (l ledger) entryOf(n Name) entry {
 	if e := l[n.key()]; e != nil {
 		return *e
 	}
 	return entry{}
 }
 
-// comparison relates the claims of one release to the store.
+// comparison holds the differences between the names that one release registers and the names in the store.
 type comparison struct {
 	inventory
 	ledger          ledger
 	program         string
 	claimed         map[Name]bool
-	added           []Claim       // claims that neither the store nor the ledger knows
-	missing         []*storedName // stored names that the release does not claim
-	ownApplications map[int]bool  // the applications of which this is a new release
+	added           []Claim       // registered names that are in neither the store nor the ledger
+	missing         []*storedName // stored names that the release does not register
+	ownApplications map[int]bool  // the applications that this release is a version of
 	// certain holds the missing names that an added name clearly replaces.
-	certain map[Name]bool
-	changed bool // the ledger has changes other than heartbeats
-	stale   bool // a heartbeat is due
+	certain      map[Name]bool
+	changed      bool // the ledger has changes other than heartbeats
+	heartbeatDue bool
 }
 
 func newComparison(v inventory, l ledger, program string, claims []Claim) *comparison {
 	c := &comparison{inventory: v, ledger: l, program: program, claimed: map[Name]bool{}, ownApplications: map[int]bool{}, certain: map[Name]bool{}}
 	for _, claim := range claims {
 		c.claimed[claim.Name] = true
-		if application := l.of(claim.Name).Application; application == 0 && v.names[claim.Name] == nil {
+		if application := l.entryOf(claim.Name).Application; application == 0 && v.names[claim.Name] == nil {
 			c.added = append(c.added, claim)
 		} else if claim.identifiesApplication() {
 			c.ownApplications[application] = true
@@ -72,15 +75,15 @@ func newComparison(v inventory, l ledger, program string, claims []Claim) *compa
 	return c
 }
 
-// isForeign reports whether only other programs have claimed a name.
+// isForeign reports whether only other programs have registered the name that e describes.
 func (c *comparison) isForeign(e entry) bool {
 	return c.program != "" && len(e.Programs) > 0 && !slices.Contains(e.Programs, c.program)
 }
 
-// owns reports whether an earlier release of this program may have claimed a name.
+// owns reports whether an earlier release of this program may have registered the name that e describes.
 func (c *comparison) owns(e entry) bool { return c.ownApplications[e.Application] && !c.isForeign(e) }
 
-// successor returns the added claim that most resembles old.
+// successor returns the newly registered name that is most likely to replace old, and how similar the two are.
 func (c *comparison) successor(old *storedName) (name string, best likeness) {
 	for _, claim := range c.added {
 		if claim.Kind != old.Kind {
@@ -93,12 +96,13 @@ func (c *comparison) successor(old *storedName) (name string, best likeness) {
 	return name, best
 }
 
-// findOwn extends ownApplications by those that share no name with the release, because the release has renamed their
-// aggregate or all their names.
-func (c *comparison) findOwn() {
+// findOwnApplications adds to ownApplications the applications that have no name in common with this release, but are
+// probably earlier versions of it. That is the case if the release has renamed one of their aggregates, or all of their
+// names.
+func (c *comparison) findOwnApplications() {
 	unexplained := map[int]bool{}
 	for _, old := range c.missing {
-		e := c.ledger.of(old.Name)
+		e := c.ledger.entryOf(old.Name)
 		_, l := c.successor(old)
 		if old.Kind == Aggregate && l == same {
 			c.ownApplications[e.Application] = true
@@ -114,19 +118,19 @@ func (c *comparison) findOwn() {
 
 // advance updates the ledger as if the release had started.
 func (c *comparison) advance() {
-	c.findOwn()
+	c.findOwnApplications()
 	for _, old := range c.missing {
-		e := c.ledger.of(old.Name)
+		e := c.ledger.entryOf(old.Name)
 		if name, suspected, certain := c.detectRename(old, e); suspected {
-			e.Successor, e.Turn, c.certain[old.Name] = name, c.turn, certain
+			e.Successor, e.Turn, c.certain[old.Name] = name, c.keyRotation, certain
 		}
 		e.Dropped = e.Dropped || c.owns(e)
 		c.set(old.Name, e)
 	}
 	application := c.application()
 	for n := range c.claimed {
-		e := c.ledger.of(n)
-		c.stale = c.stale || c.now.Sub(e.Seen) > heartbeat
+		e := c.ledger.entryOf(n)
+		c.heartbeatDue = c.heartbeatDue || c.now.Sub(e.Seen) > heartbeat
 		if e.Application == 0 || n.identifiesApplication() {
 			e.Application = application
 		}
@@ -143,7 +147,7 @@ func (c *comparison) advance() {
 func (c *comparison) detectRename(old *storedName, e entry) (successor string, suspected, certain bool) {
 	successor, l := c.successor(old)
 	own := c.owns(e)
-	// The application has lost one name and gained another in the same release.
+	// swapped is true if the application has lost one name and gained another in the same release.
 	swapped := successor != "" && own && !e.Dropped && (!old.undeclared || e.Application > 0)
 	switch old.Kind {
 	case Aggregate:
@@ -153,13 +157,15 @@ func (c *comparison) detectRename(old *storedName, e entry) (successor string, s
 	case Command:
 		return successor, own && l == same || swapped && old.state != empty, l == same
 	}
-	// A name without a recorded application may still belong to this application. A name that runs in an unknown
-	// program may belong to another.
+	// If the ledger has no application for the name, it may belong to this one, so a rename is suspected. If a process
+	// is using the name, that process may be another program. The rename is then certain only if this program has
+	// registered the name before.
 	certain = own && l == same && (old.state != running || slices.Contains(e.Programs, c.program))
 	return successor, l > unlike && old.state != expired && (own || e.Application == 0), certain
 }
 
-// application returns the number of the release's application.
+// application returns the ledger's number for this release's application, or an unused number if the application is
+// new.
 func (c *comparison) application() int {
 	var own []int
 	var highest int
@@ -175,28 +181,28 @@ func (c *comparison) application() int {
 }
 
 func (c *comparison) set(n Name, e entry) {
-	if !reflect.DeepEqual(c.ledger.of(n), e) {
+	if !reflect.DeepEqual(c.ledger.entryOf(n), e) {
 		c.ledger[n.key()], c.changed = &e, true
 	}
 }
 
-// renamed returns the missing names that have a successor among the claims, unless only other programs have claimed
-// them. An aggregate counts in any program, because its events are evidence of the rename.
+// renamed returns the stored names that this release seems to have replaced with new ones. It omits names that only
+// other programs have registered. Aggregates are the exception, because matching events show a rename in any program.
 func (c *comparison) renamed() []*storedName {
 	return slices.DeleteFunc(slices.Clone(c.missing), func(old *storedName) bool {
-		e := c.ledger.of(old.Name)
+		e := c.ledger.entryOf(old.Name)
 		return !c.claimed[Name{old.Kind, e.Successor}] || old.Kind != Aggregate && c.isForeign(e)
 	})
 }
 
 // claimedElsewhere reports whether another application seems to use old.
 func (c *comparison) claimedElsewhere(old *storedName) bool {
-	e := c.ledger.of(old.Name)
+	e := c.ledger.entryOf(old.Name)
 	switch {
 	case e.Application == 0:
 		return old.state == running || old.undeclared
 	case c.owns(e):
-		return old.state == running && old.Kind != Job // a job looks alive for minutes after its last process
+		return old.state == running && old.Kind != Job // a job counts as running for minutes after its last process stops
 	}
-	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < claimTimeout // a dropped name is reported by its own application
+	return old.state == running || e.Dropped || c.now.Sub(e.Seen) < claimTimeout // if e.Dropped, the application that dropped the name reports it
 }

@@ -1,9 +1,10 @@
-// Package names compares the names in a store with those that an application registers, to detect renames and
-// leftovers.
+// Package names compares the names in a store with those that an application registers. It detects names that were
+// renamed, and names that no code uses any more. A name that the code registers is called a claim.
 //
-// Several applications can share a store, so a name that one of them lacks is not necessarily a fault. A ledger, which
-// is a row of the table shapes, records the application of each name. Releases that have a name in common belong to one
-// application. An application may consist of several programs, which are identified by their main packages.
+// Several applications can share a store, so a stored name that one application does not register is not necessarily a
+// mistake. The ledger, which is a row of the shapes table, records which application has registered each name. Two
+// releases belong to the same application if they have a name in common. An application may consist of several
+// programs, which are identified by their main packages.
 package names
 
 import (
@@ -28,7 +29,7 @@ const (
 	Group      Kind = "group"
 )
 
-// Name is a stored name.
+// Name identifies an aggregate, command, projection or other component by the name under which it is stored.
 type Name struct {
 	Kind Kind
 	Name string
@@ -36,7 +37,8 @@ type Name struct {
 
 func (n Name) key() string { return string(n.Kind) + " " + n.Name }
 
-// identifiesApplication is false for the names that unrelated applications often share.
+// identifiesApplication reports whether two releases that register n belong to the same application. It is false for
+// topics and consumer groups, which unrelated applications often share.
 func (n Name) identifiesApplication() bool { return n.Kind != Topic && n.Kind != Group }
 
 // Claim is a name that the code registers.
@@ -49,10 +51,11 @@ type Claim struct {
 	Triggers []string
 }
 
-// Schedule returns the trigger of a job.
+// Schedule returns the element of [Claim.Triggers] for a job with the given cron expression and time zone.
 func Schedule(cron, zone string) string { return cron + " " + zone }
 
-// likeness grades the evidence that a new name replaces a stored one.
+// likeness says how closely a new name's types or triggers match those of a stored name. A close match suggests a
+// rename.
 type likeness int
 
 const (
@@ -61,7 +64,8 @@ const (
 	same
 )
 
-// resembles compares a claim with a stored name of its kind. Installing a saga has its own check for renames.
+// resembles reports how closely c matches a stored name of the same kind. Sagas never match, because renamed sagas are
+// detected when they are installed.
 func (c Claim) resembles(old *storedName) likeness {
 	switch c.Kind {
 	case Aggregate:
@@ -84,7 +88,8 @@ func (c Claim) resembles(old *storedName) likeness {
 	return similar
 }
 
-// resemblesEvents recognizes the same events by their stored names or by their Go types.
+// resemblesEvents reports how closely the event types of c match the stored ones. It pairs events by stored name or by
+// Go type.
 func (c Claim) resemblesEvents(stored []shape.Entry) likeness {
 	if len(stored) == 0 {
 		return unlike

@@ -22,28 +22,29 @@ type storedName struct {
 	state    activity
 	shapes   []shape.Entry
 	triggers []string
-	// undeclared is set if code may use the name without registering it: a category that is appended to directly, or a
-	// topic of enqueued messages.
+	// undeclared is set if code may use the name without registering it. Examples are a stream category that code
+	// appends to without an aggregate, and a topic on which code enqueues messages directly.
 	undeclared bool
 }
 
+// activity says whether a stored name is in use.
 type activity string
 
 const (
 	empty   activity = "empty"   // nothing is stored under the name
-	idle    activity = "idle"    // no process works on it now
-	running activity = "running" // a process has worked on it just now
-	paused  activity = "paused"  // an operator has paused it, and therefore knows of it
-	expired activity = "expired" // a job that had already stopped firing while others ran
+	idle    activity = "idle"    // the name has data, but no process is using it
+	running activity = "running" // a process is using the name, or did so recently
+	paused  activity = "paused"  // an operator has paused it, so it needs no finding
+	expired activity = "expired" // a job that stopped firing while other jobs kept running
 	retired activity = "retired"
 )
 
 // inventory holds the names of a store.
 type inventory struct {
-	names map[Name]*storedName
-	now   time.Time
-	turn  int64 // the rotation number of the idempotency keys; a key expires after two rotations
-	keys  bool  // idempotency keys exist
+	names       map[Name]*storedName
+	now         time.Time
+	keyRotation int64 // the rotation number of the idempotency keys; a key expires after two rotations
+	hasKeys     bool  // the store has at least one idempotency key
 }
 
 func (v inventory) sorted() []*storedName {
@@ -58,11 +59,12 @@ func (v inventory) add(n Name) *storedName {
 	return v.names[n]
 }
 
-// readInventory reads everything but the state of commands; see [Checker.markPending].
+// readInventory reads the names in the store. It does not find out which commands are still queued;
+// [Checker.markPending] does.
 func (c Checker) readInventory(ctx context.Context) (v inventory, err error) {
 	v.names = map[Name]*storedName{}
 	db, schema := c.Shapes.DB, c.Shapes.Schema
-	if err := db.QueryRow(ctx, pgsql.Expand(keysSQL, schema)).Scan(&v.now, &v.turn, &v.keys); err != nil {
+	if err := db.QueryRow(ctx, pgsql.Expand(keysSQL, schema)).Scan(&v.now, &v.keyRotation, &v.hasKeys); err != nil {
 		return v, err
 	}
 	var row storedName
@@ -105,8 +107,8 @@ func (s InstalledSaga) state() activity {
 	return idle
 }
 
-// markPending sets the state of the commands that may still run. It reads all of them, so a start calls it only if it
-// suspects a rename.
+// markPending marks each command type as idle if commands of that type may still run. It reads all queued commands, so
+// the check at startup calls it only if a rename is suspected.
 func (c Checker) markPending(ctx context.Context, v inventory) error {
 	types, err := shapecheck.LiveCommandTypes(ctx, c.Shapes.DB, c.Shapes.Schema)
 	for _, name := range types {
@@ -115,7 +117,8 @@ func (c Checker) markPending(ctx context.Context, v inventory) error {
 	return err
 }
 
-// sampleEvents describes a category without recorded shapes by the first events of its first stream.
+// sampleEvents fills in the event types of a category that has no recorded shapes. It takes them from the first 100
+// events of the category's first stream.
 func (c Checker) sampleEvents(ctx context.Context, category *storedName) (err error) {
 	rows, _ := c.Shapes.DB.Query(ctx, pgsql.Expand(sampleSQL, c.Shapes.Schema), pgx.QueryExecModeExec, category.Name.Name)
 	category.shapes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (e shape.Entry, err error) {
@@ -128,8 +131,9 @@ func (c Checker) sampleEvents(ctx context.Context, category *storedName) (err er
 const (
 	keysSQL = `SELECT clock_timestamp(), t.turn, EXISTS (SELECT FROM {schema}.outcomes) FROM {schema}.outcome_turn t`
 
-	// The categories take one index lookup each. A category has no dash, and the dot is the character after the dash.
-	// A topic's last message is an event if a route has published it.
+	// namesSQL lists the stored names. It finds each category with one index lookup: stream IDs begin with "category-",
+	// and "." sorts right after "-", so the first ID from "category." on belongs to the next category. A topic counts
+	// as undeclared if its last message is not an event, because a route would have published an event.
 	namesSQL = `
 WITH RECURSIVE categories (name) AS (
   (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s WHERE s.version > 0 ORDER BY s.stream_id LIMIT 1)

@@ -1,5 +1,7 @@
-// Package shape describes how Go types are stored, and finds the changes that would lose stored data. It needs no
-// database. A shape holds field names and types, and never a stored value or map key.
+// Package shape describes how Go types are stored, and finds the changes to a type that would lose stored data. It
+// needs no database.
+//
+// The shape of a payload is its stored field names and their types. A shape never holds a stored value or map key.
 package shape
 
 import (
@@ -20,24 +22,26 @@ const (
 	Map    = "map"
 	Any    = "any" // not described; compatible with everything
 
-	// Prefixes of the name of a type that marshals itself.
+	// The kind of a type with its own marshal methods is one of these prefixes, followed by the type's name.
 	Text   = "text "
 	Binary = "binary "
 	Custom = "custom "
 )
 
-// Node is the shape of a value. Pointers are transparent, and a recursive type is a cycle of nodes.
+// Node is the shape of a value. A pointer has the shape of the value that it points to. A recursive type is a cycle of
+// nodes.
 type Node struct {
 	Kind string
-	// Fields holds a struct's fields by stored name. A numbered field is "#3 label", and its label is not compared.
+	// Fields holds a struct's fields by stored name. If the codec identifies fields by number, as Protocol Buffers
+	// does, the name looks like "#3 label", and only the number identifies the field.
 	Fields    map[string]*Field
-	Key, Elem *Node // a map has both; a list or an array, whose Kind is like "[3]", has Elem
+	Key, Elem *Node // a map has both; a list or array has only Elem, and an array's Kind is like "[3]"
 
-	// The rest describes the running code, and is not stored.
+	// The remaining fields describe the running code, and are not stored.
 	IgnoreCase bool
-	OwnDecoder bool                   // the application's code decodes the value
+	OwnDecoder bool                   // an unmarshal method of the application decodes the value
 	Reads      func(data []byte) bool // reports whether an encoded value decodes intact; may be nil
-	Zeroes     func(data []byte) bool // reports whether an encoded word is read as the zero value; may be nil
+	Zeroes     func(data []byte) bool // reports whether encoded text wrongly decodes to the zero value; may be nil
 }
 
 // Field is a field of a struct. Only its Node is stored.
@@ -58,9 +62,9 @@ func Of(codec any, t reflect.Type) *Node {
 	return &Node{Kind: Any}
 }
 
-func (n *Node) names() []string { return slices.Sorted(maps.Keys(n.Fields)) }
+func (n *Node) fieldNames() []string { return slices.Sorted(maps.Keys(n.Fields)) }
 
-// field returns the name of the field that reads a stored name, or "".
+// field returns the name of the field of n that receives the value stored under the given name, or "" if there is none.
 func (n *Node) field(stored string) string {
 	if n.Fields[stored] != nil {
 		return stored
@@ -83,7 +87,7 @@ func (n *Node) capacity() int {
 	return math.MaxInt
 }
 
-// joinPath writes field names as RenameField takes them.
+// joinPath joins field names into a path in the syntax of eventstore.RenameField.
 func joinPath(names ...string) string {
 	escaped := make([]string, len(names))
 	for i, name := range names {
@@ -92,8 +96,9 @@ func joinPath(names ...string) string {
 	return strings.Join(escaped, ".")
 }
 
-// MarshalJSON writes a scalar as its kind, a struct as an object, a list as ["list", elem] and a map as
-// ["map", key, elem]. A node that occurs again is "@" and its first path.
+// MarshalJSON writes a scalar as its kind, a struct as an object, a list as ["list", elem] and a map as ["map", key,
+// elem]. If a node occurs again, as in a recursive type, it is written as a reference: "@" followed by the path of its
+// first occurrence.
 func (n *Node) MarshalJSON() ([]byte, error) { return json.Marshal(n.tree("@", map[*Node]string{})) }
 
 func (n *Node) tree(path string, seen map[*Node]string) any {
@@ -106,7 +111,7 @@ func (n *Node) tree(path string, seen map[*Node]string) any {
 	seen[n] = path
 	if n.Kind == Struct {
 		fields := map[string]any{}
-		for _, name := range n.names() {
+		for _, name := range n.fieldNames() {
 			fields[name] = n.Fields[name].tree(path+"."+joinPath(name), seen)
 		}
 		return fields
@@ -129,7 +134,8 @@ func (n *Node) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// parse fills n and returns it, or returns the node that tree refers to.
+// parse fills n from decoded JSON and returns n. If tree is a reference to an earlier node, parse returns that node
+// instead.
 func (n *Node) parse(tree any, path string, seen map[string]*Node) (_ *Node, err error) {
 	switch tree := tree.(type) {
 	case string:

@@ -16,40 +16,41 @@ type Change int
 
 // The changes that lose stored data.
 const (
-	Dropped    Change = iota + 1 // no field reads a stored one
+	Dropped    Change = iota + 1 // the Go type has no field for a stored field
 	Retyped                      // a field cannot hold its stored values
-	Removed                      // no type has the stored name
-	Newer                        // the stored version is beyond the last upcaster
+	Removed                      // no registered type has the stored type name
+	Newer                        // the stored schema version is newer than the code
 	NoCodec                      // no codec reads the stored content type
-	Renumbered                   // a numbered field has another number, or its number another meaning
-	Zeroed                       // the application's decoder reads a stored value as zero, which may be intended
+	Renumbered                   // a field's number has changed, or was reused for another field
+	Zeroed                       // an unmarshal method decodes a stored value to zero, which may be intended
 )
 
 const (
-	// maxProblems bounds the list for one type, because payloads can have any number of unknown fields.
+	// maxProblems is the most problems that are reported for one type. Payloads can have any number of unknown fields.
 	maxProblems = 50
-	// withheld replaces a stored name that may be a map key.
-	withheld = "<stored name>"
+	// hiddenName is shown in place of a stored field name that may really be a map key, and thus user data.
+	hiddenName = "<stored name>"
 )
 
-// Problem is a difference between stored data and the code. Its text includes the declaration that resolves it.
+// Problem is a difference between stored data and the code. Its error text says which declaration, such as a
+// RenameField, would resolve it.
 type Problem struct {
-	Name       string // of the type, as stored
+	Name       string // the stored name of the type
 	Change     Change
 	Candidates []string // fields or types that may have replaced the stored one
-	Renamed    bool     // a candidate is very likely the replacement
-	Unsure     bool     // whether the new type reads the data depends on the stored values
+	Renamed    bool     // one of Candidates is very likely the replacement
+	Unsure     bool     // the new type can read some values of the old type, but not all
 	Unstored   bool     // no payload has the field yet, but a running process can write or read it
-	Position   int64    // of an event that has the problem, or 0
-	OwnDecoder bool     // the application's decoder rejects a value
+	Position   int64    // the position of an event that has the problem, or 0
+	OwnDecoder bool     // an unmarshal method of the application rejects a stored value
 
 	kind, contentType string
 	version           int
-	from              int  // the version that a new step starts from
+	from              int  // the version that the suggested upcaster would read
 	upcast            bool // goType is the input of an Upcast
 	goType            reflect.Type
 	path              []string
-	stored, now       string // kinds, if Retyped
+	stored, current   string // the stored and the current kind, if Change is Retyped
 }
 
 // Same reports whether p and other describe one change, possibly in different versions.
@@ -57,7 +58,7 @@ func (p Problem) Same(other Problem) bool {
 	if p.Name != other.Name || p.Change != other.Change || p.from != other.from || len(p.path) != len(other.path) {
 		return false
 	}
-	return slices.EqualFunc(p.path, other.path, func(a, b string) bool { return a == b || a == withheld || b == withheld })
+	return slices.EqualFunc(p.path, other.path, func(a, b string) bool { return a == b || a == hiddenName || b == hiddenName })
 }
 
 // Field returns the last name in the path of the affected field, or "".
@@ -68,7 +69,8 @@ func (p Problem) Field() string {
 	return p.path[len(p.path)-1]
 }
 
-// Merge adds more to problems. Of two reports of one change, it retains the more precise.
+// Merge adds more to problems and returns the result. If two problems describe the same change, it keeps the one with
+// more detail.
 func Merge(problems []Problem, more ...Problem) []Problem {
 	for _, p := range more {
 		i := slices.IndexFunc(problems, p.Same)
@@ -79,7 +81,7 @@ func Merge(problems []Problem, more ...Problem) []Problem {
 			continue
 		}
 		old := problems[i]
-		if p.Field() != withheld && (old.Field() == withheld || len(p.Candidates) < len(old.Candidates) || old.stored == "" && p.stored != "") {
+		if p.Field() != hiddenName && (old.Field() == hiddenName || len(p.Candidates) < len(old.Candidates) || old.stored == "" && p.stored != "") {
 			problems[i] = p
 		}
 		problems[i].Unsure = p.Unsure && old.Unsure
@@ -95,22 +97,22 @@ func (p Problem) Error() string {
 	return cause + ": " + remedy
 }
 
-// Explain returns the two parts of the error's text.
+// Explain returns the two parts of the error text: the cause and the remedy.
 func (p Problem) Explain() (cause, remedy string) {
 	subject := fmt.Sprintf("%s %q", p.kind, p.Name)
 	switch p.Change {
 	case Dropped:
 		if p.Unstored {
 			return fmt.Sprintf("%s: a running process may use field %q, which %s does not have", subject, joinPath(p.path...), p.goType),
-				p.fixDropped() + "; or stop all processes first, since no event has it yet"
+				p.remedyForDropped() + "; or stop all processes first, since no event has it yet"
 		}
-		return fmt.Sprintf("%s: stored field %q would be lost, because %s does not read it", subject, joinPath(p.path...), p.goType), p.fixDropped()
+		return fmt.Sprintf("%s: stored field %q would be lost, because %s does not read it", subject, joinPath(p.path...), p.goType), p.remedyForDropped()
 	case Retyped:
 		if len(p.path) > 0 {
 			subject += fmt.Sprintf(": field %q", joinPath(p.path...))
 		}
 		if p.stored == "" {
-			cause, remedy = fmt.Sprintf("%s has stored values that do not fit %s", subject, p.now), p.fixRetyped()
+			cause, remedy = fmt.Sprintf("%s has stored values that do not fit %s", subject, p.current), p.remedyForRetyped()
 			if p.Position > 0 {
 				cause += fmt.Sprintf(", as at position %d", p.Position)
 			}
@@ -119,14 +121,14 @@ func (p Problem) Explain() (cause, remedy string) {
 			}
 			return cause, remedy
 		}
-		return fmt.Sprintf("%s changed from %s to %s", subject, p.stored, p.now), p.fixRetyped()
+		return fmt.Sprintf("%s changed from %s to %s", subject, p.stored, p.current), p.remedyForRetyped()
 	case Zeroed:
-		return fmt.Sprintf("%s: field %q has stored values that %s reads as its zero value, as at position %d", subject, joinPath(p.path...), p.now, p.Position),
+		return fmt.Sprintf("%s: field %q has stored values that %s reads as its zero value, as at position %d", subject, joinPath(p.path...), p.current, p.Position),
 			"let its unmarshal method keep every value that was ever stored"
 	case Renumbered:
-		return fmt.Sprintf("%s: the number of field %q was changed or reused", subject, joinPath(p.path...)), "restore it, or " + p.fixRetyped()
+		return fmt.Sprintf("%s: the number of field %q was changed or reused", subject, joinPath(p.path...)), "restore it, or " + p.remedyForRetyped()
 	case Removed:
-		return subject + " is stored, but no longer registered", p.fixRemoved()
+		return subject + " is stored, but no longer registered", p.remedyForRemoved()
 	case Newer:
 		return fmt.Sprintf("%s is stored in version %d, but the code ends at version %d", subject, p.version, p.from),
 			fmt.Sprintf("restore its RenameField, DropField or Upcast from version %d", p.from)
@@ -134,8 +136,9 @@ func (p Problem) Explain() (cause, remedy string) {
 	return fmt.Sprintf("%s is stored as %q, which no codec reads", subject, p.contentType), "restore its EncodedAs option"
 }
 
-// add returns the advice to declare a step, for the kind of type that has the problem.
-func (p Problem) add(format string, args ...any) string {
+// adviseStep returns advice to add the upcaster that format and args describe. The place to add it differs between
+// events, saga state and commands.
+func (p Problem) adviseStep(format string, args ...any) string {
 	step := "eventstore." + fmt.Sprintf(format, args...)
 	switch p.kind {
 	case State:
@@ -146,8 +149,8 @@ func (p Problem) add(format string, args ...any) string {
 	return "add " + step + " to its TypeOf"
 }
 
-func (p Problem) fixDropped() string {
-	if strings.HasPrefix(p.Field(), "#") { // a numbered field needs no step to be renamed
+func (p Problem) remedyForDropped() string {
+	if strings.HasPrefix(p.Field(), "#") { // a field that is stored by number can be renamed without an upcaster
 		p.Candidates = nil
 	}
 	tag, path := "msgpack", joinPath(p.path...)
@@ -157,19 +160,19 @@ func (p Problem) fixDropped() string {
 	var fixes []string
 	for _, name := range p.Candidates {
 		fixes = append(fixes, fmt.Sprintf("if it is now %s, %s or tag the field `%s:%q`",
-			name, p.add("RenameField(%d, %q, %q)", p.from, path, name), tag, p.Field()))
+			name, p.adviseStep("RenameField(%d, %q, %q)", p.from, path, name), tag, p.Field()))
 	}
 	if len(fixes) == 0 {
 		fixes = append(fixes, "to keep it, restore the field")
 	}
-	fixes = append(fixes, "to discard it, "+p.add("DropField(%d, %q)", p.from, path))
+	fixes = append(fixes, "to discard it, "+p.adviseStep("DropField(%d, %q)", p.from, path))
 	if len(p.Candidates) == 0 {
 		fixes = append(fixes, "to convert or move it, use eventstore.Upcast")
 	}
 	return strings.Join(fixes, "; ")
 }
 
-func (p Problem) fixRetyped() string {
+func (p Problem) remedyForRetyped() string {
 	if p.upcast {
 		return fmt.Sprintf("restore it in %s, which an Upcast reads version %d into", p.goType, p.version)
 	}
@@ -177,10 +180,10 @@ func (p Problem) fixRetyped() string {
 	if p.goType.Kind() == reflect.Pointer {
 		name = "*" + p.goType.Elem().Name()
 	}
-	return fmt.Sprintf("keep the old type as %sV%d and %s", name, p.from, p.add("Upcast(%d, func(old %sV%[1]d) (%[2]s, error) { ... })", p.from, name))
+	return fmt.Sprintf("keep the old type as %sV%d and %s", name, p.from, p.adviseStep("Upcast(%d, func(old %sV%[1]d) (%[2]s, error) { ... })", p.from, name))
 }
 
-func (p Problem) fixRemoved() string {
+func (p Problem) remedyForRemoved() string {
 	if p.kind != Event {
 		return "register it under this name until its stored work has finished"
 	}

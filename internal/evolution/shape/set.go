@@ -10,7 +10,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// Kinds of [Set].
+// The values of [Set.Kind].
 const (
 	Event   = "event"
 	State   = "saga state"
@@ -26,17 +26,18 @@ type Entry struct {
 	Shape       *Node  `json:"shape"`
 }
 
-// Set holds types of one kind, as the running code declares them.
+// Set holds the event types, saga state types or command types that the running code declares.
 type Set struct {
 	Kind  string
 	Types upcast.Types
 }
 
-// Scope is the set of one aggregate, consumer or saga state, or of the commands.
+// Scope is a named set of types that are checked together: the events of one aggregate or consumer, the state of one
+// saga version, or all commands.
 type Scope struct {
 	Set
-	Name    string // the key of its row in the table shapes
-	Partial bool   // a consumer, which may read only some fields
+	Name    string // the key of the scope's row in the shapes table
+	Partial bool   // set for a consumer, whose types may omit stored fields
 }
 
 // Entries returns the shapes that the code writes, sorted by name.
@@ -88,13 +89,15 @@ func (s Set) reader(e Entry) *reader {
 	return r
 }
 
-// resolve returns the field of n that reads the stored path, or "". kept is false if a step drops the field.
+// resolve returns the field of n that receives the value at a stored path, or "" if there is none. kept is false if a
+// DropField discards the value.
 func (r *reader) resolve(n *Node, path []string) (field string, kept bool) {
 	name, kept := r.chain.FieldAt(r.codec, r.base.version, path)
 	return n.field(name), kept
 }
 
-// problem returns a problem at a stored path. It translates the path to the field names that a new step has to use.
+// problem returns a problem for the field at a stored path. It applies the declared renames to the path, because an
+// upcaster that the user adds must use the renamed fields.
 func (r *reader) problem(change Change, path []string) Problem {
 	p := r.base
 	p.Change = change
@@ -107,9 +110,10 @@ func (r *reader) problem(change Change, path []string) Problem {
 
 func (r *reader) report(p Problem) { r.problems = Merge(r.problems, p) }
 
-// dropped reports a stored field that struct n does not read. unknown is the number of such fields. unfilled lists the
-// fields of n that received no value, which are the candidates for a rename.
-func (r *reader) dropped(n *Node, path []string, unknown int, unfilled []string, fits func(*Node) bool) {
+// reportDropped reports a stored field that the struct n does not have. unknown is the number of such fields in the
+// stored struct. unfilled lists the fields of n that received no value; the stored field may have been renamed to one
+// of them.
+func (r *reader) reportDropped(n *Node, path []string, unknown int, unfilled []string, fits func(*Node) bool) {
 	p := r.problem(Dropped, path)
 	for _, name := range unfilled {
 		if f := n.Fields[name]; fits(f.Node) {
@@ -120,14 +124,14 @@ func (r *reader) dropped(n *Node, path []string, unknown int, unfilled []string,
 	r.report(p)
 }
 
-// without returns the sorted field names of n, except the given names.
-func (n *Node) without(names []string) []string {
-	return slices.DeleteFunc(n.names(), func(name string) bool { return slices.Contains(names, name) })
+// namesExcept returns the sorted field names of n, except the given names.
+func (n *Node) namesExcept(names []string) []string {
+	return slices.DeleteFunc(n.fieldNames(), func(name string) bool { return slices.Contains(names, name) })
 }
 
-// Readers returns a text that changes when the code would read any name, version or encoding differently. It does not
-// cover the bodies of upcasters.
-func (s Set) Readers() string {
+// ReadFingerprint returns a text that describes how the code decodes each type name, version and encoding. The text
+// changes if the decoding changes, except for changes inside the body of an upcaster function.
+func (s Set) ReadFingerprint() string {
 	var text strings.Builder
 	text.WriteString(s.Types.Fingerprint())
 	numbers := map[*Node]int{}
@@ -139,7 +143,7 @@ func (s Set) Readers() string {
 		numbers[n] = len(numbers) + 1
 		fmt.Fprint(&text, n.describe(), len(n.Fields))
 		write(n.Elem)
-		for _, name := range n.names() {
+		for _, name := range n.fieldNames() {
 			fmt.Fprintf(&text, "%q%q", name, slices.Sorted(slices.Values(n.Fields[name].Aliases)))
 			write(n.Fields[name].Node)
 		}
@@ -175,8 +179,8 @@ func (s Set) compare(e Entry) []Problem {
 	return r.problems
 }
 
-// successors returns the new types that can read a removed type. If one of them has the same Go type, it returns only
-// that one.
+// successors returns the names of the newly added types that can read the payloads of a removed type. If one of them
+// has the same Go type as the removed type, successors returns only that name.
 func (s Set) successors(removed Entry, recorded []Entry) (names []string, sameGoType bool) {
 	for _, e := range s.Entries() {
 		if removed.Name = e.Name; len(s.compare(removed)) > 0 || slices.ContainsFunc(recorded, func(r Entry) bool { return r.Name == e.Name }) {
@@ -190,39 +194,40 @@ func (s Set) successors(removed Entry, recorded []Entry) (names []string, sameGo
 	return names, false
 }
 
-func (r *reader) compare(stored, now *Node, path []string, visited map[[2]*Node]bool) {
-	switch fit := fitOf(stored, now); {
+func (r *reader) compare(stored, current *Node, path []string, visited map[[2]*Node]bool) {
+	switch fit := fitOf(stored, current); {
 	case fit != always:
 		p := r.problem(Retyped, path)
-		p.stored, p.now, p.Unsure = stored.describe(), now.describe(), fit == sometimes
+		p.stored, p.current, p.Unsure = stored.describe(), current.describe(), fit == sometimes
 		r.report(p)
 		return
-	case visited[[2]*Node{stored, now}] || now.Kind == Any:
+	case visited[[2]*Node{stored, current}] || current.Kind == Any:
 		return
 	}
-	visited[[2]*Node{stored, now}] = true
-	if stored.Elem != nil && now.Elem != nil {
-		r.compare(stored.Elem, now.Elem, path, visited)
+	visited[[2]*Node{stored, current}] = true
+	if stored.Elem != nil && current.Elem != nil {
+		r.compare(stored.Elem, current.Elem, path, visited)
 	}
 	var filled, unknown []string
-	for _, name := range stored.names() {
-		switch field, kept := r.resolve(now, append(path, name)); {
-		case now.renumbered(name, kept):
+	for _, name := range stored.fieldNames() {
+		switch field, kept := r.resolve(current, append(path, name)); {
+		case current.renumbered(name, kept):
 			r.report(r.problem(Renumbered, append(path, name)))
 		case !kept:
 		case field == "":
 			unknown = append(unknown, name)
 		default:
 			filled = append(filled, field)
-			r.compare(stored.Fields[name].Node, now.Fields[field].Node, append(path, name), visited)
+			r.compare(stored.Fields[name].Node, current.Fields[field].Node, append(path, name), visited)
 		}
 	}
 	for _, name := range unknown {
-		r.dropped(now, append(path, name), len(unknown), now.without(filled), func(n *Node) bool { return fitOf(stored.Fields[name].Node, n) == always })
+		r.reportDropped(current, append(path, name), len(unknown), current.namesExcept(filled), func(n *Node) bool { return fitOf(stored.Fields[name].Node, n) == always })
 	}
 }
 
-// renumbered reports whether a numbered field's label has moved to another number, or its dropped number is in use.
+// renumbered checks a field that is stored by number, as in "#3 label". It reports whether n has the label under
+// another number, or reuses the number of a dropped field.
 func (n *Node) renumbered(stored string, kept bool) bool {
 	_, label, _ := strings.Cut(stored, " ")
 	if !strings.HasPrefix(stored, "#") || kept && n.Fields[stored] != nil {
@@ -231,7 +236,7 @@ func (n *Node) renumbered(stored string, kept bool) bool {
 	if !kept {
 		return n.field(stored) != ""
 	}
-	return slices.ContainsFunc(n.names(), func(name string) bool { return strings.HasSuffix(name, " "+label) })
+	return slices.ContainsFunc(n.fieldNames(), func(name string) bool { return strings.HasSuffix(name, " "+label) })
 }
 
 func (n *Node) describe() string {
@@ -254,20 +259,20 @@ const (
 )
 
 // fitOf compares the kinds of two nodes. It ignores their fields and elements.
-func fitOf(stored, now *Node) fit {
-	from, to := stored.Kind, now.Kind
+func fitOf(stored, current *Node) fit {
+	from, to := stored.Kind, current.Kind
 	switch {
-	case stored.Key != nil && now.Key != nil:
-		return fitOf(stored.Key, now.Key)
+	case stored.Key != nil && current.Key != nil:
+		return fitOf(stored.Key, current.Key)
 	case from == to, from == Any, to == Any, widens(from, to),
 		from == "string" && to == "bytes", strings.HasPrefix(from, Text) && to == "string":
 		return always
-	case stored.Elem != nil && now.Elem != nil && from != Map && to != Map:
-		if stored.capacity() <= now.capacity() {
+	case stored.Elem != nil && current.Elem != nil && from != Map && to != Map:
+		if stored.capacity() <= current.capacity() {
 			return always
 		}
 		return sometimes
-	case strings.HasPrefix(from, Binary) && to == "string": // decodes, but not to the value's text
+	case strings.HasPrefix(from, Binary) && to == "string": // decoding succeeds, but the string holds raw bytes
 		return never
 	case (from == "int64" || from == "uint64") && to == "float64": // exact up to 2^53
 		return sometimes

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Form is the outermost structure of an encoded value.
+// Form says whether an encoded value is a scalar, an array or an object.
 type Form int
 
-// The forms of encoded values. Nil and damaged values are Absent.
+// The values of [Form]. Absent stands for a nil or malformed value.
 const (
 	Absent Form = iota
 	Scalar
@@ -17,47 +17,49 @@ const (
 	Object
 )
 
-// Member is an element of an array, or a pair of an object. Name is the key if that is text.
+// Member is an element of an encoded array, or a key and value of an encoded object. Name holds the decoded key if the
+// key is a string.
 type Member struct {
 	Name       string
 	Key, Value []byte
 }
 
-// Splitter is a codec whose payloads can be taken apart without their Go type.
+// Splitter is a codec that can split an encoded array or object into its elements, without knowing the Go type.
 type Splitter interface {
 	Split(data []byte) (Form, []Member)
 }
 
-// maxUnreadable bounds the unknown names, versions and content types that a survey reports.
+// maxUnreadable is the most combinations of type name, version and content type that a survey reports as unreadable.
 const maxUnreadable = 100
 
 var fieldName = regexp.MustCompile(`^[\pL_][\pL\pN_.-]{0,63}$`)
 
-// Survey checks stored payloads against the code, and derives their shapes. The Go types decide whether an object is a
-// struct or a map, and a derived shape has only names that the code knows. Memory use therefore depends on the code and
-// not on the payloads.
+// Survey checks stored payloads against the Go types, and derives the shapes of the payloads.
+//
+// The Go types decide whether an encoded object is a struct or a map, and a derived shape includes only field names
+// that the code knows. Memory use therefore depends on the code and not on the payloads.
 type Survey struct {
 	set        Set
-	byKey      map[sampleKey]*sample
-	samples    []*sample
+	byKey      map[summaryKey]*summary
+	summaries  []*summary
 	unreadable int
 	sampler    *Sampler // may be nil
 }
 
-type sampleKey struct {
+type summaryKey struct {
 	name, contentType string
 	version           int
 }
 
-// sample sums up the payloads of one name, version and content type.
-type sample struct {
+// summary holds the results for all payloads with the same type name, version and content type.
+type summary struct {
 	*reader
 	splitter Splitter
 	sampler  *Sampler
 	opaque   bool
-	derived  map[*Node]*Node        // maps a node of the code to the shape of the values that it read
+	derived  map[*Node]*Node        // maps each node of the Go type to the shape of the stored values
 	filled   map[string]bool        // names of the fields that received a value
-	resolved map[storedField]string // caches resolve
+	resolved map[storedField]string // caches the results of reader.resolve
 }
 
 type storedField struct {
@@ -66,20 +68,21 @@ type storedField struct {
 }
 
 // Survey returns an empty survey.
-func (s Set) Survey() *Survey { return &Survey{set: s, byKey: map[sampleKey]*sample{}} }
+func (s Set) Survey() *Survey { return &Survey{set: s, byKey: map[summaryKey]*summary{}} }
 
-// Add inspects a payload with the name, version and content type of e. A redacted payload lacks its encrypted values.
+// Add inspects a payload that has the type name, version and content type of e. redacted says that encrypted personal
+// values were removed from data.
 func (s *Survey) Add(e Entry, data []byte, redacted bool) {
-	key := sampleKey{e.Name, e.ContentType, max(e.Version, 1)}
+	key := summaryKey{e.Name, e.ContentType, max(e.Version, 1)}
 	m := s.byKey[key]
 	if m == nil {
-		m = &sample{reader: s.set.reader(e), derived: map[*Node]*Node{}, filled: map[string]bool{}, resolved: map[storedField]string{}}
+		m = &summary{reader: s.set.reader(e), derived: map[*Node]*Node{}, filled: map[string]bool{}, resolved: map[storedField]string{}}
 		if s.unreadable += len(m.problems); len(m.problems) > 0 && s.unreadable > maxUnreadable {
 			return
 		}
 		m.splitter, _ = m.codec.(Splitter)
 		m.sampler = s.sampler
-		s.byKey[key], s.samples = m, append(s.samples, m)
+		s.byKey[key], s.summaries = m, append(s.summaries, m)
 	}
 	m.opaque = m.opaque || redacted || m.splitter == nil
 	if m.splitter != nil {
@@ -87,17 +90,17 @@ func (s *Survey) Add(e Entry, data []byte, redacted bool) {
 	}
 }
 
-// Problems returns the problems that the payloads showed.
+// Problems returns the problems that were found in the added payloads.
 func (s *Survey) Problems() (problems []Problem) {
-	for _, m := range s.samples {
+	for _, m := range s.summaries {
 		problems = Merge(problems, m.problems...)
 	}
 	return problems
 }
 
-// Entries returns the derived shapes. They hold only the fields that occurred.
+// Entries returns the shapes of the added payloads. They hold only the fields that occurred in a payload.
 func (s *Survey) Entries() (entries []Entry) {
-	for _, m := range s.samples {
+	for _, m := range s.summaries {
 		e := Entry{Name: m.base.Name, Version: m.base.version, ContentType: m.base.contentType, Shape: m.derived[m.root]}
 		if e.Shape == nil {
 			e.Shape = &Node{Kind: Any}
@@ -110,16 +113,16 @@ func (s *Survey) Entries() (entries []Entry) {
 // Saw reports whether the survey has seen payloads with the name, version and content type of e. opaque is set if
 // encryption or the codec hid some of their structure.
 func (s *Survey) Saw(e Entry) (saw, opaque bool) {
-	m := s.byKey[sampleKey{e.Name, e.ContentType, e.Version}]
+	m := s.byKey[summaryKey{e.Name, e.ContentType, e.Version}]
 	return m != nil, m != nil && m.opaque
 }
 
-// Filled reports whether a payload of the type had a value for a field of this name, at any depth.
+// Filled reports whether any payload of the named type had a value for the named field, at any depth.
 func (s *Survey) Filled(name, field string) bool {
-	return slices.ContainsFunc(s.samples, func(m *sample) bool { return m.base.Name == name && m.filled[field] })
+	return slices.ContainsFunc(s.summaries, func(m *summary) bool { return m.base.Name == name && m.filled[field] })
 }
 
-// accepts reports whether n reads a value, without regard to its fields and elements.
+// accepts reports whether an encoded value can be decoded into n. It does not check the value's fields or elements.
 func (n *Node) accepts(data []byte, form Form, members []Member) bool {
 	switch {
 	case form == Absent:
@@ -134,16 +137,17 @@ func (n *Node) accepts(data []byte, form Form, members []Member) bool {
 	return n.Reads == nil || n.Reads(data)
 }
 
-// walk checks a value against n and returns its derived node. It returns nil for an absent or unreadable value.
-func (m *sample) walk(data []byte, n *Node, path []string) *Node {
+// walk checks an encoded value against the shape n of its Go type, and returns the shape that the value has. It returns
+// nil for an absent or unreadable value.
+func (m *summary) walk(data []byte, n *Node, path []string) *Node {
 	form, members := m.splitter.Split(data)
 	if form == Absent {
 		return nil
 	}
-	m.noteForms(data, n, members, path)
+	m.samplePatterns(data, n, members, path)
 	if !n.accepts(data, form, members) {
 		p := m.problem(Retyped, path)
-		p.now, p.OwnDecoder = n.describe(), n.OwnDecoder || n.Key != nil && n.Key.OwnDecoder
+		p.current, p.OwnDecoder = n.describe(), n.OwnDecoder || n.Key != nil && n.Key.OwnDecoder
 		if m.report(p); p.OwnDecoder && m.sampler != nil {
 			m.sampler.reject(p)
 		}
@@ -168,24 +172,25 @@ func (m *sample) walk(data []byte, n *Node, path []string) *Node {
 	return derived
 }
 
-// noteForms passes a value, or the keys of a map, to the sampler if the application's own decoder reads them.
-func (m *sample) noteForms(data []byte, n *Node, members []Member, path []string) {
+// samplePatterns passes a value to the sampler if an unmarshal method of the application decodes it. It does the same
+// for the keys of a map.
+func (m *summary) samplePatterns(data []byte, n *Node, members []Member, path []string) {
 	switch {
 	case m.sampler == nil:
 	case n.OwnDecoder:
-		if m.sampler.noteForm(decoder{n.Kind, m.base.contentType}, data) && n.Zeroes != nil && n.Zeroes(data) {
+		if m.sampler.recordPatterns(decoderKey{n.Kind, m.base.contentType}, data) && n.Zeroes != nil && n.Zeroes(data) {
 			p := m.problem(Zeroed, path)
-			p.now = n.describe()
+			p.current = n.describe()
 			m.sampler.reject(p)
 		}
 	case n.Key != nil && n.Key.OwnDecoder:
 		for _, member := range members {
-			m.sampler.noteForm(decoder{n.Key.Kind, m.base.contentType}, member.Key)
+			m.sampler.recordPatterns(decoderKey{n.Key.Kind, m.base.contentType}, member.Key)
 		}
 	}
 }
 
-func (m *sample) walkFields(members []Member, n, derived *Node, path []string) {
+func (m *summary) walkFields(members []Member, n, derived *Node, path []string) {
 	var unknown []Member
 	filled := make([]string, 0, 16)
 	for _, member := range members {
@@ -213,15 +218,17 @@ func (m *sample) walkFields(members []Member, n, derived *Node, path []string) {
 	for _, member := range unknown {
 		form, inner := m.splitter.Split(member.Value)
 		fits := func(n *Node) bool { return n.accepts(member.Value, form, inner) }
-		// A nested object may have been written from a map, whose keys are data. It counts as a struct if it has known
-		// fields, and either values of several types or one unknown name for each missing field.
-		name, unfilled := member.Name, n.without(filled)
+		// The unknown name may appear in the error only if it is a field name. A nested object may have been written
+		// from a map, whose keys are user data. The name counts as a field name if the object is the payload itself, if
+		// the object has known fields and one unknown name for each missing field, if its values have different types,
+		// or if the name differs from a missing field only in case.
+		name, unfilled := member.Name, n.namesExcept(filled)
 		isField := len(path) == 0 || len(filled) > 0 && len(unknown) == len(unfilled) ||
 			slices.ContainsFunc(filled, func(f string) bool { return !fits(n.Fields[f].Node) }) ||
 			slices.ContainsFunc(unfilled, func(f string) bool { return strings.EqualFold(f, name) })
 		if !isField || !fieldName.MatchString(name) {
-			name = withheld
+			name = hiddenName
 		}
-		m.dropped(n, append(path, name), len(unknown), unfilled, fits)
+		m.reportDropped(n, append(path, name), len(unknown), unfilled, fits)
 	}
 }

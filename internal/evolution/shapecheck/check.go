@@ -1,11 +1,14 @@
-// Package shapecheck compares the code with the stored events, saga state and commands before an application starts.
-// It is the only writer of the table shapes.
+// Package shapecheck checks that the code can read the stored events, saga state and commands, before an application
+// starts. It is the only package that writes the shapes table. A shape is the field names and types of a stored
+// payload.
 //
-// The first check of a scope reads all its payloads and records their shapes. Later checks compare the record with the
-// code and read a fixed number of payloads. Only an incompatible change reads the payloads that no check has seen, to
-// learn whether the affected fields were ever stored. So does the first check after a bulk import.
+// The check works per [Scope], such as the events of one aggregate. The first check of a scope reads all its payloads
+// and records their shapes. Later checks compare the recorded shapes with the code, and read only a fixed number of
+// payloads. If the code has changed incompatibly, the check reads all payloads that no earlier check has seen, to learn
+// whether the affected fields were ever stored. The first check after a bulk import reads them too.
 //
-// Values with the application's own decoder are checked at every start, against a sample that has each of their forms.
+// An unmarshal method of the application, such as UnmarshalText, can change while the shapes stay the same. Every start
+// therefore runs these methods on a sample of the stored values; see [shape.Sampler].
 package shapecheck
 
 import (
@@ -21,7 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Checker checks the scopes of one application.
+// Checker checks that the types of one application can read the stored data.
 type Checker struct {
 	DB     pgsql.DB
 	Schema string
@@ -32,8 +35,9 @@ type Checker struct {
 	Budget   Budget
 }
 
-// Check returns all problems in one error. It writes nothing except the progress of a long search for values. Call
-// accept once the application is certain to start.
+// Check returns all problems of the scopes, joined in one error. It writes nothing, except that a long scan for sample
+// values saves its progress. The returned function records the shapes; call it once the application is certain to
+// start.
 func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() error, err error) {
 	var refusals []error
 	var problems []shape.Problem
@@ -51,7 +55,8 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 	return func() error { return errors.Join(c.accept(ctx, scopes, changed), c.RecordTags(ctx, scopes...)) }, errors.Join(refusals...)
 }
 
-// accept saves the changed rows, and checks a scope again if another process has saved it first.
+// accept saves the changed rows. If another process has changed one of them in the meantime, accept checks that scope
+// again.
 func (c Checker) accept(ctx context.Context, scopes []Scope, changed [][]*Row) error {
 	var again []Scope
 	for i, rows := range changed {
@@ -74,7 +79,7 @@ func (c Checker) accept(ctx context.Context, scopes []Scope, changed [][]*Row) e
 	return accept()
 }
 
-// check returns the rows to save, and the reasons to refuse the code.
+// check checks one scope. It returns the rows to save, and the problems that must prevent the start.
 func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []shape.Problem, err error) {
 	r, err := c.load(ctx, s)
 	if err != nil {
@@ -82,13 +87,13 @@ func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []
 	}
 	retyped := !slices.Contains(r.Accepted, s.fingerprint(s.Entries(), c.Ignore)) &&
 		slices.ContainsFunc(s.Compare(slices.Concat(r.Declared, r.Stored)...), func(p shape.Problem) bool { return p.Unsure })
-	search := valueSearch{decoders: s.decoders(r), fromStart: retyped}
+	scan := valueScan{fields: s.fields(r), fromStart: retyped}
 	row, refused, err := c.checkShapes(ctx, s, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	search.savesProgress = len(refused) == 0 // code that lacks a field or type would skip its values
-	values, err := c.checkValues(ctx, s, search)
+	scan.savesProgress = len(refused) == 0 // otherwise the scan would skip the values of missing fields and types
+	values, err := c.checkValues(ctx, s, scan)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,12 +107,12 @@ func (c Checker) check(ctx context.Context, s Scope) (changed []*Row, refused []
 	return slices.DeleteFunc([]*Row{values.sample, values.builds, row}, func(row *Row) bool { return row == nil }), refused, err
 }
 
-// Audit returns the problems of code that is running, other than the ignored ones. It also advances the samples of values,
-// so that the next start has few events to read.
+// Audit checks an application that is already running, and returns the problems that are not ignored. It also extends
+// the samples of stored values, so that the next start has few events to read.
 func (c Checker) Audit(ctx context.Context, scopes ...Scope) (problems []shape.Problem, _ error) {
 	c.Budget = Budget{deadline: time.Now().Add(auditTime)}
 	for _, s := range scopes {
-		if s.Kind != shape.Event { // unreadable state and commands are held, and reported by their workers
+		if s.Kind != shape.Event { // workers report unreadable saga state and commands themselves
 			continue
 		}
 		found, err := c.audit(ctx, s)
@@ -124,7 +129,7 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 	if err != nil {
 		return nil, err
 	}
-	values, err := c.checkValues(ctx, s, valueSearch{decoders: s.decoders(r), savesProgress: true})
+	values, err := c.checkValues(ctx, s, valueScan{fields: s.fields(r), savesProgress: true})
 	if err == nil && values.sample != nil {
 		_, err = c.Save(ctx, values.sample)
 	}
@@ -140,14 +145,17 @@ func (c Checker) audit(ctx context.Context, s Scope) ([]shape.Problem, error) {
 	return shape.Merge(values.problems, slices.Concat(s.Compare(r.Stored...), survey.Problems())...), err
 }
 
-// checkShapes returns the row to save, if any, and the reasons to refuse the code.
+// checkShapes compares the types of s with the recorded and stored shapes. It returns the row to save, if any, and the
+// problems that must prevent the start.
 func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _ []shape.Problem, err error) {
 	if r.imported, err = c.importedAfter(ctx, s, r.Position); err != nil {
 		return nil, nil, err
 	}
 	entries := s.Entries()
 	release := s.fingerprint(entries, c.Ignore)
-	// The latest release must also read imported events. An earlier one is a rollback, which must be able to start.
+	// A release that has passed before gets only a light check. The exception is the latest release after an import,
+	// which must be able to read the imported events. An earlier release is a rollback, and must always be able to
+	// start.
 	accepted := slices.Contains(r.Accepted, release)
 	if accepted && (!r.imported || release != r.Accepted[len(r.Accepted)-1]) {
 		problems, err := c.checkAccepted(ctx, s, r)
@@ -157,8 +165,9 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	suspected := s.changesTo(r.Declared...)
 	unread := func(e shape.Entry) bool { return s.Partial && !hasName(r.Declared, e.Name) }
 	enforced := func(name string) bool { return !slices.Contains(c.Ignore, name) }
-	// The whole log must be read if the record is not enough: after problems were ignored, if the answer depends on
-	// stored values, or if a consumer reads data that it did not read before.
+	// The recorded shapes are not always enough. The whole log is read on the first check, when a type is no longer
+	// ignored, when a consumer reads data that it did not read before, or when only the stored values show whether a
+	// new field type fits.
 	fromStart := len(r.Accepted) == 0 || slices.ContainsFunc(r.Ignored, enforced) ||
 		slices.ContainsFunc(entries, unread) || s.Partial && (r.imported || len(suspected) > 0) ||
 		slices.ContainsFunc(s.Compare(r.Stored...), func(p shape.Problem) bool { return p.Unsure })
@@ -168,7 +177,7 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 			return !slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return !p.Unsure })
 		})
 	}
-	safe, err := c.SafeHead() // before reading, so that an append in flight is left for a later check
+	safe, err := c.SafeHead() // read first, so that a later check covers appends that are still in progress
 	if err != nil {
 		return nil, nil, err
 	}
@@ -192,9 +201,9 @@ func (c Checker) checkShapes(ctx context.Context, s Scope, r *record) (_ *Row, _
 	return r.row, c.selectRefusals(problems, func(shape.Problem) bool { return true }), nil
 }
 
-// addLiveRenames adds the likely renames of event fields that were never stored, if an earlier release may still run.
-// Each release would read the other's field as zero. State and commands need no such rule, because decoding them fails
-// instead.
+// addLiveRenames adds a problem for each likely rename of an event field that no stored event has yet, if an earlier
+// release may still be running. The two releases would write different names, and each would read the other's field as
+// zero. Saga state and commands need no such rule, because decoding them fails in that case.
 func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspected []shape.Problem) ([]shape.Problem, error) {
 	for _, p := range suspected {
 		if s.category == "" || p.Change != shape.Dropped || !p.Renamed || slices.ContainsFunc(problems, p.Same) {
@@ -209,8 +218,9 @@ func (c Checker) addLiveRenames(ctx context.Context, s Scope, problems, suspecte
 	return problems, nil
 }
 
-// checkAccepted checks code that has started before. Fields, types and versions that it lacks come from a later
-// release, and must not prevent a restart or a rollback. It is refused only for a field stored under another name.
+// checkAccepted checks a release that has passed the check before. If it cannot read some fields, types or versions, a
+// later release has written them, and that must not prevent a restart or a rollback. The only fatal problem is a field
+// that is stored under another name.
 func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape.Problem, error) {
 	// State and commands are checked again when they are decoded, and reading them here is expensive.
 	if s.Partial || s.Kind != shape.Event && len(s.changesTo(r.Declared...)) == 0 {
@@ -221,7 +231,7 @@ func (c Checker) checkAccepted(ctx context.Context, s Scope, r *record) ([]shape
 		return nil, err
 	}
 	problems := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
-	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues decides
+	problems = slices.DeleteFunc(problems, func(p shape.Problem) bool { return p.OwnDecoder }) // checkValues reports these
 	return c.selectRefusals(problems, func(p shape.Problem) bool { return p.Change == shape.Dropped && p.Renamed }), nil
 }
 
@@ -231,7 +241,7 @@ func (c Checker) selectRefusals(problems []shape.Problem, fatal func(shape.Probl
 		if fatal(p) && !slices.Contains(c.Ignore, p.Name) {
 			refused = append(refused, p)
 		} else {
-			cause, _ := p.Explain() // the remedy would discard a later release's data
+			cause, _ := p.Explain() // omit the remedy: following it would discard a later release's data
 			c.Logger.Warn("daybook: this release cannot read all stored data, which is expected during a deploy, after a rollback or with AllowDataLoss: "+
 				"once a release reads it, rebuild the projections and snapshots that need it", "problem", cause)
 		}

@@ -12,18 +12,19 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Payload is an encoded state or command.
+// Payload is an encoded saga state or command.
 type Payload struct {
-	ContentType string // of its codec
+	ContentType string // the codec's content type, without the version suffix
 	Version     int
 	Data        []byte
 }
 
-// LiveCommands calls each for the commands of a type that may still run: queued commands, delayed commands, and those
-// that a saga may send again. It reads the oldest and the newest of each kind, up to limit at each end.
+// LiveCommands calls each for the stored commands of a type that may still run: queued commands, delayed commands, and
+// commands that a saga may send again. From each of these three groups, it reads at most limit of the oldest and limit
+// of the newest.
 func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, limit int, each func(Payload) error) error {
 	for _, sql := range []string{queuedSQL, sentSQL} {
-		if err := sample(ctx, db, schema, sql, each, limit, commandType); err != nil {
+		if err := readOldestAndNewest(ctx, db, schema, sql, each, limit, commandType); err != nil {
 			return err
 		}
 	}
@@ -31,12 +32,12 @@ func LiveCommands(ctx context.Context, db pgsql.DB, schema, commandType string, 
 	if err != nil {
 		return err
 	}
-	return sample(ctx, db, schema, delayedSQL, func(state Payload) error {
+	return readOldestAndNewest(ctx, db, schema, delayedSQL, func(state Payload) error {
 		var c struct {
 			Type, ContentType string
 			Data              []byte
 		}
-		if eventstore.Msgpack.Unmarshal(state.Data, &c) != nil || c.Type != commandType { // its saga reports a damaged state
+		if eventstore.Msgpack.Unmarshal(state.Data, &c) != nil || c.Type != commandType { // the saga's worker reports malformed state
 			return nil
 		}
 		return each(payloadOf(c.ContentType, c.Data))
@@ -48,9 +49,10 @@ func payloadOf(contentType string, data []byte) Payload {
 	return Payload{base, version, data}
 }
 
-// sample reads the first and last rows of a query that ends in ORDER BY. The first of args is the limit for each end, and
-// the ends may overlap. Rows are streamed, so each must not use db.
-func sample(ctx context.Context, db pgsql.DB, schema, sql string, each func(Payload) error, args ...any) error {
+// readOldestAndNewest calls each for the first and the last rows of a query, which must end in an ORDER BY clause.
+// args[0] is the number of rows to read at each end; a row may be read twice. The rows are streamed, so the callback
+// must not use db.
+func readOldestAndNewest(ctx context.Context, db pgsql.DB, schema, sql string, each func(Payload) error, args ...any) error {
 	var contentType string
 	var data []byte
 	rows, _ := db.Query(ctx, pgsql.Expand("("+sql+" LIMIT $1) UNION ALL ("+sql+" DESC LIMIT $1)", schema), args...)
@@ -75,8 +77,8 @@ const queuedFrom = `
    AND m.first_position > (SELECT coalesce(min(floor), 0) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
    AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = m.id AND o.finished_at IS NOT NULL)`
 
-// sentFrom omits commands with a result, which do not run again. The exception is a reactor's failed command while its
-// reply is a dead letter.
+// sentFrom selects the commands that a saga has sent and that may still run. A command with a result does not run
+// again. The exception is a failed command of a reactor, for as long as its reply is a dead letter.
 const sentFrom = `
   FROM {schema}.saga_commands c
  WHERE NOT c.closed
@@ -88,17 +90,18 @@ const delayedSQL = `
 SELECT content_type, data FROM {schema}.sagas
  WHERE kind = 'after' AND ended_at IS NULL AND position($2::bytea IN data) > 0 ORDER BY changed_at`
 
-// sampleSize is the number of instances that is read at each end of a list.
+// sampleSize is how many of the oldest and how many of the newest saga instances are read.
 const sampleSize = 500
 
-// LiveCommandTypes returns the types of the commands that may still run. Of delayed commands it reads a sample.
+// LiveCommandTypes returns the types of the stored commands that may still run. For delayed commands, it reads only the
+// oldest and the newest.
 func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`SELECT m.type `+queuedFrom+` UNION SELECT c.type `+sentFrom, schema)) // CollectRows returns the error
 	types, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("list the queued commands: %w", err)
 	}
-	err = sample(ctx, db, schema, delayedSQL, func(state Payload) error {
+	err = readOldestAndNewest(ctx, db, schema, delayedSQL, func(state Payload) error {
 		var c struct{ Type string }
 		if eventstore.Msgpack.Unmarshal(state.Data, &c) == nil && c.Type != "" && !slices.Contains(types, c.Type) {
 			types = append(types, c.Type)
@@ -108,10 +111,11 @@ func LiveCommandTypes(ctx context.Context, db pgsql.DB, schema string) ([]string
 	return types, err
 }
 
-// LiveProgress calls each with the stored progress of the oldest and newest running and compensating instances of a saga version.
+// LiveProgress calls each with the progress column of some unfinished instances of a saga version. It reads the oldest
+// and the newest instances that are running, and likewise those that are compensating.
 func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version int, each func([]byte)) error {
-	for _, state := range []string{"running", "compensating"} { // the index orders the instances of one state
-		err := sample(ctx, db, schema, progressSQL, func(p Payload) error { each(p.Data); return nil }, sampleSize, saga, version, state)
+	for _, state := range []string{"running", "compensating"} { // one query per state, so that the index provides the order
+		err := readOldestAndNewest(ctx, db, schema, progressSQL, func(p Payload) error { each(p.Data); return nil }, sampleSize, saga, version, state)
 		if err != nil {
 			return err
 		}
@@ -122,7 +126,7 @@ func LiveProgress(ctx context.Context, db pgsql.DB, schema, saga string, version
 const progressSQL = `
 SELECT '', progress FROM {schema}.sagas WHERE saga = $2 AND version = $3 AND state = $4 AND ended_at IS NULL ORDER BY changed_at`
 
-// SnapshotIDs returns up to 100 random IDs of a category's aggregates that have snapshots.
+// SnapshotIDs returns the IDs of up to 100 randomly chosen aggregates of a category that have snapshots.
 func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]string, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(snapshotIDsSQL, schema), category, pgsql.Quote(schema, "stream_snapshots")) // CollectRows returns the error
 	ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
@@ -132,7 +136,8 @@ func SnapshotIDs(ctx context.Context, db pgsql.DB, schema, category string) ([]s
 	return ids, nil
 }
 
-// The statement reads about 8 MB of the table. The first rows by index cover a category that is too small for that sample.
+// snapshotIDsSQL samples about 8 MB of the snapshots table at random. That sample can miss a category with few
+// snapshots, so the statement also reads the category's first 100 rows through the index.
 const snapshotIDsSQL = `
 SELECT substr(stream_id, length($1::text) + 2) FROM (
   SELECT stream_id FROM {schema}.stream_snapshots TABLESAMPLE SYSTEM (least(100, 8e8 / (pg_relation_size($2::text::regclass) + 1)))

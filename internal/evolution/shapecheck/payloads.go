@@ -13,15 +13,15 @@ import (
 )
 
 const (
-	// windowRows is the size of a window, the rows that one statement covers. A check of compatible code reads one
-	// window.
+	// windowRows is the number of rows that one query covers. The log is read in windows of this size. If the code has
+	// no incompatible change, the check reads only one window.
 	windowRows = 1000
-	// reportEvery is the number of windows between two progress messages.
+	// reportEvery is the number of windows that are read between two progress messages in the log.
 	reportEvery = 1000
 )
 
-// survey reads one window of the scope's payloads, or all of them if all is set. For events, it starts behind the
-// position after and returns the position that it reached.
+// survey inspects the stored payloads of a scope. It reads all of them if all is set, and otherwise at most windowRows.
+// For events, it reads the positions greater than after, and returns the last position that it covered.
 func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []shape.Problem, all bool) (_ *shape.Survey, end int64, err error) {
 	survey := s.Survey()
 	add := func(e shape.Entry, data []byte, _ int64) {
@@ -46,7 +46,7 @@ type visitor func(e shape.Entry, data []byte, position int64)
 
 // readLive streams the saga states or commands that may still be decoded.
 func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool, add visitor) (err error) {
-	limit := windowRows / 2 // applies to the oldest and to the newest rows
+	limit := windowRows / 2 // half for the oldest rows, half for the newest
 	if all {
 		limit = math.MaxInt32
 	}
@@ -56,7 +56,7 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 			return nil
 		}
 		if s.Kind == shape.State {
-			err = sample(ctx, c.DB, c.Schema, statesSQL, each, limit, s.saga, s.sagaVersion)
+			err = readOldestAndNewest(ctx, c.DB, c.Schema, statesSQL, each, limit, s.saga, s.sagaVersion)
 		} else {
 			err = LiveCommands(ctx, c.DB, c.Schema, name, limit, each)
 		}
@@ -67,8 +67,8 @@ func (c Checker) readLive(ctx context.Context, s Scope, names []string, all bool
 	return nil
 }
 
-// readEvents streams the scope's events, and returns the position that it has reached. After each full window, it calls
-// more to decide whether to continue.
+// readEvents passes the scope's events to add, and returns the last position that it covered. After every windowRows
+// events of the log, it calls more to decide whether to continue.
 func (c Checker) readEvents(
 	ctx context.Context, s Scope, names []string, after int64, add visitor, more func(windows int, end int64) (bool, error),
 ) (_ int64, complete bool, _ error) {

@@ -15,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// record is a row of the table shapes. It grows with the changes to the code, and not with the data.
+// record is the content of a scope's row in the shapes table. It grows when the code changes, and not with the amount
+// of data.
 type record struct {
 	Accepted []string      `json:"accepted"` // fingerprints of the releases that passed the check
 	Declared []shape.Entry `json:"declared"` // shapes that those releases may have written
@@ -23,21 +24,22 @@ type record struct {
 	Position int64         `json:"position"`
 	Ignored  []string      `json:"ignored,omitempty"` // types that were accepted despite problems
 
-	Personal map[string][]string `json:"personal,omitempty"` // fields that were ever tagged, by type; erasures read the names
+	Personal map[string][]string `json:"personal,omitempty"` // by type name, the fields that were ever tagged personal; erasures read this too
 
 	row      *Row
 	imported bool // an import has added events above Position
 }
 
-// advance records the code's entries and the survey of the events up to position. It removes the declarations that the
-// suspected changes concern, because no stored data has those shapes.
+// advance updates the record after a check. It adds the shapes that the code declares (entries) and the shapes that the
+// survey found in the events up to position. It removes the earlier declared shapes that have one of the suspected
+// problems, because the check has shown that no stored data is affected.
 func (r *record) advance(s Scope, survey *shape.Survey, entries []shape.Entry, suspected []shape.Problem, position int64) {
 	r.Declared = slices.DeleteFunc(r.Declared, func(e shape.Entry) bool {
 		return slices.ContainsFunc(s.Compare(e), func(p shape.Problem) bool { return slices.ContainsFunc(suspected, p.Same) })
 	})
 	r.Declared = union(r.Declared, entries...)
 	r.Personal = s.withPersonal(r.Personal)
-	if s.Kind != shape.Event { // state and commands do not stay in the store
+	if s.Kind != shape.Event { // saga state and commands are temporary, so their stored shapes are not recorded
 		return
 	}
 	r.Stored, r.Position = union(r.Stored, survey.Entries()...), max(r.Position, position)
@@ -72,7 +74,7 @@ func (c Checker) load(ctx context.Context, s Scope) (r *record, err error) {
 	return r, err
 }
 
-// Row is a row of the table shapes, as it was loaded.
+// Row is a loaded row of the shapes table. [Checker.Save] writes it back if no other process has changed it.
 type Row struct {
 	// Optional is set if the changes may be dropped when another process has saved the row first.
 	Optional bool
@@ -82,7 +84,7 @@ type Row struct {
 	value    any
 }
 
-// Load decodes the row of a scope into value, which stays unchanged if there is none.
+// Load decodes the row with the key scope into value. If there is no such row, value stays unchanged.
 func (c Checker) Load(ctx context.Context, scope string, value any) (*Row, error) {
 	row := &Row{scope: scope, value: value}
 	err := c.DB.QueryRow(ctx, pgsql.Expand(`SELECT record, revision FROM {schema}.shapes WHERE scope = $1`, c.Schema), scope).Scan(value, &row.revision)
@@ -119,7 +121,8 @@ INSERT INTO {schema}.shapes AS s (scope, revision, record) VALUES ($1, $2::bigin
 	return row.Optional || tag.RowsAffected() == 1, err
 }
 
-// Declared returns the shapes that accepted code has declared: for the events of each category, and for commands.
+// Declared returns the shapes that the releases that passed the check have declared. It returns the event shapes by
+// stream category, and the command shapes.
 func (c Checker) Declared(ctx context.Context) (events map[string][]shape.Entry, commands []shape.Entry, err error) {
 	events = map[string][]shape.Entry{}
 	rows, _ := c.DB.Query(ctx, pgsql.Expand(`
@@ -140,11 +143,12 @@ SELECT CASE scope WHEN $1 THEN '' ELSE substr(scope, length($2::text) + 1) END, 
 	return events, commands, err
 }
 
-// MarkImported makes the next check read events in full, because no checked code wrote them. Call it in the transaction
-// that stores them, with at least one event, in log order.
+// MarkImported records that events were imported. The next check then reads all of them, because they were not written
+// from checked Go types. Call it in the transaction that stores the events. events must be in log order, and must not
+// be empty.
 //
-// The row "import <category>" holds the end of the category's latest import. It is separate from the records, so an import
-// does not conflict with a check that runs meanwhile.
+// The row "import <category>" holds the last imported position of a category. It is separate from the row that the
+// check writes, so an import does not conflict with a concurrent check.
 func MarkImported(ctx context.Context, tx pgsql.DB, schema string, events []eventstore.RecordedEvent) error {
 	categories := map[string]bool{}
 	for i := range events {

@@ -10,28 +10,32 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// Stored names of scopes. A category follows aggregateScope.
+// Keys of rows in the shapes table. The key of an aggregate is aggregateScope followed by its category, as in
+// "aggregate order".
 const (
 	aggregateScope = "aggregate "
 	commandScope   = "commands"
 )
 
-// Scope is a part of the store together with the types that read it. Each scope has its own record, so applications
-// that share a store do not affect each other.
+// Scope is a set of stored payloads that are checked together, such as the events of one aggregate, and the Go types
+// that read them. Each scope has its own row in the shapes table, so applications that share a store do not affect each
+// other.
 type Scope struct {
 	shape.Scope
 
-	category    string // of an aggregate
+	category    string // the stream category, if this is the scope of an aggregate
 	saga        string
 	sagaVersion int
 }
 
-// Aggregate is the scope of the events in a stream category. The types must read all of them in full.
+// Aggregate returns the scope of the events in a stream category. The types must be able to read every field of every
+// event.
 func Aggregate(category string, types upcast.Types) Scope {
 	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: aggregateScope + category}, category: category}
 }
 
-// Consumer is the scope of a reader of events in any category. It omits the types that one of aggregates checks.
+// Consumer returns the scope of a consumer, which reads events of any category. It omits the types that one of the
+// given aggregate scopes already checks.
 func Consumer(name string, all upcast.Types, aggregates []Scope) Scope {
 	types := maps.Clone(all)
 	maps.DeleteFunc(types, func(stored string, t *upcast.Type) bool {
@@ -43,14 +47,14 @@ func Consumer(name string, all upcast.Types, aggregates []Scope) Scope {
 	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Event, Types: types}, Name: name, Partial: true}}
 }
 
-// State is the scope of the unfinished instances of one version of a saga.
+// State returns the scope of the stored state of a saga version's unfinished instances.
 func State(saga string, version int, chain *upcast.Chain) Scope {
 	name := fmt.Sprintf("%s v%d", saga, version)
 	types := upcast.Types{name: {Name: name, Chain: chain}}
 	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.State, Types: types}, Name: "saga state " + name}, saga: saga, sagaVersion: version}
 }
 
-// Commands is the scope of the stored commands that may still run. All applications share its record.
+// Commands returns the scope of the stored commands that may still run. All applications share one row for this scope.
 func Commands(chains map[string]*upcast.Chain) Scope {
 	types := upcast.Types{}
 	for name, chain := range chains {
@@ -61,26 +65,29 @@ func Commands(chains map[string]*upcast.Chain) Scope {
 
 func (s Scope) typeNames() []string { return slices.Sorted(maps.Keys(s.Types)) }
 
-// fingerprint identifies how the code reads the scope and which fields it encrypts.
+// fingerprint returns a hash of the scope's types, their upcasters and personal fields, and the ignored type names. The
+// check uses it to recognize a release.
 func (s Scope) fingerprint(entries []shape.Entry, ignore []string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q %q", encode(entries), s.Readers(), ignore, s.withPersonal(nil)))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %s %q %q", encode(entries), s.ReadFingerprint(), ignore, s.withPersonal(nil)))
 	return fmt.Sprintf("%x", sum[:12])
 }
 
-// changesTo returns the incompatible changes to recorded shapes. Only an aggregate must know every type name. In other
-// scopes, a missing type may belong to another application or may no longer be needed.
+// changesTo returns the incompatible differences between the recorded shapes and the code. A type that the code lacks
+// counts only for an aggregate, or if it seems to be renamed. In other scopes, such a type may belong to another
+// application or may no longer be needed.
 func (s Scope) changesTo(recorded ...shape.Entry) []shape.Problem {
 	return slices.DeleteFunc(s.Compare(recorded...), func(p shape.Problem) bool {
 		return p.Change == shape.Removed && s.category == "" && !p.Renamed
 	})
 }
 
-// confirm returns the problems that affect stored data. suspected lists the changes to the declared shapes, which may
-// never have been stored.
+// confirm returns the problems that affect data that is really stored. suspected lists the incompatible changes to the
+// shapes that earlier releases declared; those releases may never have stored the affected fields.
 func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Problem) (problems []shape.Problem) {
 	found := shape.Merge(s.Compare(r.Stored...), survey.Problems()...)
 	found = slices.DeleteFunc(found, func(p shape.Problem) bool { return p.Unsure })
-	// Payloads do not show the Go type that wrote them, and opaque ones do not show their fields.
+	// The survey misses some problems: a payload does not show which Go type wrote it, and an encrypted payload hides
+	// its fields. Use the declared shapes to find those.
 	for _, e := range r.Declared {
 		if saw, opaque := survey.Saw(e); saw {
 			for _, p := range s.Compare(e) {
@@ -100,8 +107,8 @@ func (s Scope) confirm(r *record, survey *shape.Survey, suspected []shape.Proble
 		}
 	}
 	for _, p := range found {
-		// A new consumer has no earlier declaration to compare with, and imported events were not written from a
-		// declaration.
+		// A rename normally shows as a change to a declared shape. For a new consumer and for imported events there is
+		// no such shape, so the rename is inferred from the payloads.
 		renamed := p.Change == shape.Dropped && p.Renamed && (r.imported || !hasName(r.Declared, p.Name)) && misnamed(p)
 		if !slices.ContainsFunc(suspected, p.Same) && (!s.Partial || renamed || p.Change == shape.Retyped) {
 			problems = append(problems, p)

@@ -15,7 +15,8 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// withPersonal returns a copy of fields, extended by the personal fields that the code writes. The keys are type names.
+// withPersonal returns a copy of fields to which the personal fields of the scope's types are added. Both maps go from
+// type name to field paths.
 func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 	all := map[string][]string{}
 	maps.Copy(all, fields)
@@ -30,8 +31,9 @@ func (s Scope) withPersonal(fields map[string][]string) map[string][]string {
 	return all
 }
 
-// CheckTags refuses fields that have lost their personal tag. Code that has started before may start again, so that it
-// can restart during a deploy: see [Checker.LostTags].
+// CheckTags returns an error for each field that another release tagged as personal and this release does not. It
+// returns no error if this release has passed the check before, because old processes must be able to restart during a
+// deploy. [Checker.LostTags] still reports the fields in that case.
 func (c Checker) CheckTags(ctx context.Context, scopes ...Scope) error {
 	var refusals []error
 	err := c.eachLostTag(ctx, scopes, func(f finding.Finding, startedBefore bool) {
@@ -83,8 +85,9 @@ func (s Scope) lostTags(r *record) (found []finding.Finding) {
 	return found
 }
 
-// RecordTags stores where payloads have personal fields, so that an erasure finds the values that were stored before
-// their field was tagged. Each field has a row "personal …", which stays until a release tags the field public.
+// RecordTags stores the paths of the personal fields in each payload type. An erasure uses them to find values that
+// were stored unencrypted, before their field was tagged. Each field has a row whose key begins with "personal". The
+// row stays until a release tags the field as public.
 func (c Checker) RecordTags(ctx context.Context, scopes ...Scope) error {
 	tagged, public := map[string]personal.Field{}, []string{}
 	for _, s := range scopes {
@@ -112,13 +115,14 @@ WITH removed AS (DELETE FROM {schema}.shapes WHERE scope = ANY ($2::text[]) AND 
 INSERT INTO {schema}.shapes (scope, revision, record) SELECT key, 1, value FROM jsonb_each($1::text::jsonb) ORDER BY key
     ON CONFLICT DO NOTHING`, c.Schema), string(rows), public)
 	}
-	if err == nil || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) { // another process records them
+	if err == nil || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) { // leave the recording to another process
 		return nil
 	}
 	return fmt.Errorf("record the personal fields: %w", err)
 }
 
-// MarkCopies records that a consumer has stored a personal value in an untagged field, so that erasures name it.
+// MarkCopies records that a consumer has copied a personal value into a field without a privacy tag. The report of an
+// erasure then lists that consumer.
 func MarkCopies(ctx context.Context, db pgsql.DB, schema, consumer string) error {
 	_, err := db.Exec(ctx, pgsql.Expand(`INSERT INTO {schema}.shapes (scope, revision, record) VALUES ('copies ' || $1, 1, '{}') ON CONFLICT DO NOTHING`, schema), consumer)
 	return err

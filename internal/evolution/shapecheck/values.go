@@ -16,68 +16,77 @@ import (
 )
 
 const (
-	// maxBuilds is the number of builds to which a scope can be rolled back.
+	// maxBuilds is the number of builds that are remembered per scope. Starting one of them again counts as a rollback.
 	maxBuilds = 200
-	// saveEvery is the number of windows after which a search for values saves its progress.
+	// saveEvery is how often a scan for sample values saves its progress, in windows of windowRows events.
 	saveEvery = 20
 
+	// These limit the scan for sample values at startup and in [Checker.Audit].
 	startWindows = 200
 	startTime    = 5 * time.Second
 	auditTime    = 5 * time.Minute
 )
 
-// Budget limits the search for new values in the log. The zero value has no limit.
+// Budget limits how much of the log a check scans for sample values. The zero value has no limit.
 type Budget struct {
-	windows  int // for each scope
+	windows  int // the most windows of windowRows events to read per scope
 	deadline time.Time
 }
 
-// StartBudget returns the budget of a process that is about to serve.
+// StartBudget returns the budget for the check at startup, which delays the application.
 func StartBudget() Budget { return Budget{startWindows, time.Now().Add(startTime)} }
 
-// isSpent reports whether the search must stop. It ignores the deadline for a backlog that one start can finish, so
-// that the result does not depend on load.
+// isSpent reports whether the scan must stop after the given number of windows. backlog is the number of positions to
+// scan in total. If the backlog fits in startWindows, the deadline is ignored, so that the result does not depend on
+// the speed of the machine.
 func (b Budget) isSpent(windows int, backlog int64) bool {
 	return windows == b.windows || backlog > startWindows*windowRows && !b.deadline.IsZero() && time.Now().After(b.deadline)
 }
 
-// valueBuilds is the row "builds <scope>". It exists if the scope has values with the application's own decoder. Such a
-// decoder can change while all shapes stay the same, so every start runs it on stored values.
+// valueBuilds is the content of the row "builds <scope>". The row exists if the scope's types have unmarshal methods
+// that the application wrote. Such a method can change in any build while all shapes stay the same, so every start runs
+// it on stored values.
 type valueBuilds struct {
 	Builds []string `json:"builds"` // the builds that passed the check, oldest first
-	// Unfinished is set if the last build ran out of budget. That build is already serving, so problems that are found
-	// later must not stop it.
+	// Unfinished is set if the last build started before its scan reached the end of the log. That build is already
+	// serving, so problems that are found later must not prevent its restart.
 	Unfinished bool `json:"unfinished,omitempty"`
 }
 
-// valueSample is the row "values <scope>". It is separate, so that a long search does not conflict with every start.
+// valueSample is the content of the row "values <scope>". It lists the events on which the unmarshal methods are
+// tested. It has its own row, so that a long scan can save its progress without conflicting with processes that start.
 type valueSample struct {
-	Positions []int64          `json:"positions"` // of events that together have each form of a value, ascending
-	Through   map[string]int64 `json:"through"`   // the position up to which each decoder was sampled
+	Positions []int64          `json:"positions"` // the positions of the sampled events, ascending
+	Through   map[string]int64 `json:"through"`   // for each field, the position up to which the log was scanned
 }
 
-// valueSearch describes a search for new values.
-type valueSearch struct {
-	decoders      []string
-	fromStart     bool // a field may have gained a decoder
+// valueScan holds the options of a scan of the log for sample values.
+type valueScan struct {
+	// fields lists the fields that an unmarshal method of the application decodes.
+	fields []string
+	// fromStart makes the scan cover the whole log. It is set if a field has changed its type, because the new type
+	// may have an unmarshal method that has not been run on the older values.
+	fromStart     bool
 	savesProgress bool
 }
 
-// valueCheck is the result of running the decoders of a scope.
+// valueCheck is the result of [Checker.checkValues].
 type valueCheck struct {
 	sample, builds *Row // nil if there is nothing to record
 	problems       []shape.Problem
-	// lenient is set if the rejected values may come from a later release or another application.
+	// lenient is set if the problems are only logged, because a later release or another application may have written
+	// the rejected values.
 	lenient bool
 }
 
-func (s Scope) decoders(r *record) []string {
-	return s.Decoders(slices.Concat(s.Entries(), r.Declared, r.Stored)...)
+func (s Scope) fields(r *record) []string {
+	return s.CustomDecodedFields(slices.Concat(s.Entries(), r.Declared, r.Stored)...)
 }
 
-// checkValues runs the decoders on the stored sample and on the events that were appended since.
-func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (v valueCheck, err error) {
-	if len(search.decoders) == 0 {
+// checkValues runs the application's unmarshal methods on the sampled events, and on the events that were appended
+// since the last scan. For saga state and commands, it runs them on the payloads that may still be decoded.
+func (c Checker) checkValues(ctx context.Context, s Scope, scan valueScan) (v valueCheck, err error) {
+	if len(scan.fields) == 0 {
 		return v, nil
 	}
 	passed := new(valueBuilds)
@@ -92,7 +101,7 @@ func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (
 	sampler, complete := s.Sampler(), true
 	switch {
 	case s.Kind == shape.Event:
-		v.sample, complete, err = c.sampleEvents(ctx, s, sampler, search)
+		v.sample, complete, err = c.sampleEvents(ctx, s, sampler, scan)
 	case !v.lenient:
 		err = c.readLive(ctx, s, s.typeNames(), i < 0, func(e shape.Entry, data []byte, _ int64) {
 			sampler.Add(e, personal.Redacted(data), 0)
@@ -106,8 +115,9 @@ func (c Checker) checkValues(ctx context.Context, s Scope, search valueSearch) (
 	return v, err
 }
 
-// sampleEvents feeds the sampler, and returns the advanced sample. complete is false if the budget has run out.
-func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampler, search valueSearch) (_ *Row, complete bool, _ error) {
+// sampleEvents passes the sampled events and then the events since the last scan to sampler. It returns the row with
+// the updated sample. complete is false if the budget ran out before the end of the log.
+func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampler, scan valueScan) (_ *Row, complete bool, _ error) {
 	sample := &valueSample{Through: map[string]int64{}}
 	row, err := c.Load(ctx, "values "+s.Name, sample)
 	if err != nil {
@@ -118,8 +128,8 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	if err != nil {
 		return nil, false, err
 	}
-	after := sample.resumeAt(search.decoders)
-	if search.fromStart {
+	after := sample.resumeAt(scan.fields)
+	if scan.fromStart {
 		after = 0
 	}
 	var positions []int64
@@ -137,12 +147,12 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 	advance := func(end int64) {
 		// Earlier positions stay, because another release may have selected them for a field that this one lacks.
 		sample.Positions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(positions, sample.Positions))))
-		for _, d := range search.decoders {
+		for _, d := range scan.fields {
 			sample.Through[d] = max(after, min(safe, end))
 		}
 	}
 	end, complete, err := c.readEvents(ctx, s, s.typeNames(), after, add, func(windows int, end int64) (_ bool, err error) {
-		if search.savesProgress && windows%saveEvery == 0 {
+		if scan.savesProgress && windows%saveEvery == 0 {
 			advance(end)
 			_, err = c.Save(ctx, row)
 		}
@@ -153,19 +163,20 @@ func (c Checker) sampleEvents(ctx context.Context, s Scope, sampler *shape.Sampl
 			"call App.Migrate, or let a process with workers continue in the background", "scope", s.Name, "position", end)
 	}
 	advance(end)
-	row.Optional = !search.fromStart // another process would not know that the new decoder is behind
+	row.Optional = !scan.fromStart // a rescan must be saved, because other processes would not repeat it
 	return row, complete, err
 }
 
-// resumeAt returns the position up to which all decoders were sampled. An unknown decoder starts at the same position
-// as the others: an added field has no earlier values, and the values of a renamed field are already in the sample.
-func (v *valueSample) resumeAt(decoders []string) int64 {
+// resumeAt returns the position up to which the log was scanned for all the given fields. It ignores a field that was
+// never scanned. Such a field is either new, and has no earlier values, or renamed, and its values are already in the
+// sample.
+func (v *valueSample) resumeAt(fields []string) int64 {
 	var furthest int64
 	for _, position := range v.Through {
 		furthest = max(furthest, position)
 	}
 	at := furthest
-	for _, d := range decoders {
+	for _, d := range fields {
 		if position, ok := v.Through[d]; ok {
 			at = min(at, position)
 		}

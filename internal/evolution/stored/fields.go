@@ -14,11 +14,12 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 )
 
-// format splits an encoded struct, map or list into its encoded members. It returns nil for other values. Only a struct's
-// keys are meaningful. The data must have been decoded before, which bounds its depth and lengths.
-type format func(data []byte) map[string][]byte
+// splitFunc splits an encoded struct, map or list into its encoded fields or elements. It returns nil for other values.
+// For a struct, the keys of the result are the field names; for a map or list, callers must ignore the keys. The caller
+// must already have decoded data successfully, because a splitFunc does not limit depth or length.
+type splitFunc func(data []byte) map[string][]byte
 
-func formatOf(codec eventstore.Codec) format {
+func splitFuncOf(codec eventstore.Codec) splitFunc {
 	if codec.ContentType() == eventstore.JSON.ContentType() {
 		return jsonMembers
 	}
@@ -67,9 +68,10 @@ func msgpackMembers(data []byte) map[string][]byte {
 	return members
 }
 
-// findAbsent records the field, at any depth of t, whose absence from data is the strongest evidence of a rename.
+// findAbsent looks for fields of t, at any depth, that data lacks. An unknown stored field may have been renamed to one
+// of them. It stores the most likely one in e.Absent, and the likelihood in e.Evidence.
 func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data []byte) {
-	split := formatOf(codec)
+	split := splitFuncOf(codec)
 	switch t.Kind() {
 	case reflect.Pointer:
 		e.findAbsent(codec, t.Elem(), data)
@@ -108,7 +110,8 @@ func (e *MisreadError) findAbsent(codec upcast.FieldCodec, t reflect.Type, data 
 	}
 }
 
-// couldHold reports whether one of values decodes to a non-zero t. All kinds of numbers count as one type.
+// couldHold reports whether one of values decodes to a non-zero value of type t. If t is an integer type, a
+// floating-point value counts too.
 func couldHold(codec upcast.Codec, t reflect.Type, values map[string][]byte) bool {
 	fits := func(t reflect.Type, value []byte) bool {
 		target := reflect.New(t)

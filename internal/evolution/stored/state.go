@@ -19,9 +19,12 @@ import (
 // old process does not erase a field that a new one added.
 type Unknown map[string][]byte
 
-// DecodeState is [Decode] for a state that will be written back. It fails on a non-zero unknown field inside a slice or
-// map, because an element has no identity by which the field could be restored. It also fails on such a field in a
-// state with personal fields. If the error has [Weak] evidence, the other results are valid too.
+// DecodeState is like [Decode], for saga state that will be written back. It returns the unknown fields, so that
+// [EncodeState] can preserve them.
+//
+// It returns a [*MisreadError] if a non-zero unknown field cannot be preserved. That is the case inside a slice or map,
+// whose elements may move before the state is written. It is also the case in a state with personal fields. If the
+// error's evidence is [Weak], the other results are valid too.
 func DecodeState(chain *upcast.Chain, contentType string, data []byte) (any, Unknown, error) {
 	base, version := ParseContentType(contentType)
 	if want := chain.Codec().ContentType(); base != want {
@@ -61,7 +64,8 @@ func EncodeState(chain *upcast.Chain, state any, unknown Unknown) ([]byte, error
 	return data, nil
 }
 
-// fieldAt returns the encoded field at a path through structs, or nil.
+// fieldAt returns the encoded value at a dotted path in data, which encodes a t. It returns nil if the value is
+// missing, or if the path leads through anything but structs.
 func fieldAt(t reflect.Type, data []byte, path string) []byte {
 	for name := range strings.SplitSeq(path, ".") {
 		if t != nil && t.Kind() == reflect.Pointer {
@@ -79,7 +83,8 @@ func fieldAt(t reflect.Type, data []byte, path string) []byte {
 	return data
 }
 
-// withField sets the field at path, unless its struct has become nil or is omitted.
+// withField returns data with the field at path set to value. It changes nothing if the enclosing struct is nil or
+// omitted in data.
 func withField(data []byte, path string, value []byte) []byte {
 	members := msgpackMembers(data)
 	name, rest, nested := strings.Cut(path, ".")

@@ -1,5 +1,6 @@
-// Package stored reads saga state and commands that other code may have written. Unlike events, they lead to actions, so
-// a payload that might be misread is an error.
+// Package stored decodes saga state and commands that another release may have written. It is stricter than the
+// decoding of events, because a wrongly decoded state or command causes wrong actions. It returns an error if a stored
+// field may have been renamed.
 package stored
 
 import (
@@ -14,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// NewChain validates the upcasters of a state or command type.
+// NewChain validates the upcasters of a saga state or command type, and returns their chain.
 func NewChain(t reflect.Type, codec eventstore.Codec, steps []eventstore.TypeOption) (*upcast.Chain, error) {
 	d := upcast.Declared(steps)
 	if len(d.Steps) != len(steps) {
@@ -23,8 +24,8 @@ func NewChain(t reflect.Type, codec eventstore.Codec, steps []eventstore.TypeOpt
 	return upcast.NewChain(t, codec, d.Steps, eventstore.Msgpack, eventstore.JSON, eventstore.MsgpackJSONTags)
 }
 
-// versionSuffix precedes a schema version above 1 in a content type. It is not a parameter, because releases without
-// upcasters ignore parameters and would misread the payload.
+// versionSuffix joins a content type and a schema version above 1, as in "application/json+daybook-v2". The version is
+// not a media type parameter, because releases without upcasters ignore parameters and would misread the payload.
 const versionSuffix = "+daybook-v"
 
 // ContentType returns the content type of payloads in the chain's current version.
@@ -35,7 +36,8 @@ func ContentType(chain *upcast.Chain) string {
 	return chain.Codec().ContentType() + versionSuffix + strconv.Itoa(chain.Version())
 }
 
-// ParseContentType reverses [ContentType]. A malformed version stays in base, which then matches no codec.
+// ParseContentType reverses [ContentType]. If the version is malformed, it returns the whole text as base, which then
+// matches no codec.
 func ParseContentType(contentType string) (base string, version int) {
 	if base, number, found := strings.Cut(contentType, versionSuffix); found {
 		if version, err := strconv.Atoi(number); err == nil && version > 1 {
@@ -45,22 +47,23 @@ func ParseContentType(contentType string) (base string, version int) {
 	return contentType, 1
 }
 
-// MisreadError reports a stored field that may have been renamed, or that a rewrite would lose.
+// MisreadError reports a stored field that the Go type lacks. The field may have been renamed, or would be lost when
+// the value is written back.
 type MisreadError struct {
 	Field    upcast.Dropped
-	Version  int    // of the payload
+	Version  int    // the schema version of the payload
 	Absent   string // a field of the Go type that the payload lacks, if any
 	Evidence Evidence
 }
 
-// Evidence grades the signs that an unknown field was renamed, and not just removed.
+// Evidence says how likely it is that an unknown stored field was renamed, and not just removed.
 type Evidence int
 
 // The grades of evidence.
 const (
-	Weak      Evidence = iota + 1 // at most omitempty fields are absent
-	Plausible                     // one of them could hold the unknown value
-	Strong                        // a field that is always stored is absent, or the version is older
+	Weak      Evidence = iota + 1 // the payload lacks no field of the Go type, except omitempty fields
+	Plausible                     // the payload lacks an omitempty field that could hold the unknown value
+	Strong                        // the payload lacks a field that is always written, or has an older version
 )
 
 // EvidenceOf returns the evidence of a [*MisreadError], and 0 for other errors.
@@ -80,9 +83,9 @@ func (e *MisreadError) Error() string {
 		"eventstore.RenameField(%[2]d, %[1]q, %[3]q) or eventstore.DropField(%[2]d, %[1]q)", e.Field.String(), e.Version, to)
 }
 
-// Decode upcasts a payload. It accepts unknown fields, and returns them, only if the payload has the current version and
-// every field of the Go type. They were then added or removed, and not renamed. With a [*MisreadError], the other results
-// are valid too.
+// Decode decodes and upcasts a payload, and returns the stored fields that the Go type lacks. Such fields are no error
+// if the payload has the current version and has every field of the Go type, because they cannot have been renamed
+// then. Otherwise Decode returns a [*MisreadError], and the other results are still valid.
 func Decode(chain *upcast.Chain, codec eventstore.Codec, version int, data []byte) (any, []upcast.Dropped, error) {
 	value, unknown, err := chain.Decode(codec, version, data)
 	if err != nil || len(unknown) == 0 {

@@ -25,14 +25,16 @@ func (e *NewerVersionError) Error() string {
 // Is matches [ErrNewerVersion].
 func (e *NewerVersionError) Is(target error) bool { return target == ErrNewerVersion }
 
-// Chain reads every version of one payload type. It is immutable and safe for concurrent use.
+// Chain decodes every stored version of one payload type into the current Go type. It is immutable and safe for
+// concurrent use.
 //
-// A payload is decoded once, into the input type of the next Convert step or else the current type. Renames and drops
-// apply during that decoding. The remaining Convert steps then pass Go values to each other.
+// A payload is decoded only once. The target is the input type of the first Convert step that applies to its version,
+// or the current type if there is none. Rename and Drop steps are applied during that decoding. The Convert steps then
+// run on Go values.
 type Chain struct {
 	codecs   []Codec // the first codec writes new payloads
 	steps    []Step
-	versions []version // from version 1
+	versions []version // versions[0] is version 1
 }
 
 // version says how the payloads of one stored version are read.
@@ -43,8 +45,8 @@ type version struct {
 	converts []Step
 }
 
-// NewChain validates steps, given in any order, that lead to goType. New payloads are written by codec; older ones may
-// also have been written by one of others.
+// NewChain validates steps and returns the chain that upcasts to goType. The steps may be in any order. codec writes
+// new payloads. Stored payloads may have been written by codec or by one of others.
 func NewChain(goType reflect.Type, codec Codec, steps []Step, others ...Codec) (*Chain, error) {
 	return NewChainWith(reflectReader{goType}, goType, codec, steps, others...)
 }
@@ -62,21 +64,21 @@ func NewChainWith(read Reader, goType reflect.Type, codec Codec, steps []Step, o
 	}
 	v := version{goType: goType, read: read}
 	c.versions = []version{v}
-	faults := []error{personal.Check(codec, goType)}
+	errs := []error{personal.Check(codec, goType)}
 	for _, group := range slices.Backward(byVersion) {
 		var fieldSteps []Step
 		for _, s := range group {
 			if s.Kind == Convert {
-				faults = append(faults, c.addConvert(&v, s))
+				errs = append(errs, c.addConvert(&v, s))
 			} else {
 				fieldSteps = append(fieldSteps, s)
 			}
 		}
-		faults = append(faults, c.addFieldSteps(&v, fieldSteps))
+		errs = append(errs, c.addFieldSteps(&v, fieldSteps))
 		c.versions = append(c.versions, v)
 	}
 	slices.Reverse(c.versions)
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -98,7 +100,7 @@ func groupSteps(steps []Step) (groups [][]Step, err error) {
 	return groups, nil
 }
 
-// addConvert puts s in front of the conversions of v.
+// addConvert makes s the first conversion of v. It returns an error if s does not fit the conversions that follow it.
 func (c *Chain) addConvert(v *version, s Step) error {
 	later := *v
 	v.goType, v.read, v.converts = s.In, s.read, append([]Step{s}, v.converts...)
@@ -139,7 +141,7 @@ func (c *Chain) Codec() Codec { return c.codecs[0] }
 // Codecs returns the codecs that can read stored payloads, beginning with [Chain.Codec]. The caller must not change them.
 func (c *Chain) Codecs() []Codec { return c.codecs }
 
-// Steps returns the steps by version. The caller must not change them.
+// Steps returns the steps, sorted by version. The caller must not change them.
 func (c *Chain) Steps() []Step { return c.steps }
 
 // TypeAt returns the Go type that payloads of a stored version are decoded into, or nil for a newer version.
@@ -169,7 +171,7 @@ func digest(text []byte) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(text))
 }
 
-// CheckVersion returns a [*NewerVersionError] if the chain does not reach the stored version.
+// CheckVersion returns a [*NewerVersionError] if the stored version is newer than the current one.
 func (c *Chain) CheckVersion(stored int) error {
 	if stored > c.Version() {
 		return &NewerVersionError{Stored: stored, Known: c.Version()}
@@ -177,8 +179,8 @@ func (c *Chain) CheckVersion(stored int) error {
 	return nil
 }
 
-// Decode returns a stored payload as a value of the current type, and the stored fields that were lost without a step
-// that declares it. Version 0 is read as 1.
+// Decode returns a stored payload as a value of the current type. It also returns the stored fields that the Go type
+// lacks and that no step renames or drops. Version 0 is read as 1.
 func (c *Chain) Decode(codec Codec, stored int, data []byte) (any, []Dropped, error) {
 	return c.Read(codec, stored, data, true)
 }
@@ -200,7 +202,7 @@ func (c *Chain) Read(codec Codec, stored int, data []byte, report bool) (any, []
 func (v *version) convert(value any) (_ any, err error) {
 	for i := range v.converts {
 		s := &v.converts[i]
-		if value, err = call(s.convert, value); err == nil && isNilPointer(value) {
+		if value, err = callRecovering(s.convert, value); err == nil && isNilPointer(value) {
 			err = errNilResult
 		}
 		if err != nil {
@@ -210,8 +212,8 @@ func (v *version) convert(value any) (_ any, err error) {
 	return value, nil
 }
 
-// call runs a user's function. A panic becomes an error, so that one old payload cannot crash every reader.
-func call[T any](fn func(any) (T, error), value any) (_ T, err error) {
+// callRecovering runs a user's function. A panic becomes an error, so that one old payload cannot crash every reader.
+func callRecovering[T any](fn func(any) (T, error), value any) (_ T, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)

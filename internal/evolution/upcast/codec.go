@@ -16,13 +16,13 @@ type Codec interface {
 // FieldCodec is a codec that stores struct fields by name, so it can rename them and report unknown ones.
 type FieldCodec interface {
 	Codec
-	// CheckType reports whether the codec can store every value of t.
+	// CheckType returns an error unless the codec can store every value of t.
 	CheckType(t reflect.Type) error
 	// Fields returns the struct type that t is or contains, and its fields by stored name. It looks through pointers,
 	// slices, arrays and map values. owner is nil if there is no such struct or if the struct marshals itself.
 	Fields(t reflect.Type) (owner reflect.Type, fields map[string]Field)
-	// UnmarshalFields is Unmarshal with renames. If report is set, it returns the stored fields that neither v nor
-	// renames knows.
+	// UnmarshalFields is like Unmarshal, but applies renames. If report is set, it returns the stored fields that v
+	// lacks and that renames does not list.
 	UnmarshalFields(data []byte, v any, renames Renames, report bool) ([]Dropped, error)
 }
 
@@ -37,7 +37,8 @@ type Field struct {
 // drops the value.
 type Renames map[reflect.Type]map[string][]int
 
-// Dropped is a stored field that the Go type does not have and no step declares.
+// Dropped is a stored field whose value is lost in decoding: the Go type lacks the field, and no step renames or drops
+// it.
 type Dropped struct {
 	// Path joins the stored field names from the root with dots.
 	Path string
@@ -58,7 +59,8 @@ type reportingCodec interface {
 	UnmarshalReport(data []byte, v any) ([]Dropped, error)
 }
 
-// Unmarshal decodes a stored payload into v. A user's own codec reports nothing and cannot rename.
+// Unmarshal decodes a stored payload into v, and applies renames. If report is set, it returns the stored fields that v
+// lacks. Only a [FieldCodec] supports renames, and a codec that the application wrote reports no fields.
 func Unmarshal(codec Codec, data []byte, v any, renames Renames, report bool) ([]Dropped, error) {
 	if c, ok := codec.(FieldCodec); ok {
 		return c.UnmarshalFields(data, v, renames, report)

@@ -11,7 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// splitPath returns the field names in a path. "[]" after a name is optional, and `\.` is a dot inside a name.
+// splitPath returns the field names in a dotted path, such as "Lines[].Price". It ignores "[]" after a name, and reads
+// `\.` as a dot inside a name.
 func splitPath(path string) []string {
 	names := strings.Split(strings.ReplaceAll(path, `\.`, "\x00"), ".")
 	for i, name := range names {
@@ -23,34 +24,35 @@ func splitPath(path string) []string {
 	return names
 }
 
-// storedField is the subject of a Rename or Drop. Steps belong to a struct type rather than a path, because a change of
-// the struct affects every place that uses it: other fields, recursive types and the input types of earlier steps.
+// storedField is the field that a Rename or Drop step changes. It is identified by its struct type and not by a path,
+// because a change to a struct affects every use of the struct: in other fields, in recursive types and in the input
+// types of earlier steps.
 type storedField struct {
 	owner reflect.Type
 	name  string
 }
 
-// addFieldSteps puts the renames and drops of one version in front of those of v.
+// addFieldSteps adds the Rename and Drop steps of one version to v, which already has those of all later versions.
 func (c *Chain) addFieldSteps(v *version, steps []Step) error {
 	later := v.renames
 	v.renames = Renames{}
 	for owner, names := range later {
 		v.renames[owner] = maps.Clone(names)
 	}
-	var faults []error
+	var errs []error
 	var order []storedField
 	declared := map[storedField][]Step{}
 	for _, s := range steps {
 		f, index, err := c.resolve(v, later, s)
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", s, err))
+			errs = append(errs, fmt.Errorf("%s: %w", s, err))
 		}
 		if err != nil || f.owner == nil {
 			continue
 		}
 		for _, other := range declared[f] {
 			if slices.Equal(splitPath(other.Path), splitPath(s.Path)) || !slices.Equal(v.renames[f.owner][f.name], index) {
-				faults = append(faults, fmt.Errorf("%s and %s both change field %q of %s: remove one, or use Upcast", other, s, f.name, f.owner))
+				errs = append(errs, fmt.Errorf("%s and %s both change field %q of %s: remove one, or use Upcast", other, s, f.name, f.owner))
 			}
 		}
 		if v.renames[f.owner] == nil {
@@ -60,17 +62,18 @@ func (c *Chain) addFieldSteps(v *version, steps []Step) error {
 		declared[f], order = append(declared[f], s), append(order, f)
 	}
 	for _, f := range order {
-		// While the old name is still in use, the other places of the struct may need their stored value unchanged.
+		// If the struct still has a field with the old name and is used at several paths, a step for one path would
+		// also change the others. The step must then be declared for every path.
 		reused, _ := c.field(f.owner, f.name, later)
-		if reused != nil && !slices.Equal(reused, v.renames[f.owner][f.name]) && len(declared[f]) < c.uses(f.owner, v.goType, map[reflect.Type]bool{}) {
-			faults = append(faults, fmt.Errorf("%s: %s still has a field %q and is used in several places: declare the step for each place, or use Upcast", declared[f][0], f.owner, f.name))
+		if reused != nil && !slices.Equal(reused, v.renames[f.owner][f.name]) && len(declared[f]) < c.countUses(f.owner, v.goType, map[reflect.Type]bool{}) {
+			errs = append(errs, fmt.Errorf("%s: %s still has a field %q and is used in several places: declare the step for each place, or use Upcast", declared[f][0], f.owner, f.name))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-// resolve returns the stored field that s changes and the index of the Go field that receives it. The field has no
-// owner if decoding need not act on the step.
+// resolve returns the stored field that s changes, and the index of the Go field that receives its value. f.owner is
+// nil if the step has no effect on decoding, for example because a parent field is dropped.
 func (c *Chain) resolve(v *version, later Renames, s Step) (f storedField, index []int, err error) {
 	path := splitPath(s.Path)
 	if slices.Contains(path, "") {
@@ -95,7 +98,7 @@ func (c *Chain) resolve(v *version, later Renames, s Step) (f storedField, index
 	}
 	index, known := c.field(owner, newName, later)
 	if !known {
-		return f, nil, c.noField(owner, parents, newName, "pass the old name first, then the new one")
+		return f, nil, c.missingFieldError(owner, parents, newName, "pass the old name first, then the new one")
 	}
 	return f, index, nil
 }
@@ -112,7 +115,7 @@ func (c *Chain) structAt(v *version, path []string) (reflect.Type, error) {
 		}
 		index, known := c.field(owner, path[i], v.renames)
 		if !known {
-			return nil, c.noField(owner, path[:i], path[i], "correct the path")
+			return nil, c.missingFieldError(owner, path[:i], path[i], "correct the path")
 		}
 		if index == nil {
 			return nil, nil
@@ -163,8 +166,9 @@ func nameOf(fields map[string]Field, index []int) string {
 	return ""
 }
 
-// noField reports a step that names a missing field. The step may be deployed already, and must then not be edited.
-func (c *Chain) noField(owner reflect.Type, parents []string, name, remedy string) error {
+// missingFieldError returns the error for a step that names a field that owner lacks. The error first suggests adding another
+// step, because a step that is already deployed must not be edited.
+func (c *Chain) missingFieldError(owner reflect.Type, parents []string, name, remedy string) error {
 	_, fields := c.fields(owner)
 	path := append(slices.Clone(parents), name)
 	for i := range path {
@@ -175,8 +179,9 @@ func (c *Chain) noField(owner reflect.Type, parents []string, name, remedy strin
 		owner, name, slices.Sorted(maps.Keys(fields)), later, later, remedy)
 }
 
-// uses counts the paths from t to the struct wanted. A recursive type is entered once.
-func (c *Chain) uses(wanted, t reflect.Type, entered map[reflect.Type]bool) (n int) {
+// countUses returns the number of paths in t at which the struct type wanted occurs. It descends into a recursive type
+// only once.
+func (c *Chain) countUses(wanted, t reflect.Type, entered map[reflect.Type]bool) (n int) {
 	owner, fields := c.fields(t)
 	if owner == wanted {
 		n++
@@ -188,15 +193,18 @@ func (c *Chain) uses(wanted, t reflect.Type, entered map[reflect.Type]bool) (n i
 	defer delete(entered, owner)
 	for name, f := range fields {
 		if name == f.Name {
-			n += c.uses(wanted, owner.FieldByIndex(f.Index).Type, entered)
+			n += c.countUses(wanted, owner.FieldByIndex(f.Index).Type, entered)
 		}
 	}
 	return n
 }
 
-// FieldAt follows a field that codec stored in a version up to the current one. The path holds the stored field names
-// from the root. FieldAt returns the name of the last one in [Chain.TypeAt], which is unchanged if no step renames it,
-// or false if a step drops the field or one of its parents.
+// FieldAt returns the name of the field that receives a stored value, after the declared renames. The value was written
+// by codec in the schema version stored, and path lists its field names from the root. The result names a field of the
+// type that [Chain.TypeAt] returns, or of a struct within that type.
+//
+// For example, with RenameField(1, "Lines.Cost", "Price"), the path ["Lines", "Cost"] of version 1 gives "Price". A
+// field that no step renames keeps its name. kept is false if a step drops the field or one of its parents.
 func (c *Chain) FieldAt(codec Codec, stored int, path []string) (name string, kept bool) {
 	last := path[len(path)-1]
 	named, ok := codec.(FieldCodec)
@@ -224,8 +232,8 @@ func (c *Chain) FieldAt(codec Codec, stored int, path []string) (name string, ke
 	return name, true
 }
 
-// TaggedFields locates the personal and public fields of every version, under each name that they may be stored with.
-// Kind and Type are left empty.
+// TaggedFields returns the paths of the fields that are tagged personal or public, for every version. A field that may
+// be stored under several names has one result per name. The caller must fill in Kind and Type.
 func (c *Chain) TaggedFields() (fields []personal.Field) {
 	for i := range c.versions {
 		fields = c.addTagged(fields, c.versions[i].goType, personal.Field{Version: i + 1}, nil)
@@ -297,7 +305,7 @@ func (c *Chain) storedFields(t reflect.Type, version int) (stored []namedField) 
 		if len(names) == 0 {
 			continue
 		}
-		if _, taken := current[f.Name]; !taken { // its name before a switch to json tags
+		if _, taken := current[f.Name]; !taken { // older payloads may use the Go name, from before the field had a tag
 			names = append(names, f.Name)
 		}
 		for name, index := range c.at(version).renames[t] {

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// ReplacesHeader marks the events of a renamed type and the parts of a split. It lets a reader that knows only the
-// earlier name find them, and wait for newer code instead of skipping them.
+// ReplacesHeader is set on events whose type replaces an earlier type, through a rename or a split. A consumer that
+// knows only the earlier type can thus recognize these events, and wait for newer code instead of skipping them.
 //
-// The value is "(type<earlier,earlier)". It repeats the event's type, so a copy on an event of another type has no effect.
+// The value has the form "(NewType<OldType1,OldType2)". It includes the event's own type, so the header has no effect
+// if it is copied to an event of another type.
 const ReplacesHeader = "daybook-replaces"
 
 // Replaces returns the values of [ReplacesHeader] for the current types that need one.
@@ -30,12 +31,14 @@ func (ts Types) Replaces() map[string]string {
 	return values
 }
 
-// replaced returns one of types that an event replaces, or "".
+// replaced returns the first of the event's earlier type names that is in types, or "". name and headers are the
+// event's type and headers.
 func replaced(types []string, name string, headers map[string]string) string {
 	return FindReplaced(name, headers, func(earlier string) bool { return slices.Contains(types, earlier) })
 }
 
-// FindReplaced returns the first type that an event replaces and that satisfies match, or "".
+// FindReplaced returns the first earlier type name in an event's [ReplacesHeader] that satisfies match, or "". name and
+// headers are the event's type and headers.
 func FindReplaced(name string, headers map[string]string, match func(string) bool) string {
 	own, list, ok := strings.Cut(strings.Trim(headers[ReplacesHeader], "()"), "<")
 	if ok && own == name {
@@ -60,14 +63,16 @@ func SelectsSQL(types string) string {
 		types, HasReplacesSQL("e.headers"))
 }
 
-// HasReplacesSQL tests a column of encoded headers for [ReplacesHeader]. Do not change it: it is the predicate of an
-// optional index. It is an equality because the planner expects "> 0" to hold for a third of all rows.
+// HasReplacesSQL returns an SQL condition that tests a column of encoded headers for [ReplacesHeader]. Do not change
+// the SQL: it must match the WHERE clause of an optional index. It uses "= 1" because the planner would estimate that
+// "> 0" holds for a third of all rows.
 func HasReplacesSQL(headers string) string {
 	return fmt.Sprintf(`least(position('%s'::bytea IN %s), 1) = 1`, ReplacesHeader, headers)
 }
 
-// CheckReplaced checks an event of a type that a reader does not handle. It returns nil if the event may be skipped. If
-// the event replaces one of the reader's current types, the error matches [ErrNewerVersion].
+// CheckReplaced checks whether a consumer may skip an event of a type that it does not handle. current lists the types
+// that it does handle. If the event's type replaces one of them, CheckReplaced returns an error that matches
+// [ErrNewerVersion].
 func CheckReplaced(current []string, name string, headers map[string]string) error {
 	earlier := replaced(current, name, headers)
 	if earlier == "" {

@@ -1,5 +1,7 @@
-// Package upcast converts stored payloads of older versions to today's Go types. A [Chain] serves one event type, saga
-// state or command; [Types] adds the renamed, split and retired event types of a catalog.
+// Package upcast converts stored payloads of older schema versions to the current Go types. A [Step] is one declared
+// change: a renamed field, a dropped field or a conversion function. A [Chain] holds the steps of one event type, saga
+// state or command. [Types] holds the event types of a catalog, including those that were renamed, split into several
+// events, or retired.
 package upcast
 
 import (
@@ -9,7 +11,7 @@ import (
 	"sync"
 )
 
-// Kind says which function of package eventstore declared a step.
+// Kind says whether a step was declared with eventstore.RenameField, DropField or Upcast.
 type Kind uint8
 
 // The kinds of steps.
@@ -43,7 +45,7 @@ func Func[In, Out any](from int, fn func(In) (Out, error)) Step {
 	return s
 }
 
-// String returns the step as it is declared.
+// String returns the step in the form of its declaration, such as `DropField(1, "Note")`.
 func (s Step) String() string {
 	switch s.Kind {
 	case Rename:
@@ -54,19 +56,21 @@ func (s Step) String() string {
 	return fmt.Sprintf("Upcast(%d, func(%s) %s)", s.From, s.In, s.Out)
 }
 
-// Declaration is the result of a list of eventstore.TypeOption.
+// Declaration holds the codec, former type names and steps that a list of eventstore.TypeOption values declares.
 type Declaration struct {
 	Codec  Codec
 	Former []string
 	Steps  []Step
 }
 
-// Options gives an option access to the Declaration. It holds a pointer so that the type that embeds it is comparable.
+// Options is embedded in the configuration struct that an eventstore.TypeOption receives, and lets the option fill in a
+// [Declaration]. It holds a pointer so that the embedding struct stays comparable.
 type Options struct{ *Declaration }
 
 func (o *Options) bind(d *Declaration) { o.Declaration = d }
 
-// Declared applies a list of eventstore.TypeOption, whose argument embeds [Options]. Nil options are skipped.
+// Declared runs a list of eventstore.TypeOption values and returns their combined declaration. Config must embed
+// [Options]. Nil options are skipped.
 func Declared[Option ~func(*Config), Config any](opts []Option) Declaration {
 	var config Config
 	var declared Declaration
@@ -100,7 +104,7 @@ func (r *ReaderOf[T]) Read(codec Codec, data []byte, renames Renames, report boo
 	return value, dropped, nil
 }
 
-// Into is Read without the allocation for an interface value.
+// Into is like Read, but decodes into *value. It avoids the allocation for an interface value.
 func (r *ReaderOf[T]) Into(value *T, codec Codec, data []byte, renames Renames, report bool) ([]Dropped, error) {
 	target, ok := r.free.Get().(*T)
 	if !ok {

@@ -9,23 +9,25 @@ import (
 	"strings"
 )
 
-// Type is a current, split or retired event type.
+// Type is an event type of a catalog. A current type is still written. A split type is only read, and each of its
+// events becomes several events of other types, called parts. The events of a retired type are skipped.
 type Type struct {
 	Name string
-	// Former holds the earlier wire names, sorted.
+	// Former holds the names under which the type was stored before it was renamed, sorted.
 	Former []string
 	// Chain is nil if the type is retired.
 	Chain *Chain
-	// Split is set if the type is split. It takes a value of the chain's Go type.
+	// Split converts an event into its parts. Its argument has the chain's Go type. It is nil unless the type is split.
 	Split func(any) ([]any, error)
 	// Parts are the types that Split may return.
 	Parts []*Type
 
-	entries map[reflect.Type]entry
+	targets map[reflect.Type]splitTarget
 }
 
-// entry says where a value returned by Split enters the chain of a part.
-type entry struct {
+// splitTarget describes one Go type that Split may return: the event type that it belongs to, and the version from
+// which it must be upcast.
+type splitTarget struct {
 	part    *Type
 	version *version // nil if the part is retired
 }
@@ -33,7 +35,8 @@ type entry struct {
 // Current reports whether the type is neither split nor retired.
 func (t *Type) Current() bool { return t.Chain != nil && t.Split == nil }
 
-// AddPart lets Split return the Go type of any version of part, which was declared with goType and steps.
+// AddPart declares that Split may return events of the type part, as the Go type of any of its versions. goType and
+// steps are the Go type and the steps with which part was declared.
 func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 	if part.reaches(t) {
 		return fmt.Errorf("part %q leads back to %q: give the part a wire name of its own", part.Name, t.Name)
@@ -41,12 +44,12 @@ func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 	if slices.Contains(t.Parts, part) {
 		return nil
 	}
-	entries := map[reflect.Type]entry{}
+	entries := map[reflect.Type]splitTarget{}
 	if part.Chain == nil {
-		entries[goType] = entry{part: part}
+		entries[goType] = splitTarget{part: part}
 		for _, s := range steps {
 			if s.Kind == Convert {
-				entries[s.In] = entry{part: part}
+				entries[s.In] = splitTarget{part: part}
 			}
 		}
 	} else {
@@ -56,19 +59,19 @@ func (t *Type) AddPart(part *Type, goType reflect.Type, steps []Step) error {
 					"give that Upcast an input type of its own, and return that type from the split if it must be upcast",
 					part.Name, v.goType, earlier.version.converts[0])
 			}
-			entries[v.goType] = entry{part, &part.Chain.versions[i]}
+			entries[v.goType] = splitTarget{part, &part.Chain.versions[i]}
 		}
 	}
 	if _, ok := entries[goType]; !ok || goType == nil {
 		return fmt.Errorf("part %q does not name a Go type of that event: pass its TypeOf", part.Name)
 	}
-	for shared, other := range t.entries {
+	for shared, other := range t.targets {
 		if _, ok := entries[shared]; ok {
 			return fmt.Errorf("parts %q and %q both use %s: give each a Go type of its own", other.part.Name, part.Name, shared)
 		}
 		entries[shared] = other
 	}
-	t.entries, t.Parts = entries, append(t.Parts, part)
+	t.targets, t.Parts = entries, append(t.Parts, part)
 	return nil
 }
 
@@ -78,10 +81,12 @@ func (t *Type) reaches(other *Type) bool {
 	return t.Name == other.Name || slices.ContainsFunc(t.Parts, func(part *Type) bool { return part.reaches(other) })
 }
 
-// Expand calls emit, in order, for each current event that value decodes to. value has the chain's Go type.
+// Expand calls emit, in order, for each current event that value becomes after all splits. value has the chain's Go
+// type.
 //
-// An event's key lists its index in each split that led to it, without trailing zeros. The key of a part therefore
-// stays the same when another part is split or retired later.
+// key identifies an emitted event among the parts. It lists the event's index in each split that produced it, such as
+// "/2/1", and omits trailing "/0" elements. The key of a part therefore stays the same when another part is split or
+// retired later.
 func (t *Type) Expand(value any, emit func(name, key string, payload any)) error {
 	return t.expand(value, "", emit)
 }
@@ -94,12 +99,12 @@ func (t *Type) expand(value any, key string, emit func(name, key string, payload
 		emit(t.Name, key, value)
 		return nil
 	}
-	values, err := call(t.Split, value)
+	values, err := callRecovering(t.Split, value)
 	if err != nil {
 		return fmt.Errorf("split: %w", err)
 	}
 	for i, value := range values {
-		e, ok := t.entries[reflect.TypeOf(value)]
+		e, ok := t.targets[reflect.TypeOf(value)]
 		if !ok || isNilPointer(value) {
 			return fmt.Errorf("split: result %d (%T) is nil or not a declared part: return values of the types passed to Split", i+1, value)
 		}
@@ -116,7 +121,8 @@ func (t *Type) expand(value any, key string, emit func(name, key string, payload
 	return nil
 }
 
-// Yields returns the sorted names of the current types that the type can decode to.
+// Yields returns the sorted names of the current types that an event of type t can become: t itself if it is current,
+// and otherwise its parts, recursively.
 func (t *Type) Yields() (names []string) {
 	if t.Current() {
 		return []string{t.Name}
@@ -128,13 +134,14 @@ func (t *Type) Yields() (names []string) {
 	return slices.Compact(names)
 }
 
-// SameHistory reports whether two types declare the same changes. Functions are compared by their types.
+// SameHistory reports whether two types declare the same renames, upcasters and splits. Conversion functions count as
+// equal if they have the same input type.
 func (t *Type) SameHistory(other *Type) bool {
 	return t.history() == other.history() && (t.Chain == nil ||
 		slices.EqualFunc(t.Chain.steps, other.Chain.steps, func(a, b Step) bool { return a.In == b.In }))
 }
 
-// history describes the declared changes of the type, and is empty without any.
+// history returns a text that describes the type's renames, upcasters and splits. It is empty if there are none.
 func (t *Type) history() string {
 	if t.Chain == nil {
 		return "retired"
@@ -155,13 +162,15 @@ type Types map[string]*Type
 
 func (ts Types) upcastTypes() Types { return ts }
 
-// Index is embedded in eventstore.Catalog. It gives [Of] access without adding to the catalog's API.
+// Index is embedded in eventstore.Catalog. It lets [Of] return a catalog's types, without adding an exported method to
+// the catalog.
 type Index interface{ upcastTypes() Types }
 
 // Of returns the types of an *eventstore.Catalog. The caller must not change them.
 func Of(catalog Index) Types { return catalog.upcastTypes() }
 
-// Stored returns the sorted stored names that can decode to one of names. Without names it returns all.
+// Stored returns the type names under which events of the given types may be stored, including former names and types
+// that are split into them. The result is sorted. Without arguments, Stored returns all names.
 func (ts Types) Stored(names ...string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(ts)), func(stored string) bool {
 		return len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return ts[name] != nil && ts[stored].reaches(ts[name]) })

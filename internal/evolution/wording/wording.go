@@ -1,5 +1,5 @@
-// Package wording translates reworded messages back to the text that released versions produce. It is for code that
-// hashes or matches a message, and whose result must not depend on the release.
+// Package wording translates error messages that have been reworded back to their text in earlier releases. Code that
+// hashes or matches a message uses it to get the same result in every release.
 package wording
 
 import (
@@ -10,7 +10,7 @@ import (
 // Table lists reworded phrases.
 type Table []phrase
 
-// phrase holds both wordings, each split at its formatting verbs.
+// phrase holds the current and the earlier text of a message, each split at its formatting verbs.
 type phrase struct{ current, released []string }
 
 var verb = regexp.MustCompile(`%[a-zA-Z]`)
@@ -26,7 +26,7 @@ func Parse(text string) (t Table) {
 	return t
 }
 
-// Released returns message with the first occurrence of each phrase in its released wording.
+// Released returns message as earlier releases worded it. It replaces the first occurrence of each phrase in the table.
 func (t Table) Released(message string) string {
 	for _, p := range t {
 		message = p.restore(message)

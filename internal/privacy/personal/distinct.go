@@ -77,8 +77,9 @@ func isBytes(t reflect.Type) bool {
 
 func isTime(t reflect.Type) bool { return t == reflect.TypeFor[time.Time]() }
 
-// isErasedLeaf reports whether v has the erased value of its type, and the type is large enough for distinct
-// placeholders.
+// isErasedLeaf reports whether v holds the value that an erasure leaves behind: [Erased] for a string, and otherwise
+// the zero value. It returns false for types with fewer than 32 bits, such as bool and int16. They have too few values
+// for [Distinguish] to give each subject a different placeholder.
 func isErasedLeaf(v reflect.Value) bool {
 	switch t := v.Type(); {
 	case t.Kind() == reflect.String:

@@ -1,5 +1,9 @@
 // Package appendsql builds the statement that inserts the events and outbox rows of one append, and its arguments.
 // Package postgres takes the locks, sends the statement and interprets the result. A [Group] combines several appends.
+//
+// Events are published in two ways. A run is a sequence of adjacent events that a topic receives unchanged; its outbox
+// row only refers to the events. A mapped message is the result of a route's Map function; its outbox row holds the
+// payload.
 package appendsql
 
 import (
@@ -11,16 +15,17 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Statements holds the variants of the append for one schema.
+// Statements holds all append statements for one schema.
 type Statements struct {
 	existing, create, small, many variants
 	group                         groupStatements
 }
 
-// variants holds one statement for each way to publish: nothing, all events on one topic, runs of events, or mapped
-// messages too.
+// variants holds four versions of a statement, which differ in the outbox rows that they write: none (plain), one run
+// with all events (whole), any runs (runs), or runs and mapped messages (mapped).
 type variants struct{ plain, whole, runs, mapped string }
 
+// New returns the statements for a schema.
 func New(schema string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return Statements{
@@ -37,7 +42,7 @@ type Rows struct {
 	events columns
 	runs   runs
 	mapped columns  // messages made by Route.Map
-	topics []string // one per mapped message
+	topics []string // the topic of each mapped message
 }
 
 // Reserve allocates room for n events. Call it before Add.
@@ -57,22 +62,22 @@ func (r *Rows) Add(w eventstore.Write, routes []eventstore.Route) error {
 // EventIDs returns the IDs of the events in the order in which they were added.
 func (r *Rows) EventIDs() []pgtype.UUID { return r.events.ids }
 
-// Mapped returns the number of mapped messages. Each takes a position in the log.
+// Mapped returns the number of messages that the routes' Map functions produced. Each takes a position in the log.
 func (r *Rows) Mapped() int { return len(r.topics) }
 
-// One returns the statement and arguments for an append to one stream at an exact version. r must hold an event. A nil
-// time selects the database's clock. The partition and its key apply to a new stream.
+// One returns the statement and arguments for an append to one stream at an exact version. r must hold at least one
+// event. If at is nil, the database's clock gives the time. partition and key are used only if the stream is new.
 func (s *Statements) One(r *Rows, at *time.Time, expected eventstore.Version, partition int32, key string) (string, []any) {
 	v, head := &s.existing, []any{int64(expected)}
 	if expected == 0 {
 		v, head = &s.create, []any{partition, key}
 	}
 	n, runs := len(r.events.ids), &r.runs
-	sql, args := v.plain, r.events.compact([]any{r.events.streams[0], n, at})
+	sql, args := v.plain, r.events.appendCompact([]any{r.events.streams[0], n, at})
 	switch {
 	case r.Mapped() > 0:
-		sql, args = v.mapped, r.mapped.compact(append(args, runs.topics, runs.first, runs.last, r.topics))
-	case r.oneRun():
+		sql, args = v.mapped, r.mapped.appendCompact(append(args, runs.topics, runs.first, runs.last, r.topics))
+	case r.isSingleRun():
 		sql, args = v.whole, append(args, runs.topics[0])
 	case len(runs.topics) > 0:
 		sql, args = v.runs, append(args, runs.topics, runs.first, runs.last)
@@ -95,7 +100,7 @@ func (s *Statements) Many(r *Rows, at *time.Time, writes []eventstore.Write, str
 			kinds[i] = 2
 		}
 	}
-	args := r.events.full([]any{streams, kinds, expected, counts, partitions, keys, at, r.events.streams, r.events.offsets})
+	args := r.events.appendFull([]any{streams, kinds, expected, counts, partitions, keys, at, r.events.streams, r.events.offsets})
 	if len(r.runs.topics) == 0 && r.Mapped() == 0 {
 		return s.many.plain, args
 	}
@@ -103,5 +108,5 @@ func (s *Statements) Many(r *Rows, at *time.Time, writes []eventstore.Write, str
 	if r.Mapped() == 0 {
 		return s.many.runs, args
 	}
-	return s.many.mapped, r.mapped.full(append(args, r.mapped.streams, r.topics))
+	return s.many.mapped, r.mapped.appendFull(append(args, r.mapped.streams, r.topics))
 }

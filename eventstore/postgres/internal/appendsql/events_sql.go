@@ -1,15 +1,19 @@
 package appendsql
 
-// All append statements follow three rules. Streams are locked before positions are drawn. Positions are drawn from the
-// rows that the stream's update returns, so they increase with versions. A wrong expected version writes no row and
-// raises no error, so a caller's transaction stays usable.
+// All append statements follow three rules:
+//
+//   - They lock the streams before they take positions from the sequence.
+//   - They take positions only for rows that the update of the stream returns, so positions increase with versions.
+//   - If an expected version is wrong, they write no row and raise no error, so a caller's transaction stays usable.
 
-// noStoredIDs is false when an earlier statement of the transaction found an event ID of the append.
+// noStoredIDs is an SQL condition. It is false if an earlier statement of the transaction found that one of the
+// append's event IDs is already stored.
 const noStoredIDs = `current_setting('daybook.stored_ids', true) IS DISTINCT FROM '1'`
 
-// insertOneSQL is the common part of the one-stream statements. $1 is the stream, $2 the number of events, and $3 the
-// time or NULL. One array per event column follows. A column whose values are all equal has a single element. Such
-// columns are read by subscript, because each unnested array costs a materialized set.
+// insertOneSQL is the common part of the statements for one stream. $1 is the stream, $2 the number of events, and $3
+// the time or NULL. One array per column of the events table follows. If all events have the same value in a column,
+// its array has a single element. The statement indexes such arrays instead of unnesting them, because PostgreSQL
+// materializes each unnested array.
 const insertOneSQL = `
 ins AS (
   INSERT INTO {schema}.events (position, version, recorded_at, id, partition, schema_version, flags, stream_id, partition_key,
@@ -22,29 +26,31 @@ ins AS (
     FROM h, unnest($4::uuid[], $5::text[], $14::bytea[]) WITH ORDINALITY AS u(id, type, data, ord)
   RETURNING position, version, partition, recorded_at)`
 
-// resultOneSQL ends the one-stream statements.
+// resultOneSQL is the final SELECT of the statements for one stream. If nothing was inserted, it returns the stream's
+// version and whether the stream is closed.
 const resultOneSQL = `
 SELECT min(position), max(position), min(partition), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
        CASE WHEN count(*) = 0 THEN (SELECT s.closed FROM {schema}.streams s WHERE s.stream_id = $1) END
   FROM ins`
 
-// The one-stream statements begin by updating the stream's row. The expected version, or a new stream's partition and
-// key, are the last parameters. Their numbers depend on the variant.
+// A statement for one stream begins by updating or inserting the stream's row. Its last parameters are the expected
+// version, or the partition and partition key of a new stream. The numbers of these parameters differ between variants,
+// so the SQL is split where the numbers are inserted.
 const (
-	headExistingA = `
+	updateStreamPrefix = `
 WITH h AS (
   UPDATE {schema}.streams SET version = version + $2::int
    WHERE stream_id = $1 AND version = `
-	headExistingB = `::bigint AND version > 0 AND NOT closed AND ` + noStoredIDs + `
+	updateStreamSuffix = `::bigint AND version > 0 AND NOT closed AND ` + noStoredIDs + `
   RETURNING version - $2::int AS base, partition, partition_key, coalesce($3::timestamptz, clock_timestamp()) AS at),`
 
-	headNewA = `
+	createStreamPrefix = `
 WITH h AS (
   INSERT INTO {schema}.streams AS s (stream_id, version, partition, partition_key, floor_position)
   VALUES ($1, $2::int, `
-	headNewB = `::int, `
-	headNewC = `::text, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0))
+	createStreamMiddle = `::int, `
+	createStreamSuffix = `::text, coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0))
   ON CONFLICT (stream_id) DO UPDATE SET version = excluded.version, partition = excluded.partition,
          partition_key = excluded.partition_key, floor_position = excluded.floor_position
      WHERE s.version = 0 AND NOT s.closed
@@ -53,19 +59,20 @@ WITH h AS (
 
 const (
 	// appendExistingSQL appends to a stream at version $15, which is not 0.
-	appendExistingSQL = headExistingA + `$15` + headExistingB + insertOneSQL + resultOneSQL
+	appendExistingSQL = updateStreamPrefix + `$15` + updateStreamSuffix + insertOneSQL + resultOneSQL
 
 	// appendNewSQL creates a stream in partition $15 with partition key $16. An existing row at version 0 is only a
 	// placeholder for locking.
-	appendNewSQL = headNewA + `$15` + headNewB + `$16` + headNewC + insertOneSQL + resultOneSQL
+	appendNewSQL = createStreamPrefix + `$15` + createStreamMiddle + `$16` + createStreamSuffix + insertOneSQL + resultOneSQL
 )
 
-// insertManySQL appends if all expected versions match, and otherwise does nothing. It is a separate statement after
-// the stream locks, because a combined statement would see the versions from before the lock wait.
+// insertManySQL appends to several streams if all expected versions match, and otherwise does nothing. An earlier
+// statement locks the streams. A single statement for both would see the versions from before it waited for the locks.
 //
 // $1 to $6 have one element per stream: ID, kind of expected version (0 exact, 1 exists, 2 any), expected version,
-// number of events (0 for a check), partition and partition key. $7 is the time or NULL. $8 to $20 have one element per
-// event: stream, number within the write from 1, and then the columns. Positions follow the order of the events.
+// number of events (0 if only the version is checked), partition and partition key. $7 is the time or NULL. $8 to $20
+// have one element per event: its stream, its number within the write (from 1), and then its columns. Positions follow
+// the order of the events.
 const insertManySQL = `
 WITH w AS MATERIALIZED (
   SELECT u.ord, u.stream_id, u.n, u.partition, u.partition_key, s.version AS actual, s.closed,
@@ -107,7 +114,7 @@ const appendManySQL = insertManySQL + `
 r AS MATERIALIZED (
   SELECT stream_id, min(position) AS first, max(position) AS last, min(partition) AS partition FROM ins GROUP BY stream_id)` + resultManySQL
 
-// resultManySQL ends the statements for several streams.
+// resultManySQL is the final SELECT of the statements for several streams. It returns one row per write.
 const resultManySQL = `
 SELECT w.ord, w.actual, w.closed, v.ok, coalesce(r.partition, w.partition), v.at, r.first, r.last
   FROM w CROSS JOIN verdict v LEFT JOIN r USING (stream_id)

@@ -13,16 +13,17 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// Group collects independent appends, its members, for one transaction. Each member is accepted or refused as a whole.
-// No stream and no idempotency key may occur twice. For each member call AddWrite for its writes, AddOutcome if it has
-// a key, and then EndMember.
+// Group collects independent appends that are committed in one transaction. Each append is called a member of the
+// group, and is accepted or refused as a whole. No stream and no idempotency key may occur twice in a group.
+//
+// To add an append, call AddWrite for each of its writes, AddOutcome if it has an idempotency key, and then EndMember.
 type Group struct {
-	ended int // the number of writes of ended members
+	memberStart int // the index of the first write of the append that is being added
 
-	// One element per write.
+	// These slices have one element per write.
 	streams, partitionKeys      []string
 	members, counts, partitions []int32
-	lowest, highest             []int64 // the versions that the write accepts
+	minVersions, maxVersions    []int64 // the range of stream versions that the write expects
 	times                       []time.Time
 
 	// The streams that may not exist yet.
@@ -45,19 +46,19 @@ type outcomeColumns struct {
 	requests, results                        [][]byte
 }
 
-// WriteResult is the result of one write of a group. It is zero if the member was refused.
+// WriteResult is the result of one write of a group. It is zero if the write's append was refused.
 type WriteResult struct {
 	Accepted   bool
 	Version    eventstore.Version
 	Partition  int32
-	Last       int64 // the highest position of its events and mapped messages
+	Last       int64 // the highest position of the write's events and mapped messages
 	RecordedAt time.Time
 }
 
 // Reserve allocates room for n events. Call it first.
 func (g *Group) Reserve(n int) { g.rows.Reserve(n) }
 
-// AddWrite adds a write to the current member. The time is nil in all writes or in none.
+// AddWrite adds a write to the append that is being added. at must be nil for all writes of the group or for none.
 func (g *Group) AddWrite(w eventstore.Write, at *time.Time, partition int32, partitionKey string) {
 	stream, lowest, highest := w.Stream.String(), int64(0), int64(math.MaxInt64)
 	if v, exact := w.Expected.Exact(); exact {
@@ -71,33 +72,34 @@ func (g *Group) AddWrite(w eventstore.Write, at *time.Time, partition int32, par
 	if at != nil {
 		g.times = append(g.times, *at)
 	}
-	g.streams, g.members, g.counts = append(g.streams, stream), append(g.members, int32(g.ended+1)), append(g.counts, int32(len(w.Events)))
-	g.lowest, g.highest = append(g.lowest, lowest), append(g.highest, highest)
+	g.streams, g.members, g.counts = append(g.streams, stream), append(g.members, int32(g.memberStart+1)), append(g.counts, int32(len(w.Events)))
+	g.minVersions, g.maxVersions = append(g.minVersions, lowest), append(g.maxVersions, highest)
 	g.partitions, g.partitionKeys = append(g.partitions, partition), append(g.partitionKeys, partitionKey)
 }
 
-// AddOutcome gives the current member an idempotency key with its advisory lock and request fingerprint.
+// AddOutcome sets the idempotency key of the append that is being added, and the outcome to store under that key. lock
+// is the key's advisory lock, and request is the fingerprint of the request.
 func (g *Group) AddOutcome(claim eventstore.Claim, lock int64, request []byte, outcome eventstore.Outcome) {
 	o := &g.outcomes
-	o.members, o.lastWrites = append(o.members, int32(g.ended+1)), append(o.lastWrites, int32(len(g.streams)))
+	o.members, o.lastWrites = append(o.members, int32(g.memberStart+1)), append(o.lastWrites, int32(len(g.streams)))
 	o.scopes, o.keys, o.locks = append(o.scopes, claim.Scope), append(o.keys, claim.Key), append(o.locks, lock)
 	o.calls, o.requests = append(o.calls, pgtype.UUID{Bytes: claim.Call, Valid: true}), append(o.requests, request)
 	o.kinds, o.codes, o.texts = append(o.kinds, int32(outcome.Kind)), append(o.codes, outcome.Code), append(o.texts, outcome.Text)
 	o.contentTypes, o.results = append(o.contentTypes, outcome.ContentType), append(o.results, pgsql.NotNull(outcome.Result))
 }
 
-// EndMember adds the rows of the current member, which must hold an event.
+// EndMember completes the append that is being added. r holds its rows, and must have at least one event.
 func (g *Group) EndMember(r *Rows) {
 	number := func(writes []int32, streams []string) []int32 {
 		for _, stream := range streams {
-			writes = append(writes, int32(g.ended+1+slices.Index(g.streams[g.ended:], stream)))
+			writes = append(writes, int32(g.memberStart+1+slices.Index(g.streams[g.memberStart:], stream)))
 		}
 		return writes
 	}
 	g.eventWrites = number(g.eventWrites, r.events.streams)
 	g.runWrites = number(g.runWrites, r.runs.streams)
 	g.mappedWrites = number(g.mappedWrites, r.mapped.streams)
-	g.ended = len(g.streams)
+	g.memberStart = len(g.streams)
 
 	all := &g.rows
 	all.events.extend(&r.events)
@@ -106,7 +108,7 @@ func (g *Group) EndMember(r *Rows) {
 	all.runs.first, all.runs.last = append(all.runs.first, r.runs.first...), append(all.runs.last, r.runs.last...)
 }
 
-// QueueGroup adds the statements of g to b, which must be a transaction of its own.
+// QueueGroup adds the statements of g to b. The batch must run as a transaction of its own.
 func (s *Statements) QueueGroup(b *pgx.Batch, g *Group) {
 	r, o := &g.rows, &g.outcomes
 	b.Queue(groupSettingsSQL)
@@ -116,7 +118,7 @@ func (s *Statements) QueueGroup(b *pgx.Batch, g *Group) {
 	b.Queue(s.group.lock, g.streams, o.locks)
 
 	v := &s.group.unkeyed
-	args := r.events.compact([]any{g.streams, g.members, g.lowest, g.highest, g.counts, g.partitions, g.partitionKeys, g.times, g.eventWrites, r.events.offsets})
+	args := r.events.appendCompact([]any{g.streams, g.members, g.minVersions, g.maxVersions, g.counts, g.partitions, g.partitionKeys, g.times, g.eventWrites, r.events.offsets})
 	if len(o.keys) > 0 {
 		v = &s.group.keyed
 		args = append(args, o.members, o.lastWrites, o.scopes, o.keys, o.calls, o.requests, o.kinds, o.codes, o.texts, o.contentTypes, o.results)
@@ -126,7 +128,7 @@ func (s *Statements) QueueGroup(b *pgx.Batch, g *Group) {
 		sql, args = v.runs, append(args, g.runWrites, r.runs.topics, r.runs.first, r.runs.last)
 	}
 	if r.Mapped() > 0 {
-		sql, args = v.mapped, r.mapped.full(append(args, g.mappedWrites, r.topics))
+		sql, args = v.mapped, r.mapped.appendFull(append(args, g.mappedWrites, r.topics))
 	}
 	b.Queue(sql, args...).QueryRow(g.scan)
 }

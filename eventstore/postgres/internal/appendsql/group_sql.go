@@ -7,30 +7,36 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// The statements of a group. Its writes are numbered from 1, and a member is identified by the number of its first write.
-// A generic plan expects ten rows per array and would join sets by nested loops, so rows find their write by subscript.
+// This file holds the statements of a [Group], which commits several appends together. The writes of all appends are
+// numbered from 1. The column member identifies an append by the number of its first write.
+//
+// The statements look up the write of an event by indexing arrays, and avoid joins. A generic plan assumes ten elements
+// per array, so it would choose nested loops, which are slow for a large group.
 
-// groupSettingsSQL bounds the waits that cannot be skipped, such as for a stream that another transaction is creating.
+// groupSettingsSQL selects generic plans and sets a short lock timeout. The timeout limits the waits that SKIP LOCKED
+// cannot avoid, such as the wait for a stream that another transaction is creating.
 const groupSettingsSQL = `
 SELECT set_config('lock_timeout', '50ms', true), set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_tidscan', 'on', true)`
 
-// groupCreateSQL gives new streams a row to lock. ON CONFLICT alone would wait for the writer of an existing stream.
+// groupCreateSQL inserts a row for each new stream, so that the stream can be locked. It filters out existing streams
+// first, because ON CONFLICT would wait for a transaction that is writing to one.
 const groupCreateSQL = `
 INSERT INTO {schema}.streams (stream_id, version, partition)
 SELECT u.s, 0, u.p FROM unnest($1::text[], $2::int[]) AS u(s, p)
  WHERE (SELECT true FROM {schema}.streams x WHERE x.stream_id = u.s) IS NULL ORDER BY u.s COLLATE "C"
 ON CONFLICT (stream_id) DO NOTHING`
 
-// groupLockSQL locks those of the streams $1 and idempotency keys $2 that are free. It passes two settings to the next
-// statement: the ctid of each locked row, which cannot change until the transaction ends, and whether each key was
-// locked.
+// groupLockSQL locks the streams $1 and the idempotency keys $2, and skips those that another transaction has locked.
+// It passes its results to the next statement in two settings. One holds the ctid of each locked row, which cannot
+// change until the transaction ends. The other says for each key whether it was locked.
 const groupLockSQL = `
 SELECT set_config('daybook.group_keys', ARRAY(SELECT pg_try_advisory_xact_lock(k) FROM unnest($2::bigint[]) AS k)::text, true) IS NULL,
        set_config('daybook.group_heads', ARRAY(
          SELECT (SELECT s.ctid FROM {schema}.streams s WHERE s.stream_id = u FOR NO KEY UPDATE SKIP LOCKED)
            FROM unnest($1::text[]) AS u)::text, true) IS NULL`
 
-// groupCheckSQL checks each write. $1 to $8 have one element per write; $8 is empty for the database's clock.
+// groupCheckSQL checks that the stream of each write is locked and has the expected version. $1 to $8 have one element
+// per write. $8 holds the times, and is empty if the database's clock is used.
 const groupCheckSQL = `
 WITH w AS MATERIALIZED (
   SELECT u.ord, u.member, u.n, u.head, coalesce(s.version, 0) AS base,
@@ -58,9 +64,12 @@ refused AS (
    UNION ALL
   SELECT k.member FROM k WHERE k.locked IS NOT TRUE OR (SELECT true FROM {schema}.outcomes o WHERE o.scope = k.scope AND o.key = k.key LIMIT 1)),`
 
-// groupInsertSQL writes the accepted members. $9 to $21 have one element per event, or a single one if all are equal. b
-// is one row with an array element per write, and earlier counts the accepted events before that write. b reads all of
-// w, including the floor_position of new streams, before any position is drawn.
+// groupInsertSQL writes the events of the accepted appends. $9 to $21 have one element per event, or a single element
+// if all events have the same value.
+//
+// The CTE b is a single row of arrays, with one element per write. Its column earlier counts the accepted events before
+// each write. Computing b evaluates all of w, so the floor_position of a new stream is read before any event takes a
+// position.
 const groupInsertSQL = `
 b AS MATERIALIZED (
   SELECT array_agg(y.ok) AS ok, array_agg(y.base) AS base, array_agg(y.base + y.n) AS version, array_agg(y.partition) AS partition,
@@ -88,7 +97,8 @@ ins AS (
   RETURNING position),
 drawn AS MATERIALIZED (SELECT ARRAY(SELECT i.position FROM ins i ORDER BY 1) AS p)`
 
-// groupParameters is the number of parameters that all variants have. Each ? takes the next number.
+// groupParameters is the number of parameters that all group statements share. [newGroupStatements] replaces each ? in
+// the SQL by the next parameter number after these.
 const groupParameters = 21
 
 const groupOutcomesSQL = `,
@@ -99,7 +109,8 @@ oc AS (
          b.at[k.member]
     FROM b, k WHERE b.ok[k.member])`
 
-// groupRunsSQL splits runs at block boundaries, as runsOneSQL does.
+// groupRunsSQL writes the outbox rows of a group. Like runsOneSQL, it splits a run of events at each multiple of 4,096
+// positions.
 const groupRunsSQL = `,
 ob AS (
   INSERT INTO {schema}.outbox (first_position, last_position, from_version, to_version, partition, topic, key, stream_id, recorded_at)
@@ -111,7 +122,8 @@ ob AS (
                          least(b.earlier[r.w] + r.hi, width_bucket((block << 12) + 4095, d.p)) AS hi) x
    WHERE b.ok[r.w] AND x.lo <= x.hi)`
 
-// groupMappedSQL joins drawn so that the messages follow the events.
+// groupMappedSQL writes the mapped messages of a group. It joins the CTE drawn, so that the messages get higher
+// positions than the events.
 const groupMappedSQL = insertMappedSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, b.at[u.w] AS at, b.partition[u.w] AS partition,
                  coalesce(nullif(b.partition_key[u.w], ''), ($1::text[])[u.w]) AS key, u.*

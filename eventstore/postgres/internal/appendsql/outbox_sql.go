@@ -1,11 +1,11 @@
 package appendsql
 
-// These statements also write outbox rows, in the same statement as the events and only if the append is accepted. An
-// outbox row refers to a run of events by their first and last position and version.
+// The SQL in this file writes outbox rows. It runs in the same statement as the insert of the events, and only if the
+// append is accepted. An outbox row refers to a run of adjacent events by their first and last position and version.
 //
-// A run must not cross a block of 4,096 positions. A stream's positions are collected in an ascending array, and
-// width_bucket finds the offset of each block boundary in it. Sets are built with unnest, whose row estimate is small.
-// generate_series is estimated at 1,000 rows, which would make PostgreSQL replan every append.
+// The log is divided into blocks of 4,096 positions, and a run must stay within one block. To split runs, the SQL
+// collects a stream's positions in an ascending array, and finds each block boundary in it with width_bucket. It uses
+// unnest and not generate_series: PostgreSQL estimates the latter at 1,000 rows, and would then replan every append.
 
 // wholeOneSQL writes the outbox rows of a one-stream append whose events all go to the topic $15. This is the most
 // common and cheapest case.
@@ -40,8 +40,8 @@ own AS (
   SELECT z.position, z.position, z.at, z.id, z.partition, z.schema_version, z.flags, z.topic, z.key,
          z.type, z.content_type, z.tenant, z.correlation_id, z.causation_id, z.actor, z.headers, z.data`
 
-// mappedOneSQL writes mapped messages, each at its own position. $18 holds the topics, followed by one array per column
-// as in insertOneSQL.
+// mappedOneSQL writes the mapped messages of a one-stream append, each at its own position. $18 holds their topics. One
+// array per column follows, as in insertOneSQL.
 const mappedOneSQL = insertMappedSQL + `
     FROM (SELECT nextval('{schema}.log_position') AS position, h.at, u.id, h.partition,
                  ($22::int[])[least(u.ord, cardinality($22::int[]))] AS schema_version, ($23::int[])[least(u.ord, cardinality($23::int[]))] AS flags,
@@ -54,8 +54,8 @@ const mappedOneSQL = insertMappedSQL + `
             FROM h, unnest($18::text[], $19::uuid[], $20::text[], $29::bytea[]) WITH ORDINALITY AS u(topic, id, type, data, ord)) z
   RETURNING first_position AS position)`
 
-// resultMappedOneSQL is like resultOneSQL, but the last position includes the mapped messages, so that the token covers
-// them.
+// resultMappedOneSQL is like resultOneSQL, but the last position includes the mapped messages. A caller that waits for
+// the append's consistency token thus waits for those messages too.
 const resultMappedOneSQL = `
 SELECT min(position), greatest(max(position), (SELECT max(o.position) FROM own o)), min(partition), min(recorded_at),
        CASE WHEN count(*) = 0 THEN (SELECT s.version FROM {schema}.streams s WHERE s.stream_id = $1) END,
@@ -63,13 +63,13 @@ SELECT min(position), greatest(max(position), (SELECT max(o.position) FROM own o
   FROM ins`
 
 const (
-	appendExistingWholeSQL = headExistingA + `$16` + headExistingB + insertOneSQL + wholeOneSQL + resultOneSQL
-	appendNewWholeSQL      = headNewA + `$16` + headNewB + `$17` + headNewC + insertOneSQL + wholeOneSQL + resultOneSQL
+	appendExistingWholeSQL = updateStreamPrefix + `$16` + updateStreamSuffix + insertOneSQL + wholeOneSQL + resultOneSQL
+	appendNewWholeSQL      = createStreamPrefix + `$16` + createStreamMiddle + `$17` + createStreamSuffix + insertOneSQL + wholeOneSQL + resultOneSQL
 
-	appendExistingRunsSQL   = headExistingA + `$18` + headExistingB + insertOneSQL + runsOneSQL + resultOneSQL
-	appendExistingMappedSQL = headExistingA + `$30` + headExistingB + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
-	appendNewRunsSQL        = headNewA + `$18` + headNewB + `$19` + headNewC + insertOneSQL + runsOneSQL + resultOneSQL
-	appendNewMappedSQL      = headNewA + `$30` + headNewB + `$31` + headNewC + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
+	appendExistingRunsSQL   = updateStreamPrefix + `$18` + updateStreamSuffix + insertOneSQL + runsOneSQL + resultOneSQL
+	appendExistingMappedSQL = updateStreamPrefix + `$30` + updateStreamSuffix + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
+	appendNewRunsSQL        = createStreamPrefix + `$18` + createStreamMiddle + `$19` + createStreamSuffix + insertOneSQL + runsOneSQL + resultOneSQL
+	appendNewMappedSQL      = createStreamPrefix + `$30` + createStreamMiddle + `$31` + createStreamSuffix + insertOneSQL + runsOneSQL + mappedOneSQL + resultMappedOneSQL
 )
 
 // runsManySQL writes the outbox rows of an append to several streams. $21 to $24 have one element per run: its stream,

@@ -17,7 +17,7 @@ type columns struct {
 	types, contentTypes, tenants, correlations, causations, actors []string
 	schemaVersions, flags                                          []int32
 	headers, data                                                  [][]byte
-	streams                                                        []string // of each event, for appends to several streams
+	streams                                                        []string // the stream of each event
 	offsets                                                        []int32  // the event's number within its write, from 1
 }
 
@@ -52,8 +52,8 @@ func (c *columns) add(stream string, k int, e eventstore.EventData) error {
 	return nil
 }
 
-// uniform returns only the first value of a column if all values are equal, and the whole column otherwise.
-func uniform[T comparable](column []T) []T {
+// collapseIfEqual returns only the first value of a column if all values are equal, and the whole column otherwise.
+func collapseIfEqual[T comparable](column []T) []T {
 	for _, v := range column[1:] {
 		if v != column[0] {
 			return column
@@ -62,7 +62,7 @@ func uniform[T comparable](column []T) []T {
 	return column[:1]
 }
 
-func uniformBytes(column [][]byte) [][]byte {
+func collapseBytesIfEqual(column [][]byte) [][]byte {
 	for _, v := range column[1:] {
 		if !bytes.Equal(v, column[0]) {
 			return column
@@ -71,26 +71,26 @@ func uniformBytes(column [][]byte) [][]byte {
 	return column[:1]
 }
 
-// compact appends the columns to args. A column whose values are all equal is sent as one value.
-func (c *columns) compact(args []any) []any {
-	return append(args, c.ids, c.types, uniform(c.contentTypes), uniform(c.schemaVersions), uniform(c.flags), uniform(c.tenants),
-		uniform(c.correlations), uniform(c.causations), uniform(c.actors), uniformBytes(c.headers), c.data)
+// appendCompact appends the columns to args. A column whose values are all equal is sent as one value.
+func (c *columns) appendCompact(args []any) []any {
+	return append(args, c.ids, c.types, collapseIfEqual(c.contentTypes), collapseIfEqual(c.schemaVersions), collapseIfEqual(c.flags), collapseIfEqual(c.tenants),
+		collapseIfEqual(c.correlations), collapseIfEqual(c.causations), collapseIfEqual(c.actors), collapseBytesIfEqual(c.headers), c.data)
 }
 
-// full appends the columns to args with one value per row.
-func (c *columns) full(args []any) []any {
+// appendFull appends the columns to args with one value per row.
+func (c *columns) appendFull(args []any) []any {
 	return append(args, c.ids, c.types, c.contentTypes, c.schemaVersions, c.flags, c.tenants, c.correlations, c.causations, c.actors, c.headers, c.data)
 }
 
-// runs are sequences of adjacent events that a topic receives unchanged. Each becomes one outbox row.
+// runs lists sequences of adjacent events that a topic receives unchanged. Each sequence becomes one outbox row.
 type runs struct {
 	streams, topics []string
 	first, last     []int32 // offsets within the write, from 1
 }
 
-// maxMapped limits the bytes of one append's mapped messages. A PostgreSQL protocol message must be under 1 GB, and the
+// maxMappedBytes limits the bytes of one append's mapped messages. A PostgreSQL protocol message must be under 1 GB, and the
 // events may take half of that.
-const maxMapped = 256 << 20
+const maxMappedBytes = 256 << 20
 
 // route adds the outbox rows for the events of one stream.
 func (r *Rows) route(routes []eventstore.Route, id eventstore.StreamID, stream string, events []eventstore.EventData) error {
@@ -123,7 +123,8 @@ func (r *Rows) route(routes []eventstore.Route, id eventstore.StreamID, stream s
 	return nil
 }
 
-// MappedEnvelopes returns the mapped messages with personal values, for the store to encrypt.
+// MappedEnvelopes returns the payloads of the mapped messages that contain personal values. The store must encrypt
+// them.
 func (r *Rows) MappedEnvelopes() (payloads []personal.Payload) {
 	for i, data := range r.mapped.data {
 		if personal.IsEnvelope(data) {
@@ -139,7 +140,7 @@ func (r *Rows) CheckSize() error {
 	for _, data := range r.mapped.data {
 		size += len(data)
 	}
-	if size > maxMapped {
+	if size > maxMappedBytes {
 		return &eventstore.InvalidError{
 			Field: "Config.Routes", Value: fmt.Sprint(size, " bytes"), Reason: "make more than 256 MiB of messages of one append",
 			Remedy: "split the work into several appends",

@@ -6,10 +6,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// maxSmall bounds the events of a small append, which returns a row for each.
-const maxSmall = 16
+// maxSmallEvents is the most events that [Statements.Small] accepts, because its statement returns one row per event.
+const maxSmallEvents = 16
 
-// Starting the statement is most of the cost of a small append, so these statements have as few nodes as possible.
+// For an append of a few events, PostgreSQL spends most of its time initializing the plan. These statements therefore
+// have as few plan nodes as possible.
 const (
 	headSmallSQL = `
 WITH h AS (
@@ -35,7 +36,7 @@ SELECT position, partition, recorded_at FROM ins`
 // published on one topic or not at all. The statement returns the position, partition and time of each stored event.
 func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
 	c := &r.events
-	if expected == 0 || len(c.ids) > maxSmall || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.oneRun() || !c.equalMetadata() {
+	if expected == 0 || len(c.ids) > maxSmallEvents || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.isSingleRun() || !c.equalMetadata() {
 		return "", nil, false
 	}
 	versions := make([]int64, len(c.ids))
@@ -46,18 +47,18 @@ func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) 
 		c.streams[0], versions, at, c.ids, c.types, c.data,
 		c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0],
 	}
-	if r.oneRun() {
+	if r.isSingleRun() {
 		return s.small.whole, append(args, r.runs.topics[0]), true
 	}
 	return s.small.plain, args, true
 }
 
-// oneRun reports whether a single outbox row publishes all events.
-func (r *Rows) oneRun() bool {
+// isSingleRun reports whether a single outbox row publishes all events.
+func (r *Rows) isSingleRun() bool {
 	return len(r.runs.topics) == 1 && r.runs.first[0] == 1 && int(r.runs.last[0]) == len(r.events.ids)
 }
 
 func (c *columns) equalMetadata() bool {
-	return max(len(uniform(c.contentTypes)), len(uniform(c.schemaVersions)), len(uniform(c.flags)), len(uniform(c.tenants)),
-		len(uniform(c.correlations)), len(uniform(c.causations)), len(uniform(c.actors)), len(uniformBytes(c.headers))) == 1
+	return max(len(collapseIfEqual(c.contentTypes)), len(collapseIfEqual(c.schemaVersions)), len(collapseIfEqual(c.flags)), len(collapseIfEqual(c.tenants)),
+		len(collapseIfEqual(c.correlations)), len(collapseIfEqual(c.causations)), len(collapseIfEqual(c.actors)), len(collapseBytesIfEqual(c.headers))) == 1
 }

@@ -3,15 +3,16 @@ package eventindex
 import "sync/atomic"
 
 const (
-	minSpan    = 10_000 // positions; a shorter scan is not worth a new plan
-	denseRatio = 100    // positions per selected event, at most
+	minSpan    = 10_000 // a scan of fewer positions is not worth a custom plan
+	denseRatio = 100    // a page is dense if at least one in this many positions matched
 )
 
-// Density remembers where recent pages of filtered reads ended if they were dense, meaning that many events matched. It
-// is only a hint, so entries may overwrite each other. The zero value works, and it is safe for concurrent use.
+// Density helps to choose the plan for a filtered read of the log. It remembers the last positions of recent dense
+// pages, which are pages in which many events matched the filter. It is only a hint, so entries may overwrite each
+// other. The zero value is ready to use, and is safe for concurrent use.
 //
-// Only a custom plan can use the optional indexes. But with outdated statistics, as after an import, such a plan may
-// sort the whole span for each page of a dense filter.
+// Only a custom plan can use the optional indexes. But if the statistics are outdated, as after an import, a custom
+// plan may sort all remaining events for each page. A read that continues a dense page therefore avoids custom plans.
 type Density struct{ ends [61]atomic.Int64 }
 
 func (d *Density) slot(position int64) *atomic.Int64 {
@@ -25,7 +26,8 @@ func (d *Density) Observe(after, through int64, n int) {
 	}
 }
 
-// MayBeSparse reports whether the span (after, upTo] is long and does not continue a dense page.
+// MayBeSparse reports whether a read of the positions (after, upTo] may find few events, so that an index could help.
+// That is the case if the range is long and does not start at the end of a dense page.
 func (d *Density) MayBeSparse(after, upTo int64) bool {
 	return upTo-after > minSpan && (after == 0 || d.slot(after).Load() != after)
 }

@@ -18,27 +18,29 @@ type index struct{ table, suffix, definition string }
 // Set is a group of indexes that are built together.
 type Set []index
 
-// Filters serve reads by type and category.
+// Filters are the indexes for reads that filter by event type or stream category.
 var Filters = Set{
-	// A filter by type also selects the events that replace the type, so it needs the first two.
+	// A filter by type also selects events whose type was renamed or split from it, so it needs the first two indexes.
 	{"events", "_replacing", `(position) WHERE ` + upcast.HasReplacesSQL("headers")},
 	{"events", "_by_type", `(type, position)`},
 	{"events", "_by_category", `(split_part(stream_id, '-', 1), position)`},
 }
 
-// Correlations serve traces. Their predicate keeps other queries from using them, and omits outbox rows that only refer
-// to events.
+// Correlations are the indexes that find the events and messages of a trace. Their WHERE clause keeps other queries
+// from using them, and omits outbox rows that only refer to events.
 var Correlations = Set{
 	{"outbox", "_by_correlation", `(` + eventrows.TraceHash + `, first_position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
 	{"events", "_by_correlation", `(` + eventrows.TraceHash + `, position) WHERE ` + eventrows.TraceID + ` IS NOT NULL`},
 }
 
-// Build creates the indexes that are missing. It changes the session, so the caller must close conn afterwards.
+// Build creates the indexes that are missing. It changes session settings and takes a session lock, so the caller must
+// close conn afterwards.
 func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) error {
 	if _, err := conn.Exec(ctx, `SET statement_timeout = 0; SET lock_timeout = 0`); err != nil {
 		return err
 	}
-	// Poll for the lock: a waiting statement holds a snapshot, which the other build would wait for.
+	// Poll for the lock instead of blocking. A blocked statement holds a snapshot, and the CREATE INDEX CONCURRENTLY of
+	// the lock's holder would wait for that snapshot.
 	err := retry(ctx, func() (locked bool, err error) {
 		err = conn.QueryRow(ctx, `SELECT pg_try_advisory_lock($1)`, pgsql.LockKey("daybook index events "+schema)).Scan(&locked)
 		return locked, err
@@ -54,7 +56,8 @@ func Build(ctx context.Context, conn *pgx.Conn, schema string, indexes Set) erro
 	return nil
 }
 
-// build declares the index on the parent first, so that table partitions added from then on get it.
+// build creates the index on each table partition. It declares the index on the parent table first, so that partitions
+// that are added meanwhile get the index too.
 func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze bool) error {
 	root, parent := pgsql.Quote(schema, x.table), pgsql.Quote(schema, x.table+x.suffix)
 	var declared bool
@@ -94,7 +97,8 @@ func (x index) build(ctx context.Context, conn *pgx.Conn, schema string, analyze
 	return nil
 }
 
-// execBlocking runs a quick statement whose lock blocks appends. It waits only briefly each time, because they queue behind it.
+// execBlocking runs a quick statement that needs a lock that blocks appends. Appends also queue while the statement
+// waits for the lock, so it uses a short lock timeout and retries.
 func execBlocking(ctx context.Context, conn *pgx.Conn, sql string) error {
 	return retry(ctx, func() (bool, error) {
 		_, err := conn.Exec(ctx, `SET LOCAL lock_timeout = '200ms'; `+sql) // one implicit transaction

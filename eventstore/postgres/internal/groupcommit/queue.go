@@ -15,29 +15,33 @@ import (
 const (
 	// Capacity is the highest total weight of a batch.
 	Capacity = 128
-	// backlog is the number of waiting calls that starts a further worker.
-	backlog = 8
-	// stallTimeout is how long a batch counts against Workers, so that one hung connection does not stop the queue.
+	// backlogPerWorker is the number of waiting calls per running worker above which another worker starts.
+	backlogPerWorker = 8
+	// stallTimeout is how long a running batch counts toward the limit [Queue.Workers]. After that another batch may
+	// start, so that one hung connection does not stop the queue.
 	stallTimeout = time.Second
 )
 
 // Queue batches items of type T. Set its fields before the first call.
 type Queue[T any] struct {
-	// Threshold is the number of concurrent calls that run directly.
+	// Threshold is the number of concurrent calls up to which calls run on their own, without batching.
 	Threshold int
 	// Workers limits the concurrent batches.
 	Workers int
-	// Commit acquires a connection and then calls take exactly once, even if that failed. The batch may be empty. Its
-	// context ends when all its callers have left. Commit returns which items it committed; the others run directly. An
-	// error means that the result is unknown, and goes to every caller.
+	// Commit commits one batch. It must acquire a connection and then call take exactly once, even if it got no
+	// connection. take returns the items, possibly none, and a context that is cancelled when all their callers have
+	// given up.
+	//
+	// Commit reports for each item whether it was committed. The other items then run on their own. An error means that
+	// the result is unknown; every caller in the batch receives it.
 	Commit func(take func() (context.Context, []T)) (committed []bool, err error)
 
 	mu      sync.Mutex
-	active  int            // calls of Do
+	active  int            // the number of Do calls in progress
 	locks   map[uint64]int // the number of active calls that need each lock
 	waiting []*call[T]
 	workers int
-	pending bool // a worker has yet to take its batch
+	pending bool // a worker has started, but has not taken its batch yet
 }
 
 type call[T any] struct {
@@ -55,9 +59,10 @@ type batch struct {
 	cancel  context.CancelFunc
 }
 
-// Do commits an item in a batch, or else calls direct. A call that shares a lock with an active call runs directly, so
-// no lock occurs twice in a batch. The weight is between 1 and Capacity. A batch may still use the item after Do has
-// returned an error.
+// Do commits an item as part of a batch. It calls direct instead if the load is low, or if the batch did not commit the
+// item. It also calls direct if another active call needs one of the same locks, so no lock occurs twice in a batch.
+//
+// weight must be between 1 and [Capacity]. A batch may still use the item after Do has returned an error.
 func (q *Queue[T]) Do(ctx context.Context, locks []uint64, weight int, item func() T, direct func() error) error {
 	join := q.enter(locks)
 	defer q.leave(locks)
@@ -134,9 +139,9 @@ func (q *Queue[T]) abandon(c *call[T]) (running bool) {
 	return true
 }
 
-// startWorker starts a batch if one is due. The caller holds mu.
+// startWorker starts a worker if enough calls are waiting and the limit allows it. The caller must hold mu.
 func (q *Queue[T]) startWorker() {
-	if !q.pending && q.workers < q.Workers && len(q.waiting) > q.workers*backlog {
+	if !q.pending && q.workers < q.Workers && len(q.waiting) > q.workers*backlogPerWorker {
 		q.workers++
 		q.pending = true
 		go q.work()

@@ -18,7 +18,8 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// The limits of one transaction, which holds back the safe head until it commits.
+// A chunk is the part of an import that one transaction writes. Its size is limited, because consumers cannot read
+// later events until that transaction commits.
 const (
 	chunkEvents = 5000
 	chunkBytes  = 4 << 20
@@ -26,7 +27,8 @@ const (
 
 const jsonType = "application/json"
 
-// Chunks validates and buffers source, so that no transaction waits for it. It copies payloads and headers.
+// Chunks validates the events of source and groups them into chunks. A chunk is read completely before it is yielded,
+// so a slow source does not keep a transaction open. Payloads and headers are copied.
 func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[[]eventstore.RecordedEvent, error] {
 	return func(yield func([]eventstore.RecordedEvent, error) bool) {
 		var chunk []eventstore.RecordedEvent
@@ -77,7 +79,7 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 		return invalid("RecordedAt", e.RecordedAt, "is not set", "use the time at which the source stored the event")
 	case year < 1 || year > 9999: // messages carry the time in RFC 3339
 		return invalid("RecordedAt", e.RecordedAt, "is outside the years 1 to 9999", "check the unit of the source's timestamps")
-	case e.ContentType == "": // no built-in codec reads the default of an append
+	case e.ContentType == "": // an append has a default, but no built-in codec can read it
 		return invalid("ContentType", "", "is not set", `name the payload's encoding, such as "application/json", or use Catalog.Encode`)
 	case e.ContentType == jsonType && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
 		return invalid("Data", fmt.Sprint(len(e.Data), " bytes"), "is not valid JSON", "repair the payload, or correct its ContentType")
@@ -86,7 +88,7 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	// The background context keeps the metadata of the importing call out of the event.
 	writes, _, err := eventstore.PreparePersonal(context.Background(), []eventstore.Write{write}, personal.Protected{})
 	if cause, ok := errors.AsType[*eventstore.InvalidError](err); ok {
-		return cause // without the event's index in the write
+		return cause // drop the wrapping, which would name the event's index in the write
 	} else if err != nil {
 		return err
 	}

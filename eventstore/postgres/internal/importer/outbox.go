@@ -12,7 +12,8 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
-// blockSize is the number of positions in a block. An outbox row must stay within one.
+// blockSize is the number of positions in a block of the log. The events that one outbox row refers to must be in the
+// same block.
 const blockSize = 4096
 
 // run is a sequence of adjacent events of one stream that a topic receives unchanged.
@@ -28,7 +29,8 @@ type message struct {
 	source *eventstore.RecordedEvent
 }
 
-// route applies the routes. Each selected run has one event.
+// route applies the routes to events. It returns a run of length one for each event that a topic receives unchanged,
+// and the messages that Map functions produced. [Writer.copyRuns] merges the runs later.
 func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.RecordedEvent) (selected []run, mapped []*message, err error) {
 	var payloads []personal.Payload
 	for _, route := range w.Routes {
@@ -57,7 +59,8 @@ func (r run) continues(previous run) bool {
 		a.Position.Ordinal()/blockSize == b.Position.Ordinal()/blockSize
 }
 
-// copyRuns merges adjacent runs and writes them. Outbox rows get the current time, because retention and lag count from it.
+// copyRuns merges adjacent runs and writes them to the outbox. The rows get the current time and not the time of their
+// events, because retention and lag are measured from it.
 func (w Writer) copyRuns(ctx context.Context, tx pgx.Tx, selected []run, now time.Time) error {
 	var runs []run
 	for _, r := range selected {

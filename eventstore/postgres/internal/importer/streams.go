@@ -11,16 +11,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 )
 
-// stream is one stream's part of a chunk.
+// stream holds the events that a chunk has for one stream, and the stored state of that stream.
 type stream struct {
 	head
 	id    eventstore.StreamID
 	name  string
 	first eventstore.Version
-	ids   []uuid.UUID // of the events from version first
+	ids   []uuid.UUID // the IDs of the events, starting at version first
 }
 
-// head is a row of the table streams, before the chunk is written.
+// head is a stream's row in the streams table, as it was before the chunk is written.
 type head struct {
 	version   eventstore.Version
 	closed    bool
@@ -33,8 +33,8 @@ func (s *stream) last() eventstore.Version { return s.first + eventstore.Version
 
 type streams map[eventstore.StreamID]*stream
 
-// group splits a chunk by stream. The first event of a new stream sets its partition key.
-func (w Writer) group(chunk []eventstore.RecordedEvent) (list []*stream, byID streams, _ error) {
+// groupByStream splits a chunk by stream. The first event of a new stream sets its partition key.
+func (w Writer) groupByStream(chunk []eventstore.RecordedEvent) (list []*stream, byID streams, _ error) {
 	byID = streams{}
 	for i := range chunk {
 		e := &chunk[i]
@@ -60,7 +60,8 @@ func (s *stream) versionError(got, want eventstore.Version) error {
 		"pass each stream's events in order, numbered from 1 without gaps")
 }
 
-// lock locks the streams and reads their heads. The read is a later statement, so it sees commits made during the wait.
+// lock locks the streams and reads their rows. It reads in a separate statement, in order to see the commits that were
+// made while it waited for the locks.
 func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	names, partitions := make([]string, len(list)), make([]int32, len(list))
 	for i, s := range list {
@@ -81,7 +82,8 @@ func (w Writer) lock(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	return tx.SendBatch(ctx, b).Close()
 }
 
-// verify checks that the chunk continues each stream, and that the versions already stored have the same IDs.
+// verify checks that the chunk leaves no gap in any stream. If some of its versions are already stored, as when an
+// import is resumed, they must have the same event IDs.
 func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var resumed []*stream
 	var names []string
@@ -119,7 +121,7 @@ func (w Writer) verify(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	return err
 }
 
-// advance updates the heads and restores the session's settings.
+// advance writes the new versions to the streams table, and restores the session's settings.
 func (w Writer) advance(ctx context.Context, tx pgx.Tx, list []*stream) error {
 	var names, keys []string
 	var versions, floors []int64

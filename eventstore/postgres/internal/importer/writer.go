@@ -27,18 +27,18 @@ type Writer struct {
 	Keyring    *keyring.Finder
 }
 
-// Batch is a chunk that is encrypted and routed.
+// Batch is a chunk that is ready to be written: its personal values are encrypted, and its outbox rows are known.
 type Batch struct {
 	events   []eventstore.RecordedEvent
 	selected []run // selected and mapped point into events
 	mapped   []*message
 }
 
-// Positions returns the most positions that the batch can take.
+// Positions returns the highest number of log positions that writing the batch can use.
 func (b Batch) Positions() int { return len(b.events) + len(b.mapped) }
 
-// Prepare encrypts and routes chunk, and takes ownership of it. Call it before the transaction, because keys and routes
-// can be slow.
+// Prepare encrypts the personal values of chunk and applies the routes. It takes ownership of chunk. Call it before the
+// transaction begins, because fetching keys and running routes can be slow.
 func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.RecordedEvent) (Batch, error) {
 	var payloads []personal.Payload
 	for i := range chunk {
@@ -53,10 +53,11 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	return Batch{chunk, selected, mapped}, err
 }
 
-// Write stores the new events of batch and returns them as stored. It can be retried after a rollback.
-// Like an append, it locks the streams, then registers as a writer, and only then draws positions.
+// Write stores the events of batch that are not stored yet, and returns them with their positions. It can be retried
+// after a rollback. It uses the same order as an append: it locks the streams, registers the transaction as a writer of
+// the log, and only then takes positions.
 func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore.RecordedEvent, error) {
-	list, byID, err := w.group(batch.events)
+	list, byID, err := w.groupByStream(batch.events)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,8 @@ func assignPositions(chunk []eventstore.RecordedEvent, byID streams, positions [
 	return events
 }
 
-// seal encrypts payloads with this store's keys, even if another store has encrypted them: an erasure must reach them.
+// seal encrypts payloads with this store's keys. It re-encrypts values that another store has encrypted, because an
+// erasure in this store must make them unreadable.
 func (w Writer) seal(ctx context.Context, db pgsql.DB, payloads []personal.Payload) error {
 	if len(payloads) == 0 {
 		return nil
@@ -145,7 +147,8 @@ func appendData(row []any, e *eventstore.EventData) ([]any, error) {
 		m.Tenant, m.CorrelationID, m.CausationID, m.Actor, pgsql.NotNull(headers), pgsql.NotNull(e.Data)), err
 }
 
-// copyRows copies n rows into a parent table, which has the grants and triggers. fill appends the values of row i.
+// copyRows writes n rows with COPY. It writes to the parent table and not to a partition, because only the parent has
+// the grants and triggers. fill appends the values of row i.
 func (w Writer) copyRows(ctx context.Context, tx pgx.Tx, table, columns string, n int, fill func(row []any, i int) ([]any, error)) error {
 	if n == 0 {
 		return nil
@@ -159,15 +162,15 @@ func (w Writer) copyRows(ctx context.Context, tx pgx.Tx, table, columns string, 
 // Statements holds the SQL of an import for one schema.
 type Statements struct{ applySettings, restoreSettings, lock, heads, storedIDs, register, draw, advance string }
 
-// NewStatements takes the statements that an import shares with an append: those that apply and undo the store's
-// settings, and the one that locks streams.
+// NewStatements returns the import's statements for a schema. The caller passes the SQL that imports share with
+// appends: the statements that apply and restore the store's settings, and the statement that locks streams.
 func NewStatements(schema, applySettings, restoreSettings, lock string) Statements {
 	x := func(sql string) string { return pgsql.Expand(sql, schema) }
 	return Statements{x(applySettings), x(restoreSettings), x(lock), x(headsSQL), x(storedIDsSQL), x(registerSQL), x(drawSQL), x(advanceSQL)}
 }
 
 const (
-	// headsSQL omits streams that are new and open.
+	// headsSQL reads the rows of the streams $1. It omits streams that have no events and are not closed.
 	headsSQL = `
 SELECT u.ord, s.version, s.closed, s.partition, s.partition_key, s.floor_position
   FROM unnest($1::text[]) WITH ORDINALITY AS u(stream_id, ord),
@@ -181,13 +184,15 @@ SELECT u.ord, e.version, e.id
                  WHERE x.stream_id = u.stream_id AND x.version BETWEEN u.lo AND u.hi AND x.position > u.floor
                  ORDER BY x.version LIMIT u.hi - u.lo + 1) e`
 
-	// registerSQL fires the statement trigger that keeps readers below the positions drawn afterwards.
+	// registerSQL inserts nothing, but fires the events table's statement trigger. The trigger registers the
+	// transaction as a writer, so that readers do not advance past its positions before it commits.
 	registerSQL = `INSERT INTO {schema}.events (position) SELECT 0 WHERE false`
 
 	drawSQL = `
 SELECT array_agg(nextval('{schema}.log_position')), coalesce($2::timestamptz, clock_timestamp()) FROM generate_series(1, $1::int)`
 
-	// advanceSQL updates locked rows. ON CONFLICT finds them by the primary key under every plan.
+	// advanceSQL updates the locked rows of the streams. It is an upsert because ON CONFLICT always finds rows by
+	// primary key, whereas the plan of an UPDATE might scan the table.
 	advanceSQL = `
 INSERT INTO {schema}.streams (stream_id, version, partition, partition_key, floor_position)
 SELECT u.s, u.v, u.p, u.k, u.f FROM unnest($1::text[], $2::bigint[], $3::int[], $4::text[], $5::bigint[]) AS u(s, v, p, k, f)

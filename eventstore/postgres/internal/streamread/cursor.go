@@ -19,42 +19,44 @@ import (
 // pageEvents is the most events in one page.
 const pageEvents = 1000
 
-// Cursor is the state of one read. A copy continues independently once it has a Page of its own.
+// Cursor is the state of one read of a stream. A copy of a Cursor can continue independently, if the copy is given a
+// separate Page slice.
 type Cursor struct {
 	// Page holds the events of the latest query. The next query overwrites it.
 	Page []eventstore.RecordedEvent
 
-	layout   *Layout
-	stream   string
-	from, to int64
-	left     int
-	hint     int64 // the expected position of the first event, or 0
+	layout       *Layout
+	stream       string
+	from, to     int64
+	remaining    int
+	positionHint int64 // the expected position of the first event, or 0
 
 	queries     Queries          // zero until the table partitions are chosen
-	later       []func() Queries // used in turn when queries returns no more events
+	later       []func() Queries // the queries for later table partitions, in order
 	triedRecent bool
-	verify      bool // the first event may precede the bounds of queries
+	verifyStart bool // the queries may start too late in the log, so check the first version
 	large       bool // an event exceeded the limits of Queries.Capped
 	found       bool // a query has returned an event
-	missing     bool // the version in from should exist but does not
+	missing     bool // the event with version from should exist, but was not found
 }
 
-// Open starts a read of a valid stream and range.
+// Open returns a cursor for a range of a stream. The caller must have validated both.
 func (l *Layout) Open(stream eventstore.StreamID, r eventstore.Range) Cursor {
 	c := Cursor{
 		layout: l, stream: stream.String(),
-		from: int64(max(r.From, 1)), to: cmp.Or(int64(r.To), math.MaxInt64), left: cmp.Or(r.Limit, math.MaxInt),
+		from: int64(max(r.From, 1)), to: cmp.Or(int64(r.To), math.MaxInt64), remaining: cmp.Or(r.Limit, math.MaxInt),
 	}
-	if l.Few() {
+	if l.HasFewPartitions() {
 		c.queries = l.sql.Queries
 	}
 	return c
 }
 
 // Done reports whether no events follow Page.
-func (c *Cursor) Done() bool { return c.left == 0 || c.from > c.to }
+func (c *Cursor) Done() bool { return c.remaining == 0 || c.from > c.to }
 
-// Next fetches the next Page, which may be empty although more follows. It can be repeated after an error.
+// Next fetches the next Page. The page may be empty even though more events follow; see [Cursor.Done]. Next can be
+// called again after an error.
 func (c *Cursor) Next(ctx context.Context, db pgsql.DB) error {
 	c.clearPage()
 	if c.missing {
@@ -76,64 +78,69 @@ func (c *Cursor) Next(ctx context.Context, db pgsql.DB) error {
 	return c.collect(rows)
 }
 
-// Queue adds the query for the first Page to b, if the layout has [Layout.Few] partitions.
+// Queue adds the query for the first Page to b. It does nothing if the table has too many partitions for a single
+// query; [Cursor.Next] then reads the page.
 func (c *Cursor) Queue(b *pgx.Batch) {
-	if c.layout.Few() {
+	if c.layout.HasFewPartitions() {
 		b.Queue(c.queries.Capped, c.stream, c.from, c.to, c.limit()).Query(c.collect)
 	}
 }
 
-// QueueFromSnapshot is [Cursor.Queue] from the latest snapshot below a version. An earlier query of b must read that
-// snapshot and call [Cursor.StartAt]. If the snapshot changes between the two, Page stays empty and Next reads it.
+// QueueFromSnapshot is like [Cursor.Queue], but the page starts at the stream's latest snapshot whose version is less
+// than before. An earlier query of b must read that snapshot and call [Cursor.StartAt]. If the snapshot changes between
+// the two queries, Page stays empty and Next reads the events.
 func (c *Cursor) QueueFromSnapshot(b *pgx.Batch, fingerprint string, before eventstore.Version) {
-	if c.layout.Few() {
-		c.verify = true
+	if c.layout.HasFewPartitions() {
+		c.verifyStart = true
 		b.Queue(c.layout.sql.FromSnapshot, c.stream, fingerprint, int64(before), c.limit()).Query(c.collect)
 	}
 }
 
-// StartAt sets the first version and its expected position, before the first Page is read. A wrong position only costs time.
+// StartAt sets the version at which the read starts. Call it before the first Page is read. position is a hint for
+// where that event is in the log; a wrong hint only makes the read slower.
 func (c *Cursor) StartAt(version eventstore.Version, position eventstore.Position) {
-	c.from, c.hint = int64(max(version, 1)), position.Ordinal()
+	c.from, c.positionHint = int64(max(version, 1)), position.Ordinal()
 }
 
 // locate chooses the table partitions to read.
 func (c *Cursor) locate(ctx context.Context, db pgsql.DB) error {
 	l := c.layout
 	switch {
-	case l.Few():
+	case l.HasFewPartitions():
 		c.queries = l.sql.Queries
 		return nil
-	case c.from > 1 && !c.triedRecent && (c.hint == 0 || l.indexOf(c.hint) >= len(l.starts)-recentPartitions):
+	case c.from > 1 && !c.triedRecent && (c.positionHint == 0 || l.indexOf(c.positionHint) >= len(l.starts)-recentPartitions):
 		// A read that continues a cached state or snapshot usually starts at a recent event.
-		c.queries, c.triedRecent, c.verify = l.recent(), true, true
+		c.queries, c.triedRecent, c.verifyStart = l.recent(), true, true
 		return nil
 	}
 	var version, floor int64
 	if err := db.QueryRow(ctx, l.sql.Head, c.stream).Scan(&version, &floor); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return err
 	}
-	// Later versions must be left out: one could commit to a table partition that has already been read.
+	// Stop at the current version. A later event could be committed to a table partition that the cursor has already
+	// read, which would look like a gap.
 	c.to = min(c.to, version)
-	i := l.indexOf(max(floor+1, c.hint))
-	c.queries, c.later, c.verify = l.single[i](), l.block[(i+1)/blockPartitions:], i > l.indexOf(floor+1)
+	i := l.indexOf(max(floor+1, c.positionHint))
+	c.queries, c.later, c.verifyStart = l.single[i](), l.block[(i+1)/blockPartitions:], i > l.indexOf(floor+1)
 	return nil
 }
 
-// explainMissing returns the error for a missing version. A stream that row-level security hides entirely just ends.
+// explainMissing returns the error for a missing version. If row-level security hides all events of the stream, it ends
+// the read without an error.
 func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
 	var filtered bool
 	if err := db.QueryRow(ctx, c.layout.sql.Missing, c.stream).Scan(&filtered); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return eventrows.ExplainMissing(err)
 	}
 	if filtered && !c.found {
-		c.left = 0
+		c.remaining = 0
 		return nil
 	}
 	return eventrows.MissingVersion(c.from)
 }
 
-// headVersion reads the row that [withHead] adds.
+// headVersion returns the stream's current version from the extra row that [withHead] adds to a page.
 func headVersion(rows pgx.Rows) (int64, error) {
 	raw := rows.RawValues()[1]
 	if rows.FieldDescriptions()[1].Format == pgx.BinaryFormatCode {
@@ -157,7 +164,7 @@ func (c *Cursor) collect(rows pgx.Rows) (err error) {
 			}
 			continue
 		}
-		capped = raw[len(raw)-2] == nil || raw[len(raw)-1] == nil // headers, payload
+		capped = raw[len(raw)-2] == nil || raw[len(raw)-1] == nil // headers or payload were too large
 		e, err := d.Event(rows)
 		if err != nil {
 			return err
@@ -170,16 +177,16 @@ func (c *Cursor) collect(rows pgx.Rows) (err error) {
 	if rows.Close(); rows.Err() != nil {
 		return rows.Err()
 	}
-	absent := first == 0 && c.from == 1 && c.hint == 0
-	if c.verify && int64(first) != c.from && !absent {
+	absent := first == 0 && c.from == 1 && c.positionHint == 0
+	if c.verifyStart && int64(first) != c.from && !absent {
 		c.clearPage()
-		c.queries, c.later, c.hint, c.verify = Queries{}, nil, 0, false
+		c.queries, c.later, c.positionHint, c.verifyStart = Queries{}, nil, 0, false
 		return nil
 	}
 	more := capped || len(c.Page) == c.limit() || d.Bytes >= pagesize.Bytes
-	c.large, c.verify = c.large || capped, false
+	c.large, c.verifyStart = c.large || capped, false
 	if n := len(c.Page); n > 0 {
-		c.from, c.left = int64(c.Page[n-1].Version)+1, c.left-n
+		c.from, c.remaining = int64(c.Page[n-1].Version)+1, c.remaining-n
 	}
 	switch {
 	case gap:
@@ -190,12 +197,12 @@ func (c *Cursor) collect(rows pgx.Rows) (err error) {
 	case c.from <= head:
 		c.missing = true
 	default:
-		c.left = 0
+		c.remaining = 0
 	}
 	return nil
 }
 
-func (c *Cursor) limit() int { return min(c.left, pageEvents) }
+func (c *Cursor) limit() int { return min(c.remaining, pageEvents) }
 
 func (c *Cursor) clearPage() {
 	clear(c.Page)

@@ -1,8 +1,9 @@
 // Package streamread reads one stream from the partitioned events table, page by page.
 //
-// A cached plan locks and probes every table partition that its text does not exclude, and planning with the parameter
-// values costs more than the read. On a table of many partitions, the queries therefore carry their position bounds
-// as literals. They name only the parent table, which has the grants.
+// A cached plan locks and probes every table partition that the SQL text does not rule out. Planning each query with
+// its parameter values would avoid that, but costs more than the read. If the table has many partitions, the queries
+// therefore have their position bounds as literals in the text. They select from the parent table, because only the
+// parent has the grants.
 package streamread
 
 import (
@@ -17,12 +18,14 @@ import (
 )
 
 const (
-	// fewPartitions is the number of table partitions up to which one unbounded query is faster than two bounded ones.
-	// With their indexes and the parent, that many fit PostgreSQL's 16 fast-path locks.
+	// fewPartitions is the number of table partitions up to which one query over the whole table is faster than two
+	// queries with position bounds. That many partitions, their indexes and the parent table fit in PostgreSQL's 16
+	// fast-path lock slots.
 	fewPartitions = 7
-	// blockPartitions is the number of table partitions that each query for the rest of a stream covers.
+	// blockPartitions is the number of table partitions per query, after the partition in which a read starts.
 	blockPartitions = 16
-	// recentPartitions covers the current table partition, the previous one and the two empty ones ahead.
+	// recentPartitions is the number of table partitions that a query for recent events covers: the current one, the
+	// previous one, and the two empty ones that are created in advance.
 	recentPartitions = 4
 )
 
@@ -35,7 +38,8 @@ type Layout struct {
 	recent        func() Queries
 }
 
-// NewLayout takes the first position of each table partition, in ascending order.
+// NewLayout returns the layout for a list of table partitions. starts holds the first position of each, in ascending
+// order.
 func NewLayout(schema string, sql Statements, starts []int64) *Layout {
 	span := func(first, count int) func() Queries {
 		return sync.OnceValue(func() Queries {
@@ -59,8 +63,8 @@ func NewLayout(schema string, sql Statements, starts []int64) *Layout {
 	return l
 }
 
-// Few reports whether one query reads all table partitions.
-func (l *Layout) Few() bool { return len(l.starts) <= fewPartitions }
+// HasFewPartitions reports whether the table has so few partitions that a single query should read all of them.
+func (l *Layout) HasFewPartitions() bool { return len(l.starts) <= fewPartitions }
 
 // indexOf returns the table partition that holds a position.
 func (l *Layout) indexOf(position int64) int {
@@ -68,7 +72,8 @@ func (l *Layout) indexOf(position int64) int {
 	return max(next-1, 0)
 }
 
-// The size limits of the Capped query. Over a full page they add up to at most [pagesize.Bytes].
+// The query [Queries.Capped] returns NULL for headers or a payload above these sizes. The first leadingEvents events of
+// a page may have larger payloads than the later ones. For a full page, the limits add up to at most [pagesize.Bytes].
 const (
 	headerBytes   = 512
 	leadingEvents = 32
@@ -76,12 +81,14 @@ const (
 	laterBytes    = (pagesize.Bytes - pageEvents*headerBytes - leadingEvents*leadingBytes) / (pageEvents - leadingEvents)
 )
 
-// Queries read one page of a stream. Their arguments are the stream, the first and last version, and the row limit.
-// Those that reach the end of the log return one more row, without a position: the version of the stream's head.
+// Queries holds two queries that read one page of a stream. Their arguments are the stream, the first and last version,
+// and the row limit. A query that covers the last table partition returns an extra row, which has no position and holds
+// the stream's current version.
 type Queries struct {
-	// Capped returns NULL for a large payload or large headers.
+	// Capped is the usual query. It returns NULL in place of a large payload or large headers.
 	Capped string
-	// Summed ends the page at the byte limit. Its running sum doubles the server's work.
+	// Summed is the query for streams with large events. It ends the page when the sum of the event sizes reaches the
+	// byte limit. Computing that sum doubles the server's work.
 	Summed string
 }
 
@@ -116,7 +123,8 @@ func newQueries(schema, bounds string, last bool) Queries {
 	return Queries{Capped: pgsql.Expand(capped, schema), Summed: pgsql.Expand(summed, schema)}
 }
 
-// withHead reads the head in the snapshot of the page, to distinguish the end of a stream from missing events.
+// withHead adds a row with the stream's current version to a page query. Both are read in the same database snapshot,
+// so the cursor can tell the end of a stream from missing events.
 func withHead(page string) string {
 	return "(" + page + `)
 UNION ALL
@@ -131,8 +139,8 @@ SELECT ` + columns + `
  ORDER BY e.version LIMIT $4`
 }
 
-// cappedColumns returns the columns of a page whose first version is the expression from. Keep the expressions short:
-// the server initializes each operator per execution and table partition.
+// cappedColumns returns the select list of [Queries.Capped]. from is an SQL expression for the first version of the
+// page. Keep the SQL short, because the server initializes each operator for every execution and table partition.
 func cappedColumns(from string) string {
 	return strings.NewReplacer(
 		"e.headers", fmt.Sprintf("CASE WHEN octet_length(e.headers) <= %d THEN e.headers END", headerBytes),
