@@ -150,7 +150,7 @@ func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 // commands.
 func (lazyStore) NotePersonalLoad(ctx context.Context) {
 	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
-		handlertx.NoteRead(ctx, versions.Aggregates)
+		handlertx.NoteRead(ctx, versions.AggregateSource)
 	}
 }
 

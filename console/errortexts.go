@@ -73,7 +73,7 @@ func (r *request) hideDeadLetterErrors(ctx context.Context, all ...deadLetterErr
 	for _, e := range all {
 		ids = append(ids, e.id)
 	}
-	public, err := r.reader().PublicLetters(ctx, ids, r.hidesErrors(ctx))
+	public, err := r.reader().PublicDeadLetters(ctx, ids, r.hidesErrors(ctx))
 	for _, e := range all {
 		if *e.text != "" && (err != nil || !public[e.id]) {
 			*e.text = hiddenError

@@ -41,8 +41,9 @@ func PartitionKey(_ string, msg *message.Message) (string, error) {
 	return msg.Metadata[HeaderPartition], d.err
 }
 
-// headerKafkaTopic replaces HeaderTopic and marks a message whose header values are not percent-encoded. An older
-// consumer finds no HeaderTopic, so it rejects the message instead of misreading its values.
+// headerKafkaTopic replaces HeaderTopic in the messages of [KafkaBinding]. Its presence shows that the header values
+// are not percent-encoded. An older consumer finds no HeaderTopic, so it rejects the message instead of misreading its
+// values.
 const headerKafkaTopic = "ce_daybooktopic"
 
 // KafkaBinding wraps the Kafka publisher of a [Relay] so that messages follow the binary mode of the CloudEvents Kafka

@@ -128,7 +128,7 @@ func (b *buffer[T]) releaseRead() {
 		}
 		b.release(slowest)
 	}
-	signal(b.room) // makeRoom may succeed now, even if nothing was released
+	signal(b.room) // wake a blocked put: it may be able to evict entries now, even if none was released
 }
 
 // close makes every put fail, including blocked ones. Readers receive the remaining entries and then [errBufferClosed].

@@ -18,7 +18,8 @@ import (
 type Received struct {
 	// OutboxMessage is the published event or message.
 	eventstore.OutboxMessage
-	// Kind distinguishes events and messages from heads and skip markers. [Live] delivers only events and messages.
+	// Kind distinguishes events and messages from head messages and skip markers. [Live] delivers only events and
+	// messages.
 	Kind Kind
 	// Epoch is the epoch of the store that published the message.
 	Epoch uuid.UUID
@@ -31,8 +32,10 @@ type Received struct {
 }
 
 // prerequisite returns the position up to which a consumer must have applied the partition before it can apply r. That
-// is normally the predecessor. For a skip marker it is r's own position, so that a subscription sees a gap and reads
-// the skipped message from the outbox. The same holds for a redriven message, which is new only if its marker was lost.
+// is normally the position of the previous message.
+//
+// For a skip marker it is r's own position. A subscription then sees a gap, and reads the skipped message from the
+// outbox. A redriven message is treated in the same way, in case its skip marker was lost.
 func (r *Received) prerequisite() eventstore.Position {
 	if r.Kind == KindSkip || r.Redriven {
 		return r.Position

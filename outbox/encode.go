@@ -82,7 +82,7 @@ func (e *encoder) encodeRedriven(m eventstore.OutboxMessage, previous eventstore
 	return msg
 }
 
-// encodeSkip returns the skip marker that takes m's place in the chain.
+// encodeSkip returns the skip marker that is published in place of m while m's partition key is blocked.
 func (e *encoder) encodeSkip(m eventstore.OutboxMessage, previous eventstore.Position) *message.Message {
 	return e.encodeMarker(m, previous, "skip")
 }
@@ -113,7 +113,8 @@ func (e *encoder) encodeHead(topic string, partition int, position, previous eve
 	return e.encodeControl(KindHead, headType, topic, partition, position, previous)
 }
 
-// encodeControl returns a head or marker. Its ID is a hash, so it is the same when the message is sent again.
+// encodeControl returns a head message or skip marker. Its ID is a hash, so it is the same when the message is sent
+// again.
 func (e *encoder) encodeControl(kind Kind, typ, topic string, partition int, position, previous eventstore.Position, label ...string) *message.Message {
 	h := make(message.Metadata, 12)
 	e.setChainHeaders(h, topic, partition, position, previous)

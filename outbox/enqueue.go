@@ -110,13 +110,13 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 // columns holds the arguments of enqueueSQL: one array for each field of the messages.
 type columns struct {
 	topics, keys, types, contentTypes, tenants, correlations, causations, actors []string
-	// ids and keyHashes are text, which every mode of the driver can send.
+	// ids and keyHashes are strings, because pgx can send those in every query execution mode.
 	ids, keyHashes        []string
 	schemaVersions, flags []int32
 	headers, data         [][]byte
 }
 
-// envelopes returns the payloads with personal values.
+// envelopes returns the payloads that contain personal values, which must be encrypted before they are stored.
 func (c columns) envelopes() (payloads []personal.Payload) {
 	for i, data := range c.data {
 		if personal.IsEnvelope(data) {
@@ -161,7 +161,7 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		r.schemaVersions, r.flags = append(r.schemaVersions, int32(e.SchemaVersion)), append(r.flags, int32(e.Flags))
 		r.tenants, r.actors = append(r.tenants, e.Metadata.Tenant), append(r.actors, e.Metadata.Actor)
 		r.correlations, r.causations = append(r.correlations, e.Metadata.CorrelationID), append(r.causations, e.Metadata.CausationID)
-		// data must not be NULL, which marks a row that refers to events.
+		// data must not be NULL: an outbox row with NULL data stands for events in the log.
 		r.headers, r.data = append(r.headers, pgsql.NotNull(headers)), append(r.data, pgsql.NotNull(e.Data))
 	}
 	return r, nil
@@ -190,7 +190,7 @@ func (m Message) complete(ctx context.Context) (eventstore.EventData, error) {
 			Field: "Key", Value: m.Key, Reason: fmt.Sprintf("has %d bytes, more than %d", len(m.Key), maxKey), Remedy: "use a hash of the long key",
 		}
 	}
-	// A placeholder stream lets the event store validate the message and its key as it would a write.
+	// Wrap the message in a write to a dummy stream, so that the event store's validation can be reused.
 	w := eventstore.To(eventstore.NewStreamID("outbox", "message"), eventstore.AnyVersion, eventstore.EventData{
 		ID: m.ID, Type: m.Type, SchemaVersion: m.SchemaVersion, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata, Flags: m.Flags,
 	})

@@ -30,7 +30,7 @@ type feed struct {
 	read    []eventstore.Position // by partition: everything up to here was delivered
 	pending []item                // taken from the buffer but not processed yet
 	early   reorderBuffer         // messages that arrived before their predecessors
-	logEnd  eventstore.Position   // the end of the log when pending was checked
+	logEnd  eventstore.Position   // the end of the log, as checkEnd last saw it
 	scratch []item                // backing array of pending
 	marks   markTracker
 
@@ -190,18 +190,18 @@ func (f *feed) pollStore(ctx context.Context) error {
 		return err
 	}
 	if head.After(f.lowest()) && !f.advancedAt.IsZero() {
-		f.sub.counts.silences.Add(1)
+		f.sub.counts.silenceTimeouts.Add(1)
 	}
 	f.startCatchUp(head)
 	return nil
 }
 
-// checkEnd returns a HistoryError if the next pending message is beyond the end of the log. Such a message is forged,
-// or belongs to a history that a restore undid. A genuine message is committed before it is published, so it is never
-// beyond a head that was read after its arrival.
+// checkEnd returns a HistoryError if the next pending message claims a position beyond the end of the log. Such a
+// message is forged, or was published before the database was restored from a backup. A genuine message is committed
+// before it is published, so the log already contains it when it arrives.
 func (f *feed) checkEnd(ctx context.Context) error {
-	// A failover may have lost commits that were already published. Messages from before it are read from the outbox
-	// instead.
+	// A failover may have lost commits that were already published. So drop the broker's messages from before the
+	// failover, and read the surviving ones from the outbox.
 	start := timelineStart(f.sub.rows)
 	f.pending = slices.DeleteFunc(f.pending, func(it item) bool { return it.err == nil && !it.wakeUp && !it.Position.After(start) })
 	beyond := func(it item) bool { return it.err == nil && it.Position.After(f.logEnd) }
@@ -248,8 +248,8 @@ func (f *feed) releaseEarly(partition int, batch *consumer.Batch) {
 	}
 }
 
-// releaseAllEarly calls releaseEarly for every partition. Catching up, or a full batch, can leave messages behind that
-// are ready.
+// releaseAllEarly calls releaseEarly for every partition. The reorder buffer can hold messages that no longer wait for
+// a predecessor, because the feed has caught up from the store or an earlier batch was full.
 func (f *feed) releaseAllEarly() consumer.Batch {
 	var batch consumer.Batch
 	for partition := range f.read {
@@ -265,11 +265,11 @@ func (f *feed) process(it item, batch *consumer.Batch) {
 	case gap:
 		since := time.Now()
 		if it.prerequisite() == it.Position && !it.Previous.After(f.read[p]) {
-			since = since.Add(-reorderWait) // the skipped message is not in transit, so do not wait for it
+			since = since.Add(-reorderWait) // the broker will not deliver the skipped message soon, so read it from the outbox at once
 		}
 		f.early.add(it, since)
 	case drop:
-		f.sub.counts.repeated.Add(1)
+		f.sub.counts.duplicates.Add(1)
 	case apply:
 		if it.Kind != KindHead && matchesFilter(&it.RecordedEvent, f.follower.Filter) {
 			batch.Events = append(batch.Events, it.RecordedEvent)
@@ -278,8 +278,8 @@ func (f *feed) process(it item, batch *consumer.Batch) {
 	}
 }
 
-// withMarks advances the partitions that have received everything the relay published, and adds the progress of all
-// partitions to batch.
+// withMarks adds the progress of the partitions to batch. First, each partition that has received all its published
+// messages advances to the relay's checkpoint.
 func (f *feed) withMarks(batch consumer.Batch) consumer.Batch {
 	for p, relay := range f.sub.relayProgress() {
 		if checkChain(f.read[p], relay.tail, relay.through) == apply {
@@ -304,13 +304,13 @@ func (f *feed) fillGap(ctx context.Context) (consumer.Batch, error) {
 	if page.Cleaned.After(after) {
 		return consumer.Batch{}, f.handleCleanedGap(ctx, after, page.Cleaned)
 	}
-	f.sub.counts.filled.Add(int64(len(page.Messages)))
+	f.sub.counts.gapMessages.Add(int64(len(page.Messages)))
 	if n := len(page.Messages); n > 0 {
 		missing.found = page.Messages[n-1].Position
 	}
 	if !page.Through.After(after) {
-		// The missing messages were published, so they are committed. But a writer has just registered below them, and
-		// this process's safe head has not reached them yet.
+		// The missing messages were published, so they are committed. But this process's safe head has not reached them
+		// yet, because an open transaction may still write a lower position. Wait for the safe head to advance.
 		return consumer.Batch{}, f.sub.rows.Wait(ctx, after)
 	}
 	f.read[missing.partition], f.marks.active[missing.partition] = page.Through, true

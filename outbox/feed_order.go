@@ -107,8 +107,8 @@ func (h *reorderBuffer) oldest() earlyItem {
 	return slices.MinFunc(h.items, func(a, b earlyItem) int { return a.since.Compare(b.since) })
 }
 
-// oldestGap returns the gap before the first message in the partition that has waited longest. The gap is extended over
-// the skip markers that follow in the same chain, so that one query reads all the skipped messages.
+// oldestGap returns the missing range of the partition whose message has waited longest. If skip markers follow that
+// range without another gap, the range includes them, so that one query reads all the skipped messages.
 func (h *reorderBuffer) oldestGap() *gapRange {
 	oldest := h.oldest()
 	at := slices.IndexFunc(h.items, func(it earlyItem) bool { return it.Partition == oldest.Partition })

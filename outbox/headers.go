@@ -18,11 +18,11 @@ const (
 	HeaderSpecVersion     = "ce_specversion"     // "1.0"
 	HeaderID              = "ce_id"              // the event ID, which is also the UUID of the message
 	HeaderSource          = "ce_source"          // urn:daybook:<epoch>/<schema>
-	HeaderType            = "ce_type"            // the event's type; "daybook.head" for a head, "daybook.skip" for a skip marker
+	HeaderType            = "ce_type"            // the event's type, or "daybook.head" or "daybook.skip" for control messages
 	HeaderTime            = "ce_time"            // when the event was recorded: RFC 3339, UTC, microseconds
 	HeaderSubject         = "ce_subject"         // the stream ID, such as "account-42"; events only
 	HeaderDataContentType = "ce_datacontenttype" // the media type of the payload
-	HeaderPartitionKey    = "ce_partitionkey"    // the unit of ordering; brokers partition by PartitionKey instead
+	HeaderPartitionKey    = "ce_partitionkey"    // the key within which messages are ordered; not the broker's key, see PartitionKey
 
 	HeaderKind          = "ce_kind"          // a Kind: "event", "message", "head" or "skip"
 	HeaderEpoch         = "ce_epoch"         // the epoch of the store
@@ -85,7 +85,7 @@ const upperHex = "0123456789ABCDEF"
 
 // escape percent-encodes a header value. Most values need no encoding and are returned without allocating.
 func escape(text string) string {
-	for i := range len(text) { // needsEscape is inlined here, but not in escapeWhere
+	for i := range len(text) { // a fast path: the compiler can inline needsEscape here, but not in escapeWhere
 		if needsEscape(text[i]) {
 			return escapeWhere(text, needsEscape)
 		}

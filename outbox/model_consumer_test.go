@@ -183,8 +183,9 @@ func (c *modelConsumer) fill(partition int, upTo int64) {
 
 func (c *modelConsumer) take(messages []modelMessage) { c.pending = append(c.pending, messages...) }
 
-// skipCleaned continues past cleaned rows. It reads them from the log if the topic carries every event, and otherwise records
-// an accepted loss. It is a fault if cleanup should have waited for the group.
+// skipCleaned moves the consumer past outbox rows that cleanup has removed. If the topic carries every event, the
+// consumer reads them from the log. Otherwise the range is recorded as a known gap. The run counts a fault if cleanup
+// should have waited for the consumer's group.
 func (c *modelConsumer) skipCleaned(partition int, cleaned int64) {
 	store, g := c.run.store, c.stored()
 	if !g.lost && cleaned > g.excused && c.epoch == store.epoch {

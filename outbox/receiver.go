@@ -22,7 +22,8 @@ const (
 	warnEvery = time.Minute
 )
 
-// item is an entry of the buffer: a message, a wake-up, or an error that stops all consumers.
+// item is an entry of the buffer. It holds a message, a notice that the relay has advanced, or an error that stops all
+// consumers.
 type item struct {
 	Received
 	err    error
@@ -117,9 +118,9 @@ func (r *receiver) accept(ctx context.Context, msg *message.Message) (item, bool
 	return item{}, false
 }
 
-// checkEpoch handles a message whose epoch is not the one the store was opened with. A message of an ended epoch is
-// skipped, because a restore undid that history. An unknown epoch, or a change of the store's epoch, yields an item
-// that stops all consumers.
+// checkEpoch handles a message whose epoch differs from the one that the store had when it was opened. A message of an
+// earlier epoch is skipped, because it was published before the database was restored. If the epoch is unknown, or the
+// store's own epoch has changed, checkEpoch returns an error item that stops all consumers.
 func (r *receiver) checkEpoch(ctx context.Context, epoch uuid.UUID) (item, bool) {
 	if !slices.Contains(r.endedEpochs, epoch) {
 		current, earlier, err := r.sub.rows.Epochs(ctx)

@@ -131,7 +131,7 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
 	shared := r.cfg.leaseConfig().WithDefaults() // one retry budget and log limit for all segments
 	for number := range min(segmentCount, rows.Partitions()) {
-		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCall}}
+		s := &segment{Relay: r, number: number, watchdog: &watchdog{log: r.log, limit: r.cfg.slowCallLimit}}
 		s.worker = lease.NewWorker(lease.Spec{Ref: r.ref, Segment: number, Run: s.publishOutbox}, shared)
 		r.segments, r.workers = append(r.segments, s), append(r.workers, s.worker)
 	}
@@ -207,7 +207,7 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 	if err != nil {
 		return err
 	}
-	defer s.clearOutage() // the outage state belongs to this lease term
+	defer s.clearOutage() // the next lease term starts without a recorded outage
 	defer l.close()
 	if s.number == 0 { // only the owner of segment 0 runs cleanup
 		background.Go(func() { s.clean(ctx) })
@@ -223,8 +223,8 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 	}
 }
 
-// lockRelaySQL takes the lock that cleanup holds in a store without a relay. The first relay therefore starts after the
-// removed messages.
+// lockRelaySQL takes the advisory lock that cleanup holds while no relay is registered. Cleanup therefore cannot remove
+// messages while the first relay reads its start position.
 const lockRelaySQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook relay ' || '{schema}.outbox_tails'::regclass::oid, 0))`
 
 // clean runs outbox cleanup periodically until ctx ends. The first run is immediate, so that a short-lived relay cleans
@@ -236,7 +236,7 @@ func (r *Relay) clean(ctx context.Context) {
 	}.Run(ctx)
 }
 
-// cleanOnce runs cleanup and logs each subscriber that it declared lost.
+// cleanOnce runs cleanup, and logs each subscriber that has fallen behind by more than Config.Retention.
 func (r *Relay) cleanOnce(ctx context.Context) error {
 	report, err := r.rows.Clean(ctx, r.cfg.Retention)
 	for _, l := range report.Lost {

@@ -10,21 +10,22 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 )
 
-// chainState records how far a relay has published one topic and partition.
+// chainState records how far a relay has published a chain. A chain is the sequence of messages of one topic and
+// partition, in which each message names the position of its predecessor.
 type chainState struct {
 	topic     string
 	partition int
-	tail      eventstore.Position // the last message
-	announced eventstore.Position // the last message or head
+	tail      eventstore.Position // the position of the last published message
+	announced eventstore.Position // the position of the last published message, including head messages
 	dirty     bool                // tail has changed since the last commit
-	needsHead bool                // no head has followed the tail, or the broker rejected the last head
+	needsHead bool                // no head message has been accepted since the last message
 }
 
 // chains holds the chain state of every topic in the partitions of one segment. It is valid only while no other relay
 // publishes the segment, so each lease term loads it again.
 type chains struct {
-	first, last int      // partitions
-	followed    []string // topics that get heads
+	first, last int      // the segment's range of partitions
+	headTopics  []string // the topics on which head messages are published
 	byTopic     map[string]map[int]*chainState
 	dirty       []*chainState
 }
@@ -33,13 +34,13 @@ func newChains(first, last int) *chains {
 	return &chains{first: first, last: last, byTopic: map[string]map[int]*chainState{}}
 }
 
-// follow sets the topics that get heads, and reports whether any of them is new.
-func (c *chains) follow(topics []string) (added bool) {
+// setHeadTopics sets the topics on which head messages are published, and reports whether any of them is new.
+func (c *chains) setHeadTopics(topics []string) (added bool) {
 	for _, topic := range topics {
-		added = added || !slices.Contains(c.followed, topic)
+		added = added || !slices.Contains(c.headTopics, topic)
 		c.addTopic(topic)
 	}
-	c.followed = topics
+	c.headTopics = topics
 	return added
 }
 
@@ -58,7 +59,7 @@ func (c *chains) at(topic string, partition int) *chainState {
 	c.addTopic(topic)
 	partitions := c.byTopic[topic]
 	s := partitions[partition]
-	if s == nil { // a manually inserted row with an invalid partition: chained, but without heads
+	if s == nil { // a manually inserted row has an invalid partition; it is published, but gets no head messages
 		s = &chainState{topic: topic, partition: partition}
 		partitions[partition] = s
 	}
@@ -82,7 +83,7 @@ func (c *chains) link(m *eventstore.OutboxMessage) (previous eventstore.Position
 	return previous
 }
 
-// behind yields the partitions of a followed topic whose last message or head is before through.
+// behind yields the partitions of a topic in which nothing has been published at or after the position through.
 func (c *chains) behind(topic string, through eventstore.Position) iter.Seq[*chainState] {
 	return func(yield func(*chainState) bool) {
 		partitions := c.byTopic[topic]
@@ -123,47 +124,50 @@ func (c *chains) markCommitted() {
 }
 
 const (
-	// topicQuiet is how long a topic must be idle before a head follows the last message of each partition.
+	// topicQuiet is how long a topic must be idle before the relay publishes a head message after the last message of
+	// each partition.
 	topicQuiet = time.Second
-	// busyRoundEvery is the default interval between rounds once the log has advanced by one position per partition.
-	// A round then costs at most one head per position. slowRoundEvery applies to a log that advances less.
+	// busyRoundEvery and slowRoundEvery are the default intervals between two rounds of head messages to all
+	// partitions. The shorter one applies if the log has advanced by at least as many positions as there are
+	// partitions, so that a round sends no more than one head message per new position.
 	busyRoundEvery, slowRoundEvery = time.Minute, 5 * time.Minute
 )
 
 // headSchedule decides when a segment publishes head messages. Consumers without access to the store need them to
-// detect that the last message of a partition was lost. One head follows that message when the topic becomes idle.
-// Infrequent rounds over all partitions cover topics that are never idle, and heads that were lost.
+// detect that the last message of a partition was lost. When a topic becomes idle, each partition with new messages
+// gets a head message. In addition, an infrequent round sends one to every partition, in case the topic is never idle
+// or a head message was lost.
 type headSchedule struct {
 	chains     *chains
 	every      time.Duration // Config.HeadEvery; 0 for the default
-	partitions int           // of the store
+	partitions int           // the number of partitions in the store
 
 	lastRound    time.Time
 	roundThrough eventstore.Position
-	active       map[string]time.Time // by followed topic: the time of its last message or rejected head
+	lastActivity map[string]time.Time // by topic: when it last had a message, or the broker rejected a head message
 }
 
 func newHeadSchedule(now time.Time, c *chains, cfg Config, partitions int, through eventstore.Position) *headSchedule {
 	h := &headSchedule{chains: c, every: cfg.HeadEvery, partitions: partitions}
-	if cfg.HeadEvery == 0 && len(cfg.HeadTopics) == 0 { // otherwise the first round is due at once, for inboxes to start from
+	if cfg.HeadEvery == 0 && len(cfg.HeadTopics) == 0 { // otherwise the first round is due at once, because a new inbox needs a head message to start
 		h.lastRound, h.roundThrough = now, through
 	}
 	return h
 }
 
-func (h *headSchedule) follow(now time.Time, topics []string) {
-	if h.chains.follow(topics) && h.every > 0 {
+func (h *headSchedule) setTopics(now time.Time, topics []string) {
+	if h.chains.setHeadTopics(topics) && h.every > 0 {
 		h.roundThrough = eventstore.Position{}
 	}
 	active := make(map[string]time.Time, len(topics))
 	for _, topic := range topics {
-		at, known := h.active[topic]
+		at, known := h.lastActivity[topic]
 		if !known {
 			at = now
 		}
 		active[topic] = at
 	}
-	h.active = active
+	h.lastActivity = active
 }
 
 // observe records that the topics of messages are not quiet.
@@ -174,27 +178,27 @@ func (h *headSchedule) observe(now time.Time, messages []eventstore.OutboxMessag
 }
 
 func (h *headSchedule) touch(now time.Time, topic string) {
-	if _, followed := h.active[topic]; followed {
-		h.active[topic] = now
+	if _, followed := h.lastActivity[topic]; followed {
+		h.lastActivity[topic] = now
 	}
 }
 
-// refused schedules a replacement for a head that the broker rejected.
-func (h *headSchedule) refused(now time.Time, topic string, partition int) {
+// rescheduleRejected schedules a new head message after the broker has rejected one.
+func (h *headSchedule) rescheduleRejected(now time.Time, topic string, partition int) {
 	s := h.chains.at(topic, partition)
 	s.announced, s.needsHead = s.tail, true
 	h.touch(now, topic)
 }
 
-// queue calls add for each head that is due, and returns their number. The caller must already have queued all messages
-// up to through.
+// queue calls add for each head message that is due, and returns their number. The caller must already have queued all
+// messages up to the position through.
 func (h *headSchedule) queue(now time.Time, through eventstore.Position, add func(job)) (n int) {
 	due := func(at time.Time) bool { return !at.IsZero() && !now.Before(at) }
 	round := due(h.roundAt(through))
 	if round {
 		h.lastRound, h.roundThrough = now, through
 	}
-	for _, topic := range h.chains.followed {
+	for _, topic := range h.chains.headTopics {
 		if !round && !due(h.quietAt(topic, through)) {
 			continue
 		}
@@ -209,19 +213,19 @@ func (h *headSchedule) queue(now time.Time, through eventstore.Position, add fun
 	return n
 }
 
-// dueAt returns when the next heads are due, or zero if none are until the log moves.
+// dueAt returns when the next head messages are due, or zero if none will be until the log advances.
 func (h *headSchedule) dueAt(through eventstore.Position) time.Time {
 	first := h.roundAt(through)
-	for _, topic := range h.chains.followed {
+	for _, topic := range h.chains.headTopics {
 		first = backoff.Earliest(first, h.quietAt(topic, through))
 	}
 	return first
 }
 
-// roundAt returns when the next round is due, or zero.
+// roundAt returns when the next round of head messages to all partitions is due, or zero if none is needed.
 func (h *headSchedule) roundAt(through eventstore.Position) time.Time {
 	switch advanced := through.Ordinal() - h.roundThrough.Ordinal(); {
-	case advanced <= 0 || len(h.chains.followed) == 0:
+	case advanced <= 0 || len(h.chains.headTopics) == 0:
 		return time.Time{}
 	case h.every > 0:
 		return h.lastRound.Add(h.every)
@@ -231,11 +235,12 @@ func (h *headSchedule) roundAt(through eventstore.Position) time.Time {
 	return h.lastRound.Add(slowRoundEvery)
 }
 
-// quietAt returns when the heads that follow a topic's last messages are due, or zero if no partition needs one.
+// quietAt returns when a topic will have been idle long enough for its head messages, or zero if no partition needs
+// one.
 func (h *headSchedule) quietAt(topic string, through eventstore.Position) time.Time {
 	for s := range h.chains.behind(topic, through) {
 		if s.needsHead {
-			return h.active[topic].Add(max(topicQuiet, h.every))
+			return h.lastActivity[topic].Add(max(topicQuiet, h.every))
 		}
 	}
 	return time.Time{}

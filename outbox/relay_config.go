@@ -20,11 +20,12 @@ const (
 	defaultCleanEvery = time.Minute
 	defaultMaxParked  = 10_000
 
-	// idleCommitFactor multiplies the commit interval of a segment that has published nothing since its last commit. A
-	// crash would repeat no message then.
+	// idleCommitFactor multiplies the commit interval of a segment that has published nothing since its last commit.
+	// Such a segment can commit less often, because a crash would not make it publish any message twice.
 	idleCommitFactor = 5
 
-	// defaultCommitEvery limits how much a crash republishes when the relay is caught up.
+	// defaultCommitEvery is the interval between checkpoints while the relay is caught up. It limits how many messages
+	// are published again after a crash.
 	defaultCommitEvery = 10 * time.Millisecond
 
 	// defaultSlowCall is how long a call of Publish may take before Health reports it.
@@ -48,11 +49,13 @@ type Config struct {
 	// LocalTopics are never sent to the broker: their consumers read the outbox, as [Direct] does. An entry may contain one
 	// "*", which matches any text. Give every relay of a store the same list.
 	LocalTopics []string
-	// HeadEvery is the shortest time between two rounds of head messages. A round sends one head to every partition
-	// of every followed topic, so a short interval is expensive. Subscriptions do not depend on rounds.
+	// HeadEvery is the shortest time between two rounds of head messages. A round sends one head message to every
+	// partition of every topic that has a subscription or is in HeadTopics, so a short interval is expensive.
+	// Subscriptions do not depend on rounds.
 	//
-	// By default rounds are one to five minutes apart while the log moves. In addition, a partition gets one head
-	// after its last message when its topic has been quiet for a second, so that an inbox detects the loss of that message.
+	// By default rounds are one to five minutes apart while the log advances. In addition, a partition gets one head
+	// message after its last message when its topic has been quiet for a second, so that an inbox detects the loss of
+	// that message.
 	HeadEvery time.Duration
 	// Retention is how long a subscriber may stay behind. After that it is logged as lost, and the outbox stops
 	// retaining messages for it unless it catches up. Default 7 days.
@@ -62,7 +65,7 @@ type Config struct {
 	// CleanEvery is the interval at which the relay removes messages that it has published and that every subscriber
 	// has processed. Default 1 min.
 	//
-	// If no relay has ever run, only commands that their dispatcher has executed are removed.
+	// In a store where no relay has ever run, cleanup removes only asynchronous commands that have been executed.
 	CleanEvery time.Duration
 	// Logger receives a line for each change of state, lost subscriber, and parked or released partition key, but never
 	// one per message. Lines about keys are limited to ten of a kind per second, followed by a count of the suppressed
@@ -95,9 +98,9 @@ type Config struct {
 	// Clock returns the time by which retries are scheduled. Default [time.Now].
 	Clock func() time.Time
 
-	probe       func(point string)
-	slowCall    time.Duration // how long Publish may take before Health reports it
-	commitEvery time.Duration // minimum interval between checkpoints while the relay is caught up
+	probe         func(point string)
+	slowCallLimit time.Duration // how long Publish may take before Health reports it
+	commitEvery   time.Duration // minimum interval between checkpoints while the relay is caught up
 }
 
 // The points at which the relay calls Config.probe, in addition to those of the lease worker.
@@ -139,7 +142,7 @@ func (c Config) withDefaults() Config {
 	c.CleanEvery = cmp.Or(c.CleanEvery, defaultCleanEvery)
 	c.commitEvery = cmp.Or(c.commitEvery, defaultCommitEvery)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	c.slowCall = cmp.Or(c.slowCall, defaultSlowCall)
+	c.slowCallLimit = cmp.Or(c.slowCallLimit, defaultSlowCall)
 	if c.Observer == nil {
 		c.Observer = eventstore.NopObserver{}
 	}

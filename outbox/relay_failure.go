@@ -15,12 +15,12 @@ import (
 
 // failureState is the part of a publishLoop that tracks outages and blocked keys.
 type failureState struct {
-	changes       *parking.Changes  // for the next commit, or nil
-	failed        []parking.Failure // reported after that commit
+	changes       *parking.Changes  // changes to blocked keys that the next commit stores, or nil
+	failed        []parking.Failure // failures to report once that commit has succeeded
 	outage        backoff.Exponential
 	queuedThrough eventstore.Position // everything up to here is published or queued
-	extraKeys     int                 // keys allowed beyond MaxParked, because the messages of one position stay together
-	readAt        time.Time           // of the last read that readWhileRetrying caused
+	extraKeys     int                 // how far this page may exceed MaxParked; see limitPage
+	readAt        time.Time           // when the outbox was last polled because of readWhileRetrying
 }
 
 // handleFailures handles the error of each stopped queue. It returns nil when all queues can continue.
@@ -70,8 +70,9 @@ func (l *publishLoop) awaitBroker(ctx context.Context, q *publishQueue, through 
 	return l.term.Work.Err()
 }
 
-// yieldToRedrive ends the lease term if the segment is at its limit of blocked keys and an operator has redriven or
-// discarded a dead letter. The relay cannot process that request in the middle of a page.
+// yieldToRedrive returns an error if the segment is at its limit of blocked keys and an operator has redriven or
+// discarded a dead letter. The relay cannot process that request in the middle of a page. The error ends the lease
+// term, and the next term handles the request first.
 func (l *publishLoop) yieldToRedrive() error {
 	if !l.atKeyLimit() {
 		return nil
@@ -82,8 +83,8 @@ func (l *publishLoop) yieldToRedrive() error {
 	return errors.New("outbox: blocked partition keys have reached Config.MaxParked: restarting the segment to run redrives first")
 }
 
-// cannotBlock reports whether the limit of blocked keys prevents blocking a rejected job. A key that is already blocked
-// does not count again.
+// cannotBlock reports whether Config.MaxParked prevents the relay from blocking the key of a rejected job. It reports
+// false if that key is already blocked.
 func (l *publishLoop) cannotBlock(j *job) bool {
 	if !l.atKeyLimit() {
 		return false
@@ -108,15 +109,15 @@ func (l *publishLoop) keysLeft() int {
 }
 
 // blockKey blocks the partition key of q's next job, and turns the key's queued jobs into skip markers. If the job is a
-// head or a marker, it is abandoned instead.
+// head message or skip marker, it is dropped and no key is blocked.
 func (l *publishLoop) blockKey(q *publishQueue, cause fault, kind eventstore.FailureKind) {
 	j := &q.jobs[q.next]
 	refused := q.err
 	q.tries = 0
 	if !j.isMessage() {
-		j.done = true // the next message of the chain reveals the same progress
+		j.done = true // safe to drop: the partition's next message also tells consumers how far it is published
 		if j.message == nil {
-			l.heads.refused(time.Now(), j.topic, j.partition)
+			l.heads.rescheduleRejected(time.Now(), j.topic, j.partition)
 		}
 		return
 	}
@@ -162,13 +163,13 @@ func (l *publishLoop) pendingChanges() *parking.Changes {
 func (l *publishLoop) enqueue(m *eventstore.OutboxMessage) {
 	j := job{message: m, topic: m.Topic, partition: m.Partition, position: m.Position, previous: l.chains.link(m)}
 	if l.term.Blocked.Len() > 0 {
-		// Messages before key.First are not in the blocked key's queue.
+		// A blocked key holds back only the messages from key.First on.
 		if key, blocked := l.term.Blocked.Get(keyOf(m)); blocked && !m.Position.Before(key.First) {
 			j.as = asSkip
 			l.pendingChanges().Skip(key.Key, m.Position)
 		}
 	}
-	if !l.cfg.isLocal(m.Topic) { // a local topic is still chained, or subscriptions would consider it empty
+	if !l.cfg.isLocal(m.Topic) { // link has recorded the message even for a local topic; otherwise subscriptions would consider that topic empty
 		l.queues.add(j)
 	}
 }
@@ -247,7 +248,7 @@ func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) 
 		switch {
 		case kind == eventstore.Environment || l.cannotBlock(&j):
 			return faultBroker, eventstore.Environment
-		case !j.isMessage(): // a head or marker is not worth waiting for
+		case !j.isMessage(): // a head message or skip marker is dropped instead of retried
 			return faultTopic, kind
 		}
 		return faultMessage, kind
@@ -261,7 +262,7 @@ func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) 
 	switch {
 	case l.cannotBlock(&j):
 	case j.isMessage() && l.probe(q, j):
-		// The broker accepted the probe, but it may have only just recovered.
+		// The broker accepted the probe. Try the message once more, in case an outage has just ended.
 		if q.err = l.queues.publishNext(q); q.err == nil {
 			return faultNone, eventstore.Transient
 		}
@@ -284,7 +285,8 @@ func (l *publishLoop) classify(err error) (kind eventstore.FailureKind) {
 }
 
 // probe publishes a harmless message on the topic and partition of the rejected job j, and reports whether the broker
-// accepted it. The probe is a head just before j. If j's predecessor has that position, the probe is j's skip marker.
+// accepted it. The probe is a head message at the position just before j. If another message has that position, the
+// probe is j's skip marker instead.
 func (l *publishLoop) probe(q *publishQueue, j job) bool {
 	p := job{message: j.message, topic: j.topic, partition: j.partition, position: j.position, previous: j.previous, as: asSkip}
 	if before := eventstore.PositionAt(j.position.Ordinal() - 1); j.previous.Before(before) {
@@ -294,7 +296,7 @@ func (l *publishLoop) probe(q *publishQueue, j job) bool {
 }
 
 // acceptsOtherTopics reports whether the broker accepts messages on a topic other than j's. If the broker has accepted
-// none since began, the method publishes a queued job of another topic out of turn, or else a head.
+// none since began, the method tests it: it publishes a queued job of another topic early, or else a head message.
 func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time) bool {
 	if l.accepted.otherTopicSince(j.topic, began) {
 		return true
@@ -319,8 +321,9 @@ func (l *publishLoop) acceptsOtherTopics(q *publishQueue, j job, began time.Time
 	return false
 }
 
-// probeHead returns a head that can be published on topic as a probe. It tries the given partition first and then the
-// others of the segment, because a head needs a position after the chain's last message.
+// probeHead returns a head message that can be published on topic as a probe. A head message needs a position after the
+// last message of its partition. If the given partition has no such position, probeHead tries the segment's other
+// partitions.
 func (l *publishLoop) probeHead(topic string, partition int) (head job, ok bool) {
 	for p := l.first - 1; p <= min(l.last, l.rows.Partitions()-1); p++ {
 		head = job{topic: topic, partition: p}
@@ -341,8 +344,8 @@ func (l *publishLoop) firstOfChain(q *publishQueue, i int) bool {
 	})
 }
 
-// chainExtent returns the position up to which a chain is published, and the position of its last published message. No
-// queue may be running.
+// chainExtent returns the position up to which a topic and partition are published, and the position of their last
+// published message. It must not be called while a queue is publishing.
 func (l *publishLoop) chainExtent(topic string, partition int) (position, previous eventstore.Position) {
 	q := l.queues.forPartition(partition)
 	for _, o := range q.jobs[q.next:] {

@@ -28,7 +28,7 @@ func TestHeadCounts(t *testing.T) {
 			var through eventstore.Position
 			now, random, chains := time.Unix(0, 0), rand.New(rand.NewPCG(1, 1)), newChains(0, partitions-1)
 			schedule := newHeadSchedule(now, chains, Config{}, partitions, through)
-			schedule.follow(now, []string{"t"})
+			schedule.setTopics(now, []string{"t"})
 			unconfirmed := map[int]bool{}
 			wait := func(d time.Duration) (heads int) {
 				now = now.Add(d)

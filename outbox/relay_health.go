@@ -54,8 +54,8 @@ func (r *Relay) Health(context.Context) eventstore.Health {
 	return h
 }
 
-// worst returns the part that represents the relay: stopped comes first, then not ready, running, paused and standby.
-// Among equals it returns the oldest.
+// worst returns the segment health that is reported for the whole relay. From worst to best, the order is stopped, not
+// ready, running, paused and standby. Among equals it returns the one that has been in its state longest.
 func worst(parts []eventstore.Health) eventstore.Health {
 	rank := func(h eventstore.Health) int {
 		switch {
@@ -127,7 +127,7 @@ func (s *segment) clearOutage() (was *PublishError, since time.Time) {
 // watchdog detects a call of Publish that does not return. It cannot interrupt the call, so it only logs when the call
 // becomes slow and when it ends. begin and end may be called on a nil watchdog.
 type watchdog struct {
-	limit time.Duration // for one call
+	limit time.Duration // how long one call of Publish may take
 
 	mu      sync.Mutex
 	log     *slog.Logger
@@ -145,7 +145,7 @@ func (s *segment) watchQueues(queues *queueSet) {
 	w.queues, queues.watchdog = queues, w
 }
 
-// slowCall returns the longest-running call and reports whether it has exceeded the limit.
+// slowCallLimit returns the longest-running call and reports whether it has exceeded the limit.
 func (w *watchdog) slowCall() (publishCall, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -156,7 +156,7 @@ func (w *watchdog) slowCall() (publishCall, bool) {
 	return c, ok && time.Since(c.began) >= w.limit
 }
 
-// begin and end enclose each publishing round.
+// begin starts the watchdog's timer before the queues are published. end stops it afterwards.
 func (w *watchdog) begin() {
 	if w == nil {
 		return

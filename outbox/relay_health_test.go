@@ -29,7 +29,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 		return nil
 	}}
 	var lines logBuffer
-	r := w.relay(b, Config{Logger: lines.logger(), slowCall: 50 * time.Millisecond})
+	r := w.relay(b, Config{Logger: lines.logger(), slowCallLimit: 50 * time.Millisecond})
 	w.send(1, "o", 1)
 	w.start(r)
 	w.waitPublished()
@@ -62,7 +62,7 @@ func TestRelayHealthWhilePublishDoesNotReturn(t *testing.T) {
 
 func TestRelayWatchdogDefaultLimit(t *testing.T) {
 	t.Parallel()
-	if limit := (Config{}).withDefaults().slowCall; limit != 5*time.Second {
+	if limit := (Config{}).withDefaults().slowCallLimit; limit != 5*time.Second {
 		t.Errorf("got limit %v, want 5s", limit)
 	}
 }

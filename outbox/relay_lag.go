@@ -113,10 +113,10 @@ func (r *Relay) checkInstalled(ctx context.Context, db *pgxpool.Pool) error {
 	return nil
 }
 
-// lagSQL finds the first unpublished message of each partition through the partition index. It starts at the block of
-// 4,096 positions that contains the checkpoint, because a row never spans two blocks. The query is planned on every
-// call, with its values. BETWEEN keeps the planner off the primary key, which it would scan in full for each empty
-// partition.
+// lagSQL finds the first unpublished message of each partition through the partition index. An outbox row can cover
+// several positions, but never crosses a multiple of 4,096, so the search starts at the last such multiple before the
+// checkpoint. The query is planned on every call, with its values. It uses BETWEEN instead of = so that the planner
+// does not choose the primary key, which it would scan in full for each empty partition.
 const lagSQL = `
 SELECT coalesce(c.state, 'not started'), coalesce(c.reason, ''), s.segment, f.lo, f.hi,
        CASE WHEN s.expires_at > clock_timestamp() THEN s.owner ELSE '' END, f.floor,

@@ -31,15 +31,15 @@ type publishLoop struct {
 	queues      *queueSet
 	failureState
 
-	timeline eventstore.Position // timelineStart when the chains were loaded
+	timeline eventstore.Position // the result of timelineStart when the loop began; a change means a failover
 
-	through     eventstore.Position // everything up to here is published
-	read        eventstore.Position // everything up to here has been read
-	atEnd       bool                // the last page was not full
-	committedAt time.Time           // when the checkpoint last moved
-	uncommitted bool                // messages were published since committedAt
-	broken      bool                // chains includes unpublished messages and must not be committed
-	refreshedAt time.Time           // when the topics were last refreshed
+	through       eventstore.Position // everything up to here is published
+	read          eventstore.Position // everything up to here has been read
+	atEnd         bool                // the last page was not full
+	committedAt   time.Time           // when the checkpoint last moved
+	uncommitted   bool                // messages were published since committedAt
+	publishFailed bool                // publishing has failed partway through a page, so the loop must not commit
+	refreshedAt   time.Time           // when the topics were last refreshed
 
 	remainder eventstore.OutboxPage // the part of a page that limitPage cut off
 	prefetch  chan pageResult       // delivers the next page; nil if no prefetch is running
@@ -48,7 +48,8 @@ type publishLoop struct {
 	ctx       context.Context
 }
 
-// newPublishLoop loads the chain tails that earlier lease terms committed.
+// newPublishLoop returns the loop for a new lease term. It loads the last published position of each topic and
+// partition.
 func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLoop, error) {
 	first, last, checkpoint := t.First, t.Last, t.Applied().Floor()
 	l := &publishLoop{
@@ -89,7 +90,7 @@ func (l *publishLoop) close() {
 	l.readers.Wait()
 }
 
-// refreshTopics reloads the topics that get heads. It stops the relay if the store's epoch has changed.
+// refreshTopics reloads the topics that need head messages. It stops the relay if the store's epoch has changed.
 func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	var (
 		epoch  string
@@ -106,15 +107,15 @@ func (l *publishLoop) refreshTopics(ctx context.Context) error {
 	}
 	topics = slices.DeleteFunc(append(topics, l.cfg.HeadTopics...), l.cfg.isLocal)
 	slices.Sort(topics)
-	l.heads.follow(time.Now(), slices.Compact(topics))
+	l.heads.setTopics(time.Now(), slices.Compact(topics))
 	l.refreshedAt = time.Now()
 	return nil
 }
 
-// step publishes one page and any heads that are due.
+// step publishes one page and any head messages that are due.
 func (l *publishLoop) step(ctx context.Context) error {
 	if progress, err := l.retryBlocked(); err != nil || progress && l.atKeyLimit() {
-		return err // retries go first, because the next page may have to wait for room
+		return err // at the limit of blocked keys, keep retrying them before reading another page
 	}
 	page, err := l.nextPage(ctx)
 	if err != nil {
@@ -144,7 +145,7 @@ func (l *publishLoop) step(ctx context.Context) error {
 	l.heads.queue(time.Now(), page.Through, l.queues.add)
 	if slices.ContainsFunc(l.queues.all, func(q *publishQueue) bool { return len(q.jobs) > 0 }) {
 		if err := l.publish(ctx, page.Through); err != nil {
-			l.broken = true
+			l.publishFailed = true
 			return err
 		}
 	}
@@ -185,9 +186,10 @@ func (l *publishLoop) publish(ctx context.Context, through eventstore.Position) 
 	}
 }
 
-// commit stores the checkpoint, the chain tails and the changes to blocked keys in one transaction.
+// commit stores the checkpoint, the last published position of each topic and partition, and the changes to blocked
+// keys in one transaction.
 func (l *publishLoop) commit() error {
-	if l.broken || !l.term.Applied().Floor().Before(l.through) && l.changes == nil {
+	if l.publishFailed || !l.term.Applied().Floor().Before(l.through) && l.changes == nil {
 		return nil
 	}
 	t := l.chains.dirtyTails()

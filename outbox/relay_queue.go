@@ -13,14 +13,14 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
-// job is one call of Publish. A job without a message publishes a head.
+// job is one call of Publish. If its message is nil, it publishes a head message.
 type job struct {
 	message            *eventstore.OutboxMessage
 	topic              string
 	partition          int
 	position, previous eventstore.Position
 	as                 form
-	done               bool // published out of turn, or abandoned
+	done               bool // already published as a probe, or dropped
 }
 
 // form selects how a job's message is published.
@@ -33,7 +33,7 @@ const (
 	asDiscarded      // a marker which announces that the message was discarded
 )
 
-// isMessage reports whether j publishes the message itself, rather than a head or a marker.
+// isMessage reports whether j publishes the message itself, rather than a head message or skip marker.
 func (j job) isMessage() bool { return j.message != nil && (j.as == asOriginal || j.as == asRedriven) }
 
 // publishQueue holds a page's jobs for some of the partitions, and publishes them one at a time. A job that fails stays
@@ -42,7 +42,7 @@ type publishQueue struct {
 	jobs            []job
 	next            int
 	tries           int           // attempts of the next job
-	messages, heads int           // accepted in this round; markers count as heads
+	messages, heads int           // accepted in this round; heads counts head messages and skip markers
 	accepted        []topicAccept // topics on which the broker accepted a job in this round
 	err             *PublishError // why the round ended early
 

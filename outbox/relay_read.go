@@ -20,8 +20,8 @@ type pageResult struct {
 // nextPage returns the next page to publish. At the end of the outbox it waits for new messages, and returns an empty
 // page if other work becomes due first.
 //
-// It fails if cleanup has passed the read position, which can happen to a relay that was frozen. Publishing the
-// remaining rows would produce wrong predecessors.
+// It fails if cleanup has removed rows that this relay has not read, which can happen after the process was frozen. The
+// remaining messages would then be published with wrong predecessors.
 func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, error) {
 	if len(l.remainder.Messages) > 0 {
 		page := l.remainder
@@ -69,9 +69,9 @@ func (l *publishLoop) nextPage(ctx context.Context) (eventstore.OutboxPage, erro
 	return r.page, nil
 }
 
-// limitPage shortens a page so that blocking all of its messages would not exceed Config.MaxParked. The rest becomes
-// the next page. Blocked keys are committed only after a page, so the relay must reach the limit between pages.
-// Messages with the same position stay together, even if they exceed the limit.
+// limitPage shortens a page so that Config.MaxParked is not exceeded even if the broker rejects every message in it.
+// The rest becomes the next page. The limit must not be reached in the middle of a page, because blocked keys are
+// committed only at its end. Messages with the same position stay together, even if they exceed the limit.
 func (l *publishLoop) limitPage(page eventstore.OutboxPage) eventstore.OutboxPage {
 	l.extraKeys = 0
 	room := l.keysLeft()
@@ -136,8 +136,8 @@ func (l *publishLoop) ownMessages(all []eventstore.OutboxMessage) []eventstore.O
 	return own
 }
 
-// wait blocks until there may be new messages. It reports true if a head, a retry or a deferred commit becomes due
-// first.
+// wait blocks until there may be new messages. It reports true if a head message, a retry or a postponed commit becomes
+// due first.
 func (l *publishLoop) wait(ctx context.Context) (due bool, err error) {
 	if l.retrying() && time.Since(l.readAt) >= readWhileRetrying {
 		l.readAt = time.Now()
@@ -216,7 +216,7 @@ func newSharedReader(ctx context.Context, rows Rows, limit int) *sharedReader {
 	return t
 }
 
-// close cancels all running reads and waits, and blocks until they return.
+// close cancels the running calls of Rows.ReadPage and Rows.Wait, and blocks until they return.
 func (t *sharedReader) close() {
 	t.stop()
 	t.busy.Wait()
@@ -227,7 +227,7 @@ func (t *sharedReader) enter() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.segments++
-	clear(t.reads) // a page read before this lease may have been lost in a failover
+	clear(t.reads) // a failover since the last lease term may have invalidated the cached pages
 }
 
 func (t *sharedReader) leave() {

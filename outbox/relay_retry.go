@@ -27,8 +27,8 @@ func (l *publishLoop) nextRetry() time.Time {
 	return l.term.Retrier.WakeAt(l.term.Retrier.UntilRedrive())
 }
 
-// retryBlocked runs one retry, redrive or drain, if one is due. It reports whether that made progress, which it does not
-// while the broker is unavailable.
+// retryBlocked runs one task for a blocked key, if one is due: a retry, a redrive, or the publishing of its queued
+// messages. It reports whether the task made progress, which is false while the broker is unavailable.
 func (l *publishLoop) retryBlocked() (progress bool, err error) {
 	if !l.retrying() {
 		return false, nil
@@ -47,7 +47,7 @@ func (l *publishLoop) retryBlocked() (progress bool, err error) {
 
 func (l *publishLoop) Deliver(a *parking.Attempt) (*parking.Failure, error) {
 	m := &eventstore.OutboxMessage{RecordedEvent: a.DeadLetter.Message, Topic: a.Key.Topic}
-	// After an operator's action, Key.Previous may be earlier than the predecessor.
+	// Key.Previous is only a lower bound after a redrive or discard, so republish looks up the exact predecessor.
 	if f, err := l.republish(m, a.Key.Previous, a.Round); f != nil || err != nil {
 		return f, err
 	}
@@ -72,14 +72,15 @@ func (l *publishLoop) logRelease(key parking.BlockedKey) {
 	}
 }
 
-// republish publishes a message of a blocked key as redriven. after is an earlier message of its topic and partition.
-// The skip marker is sent again first, because a subscriber that missed it would wait for it.
+// republish publishes m, a message of a blocked key, with [HeaderRedriven]. after is the position of any earlier
+// message in m's topic and partition. m's skip marker is sent again first, because a subscriber that missed the marker
+// would wait for it.
 //
 // If the broker rejects the message, republish returns the failure. If the broker is unavailable, it backs off and
 // returns [parking.ErrPostpone].
 func (l *publishLoop) republish(m *eventstore.OutboxMessage, after eventstore.Position, round int) (*parking.Failure, error) {
 	previous, err := l.predecessor(m, after)
-	if err != nil || l.cfg.isLocal(m.Topic) { // a local topic was blocked before it became local
+	if err != nil || l.cfg.isLocal(m.Topic) { // the topic was added to Config.LocalTopics after the key was blocked
 		return nil, err
 	}
 	defer l.queues.clear()
@@ -92,7 +93,7 @@ func (l *publishLoop) republish(m *eventstore.OutboxMessage, after eventstore.Po
 		return nil, err
 	}
 	q := l.queues.forPartition(j.partition)
-	if q.next == 0 { // the marker was rejected, but only the answer to the message counts
+	if q.next == 0 { // the broker rejected the skip marker; it may still accept the message
 		q.next, q.tries = 1, 0
 		if q.err = l.queues.publishNext(q); q.err == nil {
 			l.endOutage()
@@ -113,7 +114,7 @@ func (l *publishLoop) republish(m *eventstore.OutboxMessage, after eventstore.Po
 	return new(l.newFailure(&j, kind, refused.Err, round)), nil
 }
 
-// publishAfterMarker publishes the skip marker of j, and then j in another form. The caller clears the queues.
+// publishAfterMarker publishes the skip marker of j, and then j itself in the given form. The caller clears the queues.
 func (l *publishLoop) publishAfterMarker(j job, as form) *PublishError {
 	for _, j.as = range []form{asSkip, as} {
 		l.queues.add(j)
@@ -183,9 +184,10 @@ func (l *publishLoop) Drain(key parking.BlockedKey) (*parking.Changes, *parking.
 	return nil, nil, l.commit()
 }
 
-// publishDiscards publishes a marker for each of the key's discarded dead letters, because a subscriber that holds a
-// placeholder for one would wait forever. It returns the position of the key's last published or discarded message. If
-// the broker rejects a marker, the error is [parking.ErrPostpone], and the key must not drain yet.
+// publishDiscards announces each of the key's discarded dead letters with a marker. Otherwise a subscriber that has
+// received the skip marker would wait forever for the message. It returns the position of the key's last published or
+// discarded message. If the broker rejects a marker, the error is [parking.ErrPostpone], and the key's queued messages
+// must not be published yet.
 func (l *publishLoop) publishDiscards(key parking.BlockedKey) (previous eventstore.Position, err error) {
 	previous = key.Previous
 	if l.cfg.isLocal(key.Topic) {
@@ -222,8 +224,8 @@ func (l *publishLoop) publishDiscards(key parking.BlockedKey) (previous eventsto
 	return previous, nil
 }
 
-// predecessor returns the position of the message before m in its topic and partition. after is an earlier message of
-// both. No query is needed if its position is adjacent to m's.
+// predecessor returns the position of the message before m in its topic and partition. after is the position of any
+// earlier message there, and limits the search. No query is needed if after is directly before m.
 func (l *publishLoop) predecessor(m *eventstore.OutboxMessage, after eventstore.Position) (eventstore.Position, error) {
 	last := eventstore.PositionAt(m.Position.Ordinal() - 1)
 	for span := int64(firstLookback); after.Before(last); span *= 8 {

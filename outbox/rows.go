@@ -24,8 +24,9 @@ type Rows interface {
 	Wait(ctx context.Context, after eventstore.Position) error
 	// SafeHead returns the position at or below which no more messages can appear.
 	SafeHead(ctx context.Context) (eventstore.Position, error)
-	// Clean removes the messages that the relay has published and all subscribers have processed. It first declares
-	// lost the subscribers that are behind by more than retention. Several processes may call it at once.
+	// Clean removes the messages that the relay has published and all subscribers have processed. It does not wait for
+	// a subscriber that is behind by more than retention, but marks that subscriber as lost. Several processes may call
+	// it at once.
 	Clean(ctx context.Context, retention time.Duration) (eventstore.CleanReport, error)
 	// Highest returns the highest position that this process knows to be committed, without a query. SafeHead refreshes
 	// it.
@@ -40,7 +41,8 @@ type Rows interface {
 	Schema() string
 }
 
-// errFailover ends a relay's lease term, because its chains in memory may end in messages that the failover lost.
+// errFailover ends a relay's lease term after a database failover. The positions that the relay holds in memory may
+// belong to messages that the failover lost.
 var errFailover = errors.New("outbox: the database failed over: the relay resumes from its stored checkpoint")
 
 // timelineStart returns where the log resumed after its latest failover, or zero if rows does not report it. Up to that

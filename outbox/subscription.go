@@ -95,11 +95,11 @@ type Subscription struct {
 	pools     map[consumer.Ref]*pgxpool.Pool // from Begin, for reading the relay's progress
 }
 
-type counts struct{ received, repeated, filled, overruns, refused, silences atomic.Int64 }
+type counts struct{ received, duplicates, gapMessages, overruns, refused, silenceTimeouts atomic.Int64 }
 
 // Stats holds the counters of a [Subscription] since its creation, summed over its consumers.
 type Stats struct {
-	// Received counts the messages from the broker, including heads.
+	// Received counts the messages from the broker, including head messages.
 	Received int64
 	// Repeated counts the messages that were dropped as duplicates.
 	Repeated int64
@@ -195,7 +195,7 @@ func (s *Subscription) Wait(ctx context.Context, after eventstore.Position) erro
 func (s *Subscription) Stats() Stats {
 	c := &s.counts
 	return Stats{
-		c.received.Load(), c.repeated.Load(), c.filled.Load(), c.overruns.Load(), c.refused.Load(), c.silences.Load(),
+		c.received.Load(), c.duplicates.Load(), c.gapMessages.Load(), c.overruns.Load(), c.refused.Load(), c.silenceTimeouts.Load(),
 	}
 }
 
@@ -247,9 +247,12 @@ func (s *Subscription) Begin(ctx context.Context, db *pgxpool.Pool, ref consumer
 	return eventstore.PositionAt(start), nil
 }
 
-// headStart returns where a new consumer starts with [AtHead]. A rebuild, which has the negated version, starts where
-// the original did. A new version of a handler projection continues from its predecessor if those messages are retained.
-// A consumer that has run before keeps its start.
+// headStart returns the start position of a consumer with [AtHead]. That is the safe head, with three exceptions:
+//
+//   - A consumer that has run before keeps its stored start position.
+//   - A rebuild, which has a negative version, starts where the original version did.
+//   - A new version of a handler projection starts at the active version's checkpoint, if the messages after it are
+//     still available.
 func (s *Subscription) headStart(ctx context.Context, db *pgxpool.Pool, ref consumer.Ref) (eventstore.Position, error) {
 	head, err := s.rows.SafeHead(ctx)
 	if err != nil {
@@ -286,8 +289,9 @@ func matchesFilter(e *eventstore.RecordedEvent, f eventstore.Filter) bool {
 		(len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category))
 }
 
-// registerSQL records a subscriber and returns the start position of its first registration. A subscriber whose
-// messages were removed, and that cannot read them from the log, stays lost and does not hold back cleanup.
+// registerSQL records a subscriber and returns the start position of its first registration. If cleanup has removed the
+// subscriber's next messages and it cannot read them from the log, its state is 'lost'. Cleanup does not wait for such
+// a subscriber.
 const registerSQL = `
 INSERT INTO {schema}.subscribers AS s (topic, group_name, consumer, version, start_position, state)
 SELECT $1, $2, $3::text, $4::int, $5::bigint, CASE WHEN $6::boolean OR greatest(f.floor, $5::bigint) >= f.cleaned THEN 'following' ELSE 'lost' END

@@ -23,7 +23,8 @@ const (
 // relayProgress is the relays' committed progress on one topic, by partition. It is immutable.
 type relayProgress []partitionProgress
 
-// partitionProgress states the same as a head message: the partition has no message in (tail, through].
+// partitionProgress is how far one partition is published. tail is its last message, and it has no later message up to
+// the position through.
 type partitionProgress struct{ tail, through eventstore.Position }
 
 // checkpoint is the position up to which all partitions are published.
@@ -34,16 +35,16 @@ func (r relayProgress) checkpoint() eventstore.Position {
 	return slices.MinFunc(r, func(a, b partitionProgress) int { return a.through.Compare(b.through) }).through
 }
 
-// relayProgress returns the progress that was read last, or nil. The caller must be attached.
+// relayProgress returns the progress that was read last, or nil. The caller must hold a reader from attach.
 func (s *Subscription) relayProgress() relayProgress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.receiver.relay
 }
 
-// watchRelay reads the relay's progress whenever the log is ahead of it, until ctx ends. One query replaces a head
-// message for every partition. Failures are retried but not reported, because feeds poll the store after Silence and
-// report its errors.
+// watchRelay reads the relay's progress whenever the log is ahead of it, until ctx ends. This lets idle partitions
+// advance without a head message for each of them. Failures are retried but not reported, because each feed polls the
+// store after SubscriptionConfig.Silence and reports database errors itself.
 func (r *receiver) watchRelay(ctx context.Context) {
 	var (
 		known            relayProgress
@@ -74,7 +75,8 @@ func (r *receiver) watchRelay(ctx context.Context) {
 // backs off and returns the position that it was given.
 func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) eventstore.Position {
 	if s.rows.Wait(ctx, after) == nil {
-		// Unlike SafeHead, ReadPage rearms Wait. The partition does not exist, so no payload is read.
+		// Wait blocks again only after a call of ReadPage; SafeHead does not have that effect. The query names a
+		// partition that does not exist, so it reads no payload.
 		q := eventstore.OutboxQuery{Partition: s.rows.Partitions(), After: after, Limit: 1}
 		if page, err := s.rows.ReadPage(ctx, q); err == nil {
 			return page.Through
@@ -84,8 +86,8 @@ func (s *Subscription) nextHead(ctx context.Context, after eventstore.Position) 
 	return after
 }
 
-// readRelayProgress tries the pool of each consumer, because the pool of a stopped runner is closed. It returns nil if
-// all queries fail, or if no relay has run in this epoch.
+// readRelayProgress reads the relay's progress from the database. It tries the pool of each consumer in turn, because
+// the pool of a stopped runner is closed. It returns nil if all queries fail, or if no relay has run in this epoch.
 func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 	s.mu.Lock()
 	pools := slices.Collect(maps.Values(s.pools))
@@ -109,7 +111,8 @@ func (s *Subscription) readRelayProgress(ctx context.Context) relayProgress {
 	return nil
 }
 
-// relayProgressSQL sees a consistent checkpoint and tails, because a relay commits them in one transaction.
+// relayProgressSQL selects the last published position and the relay's checkpoint for each partition. The two are
+// consistent, because a relay commits them in one transaction.
 const relayProgressSQL = `
 SELECT coalesce(t.position, 0), g.floor
   FROM {schema}.segments g CROSS JOIN generate_series(g.first_partition, g.last_partition) AS p(n)
@@ -117,12 +120,14 @@ SELECT coalesce(t.position, 0), g.floor
  WHERE g.consumer = $1::text AND g.version = $2::int AND (SELECT s.epoch::text FROM {schema}.store s WHERE s.singleton) = $4::text
  ORDER BY p.n`
 
-// idleMarkDelay is how long the progress of an idle partition waits for the slowest partition.
+// idleMarkDelay is the longest time for which a feed delays reporting that an idle partition is ahead of the slowest
+// one.
 const idleMarkDelay = 100 * time.Millisecond
 
-// markTracker selects the progress that a feed reports. A consumer stores one checkpoint for all partitions, plus a row
-// for each partition that is ahead of it. Idle partitions therefore advance with the slowest one, which needs no rows.
-// They overtake it after idleMarkDelay, so that a stalled partition does not delay consistency tokens in the others.
+// markTracker decides which progress a feed reports for each partition. A consumer stores one checkpoint for all
+// partitions, plus a row for each partition that is ahead of it. To save those rows, an idle partition is reported only
+// as far as the slowest partition. After idleMarkDelay its true position is reported, so that one stalled partition
+// does not delay reads that wait for the others.
 type markTracker struct {
 	reported []eventstore.Position // by partition
 	active   []bool                // partitions that received a message since the last batch

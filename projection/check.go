@@ -118,7 +118,7 @@ func (d *definition) typesChanged(b versions.Build) bool {
 	return b.Types == nil || b.Fields == nil && d.table.Fields() != nil || len(b.ChangedTypes(d.types)) > 0
 }
 
-// outdated reports whether update may have work to do on b.
+// outdated reports whether the stored build b may differ from d, so that [definition.update] must run.
 func (d *definition) outdated(b versions.Build) bool {
 	return d.typesChanged(b) || !b.Prepared || d.segments != 0 && d.segments != b.Segments ||
 		b.Role == versions.Building && b.Intent != d.declared().Intent
@@ -189,8 +189,8 @@ func reconcile(ctx context.Context, pool *pgxpool.Pool, defined []*definition) e
 	return err
 }
 
-// maintain does the work on a build that no worker does. It advances an inline view for up to about a second, or
-// prepares a shadow.
+// maintain does background work on a build other than following the log. It folds old or queued events into an inline
+// view for up to about a second, or creates the tables of a shadow.
 func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	if d.inline {
 		for start := time.Now(); time.Since(start) < time.Second; {
@@ -215,8 +215,9 @@ func (d *definition) maintain(ctx context.Context, pool *pgxpool.Pool, b version
 // prepare runs Setup for the shadow of a handler projection. It records a failure on the shadow instead of returning
 // it, so that a failed rebuild cannot prevent a process from starting.
 //
-// A shadow stays unprepared while an erasure cleans the read models that it reads. If early is true, prepare creates
-// its tables anyway, because the workers may lack the privilege to do so later.
+// The rebuild must not start while an erasure is cleaning the read models that the projection reads. prepare then does
+// nothing, unless early is true. In that case it creates the tables without starting the rebuild, because the workers
+// may lack the privilege to create them later.
 func (d *definition) prepare(ctx context.Context, tx pgx.Tx, shadow versions.Build, early bool) error {
 	waits, err := versions.AwaitsSources(ctx, tx, shadow.Store, shadow.Name)
 	if err != nil || waits && !early {

@@ -51,14 +51,14 @@ type Definition interface {
 type definition struct {
 	ref         consumer.Ref
 	inline      bool
-	types       []string // stored type names, sorted
-	handled     []string // current type names
+	types       []string // the event type names to read, including those that upcast to a handled type; sorted
+	handled     []string // the current names of the types that have a fold or handler
 	fingerprint string
 	applier     consumer.Applier
 	table       *mapping.Table // nil for handlers
 	setup       func(context.Context, pgx.Tx) error
 	onForget    func(context.Context, pgx.Tx, string) error
-	erasure     string // see erasureOf
+	erasure     string // how personal data is erased; see erasureOf
 
 	segments int // 0 keeps the stored count
 	manual   bool
@@ -71,7 +71,8 @@ type definition struct {
 	subject func() viewcheck.Subject // nil for handlers
 	merges  *viewcheck.MergeWatch    // nil except for a View
 
-	// Only an [extended] projection sets shape and ordered; see extension.Spec.
+	// shape and ordered are set only for a window projection. shape is extension.Spec.Shape. ordered means that all
+	// events are applied in log order, so that a failed event stops the projection.
 	shape   []string
 	ordered bool
 }
@@ -141,8 +142,8 @@ func refFor(store, name string, version int) consumer.Ref {
 	return consumer.Ref{Store: cmp.Or(store, pgsql.DefaultSchema), Name: name, Version: version}
 }
 
-// extended is a [Definition] with its own applier. It is installed and switched like a [Projection] with Tables. A
-// rebuild copies its empty tables instead of running Setup.
+// extended is a [Definition] whose events another package applies, such as package window. It is installed and switched
+// like a [Projection] with Tables. A rebuild creates empty copies of its tables instead of running Setup.
 type extended struct{ spec extension.Spec }
 
 // NewExtension returns a [Definition] that applies events with the functions of spec. It exists for package window.

@@ -37,7 +37,7 @@ type Fold[K comparable, S any] struct {
 	event reflect.Type
 	visit func(payload any, r *eventstore.RecordedEvent, each func(K, func(S) S)) error
 	key   viewcheck.KeyKind
-	keyOf func(eventstore.StreamID) string // returns the key of an event without a payload; nil for OnEach
+	keyOf func(eventstore.StreamID) string // the row key that the fold computes from a stream ID alone; nil for OnEach
 }
 
 // On returns a fold that applies each event of type E to one row. The key function selects the row, and fold returns
@@ -136,8 +136,8 @@ func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, f
 
 // decoded is an event, or one part of a split event.
 type decoded struct {
-	index   int                       // of the stored event in its batch
-	event   *eventstore.RecordedEvent // with the ID of the part
+	index   int                       // the index of the stored event in its batch
+	event   *eventstore.RecordedEvent // for a part of a split event, a copy with the part's ID
 	payload any
 }
 

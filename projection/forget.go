@@ -77,8 +77,8 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 	})
 }
 
-// runTapped wraps runAll to support erasures. It keeps erased values from colliding in unique indexes, and records
-// which read models the handlers read.
+// runTapped calls runAll through a [handlertx.Tap], which observes the handlers' statements for the sake of erasures.
+// It keeps erased values from colliding in unique indexes, and records which read models the handlers read.
 func (p *handlerPlan) runTapped(ctx context.Context, tx pgx.Tx) error {
 	tap := handlertx.NewTap(tx)
 	if err := p.runDistinct(ctx, tap); err != nil {

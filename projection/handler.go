@@ -163,7 +163,8 @@ type handlers struct {
 	reads     *handlertx.Reads
 }
 
-// bind returns the applier of one build. An inactive build never passes the active one, so all its events are replays.
+// bind returns the applier of one build. An inactive build never overtakes the active one, so the active version has
+// already handled every event that it sees, and [Replaying] reports true.
 func (h *handlers) bind(b versions.Build, background *pgxpool.Pool) consumer.Applier {
 	bound := *h
 	bound.replaying, bound.guard = b.Role != versions.Active, &handlertx.Guard{Build: b, Pool: background}
@@ -222,13 +223,13 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	for _, part := range p.parts {
 		session.Event = part.index
-		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // rebuilds and inline projections have no span that carries the baggage
+		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		for _, handler := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
 			if err == nil {
 				err = p.run(ctx, guarded, handler, part)
 			}
-			if session.Err() != nil { // the cause of err, possibly from an earlier event
+			if session.Err() != nil { // a failed queued statement, possibly of an earlier event, is the real cause of err
 				return session.Err()
 			}
 			if err == nil {

@@ -150,8 +150,9 @@ func (r *Runner) Lag(ctx context.Context) ([]Lag, error) {
 }
 
 // lagSQL reads only positions above the checkpoint, and is planned on each call, so that it skips old table partitions.
-// If a consumer follows a topic that carries only part of the log, consumers.source names that topic. A topic's outbox
-// rows do not overlap, and a row that spans the checkpoint begins in the same block of 4,096 positions.
+// If a consumer follows a topic that carries only part of the log, consumers.source names that topic, and the query
+// reads the outbox. An outbox row can cover several positions, but never overlaps another row of its topic or crosses a
+// multiple of 4,096. The search therefore starts at the last such multiple before the checkpoint.
 const lagSQL = `
 SELECT c.state, c.reason, coalesce(s.owners, ''), s.floor,
        coalesce(CASE WHEN c.source LIKE 'topic %' THEN

@@ -25,10 +25,12 @@ import (
 // An error in a fold or handler fails the append. Appends that change the same row of a view wait for each other: rows
 // are locked in a fixed order before they are folded, and stay locked until the append commits.
 //
-// At first, a projection misses events that bypass the hook, such as a manual INSERT. This changes once a view has been
-// installed over existing events, or has gained a version or a fold: the database then queues the events of processes
-// that lack the view. The next append through the hook folds the queued events before its own, and so does a [Runner]
-// that lists the view in [Config.Inline]. If more than 256 events are queued or one of them fails, the append succeeds
+// A projection misses events that are appended without the hook, such as by a manual INSERT, unless it is a view with a
+// queue. A view gets a queue when it is installed over existing events, when its Version is raised, or when a fold is
+// added to it. The database then queues every event that is appended without that view in the hook.
+//
+// The next append through the hook folds the queued events before its own. A [Runner] that lists the view in
+// [Config.Inline] folds them too. If more than 256 events are queued or one of them fails, the append still succeeds,
 // and its events join the queue. Read with [AtLeast] to wait for them.
 func Inline(projections ...Definition) func(context.Context, pgx.Tx, []eventstore.RecordedEvent) error {
 	defined, err := define(projections)
@@ -65,7 +67,7 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 			if err := d.checkReplaced(e); err != nil {
 				return inlineError(d, nil, err)
 			}
-			if upcast.Selects(d.types, e.Type, e.Metadata.Headers) { // unhandled parts of a split are queued too
+			if upcast.Selects(d.types, e.Type, e.Metadata.Headers) { // includes events that d has no fold for, if they were split from a type that d reads
 				r.own = append(r.own, e)
 			}
 		}
@@ -101,8 +103,8 @@ func applyInline(ctx context.Context, tx pgx.Tx, defined []*definition, events [
 	return applyOwn(ctx, tx, slices.DeleteFunc(runs, func(r *inlineRun) bool { return len(r.own) == 0 }), locks)
 }
 
-// claimInline locks the queues of the views. To avoid deadlocks, every process locks them in the same order, and before
-// any row.
+// claimInline locks the queued events of the views. To avoid deadlocks, every process locks the queues in the same
+// order, and before any row of a view.
 func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
 	b := guardedBatch()
 	for _, r := range slices.SortedFunc(slices.Values(runs), func(a, b *inlineRun) int {
@@ -115,7 +117,8 @@ func claimInline(ctx context.Context, tx pgx.Tx, runs []*inlineRun) error {
 	return sendGuarded(ctx, tx, b)
 }
 
-// prepare plans the append's own events and the backlog. It omits own events that must stay queued.
+// prepare plans the events that other appends have queued, and then the append's own events. An own event stays in the
+// queue if it was not claimed, or if only newer code can fold it.
 func (r *inlineRun) prepare(ctx context.Context, tx pgx.Tx) (err error) {
 	if !r.claim.Direct {
 		var claimed []eventstore.RecordedEvent
@@ -144,7 +147,8 @@ func applyOwn(ctx context.Context, tx pgx.Tx, runs []*inlineRun, locks []int64) 
 	if len(runs) == 0 {
 		return nil
 	}
-	// Handlers run between the two batches, so they see the transaction's original planner settings.
+	// Sequential scans are disabled only within each batch. Handlers run between the two batches, so they see the
+	// transaction's original planner settings.
 	first, last := guardedBatch(), guardedBatch()
 	queueRowLocks(first, locks)
 	for _, r := range runs {
@@ -186,8 +190,8 @@ func guardedBatch() *pgx.Batch {
 	return b
 }
 
-// sendGuarded sends a batch from [guardedBatch] and restores the planner setting. It skips a batch that holds only the
-// guard.
+// sendGuarded sends a batch from [guardedBatch] and enables sequential scans again. It sends nothing if no statement
+// was added to the batch.
 func sendGuarded(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	if b.Len() == 1 {
 		return nil

@@ -30,8 +30,8 @@ func buildInline(ctx context.Context, pool *pgxpool.Pool, defined []*definition)
 		builds := versions.Named(all, d.ref.Name)
 		b, _ := versions.Find(builds, d.ref.Version)
 		active, _ := versions.ActiveOf(builds)
-		// A higher version is retired when its deployment is slow and old replicas switch back. Installing it
-		// reactivates it.
+		// During a slow deployment, old replicas may switch back to the lower version, which retires the new one.
+		// Installing the new version again makes it active again.
 		reactivates := b.Intent == versions.Requested || b.Intent == versions.Auto && b.Version > active.Version
 		if !slices.ContainsFunc(builds, versions.Build.IsInlineView) || b.FoldsDirectly() || b.Role == versions.Retired && !reactivates {
 			continue
@@ -66,7 +66,7 @@ func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defin
 		b, _ := versions.Find(builds, ref.Version)
 		active, _ := versions.ActiveOf(builds)
 		switch {
-		case b.Role == versions.Active && b.Complete && (!more || foldErr != nil): // a stalled queue must not prevent restarts
+		case b.Role == versions.Active && b.Complete && (!more || foldErr != nil): // a queued event that fails must not keep the process from starting
 			return nil
 		case foldErr != nil:
 			return foldErr
@@ -82,8 +82,8 @@ func (d *definition) deployInline(ctx context.Context, pool *pgxpool.Pool, defin
 	}
 }
 
-// requireInHook returns an error if the active version is not among the definitions, and so would miss the events that
-// this process appends.
+// requireInHook returns an error if the active version is an inline view without a queue and is not among the
+// definitions. That version would miss the events that this process appends.
 func requireInHook(active versions.Build, defined []*definition) error {
 	if !active.FoldsDirectly() || slices.ContainsFunc(defined, func(d *definition) bool { return registry.Ref(d.ref) == active.Ref }) {
 		return nil
@@ -103,7 +103,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 		if !found {
 			return nil
 		}
-		if more, err = versions.Track(ctx, tx, builds, b); err != nil || more || !versions.InlineHasWork(builds, b) || !d.canBuild(b) {
+		if more, err = versions.StartQueues(ctx, tx, builds, b); err != nil || more || !versions.InlineHasWork(builds, b) || !d.canBuild(b) {
 			return err
 		}
 		if b.Complete {
@@ -123,7 +123,7 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 }
 
 // foldHistory folds one batch of past events and returns the delay that the throttle requires. It locks no rows,
-// because appends do not write to a view until its history is complete.
+// because appends do not write to a view until all past events are folded.
 func (d *definition) foldHistory(ctx context.Context, tx pgx.Tx, b versions.Build) (time.Duration, error) {
 	limit, perEvent := historyBatch, time.Duration(0)
 	if b.Throttle > 0 && b.Role != versions.Active {

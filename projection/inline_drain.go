@@ -32,7 +32,7 @@ type inlineBatch struct {
 func planBatch(ctx context.Context, ref registry.Ref, applier consumer.Applier, events []eventstore.RecordedEvent) *inlineBatch {
 	plan, err := applier.Plan(ctx, events)
 	if err != nil {
-		plan = nil // it may hold a nil pointer
+		plan = nil // the interface may wrap a nil pointer
 	}
 	return &inlineBatch{ref: ref, events: events, plan: plan, planErr: err}
 }
@@ -60,7 +60,8 @@ func (d *definition) lacksFold(types []string) func(eventstore.RecordedEvent) bo
 	}
 }
 
-// checkReplaced returns an error if e replaces an event type that d handles, but d does not read the type of e.
+// checkReplaced returns an error if e was stored in place of an event type that d handles, and d's catalog does not
+// know the new type. Skipping e would silently lose an event.
 func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	if slices.Contains(d.types, e.Type) {
 		return nil
@@ -68,15 +69,15 @@ func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 	return upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 }
 
-// isLocalFailure reports whether err is specific to this process. Another process may succeed, so the view is not
-// marked as stalled.
+// isLocalFailure reports whether err is specific to this process. Another process may succeed, so the error is not
+// stored as a failure of the view.
 func isLocalFailure(err error) bool {
 	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
 }
 
 var errLacksFold = errors.New("the next event needs a fold that this definition lacks: deploy the code that has it, or raise Version")
 
-// fold applies the batch, removes its events from the queue and clears any recorded stall.
+// fold applies the batch, removes its events from the queue and clears the view's stored failure, if there is one.
 func (b *inlineBatch) fold(ctx context.Context, tx pgx.Tx, locks []int64) error {
 	if b.planErr != nil || len(b.events) == 0 {
 		return atEvent(b.events, b.planErr)

@@ -95,14 +95,14 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 			if mismatches[i] != nil && d.mayClear(b) {
 				atRisk = append(atRisk, b)
 			}
-			if b.Adopted && b.IsView() && b.Home == own.Home && b.Tables == nil { // a rollback publishes its SQL view
+			if b.Adopted && b.IsView() && b.Home == own.Home && b.Tables == nil { // a version from an earlier release also needs the DDL function, in case of a rollback to it
 				owned = append(owned, b)
 			}
 		}
 	}
 	if len(atRisk) > len(*held) {
-		// Commit the holds first. Otherwise Setup would wait for a running batch, which would wait for the segment that
-		// tx has fenced.
+		// Commit the holds before running Setup. Otherwise there could be a deadlock: Setup would wait for a table that
+		// a running batch has locked, and the batch would wait for the segment row that tx has locked.
 		for _, b := range atRisk {
 			if err := registry.Hold(ctx, tx, b.Ref, versions.HoldTime); err != nil {
 				return false, err
@@ -177,7 +177,7 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 		}
 	}
 	for _, other := range others {
-		if d.mayClear(other) { // its hold could expire during Setup
+		if d.mayClear(other) { // fence its workers, because the hold on them could expire during Setup
 			if err := registry.Fence(ctx, tx, other.Ref); err != nil {
 				return err
 			}
@@ -236,8 +236,8 @@ SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> '
     OR EXISTS (SELECT FROM {schema}.projection_versions WHERE home = $2 AND consumer <> $3 AND $3 = ANY (tables))`
 
 // ensureIndexes creates a view's missing indexes. It marks them with a comment, to distinguish them from manually
-// created indexes, which a switch copies. Undeclared expression indexes are created only on an empty table, because
-// building an index blocks writes.
+// created indexes, which a switch copies to the new version. A column that sorts by an expression needs an additional
+// index. That index is created only while the table is empty, because building it blocks writes.
 func (d *definition) ensureIndexes(ctx context.Context, tx pgx.Tx) error {
 	lists, extra, err := d.table.IndexColumns(d.indexes)
 	if err != nil {
@@ -271,7 +271,8 @@ func (p Projection) checkTables() error {
 }
 
 // runSetup creates the tables of build b. If b may share tables with another version, claimed is not nil and lists the
-// tables that b can replay into. overwrites is true if Setup deleted the rows of the other versions.
+// tables that Setup created or cleared, into which b can safely replay the log. overwrites is true if Setup deleted the
+// rows of the other versions.
 func (d *definition) runSetup(ctx context.Context, tx pgx.Tx, b versions.Build) (claimed []string, overwrites bool, err error) {
 	others, err := versions.List(ctx, tx, b.Store, b.Name)
 	if err != nil {

@@ -79,9 +79,9 @@ func (e *ParkedError) RetryAfter(now time.Time) time.Duration {
 	return min(max(e.DueAt.Sub(now), minRetryAfter), maxRetryAfter)
 }
 
-// blocksMark reports whether a blocked key may hold back an event of mark m. first is the position of the key's failed
-// event. keyed is true if some streams use the key as their explicit partition key, so that its name does not identify
-// them.
+// blocksMark reports whether a blocked key may hold back a write that m, one partition's entry in a token, stands for.
+// first is the position of the key's failed event. keyed is true if some streams have the key as their explicit
+// partition key. The key then does not tell which streams are blocked.
 func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
 	if first > m.Position.Ordinal() { // the key's earlier events have been applied
 		return false
@@ -93,11 +93,12 @@ func blocksMark(m eventstore.Mark, key string, first int64, keyed bool) bool {
 	return err != nil || slices.Contains(m.Streams, eventstore.StreamHash(id))
 }
 
-// checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. It reports a draining key as
-// lag, and any other as a [*ParkedError]. A wait that includes retries treats a retrying key as lag too.
+// checkBlockedKeys looks for blocked keys that keep a projection from reaching the token. If a key is only applying its
+// queued events, the projection is returned as lagging. Any other blocked key yields a [*ParkedError]. With
+// q.awaitRetries, a key that waits for a retry counts as lagging too.
 func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consumer.Ref) (*laggard, error) {
 	marks := make(map[int]eventstore.Mark, len(q.partitions))
-	var hashed []int32 // with hashes, one pair of partition and hash for each stream of the token
+	var hashed []int32 // hashed[i] and hashes[i] are the partition and the hash of one stream in the token
 	var hashes []int64
 	var whole []int32 // partitions for which the token lists no streams
 	for _, m := range q.token.Marks() {
@@ -150,9 +151,9 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 	return nil, found
 }
 
-// parkedSQL selects the blocked keys at or below a token that may affect it, typically a tiny share of a partition's
-// blocked keys. Explicit partition keys are looked up in a partial index, which is usually empty. A key that is only
-// deferred counts as draining.
+// parkedSQL selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
+// Explicit partition keys are looked up in a partial index, which is usually empty. A key that will resume without an
+// operator (see [versions.ResumesSQL]) is reported as draining.
 var parkedSQL = `
 WITH p AS MATERIALIZED (
   SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,

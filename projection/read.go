@@ -61,7 +61,7 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 	}
 	t := r.own
 	at := reflect.ValueOf(&key).Elem()
-	if err := t.Keys.Settle(at); err != nil {
+	if err := t.Keys.Normalize(at); err != nil {
 		return state, err
 	}
 	args, _, err := t.Keys.Args(1, func(int) reflect.Value { return at })
@@ -181,8 +181,8 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 	err := NewWaiter(r.db, WaiterConfig{}).observedWait(waiting, q, []Named{view})
 	_, stale := errors.AsType[*StaleError](err)
 	switch {
-	case err == nil && q.served != nil:
-		r.use(*q.served)
+	case err == nil && q.servingBuild != nil:
+		r.use(*q.servingBuild)
 	case err == nil:
 		r.from = r.own
 	case !o.lenient || ctx.Err() != nil || !stale && !errors.Is(err, ErrParked):

@@ -46,7 +46,7 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 	if shape != nil && serving.Version != own.Version && !slices.Equal(serving.Fields, shape) {
 		serving, ok = own, own.Role == versions.Retired && own.Complete && own.Live && own.State == "running"
 	}
-	if !installed && (!ok || active.Version < ref.Version) { // the read reports that it is not installed
+	if !installed && (!ok || active.Version < ref.Version) { // let the read fail on the missing table, which yields a NotInstalledError
 		serving, ok = own, true
 	}
 	if ok {
@@ -59,7 +59,7 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 	case !own.Live && !own.IsInline():
 		e.Reason = "no process runs it"
 	case !own.Complete:
-		e.Reason = fmt.Sprintf("it is at position %d of %d", own.Floor, own.Target)
+		e.Reason = fmt.Sprintf("it is at position %d of %d", own.Checkpoint, own.Target)
 	case own.Intent == versions.Manual || own.Intent == versions.Rejected:
 		e.Reason = "it waits for `daybook projection switch`"
 	default:
@@ -86,17 +86,18 @@ func (r *reader) use(b versions.Build) {
 	}
 }
 
-// inaccessible holds the view tables for which a lookup has failed. Later reads check their privileges first, so that
-// the server logs the error only once.
+// inaccessible holds the names of the view tables for which a lookup has failed on a missing table or privilege. Later
+// reads of those tables check their privileges first, so that PostgreSQL logs the error only once.
 var inaccessible sync.Map
 
-// locate sets r.from. If early is not nil, it queues a speculative read of the reader's own table in the same round
-// trip as the lookup. done is true if the result of that read is valid.
+// locate chooses the table to read and sets r.from. If early is not nil, it queues a speculative read of the reader's
+// own table in the same round trip as the lookup. done is true if the result of that read is valid.
 func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
 	if r.from != nil {
 		return false, nil
 	}
-	// Only a pool can risk a failed lookup. Any other Querier may be in a transaction, which the failure would abort.
+	// Try the lookup without checking privileges only on a pool. Any other Querier may be in a transaction, which a
+	// failed lookup would abort.
 	_, pooled := r.db.(*pgxpool.Pool)
 	if _, failed := inaccessible.Load(r.own.Quoted); pooled && !failed {
 		if done, err = r.lookup(ctx, early); !pgsql.IsMissing(err) && !pgsql.Is(err, pgsql.InsufficientPrivilege) {

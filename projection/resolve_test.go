@@ -197,7 +197,7 @@ func TestServingVersion(t *testing.T) {
 		want   int // 0: none
 	}{
 		"retired and behind":    {func(_, _ *build) {}, 2},
-		"retired and caught up": {func(o, _ *build) { o.Floor = 9 }, 1},
+		"retired and caught up": {func(o, _ *build) { o.Checkpoint = 9 }, 1},
 		"retired and live":      {func(o, _ *build) { o.Live = true }, 1},
 		"live but paused":       {func(o, _ *build) { o.Live, o.State = true, "paused" }, 2},
 		"live but returning":    {func(o, _ *build) { o.Live, o.Complete = true, false }, 2},
@@ -209,15 +209,15 @@ func TestServingVersion(t *testing.T) {
 		"now required":          {func(o, _ *build) { o.Fingerprint = "key text key, b text" }, 0},
 		"other type":            {func(o, _ *build) { o.Fingerprint = "key text key, a text" }, 0},
 		"shorter key":           {func(_, a *build) { a.Fingerprint = "day text key, " + columns }, 0},
-		"inline, drained":       {func(o, _ *build) { o.Kind, o.Tracked = versions.KindInline, true }, 1},
-		"inline, queued":        {func(o, _ *build) { o.Kind, o.Tracked, o.HasPending = versions.KindInline, true, true }, 2},
+		"inline, drained":       {func(o, _ *build) { o.Kind, o.UsesQueue = versions.KindInline, true }, 1},
+		"inline, queued":        {func(o, _ *build) { o.Kind, o.UsesQueue, o.HasPending = versions.KindInline, true, true }, 2},
 		"handler":               {func(o, _ *build) { o.Fingerprint = versions.Handlers }, 1},
 		"handler, same table":   {func(o, a *build) { o.Fingerprint, o.Tables, a.Tables = versions.Handlers, []string{"t"}, []string{"t"} }, 2},
 		"handler, new table":    {func(o, _ *build) { o.Fingerprint, o.Tables = versions.Handlers, []string{"t"} }, 0},
 	} {
 		own := build{Role: versions.Retired, State: "running", Fingerprint: columns, Complete: true}
 		active := own
-		own.Version, active.Version, active.Role, active.Floor = 1, 2, versions.Active, 9
+		own.Version, active.Version, active.Role, active.Checkpoint = 1, 2, versions.Active, 9
 		c.change(&own, &active)
 		if got, ok := versions.Serving([]build{own, active}, 1); ok != (c.want > 0) || ok && got.Version != c.want {
 			t.Errorf("%s: version %d, %t, want %d", name, got.Version, ok, c.want)

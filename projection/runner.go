@@ -264,7 +264,7 @@ func (r *Runner) CatchUp(ctx context.Context, token eventstore.Token) error {
 // endAt waits for the other segments and for any due switch, and makes the result readable.
 func (r *Runner) endAt(ctx context.Context, until eventstore.Position) error {
 	for delay := (backoff.Exponential{Min: time.Millisecond, Max: fastPoll}); ; delay.Sleep(ctx) {
-		if s := r.supervisor.Load(); s != nil { // the heartbeat is stored
+		if s := r.supervisor.Load(); s != nil { // wait until Run has sent its first heartbeat
 			if done, err := versions.EndAt(ctx, r.pool, r.refs(), until.Ordinal()); done || err != nil {
 				return err
 			}

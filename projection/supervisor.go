@@ -85,7 +85,7 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 		case <-time.After(delay - fastPoll):
 			delay = min(2*delay, idlePoll)
 		}
-		// The lease connection is open anyway, so a standby needs no other.
+		// Poll on the connection that renews leases, so that a process on standby needs only that one connection.
 		err := conns.Latency.WithConn(ctx, conns.Leases, 2*idlePoll, func(ctx context.Context, db pgsql.Conn) (err error) {
 			builds, err = versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 			return err
@@ -94,7 +94,7 @@ func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []ve
 			s.update(ctx, builds)
 		}
 	}
-	s.tasks.Wait(conns.Latency.Extend(time.Second)) // a check may be stuck in a fold
+	s.tasks.Wait(conns.Latency.Extend(time.Second)) // limited, because a verification may be stuck in a user's fold
 	if s.running.Wait(); len(s.hung) > 0 {
 		slices.Sort(s.hung)
 		return &ShutdownError{Consumers: slices.Compact(s.hung)}
@@ -185,7 +185,8 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 	})
 }
 
-// rebuildBatch is the default batch size of an inactive view. Larger pages save queries, and delay no reader.
+// rebuildBatch is the default batch size of an inactive view. Larger batches save queries, and no reader waits for an
+// inactive view.
 const rebuildBatch = 2000
 
 // start runs workers for b as soon as the group that they replace, if any, has released its leases.
@@ -246,7 +247,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	if active, _ := versions.ActiveOf(siblings); spec.Rebuild.Inactive && !b.IsView() && active.Segments > 0 {
 		spec.Rebuild.Ceiling = func(ctx context.Context) (registry.Cut, error) {
 			cut, err := versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
-			if d.ordered { // deferring the active version's dead letters would apply them out of order
+			if d.ordered { // an ordered projection must wait at a failed event; deferring it would apply it out of order
 				cut.Parked = nil
 			}
 			return cut, err

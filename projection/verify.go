@@ -26,8 +26,8 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 	view, ok := d.applier.(interface {
 		checker(*service.Pool, Source, versions.Build) viewcheck.Worker
 	})
-	// A replica that lacks a fold may have to reject the check, so it first gives newer replicas time to claim the
-	// check.
+	// A replica that lacks one of the version's folds may be unable to verify it. Such a replica waits first, so that a
+	// replica with newer code can claim the verification.
 	lacksFold := slices.ContainsFunc(b.Types, func(t string) bool { return !slices.Contains(d.types, t) })
 	if !ok || lacksFold && !backoff.Sleep(ctx, 2*idlePoll) {
 		return nil
@@ -83,7 +83,7 @@ func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 	v := reflect.ValueOf(&key).Elem()
 	if err = c.table.Keys.Restore(cells, v); err == nil {
-		err = c.table.Keys.Settle(v)
+		err = c.table.Keys.Normalize(v)
 	}
 	return key, err
 }
@@ -117,7 +117,8 @@ func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	return nil
 }
 
-// Extra reports the selected keys that have no replayed row. A key that cannot be decoded is extra too.
+// Extra calls report for each selected key that is in the table but was not produced by the replay. It also reports
+// keys that cannot be decoded.
 func (r *replayedRows[K, S]) Extra(keys pgx.Rows, report func(string)) error {
 	var text string
 	cells, targets := r.c.table.Keys.Cells()

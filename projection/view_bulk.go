@@ -70,7 +70,7 @@ func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventsto
 	return b.size >= bulkMemory/max(buffer.c.build.Segments, 1), nil
 }
 
-// part returns a plan that shares a range of the buffered rows.
+// part returns a plan for the buffered rows from index from up to index to. The plan shares their memory.
 func (b *bulkFold[K, S]) part(from, to int) *viewPlan[K, S] {
 	return &viewPlan[K, S]{c: b.buffer.c, keys: b.buffer.keys[from:to], rows: b.buffer.rows[from:to]}
 }

@@ -62,7 +62,7 @@ func (r *row[S]) markNormalized(columns mapping.Columns) error {
 // normalize sets the state to the value that the table would return.
 func (r *row[S]) normalize(columns mapping.Columns) error {
 	for i := range columns {
-		if err := columns[i].SettleIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
+		if err := columns[i].NormalizeIn(reflect.ValueOf(&r.state).Elem(), r.doc(columns, i)); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (c *compiled[K, S]) Plan(ctx context.Context, events []eventstore.RecordedE
 	return c.checkedPlan(ctx, events)
 }
 
-// checkedPlan is plan with a check that no other segment writes the same rows.
+// checkedPlan calls plan, and then checks that no other segment can write the same rows.
 func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
 	p, err := c.plan(events)
 	if err == nil && c.build.Segments > 1 {
@@ -135,7 +135,7 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 		}
 		var keyErr error
 		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
-			if err := p.c.table.Keys.Settle(reflect.ValueOf(&k).Elem()); err != nil && keyErr == nil {
+			if err := p.c.table.Keys.Normalize(reflect.ValueOf(&k).Elem()); err != nil && keyErr == nil {
 				keyErr = err
 			}
 			n, ok := p.index[k]
@@ -228,7 +228,7 @@ func (p *viewPlan[K, S]) stateAt(i int) reflect.Value {
 	return reflect.ValueOf(&p.rows[i].state).Elem()
 }
 
-// fold runs all steps, event by event. Each part of a split counts as an event.
+// fold runs all steps, event by event. If a stored event decodes to several events, each of them counts separately.
 func (p *viewPlan[K, S]) fold() error {
 	for _, s := range p.steps {
 		p.rows[s.key].steps++

@@ -62,7 +62,7 @@ func (w *Waiter) WaitFor(ctx context.Context, token eventstore.Token, projection
 	return w.observedWait(ctx, newTokenWait(token), projections)
 }
 
-// observedWait is waitFor with a span and an observation.
+// observedWait calls waitFor within a tracing span, and reports the wait to the observer.
 func (w *Waiter) observedWait(ctx context.Context, q *tokenWait, projections []Named) (err error) {
 	hooks := service.TelemetryOf(ctx, w.db, projections[0].ConsumerRef().Store)
 	if _, unobserved := w.observer.(eventstore.NopObserver); unobserved && hooks == nil {
@@ -82,9 +82,9 @@ func (w *Waiter) observedWait(ctx context.Context, q *tokenWait, projections []N
 
 // Polling intervals of a wait.
 const (
-	firstPoll = 200 * time.Microsecond // less than an idle projection needs to apply a write
-	localPoll = 5 * time.Millisecond   // the minimum if a worker in this process signals its progress
-	maxPoll   = 50 * time.Millisecond  // the maximum
+	firstPoll = 200 * time.Microsecond // shorter than the time an idle projection needs to apply a write
+	localPoll = 5 * time.Millisecond   // the shortest interval if a worker in this process signals its progress
+	maxPoll   = 50 * time.Millisecond  // the longest interval
 )
 
 func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named) error {
@@ -102,8 +102,8 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 	defer timer.Stop()
 	behind := &laggard{name: q.refs[0].Name, version: q.refs[0].Version}
 	polls, announced := 0, false
-	// next is the time of the next query. Local progress does not postpone it, because the worker may never reach the
-	// token.
+	// next is the time of the next query. Progress of a worker in this process does not postpone the query, because
+	// that worker may never reach the token.
 	var next time.Time
 	for delay := firstPoll; ; {
 		moves, progress, seen := q.checkLocal(w.db)
@@ -159,17 +159,17 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 type tokenWait struct {
 	token          eventstore.Token
 	store          string
-	partitions     []int32 // of the token's marks
-	positions      []int64 // of the token's marks
+	partitions     []int32 // the partitions in the token
+	positions      []int64 // the token's position in each of those partitions
 	want           int64   // the highest of positions
 	refs           []consumer.Ref
 	names          []string
 	versions       []int32
-	seenBehind     []bool          // by ref: the worker in this process was behind during this wait
-	projections    []Named         // by ref
-	served         *versions.Build // the version that reached the token in place of an inactive one
+	seenBehind     []bool          // parallel to refs: the worker in this process was behind at some point of this wait
+	projections    []Named         // parallel to refs
+	servingBuild   *versions.Build // if the requested version is inactive, the version that reached the token
 	exact          bool            // wait for the named version even if it is inactive
-	reading        bool            // the caller reads the version that reaches the token
+	reading        bool            // the wait is part of a read, which uses servingBuild
 	awaitRetries   bool            // wait for retrying keys instead of failing
 	checkedBlocked bool            // blocked keys have been checked at least once
 }
@@ -206,8 +206,9 @@ const (
 	progressBehind                       // a projection runs here and has not reached the token
 )
 
-// checkLocal checks the workers in this process. This saves a query if they are behind, or commit the token during the
-// wait. If a worker is behind, seen is its progress, and moves is closed when it advances.
+// checkLocal checks the progress of the workers in this process. No query is needed if a worker is still behind the
+// token, or reaches it during the wait. If a worker is behind, seen is its progress, and moves is closed when it
+// advances.
 func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress localProgress, seen *laggard) {
 	progress = progressReached
 	for i, ref := range q.refs {
@@ -218,11 +219,11 @@ func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress loca
 		case !q.reached(reached.Applied):
 			q.seenBehind[i] = true
 			return moved, progressBehind, &laggard{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
-		case !q.seenBehind[i]: // a crash or failover may have undone an earlier commit
+		case !q.seenBehind[i]: // it reached the token before this wait, and a crash or failover may have undone that commit
 			progress = progressUnknown
-		case slices.Min(q.positions) <= reached.TimelineStart: // only the database knows whether it survived the failover
+		case slices.Min(q.positions) <= reached.TimelineStart: // the write precedes a failover, and only the database knows whether it survived
 			progress = progressUnknown
-		case reached.Home != db || q.hasBlockedPartition(reached.BlockedPartitions): // another database may be a lagging standby
+		case reached.Home != db || q.hasBlockedPartition(reached.BlockedPartitions): // db may be a lagging replica, or a key may be blocked
 			progress = progressUnknown
 		}
 	}

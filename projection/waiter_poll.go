@@ -50,7 +50,7 @@ func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
 	if err := rows.Err(); err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", err)
 	}
-	for _, ref := range blocked { // checked after the progress, so a key that is not blocked now has been applied
+	for _, ref := range blocked { // check after reading the progress: if a key is not blocked now, its events up to that progress are applied
 		behind, err := q.checkBlockedKeys(ctx, db, ref)
 		if err != nil {
 			return nil, err
@@ -154,7 +154,7 @@ func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*lag
 			return nil, fmt.Errorf("projection: define %s: %w", ref, err)
 		}
 	} else if p, ok := n.(Definition); ok {
-		if d, err := p.define(); err == nil { // a name and a version suffice to wait for handlers
+		if d, err := p.define(); err == nil { // an invalid definition is no error here, because the wait needs only its name and version
 			shape = d.shape
 		}
 	}
@@ -173,7 +173,7 @@ func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*lag
 		behind = cmp.Or(behind, awaitsSwitch)
 		behind.rebuilding = found.rebuilding
 	case err == nil && behind == nil && (q.reading || !found.takingOver()):
-		q.served = &found.serving
+		q.servingBuild = &found.serving
 	case found.takingOver(), found.replacing() && (stopped || errors.Is(err, ErrParked) || err == nil && behind.idle):
 		// The active version makes no progress, so the outcome depends on the version that replaces it.
 		behind, err = q.pollVersion(ctx, db, ref, ref.Version)
@@ -226,8 +226,9 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
            AND m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
-// headSQL reports whether the log reaches position $1. Like the log's head, it covers every table that takes positions.
-// It uses max, which reads the index from its end; with EXISTS the planner may scan a table that was never analyzed.
+// headSQL reports whether the log reaches position $1. It checks both events and outbox, because both tables use log
+// positions. It uses max, which reads the index from its end; with EXISTS the planner may scan a table that was never
+// analyzed.
 const headSQL = `
 SELECT (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
     OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`

@@ -16,12 +16,13 @@ func SecureViews(ctx context.Context, db pgsql.DB, store string) error {
 	})
 }
 
-// Exposure is a relation that shows readers more rows, older rows or fewer rows than intended.
+// Exposure is a problem with the access to a projection's table or SQL view: readers see rows that should be hidden,
+// see outdated rows, or are denied access.
 type Exposure struct {
-	// Kind is one of the constants below.
+	// Kind is Bypassed, Rewritten, Denied, Unprotected or Stale.
 	Kind string
-	// Relation is the table or SQL view at fault. Table is the table that the SQL view reads or, for Unprotected, the
-	// protected table of another version.
+	// Relation is the table or SQL view that has the problem. Table is the table that the SQL view reads. If Kind is
+	// Unprotected, Table is another version's copy of Relation, which does have row-level security.
 	Relation, Table string
 	// Role and Columns are quoted SQL identifiers. They are set only for Denied.
 	Role, Columns string
@@ -30,7 +31,7 @@ type Exposure struct {
 // The kinds of an [Exposure].
 const (
 	Bypassed    = "bypassed"    // an SQL view ignores the row-level security of its table
-	Rewritten   = "rewritten"   // the same, for an SQL view that Migrate leaves alone because it was changed by hand
+	Rewritten   = "rewritten"   // like Bypassed, but the SQL view was edited by hand, so Migrate does not fix it
 	Denied      = "denied"      // an SQL view refuses a role that may read only some of its columns
 	Unprotected = "unprotected" // a table lacks the row-level security that it has in another version
 	Stale       = "stale"       // an SQL view reads a retired version

@@ -40,8 +40,8 @@ SELECT p.sequence, coalesce(l.type, ''), coalesce(l.errors[1], ''), p.first_posi
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[gap])
 }
 
-// unblock reports whether next has no gaps. It retries the deferred events, and stores the first failed event as the
-// build's problem.
+// unblock reports whether next is free of gaps (see [gap]), so that it can become active. It retries the events that
+// next has only deferred. If an event has really failed, unblock stores that failure as the Problem of next.
 func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bool, err error) {
 	var gaps []gap
 	if next.Parked > 0 {
@@ -75,9 +75,9 @@ func unblock(ctx context.Context, pool *pgxpool.Pool, active, next Build) (ok bo
 	return len(gaps) == 0, err
 }
 
-// ResumesSQL is a condition on a row p of the table parked. It holds if the key is only deferred and will resume
-// without an operator. That is so if the key's build is due to become active, or if the active version has not parked
-// the key.
+// ResumesSQL is an SQL condition on a row p of the table parked. It is true if the blocked key will resume without an
+// operator. The key's first event must be deferred rather than failed. In addition, either the key's build is about to
+// become active, or the active version has not parked the same key.
 var ResumesSQL = `EXISTS (
 SELECT FROM {schema}.letters l JOIN {schema}.projection_versions v USING (consumer, version)
  WHERE l.consumer = p.consumer AND l.version = p.version AND l.topic = p.topic AND l.position = p.first_position
@@ -87,8 +87,8 @@ SELECT FROM {schema}.letters l JOIN {schema}.projection_versions v USING (consum
                         WHERE w.role = 'active' AND a.consumer = p.consumer AND a.topic = p.topic AND a.sequence = p.sequence
                           AND a.state = 'parked' AND a.first_position <= p.first_position)))`
 
-// NeedsOperator reports whether a consumer has parked key for a reason that does not end by itself. A key that a
-// running redrive has yet to retry needs no operator.
+// NeedsOperator reports whether a consumer has parked key and will not resume it without an operator. It reports false
+// if a running redrive is about to retry the key.
 func NeedsOperator(ctx context.Context, db pgsql.DB, ref registry.Ref, key string) (needs bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT EXISTS (SELECT FROM {schema}.parked p
@@ -100,7 +100,8 @@ SELECT EXISTS (SELECT FROM {schema}.parked p
 	return needs, err
 }
 
-// resumeDeferred retries the deferred events of all running handler builds once the active version has processed them.
+// resumeDeferred retries deferred events that the active version has processed in the meantime. It covers every
+// inactive build of a handler projection that is running.
 func resumeDeferred(ctx context.Context, pool *pgxpool.Pool, active Build, builds []Build) error {
 	for _, b := range builds {
 		if b.Role != Active && !b.IsView() && b.Live && b.State == "running" && b.Parked > 0 {

@@ -1,12 +1,21 @@
 // Package versions records which version of a projection is active, and switches between versions. It is the only
 // writer of the tables projection_versions, projection_pending and projection_erasures.
 //
-// A build is one consumer with its own tables. Rebuilding version N uses a shadow: a build with the version -N, which
-// replaces the rows of N when it has caught up.
+// The package uses these terms:
+//
+//   - A view is a projection.View. A handler projection is a projection.Projection, which runs the user's SQL.
+//   - A build is one version of a projection, with its own tables and checkpoints.
+//   - A shadow is the build in which version N is rebuilt. It has the version -N, and replaces the rows of N when
+//     it has caught up.
+//   - A build's target is the log position that it must reach before it is complete and can be read.
+//   - A version is deployed, or live, while a running process has its definition.
+//   - An inactive handler build defers an event at which the active version is blocked: it blocks the same partition
+//     key without calling the handlers.
+//   - To fence a build is to invalidate its workers' leases, so that their running batches cannot commit.
 //
 // Locks are taken in this order: the install lock, the projection's name, appends, segments, consumers and
-// projection_versions, dead letters, SQL views, tables. Workers lock their tables before their segment, so
-// [Transact] waits only briefly for a lock and then starts again.
+// projection_versions, dead letters, SQL views, tables. Workers lock their tables before their segment, so [Transact]
+// waits only briefly for a lock and then starts again.
 package versions
 
 import (
@@ -31,13 +40,13 @@ const (
 
 // The intents of a build, which decide when it becomes active.
 const (
-	Auto      = "auto"      // when it is deployed and has caught up
-	Manual    = "manual"    // on request
-	Requested = "requested" // when it has caught up
-	Rejected  = "rejected"  // only on request, because an operator cancelled it or rolled it back
+	Auto      = "auto"      // as soon as it is deployed and has caught up
+	Manual    = "manual"    // only when an operator requests the switch
+	Requested = "requested" // an operator has requested the switch, which happens once the build has caught up
+	Rejected  = "rejected"  // like Manual, because an operator has cancelled the build or rolled it back
 )
 
-// Stored values of the table consumers.
+// KindAsync and KindInline are the values of the column consumers.kind for projections.
 const (
 	KindAsync  = "projection"
 	KindInline = "inline"
@@ -45,30 +54,38 @@ const (
 	Handlers = "handlers"
 )
 
-// Build is the stored state of one version or shadow. Migration 010 describes the columns of projection_versions.
+// Build is the stored state of one version or shadow. Most fields are columns of the table projection_versions.
 type Build struct {
 	registry.Ref
-	Role, Intent                            string
-	Target, Backfilled                      int64
-	Home                                    string
-	Tables, Claimed, Types, Added           []string
-	Fields                                  []string
-	Prepared, Adopted, Overwritten, Tracked bool
-	KeyRule, Problem                        string
-	Throttle                                int
-	Rate                                    float64
-	Generation                              uuid.UUID
-	RetiredAt                               time.Time // the Unix epoch if it was never retired
+	Role, Intent string
+	Target       int64     // the position from which the build is complete; -1 if Runner.CatchUp chose where it ends
+	Backfilled   int64     // the position up to which an inline view has folded past events
+	Home         string    // the PostgreSQL schema of the SQL views that readers use
+	Tables       []string  // Projection.Tables
+	Claimed      []string  // the tables that a handler projection without Tables may write; nil allows all
+	Types        []string  // the event types that the build handles
+	Added        []string  // the part of Types that some deployed code may lack
+	Fields       []string  // the JSON fields of a view's jsonb columns
+	Prepared     bool      // the build's tables exist
+	Adopted      bool      // an earlier Daybook release installed the version
+	Overwritten  bool      // another version has taken over the build's tables
+	UsesQueue    bool      // new events are queued for this inline view; the column is named tracked
+	KeyRule      string    // how the row keys are derived from events; see KeyRules
+	Problem      string    // why the build cannot become active, or ""
+	Throttle     int       // the limit in events per second while the build is inactive; 0 for none
+	Rate         float64   // the measured progress, in log positions per second
+	Generation   uuid.UUID // changing it restarts the build's workers
+	RetiredAt    time.Time // the Unix epoch if it was never retired
 
-	Kind, Fingerprint, State, Reason string // from the table consumers
+	Kind, Fingerprint, State, Reason string // read from the table consumers
 	Segments, Parked                 int
-	Floor                            int64    // the lowest checkpoint; Backfilled for an inline build
-	Owners                           []string // the owners of unexpired leases, sorted
-	Outdated                         bool     // a segment waits for newer code
+	Checkpoint                       int64    // the lowest checkpoint of its segments; equals Backfilled for an inline build
+	Owners                           []string // the processes that hold a lease on a segment, sorted
+	Outdated                         bool     // a segment has stopped at an event that only newer code can read
 	Live                             bool     // a process has sent a heartbeat or holds a lease
-	Complete                         bool     // Floor has reached Target
-	HasPending                       bool     // positions are queued for this inline build
-	HasCheck                         bool     // a verification waits for a worker
+	Complete                         bool     // Checkpoint has reached Target
+	HasPending                       bool     // this inline view has queued events to fold
+	HasCheck                         bool     // a requested verification has not been claimed by a worker
 }
 
 // IsShadow reports whether b rebuilds an existing version.
@@ -80,17 +97,19 @@ func (b Build) IsInline() bool { return b.Kind == KindInline }
 // IsView reports whether b is a view, as opposed to a handler projection.
 func (b Build) IsView() bool { return b.Fingerprint != Handlers }
 
-// WindowClock names the table that holds a window's watermark, beside its Tables. It is empty before the first event.
+// WindowClock is the name of the table in which a window projection stores its watermark. The table is not listed in
+// Build.Tables, and is empty until the first event.
 const WindowClock = "_clock"
 
-// IsWindow reports whether b belongs to package window. It has a schema like a handler projection, and known columns
-// like a view.
+// IsWindow reports whether b is a projection of package window. Such a build has its own PostgreSQL schema, as a
+// handler projection does, but also lists its columns in Fields.
 func (b Build) IsWindow() bool { return !b.IsView() && len(b.Fields) > 0 }
 
-// Number returns the Version of the definition that b is built from.
+// Number returns the Version of the definition that b is built from: N for both version N and its shadow -N.
 func (b Build) Number() int { return max(b.Version, -b.Version) }
 
-// Storage returns the unquoted name of a view's table, or of the schema of a handler projection with Tables.
+// Storage returns the unquoted name under which b stores its rows, such as "balances_v2". For a view it names a table.
+// For a handler projection with Tables it names a schema.
 func (b Build) Storage() string {
 	if b.IsShadow() {
 		return fmt.Sprintf("%s_v%d$next", b.Name, b.Number())
@@ -139,7 +158,7 @@ func QueueList(b *pgx.Batch, builds *[]Build, store string, names ...string) {
 	})
 }
 
-// Poll lists all builds of the deployed projections, of which there must be at least one. The same statement sends a
+// Poll returns all builds of the projections in deployed, which must not be empty. The same statement sends a
 // heartbeat, which marks the deployed versions and their shadows as live for the length of a lease.
 func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []registry.Ref) ([]Build, error) {
 	store, names, numbers := deployed[0].Store, make([]string, len(deployed)), make([]int, len(deployed))
@@ -148,7 +167,7 @@ func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []regi
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(heartbeatSQL+listSQL, store), names, numbers, max(lease, minHeartbeat).Seconds())
 	builds, err := collect(rows, store)
-	if pgsql.Is(err, pgsql.InsufficientPrivilege) { // a role with hand-written grants may still run the active version
+	if pgsql.Is(err, pgsql.InsufficientPrivilege) { // without the privilege for heartbeats, a role can still run the active version
 		builds, err = List(ctx, db, store, names...)
 	}
 	for i, b := range builds { // the statement does not see its own heartbeat
@@ -157,15 +176,15 @@ func Poll(ctx context.Context, db pgsql.DB, lease time.Duration, deployed []regi
 	return builds, err
 }
 
-// minHeartbeat spans several polls, which are a second apart.
+// minHeartbeat is the shortest time for which a heartbeat is valid. It covers several polls, which are a second apart.
 const minHeartbeat = 3 * time.Second
 
 func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
-			&b.Prepared, &b.Adopted, &b.Overwritten, &b.Tracked, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
-			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Floor, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
-		b.Store, b.Complete = store, b.Floor >= b.Target
+			&b.Prepared, &b.Adopted, &b.Overwritten, &b.UsesQueue, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
+			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
+		b.Store, b.Complete = store, b.Checkpoint >= b.Target
 		return b, err
 	})
 }

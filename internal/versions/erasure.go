@@ -17,18 +17,21 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// A row of projection_erasures marks a build that may hold values of a forgotten subject. A build that starts later
-// reads only erased values, so a rebuild removes the mark.
+// An erasure removes the personal data of one person, the subject. It marks each build that may hold such data with a
+// row in projection_erasures. The build is then cleaned, either by its OnForget callback or by a rebuild, and the mark
+// is removed. A rebuild suffices because the log returns only erased values from then on.
 
-// The ways in which a definition takes part in an erasure.
+// The methods by which a projection removes the personal data of a subject.
 const (
 	EraseByRebuild  = "rebuild"
 	EraseByCallback = "callback"
-	// EraseExceptEffects is a rebuild that does not reach the writes of a window's OnFire.
+	// EraseExceptEffects is for a window with an OnFire callback. The window is rebuilt, but data that the callback
+	// wrote elsewhere is not erased.
 	EraseExceptEffects = "rebuild except effects"
 )
 
-// DeclareErasure records how a version takes part in erasures. An empty method changes nothing.
+// DeclareErasure stores the method by which a version removes personal data, such as [EraseByRebuild]. An empty method
+// changes nothing.
 func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method string) error {
 	if method == "" {
 		return nil
@@ -40,8 +43,9 @@ func DeclareErasure(ctx context.Context, db pgsql.DB, ref registry.Ref, method s
 	return err
 }
 
-// Aggregates is the source of a projection whose handlers load aggregates with personal fields.
-const Aggregates = "(aggregates)"
+// AggregateSource is a placeholder in the list of projections that a handler reads. It means that the handler loads
+// aggregates that have personal fields.
+const AggregateSource = "(aggregates)"
 
 // RecordSources records projections that the handlers of a version read, and whether the handlers write outside their
 // own tables. It reports whether the stored record changed. It does nothing if the role may not update the record.
@@ -66,29 +70,30 @@ func MarkErasure(ctx context.Context, tx pgx.Tx, store string, typesBySubject ma
 		return err
 	}
 	return insertMarks(ctx, tx, store, `
-SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {schema}.subject_keys k ON k.subject = s.key, `+definedSQL+`
+SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {schema}.subject_keys k ON k.subject = s.key, `+buildsWithDefinitionSQL+`
  WHERE v.prepared AND (s.value ?| v.types OR v.types IS NULL AND s.value ->> 0 IS NOT NULL OR d.on_erasure = 'callback'
     OR d.on_erasure <> '' AND c.source <> '' AND k.had_key)`, string(types))
 }
 
-// MarkReaders marks the builds of the named projections that read other projections. It leaves a build that writes
-// outside its tables to [MarkUnchecked], because its rebuild could never finish, unless the erasure cleans that build
-// anyway.
+// MarkReaders marks the builds of the named projections, if their handlers read other projections. It skips a build
+// that writes outside its own tables, because its rebuild could never finish; [MarkUnchecked] covers that build later.
+// Such a build is still marked if it has OnForget, or if the erasure already affects it directly.
 func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names []string) error {
 	return insertMarks(ctx, tx, store, `
-SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+definedSQL+`
+SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+buildsWithDefinitionSQL+`
  WHERE e.subject = ANY ($1::text[]) AND v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])
    AND (NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections))`, subjects, names)
 }
 
-// Unmark removes the marks of [MarkUnchecked] for an erasure that starts again.
+// Unmark removes the marks that [MarkUnchecked] left for a subject. It is called when that subject is erased again.
 func Unmark(ctx context.Context, tx pgx.Tx, store, subject string) error {
 	_, err := tx.Exec(ctx, pgsql.Expand("DELETE FROM {schema}.projection_erasures WHERE subject = $1", store), subject)
 	return err
 }
 
-// MarkUnchecked marks the consumers that may still hold values of the subjects when their erasures complete. No erasure
-// waits for these marks. An OnForget callback that is deployed later is called for them.
+// MarkUnchecked marks the consumers that completed erasures could not clean, and that may therefore still hold data of
+// the subjects. No erasure waits for these marks. If a marked projection is later deployed with OnForget, the callback
+// is called for its marks.
 func MarkUnchecked(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
 	return insertMarks(ctx, tx, store, `
 SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject), LATERAL (
@@ -100,7 +105,7 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
               AND substr(o.data, 1, 7) <> decode('c1', 'hex') || 'DBPRIV'::bytea)
      UNION ALL
     -- Handlers that were not cleaned or write outside their tables, and the callbacks of a window that was rebuilt.
-    SELECT v.consumer, v.version FROM `+definedSQL+`
+    SELECT v.consumer, v.version FROM `+buildsWithDefinitionSQL+`
      WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND CASE
            WHEN v.fields <> '{}' THEN d.on_erasure = '`+EraseExceptEffects+`' AND v.consumer = ANY (e.projections)
            ELSE d.on_erasure <> 'callback' AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers) OR v.consumer IN (
@@ -113,12 +118,14 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
  WHERE e.subject = ANY ($1::text[]) AND k.had_key`, subjects)
 }
 
-// definedSQL joins each build v with its consumer c, and with the version d whose definition it runs.
-const definedSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
+// buildsWithDefinitionSQL is a FROM clause with three aliases: v is a build, c is its row in consumers, and d is the version that
+// defines it. d differs from v only if v is a shadow.
+const buildsWithDefinitionSQL = `{schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version)
   JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)`
 
 // insertMarks inserts the marks that query selects. It locks all projections, so that no build starts or ends
-// meanwhile. It waits for a running switch in a savepoint, which preserves the earlier work of tx.
+// meanwhile. The locks are taken in a savepoint, so that a lock timeout during a switch can be retried without rolling
+// back tx.
 func insertMarks(ctx context.Context, tx pgx.Tx, store, query string, args ...any) error {
 	return Retry(ctx, func() error {
 		return pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error {
@@ -143,15 +150,15 @@ func insertMarks(ctx context.Context, tx pgx.Tx, store, query string, args ...an
 // Unerased is a build that an erasure has marked and not yet cleaned.
 type Unerased struct {
 	Build
-	// Waits describes the next step, as a phrase that follows the build's name. NeedsOperator is set if no worker will
-	// take that step.
+	// Waits describes the next step of the cleaning, such as "will be rebuilt". NeedsOperator is true if only an
+	// operator can take that step.
 	Waits         string
 	NeedsOperator bool
 	Callback      bool // the definition has OnForget
 
 	failure string
 	sources []string
-	start   func(context.Context, pgx.Tx, Build) error // nil if there is nothing to start
+	start   func(context.Context, pgx.Tx, Build) error // begins the next step; nil if the build can only wait
 }
 
 // ListUnerased returns the builds that are marked for any of the subjects.
@@ -258,15 +265,15 @@ func emptyBuild(ctx context.Context, tx pgx.Tx, b Build) error {
 	return exec(ctx, tx, b.Ref, unmarkSQL)
 }
 
-// unmarkSQL removes the marks of a build whose rows were replaced. The marks of [MarkUnchecked] stay if the build also
-// writes to other tables.
+// unmarkSQL removes the erasure marks of a build whose rows were replaced. If the build also writes outside its own
+// tables, the marks of [MarkUnchecked] stay, because the data in those tables was not replaced.
 const unmarkSQL = `
 DELETE FROM {schema}.projection_erasures m USING {schema}.projection_versions v
  WHERE m.consumer = $1 AND m.version = $2 AND v.consumer = $1 AND v.version = $2
    AND NOT ((v.writes_outside OR v.on_erasure = '` + EraseExceptEffects + `')
             AND EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = m.subject AND e.completed_at IS NOT NULL))`
 
-// inheritMarks gives the active version the marks of the shadow that replaces its rows.
+// inheritMarks replaces the erasure marks of the active version with those of its shadow, whose rows it has received.
 func inheritMarks(ctx context.Context, tx pgx.Tx, active Build) error {
 	var usable bool // false on an older schema, or with grants that were written for an older schema
 	err := tx.QueryRow(ctx, "SELECT has_table_privilege(to_regclass($1), 'DELETE') IS TRUE", pgsql.Quote(active.Store, "projection_erasures")).Scan(&usable)
@@ -281,8 +288,8 @@ INSERT INTO {schema}.projection_erasures (consumer, version, subject, error)
 SELECT consumer, $2::int, subject, error FROM {schema}.projection_erasures WHERE consumer = $1 AND version = -$2::int ON CONFLICT DO NOTHING`)
 }
 
-// EraseWith calls erase for up to 100 subjects that b is marked for. Each call commits together with the removal of its
-// mark.
+// EraseWith calls erase for up to 100 subjects whose data b still has to remove. Each call commits in one transaction
+// with the removal of that subject's erasure mark.
 func EraseWith(ctx context.Context, pool *pgxpool.Pool, b Build, erase func(tx pgx.Tx, b Build, subject string) error) error {
 	rows, _ := pool.Query(ctx, pgsql.Expand(`
 SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2 ORDER BY error <> '', random() LIMIT 100`, b.Store), b.Name, b.Version)
@@ -301,12 +308,12 @@ SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version
 			if err := awaitAppends(ctx, tx, b); err != nil {
 				return err
 			}
-			if err := registry.Fence(ctx, tx, b.Ref); err != nil { // rejects a batch that has read the old values
+			if err := registry.Fence(ctx, tx, b.Ref); err != nil { // a running batch may have read the old values, so it must not commit
 				return err
 			}
 			return erase(tx, b, subject)
 		})
-		if failed != nil && !pgsql.IsContention(failed) { // the text can quote personal values, so it is not logged
+		if failed != nil && !pgsql.IsContention(failed) { // the error may quote personal data, so it is stored but not returned
 			err = errors.Join(fmt.Errorf("OnForget of %s failed: see `daybook erasure list`", b.Ref),
 				exec(ctx, pool, b.Ref, "UPDATE {schema}.projection_erasures SET error = $4"+oneMark, subject, safetext.Truncate(failed.Error(), 2000)))
 		}
@@ -314,7 +321,8 @@ SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version
 	return err
 }
 
-// awaitAppends waits for the appends in which an inline build may have read the old rows of another projection.
+// awaitAppends waits for running appends to finish if b is inline and reads other projections. Those appends may have
+// read personal data before it was erased, and may be copying it into b.
 func awaitAppends(ctx context.Context, tx pgx.Tx, b Build) error {
 	var reads bool
 	if err := tx.QueryRow(ctx, pgsql.Expand("SELECT sources <> '{}' FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2", b.Store),

@@ -16,15 +16,15 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// HoldTime is the longest time for which a switch freezes a version, even if the switching process dies. It is extended
-// for a slow database.
+// HoldTime is the longest time for which a switch holds a version, that is, keeps its workers from committing. The hold
+// expires even if the switching process dies. It is extended for a slow database.
 const HoldTime = 5 * time.Second
 
-// errNotReady abandons one attempt to switch.
+// errNotReady ends one attempt to switch. The switch is tried again later.
 var errNotReady = errors.New("the build is not ready to become active")
 
-// handOver freezes the active version, lets next catch up with it, and switches. An inline version cannot be frozen, so
-// in that case next only has to reach goal, an earlier checkpoint of the active version.
+// handOver holds the active version, lets next catch up with it, and switches to next. An inline version cannot be
+// held. In that case next only has to reach goal, which is a recent checkpoint of the active version.
 func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, next Build, goal registry.Cut) (err error) {
 	var held []Build
 	hold := func(b Build) error {
@@ -59,7 +59,8 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 			return cmp.Or(err, errNotReady)
 		}
 	}
-	// A running batch would keep the shadow's tables locked while it waits for the switch.
+	// Hold the shadow too. Otherwise one of its batches could lock the shadow's tables, which the switch needs, and
+	// then wait for the switch.
 	if next.IsShadow() {
 		if err := hold(next); err != nil {
 			return err
@@ -71,7 +72,7 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 		next, _ = Find(builds, next.Version)
 		if next.IsInline() {
 			if drained, err = drainForSwitch(ctx, tx, next, s.Drain); !drained || err != nil {
-				return err // without an error, the drained events are committed
+				return err // if err is nil, the events folded so far are committed
 			}
 		}
 		for _, b := range []Build{active, next} {
@@ -102,11 +103,12 @@ func (s *Switcher) handOver(ctx context.Context, pool *pgxpool.Pool, active, nex
 	return err
 }
 
-// endThrottleSQL removes the throttle when a rebuild ends. Otherwise the retired version would lag for the replicas
-// that still read it.
+// endThrottleSQL removes the rate limit when a rebuild ends. The limit applies to inactive builds, so it would slow
+// down the version that has just retired, which older replicas still read.
 const endThrottleSQL = `UPDATE {schema}.projection_versions SET throttle = 0 WHERE consumer = $1 AND throttle > 0`
 
-// Release unfreezes the held builds after a change has failed. It works even if ctx has ended.
+// Release lets the workers of held builds continue after a switch or installation has failed. It works even if ctx has
+// ended.
 func Release(ctx context.Context, pool *pgxpool.Pool, held []Build) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), HoldTime)
 	defer cancel()
@@ -134,7 +136,7 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 	if err := update(ctx, tx, active.Ref, "role = 'retired', retired_at = clock_timestamp(), "+restartWorkers); err != nil {
 		return err
 	}
-	if !next.IsView() { // a handler version cannot pass its predecessor, so it may not have reached its own target
+	if !next.IsView() { // an inactive handler version never overtakes the active one, so its target may be out of reach
 		next.Target = min(next.Target, max(active.Target, 0))
 	}
 	if err := update(ctx, tx, next.Ref, "role = 'active', intent = 'auto', target = $3, problem = '', rate = 0, "+restartWorkers, next.Target); err != nil {
@@ -145,7 +147,7 @@ func activate(ctx context.Context, tx pgx.Tx, builds []Build, active, next Build
 		if b.IsShadow() {
 			err = Discard(ctx, tx, b)
 		} else if next.Intent == Requested && next.Version < active.Version && b.Version > next.Version {
-			err = update(ctx, tx, b.Ref, "intent = 'rejected'") // otherwise its running workers would undo the rollback
+			err = update(ctx, tx, b.Ref, "intent = 'rejected'") // otherwise the higher version, which is still deployed, would become active again
 		}
 		if err != nil {
 			return err
@@ -168,7 +170,8 @@ func (b Build) redeployed() bool {
 	return b.Live && b.Intent == Auto && !b.Overwritten && b.State == "paused" && strings.HasPrefix(b.Reason, replacedPrefix)
 }
 
-// stopSharing pauses a predecessor that declares no Tables and could write to the tables of next.
+// stopSharing pauses the formerly active version if it could write to the tables of next. That is possible only if it
+// declares no Tables, so that the two versions do not have separate copies.
 func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 	if !next.hasStorage() {
 		if former.hasStorage() || former.Overwritten || next.Claimed == nil || len(next.Claimed) > 0 {
@@ -180,7 +183,7 @@ func stopSharing(ctx context.Context, tx pgx.Tx, former, next Build) error {
 	if next.IsView() {
 		names = []string{next.Name}
 	}
-	var taken bool // a table has a name that publishing will give to an SQL view
+	var taken bool // an existing table has the name that an SQL view of next needs
 	err := tx.QueryRow(ctx, `
 SELECT EXISTS (SELECT FROM unnest($2::text[]) t JOIN pg_class c ON c.oid = to_regclass(format('%I.%I', $1::text, t)) WHERE c.relkind <> 'v')`,
 		next.Home, names).Scan(&taken)
@@ -218,8 +221,10 @@ func replace(ctx context.Context, tx pgx.Tx, active, shadow Build) (err error) {
 	return Discard(ctx, tx, shadow)
 }
 
-// inheritFirings marks the open windows of next that the active build has fired. The active build may be partway through
-// the callbacks of an event that its checkpoint does not cover yet. The caller has fenced both builds.
+// inheritFirings keeps a window from firing twice across a switch. If the active build has fired a window that is still
+// open in next, the status and the number of firings are copied to next. This can happen although both builds have the
+// same checkpoint, because the active build may have run some callbacks of the following event. The caller has fenced
+// both builds.
 func inheritFirings(ctx context.Context, tx pgx.Tx, active, next Build) error {
 	if !active.IsWindow() || !next.IsWindow() {
 		return nil

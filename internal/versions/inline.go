@@ -18,9 +18,11 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Each appender folds its own events into an untracked inline view. A view becomes tracked once some appenders may lack
-// its definition. A trigger then queues the position of every new event of the view's types, and the transaction that
-// folds an event deletes that position. The events up to Target are the view's history, which is folded first.
+// An inline view receives events in one of two ways. Normally it has no queue, and each append folds its own events
+// into the view. That is not enough once some appending processes may lack the view's definition, for example during a
+// rolling deployment. Build.UsesQueue (the column tracked) is then set. A trigger queues the position of every new
+// event of the view's types, and the transaction that folds an event deletes that position. The events up to
+// Build.Target were appended before the queue started. They are called the view's history, and are folded first.
 
 // BlockAppends waits for running appends and blocks new ones until tx ends. It returns the position of the last event.
 func BlockAppends(ctx context.Context, tx pgx.Tx, store string) (end int64, err error) {
@@ -33,7 +35,7 @@ func (b Build) IsInlineView() bool { return b.IsInline() && b.IsView() }
 
 // FoldsDirectly reports whether b is an active inline view without a queue.
 func (b Build) FoldsDirectly() bool {
-	return b.IsInlineView() && b.Role == Active && b.Complete && !b.Tracked
+	return b.IsInlineView() && b.Role == Active && b.Complete && !b.UsesQueue
 }
 
 // InlineHasWork reports whether b is an inline view with events to fold. builds are all builds of b's projection.
@@ -42,23 +44,25 @@ func InlineHasWork(builds []Build, b Build) bool {
 	switch {
 	case !b.IsInlineView() || !b.Prepared || b.State != "running":
 		return false
-	case b.Tracked:
+	case b.UsesQueue:
 		return b.HasPending || !b.Complete || b.Stalled()
 	case b.Role == Active:
 		return !b.Complete
 	case b.Role == Building:
 		return b.Intent != Rejected
 	}
-	// An untracked retired version has to replay its history, which is only worthwhile if it is about to become active.
+	// A retired version without a queue has missed events, so it would have to replay the log. Do that only if it is
+	// about to become active again: an operator has requested it, or it is deployed and no higher version is running.
 	return b.Intent == Requested || b.Intent == Auto && b.Live && (b.Version > active.Version || !active.Live)
 }
 
-// Track starts the queues that deploying b needs: the queue of b, and that of the inline view that b replaces. It
-// reports whether it started a queue. If so, appends are blocked until tx ends.
-func Track(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started bool, err error) {
+// StartQueues starts queuing events for the inline views that a deployment of b affects: b itself, and the active view
+// that b will replace. It reports whether it started a queue. If so, appends are blocked until tx ends.
+func StartQueues(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started bool, err error) {
 	active, _ := ActiveOf(builds)
-	own := InlineHasWork(builds, b) && !b.Tracked
-	// An adopted version may have appenders of an earlier release, which cannot use a queue.
+	own := InlineHasWork(builds, b) && !b.UsesQueue
+	// A version that an earlier Daybook release installed may still be used by processes of that release, which do not
+	// support queues.
 	predecessor := active.FoldsDirectly() && !active.Adopted && active.Version != b.Number()
 	if !own && !predecessor {
 		return false, nil
@@ -79,11 +83,13 @@ func Track(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (started boo
 	return true, update(ctx, tx, b.Ref, "tracked = true, adopted = false, backfilled = 0, target = $3", end)
 }
 
-// InlineAware is an SQL expression. It lets a transaction that has appended events pass the trigger of [GuardInline].
+// InlineAware is an SQL expression that declares that the current transaction supports the queues of inline views. The
+// trigger of [GuardInline] then lets the transaction write to those views.
 const InlineAware = "set_config('daybook.inline_unclaimed', '', true)"
 
-// GuardInline makes the tables of inline views reject an appender of an earlier release while they are tracked.
-// It skips tables on which the role cannot create a trigger.
+// GuardInline adds a trigger to the tables of inline views. While a view uses a queue, the trigger rejects writes by
+// earlier Daybook releases, which would bypass the queue. GuardInline skips tables on which the role cannot create a
+// trigger.
 func GuardInline(ctx context.Context, tx pgx.Tx, builds []Build) error {
 	for _, b := range builds {
 		if !b.IsInlineView() || b.IsShadow() {
@@ -108,7 +114,7 @@ CREATE TRIGGER guard_inline BEFORE INSERT OR DELETE ON %s FOR EACH STATEMENT
 }
 
 // inlineReady reports whether an inline build has applied all events except the queued ones.
-func inlineReady(b Build) bool { return !b.IsView() || b.Tracked && b.Complete && !b.Stalled() }
+func inlineReady(b Build) bool { return !b.IsView() || b.UsesQueue && b.Complete && !b.Stalled() }
 
 // inlineCut returns the position up to which an inline build has applied every committed event.
 func inlineCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) {
@@ -125,7 +131,7 @@ SELECT partitions, (SELECT coalesce(max(position), 0) FROM {schema}.events),
 	case queued != nil:
 		end = *queued - 1
 	case b.Role != Active:
-		end = math.MaxInt64 // a worker's checkpoint can be beyond the last event
+		end = math.MaxInt64 // nothing is missing; the last event would be too low, because a worker's checkpoint can lie beyond it
 	}
 	return registry.Cut{Applied: slices.Repeat([]int64{end}, partitions)}, err
 }
@@ -133,8 +139,9 @@ SELECT partitions, (SELECT coalesce(max(position), 0) FROM {schema}.events),
 // drainFunc folds one batch of queued events, and reports whether more are queued.
 type drainFunc = func(context.Context, pgx.Tx, Build) (more bool, err error)
 
-// drainForSwitch folds the queued events of b in the transaction that activates b. For a shadow it blocks appends, so
-// that no append folds into a row that the merge replaces. drain is nil in a process that lacks the definition.
+// drainForSwitch folds the queued events of b in the transaction that activates b, and reports whether the switch can
+// proceed. If b is a shadow, it also blocks appends, because the switch would overwrite their changes to the active
+// table. drain is nil in a process that lacks b's definition.
 func drainForSwitch(ctx context.Context, tx pgx.Tx, b Build, drain drainFunc) (ready bool, err error) {
 	if !inlineReady(b) || !b.IsView() || drain == nil {
 		return inlineReady(b) && !b.IsShadow(), nil
@@ -178,24 +185,26 @@ func IsNext(builds []Build, b Build) bool {
 
 // InlineClaim lists the events that a transaction must fold into an inline view.
 type InlineClaim struct {
-	// Direct is true for an untracked view, into which each appender folds its own events.
+	// Direct is true if the view has no queue, so that each append folds its own events.
 	Direct bool
-	// Positions are the oldest queued events, in order. They stay locked, so that no later event overtakes them.
+	// Positions are those of the oldest queued events, in order. Their queue rows stay locked, so that no other
+	// transaction folds a later event first.
 	Positions []int64
-	// Types are the event types that are queued. It is nil for an untracked view.
+	// Types are the event types that the view queues. It is nil if the view has no queue.
 	Types []string
 }
 
-// QueueInlineClaim adds a statement to b that claims up to limit positions and fills c. It claims none until the view
-// has folded its history.
+// QueueInlineClaim adds a statement to b that locks up to limit queued events of a view and stores the result in c. It
+// locks none until the view has folded the events from before its queue started.
 func QueueInlineClaim(b *pgx.Batch, c *InlineClaim, ref registry.Ref, limit int) {
 	b.Queue(pgsql.Expand(claimInlineSQL, ref.Store), ref.Name, ref.Version, limit).QueryRow(func(row pgx.Row) error {
 		return row.Scan(&c.Direct, &c.Types, &c.Positions)
 	})
 }
 
-// claimInlineSQL also handles a version that has no row in projection_versions, because an earlier release installed it
-// or because it was dropped. A dropped version is skipped if the active version receives the event in another way.
+// claimInlineSQL is the statement of [QueueInlineClaim]. A version may have no row in projection_versions. If an
+// earlier release installed it, appends fold into it directly. If it was dropped, appends skip it, provided that the
+// active version receives the event through a queue or a worker.
 const claimInlineSQL = `
 SELECT CASE WHEN v.version IS NOT NULL THEN NOT v.tracked AND v.backfilled >= v.target AND (v.role = 'active' OR v.adopted)
             ELSE EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2)
@@ -233,8 +242,8 @@ func ReadQueued(ctx context.Context, tx pgx.Tx, store string, positions []int64)
 	return events[:n], err
 }
 
-// TakeHistory returns the next events of an inline view's history and records them as folded. The first call empties
-// the view's table.
+// TakeHistory returns the next events that were appended before an inline view's queue started, and records them as
+// folded. The first call empties the view's table.
 func TakeHistory(ctx context.Context, tx pgx.Tx, b Build, limit int) ([]eventstore.RecordedEvent, error) {
 	if b.Backfilled == 0 {
 		if _, err := tx.Exec(ctx, "DELETE FROM "+pgsql.Quote(b.Home, b.Storage())); err != nil {

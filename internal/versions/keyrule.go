@@ -15,16 +15,22 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// A view can run in segments only if each row belongs to one partition. A key rule proves that without storing the
-// keys: it derives the partition from the key. Build.KeyRule lists, one per line, the rules that all keys have
-// followed so far. It is empty before the first key, and one of these values when no rule is left.
+// A view can run in several segments only if each row receives events from a single partition. Otherwise two workers
+// could write the same row. A key rule is a pattern in the row keys that guarantees this. There are two kinds:
+//
+//   - `key "order-"`: every event's partition key is that prefix followed by the row's key.
+//   - `stream "order"`: every event is in that category, and the row's key is the ID of the event's stream.
+//
+// Build.KeyRule lists, one per line, the rules that all rows have matched so far. It is empty before the first row.
+// When no rule matches any more, it holds one of these values.
 const (
-	noRule     = "none"    // no rule fitted the first batch; the build waits for [MergeSegments]
-	ruleBroken = "broken"  // a later batch broke the last rule; the build waits for [MergeSegments]
-	keyCrosses = "crosses" // the build permanently has one segment
+	keysSpanFromStart = "none"    // the first batch had keys that may span partitions; [MergeSegments] must run
+	keysSpanLater     = "broken"  // a later batch had keys that may span partitions; [MergeSegments] must run
+	segmentsMerged    = "crosses" // [MergeSegments] has run, and the view stays on one segment
 )
 
-// KeyRules collects the rules that the keys of a batch follow. The zero value has seen no key.
+// KeyRules checks whether the row keys of a batch are derived from the events' stream IDs or partition keys. If they
+// are, no two segments write the same row. The zero value is ready for use.
 type KeyRules struct {
 	seen                  bool
 	byStream, byPartition bool
@@ -41,8 +47,9 @@ func (r *KeyRules) Add(e *eventstore.RecordedEvent, key string) {
 	r.byPartition = r.byPartition && isSuffix && r.prefix == prefix
 }
 
-// Confirm reports whether the batch and all earlier ones, of any segment, follow a common rule. It stores the rules
-// that remain, and runs no SQL if b lists them already.
+// Confirm reports whether the view can continue in several segments. That requires the row keys of this batch and of
+// all earlier batches, in any segment, to be derived from their events in the same way. Confirm stores the patterns
+// that still match in Build.KeyRule, and runs no SQL if they are unchanged.
 func (r *KeyRules) Confirm(ctx context.Context, db pgsql.DB, b Build) (bool, error) {
 	var rules []string
 	if r.byPartition {
@@ -60,15 +67,15 @@ UPDATE {schema}.projection_versions SET key_rule = CASE
     WHEN key_rule IN ($4, $6) THEN key_rule
     WHEN key_rule = '' THEN coalesce(nullif($3::text, ''), $4)
     ELSE coalesce((SELECT string_agg(r, E'\n' ORDER BY r) FROM unnest(string_to_array(key_rule, E'\n')) r WHERE r = ANY (string_to_array($3, E'\n'))), $5) END
- WHERE consumer = $1 AND version = $2 RETURNING key_rule`, b.Store), b.Name, b.Version, all, noRule, ruleBroken, keyCrosses).Scan(&b.KeyRule)
+ WHERE consumer = $1 AND version = $2 RETURNING key_rule`, b.Store), b.Name, b.Version, all, keysSpanFromStart, keysSpanLater, segmentsMerged).Scan(&b.KeyRule)
 	return MaySegment(b), err
 }
 
 // MaySegment reports whether the number of b's segments may be changed.
-func MaySegment(b Build) bool { return !MustMerge(b) && b.KeyRule != keyCrosses }
+func MaySegment(b Build) bool { return !MustMerge(b) && b.KeyRule != segmentsMerged }
 
-// MustMerge reports whether b waits for [MergeSegments].
-func MustMerge(b Build) bool { return b.KeyRule == noRule || b.KeyRule == ruleBroken }
+// MustMerge reports whether b's rows may span partitions, so that its workers cannot run until [MergeSegments] has run.
+func MustMerge(b Build) bool { return b.KeyRule == keysSpanFromStart || b.KeyRule == keysSpanLater }
 
 // SegmentNote explains why b ignores its configured number of segments. It returns "" if b uses that number.
 func SegmentNote(b Build) string {
@@ -78,8 +85,9 @@ func SegmentNote(b Build) string {
 	return "runs in one segment because its key crosses partitions: remove Segments, or start the key with the stream ID or partition key in a new Version"
 }
 
-// MergeSegments puts a view whose key crosses partitions on one segment. If one segment was ahead of another, a row
-// might receive its events out of order. An active view is then rebuilt, and an inactive one starts again.
+// MergeSegments reduces a view to one segment, because its rows receive events from several partitions. If the segments
+// had different checkpoints, a row might now receive its events out of order. In that case an active view is rebuilt,
+// and an inactive one restarts from the beginning of the log.
 func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, _ := Find(builds, ref.Version)
@@ -89,20 +97,20 @@ func MergeSegments(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) er
 		if err := registry.Resegment(ctx, tx, ref, 1); err != nil {
 			return err
 		}
-		if err := update(ctx, tx, ref, "key_rule = $3, "+restartWorkers, keyCrosses); err != nil {
+		if err := update(ctx, tx, ref, "key_rule = $3, "+restartWorkers, segmentsMerged); err != nil {
 			return err
 		}
 		applied, err := registry.Progress(ctx, tx, ref)
-		if err != nil || b.KeyRule == noRule || slices.Min(applied) == slices.Max(applied) {
+		if err != nil || b.KeyRule == keysSpanFromStart || slices.Min(applied) == slices.Max(applied) {
 			return err
 		}
 		if b.Role != Active {
 			return replayFromStart(ctx, tx, b, slices.Max(applied))
 		}
-		if slices.ContainsFunc(builds, Build.IsShadow) { // the shadow checks the same keys itself
+		if slices.ContainsFunc(builds, Build.IsShadow) { // a rebuild is already running, and detects the same problem by itself
 			return nil
 		}
-		b.Segments, b.KeyRule = 1, keyCrosses
+		b.Segments, b.KeyRule = 1, segmentsMerged
 		return addShadow(ctx, tx, b)
 	})
 }

@@ -52,7 +52,8 @@ func Resume(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	})
 }
 
-// forEach calls f for the builds that ref selects. It returns a refusal only if f refuses all of them.
+// forEach calls f for the builds that ref selects. If f returns [ErrRefused] for some builds, forEach ignores that,
+// unless f refuses all of them.
 func forEach(ctx context.Context, pool Beginner, ref registry.Ref, f func(pgx.Tx, Build) error) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		refusal := refuseUnknown(ref)
@@ -80,7 +81,7 @@ func refuseOverwritten(b Build) error {
 	return refuse("another version has taken over the tables of version %d: deploy its code under a higher Version", b.Version)
 }
 
-// resume gives a build another attempt, also in processes whose workers have given up.
+// resume unpauses a build, clears its problem and restarts its workers, including those that had stopped on an error.
 func resume(ctx context.Context, tx pgx.Tx, b Build) error {
 	if err := registry.SetPaused(ctx, tx, b.Ref, false, ""); err != nil {
 		return err
@@ -88,7 +89,8 @@ func resume(ctx context.Context, tx pgx.Tx, b Build) error {
 	return update(ctx, tx, b.Ref, "problem = '', "+restartWorkers)
 }
 
-// Request asks for a switch to a version. Version 0 selects the pending build. It replaces an earlier request.
+// Request asks for a switch to a version, and replaces any earlier request. Version 0 selects the build that [Pending]
+// returns.
 func Request(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Find(builds, ref.Version)
@@ -157,7 +159,8 @@ func withdraw(ctx context.Context, tx pgx.Tx, builds []Build, b Build) error {
 	return update(ctx, tx, b.Ref, "intent = $3, problem = ''", intent)
 }
 
-// Cancel deletes a shadow, withdraws the request for a retired version, or pauses and rejects a new version.
+// Cancel cancels a projection's pending rebuild or switch. A shadow is deleted. A request to return to a retired
+// version is withdrawn. A new version is paused, and no longer becomes active automatically.
 func Cancel(ctx context.Context, pool Beginner, store, name string) error {
 	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
 		b, found := Pending(builds)
@@ -189,7 +192,7 @@ func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 			return refuseUnknown(ref)
 		case b.Role == Active && slices.ContainsFunc(builds, func(o Build) bool { return o.Number() != b.Version }):
 			return refuse("version %d is active: switch to another version first, or drop the other versions to delete the projection", b.Version)
-		case b.Role == Active && b.IsInline(): // appenders send no heartbeat, and their appends would fail
+		case b.Role == Active && b.IsInline(): // an inline version can be in use without a heartbeat, and dropping it would fail appends
 			return refuse("version %d is active and inline, so appends may still apply it: replace it with a version that is not inline first", b.Version)
 		case b.Role == Active && b.State != "paused":
 			return refuse("version %d is active: to delete the projection, remove it from the application and run `%s` first",
@@ -217,7 +220,7 @@ func Drop(ctx context.Context, pool Beginner, ref registry.Ref) error {
 	return err
 }
 
-// unpublish drops the SQL views of an active build. It leaves a view that now reads the tables of another projection.
+// unpublish drops the SQL views of an active build. It keeps an SQL view that another projection has since taken over.
 func (b Build) unpublish(ctx context.Context, tx pgx.Tx) error {
 	if b.Role != Active {
 		return nil
@@ -263,7 +266,7 @@ func Allowed(builds []Build, b Build) (operations []string) {
 	isNext := pending && next.Version == b.Version
 	isPrevious := predecessor(builds, active).Version == b.Version
 	selectable := b.Role != Active && !b.IsShadow() && b.Intent != Requested
-	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // other shadows pause with their version
+	allow("pause", b.State == "running" && b.canPause() && (!b.IsShadow() || b.IsInline())) // the shadow of a background projection is paused through its version
 	allow("resume", b.Blocked() != "" && !b.needsSwitch())
 	allow("rebuild", b.Role == Active && !pending && b.hasStorage() && (b.IsView() || !b.IsInline()))
 	allow("verify", b.Role == Active && b.IsView() && !b.HasCheck && (b.Complete || !b.IsInline()))
@@ -275,7 +278,8 @@ func Allowed(builds []Build, b Build) (operations []string) {
 
 func (b Build) canPause() bool { return !b.IsInline() || b.Role == Building && b.IsView() }
 
-// needsSwitch reports whether b was paused by a cancellation or replacement, which only a switch reverses.
+// needsSwitch reports whether b was paused because it was cancelled or replaced. [Resume] refuses such a build; an
+// operator must switch to it instead.
 func (b Build) needsSwitch() bool {
 	return b.State == "paused" && b.Reason != pausedByOperator && (b.Intent == Rejected || b.Role == Retired && !b.IsView() && len(b.Tables) == 0)
 }

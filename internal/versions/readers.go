@@ -10,20 +10,20 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-// A reader is a projection whose handlers read other projections. If it were cleaned before its sources, it could copy
-// the erased values again.
+// In this file, a reader is a projection whose handlers read other projections, its sources. An erasure cleans a reader
+// only after its sources. Otherwise the reader could copy the personal data from them again.
 
-// Readers is the progress of a pending erasure through the projections.
+// Readers describes which projections a pending erasure still has to clean.
 type Readers struct {
 	Subject string
-	Marked  []string // the projections that have marks, sorted
-	Due     []string // the readers that have yet to be cleaned after their sources
-	Next    []string // the readers in Due whose sources are clean
+	Marked  []string // the projections that are being cleaned, sorted
+	Due     []string // the projections that read an affected projection and must be cleaned after it
+	Next    []string // the part of Due that can be cleaned now, because its sources are clean
 }
 
 // ListReaders returns the progress of the subjects' erasures. If subjects is nil, it lists all erasures that are
-// cleaning projections. Due is empty for a role with the grants of an earlier release, which cannot store that
-// progress.
+// cleaning projections. Due is empty if the database role may not update erasures.readers, as with the grants of an
+// earlier release.
 func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []string) ([]Readers, error) {
 	sources, err := readSources(ctx, db, store)
 	if err != nil {
@@ -34,7 +34,7 @@ SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasur
        CASE WHEN k.had_key AND has_column_privilege(e.tableoid, 'readers', 'UPDATE')
             THEN e.projections || ARRAY(SELECT $2::text WHERE e.events > 0) END, e.readers
   FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject)
- WHERE e.completed_at IS NULL AND coalesce(subject = ANY ($1::text[]), e.phase = 'projections') ORDER BY e.number`, store), subjects, Aggregates)
+ WHERE e.completed_at IS NULL AND coalesce(subject = ANY ($1::text[]), e.phase = 'projections') ORDER BY e.number`, store), subjects, AggregateSource)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (r Readers, err error) {
 		var affected, done []string
 		err = row.Scan(&r.Subject, &r.Marked, &affected, &done)
@@ -44,8 +44,9 @@ SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasur
 	})
 }
 
-// AwaitsSources reports whether a rebuild of the projection should not begin yet, because an erasure would have to
-// repeat it and no erasure needs it now.
+// AwaitsSources reports whether a rebuild of the projection should be postponed. That is so while an erasure is still
+// cleaning projections that this one reads, because the rebuild would have to be repeated afterwards. It reports false
+// if another erasure is already waiting for the rebuild.
 func AwaitsSources(ctx context.Context, db pgsql.DB, store, name string) (waits bool, err error) {
 	var usable bool // false on an older schema, or with grants that were written for an older schema
 	if err := db.QueryRow(ctx, `
@@ -85,7 +86,8 @@ func (g sourceGraph) due(affected, done []string) []string {
 	})
 }
 
-// next returns the due readers that read no unclean projection. Projections that read each other are cleaned together.
+// next returns the projections in due that read none of the projections in unclean, which still hold personal data.
+// Projections that read each other do not wait for each other, and are cleaned together.
 func (g sourceGraph) next(due, unclean []string) []string {
 	return slices.DeleteFunc(slices.Clone(due), func(name string) bool {
 		return slices.ContainsFunc(unclean, func(other string) bool {

@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Pending returns the build of a projection that is due to become active: a requested one, else a shadow, else the
-// highest new version that was not rejected.
+// Pending returns the build of a projection that is next in line to become active. It prefers a build that an operator
+// has requested, then a shadow, and then the highest new version that was not cancelled.
 func Pending(builds []Build) (Build, bool) {
 	if b, ok := findBuild(builds, func(b Build) bool { return b.Role != Active && b.Intent == Requested }); ok {
 		return b, true
@@ -67,9 +67,9 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	return shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
 }
 
-// HasShadowSchema reports whether the schema of a handler projection's shadow exists. If it does not, the current role
-// must own the active version's schema, because the switch renames both schemas with that owner's rights. Any other
-// role gets an error.
+// HasShadowSchema reports whether the PostgreSQL schema of a handler projection's shadow exists. If the schema is
+// missing, it returns an error unless the current role owns the active version's schema. Both schemas need the same
+// owner, because the switch renames them with that owner's rights.
 func HasShadowSchema(ctx context.Context, tx pgx.Tx, shadow Build) (exists bool, err error) {
 	active := shadow
 	active.Version = shadow.Number()
@@ -92,7 +92,8 @@ func Prepare(ctx context.Context, tx pgx.Tx, shadow Build) error {
 	return update(ctx, tx, shadow.Ref, "prepared = true, problem = '', "+restartWorkers)
 }
 
-// retryNow retries the deferred events of keys, or all dead letters if keys is nil. The caller has fenced b.
+// retryNow makes dead letters of b due for an immediate retry: the deferred events of the given partition keys, or all
+// dead letters if keys is nil. The caller has fenced b.
 func (b Build) retryNow(ctx context.Context, tx pgx.Tx, keys []string) error {
 	batch := &pgx.Batch{}
 	b.deadLetters().RetryNow(batch, keys, keys != nil)

@@ -16,9 +16,9 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// Adopt registers the versions that an earlier release installed for the named projections, or for all projections if
-// there are no names. That release pointed readers at the version installed last, so this version becomes active unless
-// the projection already has an active version.
+// Adopt adds rows to projection_versions for the versions that an earlier Daybook release installed without them. It
+// covers the named projections, or all projections if there are no names. That release pointed readers at the version
+// installed last. This version therefore becomes active, unless the projection already has an active version.
 func Adopt(ctx context.Context, db pgsql.DB, store string, names ...string) error {
 	var needed bool // checking first lets a role without write access list projections
 	err := db.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT "+unadoptedSQL+")", store), pgsql.NotNull(names)).Scan(&needed)
@@ -41,7 +41,7 @@ const unadoptedSQL = `
    AND NOT EXISTS (SELECT FROM {schema}.projection_versions v WHERE v.consumer = c.consumer AND v.version = c.version)`
 
 // Add registers a version whose tables exist. others is the result of [Lock]. The first version of a projection is
-// active at once, but its SQL views refuse to be read until it has applied the events that exist now.
+// active at once, but queries on its SQL views fail until it has applied the events that are already in the log.
 func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 	active, hasActive := ActiveOf(others)
 	b.Prepared, b.Role, b.Throttle = true, Building, active.Throttle
@@ -57,7 +57,7 @@ func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 	if err := b.ddl(ctx, tx, 0, "declare"); err != nil {
 		return err
 	}
-	if b.IsInline() && !b.IsView() { // it is installed before its first event, so it has nothing to catch up with
+	if b.IsInline() && !b.IsView() { // an inline handler projection is installed before its first event, so it need not catch up
 		return activate(ctx, tx, others, active, b)
 	}
 	return b.ddl(ctx, tx, active.Version, "grants")
@@ -65,14 +65,14 @@ func Add(ctx context.Context, tx pgx.Tx, b Build, others []Build) error {
 
 func insert(ctx context.Context, tx pgx.Tx, b Build) error {
 	spec := registry.Spec{Kind: b.Kind, Fingerprint: b.Fingerprint, Segments: b.Segments}
-	if b.Role != Active { // a worker of a cancelled or dropped build must not find its fencing token valid again
+	if b.Role != Active { // start at a random fencing token, so that a worker of a deleted build with this version cannot commit
 		spec.Epoch = rand.Int64N(1e15)
 	}
 	if err := registry.Register(ctx, tx, b.Ref, spec); err != nil {
 		return err
 	}
 	target := lastEventSQL
-	if b.IsInlineView() { // it never reads existing events beyond its target, so the target also covers renamed types
+	if b.IsInlineView() { // an inline view reads old events only up to its target, so include events stored under another type name
 		target = "(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE " + upcast.SelectsSQL("$3::text[]") + ")"
 	}
 	_, err := tx.Exec(ctx, pgsql.Expand(`
@@ -93,7 +93,8 @@ func RequireHistory(ctx context.Context, db pgsql.DB, store string) error {
 
 const lastEventSQL = `(SELECT coalesce(max(e.position), 0) FROM {schema}.events e WHERE e.type = ANY ($3::text[]))`
 
-// Restart replays the log into a view whose table was created again. Every event is delivered again, so no key stays blocked.
+// Restart makes a view replay the log from the beginning, after its table was emptied or created again. It also clears
+// the blocked keys, because every event is delivered again.
 func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 	if err := registry.Fence(ctx, tx, b.Ref); err != nil {
 		return err
@@ -108,7 +109,7 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 	if err := RequireHistory(ctx, tx, b.Store); err != nil {
 		return err
 	}
-	if b.IsInline() { // it folds its history again
+	if b.IsInline() { // an inline view has no checkpoints; backfilled records its progress
 		if err := update(ctx, tx, b.Ref, "backfilled = 0, tracked = tracked AND target = 0"); err != nil {
 			return err
 		}
@@ -121,8 +122,8 @@ func Restart(ctx context.Context, tx pgx.Tx, b Build, types []string) error {
 	return b.ddl(ctx, tx, 0, "publish")
 }
 
-// RecordFields stores the fields of a view's jsonb columns if they are unknown. Later additions are not stored, because
-// older rows lack them.
+// RecordFields stores the JSON fields of a view's jsonb columns, unless they are already stored. Fields that the code
+// adds later are not stored, because older rows lack them.
 func RecordFields(ctx context.Context, tx pgx.Tx, b Build, fields []string) error {
 	if b.Fields != nil || fields == nil {
 		return nil
@@ -142,7 +143,7 @@ func SetIntent(ctx context.Context, tx pgx.Tx, b Build, intent string) error {
 // Discard deletes an inactive build with its tables and dead letters. The tables of a handler projection without Tables
 // stay. Only the owner of a version's tables can discard it; any worker can discard a shadow.
 func Discard(ctx context.Context, tx pgx.Tx, b Build) error {
-	// The tables go first, because a busy worker holds them while it waits for its segment.
+	// Drop the tables first. A running batch locks them before its segment, so the opposite order could deadlock.
 	if err := b.dropStorage(ctx, tx); err != nil {
 		return err
 	}
@@ -155,9 +156,9 @@ func Discard(ctx context.Context, tx pgx.Tx, b Build) error {
 	return tx.SendBatch(ctx, batch).Close()
 }
 
-// ChangedTypes returns the event types that were added to or removed from a definition since b was stored. A missing
-// type that is in b.Added does not count. The definition is then that of an older replica, which the trigger
-// fence_projection stops before it skips an event.
+// ChangedTypes returns the event types that differ between a definition's types and those stored for b. It ignores the
+// types in b.Added, which newer code has added to this version. A definition that lacks them belongs to an older
+// replica, and the trigger fence_projection stops that replica before it skips such an event.
 func (b Build) ChangedTypes(types []string) []string {
 	if b.Types == nil {
 		return nil
@@ -175,9 +176,9 @@ func AcceptsTypes(ctx context.Context, db pgsql.DB, b Build, types []string) (ok
 		return true, nil
 	}
 	if b.IsInlineView() && !containsAll(types, b.Types) {
-		return false, nil // only code with every stored type can drain its queue
+		return false, nil // its queue may hold events of the removed types, which this code could not fold
 	}
-	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has passed every event outside its queue
+	applied, err := registry.Progress(ctx, db, b.Ref) // empty for an inline build, which has seen every event that is not queued
 	if err != nil {
 		return false, err
 	}
@@ -196,7 +197,8 @@ SELECT NOT EXISTS (
 	return ok && err == nil, err
 }
 
-// SetTypes stores the event types of a definition if b accepts them. The caller holds [Lock].
+// SetTypes stores the event types of a definition if [AcceptsTypes] allows them, and reports whether it does. The
+// caller holds [Lock].
 func SetTypes(ctx context.Context, tx pgx.Tx, b Build, types []string) (ok bool, err error) {
 	changed := b.ChangedTypes(types)
 	switch {
@@ -219,6 +221,6 @@ func SetTypes(ctx context.Context, tx pgx.Tx, b Build, types []string) (ok bool,
 	if err := update(ctx, tx, b.Ref, "types = $3, added = $4, "+restartWorkers, b.Types, b.Added); err != nil || !b.FoldsDirectly() {
 		return true, err
 	}
-	// Running appenders lack the new fold, so the view needs a queue.
+	// Processes that are already running lack the fold for the new type, so their events must be queued.
 	return true, update(ctx, tx, b.Ref, "tracked = true, adopted = false")
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// SameWorkers reports whether the workers that were created for b can also run later, a newer state of the same build.
+// SameWorkers reports whether the workers that were started for b can keep running. later is a more recent state of the
+// same build.
 func (b Build) SameWorkers(later Build) bool {
 	return b.Generation == later.Generation && b.Segments == later.Segments && b.KeyRule == later.KeyRule && later.Runnable()
 }
@@ -17,17 +18,18 @@ func (b Build) SameWorkers(later Build) bool {
 // Runnable reports whether a runner starts workers for b.
 func (b Build) Runnable() bool { return b.Prepared && b.Segments > 0 && !MustMerge(b) }
 
-// IsCurrent reports whether a worker made for b may take its lease.
+// IsCurrent reports whether the stored build still matches b, so that a worker that was started for b may take its
+// lease.
 func IsCurrent(ctx context.Context, db pgsql.DB, b Build) (current bool, err error) {
 	err = db.QueryRow(ctx, pgsql.Expand(`
 SELECT EXISTS (SELECT FROM {schema}.projection_versions WHERE consumer = $1 AND version = $2 AND generation::text = $3 AND key_rule NOT IN ($5, $6))
    AND (SELECT count(*) FROM {schema}.segments WHERE consumer = $1 AND version = $2) = $4`, b.Store),
-		b.Name, b.Version, b.Generation.String(), b.Segments, noRule, ruleBroken).Scan(&current)
+		b.Name, b.Version, b.Generation.String(), b.Segments, keysSpanFromStart, keysSpanLater).Scan(&current)
 	return current, err
 }
 
-// OwnerSuffix returns the suffix of a worker's lease owner. The trigger fence_projection reads from it which of b's
-// added types the worker handles.
+// OwnerSuffix returns the text that a worker appends to its name as a lease owner. It has one digit for each type in
+// b.Added, which is 1 if the worker handles that type, as in "#10". The trigger fence_projection reads it.
 func (b Build) OwnerSuffix(types []string) string {
 	if len(b.Added) == 0 {
 		return ""
@@ -43,8 +45,8 @@ func (b Build) OwnerSuffix(types []string) string {
 	return suffix
 }
 
-// Ceiling returns the checkpoints of the active version, which an inactive handler version must not pass. builds may be
-// out of date, because a version that has retired since is never ahead of its successor.
+// Ceiling returns the checkpoints of the active version, which an inactive handler version must not pass. It is safe to
+// pass outdated builds: if their active version has retired since, its checkpoints are not ahead of its successor's.
 func Ceiling(ctx context.Context, db pgsql.DB, builds []Build) (cut registry.Cut, err error) {
 	if active, ok := ActiveOf(builds); ok {
 		cut, err = registry.ReadCut(ctx, db, active.Ref)
@@ -64,16 +66,16 @@ func RaiseTargets(ctx context.Context, db pgsql.DB, deployed []registry.Ref) err
 		if err != nil || b.Role == Active || b.IsInline() || b.Live && b.Target >= 0 || !slices.Contains(deployed, b.Ref) {
 			continue
 		}
-		if active, _ := ActiveOf(Named(all, b.Name)); active.Floor > b.Target {
-			err = SetTarget(ctx, db, b.Ref, active.Floor)
+		if active, _ := ActiveOf(Named(all, b.Name)); active.Checkpoint > b.Target {
+			err = SetTarget(ctx, db, b.Ref, active.Checkpoint)
 		}
 	}
 	return err
 }
 
-// EndAt makes the deployed versions readable after they were built up to a chosen position. It reports false while one
-// of them is still catching up or is about to become active. It does not change a version that another process has
-// built further.
+// EndAt lowers the targets of the deployed versions, so that they can be read although Runner.CatchUp has built them
+// only up to position. It reports false while one of them is still catching up or is about to become active. It does
+// not change a version that another process has built further.
 func EndAt(ctx context.Context, db pgsql.DB, deployed []registry.Ref, position int64) (done bool, err error) {
 	all, err := List(ctx, db, deployed[0].Store)
 	done = true
@@ -81,16 +83,16 @@ func EndAt(ctx context.Context, db pgsql.DB, deployed []registry.Ref, position i
 		if err != nil || !slices.Contains(deployed, b.Ref) {
 			continue
 		}
-		if b.Segments > 1 && b.Floor < position && b.State == "running" { // a token names only some partitions
+		if b.Segments > 1 && b.Checkpoint < position && b.State == "running" { // CatchUp has waited only for the partitions in its token
 			done = false
 			continue
 		}
-		target := min(max(b.Target, 0), b.Floor)
+		target := min(max(b.Target, 0), b.Checkpoint)
 		var due bool
 		if due, err = switchIsDue(ctx, db, Named(all, b.Name), b); !due && b.Role != Active {
 			target = -1
 		}
-		if err == nil && target != b.Target && b.Floor <= position {
+		if err == nil && target != b.Target && b.Checkpoint <= position {
 			err, b.Complete = SetTarget(ctx, db, b.Ref, target), true
 		}
 		done = done && !(due && b.Complete)

@@ -37,9 +37,9 @@ func Serving(builds []Build, version int) (Build, bool) {
 
 func (b Build) keepsUpWith(active Build) bool {
 	if b.IsInline() {
-		return b.Tracked && (!b.HasPending || b.Live && !b.Stalled())
+		return b.UsesQueue && (!b.HasPending || b.Live && !b.Stalled())
 	}
-	return b.Live && b.State == "running" || !active.IsInline() && b.Floor >= active.Floor
+	return b.Live && b.State == "running" || !active.IsInline() && b.Checkpoint >= active.Checkpoint
 }
 
 func containsAll(have, want []string) bool {
@@ -66,8 +66,9 @@ func hasColumns(have, want string) bool {
 	})
 }
 
-// ServingSQL selects version $2 of projection $1 and its active version. Each read during a rebuild runs it, so it has only
-// the columns that [Serving] needs. A version installed by an earlier release may have no role yet, and counts as active.
+// ServingSQL selects version $2 of projection $1, and the projection's active version. Every read during a rebuild runs
+// this query, so it selects only the columns that [Serving] needs. A version that an earlier release installed may have
+// no row in projection_versions, and then counts as active.
 const ServingSQL = `
 SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), coalesce(v.intent, ''), coalesce(v.home, ''), v.tables, v.fields,
        coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, s.owners,
@@ -83,9 +84,9 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
 // CollectServing reads the result of [ServingSQL].
 func CollectServing(rows pgx.Rows) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
-		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Fields, &b.Target, &b.Floor,
-			&b.Tracked, &b.Owners, &b.Live, &b.Problem, &b.HasPending)
-		b.Complete = b.Floor >= b.Target
+		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Fields, &b.Target, &b.Checkpoint,
+			&b.UsesQueue, &b.Owners, &b.Live, &b.Problem, &b.HasPending)
+		b.Complete = b.Checkpoint >= b.Target
 		return b, err
 	})
 }
@@ -101,11 +102,11 @@ func (b Build) Blocked() string {
 	return b.Problem
 }
 
-// Automatic reports whether b needs no further command to serve readers.
+// Automatic reports whether b is active, or will become active without further action by an operator.
 func (b Build) Automatic() bool { return b.Role == Active || b.Intent == Auto || b.Intent == Requested }
 
-// Unfinished returns the build of a version, or its shadow, and reports whether that build has yet to catch up or
-// become active.
+// Unfinished returns the shadow of a version if there is one, and otherwise the version's own build. It reports whether
+// the returned build still has to catch up or become active.
 func Unfinished(builds []Build, version int) (Build, bool) {
 	if shadow, found := Find(builds, -version); found {
 		return shadow, true
@@ -120,11 +121,12 @@ func Unfinished(builds []Build, version int) (Build, bool) {
 	case own.Intent == Requested || own.Version > active.Version:
 		return own, own.Intent != Rejected
 	}
-	return own, own.Intent == Auto && !active.Live && active.State != "paused" // deployed again, in place of its successor
+	return own, own.Intent == Auto && !active.Live && active.State != "paused" // a rollback by deployment: the higher, active version no longer runs
 }
 
-// MayReturn reports whether b will replace a higher active version, unless a worker takes the leases of that version
-// again. It checks the leases because a stopping process releases them at once, whereas its heartbeat has to expire.
+// MayReturn reports whether b is about to become active again because the higher, active version has lost its workers,
+// as after a rollback of the deployment. It looks at leases instead of heartbeats, because a stopping process releases
+// its leases at once, whereas its heartbeat has to expire.
 func MayReturn(builds []Build, b Build) bool {
 	active, _ := ActiveOf(builds)
 	return b.Intent == Auto && !b.Overwritten && b.Version < active.Version &&
@@ -138,7 +140,7 @@ func MayReturn(builds []Build, b Build) bool {
 func Health(builds []Build, version int) eventstore.Health {
 	own, known := Find(builds, version)
 	_, readable := Serving(builds, version)
-	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // reads of undeclared tables are never refused
+	readable = readable || !known || !own.IsView() && len(own.Tables) == 0 // a handler projection without Tables is always readable
 	b, unfinished := Unfinished(builds, version)
 
 	h := eventstore.Health{Ready: true, State: parking.Degraded}

@@ -17,7 +17,8 @@ import (
 // hasStorage reports whether the tables of b are known and belong to it alone.
 func (b Build) hasStorage() bool { return b.IsView() || len(b.Tables) > 0 }
 
-// delegate returns the quoted name of the function that runs projection_ddl with the rights of the tables' owner.
+// delegate returns the quoted name of b's SECURITY DEFINER function, which runs DDL statements with the rights of the
+// role that owns b's tables.
 func (b Build) delegate() string {
 	return pgsql.Quote(b.Home, fmt.Sprintf("%s_v%d$ddl", b.Name, b.Number()))
 }
@@ -30,8 +31,9 @@ func (b Build) ddlFunction() string {
 	return "projection_ddl"
 }
 
-// Delegate creates the functions through which workers without DDL rights switch and rebuild these versions. It skips
-// tables that the current role does not own. Home and Tables must come from code, because workers can write stored values.
+// Delegate creates a SECURITY DEFINER function for each build, through which workers without DDL rights can switch and
+// rebuild it. It skips tables that the current role does not own. Home and Tables must come from the program's
+// definitions, not from the database, where a worker's role could have changed them.
 func Delegate(ctx context.Context, tx pgx.Tx, builds []Build) error {
 	var script strings.Builder
 	batch := &pgx.Batch{}
@@ -65,7 +67,8 @@ SELECT coalesce(min(format('CREATE OR REPLACE FUNCTION %1$s(op text, other int) 
    AND pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege($3::text, 'CREATE')
    AND NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure($1::text || '(text, int)') AND p.prosrc = body)`
 
-// ddl runs operations of the SQL function projection_ddl, through the version's delegate if it has one.
+// ddl runs operations of the SQL function projection_ddl, such as "publish". It uses the function that [Delegate]
+// created for the version, if there is one.
 func (b Build) ddl(ctx context.Context, tx pgx.Tx, other int, ops ...string) error {
 	if !b.hasStorage() {
 		return nil
@@ -119,7 +122,8 @@ SELECT array_agg(quote_ident(a.attname)), array_agg(quote_ident(a.attname)) FILT
 	}
 	list := func(alias string, names []string) string { return alias + strings.Join(names, ", "+alias) }
 	sameKey := "(" + list("l.", keys) + ") = (" + list("s.", keys) + ")"
-	// The shadow is dropped afterwards. Locking it first avoids a long merge that then cannot commit.
+	// The shadow's table is dropped after the merge. Lock it first, so that a long merge is not wasted on a lock
+	// timeout at the end.
 	_, err := tx.Exec(ctx, fmt.Sprintf(`LOCK TABLE %[2]s;
 DELETE FROM %[1]s l WHERE NOT EXISTS (SELECT FROM %[2]s s WHERE %[3]s);
 UPDATE %[1]s l SET (%[4]s) = ROW(%[6]s) FROM %[2]s s WHERE %[3]s AND ROW(%[5]s)::record *<> ROW(%[6]s)::record;
@@ -128,7 +132,7 @@ INSERT INTO %[1]s (%[4]s) SELECT %[6]s FROM %[2]s s WHERE NOT EXISTS (SELECT FRO
 	return err
 }
 
-// ErrTableInUse is returned by [Claim] for a table that replay must not write to.
+// ErrTableInUse is returned by [Claim] if replaying the log into the table could count events twice.
 var ErrTableInUse = errors.New("it may hold the rows of another version")
 
 // Claim lets a handler projection write to a table that its Setup neither created nor cleared. table is a quoted,
@@ -141,7 +145,7 @@ func Claim(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref, table stri
 		err := tx.QueryRow(ctx, "SELECT count(*) > 0, count(*) FILTER (WHERE relispartition) > 0 FROM pg_class WHERE oid = to_regclass($1)", table).
 			Scan(&committed, &partition)
 		switch {
-		case err != nil, partition, slices.Contains(b.Claimed, table): // a partition is claimed through its parent
+		case err != nil, partition, slices.Contains(b.Claimed, table): // a table partition needs no claim besides that of its parent table
 			return err
 		case !found, b.Overwritten, b.Role == Retired:
 			return ErrTableInUse

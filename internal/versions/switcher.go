@@ -20,7 +20,8 @@ import (
 const (
 	// maxLag is how far a build may trail the active version when a switch begins.
 	maxLag = 3 * time.Second
-	// maxPollGap is the longest time between two steps that still counts as continuous observation.
+	// maxPollGap is the longest pause between two calls of Step. After a longer pause, the Switcher starts again to
+	// measure how long the active version has been absent.
 	maxPollGap = 5 * time.Second
 )
 
@@ -30,7 +31,8 @@ type Switcher struct {
 	// Lease is how long the active version must be absent before a lower, deployed version replaces it. If it is 0, a
 	// lower version never takes over automatically.
 	Lease time.Duration
-	// Drain applies one batch of an inline build's backlog. Without it, an inline shadow cannot be merged.
+	// Drain folds one batch of an inline view's queued events. If it is nil, the Switcher cannot finish the rebuild of
+	// an inline view.
 	Drain func(context.Context, pgx.Tx, Build) (more bool, err error)
 	// Latency extends the time limits of a switch. It may be nil.
 	Latency *pgsql.Latency
@@ -39,7 +41,7 @@ type Switcher struct {
 	watched                watch
 }
 
-// watch holds a Switcher's observations of the next build.
+// watch holds the progress and retry state of the build that a Switcher expects to activate next.
 type watch struct {
 	generation uuid.UUID
 
@@ -54,8 +56,8 @@ type watch struct {
 }
 
 // Step takes the current builds of the projection and switches if a build is ready. It sends no statement unless a
-// build is pending or has blocked keys. soon reports that the caller should step again after a short delay. A lasting
-// failure is returned, and also stored as the build's problem.
+// build is pending or has blocked keys. If soon is true, the caller should call Step again after a short delay. A
+// permanent failure is returned, and also stored as the build's Problem.
 func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build) (soon bool, err error) {
 	active, ok := ActiveOf(builds)
 	if !ok {
@@ -83,7 +85,7 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	}
 	w := &s.watched
 	if w.generation != next.Generation {
-		*w = watch{generation: next.Generation, checkpoint: next.Floor, checkpointAt: time.Now()}
+		*w = watch{generation: next.Generation, checkpoint: next.Checkpoint, checkpointAt: time.Now()}
 	}
 	if err := w.storeRate(ctx, pool, next); err != nil || next.Role == Active {
 		return false, err
@@ -95,7 +97,8 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	if soon, err = s.switchIfCaughtUp(ctx, pool, active, next); err == nil {
 		return soon, nil
 	}
-	// An attempt freezes the active version, so failing attempts may take at most a third of the time.
+	// Each attempt pauses the active version. Wait at least twice as long as the attempt took, so that the version runs
+	// for two thirds of the time.
 	w.retryAt = time.Now().Add(w.delay.Next() + 2*time.Since(began))
 	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
 		return true, nil
@@ -109,9 +112,9 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 // switchPrefix starts the stored problem of a build whose switch the database has refused.
 const switchPrefix = "the switch failed: "
 
-// RetrySwitches clears the problems that [Switcher.Step] has stored for the deployed versions and their shadows,
-// because the cause may be gone. The next attempt stores a problem again if it persists. RetrySwitches does nothing on
-// a connection without write access.
+// RetrySwitches clears the switch failures that [Switcher.Step] has stored for the deployed versions and their shadows,
+// because a deployment may have fixed their cause. If it has not, the next attempt stores the failure again.
+// RetrySwitches does nothing on a connection without write access.
 func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ...registry.Ref) error {
 	for _, b := range builds {
 		retried := strings.HasPrefix(b.Problem, switchPrefix) || strings.HasPrefix(b.Problem, blockedPrefix) && b.Parked == 0
@@ -127,8 +130,8 @@ func RetrySwitches(ctx context.Context, db pgsql.DB, builds []Build, deployed ..
 	return nil
 }
 
-// abandoned reports whether no process has run the active version for a whole Lease. After an outage of the database
-// all heartbeats have expired, so only time during which this process could poll counts.
+// abandoned reports whether no process has run the active version for a whole Lease. It counts only time during which
+// this process could reach the database, because a database outage makes all heartbeats expire.
 func (s *Switcher) abandoned(active Build, now time.Time) bool {
 	if active.Live || active.State == "paused" || now.Sub(s.steppedAt) > s.Latency.Extend(maxPollGap) {
 		s.absentSince = now
@@ -153,19 +156,19 @@ func candidate(builds []Build, active Build, abandoned bool) (Build, bool) {
 
 func (w *watch) storeRate(ctx context.Context, db pgsql.DB, b Build) error {
 	elapsed := time.Since(w.checkpointAt)
-	if elapsed < time.Second || b.Floor == w.checkpoint && elapsed < 10*time.Second { // large batches commit seconds apart
+	if elapsed < time.Second || b.Checkpoint == w.checkpoint && elapsed < 10*time.Second { // with large batches, a few seconds without progress are normal
 		return nil
 	}
-	rate := float64(max(b.Floor-w.checkpoint, 0)) / elapsed.Seconds()
-	w.checkpoint, w.checkpointAt = b.Floor, time.Now()
+	rate := float64(max(b.Checkpoint-w.checkpoint, 0)) / elapsed.Seconds()
+	w.checkpoint, w.checkpointAt = b.Checkpoint, time.Now()
 	if rate == b.Rate {
 		return nil
 	}
 	return update(ctx, db, b.Ref, "rate = $3", rate)
 }
 
-// switchIfCaughtUp switches if next has reached a recent checkpoint of the active version. Under load, next would never
-// be observed at the current checkpoint.
+// switchIfCaughtUp switches if next has reached a recent checkpoint of the active version. It does not require the
+// current checkpoint, which under load moves on before next can reach it.
 func (s *Switcher) switchIfCaughtUp(ctx context.Context, pool *pgxpool.Pool, active, next Build) (soon bool, err error) {
 	w := &s.watched
 	fresh := w.goalAt.IsZero()
@@ -178,7 +181,7 @@ func (s *Switcher) switchIfCaughtUp(ctx context.Context, pool *pgxpool.Pool, act
 	if ok, err := reached(ctx, pool, next, w.goal); !ok {
 		return time.Since(w.goalAt) < maxLag, err
 	}
-	// Indexes are built before the active version is held, because that can take long.
+	// Building indexes can take long, so do it before the active version is paused.
 	if !next.IsShadow() || !next.IsView() {
 		err := transactIfUnchanged(ctx, pool, active, next, func(tx pgx.Tx, _ []Build) error { return next.ddl(ctx, tx, active.Version, "indexes") })
 		if err != nil {
@@ -200,8 +203,8 @@ func readCut(ctx context.Context, db pgsql.DB, b Build) (registry.Cut, error) {
 	return registry.ReadCut(ctx, db, b.Ref)
 }
 
-// reached reports whether b has applied all events up to goal. A view must also have reached its target. A handler
-// projection need not, because it never passes the active version.
+// reached reports whether b has applied all events up to goal. A view must also have reached its own target. A handler
+// projection is exempt from that, because it cannot overtake the active version and its target may lie beyond.
 func reached(ctx context.Context, db pgsql.DB, b Build, goal registry.Cut) (bool, error) {
 	if b.IsView() && !b.Complete || b.IsInline() && !inlineReady(b) {
 		return false, nil

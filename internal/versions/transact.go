@@ -60,7 +60,7 @@ func Lock(ctx context.Context, tx pgx.Tx, store, name string) (builds []Build, e
 	return builds, err
 }
 
-// update assigns columns of one build. The placeholders of args start at $3.
+// update runs an UPDATE with the given SET assignments on one build's row. The placeholders of args start at $3.
 func update(ctx context.Context, db pgsql.DB, ref registry.Ref, assignments string, args ...any) error {
 	return exec(ctx, db, ref, "UPDATE {schema}.projection_versions SET "+assignments+" WHERE consumer = $1 AND version = $2", args...)
 }
@@ -71,10 +71,10 @@ func exec(ctx context.Context, db pgsql.DB, ref registry.Ref, sql string, args .
 	return err
 }
 
-// restartWorkers is an assignment for [update]. Workers restart when the generation of their build changes.
+// restartWorkers is a SET assignment for [update] that restarts a build's workers, by changing the build's generation.
 const restartWorkers = "generation = gen_random_uuid()"
 
-// SetTarget sets the position from which a build is complete.
+// SetTarget sets the log position that a build must reach before it is complete.
 func SetTarget(ctx context.Context, db pgsql.DB, ref registry.Ref, target int64) error {
 	return update(ctx, db, ref, "target = $3", target)
 }

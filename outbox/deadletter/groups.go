@@ -70,10 +70,11 @@ const groupsPlanSQL = `SELECT set_config('enable_sort', 'off', true), set_config
 // groupsSQL skips through the group index from one group to the next, and counts with index-only scans. It reads one
 // full row for each group that it returns.
 func (f Filter) groupsSQL() (string, []any) {
-	// The indexed conditions find the first group. The residual ones select the dead letters within a group.
+	// q.Indexed is the condition that finds the first group. q.Residual selects the dead letters within a group.
 	q := Filter{Consumer: f.Consumer, Version: f.Version, Since: f.Since, Until: f.Until}.query()
 	q.Residual = append(q.Residual, isOpen, "l.consumer = g.consumer", "l.version = g.version", "l.fingerprint = g.fingerprint")
-	// sameConsumer is not an index condition, which would restart each step at the consumer's first dead letter.
+	// sameConsumer ends the recursion at the first group of another consumer. It is applied after the index lookup.
+	// Inside the lookup, it would make every step scan from the consumer's first dead letter.
 	sameConsumer := q.Bind(" AND %s::text IN ('', n.consumer) AND %s::int IN (0, n.version)", f.Consumer, f.Version)
 	wanted, limit := q.Bind("%s::text IN ('', g.fingerprint)", f.Fingerprint), q.Bind("%s", f.limit())
 	return fmt.Sprintf(`

@@ -84,7 +84,9 @@ func (in *Inbox) queueStore(b *pgx.Batch, it *item) {
 		return
 	}
 	marker := eventstore.RecordedEvent{Position: it.Position, Partition: it.Partition, RecordedAt: it.since}
-	// Without a placeholder, a discard marker only advances the checkpoint, as a head message does.
+	// A marker is stored as a head message by default, which means that it only advances the checkpoint. That suffices
+	// for a marker which announces a discarded message. A marker for a message that will follow later keeps its own
+	// type.
 	marker.Type = parking.TypeHead
 	switch it.Kind {
 	case outbox.KindSkip:

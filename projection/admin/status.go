@@ -82,7 +82,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 	for i, b := range builds {
 		named, end := versions.Named(builds, b.Name), head
 		for _, other := range named { // a checkpoint also advances over outbox messages, which may follow the last event
-			end = max(end, other.Floor)
+			end = max(end, other.Checkpoint)
 		}
 		all[i] = statusOf(b, end)
 		all[i].Allowed = versions.Allowed(named, b)
@@ -93,7 +93,7 @@ func (p *Projections) describe(ctx context.Context, builds ...versions.Build) ([
 func statusOf(b versions.Build, head int64) Status {
 	s := Status{
 		Name: b.Name, Version: b.Number(), Kind: "handlers", Role: b.Role, State: b.State, Reason: cmp.Or(b.Reason, b.Problem, versions.SegmentNote(b)),
-		Segments: b.Segments, Owners: pgsql.NotNull(b.Owners), Deployed: b.Live, Parked: b.Parked, Throttle: b.Throttle, Applied: b.Floor, Head: max(head, b.Floor),
+		Segments: b.Segments, Owners: pgsql.NotNull(b.Owners), Deployed: b.Live, Parked: b.Parked, Throttle: b.Throttle, Applied: b.Checkpoint, Head: max(head, b.Checkpoint),
 	}
 	if b.IsView() {
 		s.Kind = "view"
@@ -106,7 +106,7 @@ func statusOf(b versions.Build, head int64) Status {
 	if b.IsShadow() {
 		s.Role = "shadow"
 	}
-	caughtUp := b.IsInline() && b.Complete && !b.HasPending && (b.Tracked || b.Role == versions.Active)
+	caughtUp := b.IsInline() && b.Complete && !b.HasPending && (b.UsesQueue || b.Role == versions.Active)
 	if caughtUp {
 		s.Applied = s.Head
 	}

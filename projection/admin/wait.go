@@ -27,7 +27,7 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 			return err
 		}
 		var switcher versions.Switcher
-		checkpoint := awaited.Floor
+		checkpoint := awaited.Checkpoint
 		return poll(ctx, awaited, func() (done, hasWorker bool, err error) {
 			builds, err := versions.List(ctx, p.pool, p.schema, name)
 			if err != nil {
@@ -52,7 +52,7 @@ func (p *Projections) Wait(ctx context.Context, name string, progress func(Statu
 			case b.Intent == versions.Requested && !b.IsShadow(): // workers of an earlier release catch up, but cannot switch
 				_, err = switcher.Step(ctx, p.pool, builds)
 			}
-			hasWorker, checkpoint = b.Live || b.Floor != checkpoint, b.Floor
+			hasWorker, checkpoint = b.Live || b.Checkpoint != checkpoint, b.Checkpoint
 			return awaitsSwitch(b), hasWorker, err
 		})
 	})

@@ -35,7 +35,7 @@ func TestPollFailsWithoutWorkerOrDatabase(t *testing.T) {
 }
 
 func TestOnlyRunningBuildHasETA(t *testing.T) {
-	b := versions.Build{Role: versions.Building, State: "running", Live: true, Floor: 400, Target: 900, Rate: 200}
+	b := versions.Build{Role: versions.Building, State: "running", Live: true, Checkpoint: 400, Target: 900, Rate: 200}
 	if s := statusOf(b, 1000); s.State != "rebuilding" || s.Rate != 200 || s.ETA != 3*time.Second {
 		t.Errorf("running: got %+v, want rebuilding with an ETA of 3s", s)
 	}

@@ -46,9 +46,10 @@ type Config[S any] struct {
 	// a warning is logged instead of calling OnFire. If HistoryAge is set, the window fires again. With math.MaxInt64,
 	// a closed window never changes.
 	HistoryAge time.Duration
-	// MaxJump limits the effect of a wrong date. An event that would advance event time by this much more than the
-	// store's clock has advanced moves the watermark only if the next event confirms it. The default is MaxDelay plus
-	// the longer of an hour and two windows.
+	// MaxJump protects the watermark from an event whose date is wrongly far in the future. An event is suspect if
+	// event time jumps ahead by MaxJump more than the time that has passed on the store's clock. A suspect event moves
+	// the watermark only if the next event confirms the jump. The default is MaxDelay plus the longer of an hour and
+	// two windows.
 	MaxJump time.Duration
 	// Segments tracks event time separately for this many groups of partitions, at most 1,024. The watermark follows
 	// the slowest that is not idle. One worker processes them all. The default is 1.

@@ -97,7 +97,7 @@ func (t table[R]) settler() func(value reflect.Value) error {
 			if docs != nil {
 				doc = &docs[i]
 			}
-			if err := (*t.value)[i].SettleIn(value, doc); err != nil {
+			if err := (*t.value)[i].NormalizeIn(value, doc); err != nil {
 				return err
 			}
 		}

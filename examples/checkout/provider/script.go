@@ -15,7 +15,7 @@ const (
 // script describes how the provider treats a charge.
 type script struct {
 	outcome  string
-	timesOut bool // the first request for the key gets status 504; with a silent card, every request does
+	timesOut bool // the first request for the key gets status 504; with CardSilent, every request does
 
 	copies         int           // number of times the webhook is delivered
 	beforeResponse bool          // the webhook is delivered before the HTTP response
@@ -27,7 +27,7 @@ const (
 	taken    = "taken"
 	declined = "declined"
 	busy     = "busy" // not attempted; a charge with a new key may succeed
-	lost     = "lost" // the card is silent, and nothing was taken
+	lost     = "lost" // every request times out, and the card is not charged
 	void     = "void" // the refund arrived before the charge
 )
 

@@ -30,9 +30,9 @@ const subject = "the caller, event or worker that is meant"
 var allowedTerms = strings.NewReplacer(
 	"--user=nobody", "",
 	`"nobody"`, "", "`nobody`", "", // the Unix user
-	"Patience", "", "SetAsideError", "", "WhereSetAside", "", "WasCarriedOut", "", "NoBody", "", // exported
-	"set-aside", "", `"set aside"`, "", "`set aside`", "", `"carried out"`, "", "sentAway", "", // stored or parsed
-	"somebody to decide", "", // a released text that sagatest accepts
+	"Patience", "", "SetAsideError", "", "WhereSetAside", "", "WasCarriedOut", "", "NoBody", "", // exported identifiers
+	"set-aside", "", `"set aside"`, "", "`set aside`", "", `"carried out"`, "", "sentAway", "", // values that are stored in the database or parsed by clients
+	"somebody to decide", "", // part of a message from an earlier release, which package sagatest still matches
 )
 
 func TestWording(t *testing.T) {

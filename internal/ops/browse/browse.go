@@ -150,10 +150,10 @@ func (r Reader) HasPersonalData(ctx context.Context) (bool, error) {
 	return found, wrap("the subjects", err)
 }
 
-// PublicLetters reports, by ID, which dead letters have errors that cannot quote a personal payload. A saga's error can
+// PublicDeadLetters reports, by ID, which dead letters have errors that cannot quote a personal payload. A saga's error can
 // also quote its state, and a reply holds the error of a command. Both therefore count as personal if the store has
 // personal data.
-func (r Reader) PublicLetters(ctx context.Context, ids []string, hasPersonalData bool) (map[string]bool, error) {
+func (r Reader) PublicDeadLetters(ctx context.Context, ids []string, hasPersonalData bool) (map[string]bool, error) {
 	var id, consumer, messageType string
 	var header []byte
 	public := map[string]bool{}

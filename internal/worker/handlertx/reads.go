@@ -37,7 +37,7 @@ type Reads struct {
 	inspectedAt, recordedAt time.Time
 }
 
-// NoteRead records that the handler of ctx, if there is one, reads a projection or [versions.Aggregates]. The handler
+// NoteRead records that the handler of ctx, if there is one, reads a projection or [versions.AggregateSource]. The handler
 // may read on another connection, whose locks are not inspected.
 func NoteRead(ctx context.Context, source string) {
 	s := From(ctx)
@@ -63,9 +63,11 @@ func (r *Reads) Record(ctx context.Context, t *Tap, db pgsql.DB) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	// Most aggregate loads copy no personal data. They are ignored where they would make an erasure wait for an
-	// operator.
-	sources = slices.DeleteFunc(sources, func(s string) bool { return s == r.Ref.Name || s == versions.Aggregates && (r.Inline || !r.Tables) })
+	// Do not record aggregate loads for a projection that is inline or has no Tables. Such a projection cannot be
+	// rebuilt, so every erasure would wait for an operator, although most loads copy no personal data.
+	sources = slices.DeleteFunc(sources, func(s string) bool {
+		return s == r.Ref.Name || s == versions.AggregateSource && (r.Inline || !r.Tables)
+	})
 	locked, writesOutside, err := r.inspect(ctx, t)
 	var recorded bool
 	if sources = append(sources, locked...); err == nil && (len(sources) > 0 || writesOutside) {

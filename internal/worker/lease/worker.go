@@ -69,8 +69,9 @@ type Spec struct {
 	StandbyReason func(ctx context.Context, db pgsql.Conn) (string, error)
 	// LazyStandbyReason omits the periodic calls of StandbyReason while another process owns the segment.
 	LazyStandbyReason bool
-	// StopWithSiblings stops the worker if another worker of its [Member] has stopped the consumer, and this worker's
-	// takeover has resumed it.
+	// StopWithSiblings keeps a consumer stopped when several of its workers run in one process. Taking a lease resumes
+	// a stopped consumer, so one worker could undo the stop by another worker of the same [Member]. If StopWithSiblings
+	// is set, a worker that has done so stops the consumer again, with the same reason.
 	StopWithSiblings bool
 	// Hung, if set, describes the worker's handlers that ignore their context and still run. It returns "" for none.
 	Hung func() string

@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 )
 
-// Spec describes a projection that has a schema per build and applies all events in log order, on one worker. A failing
-// event therefore stops the projection instead of becoming a dead letter.
+// Spec describes a projection whose events another package applies. Each build of it has its own PostgreSQL schema. One
+// worker applies all events in log order, so a failing event stops the projection instead of becoming a dead letter.
 type Spec struct {
 	// These fields are those of a projection.Projection. Setup must insert no rows.
 	Name, StoreSchema string
@@ -22,7 +22,7 @@ type Spec struct {
 	Tables            []string
 	Setup             func(context.Context, pgx.Tx) error
 
-	// Err makes the definition invalid.
+	// Err, if not nil, is the reason why the definition is invalid.
 	Err error
 	// Types lists the stored event types to read, sorted.
 	Types []string
@@ -31,6 +31,7 @@ type Spec struct {
 	// Bind and Bulk apply events to the tables of one build. Bulk may be nil.
 	Bind func(schema string, active bool) consumer.Applier
 	Bulk func(schema string) consumer.Bulk
-	// Subject describes the projection to audits. projection.Inspect fills in Ref, Types and Personal.
+	// Subject describes the projection for the consistency checks of an App. projection.Inspect fills in Ref, Types and
+	// Personal.
 	Subject func() viewcheck.Subject
 }

@@ -23,8 +23,8 @@ type Column struct {
 	typ     reflect.Type // the field's type, or its element type if it is a pointer
 }
 
-// columnsOf returns the columns of t. A struct has one column per field. Any other type has one column, with the name
-// in scalar.
+// columnsOf returns the columns of t. A struct has one column per field. Any other type has one column, whose name is
+// the argument scalar.
 func columnsOf(t reflect.Type, scalar, path string, key bool) (Columns, error) {
 	var columns Columns
 	var err error
@@ -113,7 +113,8 @@ func (c *Column) declaration(key bool) string {
 	return c.quoted() + " " + c.SQL + " NOT NULL"
 }
 
-// selected returns the SELECT expression for the column of table alias, cast to the transport type.
+// selected returns the SELECT expression for the column in the table named alias, cast to the type that the driver
+// receives.
 func (c *Column) selected(alias string) string {
 	if c.Name == "" || c.Transport == c.SQL || c.SQL == "boolean" {
 		return alias + "." + c.quoted()
@@ -121,7 +122,7 @@ func (c *Column) selected(alias string) string {
 	return alias + "." + c.quoted() + "::" + c.Transport
 }
 
-// Cast converts the SQL expression expr from the transport type to the column's type.
+// Cast converts the SQL expression expr from the type that the driver sends to the column's type.
 func (c *Column) Cast(expr string) string {
 	if c.Transport == c.SQL || c.SQL == "boolean" {
 		return expr
@@ -129,9 +130,9 @@ func (c *Column) Cast(expr string) string {
 	return expr + "::" + c.SQL
 }
 
-// KeyCast is [Column.Cast] for a comparison with the primary key of table. PostgreSQL uses the index only if the
-// expression has the column's own type. If that type differs between releases, KeyCast takes it from the table's row
-// type.
+// KeyCast is like [Column.Cast], for a comparison with the primary key of table. PostgreSQL uses the index only if the
+// expression has exactly the column's type. If an earlier release created such columns with another type, the result
+// lets PostgreSQL look up the actual type in the table's definition.
 func (c *Column) KeyCast(expr, table string) string {
 	if c.FormerSQL == "" {
 		return c.Cast(expr)
@@ -163,9 +164,9 @@ func (c *Column) collect(v reflect.Value, into wire.Column) error {
 	return c.WrapError(into.Add(field))
 }
 
-// SettleIn normalizes the column's field in v to the value that the table would return. doc holds the state of a jsonb
-// field from the previous call.
-func (c *Column) SettleIn(v reflect.Value, doc *wire.DocNode) error {
+// NormalizeIn replaces the column's field in v with the value that the table would return. For a jsonb column, doc
+// remembers the field's value from the previous call, so that unchanged parts are skipped.
+func (c *Column) NormalizeIn(v reflect.Value, doc *wire.DocNode) error {
 	field, ok := c.Field(v)
 	if !ok {
 		return nil
@@ -173,16 +174,16 @@ func (c *Column) SettleIn(v reflect.Value, doc *wire.DocNode) error {
 	if c.path != nil {
 		v = v.FieldByIndex(c.path)
 	}
-	if c.pointer { // copy the target, which an event may share
+	if c.pointer { // copy the value pointed to before changing it, because an event may point to it too
 		v.Set(wire.Detached(v))
 		field = v.Elem()
 	}
 	var err error
 	switch {
 	case c.IsDocument():
-		err = c.SettleDocument(doc, field)
-	case c.Settle != nil:
-		if err = c.Settle(field); c.Nullable && errors.Is(err, wire.ErrNull) {
+		err = c.NormalizeDocument(doc, field)
+	case c.Normalize != nil:
+		if err = c.Normalize(field); c.Nullable && errors.Is(err, wire.ErrNull) {
 			err = wire.SetNull(v)
 		}
 	}
@@ -227,7 +228,7 @@ func (cs Columns) Args(n int, at func(int) reflect.Value) (args []any, index int
 	return args, index, err
 }
 
-// Encode is like [Columns.Args], but returns the columns in their wire form.
+// Encode is like [Columns.Args], but returns a [wire.Column] for each column instead of an array.
 func (cs Columns) Encode(n int, at func(int) reflect.Value) (columns []wire.Column, index int, err error) {
 	for i := range cs {
 		data := cs[i].NewColumn(n)
@@ -241,7 +242,7 @@ func (cs Columns) Encode(n int, at func(int) reflect.Value) (columns []wire.Colu
 	return columns, 0, nil
 }
 
-// Cells returns one cell per column, and the targets that scan a row into the cells.
+// Cells prepares the scan of one row. Pass targets to Scan, and then read each column's value from cells.
 func (cs Columns) Cells() (cells []wire.Cell, targets []any) {
 	for i := range cs {
 		c := cs[i].NewCell()
@@ -260,10 +261,10 @@ func (cs Columns) Restore(cells []wire.Cell, v reflect.Value) error {
 	return nil
 }
 
-// Settle normalizes the key v to the value that the table would return.
-func (cs Columns) Settle(v reflect.Value) error {
+// Normalize replaces the key v with the value that the table would return.
+func (cs Columns) Normalize(v reflect.Value) error {
 	for i := range cs {
-		if err := cs[i].SettleIn(v, nil); err != nil {
+		if err := cs[i].NormalizeIn(v, nil); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // DefaultLimit and MaxLimit are the default and the largest page size.
 const DefaultLimit, MaxLimit = 100, 10_000
 
-// Query has the fields of projection.Query, which is converted to it.
+// Query has the same fields as projection.Query, so that one type converts to the other.
 type Query struct {
 	Where      map[string]any
 	OrderBy    []string
@@ -53,8 +53,8 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 		case value == nil:
 			conditions = append(conditions, p.IsNull(p.typ, "x."+p.quoted()))
 		default:
-			order, _ := p.Order(p.typ) // a column without an order is compared as stored
-			if !order.Loose {
+			order, _ := p.Order(p.typ) // if the column cannot be sorted, its stored values are compared
+			if !order.NeededForEquality {
 				order = wire.Order{}
 			}
 			conditions = append(conditions, s.Equals(p.term(i, order), *value))
@@ -78,7 +78,8 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 // Columns returns the key's columns, then the state's.
 func (t *Table) Columns() Columns { return slices.Concat(t.Keys, t.Values) }
 
-// column returns the index of name in [Table.Columns]. field is the setting to name in the error.
+// column returns the index of the named column in [Table.Columns]. If there is none, the error blames field, such as
+// "OrderBy".
 func (t *Table) column(field, name string) (int, error) {
 	var names []string
 	for i, p := range t.Columns() {
@@ -94,9 +95,12 @@ func (c *Column) term(index int, order wire.Order) wire.Term {
 	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable}
 }
 
-// Ordering returns the sort terms for the named columns, followed by the remaining key columns, which make the order
-// total. If exact is true, the named columns must sort like their Go values. Other columns sort as stored, unless an
-// index can hold the order of their values.
+// Ordering returns the ORDER BY terms for the named columns. It appends the remaining key columns, so that no two rows
+// tie.
+//
+// Some columns need an SQL expression to sort like their Go values, such as a number that is stored as text. If exact
+// is true, the named columns always use that expression, and a column that cannot be sorted is an error. All other
+// columns use their expression only if it can be indexed, and are otherwise sorted by their stored value.
 func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire.Term, err error) {
 	columns, named := t.Columns(), len(names)
 	names = slices.Clone(names)
@@ -108,19 +112,19 @@ func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(terms, func(o wire.Term) bool { return o.Index == i && !o.Loose }) {
+		if slices.ContainsFunc(terms, func(o wire.Term) bool { return o.Index == i && !o.NeededForEquality }) {
 			continue
 		}
 		order, err := columns[i].Order(columns[i].typ)
 		if required := exact && n < named; required && err != nil {
 			return nil, &eventstore.InvalidError{Field: field, Value: name, Reason: "does not sort by its values", Remedy: err.Error()}
-		} else if !required && !order.Safe || order.Collates && i < len(t.Keys) {
+		} else if !required && !order.Indexable || order.OnlyCollates && i < len(t.Keys) {
 			order = wire.Order{}
 		}
 		terms = append(terms, columns[i].term(i, order))
 	}
 	for _, o := range terms {
-		if o.Ties && o.Index < len(t.Keys) {
+		if o.HasTies && o.Index < len(t.Keys) {
 			terms = append(terms, columns[o.Index].term(o.Index, wire.Order{}))
 		}
 	}

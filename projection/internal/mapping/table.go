@@ -30,7 +30,7 @@ type Table struct {
 	UpsertSQL   string
 	RemoveSQL   string
 	GetSQL      string
-	ScanSQL     string // all columns, before WHERE and ORDER BY
+	ScanSQL     string // selects all rows; callers append WHERE and ORDER BY
 	CopySQL     string
 }
 
@@ -55,8 +55,8 @@ func NewTable(schema, name string, version int, k, s reflect.Type) (*Table, erro
 }
 
 // NewStructTable maps the fields of the struct type row to a table. keys is the number of leading fields that form the
-// primary key. A field named Value is mapped like the state of a view, and its columns are also returned in value, with
-// paths relative to that field.
+// primary key. A field named Value is mapped like the state of a view, so it may have several columns. The result value
+// holds those columns again, for use on the Value field alone instead of on a whole row.
 func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Columns, err error) {
 	var all Columns
 	for f := range row.Fields() {
@@ -161,8 +161,8 @@ func (t *Table) build() {
 	t.CopySQL = "COPY " + t.Quoted + " (" + list(both, ", ", quoted) + ") FROM STDIN"
 }
 
-// Fields returns the paths within the jsonb columns, which the fingerprint does not cover. It returns nil for a nil
-// Table, as a handler projection has.
+// Fields lists the JSON fields inside the table's jsonb columns, which the fingerprint does not cover. It returns nil
+// if t is nil, as it is for a handler projection.
 func (t *Table) Fields() (fields []string) {
 	if t == nil {
 		return nil
@@ -191,7 +191,7 @@ func (t *Table) ExplainNarrowColumn(err error) error {
 		return err
 	}
 	for _, c := range t.Columns() {
-		// numeric_value_out_of_range, not_null_violation
+		// 22003 is numeric_value_out_of_range, and 23502 is not_null_violation.
 		if pg.Code == "22003" && c.FormerSQL != "" || pg.Code == "23502" && c.Nullable {
 			return fmt.Errorf("projection: a value does not fit table %s: if an earlier release created it, raise the view's Version: %w", t.Quoted, err)
 		}

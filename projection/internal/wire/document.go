@@ -11,11 +11,12 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// After each event, a jsonb value is settled: it is replaced by the value that the table would return. The result of a
-// fold therefore does not depend on batch boundaries. Encoding the whole value each time would take quadratic time for
-// a growing list. So the value is split at its slices and maps, and only the changed parts are encoded and decoded.
+// A document is the value of a jsonb column. After each event it is normalized: it is encoded as JSON and decoded
+// again, which yields the value that the table would return. The result of a fold therefore does not depend on batch
+// boundaries. Encoding the whole document each time would take quadratic time for a growing list. So the document is
+// split into parts at its slices and maps, and only the parts that have changed are encoded and decoded.
 
-// maxDocDepth is the nesting limit of encoding/json. It also ends cycles.
+// maxDocDepth is the nesting limit of encoding/json. It also stops the recursion on a cyclic value.
 const maxDocDepth = 10_000
 
 var errDocDepth = errors.New("the value is cyclic or nested too deeply: refer to its parts by ID")
@@ -27,15 +28,15 @@ type docKey struct {
 	addressable bool
 }
 
-// docPlan describes how one part of a document is settled. It is immutable.
+// docPlan describes how to normalize one part of a jsonb value, such as a field or a list element. It is immutable.
 type docPlan struct {
 	docKey
-	box             reflect.Type // a struct with the part as its only field, so that the options apply
+	box             reflect.Type // a struct that wraps the part in a field, so that the json tag options apply
 	syntaxSensitive bool
 	omitEmpty       bool
 	verbatim        bool // a bool, integer or string that JSON does not alter
 	split           bool
-	parts           []*docPlan // the fields, or the one element type
+	parts           []*docPlan // the plans of a struct's fields, or the plan of the element type
 }
 
 type docPlans map[docKey]*docPlan
@@ -52,7 +53,7 @@ func (all docPlans) of(key docKey) *docPlan {
 	}
 	all[key] = p
 	const own = roundtrip.WriteJSON | roundtrip.ReadJSON
-	// With omitzero a named type may decide for itself when it is left out.
+	// With omitzero, a named type may have an IsZero method that decides whether it is omitted, so it is not split.
 	if roundtrip.Has(t, own) || strings.Contains(key.options, "omitzero") && (t.Name() != "" || t.NumMethod() > 0) {
 		return p
 	}
@@ -70,7 +71,7 @@ func (all docPlans) of(key docKey) *docPlan {
 	case reflect.Struct:
 		for f := range t.Fields() {
 			if check.lossy != nil || !f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Pointer || roundtrip.Has(f.Type, own)) {
-				return p // its fields are not independent of each other
+				return p // the fields cannot be encoded separately, so the struct is not split
 			}
 			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			p.parts = append(p.parts, all.of(docKey{f.Type, options, key.addressable}))
@@ -80,16 +81,18 @@ func (all docPlans) of(key docKey) *docPlan {
 	return p
 }
 
-// settlesWhole reports whether v is settled in one piece.
-func (p *docPlan) settlesWhole(v reflect.Value) bool {
+// normalizesWhole reports whether v must be encoded and decoded as a whole, rather than element by element or field by
+// field.
+func (p *docPlan) normalizesWhole(v reflect.Value) bool {
 	return !p.split || v.Kind() != reflect.Struct && (v.IsNil() || p.omitEmpty && v.Kind() != reflect.Pointer && v.Len() == 0)
 }
 
-// DocNode records a part of a document as it was last settled. With the zero value, the whole part counts as changed.
+// DocNode remembers the content of one part of a jsonb value, so that the next normalization can skip the part if it
+// has not changed. With the zero DocNode, the whole part counts as changed.
 type DocNode struct {
 	watch roundtrip.Watch
-	// owned is the memory of a slice, map or pointer that only this part refers to. Any other memory may be shared with
-	// an event or another row, and is copied first.
+	// owned is the address of a slice, map or pointer target that no other value refers to, so that it can be changed
+	// in place. Memory at any other address may be shared with an event or another row, and is copied first.
 	owned   unsafe.Pointer
 	parts   []*DocNode
 	entries reflect.Value // for a map, the *DocNode of each key
@@ -98,14 +101,16 @@ type DocNode struct {
 // IsDocument reports whether the column is jsonb.
 func (w *Codec) IsDocument() bool { return w.document != nil }
 
-// SettleDocument is Settle for a document. n holds the document's state from the previous call.
-func (w *Codec) SettleDocument(n *DocNode, v reflect.Value) error {
-	return docWalk{}.settle(w.document(), n, v)
+// NormalizeDocument replaces the jsonb value v with the value that the table would return. n remembers v from the
+// previous call, so that unchanged parts are skipped.
+func (w *Codec) NormalizeDocument(n *DocNode, v reflect.Value) error {
+	return docWalk{}.normalize(w.document(), n, v)
 }
 
-// AdoptDocument records in n a document that is already settled, such as one read from the table.
+// AdoptDocument records v in n without changing it. Use it for a jsonb value that needs no normalization, such as one
+// that was read from the table.
 func (w *Codec) AdoptDocument(n *DocNode, v reflect.Value) error {
-	return docWalk{adopt: true}.settle(w.document(), n, v)
+	return docWalk{adopt: true}.normalize(w.document(), n, v)
 }
 
 // docWalk is one pass over a document.
@@ -114,11 +119,11 @@ type docWalk struct {
 	depth int
 }
 
-func (w docWalk) settle(p *docPlan, n *DocNode, v reflect.Value) (err error) {
+func (w docWalk) normalize(p *docPlan, n *DocNode, v reflect.Value) (err error) {
 	if n.watch.Unchanged(v) {
 		return nil
 	}
-	if p.settlesWhole(v) {
+	if p.normalizesWhole(v) {
 		if !w.adopt {
 			if err := p.roundTripJSON(v); err != nil {
 				return err
@@ -142,10 +147,10 @@ func (w docWalk) settle(p *docPlan, n *DocNode, v reflect.Value) (err error) {
 	case reflect.Map:
 		err = w.entries(p.parts[0], n, v)
 	case reflect.Pointer:
-		err = w.settle(p.parts[0], n.part(0), v.Elem())
+		err = w.normalize(p.parts[0], n.part(0), v.Elem())
 	default:
 		for i := 0; err == nil && i < len(p.parts); i++ {
-			if err = w.settle(p.parts[i], n.part(i), v.Field(i)); err != nil && !errors.Is(err, errDocDepth) {
+			if err = w.normalize(p.parts[i], n.part(i), v.Field(i)); err != nil && !errors.Is(err, errDocDepth) {
 				err = fmt.Errorf("%s: %w", p.typ.Field(i).Name, err)
 			}
 		}
@@ -179,7 +184,7 @@ func (w docWalk) elements(p *docPlan, n *DocNode, v reflect.Value) error {
 		case i+1 < count && node.watch.Same(v.Index(i+1)):
 			n.parts = slices.Insert(n.parts, i, &DocNode{})
 		}
-		if err := w.settle(p, n.parts[i], elem); err != nil {
+		if err := w.normalize(p, n.parts[i], elem); err != nil {
 			return err
 		}
 	}
@@ -189,7 +194,7 @@ func (w docWalk) elements(p *docPlan, n *DocNode, v reflect.Value) error {
 
 func (w docWalk) entries(p *docPlan, n *DocNode, v reflect.Value) error {
 	key, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(p.typ).Elem()
-	// A new map drops the nodes of deleted keys.
+	// Start a new map when more than half of the nodes belong to deleted keys.
 	if !n.entries.IsValid() || n.entries.Len() > 2*v.Len() {
 		n.entries = reflect.MakeMapWithSize(reflect.MapOf(key.Type(), reflect.TypeFor[*DocNode]()), v.Len())
 	}
@@ -207,7 +212,7 @@ func (w docWalk) entries(p *docPlan, n *DocNode, v reflect.Value) error {
 			n.entries.SetMapIndex(key, found)
 		}
 		if node := found.Interface().(*DocNode); !node.watch.Unchanged(elem) {
-			if err := w.settle(p, node, elem); err != nil {
+			if err := w.normalize(p, node, elem); err != nil {
 				return err
 			}
 			v.SetMapIndex(key, elem)

@@ -9,11 +9,11 @@ import (
 	"github.com/daybook-go/daybook/internal/roundtrip"
 )
 
-// maxFieldDepth bounds the listing of types that refer to each other.
+// maxFieldDepth limits how deeply [Fields] descends into nested types.
 const maxFieldDepth = 12
 
-// custom marks a value that decodes itself, so that its structure is unknown.
-const custom = ": custom"
+// customSuffix is the suffix of a path whose JSON structure is unknown, for example because its type has UnmarshalJSON.
+const customSuffix = ": custom"
 
 // Fields lists the paths and JSON kinds in a jsonb column of type t, such as "lines[].text: string". The texts are
 // stored, and must not change. Names are in lower case, because decoding ignores case.
@@ -21,7 +21,7 @@ func Fields(column string, t reflect.Type) []string { return fieldsAt(column, t,
 
 func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
 	if slices.Contains(outer, t) || len(outer) > maxFieldDepth {
-		return []string{path + custom}
+		return []string{path + customSuffix}
 	}
 	if t.Kind() == reflect.Pointer && t.Name() == "" {
 		return fieldsAt(path, t.Elem(), outer)
@@ -29,7 +29,7 @@ func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
 	outer = append(outer, t)
 	switch kind := t.Kind(); {
 	case roundtrip.Has(t, roundtrip.UnmarshalJSON) || kind == reflect.Pointer:
-		return []string{path + custom}
+		return []string{path + customSuffix}
 	case roundtrip.Has(t, roundtrip.UnmarshalText), kind == reflect.String, kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
 		return []string{path + ": string"}
 	case kind == reflect.Bool:
@@ -55,10 +55,10 @@ func fieldsAt(path string, t reflect.Type, outer []reflect.Type) []string {
 	return fields
 }
 
-// LostFields returns the stored [Fields] that a type with the current ones would not read.
+// LostFields compares two results of [Fields]. It returns the stored fields that the current type would not decode.
 func LostFields(stored, current []string) []string {
 	covers := func(a, b string) bool {
-		path, isCustom := strings.CutSuffix(a, custom)
+		path, isCustom := strings.CutSuffix(a, customSuffix)
 		rest, below := strings.CutPrefix(b, path)
 		return isCustom && below && strings.IndexAny(rest, ".[:") == 0
 	}

@@ -157,7 +157,7 @@ func hasZeroEscape(b []byte) bool {
 type jsonCheck struct {
 	unsupported     error // the type cannot be stored
 	lossy           error // see Codec.Lossy
-	needsAddress    bool  // a marshal method with a pointer receiver is not called
+	needsAddress    bool  // the value must be passed by pointer for its marshal method to be called
 	syntaxSensitive bool  // the decoded value can depend on spacing, key order or number format
 
 	seen map[docKey]bool
@@ -199,7 +199,7 @@ func (c *jsonCheck) visit(t reflect.Type, path string, addressable bool, fault *
 		case called && !roundtrip.Has(t, roundtrip.MarshalJSON) && t.Kind() != reflect.String:
 			keepFirstError(&c.lossy, "%s: %s has MarshalText but cannot be read back: add UnmarshalText", path, t)
 		case called:
-			fault = &c.lossy // it is read back field by field, without an unmarshal method
+			fault = &c.lossy // without an unmarshal method it is decoded field by field, so a bad field only risks data loss
 		}
 	}
 	switch t.Kind() {
@@ -236,7 +236,7 @@ func (c *jsonCheck) fields(t reflect.Type, path string, addressable bool, fault 
 		}
 		inline := f.Anonymous && name == "" && inner.Kind() == reflect.Struct
 		if name = cmp.Or(name, f.Name); inline {
-			name = "," + inner.String() // no key has a comma; this ends the recursion of a type that embeds itself
+			name = "," + inner.String() // cannot collide with a JSON key; the duplicate check then stops a type that embeds itself
 		}
 		switch {
 		case !f.IsExported() && (!inline || pointer):

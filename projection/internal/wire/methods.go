@@ -41,7 +41,7 @@ func ForMethods(t reflect.Type, path string) (w Codec, ok bool) {
 			}), true
 	case hasTextByAddress(t):
 		w = textCodec(t, path, t == bigIntType || isDecimal(t))
-		w.Key = false // == may compare pointers in it
+		w.Key = false // the type may contain pointers, which == compares by address
 	default:
 		if w, ok = valuerCodec(t); !ok {
 			return w, false
@@ -58,13 +58,13 @@ func hasTextByAddress(t reflect.Type) bool {
 	return p.Implements(textMarshalerType) && p.Implements(textUnmarshalerType) && t != bigFloatType
 }
 
-// convertedCodec returns the codec of a type that converts itself with the given method. decode always receives a zero
-// value.
+// convertedCodec returns the codec of a type that has its own conversion methods, such as MarshalText and
+// UnmarshalText. decode always receives a zero value to fill.
 func convertedCodec[T any](
 	name, sqlType string, method roundtrip.Methods, encode func(reflect.Value) (T, error), decode func(T, reflect.Value) error,
 ) Codec {
 	w := newCodec(name, sqlType, encode, func(stored T, v reflect.Value) error { v.SetZero(); return decode(stored, v) })
-	w.Settle = func(v reflect.Value) error {
+	w.Normalize = func(v reflect.Value) error {
 		stored, err := encode(v)
 		if err != nil {
 			return err
@@ -129,15 +129,16 @@ func isNull(v reflect.Value) bool {
 	return value == nil && err == nil
 }
 
-// succeeds returns the result of try, or false if it panics. A type's methods need not accept the samples tried on
-// them.
+// succeeds returns the result of try, or false if it panics. This package calls the methods of user types with sample
+// values, on which they may panic.
 func succeeds(try func() bool) bool {
 	defer func() { _ = recover() }()
 	return try()
 }
 
-// valuerCodec returns the codec of a type with Value and Scan. The column type follows from the result of Value for the
-// zero value, or else for the first sample that Scan accepts.
+// valuerCodec returns the codec of a type that implements driver.Valuer and sql.Scanner. The Go type that Value returns
+// determines the column type. If Value returns nil for the zero value, valuerCodec scans sample values until Value
+// returns something else.
 func valuerCodec(t reflect.Type) (Codec, bool) {
 	for _, sample := range []any{nil, "1", uuid.Max.String(), int64(1), 1.5, true, time.Unix(1, 0), []byte("{}")} {
 		probe, ok := reflect.New(t).Interface().(sqlValue)

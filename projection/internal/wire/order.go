@@ -17,14 +17,16 @@ import (
 // Order is an SQL expression that sorts a column's values as Go would. The zero value sorts by the column itself.
 type Order struct {
 	expression func(column string) string
-	// Safe is set if the expression is immutable and never fails, so that it can be indexed.
-	Safe bool
-	// Loose is set if equal values can be stored differently, so that equality needs the expression too.
-	Loose bool
-	// Ties is set if different values can be equal in the expression, so that a total order needs the column too.
-	Ties bool
-	// Collates is set if the expression only selects byte order, which a key column already has.
-	Collates bool
+	// Indexable is true if the expression is immutable and never fails, so that PostgreSQL can index it.
+	Indexable bool
+	// NeededForEquality is true if equal values can be stored differently, such as "9" and "9.0". A test for equality
+	// must then use the expression too.
+	NeededForEquality bool
+	// HasTies is true if the expression can give the same result for different values. A total order must then also
+	// sort by the column itself.
+	HasTies bool
+	// OnlyCollates is true if the expression only adds COLLATE "C". Key columns already have that collation.
+	OnlyCollates bool
 }
 
 // Of returns the expression that sorts a column or parameter. The expression is NULL only if its input is.
@@ -39,7 +41,8 @@ func castTo(sqlType string) func(string) string {
 	return func(column string) string { return column + "::" + sqlType }
 }
 
-// Order returns the order of t, the type that w stores. The error says why SQL cannot sort it, and ends with a remedy.
+// Order returns how to sort a column that holds values of type t. If SQL cannot sort them, the error gives the reason
+// and a remedy.
 func (w *Codec) Order(t reflect.Type) (Order, error) {
 	switch {
 	case w.IsDocument():
@@ -91,17 +94,18 @@ func documentOrder(t reflect.Type) (Order, error) {
 		return Order{}, refusal
 	}
 	return Order{
-		// In an array, NULL sorts last and equals NULL.
+		// Wrap the value in an array, so that a JSON null sorts last but still compares equal to another JSON null.
 		expression: func(column string) string {
 			return fmt.Sprintf("CASE WHEN %s IS NOT NULL THEN ARRAY[%s] END", column, o.Of(documentText(t, column)+"::"+inner.SQL))
 		},
-		Safe:  o.expression == nil && inner.SQL != "timestamptz" && !writesJSON(t) && !writesJSON(value),
-		Loose: o.Loose || inner.SQL == "timestamptz" || inner.SQL == "numeric",
-		Ties:  o.Ties,
+		Indexable:         o.expression == nil && inner.SQL != "timestamptz" && !writesJSON(t) && !writesJSON(value),
+		NeededForEquality: o.NeededForEquality || inner.SQL == "timestamptz" || inner.SQL == "numeric",
+		HasTies:           o.HasTies,
 	}, nil
 }
 
-// documentText returns the text of a document's value. It is NULL for the null value of t.
+// documentText returns an SQL expression for the single value in a jsonb column, as text. The expression is NULL for
+// the null value of t.
 func documentText(t reflect.Type, column string) string {
 	if isPlainWrapper(t) {
 		return fmt.Sprintf("(CASE WHEN %[1]s -> 'Valid' = 'true' THEN %[1]s ->> '%[2]s' END)", column, t.Field(0).Name)
@@ -109,7 +113,7 @@ func documentText(t reflect.Type, column string) string {
 	return "(" + column + " #>> '{}')"
 }
 
-// isPlainWrapper reports whether t is like sql.Null, and its document has the names of its fields.
+// isPlainWrapper reports whether t is like sql.Null and is encoded as a JSON object whose keys are the Go field names.
 func isPlainWrapper(t reflect.Type) bool {
 	return isNullWrapper(t) && !t.Field(0).Anonymous && !writesJSON(t) && t.Field(0).Tag.Get("json")+t.Field(1).Tag.Get("json") == ""
 }
@@ -125,7 +129,8 @@ func hasValidField(t reflect.Type) bool {
 
 func writesJSON(t reflect.Type) bool { return reflect.PointerTo(t).Implements(jsonMarshalerType) }
 
-// isUnordered reports whether t is a collection that has no order in Go, so that any stable order serves.
+// isUnordered reports whether t is a map or list that has no order in Go. Any stable SQL order is correct for such a
+// type.
 func isUnordered(t reflect.Type) bool {
 	collection := t.Kind() == reflect.Map || t.Kind() == reflect.Slice && !IsScalar(t.Elem())
 	return collection && !hasOrderMethod(t)
@@ -140,7 +145,8 @@ func hasOrderMethod(t reflect.Type) bool {
 	return compare || cmp || less || before
 }
 
-// A type with its own text form does not declare how that text sorts, so its methods are tried on sample values.
+// Reflection cannot tell whether the output of a type's MarshalText sorts like its values. The functions below find out
+// by encoding and decoding sample values.
 
 // textOrder returns the order of a text column, or false if no expression sorts the texts like their values.
 func (w *Codec) textOrder(t reflect.Type) (Order, bool) {
@@ -151,16 +157,17 @@ func (w *Codec) textOrder(t reflect.Type) (Order, bool) {
 	case zero.CanInt() || zero.CanUint() || zero.CanFloat():
 		return w.numberOrder(t)
 	case t.Kind() == reflect.Bool:
-		return byteOrder(w.storable(zero, reflect.ValueOf(true).Convert(t)))
+		return byteOrder(w.encodeSamples(zero, reflect.ValueOf(true).Convert(t)))
 	case t.Kind() == reflect.Array && t.Len() > 0 && t.Elem().Kind() == reflect.Uint8:
-		return byteOrder(w.storable(byteSamples(t)...))
+		return byteOrder(w.encodeSamples(byteSamples(t)...))
 	case !holdsNumbers(t, map[reflect.Type]bool{}) && !hasOrderMethod(t):
 		return Order{}, true
 	}
 	return w.parsedOrder(t)
 }
 
-// numberOrder sorts by the number in the text, such as that of "9.50" or "INV-17", or else by the text.
+// numberOrder returns the order of a numeric type that is stored as text. It sorts by the number within the text, as in
+// "9.50" or "INV-17". If the texts contain no such number, it sorts by the text itself.
 func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 	var negative, others []reflect.Value
 	for _, n := range []int64{
@@ -175,7 +182,7 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 			others = append(others, v)
 		}
 	}
-	below, texts := w.storable(negative...), w.storable(others...)
+	below, texts := w.encodeSamples(negative...), w.encodeSamples(others...)
 	if len(texts) < 2 {
 		return Order{}, false
 	}
@@ -189,16 +196,16 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 		}
 		return fmt.Sprintf("substr(%[1]s, %[2]d, greatest(length(%[1]s) - %[3]d, 0))", column, prefix+1, prefix+suffix)
 	}
-	o := Order{Safe: true, Ties: true, expression: func(column string) string { return numberOrNaN(digits(column)) }}
+	o := Order{Indexable: true, HasTies: true, expression: func(column string) string { return numberOrNaN(digits(column)) }}
 	var previous *big.Rat
 	var minusOne []string
 	if reflect.Zero(t).CanInt() {
-		minusOne = w.storable(reflect.ValueOf(-1).Convert(t))
+		minusOne = w.encodeSamples(reflect.ValueOf(-1).Convert(t))
 	}
 	for i, text := range slices.Concat(below, texts) {
 		runes := []rune(text)
 		n := parseNumber(string(runes[min(prefix, len(runes)):max(len(runes)-suffix, min(prefix, len(runes)))]))
-		if n == nil && o.Safe && slices.Contains(minusOne, text) { // such as "unlimited"
+		if n == nil && o.Indexable && slices.Contains(minusOne, text) { // -1 is written as a word, such as "unlimited"
 			const belowZero = "-1e-99"
 			others, literal := o.expression, strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text)
 			n, o.expression = parseNumber(belowZero), func(column string) string {
@@ -206,7 +213,7 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 			}
 		}
 		switch {
-		case n == nil && i < len(below): // many types are never negative; otherwise the query fails
+		case n == nil && i < len(below): // a negative sample has no number; assume that none is stored, or the query fails
 			o = Order{expression: func(column string) string { return digits(column) + "::numeric" }}
 		case n == nil || previous != nil && previous.Cmp(n) >= 0:
 			return byteOrder(slices.Concat(below, texts))
@@ -217,18 +224,19 @@ func (w *Codec) numberOrder(t reflect.Type) (Order, bool) {
 	return o, true
 }
 
-// numberOrNaN returns an expression that converts text to a number and never fails, because samples cannot cover every
-// text of a type. Other texts, such as "n/a", become NaN and sort last.
+// numberOrNaN returns an SQL expression that converts text to a number. A text that is not a number, such as "n/a",
+// becomes NaN and sorts last. The expression must never fail, because the samples cannot cover every text of a type.
 func numberOrNaN(text string) string {
 	return fmt.Sprintf("CASE WHEN length(%[1]s) > 400 OR %[1]s !~ '%[2]s' THEN 'NaN' ELSE %[1]s::numeric END", text,
 		"^[-+]?(([0-9]+[.]?[0-9]*|[.][0-9]+)([eE][-+]?[0-9]{1,3})?|[iI]nf(inity)?)$")
 }
 
-// byteOrder returns the order by text. texts are those of ascending values; the result is false unless they ascend too.
+// byteOrder returns the order that sorts a column by its text. texts are the encodings of sample values in ascending
+// order. It reports false if the texts are not ascending too.
 func byteOrder(texts []string) (Order, bool) {
 	ok := len(texts) > 1 && slices.IsSorted(texts)
 	if all := strings.Join(texts, ""); strings.ContainsFunc(all, unicode.IsLower) && strings.ContainsFunc(all, unicode.IsUpper) {
-		return Order{Safe: true, Collates: true, expression: func(column string) string { return column + ` COLLATE "C"` }}, ok
+		return Order{Indexable: true, OnlyCollates: true, expression: func(column string) string { return column + ` COLLATE "C"` }}, ok
 	}
 	return Order{}, ok
 }
@@ -245,7 +253,8 @@ func byteSamples(t reflect.Type) (samples []reflect.Value) {
 	return samples
 }
 
-// parsedOrder recognizes numbers, times, dates and UUIDs by the texts that a type accepts.
+// parsedOrder finds the order of a type by passing sample texts to its decoder. The samples that it accepts show
+// whether it holds a number, a time, a date or a UUID.
 func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
 	rewrite := func(text string) (string, bool) {
 		if v, ok := w.valueOf(t, text); ok {
@@ -259,13 +268,13 @@ func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
 	}
 	if got, ok := rewrite("2020-01-02T03:04:05.5+01:00"); ok {
 		if _, err := time.Parse(time.RFC3339, got); err == nil {
-			return Order{expression: castTo("timestamptz"), Loose: true}, true
+			return Order{expression: castTo("timestamptz"), NeededForEquality: true}, true
 		}
 	}
 	if slices.ContainsFunc([]string{"2020-01-02", "2020-01", "03:04:05", "2020-01-02T03:04:05", uuid.Max.String()}, unchanged) {
 		return Order{}, true
 	}
-	spellings := map[string]bool{} // of 9
+	spellings := map[string]bool{} // the different ways in which the type writes the number 9
 	for _, text := range []string{"9", "9.0", "9.00", "1.05", "0.50", "-3", "1000000", "1000000.25"} {
 		got, ok := rewrite(text)
 		if !ok {
@@ -278,12 +287,12 @@ func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
 			spellings[got] = true
 		}
 	}
-	return Order{expression: castTo("numeric"), Loose: len(spellings) > 1}, len(spellings) > 0
+	return Order{expression: castTo("numeric"), NeededForEquality: len(spellings) > 1}, len(spellings) > 0
 }
 
 var numberForm = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?$`)
 
-// parseNumber returns nil unless numeric accepts the text.
+// parseNumber parses a decimal number that PostgreSQL's numeric type accepts. It returns nil for any other text.
 func parseNumber(text string) *big.Rat {
 	if !numberForm.MatchString(text) {
 		return nil
@@ -292,8 +301,8 @@ func parseNumber(text string) *big.Rat {
 	return n
 }
 
-// storable returns the texts of those values that can be read back unchanged.
-func (w *Codec) storable(values ...reflect.Value) (texts []string) {
+// encodeSamples encodes values as text. It omits those that do not decode to the same value again.
+func (w *Codec) encodeSamples(values ...reflect.Value) (texts []string) {
 	for _, v := range values {
 		if text, ok := w.textOf(v); ok {
 			if back, ok := w.valueOf(v.Type(), text); ok && back.Equal(v) {

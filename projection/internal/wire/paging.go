@@ -13,7 +13,7 @@ import (
 // Term is one column of a sort order.
 type Term struct {
 	Order
-	Index        int // among the selected columns
+	Index        int // the column's index in the SELECT list
 	Name, Quoted string
 	SQL          string
 	Null         bool
@@ -21,7 +21,8 @@ type Term struct {
 
 func (t Term) column() string { return t.Of("x." + t.Quoted) }
 
-// Paging is keyset pagination over the table with the alias x. Its terms must order the rows totally.
+// Paging builds the SQL for keyset pagination. The query must give its table the alias x. Terms must order the rows
+// without ties.
 type Paging struct {
 	Terms      []Term
 	Descending bool
@@ -68,8 +69,8 @@ func (p *Paging) after(terms []Term, values []*string) string {
 	if p.Descending {
 		beyond = " < "
 	}
-	// An index can seek to a row comparison. The comparison never matches NULL, which is correct if NULLs sort before
-	// the cursor.
+	// Prefer a row comparison such as (a, b) > ($1, $2), because it can use an index. It never matches NULL, so it is
+	// correct only if no NULL can follow the cursor.
 	nullsFollow := func(t Term) bool { return !p.Descending && t.Null }
 	if !slices.Contains(values, nil) && !slices.ContainsFunc(terms, nullsFollow) {
 		var columns, bounds []string

@@ -42,7 +42,7 @@ func (s *sizer) of(v reflect.Value) (n int) {
 }
 
 func (s *sizer) elements(v reflect.Value) (n int) {
-	if v.Type().Elem().Kind() > reflect.Complex128 { // numbers refer to nothing
+	if v.Type().Elem().Kind() > reflect.Complex128 { // bools and numbers hold no pointers
 		for i := range v.Len() {
 			n += s.of(v.Index(i))
 		}
@@ -50,8 +50,8 @@ func (s *sizer) elements(v reflect.Value) (n int) {
 	return n
 }
 
-// enter reports whether v refers to memory that has not been counted. A type with its own marshal methods may be
-// cyclic.
+// enter reports whether v refers to memory that has not been counted yet, and marks that memory as counted. The check
+// is needed because a type with its own marshal methods may contain cycles.
 func (s *sizer) enter(v reflect.Value) bool {
 	if v.IsNil() || s.seen[v.UnsafePointer()] {
 		return false

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// literalOf returns PostgreSQL's input text for a pointer to an encoded value. No session setting changes its meaning.
+// literalOf formats the value at pointer as text that PostgreSQL can parse. The text does not depend on session
+// settings such as TimeZone or DateStyle.
 func literalOf(pointer any) string {
 	switch v := pointer.(type) {
 	case *int64:
@@ -43,7 +44,8 @@ func (s *scanned[T]) Literal() *string {
 
 var copyEscapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
 
-// CopyText encodes rows in the text format of COPY, which leaves the columns' exact types to the server.
+// CopyText encodes rows in the text format of COPY. Unlike the binary format, it does not require the exact column
+// types.
 func CopyText(columns []Column, rows int) (data []byte) {
 	for row := range rows {
 		for _, c := range columns {
@@ -59,7 +61,8 @@ func CopyText(columns []Column, rows int) (data []byte) {
 	return data
 }
 
-// Literal converts a user's value to t, the type that w stores, and returns its PostgreSQL input text, or nil for NULL.
+// Literal converts a value from a query to t, the Go type of the column. It returns the value as text that PostgreSQL
+// can parse, or nil for NULL.
 func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
 	if !from.IsValid() {

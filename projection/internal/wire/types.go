@@ -109,7 +109,7 @@ func ForKey(t reflect.Type, option, path string) (Codec, error) {
 func stringCodec() Codec {
 	w := newCodec("text", "text", func(v reflect.Value) (string, error) { return v.String(), CheckText(v.String()) },
 		func(s string, v reflect.Value) error { v.SetString(s); return nil })
-	w.Settle = func(v reflect.Value) error { return CheckText(v.String()) }
+	w.Normalize = func(v reflect.Value) error { return CheckText(v.String()) }
 	w.Key, w.Text = true, true
 	return w
 }
@@ -156,7 +156,7 @@ func bytesCodec() Codec {
 	w := newCodec("bytea", "bytea",
 		func(v reflect.Value) ([]byte, error) { return append([]byte{}, v.Bytes()...), nil }, // never nil: that would be NULL
 		func(b []byte, v reflect.Value) error { v.SetBytes(b); return nil })
-	w.Settle = func(v reflect.Value) error {
+	w.Normalize = func(v reflect.Value) error {
 		v.SetBytes(append([]byte{}, v.Bytes()...)) // the bytes may be shared with an event or another row
 		return nil
 	}
@@ -172,11 +172,11 @@ func storedTime(t time.Time) (time.Time, error) {
 }
 
 func timeCodec() Codec {
-	settled := func(v reflect.Value) (time.Time, error) { return storedTime(v.Interface().(time.Time)) }
-	w := newCodec("timestamptz", "timestamptz", settled,
+	encode := func(v reflect.Value) (time.Time, error) { return storedTime(v.Interface().(time.Time)) }
+	w := newCodec("timestamptz", "timestamptz", encode,
 		func(t time.Time, v reflect.Value) error { v.Set(reflect.ValueOf(t.UTC())); return nil })
-	w.Settle = func(v reflect.Value) error {
-		t, err := settled(v)
+	w.Normalize = func(v reflect.Value) error {
+		t, err := encode(v)
 		v.Set(reflect.ValueOf(t))
 		return err
 	}

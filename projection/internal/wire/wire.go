@@ -16,45 +16,47 @@ type Codec struct {
 
 	NewColumn func(n int) Column
 	NewCell   func() Cell
-	// Settle replaces a value with the one that the table would return, and fails for a value that the table would
+	// Normalize replaces a value with the one that the table would return, and fails for a value that the table would
 	// reject. It is nil if storing changes no value.
-	Settle func(v reflect.Value) error
+	Normalize func(v reflect.Value) error
 	// Key is set if the type may be part of a key, because Go and PostgreSQL agree on which values are equal.
 	Key bool
 	// Text is set for a text column, which has a collation.
 	Text bool
-	// Nullable is set if the type has a value for NULL. Encoding and settling return ErrNull for that value.
+	// Nullable is set if one of the type's values is stored as NULL. Encoding or normalizing that value returns
+	// ErrNull.
 	Nullable bool
-	// FormerSQL is the column's type in tables of an earlier release, if it differs. Fingerprints keep it, and statements
-	// work with both types.
+	// FormerSQL is the type that an earlier release gave to such columns, if it differs from SQL. Table fingerprints
+	// still use it, so that existing tables stay valid. Statements work with both types.
 	FormerSQL string
-	// Lossy says why some values of the type would lose data. Install creates no table for such a type. An existing table
-	// stays in use, and settling refuses the affected values; only fields tagged json:"-" are still cleared.
+	// Lossy, if not nil, explains why storing some values of the type would lose data. Install refuses to create a
+	// table for such a type. An existing table stays in use, but normalizing an affected value fails. The exception is
+	// a field tagged json:"-", which is cleared without an error.
 	Lossy error
 	// sortsAsText is set by the option text of the db tag.
 	sortsAsText bool
-	// document replaces Settle for jsonb.
+	// document returns the plan for normalizing a jsonb value. It is nil for other columns, which use Normalize.
 	document func() *docPlan
 }
 
 // ErrNull is returned for the null value of a nullable type.
 var ErrNull = errors.New("the value is null, which a key cannot be: return a valid key")
 
-// Column collects one column's values for unnest.
+// Column collects the values of one column for many rows, so that they can be sent as one array argument.
 type Column interface {
 	Add(v reflect.Value) error
 	AddNull()
 	Values() any
-	// LiteralAt returns a row's input text, or false for NULL.
+	// LiteralAt returns a row's value as text that PostgreSQL can parse, or false for NULL.
 	LiteralAt(row int) (string, bool)
 }
 
-// Cell receives one column of one row.
+// Cell is the scan target for one column of one row.
 type Cell interface {
 	Target() any
 	Store(v reflect.Value) error
 	IsNull() bool
-	// Literal returns the input text, or nil for NULL.
+	// Literal returns the value as text that PostgreSQL can parse, or nil for NULL.
 	Literal() *string
 }
 
