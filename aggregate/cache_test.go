@@ -162,7 +162,7 @@ func TestCachedStateIsIsolatedFromCallers(t *testing.T) {
 	}
 }
 
-// R-AC05: a decided state is not reused if its commit fails, or if the store confirms the append and then loses it.
+// A decided state is not reused if its commit fails, or if the store confirms the append and then loses it.
 func TestUncommittedStatesAreNotUsed(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("the disk is full")
@@ -306,7 +306,7 @@ func heapAfter(f func() any) int {
 	return int(after.HeapAlloc) - int(before.HeapAlloc)
 }
 
-// R-RL06. This test is not parallel, because it measures the heap of the process.
+// This test is not parallel, because it measures the heap of the process.
 func TestCacheIsBoundedByBytes(t *testing.T) {
 	testscale.Long(t)
 	streams := max(testscale.N(200_000), 20_000)

@@ -331,7 +331,7 @@ func TestTellIfRunning(t *testing.T) {
 	}, key("w")))
 }
 
-// R-AC05: the cache never holds an uncommitted state, however the command failed.
+// The cache never holds an uncommitted state, however the command failed.
 func TestFailedCommandsLeaveNoCachedState(t *testing.T) {
 	t.Parallel()
 	broken := errors.New("disk on fire")

@@ -57,7 +57,6 @@ func TestHandleReturnsDomainErrorsUntouched(t *testing.T) {
 	wantVersion(t, store, "a", 1)
 }
 
-// R-AC08
 func TestHandleWithoutEventsSkipsVersionCheck(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -76,7 +75,6 @@ func TestHandleWithoutEventsSkipsVersionCheck(t *testing.T) {
 	}
 }
 
-// R-AC07, first half
 func TestHandleDecidesAgainOnFreshState(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -106,7 +104,6 @@ func TestHandleDecidesAgainOnFreshState(t *testing.T) {
 	wantVersion(t, store, "a", 2)
 }
 
-// R-AC07, second half
 func TestHandleGivesUpAfterBoundedRetries(t *testing.T) {
 	t.Parallel()
 	store := newStub()
@@ -185,7 +182,6 @@ func TestHandleEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// R-AC04, R-AC05
 func TestFailedAppendLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
 	store := newStub()

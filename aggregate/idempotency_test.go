@@ -126,7 +126,7 @@ func TestOutcomeWithoutEventsIsStored(t *testing.T) {
 	if first.Version != 1 || first.Written != 0 || !again.Repeated || again.Version != 1 || again.State.Owner != "ada" {
 		t.Errorf("got %+v, then %+v, want no events and a duplicate at version 1", first, again)
 	}
-	// R-AC08 with a key: a decision without events does not conflict with a concurrent write.
+	// With a key too, a decision without events does not conflict with a concurrent write.
 	runs := 0
 	result, err := accounts.Handle(t.Context(), "a", func(Account) ([]Event, error) {
 		runs++

@@ -95,7 +95,6 @@ func (c *counter) newestSnapshot(t *testing.T) snapshot.Snapshot {
 
 func newCounter() *counter { return &counter{store: memory.New(memory.Config{})} }
 
-// R-SN01
 func TestLoadTakesVersionFromSnapshot(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -113,7 +112,6 @@ func TestLoadTakesVersionFromSnapshot(t *testing.T) {
 	}
 }
 
-// R-SN02
 func TestSnapshotsAreUsed(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -130,7 +128,6 @@ func TestSnapshotsAreUsed(t *testing.T) {
 	}
 }
 
-// R-SN03
 func TestSnapshotsOfOtherCodeAreIgnored(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -155,7 +152,6 @@ func TestSnapshotsOfOtherCodeAreIgnored(t *testing.T) {
 	}
 }
 
-// R-SN04
 func TestSnapshotVersionIsThatOfItsLastEvent(t *testing.T) {
 	t.Parallel()
 	c := newCounter()
@@ -189,7 +185,6 @@ type failingState struct {
 	Inner struct{ Mood failingMarshaler }
 }
 
-// R-SN05
 func TestFailedSnapshotDoesNotFailCommand(t *testing.T) {
 	t.Parallel()
 	c, w := newCounter(), &spyObserver{}

@@ -59,7 +59,6 @@ func TestTransactWritesAllOrNothing(t *testing.T) {
 	wantVersion(t, x.store, "a", 1)
 }
 
-// R-AC03
 func TestDecisionsInTransactSeeEachOther(t *testing.T) {
 	t.Parallel()
 	x := newTransfer()

@@ -188,7 +188,7 @@ func (m *afterMachine) Begin(ctx context.Context, prep flow.Preparer, ref flow.R
 	r.note("started", "", in.Event.Type)
 	r.setTimer(flow.Timer{
 		Name: dueTimer, After: m.delay, From: flow.Instant(in.Event.RecordedAt), Spread: m.spread,
-		Does: "sends " + describeCommand(payloadName(payload), to),
+		Description: "sends " + describeCommand(payloadName(payload), to),
 	})
 	return i, r.fx, nil
 }

@@ -213,7 +213,7 @@ func (fx *Effects) After(name string, d time.Duration) {
 		fx.fail(fmt.Errorf("saga: %s: timer %q: nothing reacts to it: add a ReactTimer", fx.i.Ref, name))
 		return
 	}
-	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Does: "reacts to " + name})
+	fx.setTimer(flow.Timer{Name: name, After: max(0, d), Description: "reacts to " + name})
 }
 
 // Cancel cancels a timer, which does not fire once the reaction has committed. Cancelling a timer that is not set, or

@@ -150,7 +150,7 @@ func (m *flowMachine) onEvent(fx *Effects) error {
 	return fx.run(reactions, reactionInput{event: e, payload: fx.in.Payload})
 }
 
-// AnsweredBy implements [flow.Asker]. A reaction is not tied to a command, so all sent commands qualify.
+// AnsweredBy implements [flow.AnswerMatcher]. A reaction is not tied to a command, so all sent commands qualify.
 func (m *flowMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
 	if len(m.byCause[eventType]) == 0 {
 		return nil

@@ -122,7 +122,7 @@ func (m *baseMachine) Restore(i *flow.Instance, data []byte, contentType string,
 	if err != nil && stored.EvidenceOf(err) != stored.Weak {
 		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, i.Ref, err)
 	}
-	i.Unknown, i.Doubt = unknown, err
+	i.Unknown, i.PossibleMisread = unknown, err
 	if i.Data, i.Steps, i.Extra = state, p.Steps, p.Extra; i.Extra == nil {
 		i.Extra = map[string]string{}
 	}

@@ -165,7 +165,7 @@ func (m *scripted) op(ctx context.Context, prep flow.Preparer, i *flow.Instance,
 		if err != nil {
 			return err
 		}
-		fx.Timers = append(fx.Timers, flow.Timer{Name: name, After: d, Does: "what " + name + " does"})
+		fx.Timers = append(fx.Timers, flow.Timer{Name: name, After: d, Description: "what " + name + " does"})
 	case "script": // sets a timer that is due immediately and performs the remaining operations
 		fx.Timers = append(fx.Timers, flow.Timer{Name: "do " + rest})
 	case "cancel":

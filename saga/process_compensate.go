@@ -126,7 +126,7 @@ func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error 
 }
 
 func (t *transition) setUndoDeadline(s *flow.Step) {
-	t.setTimer(flow.Timer{Name: s.Name + undoDeadlineTimer, After: t.m.undoDeadline, Does: "reports that " + s.Name + " is not undone"})
+	t.setTimer(flow.Timer{Name: s.Name + undoDeadlineTimer, After: t.m.undoDeadline, Description: "reports that " + s.Name + " is not undone"})
 }
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
@@ -160,7 +160,7 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	}
 	s.State = flow.UndoLater
 	wait := retryDelay(t.m.undoRetry, s.UndoAttempts, flow.CommandID(t.i.Ref, step.name, flow.Undo, s.UndoIntent))
-	t.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Does: "undoes " + step.name + " again"})
+	t.setTimer(flow.Timer{Name: step.name + flow.UndoTimer, After: wait, Description: "undoes " + step.name + " again"})
 	t.note("failed", step.name, "undoing: "+text)
 	t.note("retry", step.name, fmt.Sprintf("undo attempt %d follows in %v", s.UndoAttempts+1, wait))
 	return nil

@@ -128,7 +128,7 @@ func (t *transition) setDeadline(step *stepPlan) {
 	if step.afterPivot {
 		does = "undoes " + step.name + ", then tries it again or reports it"
 	}
-	t.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Does: does})
+	t.setTimer(flow.Timer{Name: step.name + deadlineTimer, After: step.deadline, Description: does})
 }
 
 func (t *transition) succeed(step *stepPlan, s *flow.Step, text string) error {
@@ -212,7 +212,7 @@ func (t *transition) scheduleRetry(step *stepPlan, s *flow.Step) {
 		t.closeDo(step.name, s.Intent)
 	}
 	wait := retryDelay(step.retry, s.Attempts, flow.CommandID(t.i.Ref, step.name, flow.Do, s.Intent))
-	t.setTimer(flow.Timer{Name: step.name + flow.RetryTimer, After: wait, Does: "sends " + step.name + " again"})
+	t.setTimer(flow.Timer{Name: step.name + flow.RetryTimer, After: wait, Description: "sends " + step.name + " again"})
 	t.note("retry", step.name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 }
 

@@ -75,7 +75,7 @@ func (t *transition) findAnswer(eventType string) (*stepPlan, answerPlan, bool) 
 	return nil, answerPlan{}, false
 }
 
-// AnsweredBy implements [flow.Asker].
+// AnsweredBy implements [flow.AnswerMatcher].
 func (m *processMachine) AnsweredBy(i *flow.Instance, eventType string) []string {
 	var names []string
 	for _, step := range m.steps {

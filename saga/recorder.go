@@ -140,7 +140,7 @@ func (r *recorder) retryIndefinitely(s *flow.Step, direction flow.Direction, tex
 	s.Attempts++
 	s.State, s.Text = flow.RetryLater, text
 	wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, s.Name, direction, s.Intent))
-	r.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Does: timerDescription})
+	r.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Description: timerDescription})
 	r.note("failed", s.Name, text)
 	r.note("retry", s.Name, fmt.Sprintf("attempt %d follows in %v", s.Attempts+1, wait))
 	if !isStuck(r.i, s) && (Retry{}).policy().Exhausted(s.Attempts) && r.now.Sub(s.BeganAt) >= failingLimit {

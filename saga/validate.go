@@ -43,7 +43,7 @@ func (c *validator) definition(parts flow.Parts, diagram func() string) *definit
 // checkCommon checks the name, version and catalog, which every definition has.
 func (c *validator) checkCommon() {
 	switch {
-	case !flow.NameForm.MatchString(c.saga):
+	case !flow.NamePattern.MatchString(c.saga):
 		c.addError("", "use 1 to 40 lowercase letters, digits and dashes, starting with a letter", "field Name: %q is invalid", c.saga)
 	case strings.HasSuffix(c.saga, "-replies"):
 		c.addError("", "use another suffix", "field Name: %q ends in \"-replies\", which is reserved for the reply consumers of sagas", c.saga)

@@ -124,16 +124,16 @@ type Stuck struct {
 // Instance is one run of a saga.
 type Instance struct {
 	Ref
-	Version   int // version of the definition that it started with
-	State     State
-	Stuck     Stuck
-	Steps     []Step            // the steps that have started or been skipped, in that order
-	Extra     map[string]string // small additional state of the machine
-	Data      any               // the user's state, whose type depends on the definition
-	Unknown   stored.Unknown    // stored fields that the type of Data lacks
-	Doubt     error             // set if Data might be misread, unless its unknown fields were removed on purpose
-	StartedBy uuid.UUID         // ID of the start event
-	Tenant    string
+	Version         int // version of the definition that it started with
+	State           State
+	Stuck           Stuck
+	Steps           []Step            // the steps that have started or been skipped, in that order
+	Extra           map[string]string // small additional state of the machine
+	Data            any               // the user's state, whose type depends on the definition
+	Unknown         stored.Unknown    // stored fields that the type of Data lacks
+	PossibleMisread error             // set if Data might be misread, unless its unknown fields were removed on purpose
+	StartedBy       uuid.UUID         // ID of the start event
+	Tenant          string
 	// CorrelationID is the start event's correlation ID, or else its ID.
 	CorrelationID string
 	StartedAt     time.Time
@@ -237,8 +237,8 @@ type Timer struct {
 	From  time.Time
 	// Spread is the maximum jitter to add. The amount is a hash of the instance and the timer's name.
 	Spread time.Duration
-	// Does describes the timer's effect for operators, such as "undoes take-payment, then compensates".
-	Does string
+	// Description describes the timer's effect for operators, such as "undoes take-payment, then compensates".
+	Description string
 }
 
 // Entry is an entry in the history of an instance.
@@ -321,9 +321,9 @@ func ReactorCommandID(reactor string, event uuid.UUID, n int) uuid.UUID {
 	return CommandID(Ref{Saga: reactor, Key: event.String(), Run: 1}, "", Do, n+1)
 }
 
-// Asker is a machine that can tell which of an instance's commands an event may answer. Package sagatest uses it,
+// AnswerMatcher is a machine that can tell which of an instance's commands an event may answer. Package sagatest uses it,
 // because its events have no causation ID.
-type Asker interface {
+type AnswerMatcher interface {
 	// AnsweredBy returns, in order, the names of the steps whose latest command an event of the given type may answer.
 	AnsweredBy(i *Instance, eventType string) []string
 }

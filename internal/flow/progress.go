@@ -12,7 +12,7 @@ import (
 // MaxKey is the maximum size of an instance key in bytes. The key is part of timer names and indexes.
 const MaxKey = 400
 
-// CheckKey validates an instance key.
+// CheckKey validates an instance key. The error's text groups dead letters, so its wording is fixed.
 func CheckKey(key string) error {
 	var reason string
 	switch {
@@ -33,8 +33,8 @@ func CheckKey(key string) error {
 // Instant returns t in UTC, truncated to the database's precision.
 func Instant(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
 
-// NameForm matches valid saga names.
-var NameForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,39}$`)
+// NamePattern matches valid saga names.
+var NamePattern = regexp.MustCompile(`^[a-z][a-z0-9-]{0,39}$`)
 
 // Suffixes that turn a step name into the name of a timer. They are stored.
 const (

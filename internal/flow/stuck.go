@@ -13,10 +13,12 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
-// Key prefixes in Instance.Extra. They are stored.
+// Prefixes of keys in the map Instance.Extra. They are stored, and must not change.
 const (
-	StuckExtra       = "stuck:"    // followed by a step; the value is a reason, a newline and a text
-	failedTimerExtra = "standing:" // followed by a timer that has used up its attempts; the value is the stuck text
+	// StuckExtra plus a step name marks a stuck step. The value is the reason code, a newline and a description.
+	StuckExtra = "stuck:"
+	// failedTimerExtra plus a timer name marks a timer that has used up its attempts. The value describes the failure.
+	failedTimerExtra = "standing:"
 )
 
 // Cause identifies the input that made an instance stuck. It is zero if the instance is stuck at a step.
@@ -37,14 +39,18 @@ const (
 
 // Failure returns the stuck state for an input that keeps failing. Older releases parse the text, so its wording is fixed.
 func (c Cause) Failure(attempts int, err error, now time.Time) Stuck {
-	subject := "what was kept for it"
+	subject := legacyInputName
 	if c.Code == TimerFailed {
 		subject = "timer " + c.Timer
 	}
 	return Stuck{Reason: DeadLetter, Text: retry.StorableText(fmt.Sprintf("%s failed %d times: %v", subject, attempts, err)), Since: now, Cause: c}
 }
 
-var legacyCause = regexp.MustCompile(`(?s)^(?:what was kept for it failed|timer (.+?) failed \d+ times: )`)
+// legacyInputName is the term for "the buffered input" that released versions store and parse.
+const legacyInputName = "what was kept for it"
+
+// legacyCause parses the text that [Cause.Failure] returns, and captures the name of a timer.
+var legacyCause = regexp.MustCompile(`(?s)^(?:` + legacyInputName + ` failed|timer (.+?) failed \d+ times: )`)
 
 // CauseOf returns the cause of a stuck instance. For rows that have no cause code it parses the stuck text, which no
 // other code may do.

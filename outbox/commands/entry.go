@@ -59,8 +59,8 @@ func (e *entry) urgency() int {
 // one times out. The commands that were queued when that one began may hang too, so they share one more timeout.
 type timeBudget struct {
 	timeout time.Duration
-	hung    bool  // a command has timed out, so the timeout is shared
-	through int64 // the position of the last command that shares it
+	hung    bool  // an earlier command has timed out, so the queued commands share the remaining timeout
+	through int64 // the outbox position of the last of those queued commands
 }
 
 // after returns the budget that is left after a command has finished.

@@ -121,7 +121,7 @@ func (o Operator) Skip(ctx context.Context, s Selection) (Plan, error) {
 // Actor and Reason are stored with the saga. The error is an [*OperatorError] if the newest version is not higher.
 func (o Operator) Withdraw(ctx context.Context, saga string, newest int) error {
 	if err := cmp.Or(o.validate(),
-		check.That(flow.NameForm.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga"),
+		check.That(flow.NamePattern.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga"),
 		check.That(newest >= 1, "newest", newest, "is not a version", "pass the version that is deployed, 1 or higher"),
 	); err != nil {
 		return err
@@ -198,7 +198,7 @@ func (o Operator) write(ctx context.Context, action string, f func(pgx.Tx) error
 // Retire stops a saga or reactor permanently, even in processes that still register it. Commands that it has already sent
 // are still executed, and its history stays. Retire is refused while the saga has unfinished instances or dead letters.
 func (o Operator) Retire(ctx context.Context, saga string) error {
-	if err := cmp.Or(o.validate(), check.That(flow.NameForm.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga")); err != nil {
+	if err := cmp.Or(o.validate(), check.That(flow.NamePattern.MatchString(saga), "saga", saga, "is not a saga name", "pass the name of an installed saga")); err != nil {
 		return err
 	}
 	st := store.Store{Schema: o.settings().schema, Saga: saga}

@@ -101,7 +101,7 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 	}
 	for _, t := range fx.Timers {
 		from := cmp.Or(t.From, s.now)
-		s.timers[t.Name], s.timerActions[t.Name] = from.Add(t.After+t.Spread), t.Does
+		s.timers[t.Name], s.timerActions[t.Name] = from.Add(t.After+t.Spread), t.Description
 	}
 }
 

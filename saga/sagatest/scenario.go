@@ -205,7 +205,7 @@ func (s *Scenario) routeEvent(method string, in *flow.Input) {
 		return
 	}
 	var waiting, others []string
-	if asker, ok := s.parts.Machine.(flow.Asker); ok {
+	if asker, ok := s.parts.Machine.(flow.AnswerMatcher); ok {
 		for _, step := range asker.AnsweredBy(s.instance, in.Event.Type) {
 			if s.instance.Step(step).State == flow.Waiting {
 				waiting = append(waiting, step)

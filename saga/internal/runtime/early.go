@@ -19,7 +19,7 @@ import (
 type earlyEvents struct {
 	last        map[string]int64   // the latest stored early event
 	used        map[string][]int64 // the early events that were delivered and must be deleted
-	activeUntil map[string]int64   // a start event before this position is a duplicate: in log order, a run was active
+	activeUntil map[string]int64   // a run was active up to this position, so an earlier start event is a duplicate
 	started     []*instance        // the runs that the current event started
 }
 

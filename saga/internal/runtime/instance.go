@@ -66,11 +66,11 @@ func (sg *Saga) restore(inst *instance) error {
 			return err
 		}
 	}
-	if state.Doubt != nil && sg.cfg.StrictFields {
-		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, state.Ref, state.Doubt)
+	if state.PossibleMisread != nil && sg.cfg.StrictFields {
+		return fmt.Errorf("saga: %w of %s: %w", flow.ErrState, state.Ref, state.PossibleMisread)
 	}
-	if state.Doubt != nil && !sg.warnedOfField.Swap(true) {
-		sg.log.Warn("saga: an unknown field of a stored state is treated as removed", "detail", state.Doubt)
+	if state.PossibleMisread != nil && !sg.warnedOfField.Swap(true) {
+		sg.log.Warn("saga: an unknown field of a stored state is treated as removed", "detail", state.PossibleMisread)
 	}
 	inst.state = &state
 	return nil

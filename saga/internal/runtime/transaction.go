@@ -226,7 +226,7 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
 			trace, _ := eventstore.EncodeHeaders(timer.trace) // strings always encode
 			set = append(set, timers.Setting{
-				Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Description: safetext.Clean(timer.Does), Payload: trace,
+				Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Description: safetext.Clean(timer.Description), Payload: trace,
 			})
 		}
 	}
