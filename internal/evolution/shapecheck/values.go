@@ -96,7 +96,8 @@ func (c Checker) checkValues(ctx context.Context, s Scope, scan valueScan) (v va
 	}
 	build := fmt.Sprintf("%.12x", sha256.Sum256([]byte(buildid.Current()+s.fingerprint(s.Entries(), c.Ignore))))
 	i := slices.Index(passed.Builds, build)
-	// As with shapes, starting a build that is not the latest counts as a rollback.
+	// A build that has passed before may start although it cannot read a value. A later build may have stored that value,
+	// and a rollback must stay possible.
 	v.lenient = i >= 0 && (i < len(passed.Builds)-1 || s.Partial || s.Kind == shape.Command || passed.Unfinished && c.Budget != Budget{})
 	sampler, complete := s.Sampler(), true
 	switch {
