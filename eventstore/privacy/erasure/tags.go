@@ -66,10 +66,11 @@ func (t tags) names() (names []string) {
 	return names
 }
 
-// tagsDigestSQL computes a hash of the personal fields that the store's applications have recorded.
+// tagsDigestSQL computes a hash of the personal fields that the store's applications have recorded. It omits the
+// fields that were recorded again only because their type was renamed.
 const tagsDigestSQL = `(
   SELECT left(encode(sha256(convert_to(coalesce(string_agg(scope, ' ' ORDER BY scope), ''), 'UTF8')), 'hex'), 32)
-    FROM {schema}.shapes WHERE scope LIKE 'personal %')`
+    FROM {schema}.shapes WHERE scope LIKE 'personal %' AND NOT record ? 'renamed')`
 
 // outdatedSQL is true for a completed erasure that might find more values if it ran again.
 const outdatedSQL = "(completed_at IS NOT NULL AND checked_tags IS DISTINCT FROM " + tagsDigestSQL + ")"

@@ -84,6 +84,54 @@ func TestForgetRepeatsAnErasureAfterANewTag(t *testing.T) {
 	fx.wantErasureFindings(app.App, "erasure-incomplete")
 }
 
+func TestRenamedTypeOutdatesErasuresOnlyWithANewTag(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type untagged struct{ Member, Name, Email string }
+	type tagged struct {
+		Member string `privacy:"subject"`
+		Name   string `privacy:"personal"`
+		Email  string
+	}
+	type moreTagged struct {
+		Member string `privacy:"subject"`
+		Name   string `privacy:"personal"`
+		Email  string `privacy:"personal"`
+	}
+	type types = []eventstore.AnyEventType
+	joined, renamed := eventstore.TypeOf[tagged]("member.joined"), eventstore.RenamedFrom("member.joined")
+	for name, c := range map[string]struct {
+		before, after types
+		want          string
+	}{
+		"rename":             {types{joined}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, ""},
+		"rename and new tag": {types{joined}, types{eventstore.TypeOf[moreTagged]("member.added", renamed)}, "erasure-outdated"},
+		"merge with an untagged type": {
+			types{joined, eventstore.TypeOf[untagged]("member.added")}, types{eventstore.TypeOf[tagged]("member.added", renamed)}, "erasure-outdated",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fx := newPrivacyFixture(t)
+			deploy := func(events types) (cardApp, *aggregate.Repository[Card, any]) {
+				app := daybook.New(fx.pool, daybook.Config{Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}})
+				t.Cleanup(app.Close)
+				members := daybook.Aggregate(app, aggregate.Define("member", func(c Card, _ any) Card { return c }, eventstore.NewCatalog(events...)))
+				return fx.start(cardApp{App: app}), members
+			}
+			app, members := deploy(c.before)
+			_, err := members.Handle(t.Context(), "1", func(Card) ([]any, error) { return []any{tagged{"ann", "Ann", emailOf("ann")}}, nil })
+			livetest.Check(t, err)
+			fx.forget(app, "ann")
+			for range 2 { // a restart must not change the result
+				app.Close()
+				app, _ = deploy(c.after)
+				fx.wantErasureFindings(app.App, c.want)
+			}
+		})
+	}
+}
+
 // deployMembers starts a strict App with an aggregate and a view of the event E.
 func deployMembers[E any](fx privacyFixture, card func(E) Card) (cardApp, *aggregate.Repository[Card, E]) {
 	app := daybook.New(fx.pool, daybook.Config{Strict: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}})

@@ -52,7 +52,9 @@ func (c Checker) Check(ctx context.Context, scopes ...Scope) (accept func() erro
 			}
 		}
 	}
-	return func() error { return errors.Join(c.accept(ctx, scopes, changed), c.RecordTags(ctx, scopes...)) }, errors.Join(refusals...)
+	return func() error {
+		return errors.Join(c.recordTags(ctx, scopes, slices.Concat(changed...)), c.accept(ctx, scopes, changed))
+	}, errors.Join(refusals...)
 }
 
 // accept saves the changed rows. If another process has changed one of them in the meantime, accept checks that scope

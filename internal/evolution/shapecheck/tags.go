@@ -85,11 +85,16 @@ func (s Scope) lostTags(r *record) (found []finding.Finding) {
 	return found
 }
 
-// RecordTags stores the paths of the personal fields in each payload type. An erasure uses them to find values that
+// recordTags stores the paths of the personal fields in each payload type. An erasure uses them to find values that
 // were stored unencrypted, before their field was tagged. Each field has a row whose key begins with "personal". The
 // row stays until a release tags the field as public.
-func (c Checker) RecordTags(ctx context.Context, scopes ...Scope) error {
+//
+// A new row is marked "renamed" if a former name of its type already has the same field, and no event can have been
+// stored under the new name. Such a row does not make erasures outdated. Call recordTags before saving the changed rows,
+// because they declare the new name.
+func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row) error {
 	tagged, public := map[string]personal.Field{}, []string{}
+	formerNames := map[string][]string{} // by row
 	for _, s := range scopes {
 		for name, t := range s.Types {
 			if t.Chain == nil {
@@ -101,6 +106,9 @@ func (c Checker) RecordTags(ctx context.Context, scopes ...Scope) error {
 					public = append(public, row)
 				} else {
 					tagged[row] = f
+					if name == t.Name && len(t.Former) > 0 && !foundEvents(changed, name) {
+						formerNames[row] = t.Former
+					}
 				}
 			}
 		}
@@ -108,17 +116,33 @@ func (c Checker) RecordTags(ctx context.Context, scopes ...Scope) error {
 	if len(tagged)+len(public) == 0 {
 		return nil
 	}
+	former, _ := json.Marshal(formerNames) // strings always encode
 	rows, err := json.Marshal(tagged)
 	if err == nil {
 		_, err = c.DB.Exec(ctx, pgsql.Expand(`
 WITH removed AS (DELETE FROM {schema}.shapes WHERE scope = ANY ($2::text[]) AND NOT $1::text::jsonb ? scope)
-INSERT INTO {schema}.shapes (scope, revision, record) SELECT key, 1, value FROM jsonb_each($1::text::jsonb) ORDER BY key
-    ON CONFLICT DO NOTHING`, c.Schema), string(rows), public)
+INSERT INTO {schema}.shapes (scope, revision, record)
+SELECT key, 1, CASE WHEN $3::text::jsonb ? key
+         AND EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope LIKE 'personal %' AND ($3::text::jsonb -> key) ? (s.record ->> 'type')
+                        AND s.record - 'type' - 'renamed' = value - 'type')
+         AND NOT EXISTS (SELECT FROM {schema}.shapes s, jsonb_build_array(jsonb_build_object('name', value -> 'type')) entry
+                          WHERE s.record -> 'declared' @> entry OR s.record -> 'stored' @> entry)
+       THEN value || '{"renamed": true}' ELSE value END
+  FROM jsonb_each($1::text::jsonb) ORDER BY key
+    ON CONFLICT DO NOTHING`, c.Schema), string(rows), public, string(former))
 	}
 	if err == nil || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) { // leave the recording to another process
 		return nil
 	}
 	return fmt.Errorf("record the personal fields: %w", err)
+}
+
+// foundEvents reports whether the check that changed the rows has found stored events of the type name.
+func foundEvents(changed []*Row, name string) bool {
+	return slices.ContainsFunc(changed, func(row *Row) bool {
+		r, ok := row.value.(*record)
+		return ok && hasName(r.Stored, name)
+	})
 }
 
 // MarkCopies records that a consumer has copied a personal value into a field without a privacy tag. The report of an
