@@ -174,6 +174,9 @@ func TestStuckSagasEndToEnd(t *testing.T) {
 	}
 	out := d.wantError(exitStuck, `delivery "1" is stuck: dead_letter`, "why", "delivery", "1")
 	wantContains(t, out, `delivery "1" is stuck at ship since `, "the carrier is closed", "; parcel.ship to parcel-1 (ship) was sent at ", "and was refused at ", "\ndone         book\n", "daybook saga retry delivery 1 --step ship --reason WHY")
+	if headline, _, _ := strings.Cut(out, "\n"); strings.Count(headline, "the carrier is closed") != 1 {
+		t.Errorf("got the headline %q, want the error once", headline)
+	}
 	wantContains(t, d.run("list", "delivery", "--stuck"), "\n1    1", "\n2    1", "\n3    1", "dead_letter")
 
 	// A retry before the cause is removed is refused again.

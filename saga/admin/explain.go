@@ -207,9 +207,9 @@ func (r *inspection) beforePivot() bool {
 // addSteps sorts the instance's steps into the lists of e by their state.
 func (r *inspection) addSteps(e *Explanation) {
 	e.Order = slices.Clone(r.progress.Plan)
-	started := map[string]bool{}
+	places := map[string]int{} // of the steps that have started
 	for _, s := range r.progress.Steps {
-		started[s.Name] = true
+		places[s.Name] = s.Place
 		if r.progress.Plan == nil || flow.IsFinalStep(s.Name) {
 			e.Order = append(e.Order, s.Name)
 		}
@@ -231,13 +231,16 @@ func (r *inspection) addSteps(e *Explanation) {
 			e.Other = append(e.Other, info)
 		}
 	}
+	slices.SortStableFunc(e.Compensated, func(a, b StepInfo) int { // steps that are undone in one transaction have the same time
+		return cmp.Or(a.EndedAt.Compare(b.EndedAt), cmp.Compare(places[b.Name], places[a.Name]))
+	})
 	switch {
 	case r.ended() || r.row.state != string(flow.Running):
 		e.ToCome = []string{}
 	case r.progress.Plan != nil:
 		e.ToCome = []string{}
 		for _, name := range r.progress.Plan {
-			if !started[name] {
+			if _, started := places[name]; !started {
 				e.ToCome = append(e.ToCome, name)
 			}
 		}

@@ -68,6 +68,11 @@ func (r *inspection) sentCommands(e Explanation) string {
 		if count++; count > sentenceCommands {
 			continue
 		}
+		if strings.Contains(e.Text, sanitize(c.Reason, 500)) && e.Stuck { // the sentence already has the error
+			if c.Reason = ""; strings.Contains(e.Text, c.Code) {
+				c.Code = ""
+			}
+		}
 		sent := "sent"
 		if c.ResentAt.After(c.SentAt) {
 			sent = "sent again"

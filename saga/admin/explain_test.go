@@ -212,6 +212,12 @@ func TestExplainEndedInstance(t *testing.T) {
 		{Name: "reserve-stock", State: flow.Undone}, {Name: "take-payment", State: flow.Refused, Text: "card declined"},
 	}))
 	w.wantSentence(w.explain(after(3600)), "", `checkout "812" was compensated at 2026-01-02T12:01:30Z, after 1m30s, because take-payment was refused (card declined); undone: reserve-stock.`)
+	w.set(`progress = $1`, w.progress([]flow.Step{
+		{Name: "seat", State: flow.Undone, Place: 1, EndedAt: after(90)},
+		{Name: "mail", State: flow.Undone, Place: 2, EndedAt: after(90)},
+		{Name: "pay", State: flow.Undone, Place: 3, EndedAt: after(80)},
+	}))
+	w.wantSentence(w.explain(after(3600)), "", `checkout "812" was compensated at 2026-01-02T12:01:30Z, after 1m30s; undone: pay, mail, seat.`)
 	// Once a second run has started, Explain describes that one.
 	w.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, progress, content_type, data, started_by, started_at, changed_at)
 		SELECT saga, key, 2, version, kind, 'running', '{}', content_type, data, started_by, $1, $1 FROM daybook.sagas`, after(100))

@@ -45,9 +45,9 @@ type Explanation struct {
 	Awaits      string    `json:"awaits,omitempty"`
 	AwaitsSince time.Time `json:"awaits_since,omitzero"`
 
-	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command. Other
-	// holds the steps that were skipped or refused, or whose compensation failed. ToCome names the steps that have not
-	// started; it is nil if they are unknown.
+	// Done, Now and Compensated are the completed, active and compensated steps. Done omits the final command.
+	// Compensated is in the order of undoing. Other holds the steps that were skipped or refused, or whose compensation
+	// failed. ToCome names the steps that have not started; it is nil if they are unknown.
 	Done        []StepInfo `json:"done"`
 	Now         []StepInfo `json:"now"`
 	ToCome      []string   `json:"to_come"`
