@@ -99,11 +99,11 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 		}
 	}
 	line("plan", "%s", idOrDash(d.Plan))
-	for i, text := range d.Errors {
+	for i, text := range withoutRepeats(d.Errors) {
 		line(labelFirst(i, "error"), "%s", text)
 	}
 	if !slices.Equal(d.Errors, d.FirstErrors) {
-		for i, text := range d.FirstErrors {
+		for i, text := range withoutRepeats(d.FirstErrors) {
 			line(labelFirst(i, "first error"), "%s", text)
 		}
 	}
@@ -131,6 +131,16 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 		return err
 	}
 	return printPayload(out, m.Data)
+}
+
+// withoutRepeats returns the texts of an error chain, except those that are printed as the end of an earlier one.
+func withoutRepeats(chain []string) (texts []string) {
+	for _, text := range chain {
+		if !slices.ContainsFunc(texts, func(outer string) bool { return strings.HasSuffix(sanitize(outer, maxTextLength), ": "+text) }) {
+			texts = append(texts, text)
+		}
+	}
+	return texts
 }
 
 // metadataFields returns the name and value of each field that is set. The headers come last, sorted by name.

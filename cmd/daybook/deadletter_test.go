@@ -334,3 +334,14 @@ func TestUnknownCommandIsRejected(t *testing.T) {
 		t.Errorf("got %v, want an error that names the unknown command", err)
 	}
 }
+
+func TestDeadLetterShowsEachErrorOnce(t *testing.T) {
+	t.Parallel()
+	var d deadletter.Detail
+	d.Errors = []string{"a fold panicked: nil map", "nil map", "a hidden cause"}
+	var out strings.Builder
+	if err := printDeadLetter(&out, d, time.Now()); err != nil || strings.Count(out.String(), "nil map") != 1 {
+		t.Errorf("got %v, want the panic once:\n%s", err, &out)
+	}
+	wantContains(t, out.String(), "a fold panicked: nil map", "a hidden cause")
+}

@@ -26,6 +26,9 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 		if s.Throttle > 0 && s.Role != "active" {
 			rate += fmt.Sprintf(" (limit %d)", s.Throttle)
 		}
+		if s.Role == "retired" && s.State == "running" && len(s.Owners) == 0 {
+			s.State = "retired" // as in the status command
+		}
 		printf(w, "%s\t%d\t%s\t%s\t%s\t%d of %d\t%s\t%s\t%d\t%d\t%s\t%s\n", s.Name, s.Version, s.Kind, s.Role, s.State, s.Applied, s.Head,
 			rate, eta, s.Segments, s.Parked, cmp.Or(strings.Join(s.Owners, ","), "-"), s.Reason)
 	}

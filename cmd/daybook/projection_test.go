@@ -197,3 +197,13 @@ func TestProgressBar(t *testing.T) {
 		}
 	}
 }
+
+func TestRetiredVersionWithoutOwnerIsNotRunning(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	livetest.Check(t, printProjections(&out, []admin.Status{
+		{Version: 1, Role: "retired", State: "running"},
+		{Version: 2, Role: "retired", State: "running", Owners: []string{"a"}},
+	}, time.Now()))
+	wantContains(t, out.String(), "retired  retired", "retired  running")
+}

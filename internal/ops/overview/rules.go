@@ -165,13 +165,17 @@ func (r *Reading) checkWorkers() {
 				}
 			}
 		}
-		switch age := latest.NoWorkerFor; {
+		age, duration := latest.NoWorkerFor, "less than a second"
+		if age >= time.Second {
+			duration = Span(age)
+		}
+		switch {
 		case len(names) > 1:
 			r.report(Problem{Age: age}, severity, WorkerMissing,
-				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), Span(age), safetext.Shorten(strings.Join(names, ", "), 80)),
+				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), duration, safetext.Shorten(strings.Join(names, ", "), 80)),
 				startWorkers+" If you removed one from the application, see `daybook retire --help`.")
 		case len(names) == 1:
-			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), Span(age)), startWorkers+latest.ifRemoved())
+			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), startWorkers+latest.ifRemoved())
 		}
 	}
 }

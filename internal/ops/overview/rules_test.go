@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -56,5 +57,14 @@ func TestFailedScheduleRemedyMentionsRemoval(t *testing.T) {
 	r.diagnose()
 	if got := r.Problems[0].Remedy; !strings.Contains(got, "Fix the job") || !strings.Contains(got, "If you removed the job") {
 		t.Errorf("got remedy %q, want advice for both a broken and a removed job", got)
+	}
+}
+
+func TestWorkersMissingForLessThanASecond(t *testing.T) {
+	t.Parallel()
+	r := Reading{Consumers: []Consumer{{Name: "a", State: NoWorker}, {Name: "b", State: NoWorker}}}
+	r.checkWorkers()
+	if got, want := fmt.Sprint(r.Problems), "2 consumers have had no worker for less than a second (a, b)."; !strings.Contains(got, want) {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
