@@ -153,7 +153,7 @@ func (s *supervisor) maintain(ctx context.Context, d *definition, b versions.Bui
 	case versions.MustMerge(b):
 		s.tasks.Go(ctx, "projection: merging the segments of "+b.String(), func() error {
 			defer s.pollSoon()
-			s.cfg.Logger.Warn("projection "+versions.SegmentNote(b), "consumer", b.Name, "version", b.Version)
+			s.cfg.Logger.Warn("projection "+versions.SegmentNote(b), "consumer", b.Name, "version", b.Number())
 			return versions.MergeSegments(ctx, s.conns.Work, b.Ref)
 		})
 	case !b.Prepared || b.IsInline() && versions.InlineHasWork(siblings, b):

@@ -98,9 +98,13 @@ type Worker struct {
 // NewWorker returns a worker that does nothing until it is passed to [Run]. cfg must be valid.
 func NewWorker(spec Spec, cfg Config) *Worker {
 	cfg = cfg.WithDefaults()
+	log := cfg.Logger.With("consumer", spec.Name, "version", max(spec.Version, -spec.Version))
+	if spec.Version < 0 { // the rebuild of an active version is registered under the negated number
+		log = log.With("shadow", true)
+	}
 	return &Worker{
 		spec: spec, cfg: cfg, owner: service.OwnerName() + spec.OwnerSuffix,
-		log:    cfg.Logger.With("consumer", spec.Name, "version", spec.Version),
+		log:    log,
 		status: Status{State: Standby, Since: time.Now()},
 	}
 }
@@ -146,7 +150,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 			}
 		case ctx.Err() != nil:
 			t.release(ctx)
-			w.SetState(Standby, "shut down")
+			w.SetState(Standby, "worker ended") // at shutdown, but also when a projection's versions change
 			return
 		case errors.Is(err, ErrLost):
 			w.SetState(Standby, err.Error())
