@@ -176,6 +176,10 @@ func TestLocalKeyset(t *testing.T) {
 			t.Error("the error quotes the keyset")
 		}
 	}
+	_, err := privacy.Open(t.Context(), f.pool, privacy.Config{KMS: privacy.LocalKeyset("missing.json")})
+	if got := fmt.Sprint(err); !strings.Contains(got, `keyset file "missing.json" does not exist: correct the path`) || strings.Contains(got, "keyset.Handle") {
+		t.Errorf("got %s, want only the missing file and the remedy", got)
+	}
 }
 
 func TestCachedKeyReadsEventsWrittenAfterErasure(t *testing.T) {

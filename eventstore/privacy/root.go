@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync/atomic"
 
 	"github.com/google/uuid"
@@ -52,6 +53,11 @@ func (r *rootStore) open(ctx context.Context) (err error) {
 	var wrapped []byte
 	if r.ring, wrapped, err = r.table.Root(ctx); err != nil {
 		return err
+	}
+	if file, ok := r.kms.(LocalKeyset); ok && r.oldKMS == nil { // Tink would bury this error in its own
+		if _, _, err := file.read(); errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("keyset file %q does not exist: correct the path or restore the file; for a new store, create it with `daybook keys add`", string(file))
+		}
 	}
 	if wrapped != nil {
 		_, err = r.unwrap(ctx, wrapped)
