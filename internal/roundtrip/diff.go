@@ -22,7 +22,7 @@ var (
 
 // These texts explain why a field differs after encoding and decoding, and how to fix that.
 const (
-	valueChanged = "does not read back as it was: export it, give it a unique name without \"-\", and check the marshal methods around it"
+	valueChanged = "changes when it is encoded and decoded: export the field, give it a unique name in its struct tag (not \"-\"), and check the marshal methods of the enclosing types"
 	zoneLost     = "the time zone is not stored: call UTC, and keep the zone's name in another field"
 	emptyLost    = "nil and empty are stored alike: remove omitempty, or use nil for empty"
 	sharedLost   = "shares memory with another part of the state, and would read back as a copy: clone it, or refer to it by ID"
