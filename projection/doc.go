@@ -5,6 +5,13 @@
 // A [View] has one row per key. Its folds are pure functions that compute a row's next state from an event. The table
 // is derived from the Go types.
 //
+//	type Balance struct{ Cents int64 }
+//
+//	func (b Balance) deposited(e projection.Event[account.Deposited]) Balance {
+//		b.Cents += e.Payload.Cents
+//		return b
+//	}
+//
 //	var Balances = projection.View[string, Balance]{
 //		Name: "balances", Version: 1, Events: account.Events,
 //		Folds: []projection.Fold[string, Balance]{

@@ -7,6 +7,16 @@
 // A [Process] is a list of steps. If a step is refused or misses its deadline, the earlier steps are compensated by their
 // Undo commands. Once the pivot step has succeeded, the saga only moves forward.
 //
+//	type State struct {
+//		Order string
+//		Cents int64
+//	}
+//
+//	func newState(e saga.Event[OrderPlaced]) State { return State{e.Payload.Order, e.Payload.Cents} }
+//
+//	// pay returns the target of the step's command, and the command.
+//	func (s State) pay() (string, TakePayment) { return s.Order, TakePayment{Cents: s.Cents} }
+//
 //	var Checkout = saga.Define(saga.Process[State]{
 //		Name: "checkout", Version: 1, Events: events,
 //		Start: saga.StartOn(newState),

@@ -19,8 +19,9 @@
 //		},
 //		Version: func(s aggregate.Loaded[Seat]) eventstore.Version { return s.Version },
 //	})
-//	server := &http.Server{Handler: api, ReadHeaderTimeout: 5 * time.Second, WriteTimeout: time.Minute}
+//	server := &http.Server{Addr: "localhost:8080", Handler: api, ReadHeaderTimeout: 5 * time.Second, WriteTimeout: time.Minute}
 //	server.RegisterOnShutdown(api.Close)
+//	return app.Run(ctx, daybook.Serve(server))
 //
 // # Use without App
 //
