@@ -33,6 +33,8 @@ type routing struct {
 	payloadAddress func(payload any) string
 	// stream maps Command.To to an aggregate's stream. Only HandleAddressed sets it.
 	stream func(id string) eventstore.StreamID
+	// ofAggregate is set if one aggregate decides the commands.
+	ofAggregate bool
 }
 
 // resolveTarget validates c.To and sets c.Target. It clears c.To if the payload already contains the address.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Config configures a [Bus]. The zero value is ready to use.
@@ -112,6 +113,7 @@ func HandleAggregate[C, S, E any](b *Bus, t CommandType[C], repository *aggregat
 	addressing := routing{
 		target:         func(payload any) string { return repository.Type().Stream(idOf(payload)).String() },
 		payloadAddress: idOf,
+		ofAggregate:    true,
 	}
 	register(b, t, addressing, aggregateHandler(repository, func(c *Command) string { return idOf(c.Payload) }, decide, opts))
 }
@@ -131,7 +133,7 @@ func HandleAddressed[C, S, E any](b *Bus, t CommandType[C], repository *aggregat
 	case t.config.target != nil:
 		failRegistration(t, "the type has a Target, but HandleAddressed always targets the aggregate's stream: remove the option, or use HandleAggregate")
 	}
-	register(b, t, routing{stream: repository.Type().Stream}, aggregateHandler(repository, idInTarget, decide, opts))
+	register(b, t, routing{stream: repository.Type().Stream, ofAggregate: true}, aggregateHandler(repository, idInTarget, decide, opts))
 }
 
 func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id func(*Command) string, decide func(C, S) ([]E, error),
@@ -139,6 +141,9 @@ func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id fu
 	return func(ctx context.Context, c *Command) (Reply, error) {
 		command := c.Payload.(C)
 		aggregateID := id(c)
+		if c.state.stage != nil {
+			ctx = stage.Activate(ctx, c.state.stage)
+		}
 		var refusal error
 		result, err := repository.Handle(ctx, aggregateID, func(state S) (events []E, err error) {
 			events, err = decide(command, state)

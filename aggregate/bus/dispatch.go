@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -25,6 +26,8 @@ type dispatchState struct {
 	route *route
 	// base is the caller's context, without the command's deadline.
 	base context.Context
+	// stage is set if a saga executes the command in its own transaction.
+	stage *stage.Command
 	// attempts counts the decisions of all runs of the handler.
 	attempts int
 	// keyed is set by Idempotent. It makes a retry after an unconfirmed append safe.
@@ -54,6 +57,9 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 		return Reply{}, err
 	}
 	c = built
+	if route.info.Limit != nil {
+		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: errors.New("its type has a limit, which only a dispatcher enforces: enqueue the command instead")}
+	}
 	return b.runChain(ctx, &c, route)
 }
 
@@ -179,7 +185,7 @@ func (b *Bus) runChain(ctx context.Context, c *Command, r *route) (Reply, error)
 		return Reply{Repeated: true}, nil
 	}
 	c.To = "" // the address is in Target from here on
-	c.state = &dispatchState{bus: b, route: r, base: ctx}
+	c.state = &dispatchState{bus: b, route: r, base: ctx, stage: stage.Offered(ctx, c.ID)}
 	ctx = c.withMetadata(ctx)
 	// An expired command gets no timeout, because its expiry must still be stored.
 	if left := c.Deadline.Sub(b.clock()); !c.Deadline.IsZero() && left > 0 {
@@ -207,6 +213,9 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
 		if inline, ok := errors.AsType[*sentinel.InlineRefusal](err); ok {
 			reply.Refused, reply.Code = true, inline.Code
+		}
+		if refusal, ok := errors.AsType[*sentinel.Refusal](err); ok {
+			reply.Refused, reply.Code = true, refusal.Code
 		}
 		if errors.Is(err, aggregate.ErrRefused) {
 			reply.Refused, reply.Repeated = true, true

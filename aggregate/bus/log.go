@@ -10,7 +10,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // Log returns middleware that logs one line per finished command, with its type, ID, outcome, duration and number of
@@ -31,6 +33,9 @@ func Log(logger *slog.Logger, refusals ...error) Middleware {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			start := c.now()
 			reply, err := next(ctx, c)
+			if errors.Is(err, stage.ErrDeferred) { // the command is logged when a dispatcher executes it
+				return reply, err
+			}
 			for _, refusal := range refusals {
 				reply.Refused = reply.Refused || err != nil && !isTransient(err) && errors.Is(err, refusal)
 			}
@@ -87,6 +92,9 @@ func classifyOutcome(reply Reply, err error) (outcome string, failed bool) {
 
 // isRefusal reports whether err is a final rejection, which the same command would get again.
 func isRefusal(reply Reply, err error) bool {
+	if _, marked := errors.AsType[*sentinel.Refusal](err); marked {
+		return true
+	}
 	if isTransient(err) {
 		return false
 	}

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"reflect"
@@ -13,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
 // CommandType maps a Go type to the wire name under which its commands are stored and sent. Create it with [TypeOf],
@@ -26,7 +28,7 @@ type CommandType[C any] struct {
 // Name returns the wire name.
 func (t CommandType[C]) Name() string { return t.name }
 
-// TypeOption configures a command type; see [EncodedAs], [Target], [Upcasters] and [WithoutKey].
+// TypeOption configures a command type; see [EncodedAs], [Target], [Upcasters], [WithLimit] and [WithoutKey].
 type TypeOption func(*typeConfig)
 
 type typeConfig struct {
@@ -35,7 +37,9 @@ type typeConfig struct {
 	target     func(payload any) string
 	targetType reflect.Type // the parameter type of the function passed to Target
 	withoutKey bool
+	limit      *Limit
 	nilTarget  bool // Target was given nil
+	nilLimit   bool // WithLimit was given nil
 }
 
 // EncodedAs encodes commands of the type with codec instead of [eventstore.Msgpack]. Data encoded with
@@ -91,7 +95,7 @@ func TypeOf[C any](name string, opts ...TypeOption) CommandType[C] {
 	case config.targetType != nil && config.targetType != goType:
 		fail("Target takes a %s: pass a function of %s", config.targetType, goType)
 	}
-	if err := checkPayload[C](config.codec); err != nil {
+	if err := cmp.Or(config.checkLimit(), checkPayload[C](config.codec)); err != nil {
 		fail("%v", err)
 	}
 	if err := personal.Check(config.codec, goType); err != nil {
@@ -110,6 +114,7 @@ type route struct {
 	goType reflect.Type
 	codec  eventstore.Codec
 	routing
+	info       routeinfo.Info
 	withoutKey bool
 	chain      *upcast.Chain
 	logger     *slog.Logger
@@ -122,7 +127,7 @@ type route struct {
 func newRoute[C any](t CommandType[C], addressing routing, handle Handler) *route {
 	r := &route{
 		name: t.name, goType: reflect.TypeFor[C](), codec: t.config.codec, routing: addressing, withoutKey: t.config.withoutKey,
-		handle: handle, chain: t.chain,
+		handle: handle, chain: t.chain, info: routeinfo.Info{Pure: addressing.ofAggregate, Limit: (*routeinfo.Limit)(t.config.limit)},
 		validate: func(payload any) error {
 			command := payload.(C)
 			if v, ok := any(&command).(validator); ok {

@@ -174,6 +174,12 @@ type Reply struct {
 	State        ReplyState
 	Code, Reason string
 	At           time.Time
+	// Attempts is how many attempts of Command.Retry a failed command has used. It is 0 if the dispatcher did not apply
+	// that policy, which counts as one attempt.
+	Attempts int
+	// Result is the encoded result of a saga.Call, and ContentType names its encoding. Result is a string so that a Reply
+	// is comparable.
+	Result, ContentType string
 }
 
 // Action is an operator's request for one instance.
@@ -221,12 +227,24 @@ type Command struct {
 	Intent    int
 	Undoes    uuid.UUID // for an undo, the ID of the command that it reverses
 	Again     bool      // the command was sent before, and its stored payload is resent
+	Retry     Retry     // how the dispatcher retries the handler's errors
 
 	// The Sender's Prepare method sets these fields.
 	Type, Target, ContentType string
 	Data                      []byte
 	Payload                   any // for tests and [CheckCopies]
 }
+
+// Retry is the part of a step's retry policy that is left for one command. The zero value selects the dispatcher's
+// defaults.
+type Retry struct {
+	Attempts  int // the attempts that are left, including the first of this command; -1 for no limit
+	Failed    int // the step's earlier failed attempts, after which the backoff continues
+	Base, Cap time.Duration
+}
+
+// CodePermanent is the code of a command that failed with an error marked by bus.Permanent. It is stored.
+const CodePermanent = "permanent"
 
 // Timer is a request to set a timer. It replaces the instance's timer of the same name.
 type Timer struct {

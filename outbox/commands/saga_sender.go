@@ -125,6 +125,7 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 			return fmt.Errorf("commands: enqueue %q of saga %q: %w", c.Type, saga, err)
 		}
 		m.Metadata.Headers[headerSaga] = saga
+		setRetryHeader(m.Metadata.Headers, c.Retry)
 		messages[i] = m
 	}
 	for part := range slices.Chunk(messages, maxEnqueued) {
@@ -157,7 +158,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	if !ok {
 		return flow.Reply{}, fmt.Errorf("commands: decode reply %s: its state %s is not a final state: let only dispatchers publish on the topic", e.ID, r.State)
 	}
-	return flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt}, nil
+	return flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: attemptsOf(e)}, nil
 }
 
 var flowStates = map[bus.OperationState]flow.ReplyState{

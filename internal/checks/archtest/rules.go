@@ -36,11 +36,12 @@ type rule struct {
 // basics are small helpers that any package may import. Some of them import pgx; neverReach keeps those out of the
 // packages that must compile without PostgreSQL.
 var basics = []string{
-	"internal/backoff", "internal/control", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay",
+	"internal/backoff", "internal/control", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay", "internal/ctxvalue/stage",
 	"internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
 	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
 	"internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
-	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel",
+	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/worker/routeinfo",
+	"internal/worker/staging",
 }
 
 // library lists the package trees that App wires together.
@@ -241,6 +242,7 @@ var rules = []rule{
 	{pkg: "internal/ctxvalue/keydetail"},
 	{pkg: "internal/ctxvalue/prefetch", local: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/ctxvalue/replay"},
+	{pkg: "internal/ctxvalue/stage", local: []string{"eventstore"}, external: [][]string{ids}},
 
 	// Evolution of stored types.
 	{pkg: "internal/evolution/buildid"},
@@ -311,6 +313,8 @@ var rules = []rule{
 		external: [][]string{ids, pgx},
 	},
 	{pkg: "internal/worker/registry", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/worker/routeinfo"},
+	{pkg: "internal/worker/staging", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/worker/retry", local: []string{"eventstore"}},
 	{pkg: "internal/worker/retry/retrytest", local: []string{"eventstore", "internal/worker/retry"}},
 	{pkg: "internal/worker/service", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{pgx, syncTools}},

@@ -1,0 +1,45 @@
+package bus
+
+import (
+	"time"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/sentinel"
+)
+
+// Refuse marks a handler's error as a refusal: the command had no effect, and repeating it would not help. A declined
+// card is an example. The command is not retried, and a saga compensates without undoing the refused step.
+//
+// code is a short, stable name for the reason, such as "card_declined", and becomes Reply.Code. The result wraps err
+// and has the same text. Refuse returns nil if err is nil.
+//
+// The error of an aggregate's decision is already a refusal; see [aggregate.Refuses].
+func Refuse(code string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &sentinel.Refusal{Code: code, Err: err}
+}
+
+// Permanent marks a handler's error as a failure that retries cannot fix. An asynchronous command then fails at once.
+// Unlike a refusal, the command may have had external effects, so a saga undoes its step.
+//
+// The result wraps err and has the same text. Permanent returns nil if err is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &sentinel.Permanent{Err: err}
+}
+
+// RetryAfter marks a handler's error as temporary, and sets the delay before the next attempt of an asynchronous
+// command. Use it for a provider's Retry-After header. The failed attempt counts like any other. A delay above one hour
+// is shortened to one hour.
+//
+// The result wraps err and has the same text. RetryAfter returns nil if err is nil.
+func RetryAfter(delay time.Duration, err error) error {
+	if err == nil {
+		return nil
+	}
+	return aggregate.Transient(&sentinel.RetryAfter{Delay: min(max(delay, 0), time.Hour), Err: err})
+}

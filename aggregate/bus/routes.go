@@ -1,0 +1,48 @@
+package bus
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
+)
+
+// RouteInfo describes how the commands with a wire name are handled. It is zero for an unknown name. It exists for
+// package commands; applications do not need it.
+func (b *Bus) RouteInfo(name string) (info routeinfo.Info) {
+	if r, known := b.routes.Load().byName[name]; known {
+		info = r.info
+	}
+	return info
+}
+
+// HandleCall registers the function of a saga.Call under a wire name. Its commands hold a value of the chain's Go type,
+// and have no idempotency key in the store. The only option that applies is [WithLimit].
+//
+// HandleCall exists for package commands; applications do not need it.
+func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...TypeOption) error {
+	var config typeConfig
+	for _, opt := range opts {
+		opt(&config)
+	}
+	if config.codec != nil || config.target != nil || config.nilTarget || len(config.upcasters) > 0 {
+		return fmt.Errorf("bus: handle %q: a call takes no option except WithLimit: remove the others", name)
+	}
+	if err := config.checkLimit(); err != nil {
+		return fmt.Errorf("bus: handle %q: %w", name, err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	current := b.routes.Load()
+	if _, taken := current.byName[name]; taken {
+		return fmt.Errorf("bus: handle %q: the name already has a handler: register each saga once, and give commands other names", name)
+	}
+	updated := &routes{byName: maps.Clone(current.byName), byType: current.byType}
+	updated.byName[name] = &route{
+		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger, strict: true,
+		validate: func(any) error { return nil }, handle: h, info: routeinfo.Info{Call: true, Limit: (*routeinfo.Limit)(config.limit)},
+	}
+	b.routes.Store(updated)
+	return nil
+}

@@ -1,0 +1,46 @@
+// Package staging defines what a saga needs from the bus and the store to execute commands in its own transaction. See
+// package stage for the path of one such command.
+package staging
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+)
+
+// Executor executes staged commands.
+type Executor struct {
+	Store
+	// CanStage reports whether the commands of a type have no effect until their events are stored.
+	CanStage func(commandType string) bool
+	// Dispatch passes a command to the bus, as a dispatcher would.
+	Dispatch func(ctx context.Context, c Command)
+}
+
+// Command is an encoded command of a saga.
+type Command struct {
+	ID                              uuid.UUID
+	Saga, Type, Target, ContentType string
+	Data                            []byte
+	Metadata                        eventstore.Metadata
+}
+
+// Store appends the events of staged commands.
+type Store interface {
+	// Accepts reports whether a repository's store is this store. A wrapper is not, because it must see every append.
+	Accepts(store any) bool
+	// Queue adds an append to b, and returns a function that gives its result after b was sent. Each write has events
+	// and its own stream, and is accepted or rejected alone. The append does not wait for a locked stream.
+	Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() Result
+}
+
+// Result is the result of [Store.Queue].
+type Result struct {
+	// AppendResult covers the accepted writes. A stream that is missing from Versions was rejected.
+	eventstore.AppendResult
+	// Committed must be called after the commit. It wakes the readers of the log.
+	Committed func()
+}
