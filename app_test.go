@@ -67,7 +67,7 @@ func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 			t.Fatalf("reply %+v, error %v, want version 1 and Repeated %v", reply, err, repeated)
 		}
 	}
-	for id, command := range map[string]apptest.Place{"1": {501}, "2": {500}} {
+	for id, command := range map[string]apptest.Place{"1": {Cents: 501}, "2": {Cents: 500}} {
 		_, err := app.Send(ctx, id, command, key)
 		if _, ok := errors.AsType[*eventstore.ReusedKeyError](err); !ok {
 			t.Errorf("key reused for %v to %q: got %v, want a ReusedKeyError", command, id, err)
