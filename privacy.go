@@ -68,6 +68,13 @@ func (a *App) checkPersonal() error {
 		}
 		if parts, err := d.Parts(); err == nil {
 			read := personalTypes(parts.Events, parts.Types())
+			for _, call := range parts.Calls {
+				if call.Result != nil {
+					if check("result", call.Type, call.Result, read); personal.Has(call.Result.GoType()) {
+						read = append(read, call.Result.GoType())
+					}
+				}
+			}
 			if events = append(events, read...); parts.State != nil {
 				check("saga", d.Name(), parts.State, read)
 			}
@@ -75,7 +82,9 @@ func (a *App) checkPersonal() error {
 	}
 	commands := a.bus.StoredTypes()
 	for _, name := range slices.Sorted(maps.Keys(commands)) {
-		check("command", name, commands[name], events)
+		if !a.bus.RouteInfo(name).Call { // the payload of a call is a state or an event
+			check("command", name, commands[name], events)
+		}
 	}
 	w.needsKeys = w.needsKeys || len(events) > 0
 	return errors.Join(errs...)

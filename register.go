@@ -183,12 +183,14 @@ func (a *App) Project(projections ...projection.Definition) {
 
 func (w *wiring) projections() []projection.Definition { return slices.Concat(w.inline, w.async) }
 
-// Sagas registers sagas and reactors. If the log already has events that would start a new saga, [App.Migrate] requires
-// a start position: wrap the saga in [saga.FromNow] or [saga.FromBeginning].
+// Sagas registers sagas and reactors, with the functions that they call. If the log already has events that would start
+// a new saga, [App.Migrate] requires a start position: wrap the saga in [saga.FromNow] or [saga.FromBeginning].
 func (a *App) Sagas(definitions ...saga.Definition) {
 	a.register(func(w *wiring) error {
 		w.sagas = append(w.sagas, definitions...)
-		return nil
+		// Invalid definitions are reported with the other checks of sagas.
+		valid := slices.DeleteFunc(slices.Clone(definitions), func(d saga.Definition) bool { return isNil(d) || d.Validate() != nil })
+		return commands.HandleCalls(a.bus, valid...)
 	})
 }
 

@@ -71,7 +71,7 @@ type Cancel struct{ keys []AnyKey }
 // target. Further start events for that key are ignored until the command has been executed.
 //
 // A command that its handler refuses ends the instance normally. A command that fails is retried indefinitely, with a
-// backoff of up to 60 s.
+// backoff of up to 60 s. An error that is marked with bus.Permanent makes the instance stuck instead.
 //
 // A delayed command has no versions. If you add an event type to it, deploy the change to every process before any
 // event of that type is appended.
@@ -278,7 +278,7 @@ func (m *afterMachine) onAction(r *recorder, s *flow.Step) error {
 	case a.Name == flow.ActionRetry && s != nil && s.State == flow.Waiting:
 		r.noteAction(sendStep, "resending the command")
 		r.clearStuck(sendStep)
-		r.resend(s, flow.Do)
+		r.resend(s, flow.Do, flow.Retry{})
 	case a.Name == flow.ActionRetry:
 		r.noteAction(sendStep, "sending the command now")
 		r.clearStuck(sendStep)
@@ -305,6 +305,8 @@ func (m *afterMachine) Awaits(i *flow.Instance) string {
 		return "the time to send " + command
 	case s.State == flow.RetryLater:
 		return "the next attempt to send " + command
+	case s.State == flow.Refused:
+		return "an operator to decide about " + command
 	}
 	return command + " to be executed"
 }

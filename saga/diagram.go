@@ -245,6 +245,9 @@ func (m *reactorMachine) diagram() string {
 	n := 0
 	for e, eventType := range m.types {
 		c.add("e%d([%s])", e+1, label(eventType))
+		if m.callType != "" {
+			c.add("e%d --> c[%s]", e+1, label(callName))
+		}
 		for _, t := range m.when[eventType] {
 			n++
 			name := "any number of commands"

@@ -259,9 +259,9 @@ func (m *flowMachine) onAction(fx *Effects) error {
 	case a.Name == flow.ActionRetry && (s.State == flow.Waiting || s.State == flow.Undoing):
 		fx.noteAction(s.Name, "resending the command")
 		if undoing {
-			fx.resend(s, flow.Undo)
+			fx.resend(s, flow.Undo, flow.Retry{})
 		} else {
-			fx.resend(s, flow.Do)
+			fx.resend(s, flow.Do, flow.Retry{})
 		}
 		return nil
 	case a.Name == flow.ActionRetry:

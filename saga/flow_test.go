@@ -356,11 +356,11 @@ func TestReactors(t *testing.T) {
 		t.Fatal(err)
 	}
 	in := event(t, orderPlaced{"ada", 2})
-	commands, err := parts.Reactor.Commands(t.Context(), stubPreparer{}, in.Event, in.Payload)
+	commands, err := parts.Reactor.Commands(t.Context(), stubPreparer{}, flow.EventPart{Event: in.Event, Payload: in.Payload})
 	if err != nil || len(commands) != 2 || commands[1].ID != flow.ReactorCommandID("thanks", in.Event.ID, 1) || commands[0].ID == commands[1].ID {
 		t.Errorf("got error %v and commands %+v, want two commands with distinct derived IDs", err, commands)
 	}
-	if _, err := parts.Reactor.Commands(t.Context(), stubPreparer{errors.New("unknown")}, in.Event, in.Payload); err == nil {
+	if _, err := parts.Reactor.Commands(t.Context(), stubPreparer{errors.New("unknown")}, flow.EventPart{Event: in.Event, Payload: in.Payload}); err == nil {
 		t.Error("got no error for a command that cannot be prepared")
 	}
 }

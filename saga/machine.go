@@ -94,7 +94,7 @@ func (m *baseMachine) startInstance(ref flow.Ref, in flow.Input) (*flow.Instance
 
 func newInstance(version int, ref flow.Ref, in flow.Input, data any) *flow.Instance {
 	i := &flow.Instance{
-		Ref: ref, Version: version, State: flow.Running, Data: data, Extra: map[string]string{}, StartedBy: in.Event.ID,
+		Ref: ref, Version: version, State: flow.Running, Data: data, Extra: map[string]string{}, StartedBy: in.StoredEvent().ID,
 		Tenant: in.Event.Metadata.Tenant, CorrelationID: in.Event.Metadata.CorrelationID, StartedAt: flow.Instant(in.Now),
 	}
 	if i.CorrelationID == "" {

@@ -143,7 +143,8 @@ func (testReactor) Diagram() string                                { return "" }
 func (r testReactor) Parts() (flow.Parts, error)                   { return flow.Parts{Reactor: r}, nil }
 func (testReactor) Types() []string                                { return []string{"script.opened"} }
 func (testReactor) Decode(e eventstore.RecordedEvent) (any, error) { return scriptEvents.Decode(e) }
-func (testReactor) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.RecordedEvent, _ any) ([]flow.Command, error) {
+func (testReactor) Commands(ctx context.Context, prep flow.Preparer, part flow.EventPart) ([]flow.Command, error) {
+	e := part.Event
 	c, err := prep.Prepare(ctx, e.Stream.ID, "react")
 	c.ID, c.Step, c.Direction, c.Intent = flow.ReactorCommandID("again", e.ID, 0), "react", flow.Do, 1
 	return []flow.Command{c}, err

@@ -39,7 +39,8 @@ type Process[S any] struct {
 	// Completed and Compensated are optional final commands, which report the result to the aggregate concerned.
 	// Completed is sent when all steps are done, and Compensated when all are undone.
 	Completed, Compensated Command[S]
-	// UndoRetry is the retry policy for undo commands. The default is 5 attempts, with a backoff from 1 s to 60 s.
+	// UndoRetry is the retry policy for undo commands, as [Step.Retry] is for steps. By default, the saga sends up to 5
+	// commands with a backoff from 1 s to 60 s, and the dispatcher retries each by its own policy.
 	UndoRetry Retry
 	// UndoDeadline is how long undoing one step may take before the instance is reported as stuck. Default 1 h.
 	UndoDeadline time.Duration

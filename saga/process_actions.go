@@ -122,14 +122,14 @@ func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 			return t.actionError(s.Name, "its command has not been sent", "wait for its answer")
 		}
 		t.noteAction(s.Name, "resending the command")
-		t.resend(s, flow.Do)
+		t.resend(s, flow.Do, step.retry.remaining(s.Attempts))
 		return nil
 	case flow.RetryLater:
 		t.noteAction(s.Name, "retrying the step now")
 		return t.sendDo(step, s, step.afterPivot)
 	case flow.Undoing:
 		t.noteAction(s.Name, "resending the undo")
-		t.resend(s, flow.Undo)
+		t.resend(s, flow.Undo, t.m.undoRetry.remaining(s.UndoAttempts))
 		t.clearStuck(s.Name)
 		t.setUndoDeadline(s)
 		return nil
@@ -148,7 +148,7 @@ func (t *transition) retryFinal(s *flow.Step) error {
 	t.clearStuck(s.Name)
 	if s.State == flow.Waiting {
 		t.noteAction(s.Name, "resending the final command")
-		t.resend(s, flow.End)
+		t.resend(s, flow.End, flow.Retry{})
 		return nil
 	}
 	t.noteAction(s.Name, "retrying the final command now")
@@ -166,7 +166,16 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 		return t.actionError(s.Name, "a step after the pivot cannot be refused", "answer it as succeeded, or retry it")
 	}
 	text := "by hand"
-	if e := a.Event; e != nil {
+	if e := a.Event; !a.Refuse && lacksResult(step, s) {
+		if e == nil || e.Type != flow.ResultAnswer {
+			return t.actionError(s.Name, "the state needs the result of the call",
+				fmt.Sprintf("pass the event type %q with a %s as its JSON payload, or retry the step", flow.ResultAnswer, step.send.call.result))
+		}
+		if err := t.foldHandResult(step, e.Data); err != nil {
+			return err
+		}
+		s.Carried = true
+	} else if e != nil {
 		answer, ok := step.answers[e.Type]
 		if !ok || answer.outcome != want {
 			return t.actionError(s.Name, fmt.Sprintf("the step does not declare %q for this outcome", e.Type), "pass a declared event, or none")
@@ -186,6 +195,7 @@ func (t *transition) answerStep(step *stepPlan, s *flow.Step) error {
 	}
 	s.Marked = true
 	if a.Refuse {
+		s.KeyIntent = 0
 		t.noteAction(s.Name, "marked as refused")
 		return t.refuse(step, s, text)
 	}
@@ -218,10 +228,10 @@ func (m *processMachine) cancelObstacle(i *flow.Instance) (step, reason, remedy 
 		if step == nil || !step.pivot || step.undo.isSet() || step.nothingToUndo != "" {
 			continue
 		}
-		switch s.State {
-		case flow.Waiting:
+		switch {
+		case s.State == flow.Waiting, s.State == flow.RetryLater && s.KeyIntent > 0:
 			return s.Name, "the pivot's command was sent and cannot be undone", "wait for its outcome, or answer it"
-		case flow.Refused: // a real refusal would have started compensation, so the command failed with an unknown outcome
+		case s.State == flow.Refused: // a real refusal would have started compensation, so the command failed with an unknown outcome
 			return s.Name, "the pivot's outcome is unknown and it cannot be undone", "answer it with its actual outcome; a refusal starts compensation"
 		}
 	}

@@ -110,7 +110,7 @@ func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error 
 		s.UndoAttempts = 0
 		delete(t.i.Extra, lateExtra+step.name)
 	}
-	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, t.i.Data)
+	sent, err := t.addUndoCommand(step, s.UndoIntent, s.Undoes, s.UndoAttempts, t.i.Data)
 	if err != nil {
 		return err
 	}
@@ -130,11 +130,12 @@ func (t *transition) setUndoDeadline(s *flow.Step) {
 }
 
 // addUndoCommand records the undo for the command with intent undoes, built from state, and returns its description.
-func (t *transition) addUndoCommand(step *stepPlan, intent, undoes int, state any) (string, error) {
-	to, payload := step.undo.build(state)
-	sent, err := t.addCommand(flow.Command{
+// failed is the number of earlier attempts.
+func (t *transition) addUndoCommand(step *stepPlan, intent, undoes, failed int, state any) (string, error) {
+	sent, err := t.addPlanned(flow.Command{
 		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(t.i.Ref, step.name, flow.Do, undoes),
-	}, to, payload)
+		Retry: t.m.undoRetry.remaining(failed),
+	}, step.undo, state, undoes)
 	if err == nil {
 		t.note("undo", step.name, sent)
 	}
@@ -152,9 +153,9 @@ func (t *transition) onUndoReply(step *stepPlan, s *flow.Step, text string) erro
 	case flow.ReplyRefused:
 		return t.giveUpUndo(step, s, "undoing was "+text) // text starts with "refused"
 	}
-	s.UndoAttempts++
+	s.UndoAttempts += t.attemptsUsed()
 	s.Text = text
-	if r := t.m.undoRetry; !r.Forever && s.UndoAttempts >= r.Attempts {
+	if r := t.m.undoRetry; t.failedPermanently() || !r.Forever && s.UndoAttempts >= cmp.Or(r.Attempts, defaultUndoAttempts) {
 		// Package admin matches this stored text.
 		return t.giveUpUndo(step, s, fmt.Sprintf("undoing failed %d times, at last: %s", s.UndoAttempts, text))
 	}
@@ -242,6 +243,6 @@ func (t *transition) onSupersededSuccess(step *stepPlan, s *flow.Step, intent in
 		return err
 	}
 	s.Undos++
-	_, err = t.addUndoCommand(step, s.Undos, intent, state)
+	_, err = t.addUndoCommand(step, s.Undos, intent, 0, state)
 	return err
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// earlyEvent is the stored form of an answer that arrived before its step started. Its JSON names must not change.
-type earlyEvent struct {
+// eventCopy is the stored form of an answer that arrived before its step started, and of the event of a [CallOn]. Its
+// field names and JSON names must not change.
+type eventCopy struct {
 	ID           uuid.UUID         `json:"id"`
 	Type         string            `json:"type"`
 	Schema       int               `json:"schema"`
@@ -33,22 +34,30 @@ type earlyEvent struct {
 	Headers      map[string]string `json:"headers,omitempty"`
 }
 
-func encodeEarly(e *eventstore.RecordedEvent) (string, error) {
-	text, err := json.Marshal(earlyEvent{
+func copyEvent(e *eventstore.RecordedEvent) eventCopy {
+	return eventCopy{
 		ID: e.ID, Type: e.Type, Schema: e.SchemaVersion, ContentType: e.ContentType, Data: e.Data,
 		Category: e.Stream.Category, Stream: e.Stream.ID, Version: int64(e.Version), Position: e.Position.Ordinal(),
 		Partition: e.Partition, PartitionKey: e.PartitionKey, RecordedAt: e.RecordedAt,
 		Tenant: e.Metadata.Tenant, Correlation: e.Metadata.CorrelationID, Causation: e.Metadata.CausationID,
 		Actor: e.Metadata.Actor, Headers: e.Metadata.Headers,
-	})
+	}
+}
+
+func encodeEarly(e *eventstore.RecordedEvent) (string, error) {
+	text, err := json.Marshal(copyEvent(e))
 	return string(text), err
 }
 
 func decodeEarly(text string) (*eventstore.RecordedEvent, error) {
-	var k earlyEvent
+	var k eventCopy
 	if err := json.Unmarshal([]byte(text), &k); err != nil {
 		return nil, fmt.Errorf("saga: decode an early answer: %w", err)
 	}
+	return k.recorded(), nil
+}
+
+func (k eventCopy) recorded() *eventstore.RecordedEvent {
 	return &eventstore.RecordedEvent{
 		EventData: eventstore.EventData{
 			ID: k.ID, Type: k.Type, SchemaVersion: k.Schema, ContentType: k.ContentType, Data: k.Data,
@@ -59,7 +68,7 @@ func decodeEarly(text string) (*eventstore.RecordedEvent, error) {
 		Stream:  eventstore.StreamID{Category: k.Category, ID: k.Stream},
 		Version: eventstore.Version(k.Version), Position: eventstore.PositionAt(k.Position),
 		Partition: k.Partition, PartitionKey: k.PartitionKey, RecordedAt: k.RecordedAt,
-	}, nil
+	}
 }
 
 // onEarlyAnswer handles an answer for a step that has not started. A running instance stores it for later.

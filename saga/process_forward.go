@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/daybook-go/daybook/internal/flow"
@@ -97,8 +98,8 @@ func (t *transition) startStep(step *stepPlan) error {
 
 // sendDo sends a step's command with a new intent. If restart is set, it also restarts the step's deadline.
 func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
-	s.Carried = false
-	err := t.send(s, flow.Do, step.send)
+	s.Carried, s.Answered = false, s.Answered && s.KeyIntent > 0 // an answer is valid for all calls with its key
+	err := t.send(s, flow.Do, step.send, step.retry)
 	if err == nil && restart {
 		t.setDeadline(step)
 	}
@@ -106,11 +107,11 @@ func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 }
 
 // send builds a command from the current state, and sends it with a new intent.
-func (t *transition) send(s *flow.Step, direction flow.Direction, command commandPlan) error {
+func (t *transition) send(s *flow.Step, direction flow.Direction, command commandPlan, retry Retry) error {
 	s.Intent++
-	s.State, s.SentAt = flow.Waiting, t.now
-	to, payload := command.build(t.i.Data)
-	sent, err := t.addCommand(flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent}, to, payload)
+	s.State, s.SentAt, s.Call = flow.Waiting, t.now, command.call != nil
+	c := flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent, Retry: retry.remaining(s.Attempts)}
+	sent, err := t.addPlanned(c, command, t.i.Data, cmp.Or(s.KeyIntent, s.Intent))
 	if err != nil {
 		return err
 	}
@@ -186,14 +187,14 @@ func (t *transition) refuse(step *stepPlan, s *flow.Step, text string) error {
 	return t.compensate("")
 }
 
-// fail records that an attempt definitely did not happen. The step is retried if it has attempts left.
+// fail records a failed attempt that needs no undo. The step is retried if it has attempts left.
 func (t *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 	if t.i.State != flow.Running {
 		return t.refuse(step, s, text)
 	}
-	s.Attempts++
+	s.Attempts += t.attemptsUsed()
 	s.Text = text
-	if !step.mayRetry(s.Attempts) {
+	if !t.mayRetry(step, s.Attempts) {
 		if s.Attempts > 1 {
 			// Packages admin and overview match this stored text.
 			text = fmt.Sprintf("failed %d times, at last: %s", s.Attempts, text)
@@ -205,7 +206,7 @@ func (t *transition) fail(step *stepPlan, s *flow.Step, text string) error {
 	return nil
 }
 
-// scheduleRetry sets the timer for the next attempt of a step that has had no effect.
+// scheduleRetry sets the timer for the next attempt of a step that needs no undo.
 func (t *transition) scheduleRetry(step *stepPlan, s *flow.Step) {
 	s.State = flow.RetryLater
 	if s.Intent > 0 {
@@ -217,7 +218,8 @@ func (t *transition) scheduleRetry(step *stepPlan, s *flow.Step) {
 }
 
 // onUnknownOutcome handles a command that the dispatcher gave up on. The command appended no events, but it may have
-// had external effects. If the step has an undo, it is therefore undone before any retry.
+// had external effects. If the step has an undo, it is therefore undone before any retry. Otherwise a call is
+// retried with the same key, which is safe even for the pivot.
 func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string) error {
 	s.Text = text
 	if t.i.State != flow.Running {
@@ -225,20 +227,24 @@ func (t *transition) onUnknownOutcome(step *stepPlan, s *flow.Step, text string)
 		t.note("failed", step.name, text)
 		return nil // compensation will reach this step later
 	}
+	if !step.undo.isSet() {
+		keepKey(s)
+	}
 	switch {
 	case step.undo.isSet():
-	case step.pivot && step.nothingToUndo == "":
+	case step.pivot && step.nothingToUndo == "" && !(s.Call && t.mayRetry(step, s.Attempts+t.attemptsUsed())):
 		// Only an operator can find out the outcome, which decides between continuing and compensating.
 		s.State = flow.Refused
 		t.closeStep(step, s)
+		s.Attempts += t.attemptsUsed() - 1 // the last attempt counts if a Failed event reports its outcome
 		t.note("failed", step.name, text)
 		t.markStuck(step.name, flow.DeadLetter, text)
 		return nil
 	default:
 		return t.fail(step, s, text)
 	}
-	s.Attempts++
-	s.Again = step.mayRetry(s.Attempts)
+	s.Attempts += t.attemptsUsed()
+	s.Again = t.mayRetry(step, s.Attempts)
 	t.note("failed", step.name, text)
 	if !s.Again && !step.afterPivot {
 		return t.compensate(step.name)
@@ -274,7 +280,7 @@ func (t *transition) finalCommand(name string) commandPlan {
 }
 
 func (t *transition) sendFinal(s *flow.Step) error {
-	return t.send(s, flow.End, t.finalCommand(s.Name))
+	return t.send(s, flow.End, t.finalCommand(s.Name), Retry{})
 }
 
 func (t *transition) onFinalReply(text string) error {
@@ -287,7 +293,7 @@ func (t *transition) onFinalReply(text string) error {
 	case flow.ReplyDone:
 		t.completeFinal(s, executedText)
 	case flow.ReplyRefused:
-		s.State, s.Text = flow.Refused, text
+		s.State, s.Text, s.KeyIntent = flow.Refused, text, 0
 		t.note("refused", s.Name, text)
 		t.markStuck(s.Name, flow.DeadLetter, text)
 	default:

@@ -33,11 +33,24 @@ func (t *transition) onEvent() error {
 		return t.onEarlyAnswer(step, answer, e.Type)
 	}
 	intent := cmp.Or(t.in.Origin.Intent, s.Intent)
-	if answer.outcome == succeeded {
+	if s.KeyIntent > 0 && intent >= s.KeyIntent { // calls with the same key are one request to the provider
+		intent = s.Intent
+	}
+	awaitsResult := intent == s.Intent && lacksResult(step, s) && !undoSent(s) &&
+		(s.State == flow.Waiting || s.KeyIntent > 0 && s.State != flow.Done && t.i.State == flow.Running)
+	switch {
+	case awaitsResult && s.Answered:
+		t.ignore(step.name, e.Type+", when the step had already succeeded")
+		return nil
+	case awaitsResult && answer.outcome == succeeded: // later steps need the result in the state
+		s.Answered = true
+		t.note("answered", step.name, e.Type+", before the call returned")
+		return t.fold(answer)
+	case answer.outcome == succeeded:
 		return t.onSuccess(step, s, intent, answer)
 	}
-	// A pivot whose command was given up has an unknown outcome, which this answer resolves.
-	outcomeUnknown := s.State == flow.Refused && t.i.State == flow.Running && !step.afterPivot
+	// This answer resolves the unknown outcome of a pivot that was given up, or of a call that waits for a retry.
+	outcomeUnknown := t.i.State == flow.Running && (s.State == flow.Refused && !step.afterPivot || s.State == flow.RetryLater && s.KeyIntent > 0)
 	if intent != s.Intent || s.State != flow.Waiting && !outcomeUnknown {
 		t.ignore(step.name, fmt.Sprintf("%s, when the step was %s", e.Type, s.State))
 		return nil
@@ -49,6 +62,7 @@ func (t *transition) onEvent() error {
 		s.EndedAt = time.Time{}
 		t.clearStuck(step.name)
 	}
+	s.KeyIntent = 0
 	if answer.outcome == refused {
 		return t.refuse(step, s, e.Type)
 	}
@@ -130,6 +144,9 @@ func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1,
 
 func (t *transition) onReply() error {
 	r, o := t.in.Reply, t.in.Origin
+	if step := t.m.byName[o.Step]; step != nil && step.foldsResult() && o.Direction == flow.Do && r.State == flow.ReplyDone && r.ContentType == "" {
+		r = lostResult(*r)
+	}
 	text := replyText(r)
 	if o.Direction == flow.End {
 		return t.onFinalReply(text)
@@ -150,9 +167,10 @@ func (t *transition) onReply() error {
 		t.fx.Ignored++
 		return nil
 	}
-	if r.State == flow.ReplyFailed {
+	if r.State == flow.ReplyFailed || s.Answered { // a refusal cannot take back a success event
 		return t.onUnknownOutcome(step, s, text)
 	}
+	s.KeyIntent = 0
 	return t.refuse(step, s, text)
 }
 
@@ -166,6 +184,8 @@ func (t *transition) onExecuted(step *stepPlan, s *flow.Step) error {
 	case duplicate:
 		t.fx.Ignored++
 		return nil
+	case step.foldsResult():
+		return t.onResult(step, s)
 	case !step.succeedsOnReply:
 		if !latest {
 			t.fx.Ignored++
@@ -236,7 +256,7 @@ func (t *transition) onDeadline(step *stepPlan, s *flow.Step) error {
 		return t.sendDo(step, s, true)
 	}
 	s.Attempts++
-	if s.Again = step.mayRetry(s.Attempts); !s.Again {
+	if s.Again = t.mayRetry(step, s.Attempts); !s.Again {
 		t.i.Extra[reasonExtra+step.name] = flow.ReplyOverdue
 	}
 	return t.sendUndo(step, s, true) // validation ensures that a step with a deadline has an undo

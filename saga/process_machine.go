@@ -50,16 +50,18 @@ type stepPlan struct {
 	pivot, afterPivot bool
 }
 
-func (s *stepPlan) mayRetry(attempts int) bool {
-	return s.retry.Forever || attempts < max(1, s.retry.Attempts)
+// mayRetry reports whether the input allows another attempt of a step that has failed the given number of times.
+func (t *transition) mayRetry(step *stepPlan, attempts int) bool {
+	return !t.failedPermanently() && (step.retry.Forever || attempts < max(1, step.retry.Attempts))
 }
 
 type commandPlan struct {
 	name  string // the name of the Go type, for display
 	build func(any) (to string, payload any)
+	call  *callPlan // set instead of build for a Call
 }
 
-func (c commandPlan) isSet() bool { return c.build != nil }
+func (c commandPlan) isSet() bool { return c.build != nil || c.call != nil }
 
 // outcome is the result that an answer reports.
 type outcome int
@@ -129,6 +131,10 @@ func (m *processMachine) Mismatch(i *flow.Instance) error {
 		if !known && s.State != flow.Skipped {
 			return mismatchError(i, "step", s.Name)
 		}
+		// The undo would get a key that the provider has never seen, or the step would lose its result.
+		if step := m.byName[s.Name]; step != nil && s.Intent > 0 && s.Call != (step.send.call != nil) {
+			return mismatchError(i, "the same choice of Send or Call in step", s.Name)
+		}
 	}
 	for key := range i.Extra {
 		if step, early := strings.CutPrefix(key, earlyExtra); early && m.byName[step] == nil {
@@ -178,6 +184,8 @@ func describeWait(i *flow.Instance, s *flow.Step) string {
 		return "an operator to decide about " + s.Name
 	case s.State == flow.RetryLater:
 		return "the next attempt of " + s.Name
+	case s.State == flow.Waiting && i.State == flow.Running && s.Call && !s.Carried:
+		return "the result of " + s.Name + " (" + s.Sent + ")"
 	case s.State == flow.Waiting && i.State == flow.Running:
 		return "an answer to " + s.Name + " (" + s.Sent + ")"
 	}
@@ -189,7 +197,8 @@ func (p Process[S]) define() *definition {
 	checkProcess(c, &p)
 	m := p.compile()
 	m.state = stateChain[S](c, p.StateUpcasters)
-	return c.definition(flow.Parts{Machine: m, State: m.state, StartTypes: slices.Collect(maps.Keys(m.starts))}, m.diagram)
+	parts := flow.Parts{Machine: m, State: m.state, Calls: m.bindCalls(c), StartTypes: slices.Collect(maps.Keys(m.starts))}
+	return c.definition(parts, m.diagram)
 }
 
 // compile converts the process to a machine without type parameters. It skips invalid parts, which checkProcess
@@ -202,7 +211,6 @@ func (p *Process[S]) compile() *processMachine {
 		completed:   compileCommand(p.Completed), compensated: compileCommand(p.Compensated),
 		undoRetry: p.UndoRetry, undoDeadline: cmp.Or(p.UndoDeadline, defaultUndoDeadline),
 	}
-	m.undoRetry.Attempts = cmp.Or(m.undoRetry.Attempts, defaultUndoAttempts)
 	for n := range p.Steps {
 		s := &p.Steps[n]
 		entry := &entryPlan{name: s.Name}
@@ -221,8 +229,9 @@ func (p *Process[S]) compile() *processMachine {
 }
 
 func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
+	command, _ := s.command()
 	plan := &stepPlan{
-		name: s.Name, group: group, cond: untypedCondition(s.If), send: compileCommand(s.Send), undo: compileCommand(s.Undo),
+		name: s.Name, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
 		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
 		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
 	}
@@ -276,6 +285,9 @@ func untypedCondition[S any](f func(S) bool) func(any) bool {
 }
 
 func compileCommand[S any](c Command[S]) commandPlan {
+	if c.call != nil {
+		return commandPlan{name: callName, call: &callPlan{callSpec: c.call}}
+	}
 	if c.build == nil {
 		return commandPlan{}
 	}

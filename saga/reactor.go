@@ -36,10 +36,11 @@ func NewReactor(name string, events *eventstore.Catalog, when ...Trigger) Defini
 }
 
 type reactorMachine struct {
-	name    string
-	catalog *eventstore.Catalog
-	types   []string
-	when    map[string][]Trigger
+	name     string
+	catalog  *eventstore.Catalog
+	types    []string
+	when     map[string][]Trigger
+	callType string // set instead of when by CallOn
 }
 
 func (m *reactorMachine) Name() string    { return m.name }
@@ -50,7 +51,8 @@ func (m *reactorMachine) Catalog() *eventstore.Catalog { return m.catalog }
 
 func (m *reactorMachine) Decode(e eventstore.RecordedEvent) (any, error) { return m.catalog.Decode(e) }
 
-func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, e *eventstore.RecordedEvent, payload any) ([]flow.Command, error) {
+func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, part flow.EventPart) ([]flow.Command, error) {
+	e := part.Event
 	var commands []flow.Command
 	var prepareErr error
 	send := func(to string, command any) {
@@ -66,8 +68,15 @@ func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, e *ev
 		prepared.Intent = len(commands) + 1
 		commands = append(commands, prepared)
 	}
+	if m.callType != "" && e.Type == m.types[0] {
+		request, err := m.callRequest(part)
+		if err != nil {
+			return nil, fmt.Errorf("saga: reactor %q: encode event %s: %w", m.name, e.ID, err)
+		}
+		send("", request)
+	}
 	for _, t := range m.when[e.Type] {
-		if err := t.build(payload, e, send); err != nil {
+		if err := t.build(part.Payload, e, send); err != nil {
 			return nil, err
 		}
 	}

@@ -62,8 +62,8 @@ func (r *recorder) addCommand(c flow.Command, to string, payload any) (string, e
 }
 
 // resend records that a step's latest command or undo is to be sent again, with the same ID and payload.
-func (r *recorder) resend(s *flow.Step, direction flow.Direction) {
-	c := flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent, Again: true}
+func (r *recorder) resend(s *flow.Step, direction flow.Direction, retry flow.Retry) {
+	c := flow.Command{Step: s.Name, Direction: direction, Intent: s.Intent, Again: true, Retry: retry}
 	if direction == flow.Undo {
 		c.Intent, c.Undoes = s.UndoIntent, flow.CommandID(r.i.Ref, s.Name, flow.Do, s.Undoes)
 	}
@@ -131,13 +131,33 @@ func (r *recorder) markStuck(step, reason, text string) {
 	r.note("stuck", step, reason+": "+text)
 }
 
+// attemptsUsed returns how many attempts the failure in the input counts as.
+func (r *recorder) attemptsUsed() int {
+	if r.in.Reply == nil {
+		return 1
+	}
+	return max(1, r.in.Reply.Attempts)
+}
+
+// failedPermanently reports whether the input is a failure that retries cannot fix.
+func (r *recorder) failedPermanently() bool {
+	return r.in.Reply != nil && r.in.Reply.State == flow.ReplyFailed && r.in.Reply.Code == flow.CodePermanent
+}
+
 // failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.
 const failingLimit = 10 * time.Minute
 
 // retryIndefinitely schedules the next attempt of a failed command that has no attempt limit. After failingLimit, it
-// also marks the step as stuck.
+// also marks the step as stuck. A permanent failure is not retried, and makes the step stuck at once.
 func (r *recorder) retryIndefinitely(s *flow.Step, direction flow.Direction, text, timerDescription string) {
 	s.Attempts++
+	keepKey(s)
+	if r.failedPermanently() {
+		s.State, s.Text = flow.Refused, text
+		r.note("failed", s.Name, text)
+		r.markStuck(s.Name, flow.DeadLetter, text)
+		return
+	}
 	s.State, s.Text = flow.RetryLater, text
 	wait := retryDelay(Retry{}, s.Attempts, flow.CommandID(r.i.Ref, s.Name, direction, s.Intent))
 	r.setTimer(flow.Timer{Name: s.Name + flow.RetryTimer, After: wait, Description: timerDescription})

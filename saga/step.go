@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
@@ -16,7 +17,9 @@ type Step[S any] struct {
 	// If is an optional condition, evaluated when the step would start. The step is skipped if it returns false. It
 	// must be pure.
 	If func(S) bool
-	// Send is the command that performs the step.
+	// Do performs the step. It is a [Call] of a function, or a command created by [Send].
+	Do Command[S]
+	// Send is another name for Do. Set only one of them.
 	Send Command[S]
 	// Succeeded lists the events that report success. If it is empty, the step succeeds when its command has been
 	// executed.
@@ -30,12 +33,17 @@ type Step[S any] struct {
 	// unknown, not that nothing happened, so the step itself is undone too. A step with a deadline therefore needs an
 	// Undo, even if it is the pivot. The default is no deadline.
 	Deadline time.Duration
-	// Retry is the policy for retrying a failed step. The zero value allows one attempt.
+	// Retry is the policy for the errors of the step's handler or function, and for its Failed events. Attempts counts
+	// both together, so Attempts: 10 means at most ten calls. A dispatcher retries errors under the same command ID and
+	// idempotency key. Refusals and errors marked with bus.Permanent are not retried.
+	//
+	// If neither Attempts nor Forever is set, the dispatcher retries errors by its own policy, which lasts 15 minutes in
+	// an App. The step then gives up, as it does at its first Failed event.
 	Retry Retry
 	// Undo is the command that compensates the step. Its handler must be correct if the step had no effect, if the undo
 	// arrives before the step's command, and if it arrives more than once. When the handler runs, the step's command
 	// can no longer take effect in the store. The handler finds that command's ID in bus.CommandFrom(ctx).Undoes, and
-	// should use it as the idempotency key for external effects.
+	// should use it as the idempotency key for external effects. The function of a [Call] gets [Invocation.Undoes].
 	Undo Command[S]
 	// NothingToUndo explains why the step needs no Undo, for example "reads only". Such a step cannot have a deadline.
 	NothingToUndo string
@@ -50,9 +58,11 @@ type Step[S any] struct {
 }
 
 // Retry is a retry policy with exponential backoff. The delay after the nth failure is uniform in [0, min(Cap,
-// Base·2^(n-1))). The jitter derives from the command's ID, so it is deterministic.
+// Base·2^(n-1))). See [Step.Retry] for the failures that it covers.
 type Retry struct {
-	// Attempts is the number of attempts, including the first. The default is 1 for a step and 5 for an undo.
+	// Attempts is the number of attempts, including the first. Each call of the handler counts. If it is zero and
+	// Forever is not set, the dispatcher retries each command by its own policy. The saga then sends one command for a
+	// step, and up to 5 for an undo.
 	Attempts int
 	// Base is the upper bound of the first delay. Default 1 s.
 	Base time.Duration
@@ -66,11 +76,26 @@ func (r Retry) policy() retry.Policy {
 	return retry.Policy{Attempts: r.Attempts, Base: r.Base, Cap: r.Cap}
 }
 
-// Command builds a command from the saga's state at the time of sending. Create one with [Send]. The zero value sends
-// nothing. It is immutable and safe for concurrent use.
+// remaining returns the policy that a dispatcher applies to a command after the given number of failures. It is zero if
+// r leaves the number of attempts to the dispatcher.
+func (r Retry) remaining(failed int) flow.Retry {
+	if r.Attempts == 0 && !r.Forever {
+		return flow.Retry{}
+	}
+	p := r.policy().WithDefaults()
+	left := flow.Retry{Attempts: max(1, r.Attempts-failed), Failed: failed, Base: p.Base, Cap: p.Cap}
+	if r.Forever {
+		left.Attempts = -1
+	}
+	return left
+}
+
+// Command builds a command from the saga's state at the time of sending. Create one with [Send] or [Call]. The
+// zero value sends nothing. It is immutable and safe for concurrent use.
 type Command[S any] struct {
 	payload reflect.Type
 	build   func(S) (to string, payload any)
+	call    *callSpec // set instead of payload and build by Call
 }
 
 // Send returns a Command that calls f, a pure function of the state and usually a method:
@@ -80,7 +105,8 @@ type Command[S any] struct {
 //	Send: saga.Send(State.pay)
 //
 // The first result is the command's target on the bus. Commands with the same target are executed in order. It may be
-// empty if the payload identifies the target. The type C must be registered with the bus.
+// empty if the payload identifies the target. The type C must be registered with the bus. A dispatcher retries the
+// handler's errors under the same command ID; see [Step.Retry]. To reach another service, [Call] is simpler.
 //
 // # Command IDs
 //
@@ -108,7 +134,15 @@ func Send[S, C any](f func(S) (to string, command C)) Command[S] {
 	return c
 }
 
-func (c Command[S]) isSet() bool { return c.payload != nil }
+func (c Command[S]) isSet() bool { return c.payload != nil || c.call != nil }
+
+// command returns the command that performs the step, and the name of its field.
+func (s *Step[S]) command() (_ Command[S], field string) {
+	if s.Do.isSet() {
+		return s.Do, "Do"
+	}
+	return s.Send, "Send"
+}
 
 // Answer declares an event that reports the outcome of a step, and how that event changes the state. Create one with
 // [On] or [OnKey]. It is immutable and safe for concurrent use.

@@ -105,18 +105,23 @@ func checkState[S any](c *validator) {
 		c.addError("", "declare a struct", "the state %s is not a struct", t)
 		return
 	}
+	c.checkStorable("", "the state", t)
+}
+
+// checkStorable rejects a type that cannot be stored completely. role is "the state" or "the result".
+func (c *validator) checkStorable(step, role string, t reflect.Type) {
 	// The codec checks the whole type before it encodes a value. With a nil pointer, only the type can cause an error.
-	if _, err := eventstore.Msgpack.Marshal(new(*S)); err != nil {
-		c.addError("", "change the field's type, or store an ID instead", "the state %s cannot be stored: %v", t, err)
+	if _, err := eventstore.Msgpack.Marshal(reflect.New(reflect.PointerTo(t)).Interface()); err != nil {
+		c.addError(step, "change the field's type, or store an ID instead", "%s %s cannot be stored: %v", role, t, err)
 		return
 	}
 	if err := personal.Check(eventstore.Msgpack, t); err != nil {
-		c.addError("", "correct its privacy tags", "the state %s: %v", t, err)
+		c.addError(step, "correct its privacy tags", "%s %s: %v", role, t, err)
 	}
-	// Earlier releases accepted an excluded embedded struct, so App only reports it as a finding.
+	// Earlier releases accepted an excluded embedded struct in a state, so App only reports it as a finding.
 	for _, field := range roundtrip.Excluded(t, "msgpack", roundtrip.WriteMsgpack) {
-		if !field.Embedded {
-			c.addError("", "give it a name in the tag, or remove it from the state", "the state would lose field %s, whose tag is `msgpack:\"-\"`", field.Path)
+		if !field.Embedded || step != "" {
+			c.addError(step, "give it a name in the tag, or remove it from "+role, "%s would lose field %s, whose tag is `msgpack:\"-\"`", role, field.Path)
 		}
 	}
 }
@@ -131,7 +136,10 @@ func stateChain[S any](c *validator, steps []eventstore.TypeOption) *upcast.Chai
 }
 
 func checkCommand[S any](c *validator, step, field string, command Command[S]) {
-	if !command.isSet() {
+	if command.call != nil {
+		c.checkCall(step, field, command.call)
+	}
+	if command.payload == nil {
 		return
 	}
 	if command.build == nil {
@@ -200,6 +208,11 @@ func checkVersions(errs *service.ConfigErrors, name string, versions []flow.Part
 				}
 			}
 		}
+		for _, call := range v.Calls {
+			if sender, ok := sender.(interface{ HandlesCall(string) bool }); ok && !sender.HandlesCall(call.Type) {
+				c.addError(call.Step, "pass the definition to commands.HandleCalls first", "field %s is a call, which has no handler", call.Field)
+			}
+		}
 		errs.Add(errors.Join(c.errs...))
 	}
 }
@@ -255,7 +268,7 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 	if len(g.Together) == 0 {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
-	if g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
+	if g.Do.isSet() || g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
 		g.Retry != (Retry{}) || g.NothingToUndo != "" {
 		c.addError(g.Name, "set the other fields on its members", "a group may set only Name, If and Together")
 	}
@@ -278,10 +291,14 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 
 func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	c.checkName(step)
-	if !step.Send.isSet() {
-		c.addError(step.Name, "set it with saga.Send", "field Send is empty")
+	command, field := step.command()
+	switch {
+	case !command.isSet():
+		c.addError(step.Name, "set it with saga.Send, or set Do with saga.Call", "field Send is empty")
+	case step.Do.isSet() && step.Send.isSet():
+		c.addError(step.Name, "remove one of them", "the step has both Do and Send")
 	}
-	checkCommand(c.validator, step.Name, "Send", step.Send)
+	checkCommand(c.validator, step.Name, field, command)
 	checkCommand(c.validator, step.Name, "Undo", step.Undo)
 	checkRetry(c.validator, step.Name, "Retry", step.Retry)
 	checkDuration(c.validator, step.Name, "Deadline", step.Deadline)

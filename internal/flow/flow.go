@@ -95,6 +95,9 @@ type Step struct {
 	Again        bool      `json:"again,omitempty"`        // retry the step once its undo is confirmed
 	Carried      bool      `json:"carried,omitempty"`      // a reply reported that the command was executed
 	Marked       bool      `json:"marked,omitempty"`       // an operator set the outcome
+	Call         bool      `json:"call,omitempty"`         // the step's command is a saga.Call
+	KeyIntent    int       `json:"keyIntent,omitempty"`    // intent of a call with an unknown outcome, whose key later calls reuse
+	Answered     bool      `json:"answered,omitempty"`     // a success event arrived before the result of the call
 	Text         string    `json:"text,omitempty"`         // reason for the refusal or the latest failure
 	Sent         string    `json:"sent,omitempty"`         // description of the latest command or undo, such as "TakePayment to 42"
 	BeganAt      time.Time `json:"beganAt,omitzero"`
@@ -282,6 +285,8 @@ type Effects struct {
 	Closed []uuid.UUID
 	// Ignored counts inputs that changed nothing.
 	Ignored int
+	// Result is the result of a saga.Call that the reaction folded into the state, for [CheckCopies].
+	Result any
 }
 
 // Preparer encodes a command for the target to, which is empty if the payload identifies the target. An error counts as
@@ -329,8 +334,8 @@ type Reactor interface {
 	Version() int
 	Types() []string
 	Decode(e eventstore.RecordedEvent) (any, error)
-	// Commands returns the commands for an event. Their IDs come from [ReactorCommandID].
-	Commands(ctx context.Context, prep Preparer, e *eventstore.RecordedEvent, payload any) ([]Command, error)
+	// Commands returns the commands for an event, or for one part of it. Their IDs come from [ReactorCommandID].
+	Commands(ctx context.Context, prep Preparer, part EventPart) ([]Command, error)
 }
 
 // ReactorCommandID returns the ID of a reactor's nth command for an event, counting from 0. IDs are stored, so the

@@ -16,6 +16,7 @@ type Parts struct {
 	Events  *eventstore.Catalog
 	State   *upcast.Chain // nil unless the user defines the state
 	Sends   []Send        // the declared commands; flows and WhenEach declare none
+	Calls   []Call
 
 	StartTypes []string // events that start an instance or trigger the reactor
 	Start      Start
@@ -78,10 +79,14 @@ type Reader interface {
 // EventPart is a stored event under its current type name, or one part of an event that an upcaster splits.
 type EventPart struct {
 	Event   *eventstore.RecordedEvent // its Data is still that of the stored event, so do not decode or store it
+	Stored  *eventstore.RecordedEvent // the stored event, or nil if that is Event
 	Payload any
 	Index   int // index among all parts of the stored event
 	Split   bool
 }
+
+// StoredEvent returns the event as it is stored in the log.
+func (p EventPart) StoredEvent() *eventstore.RecordedEvent { return cmp.Or(p.Stored, p.Event) }
 
 // Expand decodes the parts of e that r reads. It returns [eventstore.ErrNewerVersion] for an event that needs newer
 // code.
@@ -101,7 +106,7 @@ func Expand(r Reader, e *eventstore.RecordedEvent) ([]EventPart, error) {
 		if reads(p.Type) {
 			current := *e
 			current.Type, current.ID = p.Type, p.ID
-			parts = append(parts, EventPart{&current, p.Payload, i, !declared.Current()})
+			parts = append(parts, EventPart{&current, e, p.Payload, i, !declared.Current()})
 		}
 	}
 	return parts, err

@@ -7,7 +7,9 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
@@ -35,8 +37,9 @@ import (
 // A command that is declared [bus.WithoutKey] cannot be cancelled, so its handler may continue in a frozen process
 // after the undo.
 type SagaSender struct {
-	bus  *bus.Bus
-	rows outbox.Rows
+	bus        *bus.Bus
+	rows       outbox.Rows
+	firstEpoch atomic.Pointer[uuid.UUID] // read for the first call
 }
 
 // ForSagas returns the sender for a saga manager. b encodes the commands, so register every type that the sagas send
@@ -60,8 +63,14 @@ func (s *SagaSender) Schema() string { return s.rows.Schema() }
 //
 // Prepare returns the errors of [bus.Bus.Prepare]. It returns an [*eventstore.InvalidError] if the outbox would reject
 // the command: the target is longer than 512 bytes or is not valid text, or the data exceeds 64 MiB.
-func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
-	c, err := s.bus.Prepare(context.WithoutCancel(ctx), payload, bus.To(to))
+func (s *SagaSender) Prepare(ctx context.Context, to string, payload any) (_ flow.Command, err error) {
+	var c bus.Command
+	if request, ok := payload.(flow.CallRequest); ok {
+		c, err = s.prepareCall(ctx, request)
+		payload = nil
+	} else {
+		c, err = s.bus.Prepare(context.WithoutCancel(ctx), payload, bus.To(to))
+	}
 	if err != nil {
 		return flow.Command{}, err
 	}
@@ -158,7 +167,12 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	if !ok {
 		return flow.Reply{}, fmt.Errorf("commands: decode reply %s: its state %s is not a final state: let only dispatchers publish on the topic", e.ID, r.State)
 	}
-	return flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: attemptsOf(e)}, nil
+	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: attemptsOf(e)}
+	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls have such results, and a saga reads no others
+		return reply, nil
+	}
+	reply.Result, reply.ContentType = string(r.Result), r.ContentType
+	return reply, personal.CheckOwner(r.Result, id)
 }
 
 var flowStates = map[bus.OperationState]flow.ReplyState{

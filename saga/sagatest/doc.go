@@ -16,7 +16,7 @@
 // A scenario follows one instance. [Scenario.Given] delivers the events that set it up. The When methods deliver an event, a
 // command's result, a timer or an operator's action. The Then methods check the commands that were sent and the instance's state.
 //
-// A scenario runs no command handlers. To test the saga together with them, start the whole App with package daybooktest, and
+// A scenario runs no command handlers, and no function of a [saga.Call]; see [Scenario.WhenCallReturns]. To test the saga together with them, start the whole App with package daybooktest, and
 // read the outcome with package saga/admin:
 //
 //	app := daybooktest.Start(t, daybook.Config{}, register) // register calls app.Sagas

@@ -38,6 +38,7 @@ func (s *Scenario) runTwice(method string, in flow.Input, run func() (*flow.Inst
 	if diff := diffDecoded(i.Data, decoded.Data); diff != "" {
 		s.fatalf("%s: the state changes when it is stored (-original +decoded):\n%s", method, diff)
 	}
+	in.Payload = cmp.Or(in.Payload, fx.Result)
 	s.checkCopies(method, in, i.Data, fx.Commands)
 	s.instance = decoded
 	s.applyEffects(fx)
@@ -85,10 +86,13 @@ func (s *Scenario) applyEffects(fx flow.Effects) {
 	}
 	for _, c := range fx.Commands {
 		if before, ok := s.commandsByID[c.ID]; ok && c.Again {
-			c.Payload = before.Payload
+			c.Type, c.Payload = before.Type, before.Payload
 		}
 		if c.Payload == nil {
 			c.Payload = s.preparer.payloads[c.Type+string(c.Data)]
+		}
+		if _, ok := s.callOf(c); ok {
+			c.Payload = s.callName(c)
 		}
 		s.commandsByID[c.ID] = c
 		s.unchecked = append(s.unchecked, c)
@@ -112,16 +116,12 @@ func (p preparer) Prepare(_ context.Context, to string, payload any) (flow.Comma
 	if payload == nil {
 		return flow.Command{}, errors.New("the payload is nil")
 	}
-	data, err := eventstore.Msgpack.Marshal(payload)
+	if call, ok := payload.(flow.CallRequest); ok {
+		return flow.Command{Type: call.Type, Target: call.Seed.String(), ContentType: call.ContentType, Data: call.Data}, nil
+	}
+	data, err := encodeLossless("command", payload)
 	if err != nil {
 		return flow.Command{}, err
-	}
-	decoded := reflect.New(reflect.TypeOf(payload))
-	if err := eventstore.Msgpack.Unmarshal(data, decoded.Interface()); err != nil {
-		return flow.Command{}, err
-	}
-	if diff := diffDecoded(payload, decoded.Elem().Interface()); diff != "" {
-		return flow.Command{}, fmt.Errorf("the command changes when it is stored (-original +decoded):\n%s", diff)
 	}
 	c := flow.Command{Type: reflect.TypeOf(payload).String(), Target: to, ContentType: eventstore.Msgpack.ContentType(), Data: data, Payload: payload}
 	p.payloads[c.Type+string(c.Data)] = payload

@@ -291,7 +291,7 @@ func (s *Scenario) runReactor(method string, in flow.Input) {
 	var both [2][]flow.Command
 	for n := range both {
 		var err error
-		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.preparer, in.Event, in.Payload); err != nil {
+		if both[n], err = s.parts.Reactor.Commands(s.t.Context(), s.preparer, flow.EventPart{Event: in.Event, Payload: in.Payload}); err != nil {
 			s.fatalf("%s: the reaction failed: %v", method, err)
 		}
 	}

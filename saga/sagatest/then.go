@@ -16,7 +16,7 @@ import (
 )
 
 // ThenSends checks that exactly these commands were sent since the last When, in this order. Compensations and the
-// saga's final command count too.
+// saga's final command count too. Pass a [Call] for each call of a function.
 func (s *Scenario) ThenSends(payloads ...any) *Scenario {
 	s.t.Helper()
 	s.requireWhen("ThenSends")
@@ -59,13 +59,13 @@ func (s *Scenario) ThenCompensates(steps ...string) *Scenario {
 			s.fatalf("ThenCompensates: want an undo of %q, but none was sent%s", step, s.describeUnchecked())
 		}
 		if undo.Step != step {
-			s.fatalf("ThenCompensates: want an undo of %q, got an undo of %q (%T%+v)", step, undo.Step, undo.Payload, undo.Payload)
+			s.fatalf("ThenCompensates: want an undo of %q, got an undo of %q (%s)", step, undo.Step, describePayload(undo.Payload))
 		}
 		o, _ := s.lastCommand(step)
 		s.replyTo("ThenCompensates", o, flow.ReplyDone, "")
 	}
 	if undo := s.takeUndo(); undo != nil {
-		s.fatalf("ThenCompensates: unexpected undo of %q (%T%+v)", undo.Step, undo.Payload, undo.Payload)
+		s.fatalf("ThenCompensates: unexpected undo of %q (%s)", undo.Step, describePayload(undo.Payload))
 	}
 	return s
 }
@@ -205,9 +205,16 @@ func (s *Scenario) requireWhen(method string) {
 func describeCommands(commands []flow.Command) string {
 	texts := make([]string, len(commands))
 	for n, c := range commands {
-		texts[n] = fmt.Sprintf("%T%+v", c.Payload, c.Payload)
+		texts[n] = describePayload(c.Payload)
 	}
 	return strings.Join(texts, ", ")
+}
+
+func describePayload(payload any) string {
+	if call, ok := payload.(Call); ok {
+		return fmt.Sprintf("sagatest.Call(%q)", call)
+	}
+	return fmt.Sprintf("%T%+v", payload, payload)
 }
 
 // report returns the instance's history, state and next timer, for a failure message.

@@ -106,6 +106,9 @@ func (s *Scenario) WhenReply(step string, state saga.ReplyState, reason ...strin
 	if !ok {
 		s.fatalf("WhenReply: no command of step %q was sent", step)
 	}
+	if call, _ := s.callOf(s.commandsByID[o.ID]); call.Result != nil && state == flow.ReplyDone {
+		s.fatalf("WhenReply: step %q is a call whose result changes the state: use WhenCallReturns", step)
+	}
 	s.replyTo("WhenReply", o, state, strings.Join(reason, " "))
 	s.afterWhen = true
 	return s

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -188,6 +189,9 @@ func (a *action) attachAnswer(in *input) (err error) {
 			Metadata: eventstore.Metadata{Tenant: a.inst.Header.Tenant, CorrelationID: a.inst.Header.CorrelationID, Actor: in.Action.Actor},
 		},
 		RecordedAt: a.Now.UTC(),
+	}
+	if a.args.Type == flow.ResultAnswer && !slices.Contains(a.inst.machine.Types(), a.args.Type) {
+		return nil // the machine decodes the result of a call
 	}
 	in.Payload, err = a.inst.machine.Decode(*in.Action.Event)
 	return err

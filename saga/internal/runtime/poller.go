@@ -178,6 +178,11 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *
 		if in.Input, in.causation, err = stored[n].Decode(); err != nil {
 			return n, reactionError{err}
 		}
+		if r := in.Reply; r != nil && r.State == flow.ReplyDone && r.ContentType == "" && t.awaitsResult(inst, in.Origin) {
+			if err := t.Store.RecoverResult(ctx, tx, r); err != nil {
+				return -1, err
+			}
+		}
 		if in.Event != nil && in.Event.Position.Ordinal() <= inst.Position {
 			candidates = append(candidates, inst.Delivery(in.Event.ID))
 		}
@@ -200,6 +205,13 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *
 		return failed, err
 	}
 	return -1, t.writeWithout(ctx, tx, b, inst, stored)
+}
+
+// awaitsResult reports whether a command of the instance is a call whose result changes the state.
+func (sg *Saga) awaitsResult(inst *instance, o flow.Origin) bool {
+	return o.Direction == flow.Do && slices.ContainsFunc(sg.versions, func(v flow.Parts) bool {
+		return v.Machine == inst.machine && slices.ContainsFunc(v.Calls, func(c flow.Call) bool { return c.Step == o.Step && c.Result != nil })
+	})
 }
 
 // applyOnce applies a buffered input, unless it is a duplicate event or an obsolete timer.

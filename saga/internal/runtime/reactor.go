@@ -39,7 +39,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 				return err
 			}
 			for _, part := range parts {
-				made, err := sg.reactor.Commands(ctx, sg.sender, part.Event, part.Payload)
+				made, err := sg.reactor.Commands(ctx, sg.sender, part)
 				if err != nil {
 					return err
 				}

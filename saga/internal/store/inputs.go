@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -43,6 +44,18 @@ func (s Store) inputs(ctx context.Context, tx pgx.Tx, sql string, id ID, arg int
 	rows, _ := tx.Query(ctx, s.sql(sql), s.Saga, id.Key, id.Run, arg)
 	inputs, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Input])
 	return inputs, s.wrap("read buffered inputs", err)
+}
+
+// RecoverResult reads the result of a successful reply from its command's operation, if that still exists. Releases
+// without saga.Call buffer a reply without its result.
+func (s Store) RecoverResult(ctx context.Context, tx pgx.Tx, r *flow.Reply) error {
+	const sql = `SELECT content_type, result FROM {schema}.operations WHERE id = $1::text::uuid AND state = 'done'`
+	var result []byte
+	err := tx.QueryRow(ctx, s.sql(sql), r.Command.String()).Scan(&r.ContentType, &result)
+	if r.Result = string(result); errors.Is(err, pgx.ErrNoRows) {
+		return nil
+	}
+	return s.wrap("read the result of a call", err)
 }
 
 // RemoveInputs deletes buffered inputs by number, and clears the stuck reason for a missing definition.
@@ -148,11 +161,14 @@ type originForm struct {
 }
 
 type replyForm struct {
-	Command string    `msgpack:"command"`
-	State   string    `msgpack:"state"`
-	Code    string    `msgpack:"code,omitempty"`
-	Reason  string    `msgpack:"reason,omitempty"`
-	At      time.Time `msgpack:"at"`
+	Command     string    `msgpack:"command"`
+	State       string    `msgpack:"state"`
+	Code        string    `msgpack:"code,omitempty"`
+	Reason      string    `msgpack:"reason"` // always written: an erasure redacts the first key of this name, which must not be in Result
+	At          time.Time `msgpack:"at"`
+	Attempts    int       `msgpack:"attempts,omitempty"`
+	ContentType string    `msgpack:"content_type,omitempty"`
+	Result      []byte    `msgpack:"result,omitempty"`
 }
 
 type eventForm struct {
@@ -188,7 +204,7 @@ func EncodeInput(s flow.Input, causation string) (Input, error) {
 		kind, f.Event = InputEvent, encodeEvent(s.Event)
 	case s.Reply != nil:
 		r := s.Reply
-		kind, f.Reply = InputReply, &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At}
+		kind, f.Reply = InputReply, &replyForm{r.Command.String(), string(r.State), r.Code, r.Reason, r.At, r.Attempts, r.ContentType, []byte(r.Result)}
 	}
 	body, err := eventstore.Msgpack.Marshal(f)
 	return Input{Kind: kind, Body: body}, err
@@ -231,7 +247,10 @@ func (in Input) Decode() (s flow.Input, causation string, err error) {
 		s.Origin.ID, err = uuid.Parse(o.ID)
 	}
 	if r := f.Reply; r != nil && err == nil {
-		s.Reply = &flow.Reply{State: flow.ReplyState(r.State), Code: r.Code, Reason: r.Reason, At: r.At.UTC()}
+		s.Reply = &flow.Reply{
+			State: flow.ReplyState(r.State), Code: r.Code, Reason: r.Reason, At: r.At.UTC(),
+			Attempts: r.Attempts, ContentType: r.ContentType, Result: string(r.Result),
+		}
 		s.Reply.Command, err = uuid.Parse(r.Command)
 	}
 	if f.Event != nil && err == nil {

@@ -1,0 +1,38 @@
+package flow
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+)
+
+// Call is a function that a definition declares with saga.Call or saga.CallOn. It is the handler of a command type.
+type Call struct {
+	Type        string // the command type, such as "saga.checkout.v1.charge"
+	Saga        string
+	Step, Field string
+	Payload     *upcast.Chain
+	Result      *upcast.Chain // nil if the result is discarded
+	Options     any           // a []bus.TypeOption
+	// Run calls the function. key is the command's target, and undoes is the ID of the command that it undoes, if any.
+	Run func(ctx context.Context, payload any, key, undoes uuid.UUID) (CallResult, error)
+}
+
+// CallResult is the encoded result of a [Call]. It is zero if the result is discarded.
+type CallResult struct {
+	ContentType string
+	Data        []byte
+}
+
+// CallRequest is the payload that a machine passes to [Preparer.Prepare] for a [Call].
+type CallRequest struct {
+	Type        string
+	Seed        uuid.UUID // identifies the call within one store; the sender derives the command's target from it
+	ContentType string
+	Data        []byte
+}
+
+// ResultAnswer is the event type by which an operator's answer supplies the result of a [Call]. It is stored.
+const ResultAnswer = "result"

@@ -1,0 +1,70 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// HandleCalls registers the functions that saga definitions declare with saga.Call and saga.CallOn as handlers on b.
+// Call it once per definition, for the bus of the saga manager and for that of the dispatcher. App.Sagas does this
+// itself.
+//
+// Each function handles a command type such as "saga.checkout.v1.charge", and passes through the middleware of b.
+func HandleCalls[D interface{ Parts() (flow.Parts, error) }](b *bus.Bus, definitions ...D) error {
+	var errs []error
+	for n, d := range definitions {
+		if b == nil || any(d) == nil {
+			return fmt.Errorf("commands: handle calls: the bus or definition %d is nil: pass the results of bus.New and saga.Define", n+1)
+		}
+		parts, err := d.Parts()
+		errs = append(errs, err)
+		for _, call := range parts.Calls {
+			errs = append(errs, b.HandleCall(call.Type, call.Payload, callHandler(call), call.Options.([]bus.TypeOption)...))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func callHandler(call flow.Call) bus.Handler {
+	return func(ctx context.Context, c *bus.Command) (bus.Reply, error) {
+		key, err := uuid.Parse(c.Target)
+		if err != nil || c.Scope != sagaScope(call.Saga) {
+			return bus.Reply{}, &bus.InvalidCommandError{Type: c.Type, ID: c.ID, Err: fmt.Errorf("only saga %q may send it", call.Saga)}
+		}
+		result, err := call.Run(ctx, c.Payload, key, c.Undoes)
+		switch {
+		case err != nil || result.ContentType == "":
+			return bus.Reply{}, err
+		case len(result.Data) > maxResult:
+			return bus.Reply{}, bus.Permanent(fmt.Errorf("the call succeeded, but its result has %d bytes, more than 1 MiB: return only the fields that the saga needs", len(result.Data)))
+		}
+		return bus.Reply{Result: result}, nil
+	}
+}
+
+// HandlesCall reports whether [HandleCalls] has registered a command type. saga.NewManager calls it for every function
+// that its definitions declare.
+func (s *SagaSender) HandlesCall(commandType string) bool { return s.bus.RouteInfo(commandType).Call }
+
+// prepareCall returns the command of a call. Its target is the call's idempotency key. Providers store that key, so its
+// derivation must not change.
+func (s *SagaSender) prepareCall(ctx context.Context, r flow.CallRequest) (bus.Command, error) {
+	epoch := s.firstEpoch.Load()
+	if epoch == nil {
+		current, earlier, err := s.rows.Epochs(ctx)
+		if err != nil {
+			return bus.Command{}, fmt.Errorf("commands: prepare %q: %w: %w", r.Type, eventstore.ErrUnavailable, err)
+		}
+		epoch = &append(earlier, current)[0] // a restore adds an epoch and keeps the first
+		s.firstEpoch.Store(epoch)
+	}
+	key := uuid.NewSHA1(*epoch, r.Seed[:])
+	return bus.Command{ID: key, Type: r.Type, Target: key.String(), ContentType: r.ContentType, Data: r.Data}, nil
+}

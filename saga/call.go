@@ -1,0 +1,204 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// Invocation identifies one call to the function of a [Call] or [CallOn].
+type Invocation struct {
+	// Key is the idempotency key to pass to the provider. It is a UUID that differs between databases. It stays the same
+	// across retries, crashes, redrives and restores. A step gets a new key only after it was undone or refused, or after
+	// one of its Failed events. All undos of one call have the same key, which differs from the call's.
+	Key string
+	// Undoes is set for an undo. It is the Key of the call to compensate, or the command's ID if the step is a [Send].
+	Undoes string
+}
+
+// Call returns a Command that calls f, usually to reach another service. It needs no command type, handler or event:
+//
+//	{Name: "charge", Do: saga.Call(payments.Charge, Order.charged), Undo: saga.Call(payments.Refund, nil), Deadline: time.Hour}
+//
+// A dispatcher calls f outside any transaction, with the state as it was when the command was sent. f may run more than
+// once, so it must pass [Invocation.Key] to the provider. Its error decides the outcome:
+//
+//   - nil: the call succeeded.
+//   - [bus.Refuse]: the call had no effect. The saga compensates without undoing this step.
+//   - [bus.Permanent]: the outcome is unknown, and retries cannot help. The step is undone too.
+//   - Any other error is retried with the same key; see [Step.Retry] and [bus.RetryAfter]. After the last attempt, the
+//     outcome is unknown.
+//
+// fold returns the state after a successful call, and must be pure. It is applied once per result. If it is nil, the
+// result is discarded. It must be nil for an undo or a final command. If the step has Succeeded events, it is done when
+// both the result and one of those events have arrived.
+//
+// A result is stored like the state, and may have personal fields. If it exceeds 1 MiB or cannot be stored, the outcome
+// counts as unknown. Keep the stored names of its fields while calls are in progress.
+//
+// The only option that applies is [bus.WithLimit]. App.Sagas registers f with the bus. Without an App, use
+// commands.HandleCalls.
+func Call[S, R any](f func(context.Context, S, Invocation) (R, error), fold func(S, R) S, opts ...bus.TypeOption) Command[S] {
+	call := &callSpec{result: reflect.TypeFor[R](), options: opts}
+	if f != nil {
+		call.run = func(ctx context.Context, state any, in Invocation) (any, error) { return f(ctx, state.(S), in) }
+	}
+	if fold != nil {
+		call.fold = func(state, result any) any { return fold(state.(S), result.(R)) }
+	}
+	return Command[S]{call: call}
+}
+
+// callSpec holds the arguments of [Call], without type parameters.
+type callSpec struct {
+	run     func(ctx context.Context, state any, in Invocation) (any, error)
+	fold    func(state, result any) any
+	result  reflect.Type
+	options []bus.TypeOption
+}
+
+// callPlan is a compiled [Call].
+type callPlan struct {
+	*callSpec
+	commandType string
+	results     *upcast.Chain // nil if there is no fold
+}
+
+// callName describes a call in diagrams and in the history.
+const callName = "call"
+
+func (c *validator) checkCall(step, field string, call *callSpec) {
+	if call.run == nil {
+		c.addError(step, "pass a function to Call", "field %s: Call has no function", field)
+	}
+	switch {
+	case call.fold == nil:
+	case field != "Do" && field != "Send":
+		c.addError(step, "pass nil as the fold", "field %s: only the result of a step's own call can be folded into the state", field)
+	case call.result.Kind() == reflect.Interface:
+		c.addError(step, "return a concrete type", "field %s: the result %s is an interface", field, call.result)
+	default:
+		c.checkStorable(step, "the result", call.result)
+	}
+}
+
+// bindCalls names the calls of a process, and returns their handlers.
+func (m *processMachine) bindCalls(c *validator) (calls []flow.Call) {
+	bind := func(step, field, name string, call *callPlan, undoesCall bool) {
+		if call == nil {
+			return
+		}
+		call.commandType = fmt.Sprintf("saga.%s.v%d.%s", m.name, m.version, name)
+		if call.fold != nil && len(c.errs) == 0 {
+			var err error
+			if call.results, err = stored.NewChain(call.result, eventstore.Msgpack, nil); err != nil {
+				c.addError(step, "return another type", "field %s: the result %s cannot be stored: %v", field, call.result, err)
+			}
+		}
+		calls = append(calls, flow.Call{
+			Type: call.commandType, Saga: m.name, Step: step, Field: field, Payload: m.state, Result: call.results, Options: call.options,
+			Run: func(ctx context.Context, state any, key, undoes uuid.UUID) (flow.CallResult, error) {
+				return call.invoke(ctx, state, newInvocation(key, undoes, undoesCall))
+			},
+		})
+	}
+	for _, s := range m.steps {
+		bind(s.name, "Do", s.name, s.send.call, false)
+		bind(s.name, "Undo", s.name+".undo", s.undo.call, s.send.call != nil)
+	}
+	bind("", "Completed", string(flow.Completed), m.completed.call, false)
+	bind("", "Compensated", string(flow.Compensated), m.compensated.call, false)
+	return calls
+}
+
+// newInvocation derives the keys of a call from its command's target. An undo has the same target as the call that it
+// undoes. Providers store the keys, so the derivation must not change.
+func newInvocation(target, undoes uuid.UUID, undoesCall bool) Invocation {
+	if undoes == uuid.Nil {
+		return Invocation{Key: target.String()}
+	}
+	if undoesCall {
+		undoes = target
+	}
+	return Invocation{Key: uuid.NewSHA1(target, []byte("undo")).String(), Undoes: undoes.String()}
+}
+
+// invoke calls the function and encodes its result.
+func (c *callPlan) invoke(ctx context.Context, state any, in Invocation) (flow.CallResult, error) {
+	result, err := c.run(ctx, state, in)
+	if err != nil || c.results == nil {
+		return flow.CallResult{}, err
+	}
+	data, err := personal.Marshal(c.results.Codec(), result)
+	if err != nil {
+		return flow.CallResult{}, bus.Permanent(fmt.Errorf("the call succeeded, but its result cannot be stored: %w", err))
+	}
+	return flow.CallResult{ContentType: stored.ContentType(c.results), Data: data}, nil
+}
+
+// CallOn defines a reactor that calls f once for each event of type E, for example to send a mail:
+//
+//	var Receipts = saga.CallOn("receipts", orderEvents, mailer.SendReceipt)
+//
+// f may run more than once for an event, always with the same [Invocation.Key]. Calls run concurrently and in no
+// particular order. The event is decoded when f runs, so upcasters and erasures apply.
+//
+// Errors are retried as for a [Call]. A call that finally fails becomes a dead letter, and a redrive repeats it with
+// the same key. A refusal is a normal result. The only option that applies is [bus.WithLimit].
+func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Context, Event[E], Invocation) error, opts ...bus.TypeOption) Definition {
+	c := &validator{saga: name, version: 1, catalog: events}
+	c.checkCommon()
+	if f == nil {
+		c.addError("", "pass a function", "CallOn has no function")
+	}
+	m := &reactorMachine{name: name, catalog: events, callType: "saga." + name}
+	if c.checkEvent("", "f", reflect.TypeFor[E]()) {
+		eventType, _ := events.TypeName(reflect.TypeFor[E]())
+		m.types = []string{eventType}
+	}
+	call := flow.Call{Type: m.callType, Saga: name, Field: "f", Payload: stateChain[calledEvent](c, nil), Options: opts}
+	call.Run = func(ctx context.Context, payload any, key, _ uuid.UUID) (flow.CallResult, error) {
+		called := payload.(calledEvent)
+		parts, err := flow.Expand(m, called.Event.recorded())
+		for n := 0; n < len(parts) && err == nil; n++ {
+			in := Invocation{Key: key.String()}
+			if called.Part == uuid.Nil && n > 0 { // an upcaster that splits the event was added after the call was sent
+				in.Key = uuid.NewSHA1(key, parts[n].Event.ID[:]).String()
+			} else if called.Part != uuid.Nil && called.Part != parts[n].Event.ID {
+				continue
+			}
+			var e Event[E]
+			if e, err = typedEvent[E](parts[n].Payload, parts[n].Event); err == nil {
+				err = f(ctx, e, in)
+			}
+		}
+		return flow.CallResult{}, err
+	}
+	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types, Calls: []flow.Call{call}}, m.diagram)
+}
+
+// calledEvent is the payload of the commands of a [CallOn]. It is stored, so its field names must not change.
+type calledEvent struct {
+	Event eventCopy
+	Part  uuid.UUID // the ID of the part to pass to the function, or zero if the event is not split
+}
+
+// callRequest returns the request that calls the function of a [CallOn] with an event.
+func (m *reactorMachine) callRequest(part flow.EventPart) (flow.CallRequest, error) {
+	called := calledEvent{Event: copyEvent(part.StoredEvent())}
+	if part.Split {
+		called.Part = part.Event.ID
+	}
+	data, err := eventstore.Msgpack.Marshal(called)
+	seed := flow.ReactorCommandID(m.name, part.Event.ID, 0)
+	return flow.CallRequest{Type: m.callType, Seed: seed, ContentType: eventstore.Msgpack.ContentType(), Data: data}, err
+}
