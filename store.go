@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -113,6 +114,15 @@ func (l lazyStore) DeleteCategory(ctx context.Context, category string) (int64, 
 		return 0, err
 	}
 	return s.Snapshots().DeleteCategory(ctx, category)
+}
+
+// OpenedStore returns the store that l forwards to, or nil before the App is open. Sagas use it to recognize the
+// repositories whose events they can append themselves.
+func (l lazyStore) OpenedStore() *postgres.Store {
+	if r := l.app.opened.Load(); r != nil {
+		return r.store
+	}
+	return nil
 }
 
 // KeyedByEventShapes is a marker method. It makes repositories add their event types to the snapshot fingerprint.

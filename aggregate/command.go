@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -23,6 +24,7 @@ type command struct {
 	config    handleConfig
 	start     time.Time
 	key       *commandKey // nil without an idempotency key
+	previous  any         // the member of an earlier staged command; see executeStaged
 
 	work          *Work                       // the latest unit of work
 	sent          bool                        // the latest attempt sent an append
@@ -170,7 +172,7 @@ func (c *command) recordStreams() {
 }
 
 func (c *command) observe(receipt Receipt, err error) {
-	if c.config.observer == nil {
+	if c.config.observer == nil || errors.Is(err, stage.ErrDeferred) {
 		return
 	}
 	events := 0

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
 // Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults. If
@@ -86,6 +87,9 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 	c.start, c.resumePoints = time.Now(), map[eventstore.StreamID]any{}
 	if replay.Active(ctx) { // a replay could refuse a command that once succeeded, because the state has changed
 		return Receipt{Repeated: true}, nil
+	}
+	if s := stage.Active(ctx); s != nil {
+		return c.executeStaged(ctx, s)
 	}
 	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
 		if c.key, err = newCommandKey(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
@@ -181,7 +185,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 // decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
 func (c *command) decide(ctx context.Context) error {
 	c.attempts++
-	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints}
+	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous}
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

@@ -22,6 +22,7 @@ type Work struct {
 	preloaded map[preloadKey]any // each value is a loaded[S] of the repository's state type
 	// resumePoints has a resumePoint[S] for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]any
+	previous     any // a member whose staged events precede this unit of work, or nil
 	result       []byte
 	failed       error // the first store error or misuse; once it is set, the unit of work cannot succeed
 	ended        atomic.Bool

@@ -145,6 +145,9 @@ func (m *typedMember[S, E]) load() error {
 }
 
 func (r *Repository[S, E]) loadMember(ctx context.Context, w *Work, stream eventstore.StreamID) (loaded[S], error) {
+	if m, ok := w.previous.(*typedMember[S, E]); ok && m.repository == r && m.id == stream {
+		return m.stagedState()
+	}
 	if state, ok := w.preloaded[preloadKey{r, stream}].(loaded[S]); ok {
 		return state, nil
 	}

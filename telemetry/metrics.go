@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
@@ -109,6 +110,9 @@ func (m *workMetrics) measureCommands(next bus.Handler) bus.Handler {
 			name = otherLabel
 		}
 		reply, err := next(ctx, c)
+		if errors.Is(err, stage.ErrDeferred) { // the command is measured when a dispatcher executes it
+			return reply, err
+		}
 		m.commands.record(ctx, time.Since(start), labelValues{name, commandOutcome(reply, err), errorType(err)})
 		if reply.Attempts > 1 {
 			m.retries.add(reply.Attempts-1, name)

@@ -2,6 +2,7 @@ package telemetry
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"reflect"
 	"strings"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 )
@@ -194,7 +196,9 @@ func (t *tracer) traceCommands(next bus.Handler) bus.Handler {
 		defer span.End(&failure)
 		reply, err := next(ctx, c)
 		outcome := commandOutcome(reply, err)
-		if outcome == "failed" {
+		if errors.Is(err, stage.ErrDeferred) {
+			outcome = "deferred"
+		} else if outcome == "failed" {
 			failure = err
 		}
 		span.Set(slog.String("daybook.command.type", c.Type), slog.String("daybook.command.id", c.ID.String()),

@@ -1,0 +1,55 @@
+package aggregate
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// executeStaged decides once and hands the events to a saga, which stores them in its transaction. It leaves everything
+// else, including refusals, to a dispatcher. It stores no outcome, because the saga records the command in that same
+// transaction.
+func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt, error) {
+	if c.config.key != nil || c.config.exclusive || !s.Accepts(c.store) {
+		return Receipt{}, stage.ErrDeferred
+	}
+	c.previous = s.Previous
+	if err := c.decide(ctx); err != nil {
+		return Receipt{}, stage.ErrDeferred
+	}
+	writes, streams, _ := c.work.writes()
+	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
+	defer span.End(new(error))
+	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
+	if err != nil {
+		return Receipt{}, stage.ErrDeferred
+	}
+	result, err := s.Append(writes[0], c.work.order[0]) // only Handle is staged, so there is one member
+	if err != nil {
+		return Receipt{}, err
+	}
+	if option := keyFromContext(ctx); option != nil {
+		option.usage.used.Store(true)
+	}
+	c.work.committed(ctx)
+	receipt, err := c.receipt(eventstore.Outcome{Kind: eventstore.OutcomeDone, Token: result.Token, RecordedAt: result.RecordedAt, Streams: streams})
+	receipt.Attempts = c.attempts
+	return receipt, err
+}
+
+// stagedState returns a copy of the state after m's events, which are staged and not stored yet.
+func (m *typedMember[S, E]) stagedState() (loaded[S], error) {
+	if m.repository.copier == nil || !m.canMerge {
+		return loaded[S]{}, stage.ErrDeferred
+	}
+	state, err := m.committedState()
+	next := loaded[S]{state: state, stateInfo: m.base.stateInfo}
+	next.version = m.version()
+	for _, e := range m.pending {
+		next.lastID, next.types = e.ID, withType(next.types, e.Type)
+	}
+	return next, err
+}

@@ -1,0 +1,67 @@
+package postgres
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/staging"
+)
+
+// Staging returns the means for a saga to append events in its own transaction. It returns nil if appends cannot share
+// a transaction; see [Config.DisableGroupCommit]. It exists for package commands; applications do not need it.
+func (o *Outbox) Staging() staging.Store {
+	if o.log.store.group == nil {
+		return nil
+	}
+	return stagingStore{o.log.store}
+}
+
+type stagingStore struct{ store *Store }
+
+func (s stagingStore) Accepts(store any) bool {
+	if app, ok := store.(interface{ OpenedStore() *Store }); ok {
+		store = app.OpenedStore()
+	}
+	return store == any(s.store)
+}
+
+func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventstore.Write) func() staging.Result {
+	start := time.Now()
+	var plans []*plan
+	for i := range writes {
+		if p, err := s.store.plan(ctx, s.store.pool, writes[i:i+1]); err == nil { // otherwise the write counts as rejected
+			plans = append(plans, p)
+		}
+	}
+	g := groupOf(plans)
+	if len(plans) > 0 {
+		b.Queue(saveLockTimeoutSQL)
+		b.Queue(s.store.sql.applySettings)
+		s.store.sql.appends.QueueGroup(b, g)
+		b.Queue(restoreLockTimeoutSQL)
+	}
+	return func() staging.Result {
+		accepted := &plan{}
+		for i, p := range plans {
+			if g.Results[i].Accepted {
+				p.accept(g.Results[i:])
+				accepted.states, accepted.last, accepted.recorded = append(accepted.states, p.states...), max(accepted.last, p.last), p.recorded
+			}
+		}
+		return staging.Result{AppendResult: accepted.result(s.store.epoch), Committed: func() {
+			if len(writes) > 0 {
+				s.store.announceAppend(accepted.last)
+				s.store.observe(start, writes, false, nil)
+			}
+		}}
+	}
+}
+
+// A group shortens lock_timeout, which must not affect the rest of the saga's transaction.
+const (
+	saveLockTimeoutSQL    = `SELECT set_config('daybook.lock_timeout', current_setting('lock_timeout'), true)`
+	restoreLockTimeoutSQL = `SELECT set_config('lock_timeout', current_setting('daybook.lock_timeout'), true)`
+)
