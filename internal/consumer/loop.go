@@ -89,13 +89,16 @@ func (l *batchLoop) close() {
 	}
 }
 
-// next returns the feed's next batch without the events of other segments.
+// next returns the feed's next batch without the events of other segments, and without those that a [Skipper] has applied.
 func (l *batchLoop) next(until time.Time) (Batch, error) {
 	batch, err := l.feed.Next(l.feedCtx, until)
 	if l.w.spec.Segments > 1 {
 		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool {
 			return e.Partition < l.First || e.Partition > l.Last
 		})
+	}
+	if s, ok := l.w.spec.Applier.(Skipper); ok && !batch.Floor.IsZero() && len(batch.Marks) == 0 { // a batch of a log
+		batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(e eventstore.RecordedEvent) bool { return s.AlreadyApplied(&e) })
 	}
 	return batch, err
 }

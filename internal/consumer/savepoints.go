@@ -137,7 +137,7 @@ func (t *term) applyInSavepoint(conn *service.Conn, tx pgx.Tx, e eventstore.Reco
 		first := &pgx.Batch{}
 		first.Queue(beforeEventSQL)
 		var planErr error
-		if r.plan, planErr = (planInput{t.w.spec.Applier, events, traced}).newPlan(ctx, reordered); planErr == nil {
+		if r.plan, planErr = (planInput{applier: t.w.spec.Applier, events: events, traced: traced}).newPlan(ctx, reordered); planErr == nil {
 			r.plan.Load(first)
 		}
 		if r.err = cmp.Or(conn.SendBatch(ctx, first).Close(), planErr); r.err == nil {

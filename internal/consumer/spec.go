@@ -90,6 +90,19 @@ type Plan interface {
 // Committed is implemented by a [Plan] that must know when its transaction is committed. The method must not block.
 type Committed interface{ Committed() }
 
+// Sole is implemented by a [Plan] that does more if it has a transaction to itself.
+type Sole interface {
+	// OwnsTransaction is called before Load in that case. ended is closed when the transaction has ended, after any call of
+	// Committed.
+	OwnsTransaction(ended <-chan struct{})
+}
+
+// Skipper is implemented by an [Applier] that has applied some events before it reads them.
+type Skipper interface {
+	// AlreadyApplied reports whether the worker may move past an event without a plan. The worker need not ask.
+	AlreadyApplied(e *eventstore.RecordedEvent) bool
+}
+
 // OrderSensitive is implemented by a [Plan] that relates events of different partition keys.
 type OrderSensitive interface {
 	// ExpectReordering is called before Load if the plan's events may overtake earlier ones, or may have been overtaken:

@@ -39,7 +39,9 @@ func (t *term) transact(ctx context.Context, events []eventstore.RecordedEvent, 
 var errUnfinished = errors.New("consumer: the events need another transaction")
 
 func (t *term) transactWith(ctx context.Context, in planInput, to Progress, c *parking.Changes) error {
-	reordered := t.mayReorder(c)
+	reordered, ended := t.mayReorder(c), make(chan struct{})
+	defer close(ended)
+	in.ended = ended
 	r, err := t.attempt(ctx, in.events, func(ctx context.Context, r *attemptResult) { t.prepare(ctx, in, reordered, r) })
 	if err != nil {
 		return err
@@ -78,6 +80,7 @@ type planInput struct {
 	applier Applier
 	events  []eventstore.RecordedEvent
 	traced  []context.Context // for Spans
+	ended   <-chan struct{}   // for Sole; nil if the transaction is shared
 }
 
 func (in planInput) newPlan(ctx context.Context, reordered bool) (Plan, error) {
@@ -87,6 +90,9 @@ func (in planInput) newPlan(ctx context.Context, reordered bool) (Plan, error) {
 	}
 	if p, ok := plan.(OrderSensitive); ok && reordered {
 		p.ExpectReordering()
+	}
+	if p, ok := plan.(Sole); ok && in.ended != nil {
+		p.OwnsTransaction(in.ended)
 	}
 	if p, ok := plan.(interface{ setSpans([]context.Context) }); ok {
 		p.setSpans(in.traced)
