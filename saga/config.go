@@ -56,6 +56,16 @@ type Config struct {
 	// If a reaction to an event or reply still does not return, the manager rolls back its transaction, abandons it and
 	// continues. Health reports abandoned reactions. With more than 64 in one process, the saga stops.
 	Timeout time.Duration
+	// LocalBudget turns on local steps, which are several times faster. A step of a [Process] that one aggregate decides
+	// then runs in the transaction that sends its command, and so do the steps after it. History and effects are the same
+	// as through the outbox. A command that is refused, fails or conflicts goes through the outbox, as do all that are
+	// still running when none has finished for LocalBudget.
+	//
+	// A local step passes through the bus before its saga has committed. Middleware may therefore see a command twice, or
+	// one that is never sent. It then gets an error that matches context.Canceled.
+	//
+	// The default is off. A daybook.App without Config.Middleware uses 10 ms. A negative value turns local steps off.
+	LocalBudget time.Duration
 	// StrictFields makes an instance buffer its inputs if its stored state has an unknown field that might be lost: a
 	// field inside a slice or map, or one that may have become an omitempty field of another type. daybook.App sets it.
 	// By default, such a field counts as removed.
@@ -109,6 +119,6 @@ func (c Config) resolve(errs *service.ConfigErrors) runtime.Config {
 	}
 	return runtime.Config{
 		Config: consumers, KeepEnded: cmp.Or(c.KeepEnded, defaultKeepEnded), Poll: cmp.Or(c.Poll, defaultPoll), Wake: c.Wake,
-		StrictFields: c.StrictFields,
+		StrictFields: c.StrictFields, LocalBudget: c.LocalBudget,
 	}
 }

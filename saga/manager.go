@@ -79,9 +79,13 @@ func (m *Manager) Run(ctx context.Context) error {
 		errs := make([]error, len(m.sagas))
 		for n, s := range m.sagas {
 			workers = append(workers, s.Events, s.Replies)
+			s.Attach(ctx, pool)
 			all.Go(func() { errs[n] = s.Run(ctx, pool) })
 		}
 		err := consumer.Run(ctx, pool, workers...)
+		for _, s := range m.sagas {
+			all.Go(s.WaitForLocalSteps)
+		}
 		all.Wait()
 		if err := errors.Join(append(errs, err)...); err != nil {
 			return fmt.Errorf("saga: run: %w", err)
@@ -160,8 +164,9 @@ type Stats struct {
 	// counts the inputs that changed nothing, were duplicates or came too late. Held counts the inputs that were
 	// buffered because the instance was paused or this process lacks its version.
 	Started, Ended, Reactions, Ignored, Held int64
-	// Sent counts commands, including resent ones.
-	Sent int64
+	// Sent counts commands, including resent ones. Local counts those among them that ran as local steps; see
+	// Config.LocalBudget.
+	Sent, Local int64
 	// These count timers. A timer is ignored if its instance has ended, or if it was cancelled or set again. It has
 	// failed if it used up its attempts.
 	TimersSet, TimersFired, TimersIgnored, TimersFailed int64
@@ -182,7 +187,7 @@ func (m *Manager) Stats() []Stats {
 			Saga: s.Store.Saga, Started: s.Total(runtime.Started), Ended: s.Total(runtime.Ended), Reactions: s.Total(runtime.Reactions), Ignored: s.Total(runtime.Ignored),
 			Held: s.Total(runtime.Held), Sent: s.Total(runtime.Sent), TimersSet: s.Total(runtime.TimersSet), TimersFired: s.Total(runtime.TimersFired),
 			TimersIgnored: s.Total(runtime.TimersIgnored), TimersFailed: s.Total(runtime.TimersFailed), Stuck: s.Total(runtime.Stuck), Acted: s.Total(runtime.Acted), Refused: s.Total(runtime.Refused),
-			Cleaned: s.Total(runtime.Cleaned),
+			Cleaned: s.Total(runtime.Cleaned), Local: s.Total(runtime.Local),
 		}
 	}
 	return all

@@ -53,6 +53,9 @@ type State = flow.State
 //   - All commands are delivered again after the instance has ended.
 //   - Idempotency keys expire at once, or before commands are delivered again.
 //
+// If the saga has steps that can run in its own transaction (saga.Config.LocalBudget), the faults that apply to them are
+// repeated with local steps turned on.
+//
 // The instance must always end, in the same state and with the same effects as without faults. The exception is an
 // expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
 // must then have been undone.
@@ -77,7 +80,17 @@ func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
 	}
 	t.Logf("without faults the saga is %s, with %d effects and %d crash points", want.state, len(want.effects), baseline.totalVisits())
 
-	for _, d := range disturbances(baseline) {
+	all := disturbances(baseline)
+	local := newCrashRun(t, def, s, disturbance{name: baselineName, local: true})
+	if local.run().checkAgainst(t, want, false); local.localSteps.Load() > 0 {
+		for _, d := range disturbances(local) {
+			if d.slowStep+d.lateStep+d.duplicateStep == "" { // those faults need the step's command in the outbox
+				d.name, d.local = "local steps, "+d.name, true
+				all = append(all, d)
+			}
+		}
+	}
+	for _, d := range all {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
 			got := newCrashRun(t, def, s, d).run()
@@ -91,6 +104,7 @@ const baselineName = "no faults"
 // disturbance describes the faults that are injected into one run.
 type disturbance struct {
 	name             string
+	local            bool           // turn local steps on
 	crashAt          map[string]int // by crash point, the visit at which the process is killed
 	rewind           bool           // reset the saga's checkpoints at the crash, or at the end if there is no crash
 	duplicateAll     bool           // send every command twice

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/internal/store"
@@ -26,6 +27,8 @@ type faultySender struct {
 var _ saga.Sender = (*faultySender)(nil)
 
 func (fs *faultySender) Schema() string { return fs.inner.Load().Schema() }
+
+func (fs *faultySender) Staging() *staging.Executor { return fs.inner.Load().Staging() }
 
 func (fs *faultySender) Prepare(ctx context.Context, to string, payload any) (flow.Command, error) {
 	return fs.inner.Load().Prepare(ctx, to, payload)
@@ -45,7 +48,7 @@ func (fs *faultySender) Enqueue(ctx context.Context, tx pgx.Tx, name string, met
 			continue // redeliverCommands sends it after the instance has ended
 		}
 		sent, sentMeta = append(sent, c), append(sentMeta, meta[i])
-		if d.duplicateAll || d.duplicateStep == c.Step {
+		if d.duplicateAll || d.duplicateStep != "" && d.duplicateStep == c.Step {
 			sent, sentMeta = append(sent, c), append(sentMeta, meta[i])
 		}
 	}

@@ -41,6 +41,7 @@ type crashRun struct {
 	fault       disturbance
 	world       World
 	clockOffset atomic.Int64 // how far the manager's clock is ahead, in nanoseconds
+	localSteps  atomic.Int64 // counted when a manager stops
 
 	mu              sync.Mutex
 	visitCounts     map[string]int    // by crash point
@@ -126,13 +127,18 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.scenario.Bus(r.world)
 	r.sender.inner.Store(commands.ForSagas(b, r.world.Store.Outbox()))
+	var budget time.Duration
+	if r.fault.local {
+		budget = runTimeout
+	}
 	m, err := saga.NewManager(pool, r.delaySource(r.world.Store.Log(), eventsConsumer), probedSender{r.sender, ctx}, saga.Config{
 		Lease: r.lease(), Poll: 20 * time.Millisecond, RetryBase: 10 * time.Millisecond, RetryCap: 50 * time.Millisecond, BatchSize: 3,
-		Clock: r.now, Wake: r.world.Store.Wake,
+		Clock: r.now, Wake: r.world.Store.Wake, LocalBudget: budget,
 	}, r.def)
 	if err != nil {
 		return err
 	}
+	defer func() { r.localSteps.Add(m.Stats()[0].Local) }()
 	return m.Run(ctx)
 }
 

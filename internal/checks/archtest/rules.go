@@ -165,8 +165,8 @@ var rules = []rule{
 	},
 	{
 		pkg:      "saga/internal/...",
-		local:    withConsumerRuntime("internal/flow", "internal/evolution/shapecheck", "internal/worker/timers"),
-		external: [][]string{ids, pgx, syncTools, codecs},
+		local:    withConsumerRuntime("internal/flow", "internal/evolution/shapecheck", "internal/pg/eventrows", "internal/worker/timers"),
+		external: [][]string{ids, pgx, syncTools, codecs, caches},
 	},
 	{
 		pkg: "saga/sagatest",

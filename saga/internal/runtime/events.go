@@ -140,7 +140,10 @@ type eventPlan struct {
 	reordered   bool // events may arrive out of log order
 	bufferEarly bool // an early event failed, so new runs buffer their early events
 	early       earlyEvents
+	ended       <-chan struct{} // see [consumer.Sole]
 }
+
+func (p *eventPlan) OwnsTransaction(ended <-chan struct{}) { p.ended = ended }
 
 func (p *eventPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
@@ -179,6 +182,13 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		}
 	}
 	if err != nil {
+		return err
+	}
+	var after int64
+	if !p.reordered {
+		after = p.events[len(p.events)-1].event.Position.Ordinal()
+	}
+	if err := p.runLocalSteps(ctx, tx, b, after, p.ended); err != nil {
 		return err
 	}
 	p.cfg.Probe("reacted")

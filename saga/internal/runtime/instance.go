@@ -218,7 +218,7 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 		t.sends = append(t.sends, store.Command{Command: c, From: inst.ID, Metadata: meta})
 	}
 	for _, id := range fx.Closed {
-		t.changes.Close(id)
+		t.closed[id] = true
 	}
 	if inst.timers == nil && len(fx.Timers)+len(fx.Cancel) > 0 {
 		inst.timers = map[string]*pendingTimer{}

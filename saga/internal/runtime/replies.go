@@ -58,7 +58,10 @@ type replyPlan struct {
 	*txn
 	events  []eventstore.RecordedEvent
 	replies []flow.Reply
+	ended   <-chan struct{} // see [consumer.Sole]
 }
+
+func (p *replyPlan) OwnsTransaction(ended <-chan struct{}) { p.ended = ended }
 
 func (p *replyPlan) Load(b *pgx.Batch) {
 	p.txn = p.newTxn()
@@ -94,6 +97,9 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		if err := p.react(ctx, inst, in); err != nil {
 			return inputError(i, err)
 		}
+	}
+	if err := p.runLocalSteps(ctx, tx, b, 0, p.ended); err != nil {
+		return err
 	}
 	p.cfg.Probe("reacted")
 	for _, r := range last {

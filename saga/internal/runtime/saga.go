@@ -29,9 +29,9 @@ import (
 // Config holds the fields of saga.Config, with defaults applied.
 type Config struct {
 	consumer.Config
-	KeepEnded, Poll time.Duration
-	Wake            func()
-	StrictFields    bool
+	KeepEnded, Poll, LocalBudget time.Duration
+	Wake                         func()
+	StrictFields                 bool
 }
 
 // Sender has the methods of saga.Sender, which this package cannot import.
@@ -65,8 +65,10 @@ type Saga struct {
 	log    *slog.Logger
 	policy retry.Policy
 
-	pool          atomic.Pointer[service.Pool] // set by the latest call of Run
-	timers        *timers.Runner               // nil for a reactor
+	pool          atomic.Pointer[service.Pool]    // set by Attach
+	running       atomic.Pointer[context.Context] // set by Attach; the handlers of local steps run in it
+	local         *localState                     // nil without local steps
+	timers        *timers.Runner                  // nil for a reactor
 	poller        *poller
 	gate          timerGate
 	versionWatch  versionWatch
@@ -104,7 +106,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	sg.poller = &poller{Saga: sg, wake: make(chan struct{}, 1), failures: map[store.ID]inputFailure{}}
 	events := consumer.Spec{Ref: consumer.Ref(sg.Store.Events()), Select: sg.filter, Applier: eventApplier{sg}, FixedStart: flow.StartOf(versions) != 0}
 	if sg.reactor == nil {
-		events.StandbyReason = sg.Outdated
+		events.StandbyReason, sg.local = sg.Outdated, newLocalState(sender, cfg)
 		sg.timers, err = sg.newTimers()
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)
@@ -113,9 +115,14 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	return sg, err
 }
 
+// Attach gives the saga the context and pool of one run. Call it before [Saga.Run] and the consumers start.
+func (sg *Saga) Attach(ctx context.Context, pool *service.Pool) {
+	sg.pool.Store(pool)
+	sg.running.Store(&ctx)
+}
+
 // Run fires timers, polls and cleans up until ctx ends.
 func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
-	sg.pool.Store(pool)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}
@@ -167,6 +174,7 @@ const (
 	Ignored
 	Held
 	Sent
+	Local
 	TimersSet
 	TimersFired
 	TimersIgnored

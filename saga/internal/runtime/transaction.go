@@ -32,16 +32,23 @@ type txn struct {
 
 	changed []*instance
 	sends   []store.Command
+	closed  map[uuid.UUID]bool // the commands whose steps have ended
 	changes store.Changes
 	counts  [counters]int64
 	stuck   []stuckChange
 	removed int // the number of buffered inputs removed
 
+	appended *stepAppend // the stored local steps, or nil
+	handled  []uuid.UUID // in a fork: the events for localState.handled
+
 	timerSoon bool // a timer was set that polling would claim too late
 }
 
 func (sg *Saga) newTxn() *txn {
-	return &txn{Saga: sg, instances: map[store.ID]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]store.Origin{}}
+	return &txn{
+		Saga: sg, instances: map[store.ID]*instance{}, latest: map[string]*instance{}, origins: map[uuid.UUID]store.Origin{},
+		closed: map[uuid.UUID]bool{},
+	}
 }
 
 // load queues the statements that lock and read instances: the latest run of each key, the sender of each command, and
@@ -115,7 +122,10 @@ func (t *txn) Committed() {
 		t.totals[c].Add(n)
 	}
 	t.logStuck(t.stuck)
-	if t.counts[Sent] > 0 {
+	if t.appended != nil {
+		t.appended.committed()
+	}
+	if t.counts[Sent] > t.counts[Local] {
 		t.cfg.Wake()
 	}
 	if t.timerSoon {
@@ -180,8 +190,13 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 			} else if err != nil {
 				return err
 			}
+		} else if c.Closed = t.closed[c.ID]; c.Closed {
+			delete(t.closed, c.ID)
 		}
 		t.changes.Send(*c)
+	}
+	for id := range t.closed {
+		t.changes.Close(id)
 	}
 	t.Store.Write(b, &t.changes)
 	t.writeTimers(b)
@@ -220,7 +235,9 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 		for name, timer := range inst.timers {
 			name = store.TimerName(inst.Header.Ref, name)
 			if timer == nil {
-				cancel = append(cancel, timers.Named(name))
+				if !inst.New {
+					cancel = append(cancel, timers.Named(name))
+				}
 				continue
 			}
 			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
@@ -244,7 +261,8 @@ func (inst *instance) allTimers() timers.Range {
 }
 
 func (t *txn) enqueue(ctx context.Context, tx pgx.Tx) error {
-	for part := range slices.Chunk(t.sends, maxEnqueue) {
+	unsent := slices.DeleteFunc(slices.Clone(t.sends), func(c store.Command) bool { return c.Executed })
+	for part := range slices.Chunk(unsent, maxEnqueue) {
 		metas, commands := make([]eventstore.Metadata, len(part)), make([]flow.Command, len(part))
 		for n, s := range part {
 			metas[n], commands[n] = s.Metadata, s.Command

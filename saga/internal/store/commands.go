@@ -19,6 +19,8 @@ type Command struct {
 	From     ID
 	Metadata eventstore.Metadata
 	Position int64
+	// Executed is set if the command succeeded in the transaction that sends it. Closed is set if its step ended there.
+	Executed, Closed bool
 }
 
 // Send records a new command. For a command that is sent again, it records only the time.
@@ -28,7 +30,7 @@ func (c *Changes) Send(s Command) {
 		return
 	}
 	c.sent.add(s.ID.String(), s.From.Key, s.From.Run, s.Step, string(s.Direction), s.Intent, nullableID(s.Undoes), s.Type, s.Target,
-		s.ContentType, pgsql.NotNull(s.Data), s.Position)
+		s.ContentType, pgsql.NotNull(s.Data), s.Position, s.Executed, s.Closed)
 }
 
 // Close stops dispatchers from executing a command.
@@ -94,12 +96,14 @@ func (s Store) ReplyParked(ctx context.Context, tx pgx.Tx, reply uuid.UUID) (par
 }
 
 const insertCommandsSQL = `
-INSERT INTO {schema}.saga_commands (command, saga, key, run, step, direction, intent, undoes, type, target, content_type, data, position, sent_at)
+INSERT INTO {schema}.saga_commands (command, saga, key, run, step, direction, intent, undoes, type, target, content_type, data, position, sent_at,
+       state, replied_at, closed)
 SELECT u.id::uuid, $1, u.key, u.run, u.step, u.direction, u.intent, u.undoes::uuid, u.type, u.target, u.content_type, u.data, u.position,
-       coalesce($2::timestamptz, clock_timestamp())
+       coalesce($2::timestamptz, clock_timestamp()), CASE WHEN u.executed THEN 'done' ELSE 'sent' END,
+       CASE WHEN u.executed THEN coalesce($2::timestamptz, clock_timestamp()) END, u.closed
   FROM unnest($3::text[], $4::text[], $5::int[], $6::text[], $7::text[], $8::int[], $9::text[], $10::text[], $11::text[], $12::text[],
-              $13::bytea[], $14::bigint[])
-       AS u(id, key, run, step, direction, intent, undoes, type, target, content_type, data, position)`
+              $13::bytea[], $14::bigint[], $15::boolean[], $16::boolean[])
+       AS u(id, key, run, step, direction, intent, undoes, type, target, content_type, data, position, executed, closed)`
 
 const insertOnceSQL = insertCommandsSQL + `
  WHERE u.position > coalesce((SELECT n.cleaned FROM {schema}.saga_names n WHERE n.saga = $1), 0)

@@ -1,0 +1,127 @@
+package runtime
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/staging"
+)
+
+// A local step is a command that runs in the transaction that sends it, instead of passing through the outbox. Running
+// local steps has two phases:
+//
+//  1. Deciding (local_decide.go) writes nothing. The aggregates decide on the commands, and copies of the instances react
+//     to the resulting events, which yields the next commands. No reader of the log waits during this phase.
+//  2. Storing (local_store.go) appends all events at once. The instances then react to the stored events, whose positions
+//     and times were unknown before.
+//
+// A command that is slow, fails, conflicts or would overtake earlier work is deferred: it stays among the transaction's
+// sends, and reaches a dispatcher like any other command.
+
+const (
+	// maxStragglers limits the deferred commands that are still deciding. At the limit, no local step starts.
+	maxStragglers = 256
+	// handledEvents is how many events of local steps are remembered; see localState.handled.
+	handledEvents = 1 << 14
+	// After pauseAfterMisses consecutive transactions that deferred all commands of a type, the type is not tried for
+	// localPause.
+	pauseAfterMisses = 3
+	localPause       = time.Second
+)
+
+// localState is the state of a saga's local steps that outlives a transaction.
+type localState struct {
+	*staging.Executor
+	// handled has the IDs of committed events that a local step delivered to its instance, and that concern no other
+	// instance. It only saves work: the history identifies such events as duplicates too.
+	handled *lru.Cache[uuid.UUID, struct{}]
+
+	handlers atomic.Int32 // commands that are on the bus
+	deciding atomic.Int32 // those of them that have not handed over their events yet
+
+	mu     sync.Mutex
+	misses map[string]missRecord // by command type
+}
+
+type missRecord struct {
+	count int
+	last  time.Time
+}
+
+// newLocalState returns nil if the saga has no local steps.
+func newLocalState(sender Sender, cfg Config) *localState {
+	s, ok := sender.(interface{ Staging() *staging.Executor })
+	if !ok || cfg.LocalBudget <= 0 {
+		return nil
+	}
+	executor := s.Staging()
+	if executor == nil {
+		return nil
+	}
+	handled, _ := lru.New[uuid.UUID, struct{}](handledEvents) // the size is valid
+	return &localState{Executor: executor, handled: handled, misses: map[string]missRecord{}}
+}
+
+// worthTrying reports whether a command of the given type should run as a local step.
+func (l *localState) worthTrying(commandType string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.misses[commandType]
+	return (m.count < pauseAfterMisses || time.Since(m.last) > localPause) && l.CanStage(commandType)
+}
+
+// recordResults takes the command types that one transaction has tried, and whether it stored any command of each.
+func (l *localState) recordResults(stored map[string]bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for commandType, ok := range stored {
+		if ok {
+			delete(l.misses, commandType)
+		} else {
+			l.misses[commandType] = missRecord{l.misses[commandType].count + 1, time.Now()}
+		}
+	}
+}
+
+// WaitForLocalSteps waits up to a second for the handlers of local steps. Call it after the consumers have stopped. A
+// decision that takes longer can have no effect.
+func (sg *Saga) WaitForLocalSteps() {
+	if sg.local == nil {
+		return
+	}
+	for began := time.Now(); sg.local.handlers.Load() > 0; backoff.Sleep(context.Background(), time.Millisecond) {
+		if time.Since(began) > time.Second {
+			return
+		}
+	}
+}
+
+// AlreadyApplied implements [consumer.Skipper].
+func (a eventApplier) AlreadyApplied(e *eventstore.RecordedEvent) bool {
+	return a.sg.local != nil && a.sg.local.handled.Contains(e.ID)
+}
+
+// runLocalSteps executes those of the transaction's commands that can be local steps, and lets their instances react.
+// after is the position up to which the transaction applies the saga's events in log order, or 0. ended is closed when
+// the transaction has ended. It is nil if the transaction is shared with other plans, which must not hold back the safe
+// head.
+func (t *txn) runLocalSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after int64, ended <-chan struct{}) error {
+	if t.local == nil || ended == nil || len(t.sends) == 0 || t.local.deciding.Load() >= maxStragglers {
+		return nil
+	}
+	d := newDecider(t, ended)
+	steps, err := t.storeSteps(ctx, tx, b, d.decideAll(ctx), after)
+	for _, step := range steps {
+		d.tried[step.Type] = true
+	}
+	t.local.recordResults(d.tried)
+	return err
+}

@@ -1,0 +1,239 @@
+package runtime
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/staging"
+	"github.com/daybook-go/daybook/saga/internal/store"
+)
+
+// Limits of the deciding phase of one transaction.
+const (
+	maxDeciding    = 64 // commands at once
+	maxLocalEvents = 2000
+	budgetsPerTx   = 20 // the whole phase takes at most this many times Config.LocalBudget
+)
+
+// localStep is one command that runs in the saga's transaction.
+type localStep struct {
+	store.Command
+
+	// The command's goroutine sets these fields before it reports to the decider.
+	decided bool
+	write   eventstore.Write
+	state   any // for stage.Command.Previous
+
+	result *eventstore.AppendResult // set if the transaction has committed the events
+}
+
+// decider runs the deciding phase of one transaction.
+type decider struct {
+	t       *txn
+	preview *txn // holds the copies of the instances
+	ended   <-chan struct{}
+
+	queues   map[string][]*localStep // by target; the first step of a queue is ready or running
+	deferred map[string]bool         // the targets that have a deferred command, which later commands must follow
+	ready    []*localStep
+	running  int
+	reports  chan *localStep
+
+	decided       []*localStep          // in an order in which each step follows those that it depends on
+	latest        map[string]*localStep // the last decided step of each target
+	versions      map[eventstore.StreamID]eventstore.Version
+	events, bytes int
+	tried         map[string]bool // its keys are the command types that were started
+}
+
+func newDecider(t *txn, ended <-chan struct{}) *decider {
+	return &decider{
+		t: t, preview: t.fork(), ended: ended, queues: map[string][]*localStep{}, deferred: map[string]bool{},
+		reports: make(chan *localStep, maxDeciding), latest: map[string]*localStep{},
+		versions: map[eventstore.StreamID]eventstore.Version{}, tried: map[string]bool{},
+	}
+}
+
+// decideAll runs commands until none is left or the time is up, and returns the steps that were decided.
+func (d *decider) decideAll(ctx context.Context) []*localStep {
+	d.offer(d.t, d.t.sends)
+	if len(d.ready) == 0 {
+		return nil
+	}
+	cfg := d.t.cfg
+	budget := d.t.pool.Load().Latency.Extend(cfg.LocalBudget)
+	end := time.Now().Add(min(budgetsPerTx*budget, cfg.Timeout/4, cfg.Lease/2))
+	timer := time.NewTimer(budget)
+	defer timer.Stop()
+	for d.startReady(); d.running > 0; d.startReady() {
+		timer.Reset(min(budget, time.Until(end)))
+		select {
+		case step := <-d.reports:
+			d.running--
+			d.finish(step)
+		case <-timer.C:
+			return d.decided
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return d.decided
+}
+
+// offer queues the commands that can be local steps. from is the transaction that has their instances.
+//
+// Only the first attempt of a step qualifies, and only if it is the single command that its instance sends. Each
+// instance therefore runs one local step at a time, and no other input can end that step meanwhile.
+func (d *decider) offer(from *txn, sends []store.Command) {
+	count := map[store.ID]int{}
+	for _, c := range sends {
+		count[c.From]++
+	}
+	for _, c := range sends {
+		inst := from.instances[c.From]
+		if inst == nil { // a reactor has no instances
+			return
+		}
+		_, copyable := inst.machine.(flow.Copier)
+		if !copyable || count[c.From] > 1 || c.Again || c.Intent != 1 || c.Direction == flow.Undo || from.closed[c.ID] ||
+			inst.state.State != flow.Running || len(inst.buffer) > 0 || d.deferred[c.Target] || !d.t.local.worthTrying(c.Type) {
+			d.deferred[c.Target] = true
+			continue
+		}
+		step := &localStep{Command: c}
+		if d.queues[c.Target] = append(d.queues[c.Target], step); len(d.queues[c.Target]) == 1 {
+			d.ready = append(d.ready, step)
+		}
+	}
+}
+
+func (d *decider) startReady() {
+	for len(d.ready) > 0 && d.running < maxDeciding && d.events < maxLocalEvents && d.bytes < pagesize.Bytes/2 {
+		d.start(d.ready[0])
+		d.ready = d.ready[1:]
+	}
+}
+
+// start dispatches a command on its own goroutine, which reports to the decider exactly once.
+//
+// A command that takes too long is not cancelled, because that would close the connection of its load. It runs on, and
+// its events are discarded.
+func (d *decider) start(step *localStep) {
+	local, reports, ended := d.t.local, d.reports, d.ended
+	var reported atomic.Bool
+	report := func() {
+		local.deciding.Add(-1)
+		reports <- step
+	}
+	staged := &stage.Command{ID: step.ID, Accepts: local.Accepts, Append: func(write eventstore.Write, state any) (eventstore.AppendResult, error) {
+		if reported.Swap(true) { // a middleware has called the handler again
+			return eventstore.AppendResult{}, stage.ErrDeferred
+		}
+		step.decided, step.write, step.state = true, write, state
+		report()
+		if <-ended; step.result == nil {
+			return eventstore.AppendResult{}, stage.ErrDeferred
+		}
+		return *step.result, nil
+	}}
+	if previous := d.latest[step.Target]; previous != nil {
+		staged.Previous = previous.state
+	}
+	command := staging.Command{
+		ID: step.ID, Saga: d.t.name, Type: step.Type, Target: step.Target, ContentType: step.ContentType, Data: step.Data, Metadata: step.Metadata,
+	}
+	ctx, cancel := context.WithTimeout(stage.Offer(*d.t.running.Load(), staged), d.t.cfg.Timeout)
+	d.running++
+	d.tried[step.Type] = false
+	local.deciding.Add(1)
+	local.handlers.Add(1)
+	go func() {
+		defer local.handlers.Add(-1)
+		defer cancel()
+		defer func() {
+			if !reported.Swap(true) {
+				report()
+			}
+		}()
+		local.Dispatch(ctx, command)
+	}()
+}
+
+// finish handles the report of a step: it lets a copy of the instance react, and queues the command that follows.
+// The reaction gets an empty context, so that it starts no span.
+func (d *decider) finish(step *localStep) {
+	sent := len(d.preview.sends)
+	if !step.decided || !d.follows(step.write) || d.preview.applyStep(context.Background(), d.t, step, step.predictEvents(d.t.Now)) != nil {
+		d.deferred[step.Target] = true
+		delete(d.queues, step.Target)
+		return
+	}
+	d.decided, d.latest[step.Target] = append(d.decided, step), step
+	d.versions[step.write.Stream] = step.version()
+	for _, e := range step.write.Events {
+		d.events, d.bytes = d.events+1, d.bytes+len(e.Data)
+	}
+	queue := d.queues[step.Target][1:]
+	if d.queues[step.Target] = queue; len(queue) > 0 {
+		d.ready = append(d.ready, queue[0])
+	}
+	next := d.preview.sends[sent:]
+	for n := range next {
+		next[n].Metadata.Headers = step.Metadata.Headers // the trace context
+	}
+	d.offer(d.preview, next)
+}
+
+// follows reports whether a write was decided on the latest version of its stream. It may not be if commands with
+// different targets address one aggregate.
+func (d *decider) follows(w eventstore.Write) bool {
+	version, written := d.versions[w.Stream]
+	return !written || w.Expected.Holds(version)
+}
+
+// version returns the version of the step's stream after its events.
+func (s *localStep) version() eventstore.Version {
+	before, _ := s.write.Expected.Exact()
+	return before + eventstore.Version(len(s.write.Events))
+}
+
+// predictEvents returns the step's events as far as they are known before the append. They have no position.
+func (s *localStep) predictEvents(now time.Time) []eventstore.RecordedEvent {
+	events := make([]eventstore.RecordedEvent, len(s.write.Events))
+	for n, e := range s.write.Events {
+		events[n] = eventstore.RecordedEvent{EventData: e, Stream: s.write.Stream, Version: s.version() - eventstore.Version(len(events)-n-1), RecordedAt: now}
+	}
+	return events
+}
+
+// fork returns an empty transaction in which copies of t's instances can react. It is never written.
+func (t *txn) fork() *txn {
+	forked := t.newTxn()
+	forked.Horizon = t.Horizon
+	return forked
+}
+
+// copyOf returns t's copy of an instance of original, and makes it on first use.
+func (t *txn) copyOf(original *txn, id store.ID) (*instance, error) {
+	if inst := t.instances[id]; inst != nil {
+		return inst, nil
+	}
+	inst := *original.instances[id]
+	inst.history, inst.timers = slices.Clip(inst.history), maps.Clone(inst.timers)
+	err := t.safely(func() (err error) {
+		inst.state, err = inst.machine.(flow.Copier).Copy(inst.state)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	t.instances[id] = &inst
+	return &inst, nil
+}

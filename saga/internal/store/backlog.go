@@ -1,0 +1,63 @@
+package store
+
+import (
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
+)
+
+// Backlog is the unfinished work that a command could overtake if it ran in the saga's transaction.
+type Backlog struct {
+	// Unknown is set if the other fields may be incomplete: the backlog is too long, or events of the saga are blocked. It
+	// is also set if an operator has paused the dispatcher.
+	Unknown bool
+	// Targets lists the targets that have unfinished commands in the outbox.
+	Targets []string
+	// Events holds the saga's events after its checkpoint, including those that this transaction has appended.
+	Events []eventstore.RecordedEvent
+}
+
+// Limits of a [Backlog]. They bound the cost of reading it.
+const (
+	maxBacklogMessages  = "10000"
+	maxBacklogPositions = "20000"
+	maxBacklogEvents    = 5000
+)
+
+// ReadBacklog fills into for the given targets and event types. It omits the events up to the position after, which the
+// transaction is applying.
+func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, into *Backlog) {
+	consumer := EventsConsumer(s.Saga)
+	b.Queue(s.sql(backlogSQL), consumer, after, targets).QueryRow(scan(&into.Unknown, &into.Targets))
+	b.Queue(s.sql(backlogEventsSQL), consumer, after, types, maxBacklogEvents).Query(func(rows pgx.Rows) (err error) {
+		var size int
+		into.Events, size, err = eventrows.Collect(rows, 0)
+		into.Unknown = into.Unknown || len(into.Events) == maxBacklogEvents || size >= pagesize.Bytes
+		return err
+	})
+}
+
+const (
+	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments g WHERE g.consumer = $1 AND g.version = 1 AND g.segment = 0))`
+
+	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
+	backlogSQL = `
+WITH queued AS MATERIALIZED (
+  SELECT o.id, o.topic, o.key FROM {schema}.outbox o
+   WHERE o.first_position > coalesce((SELECT g.floor FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0), 0)
+   ORDER BY o.first_position LIMIT ` + maxBacklogMessages + `)
+SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
+       OR coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) > ` + checkpointSQL + ` + ` + maxBacklogPositions + `
+       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer = $1 AND p.version = 1)
+       OR EXISTS (SELECT FROM {schema}.consumers c WHERE c.consumer = 'commands' AND c.version = 1 AND c.state <> 'running'),
+       ARRAY(SELECT q.key FROM queued q
+              WHERE CASE WHEN q.topic = 'commands' AND (q.key IN (SELECT unnest($3::text[]))) IS TRUE
+                         THEN (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = q.id) IS NULL END)`
+)
+
+var backlogEventsSQL = pagesize.SQL(eventrows.Columns, `
+SELECT e.* FROM {schema}.events e
+ WHERE e.position > (SELECT `+checkpointSQL+`) AND e.position <= (SELECT `+checkpointSQL+` + `+maxBacklogPositions+`) AND e.type = ANY ($3::text[])
+ ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)
