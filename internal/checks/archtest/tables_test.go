@@ -85,7 +85,7 @@ var tableRules = map[string]tableRule{
 	"saga/admin":       {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
-		reads: "consumers events letters parked segments timers",
+		reads: "consumers events letters operations outbox parked segments timers",
 	},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",

@@ -89,7 +89,9 @@ const localBudget = time.Minute
 func newRentals(t *testing.T, cfg daybook.Config) *rentals {
 	r := &rentals{
 		t: t, pool: postgrestest.New(t), onLend: func(Lend) error { return nil },
-		confirm: func(r Rental) Confirm { return Confirm{time.Unix(int64(r.Answers[r.Van]+r.Answers[r.Trailer]), 0).UTC()} },
+		confirm: func(r Rental) Confirm {
+			return Confirm{time.Unix(int64(r.Answers[r.Van]+r.Answers[r.Trailer]), 0).UTC()}
+		},
 	}
 	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.Lease = time.Minute

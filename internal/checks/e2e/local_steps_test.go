@@ -66,6 +66,18 @@ func TestLocalStepsLeaveTheSameRecords(t *testing.T) {
 	}
 }
 
+// The steps of the two rentals use the same depots in opposite order.
+func TestLocalStepsAreLoggedInTheirOrder(t *testing.T) {
+	t.Parallel()
+	r := newRentals(t, withBudget(localBudget))
+	r.send("a", Request{"north", "south"})
+	r.send("b", Request{"south", "north"})
+	r.run()
+	wantLines(t, "dispatched commands", r.dispatched())
+	wantLines(t, "streams", r.lines("SELECT stream_id FROM daybook.events WHERE actor <> '' ORDER BY correlation_id, position"),
+		"depot-north", "depot-south", "rental-a", "depot-south", "depot-north", "rental-b")
+}
+
 func TestSlowLocalStepDelaysNoOtherInstance(t *testing.T) {
 	t.Parallel()
 	r, release := newRentals(t, withBudget(20*time.Millisecond)), make(chan struct{})

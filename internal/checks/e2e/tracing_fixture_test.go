@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/telemetry"
 )
 
@@ -48,6 +49,7 @@ func newTraces(t *testing.T) *traces {
 
 func (tr *traces) config(roles ...daybook.Role) daybook.Config {
 	return daybook.Config{
+		Sagas: saga.Config{LocalBudget: -1}, // a local step has other spans than a dispatched one
 		Roles: roles, Telemetry: telemetry.New(telemetry.Config{TracerProvider: tr.provider, MeterProvider: noop.NewMeterProvider()}),
 	}
 }

@@ -164,6 +164,19 @@ func TestTraceContinuesAnIncomingTraceparent(t *testing.T) {
 	}
 }
 
+func TestTraceFollowsLocalSteps(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	tr := newTraces(t)
+	cfg := tr.config()
+	cfg.Sagas.LocalBudget = localBudget
+	apptest.PlaceOrder(t, daybooktest.Start(t, cfg, apptest.RegisterShop).App, "1")
+	const first = placePath + " > saga checkout.pay > "
+	tr.await(first+"command order.pay", "daybook.command.outcome=accepted")
+	tr.await(first + "command order.ship > append order > process order_status")
+	tr.await(first+"saga checkout", "daybook.saga.state=completed")
+}
+
 func TestTraceStartsInWorkersIfTheAPIHasNoTelemetry(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

@@ -19,6 +19,7 @@ import (
 const (
 	maxDeciding    = 64 // commands at once
 	maxLocalEvents = 2000
+	maxRounds      = 32 // see localStep.round
 	budgetsPerTx   = 20 // the whole phase takes at most this many times Config.LocalBudget
 )
 
@@ -30,6 +31,10 @@ type localStep struct {
 	decided bool
 	write   eventstore.Write
 	state   any // for stage.Command.Previous
+
+	// round orders the step's events in the log. A round is appended stream by stream, so a step gets a later round than
+	// the step before it unless both have the same stream.
+	round int
 
 	result *eventstore.AppendResult // set if the transaction has committed the events
 }
@@ -46,18 +51,19 @@ type decider struct {
 	running  int
 	reports  chan *localStep
 
-	decided       []*localStep          // in an order in which each step follows those that it depends on
-	latest        map[string]*localStep // the last decided step of each target
-	versions      map[eventstore.StreamID]eventstore.Version
-	events, bytes int
-	tried         map[string]bool // its keys are the command types that were started
+	decided        []*localStep // in an order in which each step follows those that it depends on
+	lastOfTarget   map[string]*localStep
+	lastOfStream   map[eventstore.StreamID]*localStep
+	lastOfInstance map[store.ID]*localStep
+	events, bytes  int
+	tried          map[string]bool // its keys are the command types that were started
 }
 
 func newDecider(t *txn, ended <-chan struct{}) *decider {
 	return &decider{
 		t: t, preview: t.fork(), ended: ended, queues: map[string][]*localStep{}, deferred: map[string]bool{},
-		reports: make(chan *localStep, maxDeciding), latest: map[string]*localStep{},
-		versions: map[eventstore.StreamID]eventstore.Version{}, tried: map[string]bool{},
+		reports: make(chan *localStep, maxDeciding), lastOfTarget: map[string]*localStep{},
+		lastOfStream: map[eventstore.StreamID]*localStep{}, lastOfInstance: map[store.ID]*localStep{}, tried: map[string]bool{},
 	}
 }
 
@@ -143,7 +149,7 @@ func (d *decider) start(step *localStep) {
 		}
 		return *step.result, nil
 	}}
-	if previous := d.latest[step.Target]; previous != nil {
+	if previous := d.lastOfTarget[step.Target]; previous != nil {
 		staged.Previous = previous.state
 	}
 	command := staging.Command{
@@ -170,13 +176,13 @@ func (d *decider) start(step *localStep) {
 // The reaction gets an empty context, so that it starts no span.
 func (d *decider) finish(step *localStep) {
 	sent := len(d.preview.sends)
-	if !step.decided || !d.follows(step.write) || d.preview.applyStep(context.Background(), d.t, step, step.predictEvents(d.t.Now)) != nil {
+	if !step.decided || !d.place(step) || d.preview.applyStep(context.Background(), d.t, step, step.predictEvents(d.t.Now)) != nil {
 		d.deferred[step.Target] = true
 		delete(d.queues, step.Target)
 		return
 	}
-	d.decided, d.latest[step.Target] = append(d.decided, step), step
-	d.versions[step.write.Stream] = step.version()
+	d.decided, d.lastOfTarget[step.Target] = append(d.decided, step), step
+	d.lastOfStream[step.write.Stream], d.lastOfInstance[step.From] = step, step
 	for _, e := range step.write.Events {
 		d.events, d.bytes = d.events+1, d.bytes+len(e.Data)
 	}
@@ -191,11 +197,19 @@ func (d *decider) finish(step *localStep) {
 	d.offer(d.preview, next)
 }
 
-// follows reports whether a write was decided on the latest version of its stream. It may not be if commands with
-// different targets address one aggregate.
-func (d *decider) follows(w eventstore.Write) bool {
-	version, written := d.versions[w.Stream]
-	return !written || w.Expected.Holds(version)
+// place sets the round of a step, and reports whether the step fits after the decided ones. It may have been decided on an
+// outdated version if commands with different targets address one aggregate.
+func (d *decider) place(step *localStep) bool {
+	if before := d.lastOfInstance[step.From]; before != nil {
+		if step.round = before.round; before.write.Stream != step.write.Stream {
+			step.round++
+		}
+	}
+	before := d.lastOfStream[step.write.Stream]
+	if before != nil {
+		step.round = max(step.round, before.round)
+	}
+	return step.round < maxRounds && (before == nil || step.write.Expected.Holds(before.version()))
 }
 
 // version returns the version of the step's stream after its events.

@@ -58,8 +58,8 @@ type stepAppend struct {
 	t       *txn
 	steps   []*localStep
 	invalid map[*localStep]bool
-	result  staging.Result
-	applied *txn // holds the instances after their reactions to the stored events
+	results []staging.Result // by round
+	applied *txn             // holds the instances after their reactions to the stored events
 }
 
 var errBacklog = errors.New("earlier events or commands are waiting")
@@ -72,7 +72,10 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	}
 	b := &pgx.Batch{}
 	b.Queue("SAVEPOINT local_steps")
-	result := a.t.local.Queue(ctx, b, mergeWrites(a.steps))
+	var results []func() staging.Result
+	for _, writes := range writesByRound(a.steps) {
+		results = append(results, a.t.local.Queue(ctx, b, writes))
+	}
 	var backlog store.Backlog
 	a.t.Store.ReadBacklog(b, distinct(targets), a.t.types, after, &backlog)
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
@@ -81,13 +84,15 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	if backlog.Unknown {
 		return errBacklog
 	}
-	a.result = result()
+	for _, result := range results {
+		a.results = append(a.results, result())
+	}
 	stored, overtaken, err := a.sortEvents(backlog.Events)
 	if err != nil {
 		return err
 	}
 	for _, s := range a.steps {
-		_, accepted := a.result.Versions[s.write.Stream]
+		_, accepted := a.results[s.round].Versions[s.write.Stream]
 		if !accepted && len(s.write.Events) > 0 || overtaken[s.From.Key] || slices.Contains(backlog.Targets, s.Target) {
 			a.invalid[s] = true
 		}
@@ -98,18 +103,26 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	return nil
 }
 
-// mergeWrites returns one write for each stream that gets events.
-func mergeWrites(steps []*localStep) (writes []eventstore.Write) {
-	index := map[eventstore.StreamID]int{}
+// writesByRound returns the writes of each round. A round has one write for each stream that gets events in it.
+func writesByRound(steps []*localStep) (rounds [][]eventstore.Write) {
+	type place struct {
+		round  int
+		stream eventstore.StreamID
+	}
+	index := map[place]int{}
 	for _, s := range steps {
-		if n, found := index[s.write.Stream]; found {
-			writes[n].Events = append(writes[n].Events, s.write.Events...)
-		} else if w := s.write; len(w.Events) > 0 {
+		for len(rounds) <= s.round {
+			rounds = append(rounds, nil)
+		}
+		w, writes := s.write, rounds[s.round]
+		if n, found := index[place{s.round, w.Stream}]; found {
+			writes[n].Events = append(writes[n].Events, w.Events...)
+		} else if len(w.Events) > 0 {
 			w.Events = slices.Clip(w.Events)
-			index[w.Stream], writes = len(writes), append(writes, w)
+			index[place{s.round, w.Stream}], rounds[s.round] = len(writes), append(writes, w)
 		}
 	}
-	return writes
+	return rounds
 }
 
 // sortEvents separates the events of the steps from the rest of the saga's backlog. It also returns the keys of the
@@ -267,8 +280,10 @@ func (a *stepAppend) committed() {
 	}
 	for _, s := range a.steps {
 		if s.result = new(eventstore.AppendResult); len(s.write.Events) > 0 {
-			s.result = &a.result.AppendResult
+			s.result = &a.results[s.round].AppendResult
 		}
 	}
-	a.result.Committed()
+	for _, result := range a.results {
+		result.Committed()
+	}
 }
