@@ -139,6 +139,12 @@ func (s *Store) ReadAll(ctx context.Context, after eventstore.Position, f events
 }
 
 func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
+	return s.readPageAnd(ctx, after, f, limit, func(*pipeline, int64) {})
+}
+
+// readPageAnd is readPage with further statements in its round trip. more adds them, and gets the last position that
+// the page may cover.
+func (s *Store) readPageAnd(ctx context.Context, after int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
 	if limit < 1 {
 		return eventstore.Page{}, &eventstore.InvalidError{
 			Field: "limit", Value: fmt.Sprint(limit), Reason: "is below 1", Remedy: "ask for at least one event",
@@ -146,7 +152,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	}
 	// Below the known safe head, there is no need to query the head again.
 	if safe := s.head.safe.Load(); after < safe {
-		return s.pageUpTo(ctx, after, min(after+window, safe), f, limit)
+		return s.pageUpTo(ctx, after, min(after+window, safe), f, limit, more)
 	}
 	known := s.head.highest.Load()
 	p := s.newReadPipeline()
@@ -154,6 +160,7 @@ func (s *Store) readPage(ctx context.Context, after int64, f eventstore.Filter, 
 	s.queueHead(p, known, &got)
 	var page eventPage
 	s.queuePage(p, after, after+window, f, limit, 0, &page)
+	more(p, after+window)
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
@@ -177,7 +184,7 @@ func beyondEndError(after, end int64) error {
 	}
 }
 
-func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int) (eventstore.Page, error) {
+func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Filter, limit int, more func(*pipeline, int64)) (eventstore.Page, error) {
 	var page eventPage
 	p := s.newReadPipeline()
 	sizeHint := int(min(int64(limit), upTo-after)) // catching up: full pages are likely
@@ -185,8 +192,9 @@ func (s *Store) pageUpTo(ctx context.Context, after, upTo int64, f eventstore.Fi
 	if filtered && s.density.MayBeSparse(after, upTo) {
 		p.replan, sizeHint = true, min(sizeHint, sparsePage)
 	}
-	p.add(`SELECT set_config('daybook.safe', $1, true)`, nil, fmt.Sprint(upTo))
+	p.add(setSafeSQL, nil, fmt.Sprint(upTo))
 	s.queuePage(p, after, upTo, f, limit, sizeHint, &page)
+	more(p, upTo)
 	if err := s.run(ctx, p); err != nil {
 		return eventstore.Page{}, fmt.Errorf("postgres: read the log: %w", err)
 	}
@@ -208,6 +216,9 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 	}
 	p.addRead(s.sql.requireHistory, after, upTo, s.sql.pageFiltered, collect, after, upTo, limit, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories), byteLimit(f.PageBytes))
 }
+
+// setSafeSQL stores a known safe head for the following statements.
+const setSafeSQL = `SELECT set_config('daybook.safe', $1, true)`
 
 // pageSQL takes both bounds as parameters, so that a custom plan excludes the other table partitions. The preceding
 // statement stores the safe head in a setting. That setting is empty, not NULL, if only an earlier transaction on the

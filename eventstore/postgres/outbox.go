@@ -15,7 +15,8 @@ import (
 )
 
 // Outbox reads the messages to be published, for relays and consumers. Create one per consumer, because it tracks that
-// consumer's poll interval. It is safe for concurrent use.
+// consumer's poll interval. Consumers of topics that use the same [Store] share the query for the newest messages. It is
+// safe for concurrent use.
 type Outbox struct {
 	log  *Log
 	open *openRows
@@ -39,7 +40,11 @@ func (o *Outbox) ReadPage(ctx context.Context, q eventstore.OutboxQuery) (events
 	if r.upTo > 0 {
 		r.end = max(min(r.end, r.upTo), r.after)
 	}
-	if r.after == s.head.safe.Load() && s.tail.EndsAt(ctx, r.after) {
+	if q.Topic != "" && q.Partition == eventstore.AllPartitions && r.upTo == 0 {
+		if page, ok := s.tail.ReadTopic(ctx, q); ok {
+			return page, nil
+		}
+	} else if r.after == s.head.safe.Load() && s.tail.EndsAt(ctx, r.after) {
 		return eventstore.OutboxPage{Through: q.After}, nil
 	}
 	// Below the known safe head, there is no need to query the head again.

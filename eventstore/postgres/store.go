@@ -153,7 +153,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
-	s.tail.Read, s.tail.Head = s.readPage, s.head.safe.Load
+	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
 	if err := s.open(ctx); err != nil {
 		s.pool.Close()
 		return nil, err
@@ -222,7 +222,7 @@ type statements struct {
 	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
-	outboxSettings, checkOutbox                                                       string
+	outboxSettings, checkOutbox, news, beforeNews, afterNews                          string
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
 	storeOutcomeAlone, storeOutcomeOne, storeOutcomeMany                              string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
@@ -247,6 +247,7 @@ func newStatements(schema string) statements {
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
 		outbox: x(outboxSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
 		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
+		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL), storeOutcomeAlone: x(storeOutcomeAloneSQL),
 		storeOutcomeOne: x(storeOutcomeOneSQL), storeOutcomeMany: x(storeOutcomeManySQL),

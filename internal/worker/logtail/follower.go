@@ -23,6 +23,7 @@ const (
 type follower struct {
 	tail      atomic.Pointer[Tail] // the first Tail that it read from; its reads from other Tails are not buffered
 	selection *eventstore.Filter   // the types and categories of its filter
+	topic     string               // set if it reads the outbox
 	fetches   int                  // buffer.fetches at its last read
 	skips     int                  // consecutive pages without a selected event
 	lastSkip  time.Time
@@ -46,11 +47,12 @@ func (t *Tail) followerOf(ctx context.Context) *follower {
 	return nil
 }
 
-// setFilter stores f and reports whether it differs from the previous filter.
-func (r *follower) setFilter(f eventstore.Filter) bool {
-	if s := r.selection; s != nil && slices.Equal(s.Types, f.Types) && slices.Equal(s.Categories, f.Categories) {
+// setFilter stores f and topic, and reports whether they differ from the previous ones.
+func (r *follower) setFilter(f eventstore.Filter, topic string) bool {
+	if s := r.selection; s != nil && r.topic == topic && slices.Equal(s.Types, f.Types) && slices.Equal(s.Categories, f.Categories) {
 		return false
 	}
+	r.topic = topic
 	r.selection = &eventstore.Filter{Types: slices.Clone(f.Types), Categories: slices.Clone(f.Categories)}
 	return true
 }
@@ -60,23 +62,32 @@ func (r *follower) matches(e eventstore.RecordedEvent) bool {
 	return (len(f.Categories) == 0 || slices.Contains(f.Categories, e.Stream.Category)) && upcast.Selects(f.Types, e.Type, e.Metadata.Headers)
 }
 
-func (r *follower) countSkips(after int64, page eventstore.Page) {
-	if len(page.Events) > 0 || time.Since(r.lastSkip) > 3*IdleTick {
+// hasNews reports whether b has something for the follower after a position.
+func (r *follower) hasNews(b *buffer, after int64) bool {
+	if r.topic != "" {
+		return b.rows.mayHave(r.topic, after)
+	}
+	return slices.ContainsFunc(b.after(after), r.matches)
+}
+
+// countSkips records a page with n events or messages.
+func (r *follower) countSkips(n int, advanced bool) {
+	if n > 0 || time.Since(r.lastSkip) > 3*IdleTick {
 		r.skips = 0
 	}
-	if len(page.Events) == 0 && page.Through.Ordinal() > after {
+	if n == 0 && advanced {
 		r.skips, r.lastSkip = r.skips+1, time.Now()
 	}
 }
 
 // Throttle keeps a follower that skips a steady stream of events from waking for each of them. It sleeps until the next
-// [IdleTick], or until a fetch finds an event that the follower selects. One throttled follower, the scout, sleeps for
-// only a millisecond, so that fetching continues when all followers are throttled.
+// [IdleTick], or until a fetch finds an event or a message that the follower selects. One throttled follower, the scout,
+// sleeps for only a millisecond, so that fetching continues when all followers are throttled.
 func (t *Tail) Throttle(ctx context.Context, after int64) {
 	r := t.followerOf(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r == nil || r.skips < throttleAfter || slices.ContainsFunc(t.buffer.after(after), r.matches) {
+	if r == nil || r.skips < throttleAfter || r.hasNews(t.buffer, after) {
 		return
 	}
 	until := backoff.NextTick(r.lastSkip, IdleTick)

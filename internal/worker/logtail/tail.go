@@ -1,4 +1,4 @@
-// Package logtail reads the newest events of a log once for all consumers of a process.
+// Package logtail reads the newest events and outbox messages of a store once for all consumers of a process.
 //
 // Consumers opt in with [Follow]. Each gets its own copy of the events that it selects. The buffer is bounded and does
 // not wait for slow consumers: one that falls behind it reads from the database until it has caught up.
@@ -31,6 +31,8 @@ const (
 type Tail struct {
 	// Read reads a page from the database.
 	Read func(ctx context.Context, after int64, f eventstore.Filter, limit int) (eventstore.Page, error)
+	// ReadWithRows is Read that also reads outbox rows. It is called once a follower has called [Tail.ReadTopic].
+	ReadWithRows func(ctx context.Context, after int64, f eventstore.Filter, limit int, q RowQuery) (eventstore.Page, Rows, error)
 	// Head returns the latest known safe head without a query.
 	Head func() int64
 
@@ -46,6 +48,7 @@ type buffer struct {
 	from, through int64
 	events        []eventstore.RecordedEvent
 	bytes         int
+	rows          rowBuffer
 	fetches       int
 	fetching      chan struct{} // closed when the running fetch ends; nil without one
 }
@@ -59,14 +62,15 @@ func (t *Tail) Reset() {
 	}
 }
 
-// reset starts an empty buffer at the head, with a filter that also covers f.
-func (t *Tail) reset(f eventstore.Filter) {
+// reset starts an empty buffer at the head, which also covers f and topics.
+func (t *Tail) reset(f eventstore.Filter, topics ...string) {
 	old, head := f, t.Head()
 	if t.buffer != nil {
-		old = t.buffer.filter
+		old, topics = t.buffer.filter, slices.Concat(t.buffer.rows.topics, topics)
 	}
 	f = eventstore.Filter{Types: union(old.Types, f.Types), Categories: union(old.Categories, f.Categories), PageBytes: pagesize.Bytes}
-	t.buffer = &buffer{filter: f, from: head, through: head}
+	topics = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(topics))), func(topic string) bool { return topic == "" })
+	t.buffer = &buffer{filter: f, from: head, through: head, rows: rowBuffer{topics: topics, from: head}}
 }
 
 // union joins two lists of a filter, where an empty list selects everything.
@@ -82,8 +86,7 @@ func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, l
 	if r := t.followerOf(ctx); r != nil && limit > 0 {
 		if page, ok, err := t.readShared(ctx, r, after, f, limit); ok || err != nil {
 			for i := range page.Events {
-				e := &page.Events[i]
-				e.Data, e.Metadata.Headers = bytes.Clone(e.Data), maps.Clone(e.Metadata.Headers)
+				unshare(&page.Events[i])
 			}
 			return page, err
 		}
@@ -91,36 +94,55 @@ func (t *Tail) ReadPage(ctx context.Context, after int64, f eventstore.Filter, l
 	return t.Read(ctx, after, f, limit)
 }
 
-// EndsAt reports whether the log has nothing after a position. It lets a follower that reads no events, such as a
-// reader of the outbox, share the poll of the head.
+// EndsAt reports whether the log has nothing after a position. It lets a follower whose reads are not buffered, such as
+// a reader of one partition of the outbox, share the poll of the head.
 func (t *Tail) EndsAt(ctx context.Context, position int64) bool {
 	r := t.followerOf(ctx)
 	if r == nil {
 		return false
 	}
-	_, ok, _ := t.readShared(ctx, r, position, eventstore.Filter{Types: []string{""}}, 1) // no event has this type
+	_, ok, _ := t.readShared(ctx, r, position, noEvents, 1)
 	t.mu.Lock()
 	r.skips = 0 // never throttle this follower, because no fetch would wake it
 	t.mu.Unlock()
 	return ok && t.Head() == position
 }
 
-// readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
-func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ eventstore.Page, ok bool, _ error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if r.setFilter(f) || after > t.buffer.through+maxEvents {
-		t.reset(f)
+// noEvents selects nothing, because no event has an empty type.
+var noEvents = eventstore.Filter{Types: []string{""}}
+
+// unshare gives e its own copy of the memory that it shares with the buffer.
+func unshare(e *eventstore.RecordedEvent) {
+	e.Data, e.Metadata.Headers = bytes.Clone(e.Data), maps.Clone(e.Metadata.Headers)
+}
+
+// cover returns the buffer for a follower of f or of a topic, after a fetch if that is due. It returns nil if the buffer
+// ends before the position. The caller holds t.mu.
+func (t *Tail) cover(ctx context.Context, r *follower, after int64, f eventstore.Filter, topic string, limit int) (*buffer, error) {
+	if r.setFilter(f, topic) || after > t.buffer.through+maxEvents {
+		t.reset(f, topic)
 	}
 	b := t.buffer
 	// At the end of the buffer, fetch only if no follower has fetched since this one last read.
 	if after > b.through || after == b.through && (b.fetches == 0 || b.fetches == r.fetches) {
 		if err := t.fetch(ctx, b, max(limit, fetchEvents)); err != nil {
-			return eventstore.Page{}, false, err
+			return nil, err
 		}
 	}
-	if b != t.buffer || after < b.from || after > b.through {
-		return eventstore.Page{}, false, nil
+	if b != t.buffer || after > b.through {
+		return nil, nil
+	}
+	r.fetches = b.fetches
+	return b, nil
+}
+
+// readShared reads a page from the buffer. It reports false if the buffer does not cover the position.
+func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f eventstore.Filter, limit int) (_ eventstore.Page, ok bool, _ error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b, err := t.cover(ctx, r, after, f, "", limit)
+	if b == nil || after < b.from {
+		return eventstore.Page{}, false, err
 	}
 	page, size := eventstore.Page{Through: eventstore.PositionAt(b.through)}, 0
 	for _, e := range b.after(after) {
@@ -133,8 +155,7 @@ func (t *Tail) readShared(ctx context.Context, r *follower, after int64, f event
 			break
 		}
 	}
-	r.fetches = b.fetches
-	r.countSkips(after, page)
+	r.countSkips(len(page.Events), page.Through.Ordinal() > after)
 	return page, true, nil
 }
 
@@ -151,8 +172,9 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 		return ctx.Err()
 	}
 	b.fetching = make(chan struct{})
+	after := b.through
 	t.mu.Unlock()
-	page, err := t.Read(ctx, b.through, b.filter, limit)
+	page, rows, err := t.readAfter(ctx, b, limit)
 	t.mu.Lock()
 	close(b.fetching)
 	b.fetching = nil
@@ -161,13 +183,25 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 		return err
 	}
 	b.add(page)
+	if b.through > after {
+		b.rows.add(rows, b.through)
+	}
 	for r, wake := range t.throttled {
-		if slices.ContainsFunc(page.Events, r.matches) {
+		if r.hasNews(b, after) {
 			close(wake)
 			delete(t.throttled, r)
 		}
 	}
 	return nil
+}
+
+// readAfter reads what follows b. Only the running fetch changes b, so it needs no lock.
+func (t *Tail) readAfter(ctx context.Context, b *buffer, limit int) (eventstore.Page, Rows, error) {
+	if len(b.rows.topics) > 0 {
+		return t.ReadWithRows(ctx, b.through, b.filter, limit, RowQuery{Topics: b.rows.topics, Spanning: !b.rows.joined})
+	}
+	page, err := t.Read(ctx, b.through, b.filter, limit)
+	return page, Rows{}, err
 }
 
 // add appends a page and evicts the oldest events beyond the limits.
