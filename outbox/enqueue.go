@@ -99,8 +99,16 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 		return fmt.Errorf("outbox: enqueue: %w", err)
 	}
 	sql := pgsql.Expand(enqueueSQL, string(s))
-	_, err = tx.Exec(ctx, sql, cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
-		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes)
+	args := []any{cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
+		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes}
+	if c, ok := tx.(*pgsql.Committing); ok {
+		c.Last.Queue(sql, args...).Fn = func(results pgx.BatchResults) error { return s.insertError(results.Exec()) }
+		return nil
+	}
+	return s.insertError(tx.Exec(ctx, sql, args...))
+}
+
+func (s Schema) insertError(_ pgconn.CommandTag, err error) error {
 	if err != nil {
 		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), addRemedy(err))
 	}

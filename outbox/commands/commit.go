@@ -55,8 +55,11 @@ func (p *commitPlan) Load(batch *pgx.Batch) {
 	}
 }
 
-// Apply sends the replies.
-func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
+// Apply queues the replies on the batch that commits. If last is nil, it sends them at once.
+func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
+	if last != nil {
+		tx = &pgsql.Committing{Tx: tx, Last: last}
+	}
 	err := p.sendReplies(ctx, tx)
 	p.cfg.probe(probeReplied)
 	return err
