@@ -27,12 +27,13 @@ type World struct {
 // commands. Bus and Start are required.
 type Crashes struct {
 	// Bus returns a bus with the handlers of all the saga's commands. Pass middleware to bus.New first, followed by
-	// [bus.Idempotent] with w.Store and any middleware of your own.
+	// [bus.Idempotent] with w.Store and any middleware of your own. CrashEverywhere adds the functions of [saga.Call].
 	Bus func(w World, middleware ...bus.Middleware) *bus.Bus
 	// Start appends the events that start the instance, and any data that must exist before them.
 	Start func(ctx context.Context, w World) error
 	// Effects returns the effects of the saga's commands as lines of text, in any order. Every run must produce the
-	// same lines. By default there is one line per event in the log, with its stream, type and payload.
+	// same lines. By default there is one line per event in the log, with its stream, type and payload. Set Effects to include
+	// the effects of a [saga.Call].
 	Effects func(ctx context.Context, w World) ([]string, error)
 	// Check, if set, verifies your invariants, such as account totals, at the end of each run. It is also called for
 	// runs in which a deadline expired, whose effects may differ.

@@ -126,6 +126,9 @@ func (r *crashRun) supervise(ctx context.Context, name string, process func(cont
 
 func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	b := r.scenario.Bus(r.world)
+	if err := commands.HandleCalls(b, r.def); err != nil {
+		return err
+	}
 	r.sender.inner.Store(commands.ForSagas(b, r.world.Store.Outbox()))
 	var budget time.Duration
 	if r.fault.local {
@@ -164,6 +167,9 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 			return reply, err
 		}
 	})
+	if err := commands.HandleCalls(b, r.def); err != nil {
+		return err
+	}
 	d, err := commands.NewDispatcher(pool, commands.Local(r.world.Store.Outbox()), b, commands.Config{
 		Lease: r.lease(), Wake: r.world.Store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})

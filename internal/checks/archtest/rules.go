@@ -155,7 +155,7 @@ var rules = []rule{
 	// Sagas. sagatest runs its crash scenarios on PostgreSQL, with a bus and a dispatcher.
 	{
 		pkg:      "saga",
-		local:    withConsumerRuntime("internal/flow", "internal/worker/timers", "saga/admin", "saga/internal/..."),
+		local:    withConsumerRuntime("aggregate/bus", "internal/flow", "internal/worker/timers", "saga/admin", "saga/internal/..."),
 		external: [][]string{ids, pgx, syncTools, codecs},
 	},
 	{
@@ -360,7 +360,6 @@ var neverReach = []struct{ pkg, prefix, why string }{
 	{"aggregate/aggregatetest", protobuf, "a domain and its tests compile without protobuf"},
 	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
 	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
-	{"saga", module + "aggregate", "sagas send commands through an interface"},
 	{"outbox", module + "eventstore/postgres", "the relay takes the log as an interface"},
 	{"examples/ledger/journal", pgx[0], "a domain compiles without PostgreSQL"},
 	{"examples/ledger/account", pgx[0], "a domain compiles without PostgreSQL"},

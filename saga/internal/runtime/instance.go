@@ -189,7 +189,11 @@ func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 
 // record adds the effects of a reaction to the transaction.
 func (t *txn) record(inst *instance, in input, fx flow.Effects) {
-	t.warnOfCopies(in.Payload, inst.state.Data, fx.Commands)
+	source := in.Payload
+	if source == nil {
+		source = fx.Result
+	}
+	t.warnOfCopies(source, inst.state.Data, fx.Commands)
 	t.counts[Reactions]++
 	t.counts[Ignored] += int64(fx.Ignored)
 	if e := in.StoredEvent(); e != nil {

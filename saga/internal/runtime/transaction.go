@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -200,7 +201,7 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	t.Store.Write(b, &t.changes)
 	t.writeTimers(b)
-	return t.enqueue(ctx, tx)
+	return t.enqueue(pgsql.OfferBatch(ctx, tx, b), tx)
 }
 
 // save records an instance's newly buffered inputs, or else its new state. Only a new instance can have both.
