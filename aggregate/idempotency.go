@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // WithIdempotencyKey makes a command take effect once, however often and from whichever process it is sent. The outcome
@@ -206,6 +207,10 @@ func (k *commandKey) refusalOutcome(err error, typeRefusals []Refusal) (eventsto
 		return eventstore.Outcome{}, false
 	}
 	outcome := eventstore.Outcome{Kind: eventstore.OutcomeRefused, Text: safetext.Truncate(err.Error(), maxRefusalText)}
+	if marked, ok := errors.AsType[*sentinel.Refusal](err); ok {
+		outcome.Code = marked.Code
+		return outcome, true
+	}
 	for _, r := range slices.Concat(k.refusals, typeRefusals, builtinRefusals) {
 		if errors.Is(err, r.err) {
 			outcome.Code = r.code
