@@ -4,25 +4,30 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
+
+// maxCode is the length of the longest code that an operation stores, in bytes.
+const maxCode = 200
 
 // Refuse marks a handler's error as a refusal: the command had no effect, and repeating it would not help. A declined
 // card is an example. The command is not retried, and a saga compensates without undoing the refused step.
 //
-// code is a short, stable name for the reason, such as "card_declined", and becomes Reply.Code. The result wraps err
-// and has the same text. Refuse returns nil if err is nil.
+// code is a short, stable name for the reason, such as "card_declined", and becomes Reply.Code. It is cut to 200 bytes
+// of valid text. The result wraps err and has the same text. Refuse returns nil if err is nil.
 //
 // The error of an aggregate's decision is already a refusal; see [aggregate.Refuses].
 func Refuse(code string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &sentinel.Refusal{Code: code, Err: err}
+	return &sentinel.Refusal{Code: safetext.Truncate(code, maxCode), Err: err}
 }
 
 // Permanent marks a handler's error as a failure that retries cannot fix. An asynchronous command then fails at once.
-// Unlike a refusal, the command may have had external effects, so a saga undoes its step.
+// Unlike a refusal, the command may have had external effects, so a saga undoes its step. A decision has no effects,
+// so its error remains a refusal.
 //
 // The result wraps err and has the same text. Permanent returns nil if err is nil.
 func Permanent(err error) error {

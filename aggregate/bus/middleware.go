@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // Trace returns middleware that wraps each command in a span. It calls begin before the command. begin returns the
@@ -144,6 +145,9 @@ func Retry(policy aggregate.Retry) Middleware {
 }
 
 func shouldRetry(c *Command, err error) bool {
+	if errors.As(err, new(*sentinel.Permanent)) || errors.As(err, new(*sentinel.RetryAfter)) {
+		return false
+	}
 	if errors.Is(err, eventstore.ErrUnconfirmed) {
 		return c.state != nil && c.state.keyed
 	}

@@ -64,6 +64,9 @@ type Operation struct {
 	AcceptedAt, StartedAt, ChangedAt, FinishedAt time.Time
 	// Deadline is the time at which the command expires if it has not started. Zero means no deadline.
 	Deadline time.Time
+	// RetryAt is when the next attempt of a failing command is due. Reason is then its latest error. RetryAt is zero until
+	// the command has had to wait for a retry, and after it has finished.
+	RetryAt time.Time
 }
 
 // Finished reports whether the operation is in a final state.

@@ -207,9 +207,13 @@ func serverProblem(err error) *Problem {
 	if p := readModelProblem(err); p != nil {
 		return p
 	}
-	switch {
+	switch requested, hasDelay := errors.AsType[*sentinel.RetryAfter](err); {
 	case errors.Is(err, eventstore.ErrUnconfirmed):
 		return &Problem{Kind: kindUnconfirmed, RetryAfter: time.Second, Err: err}
+	case errors.As(err, new(*sentinel.Permanent)):
+		return &Problem{Kind: kindFault, Err: err}
+	case hasDelay:
+		return &Problem{Kind: kindUnavailable, RetryAfter: max(requested.Delay, time.Second), Err: err}
 	case errors.Is(err, eventstore.ErrNewerVersion):
 		return &Problem{Kind: kindUnavailable, Title: "The server is being upgraded", RetryAfter: time.Second, Err: err}
 	case eventstore.IsRetryable(err):
