@@ -31,6 +31,8 @@ const (
 	defaultCommandWorkers = 64
 	// defaultWaitForHandler covers the time in a rolling deploy between the first new sender and the first new worker.
 	defaultWaitForHandler = 2 * time.Minute
+	// defaultRetryFor lets asynchronous commands outlast a ten-minute outage of another service.
+	defaultRetryFor = 15 * time.Minute
 )
 
 // Role selects a part of an application's work. Every process registers everything, but runs only the workers of its
@@ -72,7 +74,8 @@ type Config struct {
 	// DrainPeriod is how long [Serve] accepts requests after the context of Run has ended, while readiness answers 503.
 	// Default 5 s if [os/signal.NotifyContext] ended it on SIGTERM, otherwise 1 s. A negative value turns it off.
 	DrainPeriod time.Duration
-	// Clock is the time source of events, timers and schedules. Set it in tests. Default: real time.
+	// Clock is the time source of events, timers and schedules. Set it in tests. Advancing it also shortens the waits
+	// between the attempts of a command. Default: real time.
 	Clock func() time.Time
 	// Strict makes Migrate and Run fail if a start-up check reports a [Finding]. Use it in new applications.
 	Strict bool
@@ -152,6 +155,12 @@ func (c *Config) setDefaults() {
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
 	inherit(defaultCommandWorkers, &c.Commands.Workers)
+	if c.Commands.Attempts == 0 && c.Commands.Timeout == 0 { // RetryFor would change the meaning of both
+		inherit(defaultRetryFor, &c.Commands.RetryFor)
+	}
+	if c.Commands.RetryClock == nil && c.Commands.Clock == nil {
+		c.Commands.RetryClock = c.Clock
+	}
 	inherit(c.Schema, &c.Store.Schema, &c.Schedules.Schema, &c.DeadLetters.Schema, &c.Privacy.Schema)
 	inherit(c.Lease, &c.Projections.Lease, &c.Sagas.Lease, &c.Commands.Lease, &c.Schedules.Lease, &c.Relay.Lease)
 	inherit(c.Observer, c.observers()...)

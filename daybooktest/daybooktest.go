@@ -28,6 +28,8 @@ const (
 	settleTimeout = time.Minute
 	// quickPoll replaces polling intervals that would make tests wait for seconds.
 	quickPoll = 20 * time.Millisecond
+	// commandAttempts is the default of Commands.Attempts. Setting it turns off the App's default of Commands.RetryFor.
+	commandAttempts = 5
 )
 
 // App is a running application under test.
@@ -39,7 +41,8 @@ type App struct {
 
 // Start creates a database and an App, calls register, migrates, and runs the App until the test ends. A wiring mistake
 // or an unclean shutdown fails the test. Unless cfg says otherwise, warnings go to the test's output, and retries and
-// timers wait milliseconds instead of seconds.
+// timers wait milliseconds instead of seconds. A failing command is given up after five quick attempts, unless
+// Config.Commands.RetryFor is set or its saga step has a Retry.
 //
 // If Config.Privacy.KMS is nil, personal fields are encrypted under a temporary keyset. A nonzero Config.MaxConns is
 // then raised by the connections that the keys need.
@@ -51,6 +54,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 	cfg.Projections.RetryBase = cmp.Or(cfg.Projections.RetryBase, time.Millisecond)
 	cfg.Sagas.RetryBase = cmp.Or(cfg.Sagas.RetryBase, time.Millisecond)
 	cfg.Sagas.Poll = cmp.Or(cfg.Sagas.Poll, quickPoll)
+	cfg.Commands.Attempts = cmp.Or(cfg.Commands.Attempts, commandAttempts)
 	cfg.Schedules.Poll = cmp.Or(cfg.Schedules.Poll, quickPoll)
 	if cfg.Privacy.KMS == nil {
 		keyset := filepath.Join(t.TempDir(), "keyset.json")

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -40,6 +41,7 @@ type claim struct {
 	cancel context.CancelFunc
 	expiry *time.Timer // cancels the handler
 	err    error       // why the command stopped without a result; guarded by mu
+	entry  *entry      // nil unless the command was started
 }
 
 // claimOffers runs offered commands until ctx ends.
@@ -82,7 +84,7 @@ func (d *Dispatcher) claimOffers(ctx context.Context) {
 	abandon()
 	c.group.Wait()
 	for _, held := range c.claims {
-		held.err = ctx.Err()
+		held.err = cmp.Or(held.err, ctx.Err())
 	}
 	releaseCtx, cancel := d.latency.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
@@ -103,6 +105,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		}
 	}
 	own, _ := c.selectClaims(func(*claim) bool { return true })
+	types := slices.DeleteFunc(c.bus.Types(), func(name string) bool { return c.bus.RouteInfo(name).Limit != nil }) // only the leader enforces limits
 	var positions []int64
 	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
 	read := func(rows pgx.Rows) error {
@@ -114,7 +117,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		})
 		return err
 	}
-	if err := c.query(c.work, c.conns.Background, read, claimSQL, c.bus.Types(), c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
+	if err := c.query(c.work, c.conns.Background, read, claimSQL, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
 		return err
 	}
 	c.lastBusy = time.Now()
@@ -137,6 +140,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		case c.freeWorkers() <= 0 || time.Now().After(expires):
 			held.err = context.Canceled
 		default:
+			held.entry = entries[i]
 			c.start(running, entries[i], c.executeAndFinalize, func(_ *entry, err error) { held.err = err })
 		}
 	}
@@ -241,15 +245,31 @@ func (c *claimant) finish() error {
 }
 
 // release gives up the claims whose commands stopped without a result. If this process cannot read a command, it also
-// declines the offer, so that it does not claim it again.
+// declines the offer, so that it does not claim it again. If a command must wait for a retry, release stores its
+// failures and deletes the offer, which returns the command to the leader.
 func (c *claimant) release(ctx context.Context) error {
 	positions, tokens := c.selectClaims(func(held *claim) bool { return held.err != nil })
 	if len(positions) == 0 {
 		return nil
 	}
 	declined, _ := c.selectClaims(func(held *claim) bool { return errors.As(held.err, new(*handover)) })
+	var returned []int64
+	states := map[*entry]retryState{}
+	for _, position := range positions {
+		if held := c.claims[position]; errors.Is(held.err, errWaits) {
+			returned, states[held.entry] = append(returned, position), held.entry.retry
+		}
+	}
 	c.forget(positions)
-	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) { b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name) })
+	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) {
+		if len(returned) > 0 {
+			b.Queue(c.expand(completeSQL), returned, tokens)
+		}
+		b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name)
+		if len(returned) > 0 {
+			c.queueRetries(b, states)
+		}
+	})
 }
 
 const (

@@ -31,7 +31,8 @@ type Config struct {
 	// No command starts while BatchSize results are uncommitted, so at most BatchSize + Workers commands run again
 	// after a process crashes. Default 100.
 	BatchSize int
-	// Timeout limits the time for all attempts of one command. The command's own deadline may be earlier. Default 30 s.
+	// Timeout limits the time for all attempts of one command. Under RetryFor or the Retry of a saga's step, it limits
+	// each attempt instead. The command's own deadline may be earlier. Default 30 s.
 	//
 	// The timeout starts again after the command has waited for an unavailable database, for a lock on the store's
 	// tables (such as that of CREATE INDEX), or for an overloaded gate ([bus.Admit]). An outage on a handler's own
@@ -43,6 +44,13 @@ type Config struct {
 	// Attempts is the number of times a command is tried if it fails with an error other than a refusal, such as a
 	// conflict or an unreachable service. Default 5.
 	Attempts int
+	// RetryFor is how long a failing command is retried, counted from its first failure. The dispatcher gives up when
+	// both RetryFor and Attempts are used up. The second attempt follows at once, and the delay then doubles from about
+	// 250 ms to 30 s. A waiting command occupies no worker, but later commands of its target wait with it.
+	//
+	// Default 0, which allows only Attempts in quick succession; 15 minutes in a daybook.App that sets neither Attempts
+	// nor Timeout. The Retry of a saga's step replaces both RetryFor and Attempts.
+	RetryFor time.Duration
 	// Lease is how long other processes wait before they take over the commands of an unresponsive dispatcher. Default
 	// 10 s.
 	Lease time.Duration
@@ -70,8 +78,13 @@ type Config struct {
 	Wake func()
 	// Clock returns the current time for KeepOperations. Default: the database's clock.
 	Clock func() time.Time
+	// RetryClock lets a test skip the waits between attempts: advancing it shortens them, and uses up RetryFor, by the
+	// same time. The waits also pass in real time, so a stopped clock does not freeze them. Default: Clock; in a
+	// daybook.App, then the App's Clock.
+	RetryClock func() time.Time
 
-	probe func(point string)
+	probe                     func(point string)
+	maxBuffered, maxUnordered int // tests set these to replace the constants
 }
 
 // Points at which Config.probe is called for tests, in addition to those of packages lease and consumer.
@@ -94,6 +107,7 @@ func (c Config) validate() error {
 	service.NonNegative(&f, "Config.KeepOperations", c.KeepOperations, defaultKeep)
 	service.NonNegative(&f, "Config.CleanEvery", c.CleanEvery, defaultClean)
 	f.Require(c.WaitForHandler >= 0, "Config.WaitForHandler: %v: must be positive, or 0 for no wait", c.WaitForHandler)
+	f.Require(c.RetryFor >= 0, "Config.RetryFor: %v: must be positive, or 0 to rely on Attempts alone", c.RetryFor)
 	return f.Err()
 }
 
@@ -108,6 +122,9 @@ func (c Config) withDefaults() Config {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.Wake == nil {
 		c.Wake = func() {}
+	}
+	if c.RetryClock == nil {
+		c.RetryClock = c.Clock
 	}
 	if c.probe == nil {
 		c.probe = func(string) {}

@@ -40,10 +40,19 @@ const (
 //
 // A Dispatcher is safe for concurrent use, but only one call of Run may be active.
 //
+// # Retries
+//
+// A handler's error is retried under the same command ID, as set by Config.Attempts and Config.RetryFor. A step of a saga
+// that has a Retry uses that policy instead, for up to an hour. [bus.RetryAfter] sets the next delay. The operation shows
+// the latest error and the time of the next attempt, which survive a restart.
+//
+// Refusals, panics and errors marked by [bus.Permanent] are not retried. An error that needs a change of code, such as an
+// [*eventstore.DecodeError], gets only Config.Attempts in quick succession.
+//
 // # Failed commands
 //
-// The dispatcher gives up on a command that uses up Config.Attempts or Config.Timeout, or whose handler panics. It also
-// gives up on one that is unknown, unreadable or forbidden in this process. Before it reports the result, it cancels the
+// The dispatcher gives up on a command that has no retry left, or whose handler outlasts Config.Timeout and ignores it.
+// It also gives up on one that is unknown, unreadable or forbidden in this process. Before it reports the result, it cancels the
 // command under its idempotency key, so that a handler that is still running in any process cannot commit. If the
 // command had already taken effect, that outcome is reported instead.
 //
@@ -56,7 +65,11 @@ const (
 // # Limits
 //
 // Reading pauses while 10,000 commands or 32 MiB are buffered. Commands that wait behind another command of their
-// target fill at most about half of that. An idle process checks for offered commands once a second.
+// target fill at most about half of that, and commands without a target at most 2,000 per type. An idle process checks
+// for offered commands once a second.
+//
+// Commands whose type has a [bus.Limit] run only in the process that holds the lease. A new holder does not know the
+// calls of its predecessor, so the limit can be exceeded briefly after a change.
 //
 // A handler that ignores the end of its context occupies a goroutine until it returns. With more than 64 such handlers,
 // no other command may be able to run; Health reports this. A command that a gate ([bus.Admit]) rejects holds its
@@ -76,7 +89,9 @@ type Dispatcher struct {
 	lifecycle       service.Lifecycle
 	lacksIdempotent atomic.Bool
 
-	busy atomic.Int32 // workers in use
+	busy    atomic.Int32 // workers in use
+	clock   retryClock
+	leading atomic.Pointer[leader] // nil without the lease
 
 	blocked         atomic.Pointer[handover] // a command that this leader cannot run
 	yieldedFor      atomic.Pointer[handover] // the command for which this process gave up the lease
@@ -89,10 +104,11 @@ type Dispatcher struct {
 	db      *pgxpool.Pool  // conns.Work
 	latency *pgsql.Latency // conns.Latency
 
-	mu           sync.Mutex
-	outageReason string // the error that began the current outage
-	waiting      int    // the number of commands that wait for the outage to end
-	outageSince  time.Time
+	mu            sync.Mutex
+	outageReason  string // the error that began the current outage
+	waiting       int    // the number of commands that wait for the outage to end
+	outageSince   time.Time
+	retryLoggedAt map[string]time.Time // by command type
 }
 
 // maxHung is the number of handlers that may ignore the end of their context, in addition to Config.Workers.
@@ -128,6 +144,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d := &Dispatcher{
 		pool: pool, source: source, cfg: cfg, schema: source.Schema(), bus: b,
 		slots: make(chan struct{}, cfg.Workers+maxHung), yieldedTypes: map[string]bool{},
+		clock: retryClock{simulated: cfg.RetryClock}, retryLoggedAt: map[string]time.Time{},
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
@@ -199,7 +216,7 @@ func (d *Dispatcher) install(ctx context.Context, db *pgxpool.Pool) error {
 // Health returns the dispatcher's state in this process, without accessing the database. The dispatcher is not ready if
 // it is waiting for the database, has stopped, has too many hung handlers, or has found that the bus lacks
 // [bus.Idempotent]. A dispatcher without the lease is ready and in state "standby", even while it runs offered
-// commands.
+// commands. The dispatcher with the lease is ready and in state "degraded" while commands are being retried.
 func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	if !d.lifecycle.Running() {
 		return eventstore.Health{Component: "dispatcher", State: "not running", Reason: "call Run"}
@@ -207,6 +224,11 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	h := d.leaseWorker.Status().Health("dispatcher")
 	if h.State == string(lease.Standby) && h.Reason != "" && d.yieldedFor.Load() != nil {
 		h.State = "degraded"
+	}
+	if l := d.leading.Load(); l != nil && h.State == string(lease.Running) {
+		if reason := l.describeWaiting(); reason != "" {
+			h.State, h.Reason = "degraded", reason
+		}
 	}
 	if blocked := d.blocked.Load(); blocked != nil && h.State == string(lease.Running) {
 		h.State, h.Reason = "degraded", blocked.Error()

@@ -48,6 +48,7 @@
 //   - Every command finishes as done, refused, expired or failed, and that result never changes. The result and the reply
 //     are committed together.
 //   - A command whose deadline passes before it starts never runs.
+//   - A failing command is retried with backoff and without occupying a worker: in an App, for 15 minutes by default.
 //   - An outage of the store's database uses up neither the attempts nor the timeout of a command.
 //
 // See [Dispatcher] for failure handling and limits, and [SagaSender] for the additional guarantees that sagas get.

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
@@ -25,21 +25,29 @@ type entry struct {
 	command   bus.Command
 	decodeErr error // why the command cannot be decoded
 	progress  progress
+	unordered bool       // it has no target
+	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
+	limiter   *limiter   // nil if its type has no limit
 
 	// For a saga's command: its row, and the row of the command that it undoes. A missing row is nil.
 	fromSaga           bool
 	sagaRow, undoneRow *sagaRow
 	sagaReadAt         time.Time
 
-	// Guarded by workers.mu. While the command runs, its worker owns budget and offer.
+	// Guarded by workers.mu. While the command runs, its worker owns budget, offer and retry.
 	began  time.Time // zero until the command starts
 	result *result   // nil until the command finishes
 	key    *keyQueue
 	undos  []*keyQueue // keys whose first command undoes this one
 	budget timeBudget
 	offer  offer
+	retry  retryState
+	// admitted means that the limiter has allowed this run. Without it, a limited command can be settled but not executed.
+	admitted bool
+	// recheck means that the command's saga step may be over, so the next run waits for neither a delay nor a limit.
+	recheck bool
 
-	reportedRunning, failureLogged bool
+	reportedRunning, retryLogged, failureLogged bool
 }
 
 func (e *entry) position() int64 { return e.event.Position.Ordinal() }
@@ -68,28 +76,30 @@ func (b timeBudget) after(res result, took time.Duration) timeBudget {
 	if b.hung {
 		b.timeout = max(b.timeout-took, 0)
 	}
-	b.hung = b.hung || res.code == CodeTimeout
+	b.hung = b.hung || res.state == bus.OperationFailed && res.code == CodeTimeout
 	return b
 }
 
-// decodeEntries decodes commands and loads their saga rows. It omits finished commands, but checks for them only up to
-// the position horizon.
+// decodeEntries decodes commands and loads their saga rows. It omits finished commands and restores failed attempts,
+// but checks for both only up to the position horizon.
 func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
 	entries := make([]*entry, len(events))
 	var ids []string
 	for i, event := range events {
 		e := &entry{event: event, fromSaga: event.Metadata.Headers[headerSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
 		e.command, e.decodeErr = decodeCommand(event)
+		e.unordered, e.policy = e.command.Target == "" && event.Version == 0, retryOf(event)
 		if entries[i] = e; e.position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}
 	}
-	if len(ids) > 0 {
-		var finished []uuid.UUID
-		if err := d.query(ctx, d.db, collectInto(&finished), finishedSQL, ids); err != nil {
-			return nil, fmt.Errorf("commands: check for finished commands: %w", err)
-		}
-		entries = slices.DeleteFunc(entries, func(e *entry) bool { return slices.Contains(finished, e.event.ID) })
+	statuses, err := d.loadStatuses(ctx, ids)
+	if err != nil {
+		return nil, fmt.Errorf("commands: check for finished commands: %w", err)
+	}
+	entries = slices.DeleteFunc(entries, func(e *entry) bool { return statuses[e.event.ID].finished })
+	for _, e := range entries {
+		e.retry = statuses[e.event.ID].retry
 	}
 	return entries, d.loadSagaRows(ctx, entries)
 }
@@ -107,8 +117,6 @@ func (d *Dispatcher) readCommands(ctx context.Context, sql string, args ...any) 
 }
 
 const (
-	finishedSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND state NOT IN ('accepted', 'running')`
-
 	commandColumns = `e.first_position, 0::bigint, e.recorded_at, e.id, e.partition, e.schema_version, e.flags, '', e.key, e.type,
        e.content_type, e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.data`
 
@@ -116,12 +124,16 @@ const (
 SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
        LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
 
-	// byKeySQL returns nothing if commands in the range may have been cleaned.
-	byKeySQL = `
+	// These queries return nothing if commands in the range may have been cleaned.
+	byKeySQL  = rangeStart + `o.key = $2` + rangeEnd
+	byTypeSQL = rangeStart + `o.type = $2 AND o.key = o.id::text` + rangeEnd
+
+	rangeStart = `
 SELECT ` + commandColumns + ` FROM (
   SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.first_position ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
     FROM (SELECT * FROM {schema}.outbox o
-           WHERE o.partition = $1::int AND o.topic = 'commands' AND o.key = $2 AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
+           WHERE o.partition = $1::int AND o.topic = 'commands' AND `
+	rangeEnd = ` AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
            ORDER BY o.first_position LIMIT $5) e) e
  WHERE coalesce(e.bytes_before, 0) < $6 AND NOT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $3)
  ORDER BY e.first_position`

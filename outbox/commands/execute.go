@@ -14,7 +14,6 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
-	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -46,7 +45,7 @@ func (d *Dispatcher) execute(ctx context.Context, e *entry) (result, error) {
 }
 
 // runEntry runs a command. After an error, the command is still unfinished. A [*handover] error means that it needs a
-// process with different code.
+// process with different code, and errWaits that it needs another turn.
 func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	if e.decodeErr != nil {
 		res := result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
@@ -69,8 +68,8 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 	return d.runAttempts(ctx, e, e.budget.timeout)
 }
 
-// runAttempts dispatches a command until it has a result, for at most limit. It returns an error if ctx ends or the
-// command must be handed over to newer code.
+// runAttempts dispatches a command until it has a result, with the timeout limit. It returns an error if ctx ends, or if
+// the command must wait or be handed over to newer code.
 func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Duration) (result, error) {
 	c := e.command
 	if limit <= 0 {
@@ -79,8 +78,12 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		})
 	}
 	var delay, outages backoff.Exponential
-	deadline := time.Now().Add(limit)
-	for attempt := 1; ctx.Err() == nil; {
+	deadline := time.Now().Add(limit - e.retry.spent)
+	for admitted := e.admitted; ctx.Err() == nil; admitted = false {
+		late := c.PastDeadline(time.Now())
+		if e.limiter != nil && !admitted && !late {
+			return result{}, errWaits
+		}
 		reply, err := d.callBus(ctx, c, time.Until(deadline), d.dispatch)
 		if ctx.Err() != nil {
 			return result{}, context.Cause(ctx)
@@ -89,7 +92,10 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed
 				res.state, res.code, res.reason, res.expiredEarlier = bus.OperationFailed, CodeExhausted, "the command was cancelled earlier", true
 			}
-			if res.handlerSkipped || res.code == CodePanic { // an earlier attempt or another process may have executed it
+			if res.state == bus.OperationFailed {
+				e.retry.failures++
+			}
+			if res.handlerSkipped || res.code == CodePanic || res.code == CodePermanent { // an earlier attempt or another process may have executed it
 				return d.finalize(ctx, c, res)
 			}
 			return res, nil
@@ -100,20 +106,26 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			}
 		}
 		if d.waitIfUnavailable(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
-			deadline = time.Now().Add(limit)
+			deadline, e.retry.spent = time.Now().Add(limit), 0
 			continue
 		}
-		attempt++
+		timedOut := !time.Now().Before(deadline) || errors.Is(err, service.ErrAbandoned)
+		next := d.judgeFailure(e, err, timedOut, late)
+		if d.outlastsOutages(e) {
+			deadline = time.Now().Add(limit)
+		} else {
+			e.retry.spent = limit - time.Until(deadline)
+		}
 		switch {
-		case !time.Now().Before(deadline) || errors.Is(err, service.ErrAbandoned):
+		case next == giveUp && timedOut:
 			reason := fmt.Sprintf("the command did not finish within %v: %v", limit.Round(time.Millisecond), err)
 			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeTimeout, reason: reason})
-		case attempt > d.cfg.Attempts:
+		case next == giveUp:
 			return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeExhausted, reason: err.Error()})
-		}
-		// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
-		// a server that is shutting down may still answer the ping.
-		if attempt > 2 || consumer.IsOutage(err) {
+		case next == retryLater:
+			d.logRetry(e)
+			return result{}, errWaits
+		case next == retryShortly:
 			delay.Sleep(ctx)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
 // Reading pauses at these limits. Beyond half of them only the first command of each key is buffered.
@@ -25,6 +26,13 @@ type keyQueues struct {
 	sagaKeys     map[uuid.UUID]*keyQueue // the queue of each buffered saga command, by command ID
 	turn         int64                   // counts the keys that have become ready
 	count, bytes int
+
+	maxBuffered, maxUnordered int
+	now                       func() time.Time // the retry clock
+	timed                     []*keyQueue      // keys that wait for a retry or a deadline, sorted by due
+	limiters                  map[*routeinfo.Limit]*limiter
+	retrying                  map[*entry]retryState // a copy of entry.retry, which a worker may be changing
+	backlogs                  map[string]*backlog   // by command type
 }
 
 // keyQueue holds the buffered commands of one partition key, in order.
@@ -35,6 +43,10 @@ type keyQueue struct {
 	// The key's commands in the position range [from, through] did not fit and must be read again. from is 0 if there
 	// are none.
 	from, through int64
+	unordered     bool // the range belongs to a backlog
+
+	line *[]*keyQueue // the ready list that holds the key, if any: that of the keyQueues or of a limiter
+	due  time.Time    // set while the key is in keyQueues.timed
 
 	urgency int       // of its most urgent command
 	rank    int64     // the ready key with the lowest rank runs first
@@ -42,15 +54,34 @@ type keyQueue struct {
 }
 
 func newKeyQueues(depth int) keyQueues {
-	return keyQueues{depth: depth, keys: map[string]*keyQueue{}, sagaKeys: map[uuid.UUID]*keyQueue{}}
+	return keyQueues{
+		depth: depth, keys: map[string]*keyQueue{}, sagaKeys: map[uuid.UUID]*keyQueue{}, maxBuffered: maxBuffered, maxUnordered: maxUnordered,
+		now: time.Now, limiters: map[*routeinfo.Limit]*limiter{}, retrying: map[*entry]retryState{}, backlogs: map[string]*backlog{},
+	}
 }
 
 // saturated reports whether reading more would exceed the limits or only add to the commands that wait for a worker.
-func (q *keyQueues) saturated() bool {
-	return len(q.ready) >= q.depth || max(q.count, len(q.keys)) >= maxBuffered || q.bytes >= maxBufferedBytes
+func (q *keyQueues) saturated() bool { return len(q.ready) >= q.depth || q.full() }
+
+func (q *keyQueues) full() bool {
+	return max(q.count, len(q.keys)) >= q.maxBuffered || q.bytes >= maxBufferedBytes
 }
 
 func (q *keyQueues) add(e *entry) {
+	if e.unordered && q.leaveUnread(e) {
+		return
+	}
+	k := q.keyOf(e)
+	crowded := len(k.entries) >= q.depth || q.count >= q.maxBuffered/2 || q.bytes >= maxBufferedBytes/2
+	if k.from != 0 || len(k.entries) > 0 && crowded && !e.unordered {
+		k.from, k.through = cmp.Or(k.from, e.position()), e.position()
+		return
+	}
+	q.buffer(k, e)
+}
+
+// keyOf returns the queue of a command's key, and creates it if necessary.
+func (q *keyQueues) keyOf(e *entry) *keyQueue {
 	name := e.event.PartitionKey
 	if e.event.Version > 0 { // a misrouted event needs no order, and cannot be read again by key
 		name = "\x00" + e.event.Position.String()
@@ -59,11 +90,8 @@ func (q *keyQueues) add(e *entry) {
 	if k == nil {
 		k = &keyQueue{name: name, partition: e.event.Partition}
 		q.keys[name] = k
-	} else if k.from != 0 || len(k.entries) >= q.depth || q.count >= maxBuffered/2 || q.bytes >= maxBufferedBytes/2 {
-		k.from, k.through = cmp.Or(k.from, e.position()), e.position()
-		return
 	}
-	q.buffer(k, e)
+	return k
 }
 
 func (q *keyQueues) buffer(k *keyQueue, e *entry) {
@@ -71,19 +99,24 @@ func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 	if e.fromSaga {
 		q.sagaKeys[e.command.ID] = k
 	}
+	if len(k.entries) > 1 { // the stored failures are those of an earlier copy of the command
+		e.retry = retryState{}
+	} else if e.retry.failures > 0 {
+		q.retrying[e] = e.retry
+	}
+	if e.unordered {
+		q.countUnordered(e.command.Type, 1)
+	}
 	q.count++
 	q.bytes += pagesize.Of(&e.event)
 	if len(k.entries) == 1 {
 		q.enqueue(k)
-	} else if e.urgency() < k.urgency {
-		if i := slices.Index(q.ready, k); i >= 0 {
-			q.ready = slices.Delete(q.ready, i, i+1)
-			q.enqueue(k)
-		}
+	} else if e.urgency() < k.urgency && q.unlist(k) {
+		q.enqueue(k)
 	}
 }
 
-// enqueue makes a key ready, or forgets it if it has no commands. Ready keys are served round-robin. Each level of
+// enqueue makes a key ready or lets it wait, or forgets it if it has no commands. Ready keys are served round-robin. Each level of
 // urgency moves a key ahead by only depth places, so no class starves. An undo waits for the command that it undoes,
 // whose handler may have external effects.
 func (q *keyQueues) enqueue(k *keyQueue) {
@@ -102,14 +135,16 @@ func (q *keyQueues) enqueue(k *keyQueue) {
 	k.urgency = slices.MinFunc(k.entries, func(x, y *entry) int { return x.urgency() - y.urgency() }).urgency()
 	q.turn++
 	k.rank, k.since = q.turn+int64(k.urgency*q.depth), time.Now()
-	i, _ := slices.BinarySearchFunc(q.ready, k.rank, func(k *keyQueue, rank int64) int { return cmp.Compare(k.rank, rank) })
-	q.ready = slices.Insert(q.ready, i, k)
+	if k.line = q.lineFor(k); k.line != nil {
+		i, _ := slices.BinarySearchFunc(*k.line, k.rank, func(k *keyQueue, rank int64) int { return cmp.Compare(k.rank, rank) })
+		*k.line = slices.Insert(*k.line, i, k)
+	}
 }
 
 // take returns the first command of the i-th ready key. The key waits until that command is removed.
 func (q *keyQueues) take(i int) *entry {
 	k := q.ready[i]
-	q.ready = slices.Delete(q.ready, i, i+1)
+	q.unlist(k)
 	return k.entries[0]
 }
 
@@ -117,6 +152,10 @@ func (q *keyQueues) take(i int) *entry {
 func (q *keyQueues) remove(e *entry) {
 	k := e.key
 	k.entries[0], k.entries = nil, k.entries[1:]
+	delete(q.retrying, e)
+	if e.unordered {
+		q.countUnordered(e.command.Type, -1)
+	}
 	q.count--
 	q.bytes -= pagesize.Of(&e.event)
 	if e.fromSaga && k.find(e.command.ID) == nil {
@@ -162,7 +201,7 @@ func (q *keyQueues) refill(name string, entries []*entry, through int64) {
 	}
 }
 
-// unfinished returns, for each key, the position of its first command without a result. The checkpoint must stay before
+// unfinished returns, for each key and unread range, the position of its first command without a result. The checkpoint must stay before
 // these positions.
 func (q *keyQueues) unfinished() []eventstore.Mark {
 	marks := make([]eventstore.Mark, 0, len(q.keys))
@@ -173,6 +212,11 @@ func (q *keyQueues) unfinished() []eventstore.Mark {
 		}
 		if first != 0 {
 			marks = append(marks, eventstore.Mark{Partition: k.partition, Position: eventstore.PositionAt(first)})
+		}
+	}
+	for _, b := range q.backlogs {
+		for partition, unread := range b.unread {
+			marks = append(marks, eventstore.Mark{Partition: partition, Position: eventstore.PositionAt(unread.from)})
 		}
 	}
 	return marks

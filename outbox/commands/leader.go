@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -38,9 +39,9 @@ type leader struct {
 	adopted  []int64 // positions that were claimed under an earlier leader
 
 	// Used by the loop only.
-	lastCommit, nextSkip, nextPoll time.Time
-	lastClaim, nextReview          time.Time
-	finishedElsewhere              int // commands that other processes finished since the last observation
+	lastCommit, nextSkip, nextPoll   time.Time
+	lastClaim, nextReview, nextStore time.Time
+	finishedElsewhere                int // commands that other processes finished since the last observation
 
 	// Guarded by mu.
 	queues   keyQueues
@@ -51,7 +52,9 @@ type leader struct {
 	runErr   error
 	offered  []*entry
 	yielding bool
-	lastUndo time.Time // when an undo was last read
+	lastUndo time.Time             // when an undo was last read
+	timer    *time.Timer           // ends the waits for retries and limits
+	unstored map[*entry]retryState // failures that the operations do not show yet
 }
 
 // lead runs one lease term.
@@ -64,12 +67,22 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	work, abandon := context.WithCancel(t.Work)
 	l := &leader{
 		workers: newWorkers(d), term: t, reader: reader, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
-		queues: newKeyQueues(d.cfg.BatchSize),
+		queues: newKeyQueues(d.cfg.BatchSize), unstored: map[*entry]retryState{},
 	}
+	l.queues.now = d.clock.now
+	l.queues.maxBuffered, l.queues.maxUnordered = cmp.Or(d.cfg.maxBuffered, maxBuffered), cmp.Or(d.cfg.maxUnordered, maxUnordered)
+	l.timer = time.AfterFunc(maxHold, l.handleTimer)
+	d.leading.Store(l)
+	defer d.leading.Store(nil)
 	defer d.blocked.Store(nil)
 	defer l.group.Wait()
 	defer abandon()
-	defer stop()
+	defer func() {
+		l.mu.Lock() // the timer must not start a command after this
+		defer l.mu.Unlock()
+		stop()
+		l.timer.Stop()
+	}()
 	if err := l.adoptOffers(); err != nil {
 		return err
 	}
@@ -140,6 +153,7 @@ func (l *leader) resume() (last bool) {
 func (l *leader) step() error {
 	err := errors.Join(l.pollOffers(), l.refill(), l.commit())
 	l.reportProgress(l.work)
+	l.storeRetries()
 	l.reviewHandovers()
 	return err
 }
@@ -158,6 +172,9 @@ func (l *leader) pause() time.Duration {
 	if len(l.offered) > 0 {
 		pause = min(pause, time.Until(l.nextPoll))
 	}
+	if len(l.unstored) > 0 {
+		pause = min(pause, time.Until(l.nextStore))
+	}
 	return max(pause, time.Microsecond)
 }
 
@@ -170,10 +187,14 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range entries {
-		l.queues.add(e)
+		if e.fromSaga {
+			l.queues.interrupt(e.command.ID)
+		}
 		if e.command.Undoes != uuid.Nil {
 			l.lastUndo = time.Now()
+			l.queues.interrupt(e.command.Undoes)
 		}
+		l.queues.add(e)
 	}
 	l.read = read
 	l.schedule()
@@ -188,20 +209,27 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 
 func (l *leader) decode(events []eventstore.RecordedEvent) ([]*entry, error) {
 	entries, err := l.decodeEntries(l.work, events, l.horizon)
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, e := range entries {
-		e.offer.stored = slices.Contains(l.adopted, e.position())
+		_, final := e.sagaRow.finalResult()
+		e.recheck = e.fromSaga && final
+		e.offer.stored, e.limiter = slices.Contains(l.adopted, e.position()), l.limiterFor(e.command.Type)
 	}
 	return entries, err
 }
 
-// refill reads the commands that did not fit into their key's queue. The keys share half of the buffer.
+// refill reads the commands that did not fit into their key's queue or their type's backlog. The keys share half of the buffer.
 func (l *leader) refill() error {
 	l.mu.Lock()
-	drained, shares := l.queues.drained(), 2*len(l.queues.keys)
+	drained, shares := append(l.queues.drained(), l.queues.dueBacklogs()...), 2*len(l.queues.keys)
 	l.mu.Unlock()
 	for _, k := range drained {
-		events, err := l.readCommands(l.work, byKeySQL, k.partition, k.name, k.from, k.through,
-			min(maxBuffered/shares+1, l.cfg.BatchSize), maxBufferedBytes/shares)
+		sql, count, size := byTypeSQL, l.queues.backlogPage(), pagesize.Bytes
+		if !k.unordered {
+			sql, count, size = byKeySQL, min(l.queues.maxBuffered/shares+1, l.cfg.BatchSize), maxBufferedBytes/shares
+		}
+		events, err := l.readCommands(l.work, sql, k.partition, k.name, k.from, k.through, count, size)
 		if err != nil {
 			return err
 		}
@@ -219,7 +247,11 @@ func (l *leader) refill() error {
 				e.sagaReadAt = time.Time{}
 			}
 		}
-		l.queues.refill(k.name, entries, events[len(events)-1].Position.Ordinal())
+		if through := events[len(events)-1].Position.Ordinal(); k.unordered {
+			l.queues.refillBacklog(k, entries, through)
+		} else {
+			l.queues.refill(k.name, entries, through)
+		}
 		l.schedule()
 		l.mu.Unlock()
 		signal(l.wake)
@@ -229,16 +261,26 @@ func (l *leader) refill() error {
 
 // schedule starts commands on the free workers. The caller holds mu.
 func (l *leader) schedule() {
+	l.queues.releaseDue()
 	for !l.stopping() && len(l.failed) == 0 && l.freeWorkers() > 0 {
-		e := l.takeNext()
+		e := l.takeLimited()
 		if e == nil {
-			break
+			if e = l.takeNext(); e == nil {
+				break
+			}
+		}
+		if e.limiter == nil { // its handler may have been registered after it was read
+			e.limiter = l.limiterFor(e.command.Type)
+		}
+		if e.recheck || e.retry.failures > 0 {
+			e.recheck, e.sagaReadAt, e.retry.due = false, time.Time{}, l.clock.now()
 		}
 		if !e.budget.hung {
 			e.budget.through = e.key.entries[len(e.key.entries)-1].position()
 		}
 		l.start(l.work, e, l.withdrawAndExecute, l.handleReturn)
 	}
+	l.setTimer()
 	if !l.queues.saturated() {
 		signal(l.room)
 	}
@@ -246,7 +288,16 @@ func (l *leader) schedule() {
 
 // handleReturn updates the queues after a worker has returned. The caller holds mu.
 func (l *leader) handleReturn(e *entry, err error) {
+	if e.admitted {
+		e.admitted = false
+		e.limiter.running--
+	}
 	switch h, handedOver := errors.AsType[*handover](err); {
+	case errors.Is(err, errWaits):
+		if e.retry.failures > 0 {
+			l.unstored[e] = e.retry
+		}
+		l.queues.retryLater(e)
 	case handedOver:
 		e.offer, l.offered = offer{since: time.Now(), handover: h}, append(l.offered, e)
 	case errors.Is(err, errClaimed):
@@ -301,7 +352,7 @@ func isCovered(p lease.Progress, e *entry) bool {
 func (l *leader) commit() error {
 	began := time.Now()
 	l.mu.Lock()
-	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)
+	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)+l.queues.waiting()
 	if n := len(l.finished); backlog && !stopping && len(l.running) > 0 && n > 0 && n < l.cfg.BatchSize/2 && began.Sub(l.lastCommit) < commitEvery {
 		l.mu.Unlock()
 		return nil

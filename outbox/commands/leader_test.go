@@ -185,8 +185,8 @@ func TestSchedulerStatementsReadByIndex(t *testing.T) {
 	f := newFixture(t)
 	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.command_offers, daybook.saga_commands")
 	for sql, index := range map[string]string{
-		finishedSQL: "(id = ", offerStatesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
-		byKeySQL: "(partition = ", claimSQL: `("position" = `, withdrawSQL: `("position" = `, completeSQL: `("position" = `,
+		statusesSQL: "(id = ", offerStatesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
+		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", claimSQL: `("position" = `, withdrawSQL: `("position" = `, completeSQL: `("position" = `,
 	} {
 		f.inTx(func(tx pgx.Tx) error {
 			statement, err := tx.Prepare(t.Context(), "probe", pgsql.Expand(sql, "daybook"))

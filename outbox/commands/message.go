@@ -292,7 +292,11 @@ func textOf(v interface {
 
 // replyHeaders returns the trace context and baggage that a reply inherits from its command. A stale trace context is
 // dropped, because the reply's own time would make it look recent.
+// The reply to a command that failed under a step's policy also has headerAttempts.
 func replyHeaders(e *entry) (headers map[string]string) {
+	if e.policy.Attempts != 0 && e.result.state == bus.OperationFailed {
+		headers = map[string]string{headerAttempts: strconv.Itoa(max(e.retry.failures, 1))}
+	}
 	sent, names := e.command.Metadata.Headers, []string{instrument.HeaderBaggage}
 	if sent[eventstore.HeaderTraceparent] != "" && !(instrument.Cause{Age: time.Since(e.event.RecordedAt)}).Stale() {
 		names = append(names, eventstore.HeaderTraceparent, eventstore.HeaderTracestate)

@@ -112,7 +112,8 @@ func (l *leader) newOffers() (offers []*entry) {
 	}
 	for i := 0; want > 0 && i < len(l.queues.ready); {
 		k := l.queues.ready[i]
-		if e := k.entries[0]; e.decodeErr != nil || e.budget.hung || time.Since(k.since) < offerAfter {
+		_, unstored := l.unstored[k.entries[0]] // a claimant would miss its latest failures
+		if e := k.entries[0]; e.decodeErr != nil || e.budget.hung || e.limiter != nil || unstored || time.Since(k.since) < offerAfter {
 			i++
 			continue
 		}
@@ -168,6 +169,16 @@ func (l *leader) pollOffers() error {
 	}, offerStatesSQL, positions, ids); err != nil {
 		return fmt.Errorf("commands: poll the offers: %w", err)
 	}
+	var missing []string
+	for i, position := range positions {
+		if states[position] == "missing" {
+			missing = append(missing, ids[i])
+		}
+	}
+	statuses, err := l.loadStatuses(l.work, missing)
+	if err != nil {
+		return fmt.Errorf("commands: poll the offers: %w", err)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.offered = slices.DeleteFunc(l.offered, func(e *entry) bool {
@@ -178,7 +189,14 @@ func (l *leader) pollOffers() error {
 			if !e.offer.claimed {
 				e.offer.claimed, l.lastClaim = true, began
 			}
-		case "missing": // the next leader withdrew it, or our own withdrawal lost its reply; offering it again checks the fencing token
+		case "missing":
+			if r := statuses[e.command.ID].retry; r.failures > e.retry.failures { // a claimant has given it back
+				e.retry, e.offer, l.lastClaim = r, offer{}, began
+				l.queues.retryLater(e)
+				notifyWatchers(e)
+				return true
+			}
+			// The next leader withdrew it, or our own withdrawal lost its reply. Offering it again checks the fencing token.
 			e.offer.stored, e.offer.claimed = false, false
 		case "finished":
 			l.queues.remove(e)

@@ -21,7 +21,7 @@ import (
 
 // Operation returns the current status of an operation. It returns a [*bus.NoOperationError] if the operation does not
 // exist, was removed after Config.KeepOperations, or belongs to another scope. A command that the function [Enqueue]
-// stored without a caller's key has no operation until it finishes.
+// stored without a caller's key has no operation until it finishes or waits for a retry.
 func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	o, err := q.operation(ctx, scope, id)
 	if errors.Is(err, bus.ErrNoOperation) {
@@ -81,12 +81,12 @@ func (q *Queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2
 func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	o := bus.Operation{ID: id, Scope: scope}
 	var (
-		progress                    float32
-		stream, token               string
-		started, finished, deadline pgtype.Timestamptz
+		progress                             float32
+		stream, token                        string
+		started, finished, deadline, retryAt pgtype.Timestamptz
 	)
 	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), scope).Scan(&o.Type, &o.State, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
-		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline)
+		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline, &retryAt)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return o, &bus.NoOperationError{Scope: scope, ID: id}
@@ -108,13 +108,13 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		}
 	}
 	o.AcceptedAt, o.ChangedAt = o.AcceptedAt.UTC(), o.ChangedAt.UTC()
-	o.StartedAt, o.FinishedAt, o.Deadline = started.Time.UTC(), finished.Time.UTC(), deadline.Time.UTC()
+	o.StartedAt, o.FinishedAt, o.Deadline, o.RetryAt = started.Time.UTC(), finished.Time.UTC(), deadline.Time.UTC(), retryAt.Time.UTC()
 	return o, nil
 }
 
 const findSQL = `
 SELECT o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
-       o.accepted_at, o.started_at, o.changed_at, o.finished_at, o.deadline
+       o.accepted_at, o.started_at, o.changed_at, o.finished_at, o.deadline, CASE WHEN o.finished_at IS NULL THEN o.retry_at END
   FROM {schema}.operations o WHERE o.id = $1::uuid AND o.scope = $2`
 
 // watchers wakes the calls of Queue.Watch in this process when a dispatcher in this process changes an operation.

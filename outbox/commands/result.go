@@ -8,8 +8,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // These codes appear in Operation.Code and Reply.Code. The last four, and [CodeSagaOver], are refusals; the others are
@@ -30,8 +32,10 @@ const (
 	// CodeTargetHung means that earlier commands for the same target used up the time. The command was not executed,
 	// and never will be.
 	CodeTargetHung = "target_hung"
-	// CodeExhausted means that the command failed Config.Attempts times.
+	// CodeExhausted means that the command has used up its attempts, and Config.RetryFor if that applies.
 	CodeExhausted = "attempts_exhausted"
+	// CodePermanent means that the handler's error was marked by [bus.Permanent].
+	CodePermanent = flow.CodePermanent
 	// CodeReusedKey means that the idempotency key was already used for a different request.
 	CodeReusedKey = "reused_key"
 	// CodeKeyUnused means that the handler succeeded without using the idempotency key.
@@ -84,6 +88,7 @@ func classify(reply bus.Reply, err error) (result, bool) {
 		return result{state: state, code: code, reason: err.Error()}, true
 	}
 	var refused *aggregate.RefusedError
+	var marked *sentinel.Refusal
 	var invalid *bus.InvalidCommandError
 	switch {
 	case err == nil:
@@ -96,6 +101,13 @@ func classify(reply bus.Reply, err error) (result, bool) {
 		}, true
 	case reply.Stored && bus.StateOf(reply, err) == bus.OperationRefused: // a refusal that this attempt stored
 		return refusalResult(reply, err), true
+	case errors.As(err, &marked):
+		reply.Code = marked.Code
+		return refusalResult(reply, err), true
+	case errors.As(err, new(*sentinel.Permanent)) && bus.StateOf(reply, err) != bus.OperationRefused:
+		return withCode(bus.OperationFailed, CodePermanent)
+	case errors.As(err, new(*sentinel.RetryAfter)):
+		return result{}, false
 	case errors.Is(err, bus.ErrExpired), errors.Is(err, aggregate.ErrExpired):
 		return result{state: bus.OperationExpired, reason: err.Error(), stored: true}, true
 	case errors.Is(err, bus.ErrUnknownCommand):

@@ -23,6 +23,16 @@ func setRetryHeader(headers map[string]string, r flow.Retry) {
 	}
 }
 
+// retryOf returns the policy in headerRetry, or the zero value if the header is missing or invalid.
+func retryOf(command eventstore.RecordedEvent) (r flow.Retry) {
+	if text := command.Metadata.Headers[headerRetry]; text != "" {
+		if _, err := fmt.Sscanf(text, retryFormat, &r.Attempts, &r.Failed, &r.Base, &r.Cap); err != nil {
+			return flow.Retry{}
+		}
+	}
+	return r
+}
+
 // attemptsOf returns the value of headerAttempts, or 0 if the reply has none.
 func attemptsOf(reply eventstore.RecordedEvent) int {
 	n, _ := strconv.Atoi(reply.Metadata.Headers[headerAttempts])

@@ -66,7 +66,7 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 		if err == nil && res.state == bus.OperationFailed && !e.failureLogged {
 			e.failureLogged = true
 			instrument.From(ctx).QueueFailure(e.command.Type)
-			w.log.Warn("a command failed", "type", e.command.Type, "id", e.command.ID, "code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))
+			w.log.Warn("a command failed", e.logAttributes("code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))...)
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()

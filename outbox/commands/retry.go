@@ -1,0 +1,127 @@
+package commands
+
+import (
+	"cmp"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/evolution/stored"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/worker/retry"
+	"github.com/daybook-go/daybook/internal/worker/service"
+)
+
+const (
+	// The delay before a retry under Config.RetryFor doubles between these limits.
+	minRetryDelay, maxRetryDelay = 250 * time.Millisecond, 30 * time.Second
+	// maxHold limits the retries under a step's policy, because the checkpoint and the removal of idempotency keys wait
+	// for the command. The saga continues with the attempts that are left.
+	maxHold = time.Hour
+)
+
+// errWaits is the error of a command that gives up its worker until its next attempt is due and its limit admits it.
+var errWaits = errors.New("commands: the command waits for its next attempt")
+
+// retryState describes the failed attempts of a command. Its times are those of the [retryClock].
+type retryState struct {
+	failures   int
+	since, due time.Time     // the first failure and the next attempt
+	reason     string        // the latest error
+	spent      time.Duration // of Config.Timeout, if the attempts share it
+}
+
+// verdict is the consequence of a failed attempt.
+type verdict int
+
+const (
+	giveUp       verdict = iota
+	retryAtOnce          // on the same worker
+	retryShortly         // on the same worker, after a short delay
+	retryLater           // at retryState.due, on any worker
+)
+
+// outlastsOutages reports whether a step's policy or Config.RetryFor applies to e. Each attempt then has its own timeout.
+func (d *Dispatcher) outlastsOutages(e *entry) bool {
+	return e.policy.Attempts != 0 || d.cfg.RetryFor > 0
+}
+
+// judgeFailure records a failed attempt in e.retry, and decides what follows. late means that the attempt began after
+// the command's deadline, so it only tried to store the expiry.
+func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verdict {
+	r, now := &e.retry, d.clock.now()
+	r.failures++
+	r.since, r.due, r.reason = cmp.Or(r.since, now), now, safetext.Truncate(err.Error(), maxReason)
+	patient := d.outlastsOutages(e) && !late && canHeal(err)
+	// The second attempt follows at once and finds a refusal that a middleware hid. After a connection error it waits:
+	// a server that is shutting down may still answer the ping.
+	atOnce := r.failures == 1 && !consumer.IsOutage(err)
+	requested, hasDelay := errors.AsType[*sentinel.RetryAfter](err)
+	hasDelay = hasDelay && !late
+
+	usedUp := r.failures >= d.cfg.Attempts
+	switch p := e.policy; {
+	case !patient:
+	case p.Attempts != 0:
+		r.due = now.Add(retry.Policy{Base: p.Base, Cap: p.Cap}.Delay(p.Failed+r.failures, nil))
+		usedUp, atOnce = false, false
+	default:
+		r.due = now.Add(backoff.Jitter(min(minRetryDelay<<min(max(r.failures-2, 0), 8), maxRetryDelay)))
+		usedUp = usedUp && now.Sub(r.since) >= d.cfg.RetryFor
+	}
+	if hasDelay {
+		r.due = now.Add(requested.Delay)
+	}
+	if p := e.policy; p.Attempts != 0 {
+		usedUp = usedUp || p.Attempts > 0 && r.failures >= p.Attempts || r.due.Sub(r.since) > maxHold
+	}
+
+	switch {
+	case usedUp, errors.Is(err, service.ErrAbandoned), timedOut && (!patient || e.budget.hung):
+		return giveUp
+	case hasDelay, timedOut, patient && !atOnce:
+		return retryLater
+	case e.limiter != nil && !late: // every attempt needs the limit's permission
+		if r.due = now; !atOnce {
+			r.due = now.Add(backoff.Nth(max(r.failures-1, 1)))
+		}
+		return retryLater
+	case atOnce:
+		return retryAtOnce
+	}
+	return retryShortly
+}
+
+// canHeal reports whether err may go away without a change of code.
+func canHeal(err error) bool {
+	return !errors.As(err, new(*eventstore.DecodeError)) && !errors.As(err, new(*stored.MisreadError)) &&
+		!errors.Is(err, eventstore.ErrUnknownType) && !errors.Is(err, eventstore.ErrNewerVersion) && !errors.Is(err, service.ErrGoexit)
+}
+
+// retryClock measures the waits between attempts. It runs at real speed, and also jumps ahead when a test advances its
+// simulated clock. A stopped clock therefore freezes no retry.
+type retryClock struct {
+	simulated func() time.Time // may be nil
+
+	mu                      sync.Mutex
+	lastReal, lastSimulated time.Time
+	ahead                   time.Duration
+}
+
+func (c *retryClock) now() time.Time {
+	if c.simulated == nil {
+		return time.Now()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	simulated, now := c.simulated(), time.Now()
+	if jump, elapsed := simulated.Sub(c.lastSimulated), now.Sub(c.lastReal); !c.lastReal.IsZero() && jump > elapsed {
+		c.ahead += jump - elapsed
+	}
+	c.lastReal, c.lastSimulated = now, simulated
+	return now.Add(c.ahead)
+}

@@ -1,0 +1,158 @@
+package commands
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// logRetriesEvery limits the warnings about retries to one per command type in this time.
+const logRetriesEvery = 10 * time.Second
+
+// logAttributes identifies e in a log message, followed by more.
+func (e *entry) logAttributes(more ...any) []any {
+	attributes := []any{"type", e.command.Type, "id", e.command.ID}
+	if e.command.Target != "" {
+		attributes = append(attributes, "target", e.command.Target)
+	}
+	if e.fromSaga {
+		attributes = append(attributes, "saga", e.event.Metadata.Headers[headerSaga])
+	}
+	return append(attributes, more...)
+}
+
+// logRetry warns when a command waits for a retry for the first time.
+func (d *Dispatcher) logRetry(e *entry) {
+	if e.retryLogged {
+		return
+	}
+	e.retryLogged = true
+	d.mu.Lock()
+	quiet := time.Since(d.retryLoggedAt[e.command.Type]) < logRetriesEvery
+	if !quiet {
+		d.retryLoggedAt[e.command.Type] = time.Now()
+	}
+	d.mu.Unlock()
+	if !quiet {
+		d.log.Warn("a command will be retried", e.logAttributes("reason", personal.Loggable(e.event.Data, e.retry.reason))...)
+	}
+}
+
+// describeWaiting returns the reason why waiting commands degrade the dispatcher's health, or "".
+func (l *leader) describeWaiting() (reason string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var oldest *entry
+	retrying := l.queues.retrying
+	for e, r := range retrying {
+		if oldest == nil || r.since.Before(retrying[oldest].since) {
+			oldest = e
+		}
+	}
+	if r := retrying[oldest]; oldest != nil {
+		reason = fmt.Sprintf("commands being retried: %d; the oldest, %q %s, failed in attempt %d: %s",
+			len(retrying), oldest.command.Type, oldest.command.ID, r.failures, personal.Loggable(oldest.event.Data, r.reason))
+	}
+	if l.queues.full() && l.queues.waiting() > 0 {
+		const paused = "reading is paused, because the buffer is full of commands that wait for a retry or a limit"
+		if reason == "" {
+			return paused
+		}
+		return paused + "; " + reason
+	}
+	return reason
+}
+
+// storeRetries stores the new failures of waiting commands, at most once per reportEvery unless the lease term is
+// ending. It tries again after an error. Until then, a new leader would count fewer attempts.
+func (l *leader) storeRetries() {
+	l.mu.Lock()
+	if len(l.unstored) == 0 || time.Now().Before(l.nextStore) && !l.stopping() {
+		l.mu.Unlock()
+		return
+	}
+	states := maps.Clone(l.unstored)
+	l.mu.Unlock()
+	if err := l.sendBatch(l.work, l.db, func(b *pgx.Batch) { l.queueRetries(b, states) }); err != nil {
+		l.log.Debug("dispatcher: storing retries failed", "error", err.Error())
+		l.nextStore = time.Now().Add(time.Second)
+		return
+	}
+	l.nextStore = time.Now().Add(reportEvery)
+	notifyWatchers(slices.Collect(maps.Keys(states))...)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.unstored, func(e *entry, r retryState) bool { return r.failures == states[e].failures })
+}
+
+// queueRetries adds the statement that stores states to b. Times travel as durations, because clocks differ.
+func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
+	entries := slices.SortedFunc(maps.Keys(states), func(x, y *entry) int { return bytes.Compare(x.command.ID[:], y.command.ID[:]) }) // the lock order
+	var ids, scopes, types, reasons []string
+	var deadlines []*time.Time
+	var accepted []time.Time
+	var failures []int
+	var ages, delays []float64
+	now := d.clock.now()
+	for _, e := range slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID }) {
+		c, r := e.command, states[e]
+		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(reasons, r.reason)
+		deadlines, accepted, failures = append(deadlines, deadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
+		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
+	}
+	b.Queue(d.expand(storeRetriesSQL), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
+}
+
+// storedStatus is the part of an operation that a dispatcher needs to resume its command.
+type storedStatus struct {
+	finished bool
+	retry    retryState
+}
+
+// loadStatuses reads the operations among ids that have finished or have failed attempts.
+func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.UUID]storedStatus, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	found := map[uuid.UUID]storedStatus{}
+	err := d.query(ctx, d.db, func(rows pgx.Rows) error {
+		var id uuid.UUID
+		var s storedStatus
+		var age, delay time.Duration
+		now := d.clock.now()
+		_, err := pgx.ForEachRow(rows, []any{&id, &s.finished, &s.retry.failures, &s.retry.reason, &age, &delay}, func() error {
+			s.retry.since, s.retry.due = now.Add(-age), now.Add(min(delay, maxHold)) // the database's clock may have been set back
+			found[id] = s
+			return nil
+		})
+		return err
+	}, statusesSQL, ids)
+	return found, err
+}
+
+const (
+	storeRetriesSQL = `
+INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at)
+SELECT u.id::uuid, u.scope, u.type, 'running', u.reason, u.deadline, u.accepted, u.failures,
+       now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay)
+  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[], $7::int[], $8::double precision[], $9::double precision[])
+       AS u(id, scope, type, reason, deadline, accepted, failures, age, delay)
+ON CONFLICT (id) DO UPDATE
+   SET state = 'running', reason = excluded.reason, failures = excluded.failures, retry_at = excluded.retry_at,
+       failing_since = coalesce(o.failing_since, excluded.failing_since), started_at = coalesce(o.started_at, excluded.started_at),
+       changed_at = clock_timestamp(), revision = o.revision + 1
+ WHERE o.finished_at IS NULL AND o.failures < excluded.failures`
+
+	statusesSQL = `
+SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NULL THEN reason ELSE '' END,
+       coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0')
+  FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND (finished_at IS NOT NULL OR failures > 0)`
+)

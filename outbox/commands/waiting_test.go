@@ -1,0 +1,161 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+)
+
+// Commands of these types have no target.
+type (
+	charge struct{ N int }
+	refund struct{ N int }
+)
+
+// handleProvider registers charge and refund with one handler.
+func (f *fixture) handleProvider(handle func(ctx context.Context, n int) error, opts ...bus.TypeOption) {
+	opts = append(opts, bus.WithoutKey())
+	bus.Handle(f.bus, bus.TypeOf[charge]("provider.charge", opts...), func(ctx context.Context, c charge) (bus.Reply, error) {
+		return bus.Reply{}, handle(ctx, c.N)
+	})
+	bus.Handle(f.bus, bus.TypeOf[refund]("provider.refund", opts...), func(ctx context.Context, c refund) (bus.Reply, error) {
+		return bus.Reply{}, handle(ctx, c.N)
+	})
+}
+
+func TestLimitHoldsAcrossDispatchers(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const commands, perSecond = 12, 50
+	f := newFixture(t)
+	var running, calls atomic.Int64
+	var failed sync.Map
+	release := make(chan struct{})
+	f.handleProvider(func(ctx context.Context, n int) error {
+		defer running.Add(-1)
+		if calls.Add(1); running.Add(1) > 2 {
+			t.Error("more than 2 commands run at once")
+		}
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+		if _, again := failed.LoadOrStore(n, true); !again {
+			return errDown
+		}
+		return nil
+	}, bus.WithLimit(&bus.Limit{Concurrency: 2, PerSecond: perSecond}))
+	for range 2 {
+		f.run(Config{Workers: 2, BatchSize: 4})
+	}
+	var ids []uuid.UUID
+	for n := range commands / 2 {
+		ids = append(ids, f.send(charge{n}), f.send(refund{-n - 1}))
+	}
+	livetest.Eventually(t, "the limit is reached", func() bool { return running.Load() == 2 })
+	f.awaitState(f.send(add{"other", 1}), bus.OperationDone) // the other dispatcher has claimed it
+
+	began := time.Now()
+	close(release)
+	for _, id := range ids {
+		f.awaitState(id, bus.OperationDone)
+	}
+	if took, least := time.Since(began), (2*commands-3)*time.Second/perSecond; took < least || calls.Load() != 2*commands {
+		t.Errorf("got %d calls in %v, want %d in at least %v", calls.Load(), took, 2*commands, least)
+	}
+}
+
+func TestAbandonedHandlerKeepsItsPlaceInTheLimit(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := newFixture(t)
+	var hanging atomic.Bool
+	release := make(chan struct{})
+	f.handleProvider(func(_ context.Context, n int) error {
+		if hanging.Load() {
+			t.Error("a command started beside the abandoned handler")
+		} else if n == 1 {
+			hanging.Store(true)
+			defer hanging.Store(false)
+			<-release
+		}
+		return nil
+	}, bus.WithLimit(&bus.Limit{Concurrency: 1}))
+	f.run(Config{Timeout: 500 * time.Millisecond})
+	first, second := f.send(charge{1}), f.send(charge{2})
+	f.awaitState(first, bus.OperationFailed)
+	f.awaitState(f.send(charge{3}, bus.WithDeadline(time.Now().Add(100*time.Millisecond))), bus.OperationExpired)
+	close(release)
+	f.awaitState(second, bus.OperationDone)
+}
+
+func TestBacklogOfOneTypeLeavesRoomForOthers(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	const commands = 200
+	f, clock := newFixture(t), new(testClock)
+	var up atomic.Bool
+	var succeeded [commands]atomic.Int64
+	f.handleProvider(func(_ context.Context, n int) error {
+		if !up.Load() {
+			return bus.RetryAfter(time.Hour, errDown)
+		}
+		succeeded[n].Add(1)
+		return nil
+	})
+	f.inTx(func(tx pgx.Tx) error {
+		all := make([]bus.Command, commands)
+		for n := range all {
+			var err error
+			if all[n], err = f.bus.Prepare(t.Context(), charge{n}); err != nil {
+				return err
+			}
+		}
+		return Enqueue(t.Context(), tx, all...)
+	})
+	cfg := Config{BatchSize: 10, RetryFor: 1000 * time.Hour, RetryClock: clock.now, maxBuffered: 50, maxUnordered: 10}
+	stop := f.start(f.dispatcher(nil, cfg))
+	f.awaitState(f.send(add{"other", 1}), bus.OperationDone)
+	if err := stop(); err != nil { // the checkpoint must not pass the unread commands
+		t.Fatal(err)
+	}
+	f.run(cfg)
+	f.awaitState(f.send(add{"other", 2}), bus.OperationDone)
+	up.Store(true)
+	livetest.Eventually(t, "all commands are done", func() bool {
+		clock.advance(time.Hour)
+		return queryValue[int](f, "SELECT count(*) FROM daybook.operations WHERE state = 'done'") == commands+2
+	})
+	f.awaitCheckpoint()
+	for n := range succeeded {
+		if got := succeeded[n].Load(); got != 1 {
+			t.Errorf("command %d succeeded %d times, want once", n, got)
+		}
+	}
+}
+
+func TestHealthReportsABufferFullOfWaitingCommands(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.failWith(bus.RetryAfter(time.Hour, errDown))
+	d := f.dispatcher(nil, Config{maxBuffered: 4})
+	f.start(d)
+	for n := range 4 {
+		f.send(anything{fmt.Sprint(n)})
+	}
+	livetest.Eventually(t, "Health reports the pause", func() bool {
+		h := d.Health(t.Context())
+		return h.State == "degraded" && strings.Contains(h.Reason, "reading is paused")
+	})
+}
