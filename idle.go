@@ -24,7 +24,8 @@ import (
 // token instead.
 //
 // It also waits for erasures, for rebuilds, and for the switch to a rebuilt version unless that switch is manual. It
-// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox.
+// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. It does wait for a
+// command that is being retried, which can take 15 minutes by default.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
 // the error names the pending work.
@@ -144,11 +145,24 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		if c.Owner == "" {
 			return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
 		}
+		if retrying, err := a.retryingCommands(ctx); retrying != "" || err != nil { // the lease is held by another process
+			return retrying, err
+		}
 	case c.Owner == "":
 		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
 	}
 	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
 }
+
+// retryingCommands describes the command that has been retried for the longest time, or returns "".
+func (a *App) retryingCommands(ctx context.Context) (text string, err error) {
+	err = a.pool.QueryRow(ctx, pgsql.Expand(retryingSQL, a.cfg.Schema)).Scan(&text)
+	return text, err
+}
+
+const retryingSQL = `
+SELECT coalesce((SELECT format('command "%s" %s is being retried: %s', type, id, reason) FROM {schema}.operations
+                  WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT 1), '')`
 
 // blockedWork describes a consumer's first dead letter. It returns an error if the dead letter needs an operator.
 func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,7 +22,7 @@ type Whereabouts string
 const (
 	WhereOutbox    Whereabouts = "outbox"    // stored, not yet delivered
 	WherePublished Whereabouts = "published" // published by the relay, not yet dispatched
-	WhereRunning   Whereabouts = "running"   // being executed
+	WhereRunning   Whereabouts = "running"   // being executed, or waiting for a retry
 	WhereDone      Whereabouts = "done"      // executed
 	WhereRefused   Whereabouts = "refused"   // rejected by its handler
 	WhereExpired   Whereabouts = "expired"   // it never ran, and never will
@@ -48,6 +49,8 @@ type CommandInfo struct {
 	Code       string      `json:"code,omitempty"`     // the result code
 	Reason     string      `json:"reason,omitempty"`
 	StartedAt  time.Time   `json:"started_at,omitzero"` // start of execution, if known
+	Failures   int         `json:"failures,omitempty"`  // failed attempts of a command that is being retried; Reason is the latest error
+	RetryAt    time.Time   `json:"retry_at,omitzero"`   // its next attempt
 	FinishedAt time.Time   `json:"finished_at,omitzero"`
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
@@ -92,8 +95,10 @@ func (c CommandInfo) resultPending() bool {
 func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 	r.commands, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (c CommandInfo, err error) {
 		var state, operation, code, reason string
+		var failures int
+		var retryAt time.Time
 		err = row.Scan(bulk.Into(&c.ID, &c.Step, &c.Direction, &c.Intent, &c.Undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
-			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt)...)
+			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt, &failures, &retryAt)...)
 		if c.Where = Whereabouts(state); c.ended() {
 			return c, err
 		}
@@ -102,6 +107,8 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 			c.Code, c.Reason = code, reason
 		case c.Where != WhereRunning:
 			c.Where = ""
+		case failures > 0:
+			c.Failures, c.RetryAt, c.Reason = failures, retryAt, reason
 		}
 		return c, err
 	})
@@ -110,7 +117,7 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 
 const commandsSQL = `
 SELECT k.command, k.step, k.direction, k.intent, k.undoes, k.type, k.target, k.state, k.code, k.reason, k.closed, k.sent_at, k.resent_at, k.replied_at,
-       coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at
+       coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at, coalesce(o.failures, 0), o.retry_at
   FROM (SELECT * FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC, c.command LIMIT $4) k
   LEFT JOIN {schema}.operations o ON o.id = k.command
  ORDER BY k.sent_at, k.command`
@@ -226,6 +233,9 @@ func (c CommandInfo) WhereText(now time.Time) string {
 	case WherePublished:
 		return "is published (position " + c.Position + "), and is waiting for the dispatcher"
 	case WhereRunning:
+		if c.Failures > 0 {
+			return fmt.Sprintf("has failed %s%s; attempt %d is due%s", formatTimes(c.Failures), why, c.Failures+1, at(c.RetryAt))
+		}
 		return "has been running since " + formatSince(c.StartedAt, now)
 	case WhereDone:
 		return "was executed" + at(c.FinishedAt)

@@ -40,6 +40,7 @@ type Reading struct {
 
 	noRelay        bool
 	windows        []lateEvents
+	retrying       []retryingCommands
 	findings       []findingstore.Stored // not accepted
 	missingHistory finding.Finding       // set even if the finding is accepted
 }
@@ -91,6 +92,9 @@ func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
 		return err
 	}
 	if err := r.readFindings(ctx, pool); err != nil {
+		return err
+	}
+	if err := r.readRetrying(ctx, pool); err != nil {
 		return err
 	}
 	return bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {

@@ -30,30 +30,31 @@ type Kind string
 
 // The kinds of problems.
 const (
-	HistoryMissing  Kind = "history_missing"
-	CheckpointAhead Kind = "checkpoint_ahead"
-	SafeHeadStalled Kind = "safe_head_stalled"
-	ConsumerStopped Kind = "stopped"
-	WorkerMissing   Kind = "no_worker"
-	OutboxStale     Kind = "outbox_stale"
-	TimersOverdue   Kind = "timers_overdue"
-	SagaStuck       Kind = "saga_stuck"
-	DeadLetters     Kind = "dead_letters"
-	LateEvents      Kind = "late_events"
-	Findings        Kind = "findings"
-	Lagging         Kind = "lag"
-	Rebuild         Kind = "rebuild"
-	ScheduleLate    Kind = "schedule_late"
-	ScheduleFailed  Kind = "schedule_failed"
-	ErasurePending  Kind = "erasure_pending"
-	SlotLagging     Kind = "replication_slot"
-	WorkPaused      Kind = "paused"
+	HistoryMissing   Kind = "history_missing"
+	CheckpointAhead  Kind = "checkpoint_ahead"
+	SafeHeadStalled  Kind = "safe_head_stalled"
+	ConsumerStopped  Kind = "stopped"
+	WorkerMissing    Kind = "no_worker"
+	OutboxStale      Kind = "outbox_stale"
+	TimersOverdue    Kind = "timers_overdue"
+	SagaStuck        Kind = "saga_stuck"
+	DeadLetters      Kind = "dead_letters"
+	CommandsRetrying Kind = "commands_retrying"
+	LateEvents       Kind = "late_events"
+	Findings         Kind = "findings"
+	Lagging          Kind = "lag"
+	Rebuild          Kind = "rebuild"
+	ScheduleLate     Kind = "schedule_late"
+	ScheduleFailed   Kind = "schedule_failed"
+	ErasurePending   Kind = "erasure_pending"
+	SlotLagging      Kind = "replication_slot"
+	WorkPaused       Kind = "paused"
 )
 
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
 	return []Kind{HistoryMissing, CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck,
-		DeadLetters, LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+		DeadLetters, CommandsRetrying, LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
 }
 
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller

@@ -107,6 +107,11 @@ func TestProblems(t *testing.T) {
 	)
 	active, relay := build(1, "active", "auto"), consumer("outbox-relay", "relay", 1)
 	subscriber := consumer("mail", "projection", 1) + `; UPDATE consumers SET source = 'topic mail'`
+	dispatcher := consumer("commands", "dispatcher", 1) + `; UPDATE consumers SET source = 'topic commands'`
+	retried := func(sentAgo string) string {
+		return `INSERT INTO operations (id, type, reason, accepted_at, failing_since)
+SELECT gen_random_uuid(), 'charge', 'secret', now() - interval '` + sentAgo + `', now() - interval '1 minute' FROM generate_series(1, 2)`
+	}
 	manager := consumer("saga-checkout", "saga", 1) + ";" + consumer("saga-checkout-replies", "saga", 1)
 	type sql = []string
 	for _, c := range []struct {
@@ -155,6 +160,9 @@ func TestProblems(t *testing.T) {
 		{"retired relay with work", sql{relay, died("true"), retire, messages("mail", 1)}, "critical no_worker, critical outbox_stale", ""},
 		{"retired dispatcher with work", sql{consumer("commands", "dispatcher", 1), `UPDATE consumers SET source = 'topic commands'`, died("true"), retire, messages("commands", 1)},
 			"critical no_worker, critical lag", ""},
+		{"retried commands", sql{dispatcher, messages("commands", 2), retried("1 hour")}, "warning commands_retrying",
+			"The command dispatcher is retrying 2 commands of type charge, the oldest for 1m."},
+		{"lag that retries do not explain", sql{dispatcher, messages("commands", 3), retried("2 minutes")}, "critical lag, warning commands_retrying", ""},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
 		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},
@@ -173,7 +181,7 @@ func TestProblems(t *testing.T) {
 			`INSERT INTO schedule_firings (job, tenant, slot, state, error, ended_at) VALUES ('report', '', now(), 'failed', 'secret', now())`},
 			"warning schedule_late, warning schedule_failed", "Schedule report is 1h late."},
 	} {
-		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules`}, c.setup...)...)
+		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules; DELETE FROM operations`}, c.setup...)...)
 		r := s.read()
 		var found []string
 		for _, p := range r.Attention() {

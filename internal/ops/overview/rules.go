@@ -136,6 +136,9 @@ func (r *Reading) checkProgress(c Consumer) {
 
 func (r *Reading) checkLag(c Consumer) {
 	severity, about := escalate(c.Lag.Age >= longLimit, Warning, Critical), c.problem(c.Lag.Age)
+	if c.Kind == "dispatcher" && c.State == Running && c.Lag.Count > 0 && r.checkRetrying(c) {
+		return
+	}
 	remedy := findStall
 	if c.needsNewerCode() {
 		remedy = deployNewer

@@ -1,0 +1,47 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// retryingCommands describes the asynchronous commands of one type that are being retried.
+type retryingCommands struct {
+	commandType, reason string // the reason is the most recent error
+	count               int
+	accepted, since     time.Time // of the oldest
+}
+
+// readRetrying finds nothing on a schema before version 20.
+func (r *reader) readRetrying(ctx context.Context, db pgsql.DB) (err error) {
+	rows, _ := db.Query(ctx, pgsql.Expand(retryingSQL, r.Schema), maxCounted)
+	r.retrying, err = bulk.Collect(rows, func(c *retryingCommands) []any {
+		return []any{&c.commandType, &c.reason, &c.count, &c.accepted, &c.since}
+	})
+	if pgsql.Is(err, "42703") { // undefined column
+		return nil
+	}
+	return err
+}
+
+const retryingSQL = `
+SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), min(accepted_at), min(failing_since)
+  FROM (SELECT * FROM {schema}.operations WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT $1) o
+ GROUP BY type ORDER BY type`
+
+// checkRetrying reports the commands that the dispatcher c is retrying, and whether they explain its lag.
+func (r *Reading) checkRetrying(c Consumer) (explained bool) {
+	for _, t := range r.retrying {
+		about := c.problem(r.age(t.since))
+		about.Detail = t.reason
+		r.report(about, escalate(about.Age >= longLimit, Warning, Critical), CommandsRetrying,
+			fmt.Sprintf("%s is retrying %s of type %s, the oldest for %s.", c.title(), count(t.count, "command"), t.commandType, Span(about.Age)),
+			"Restore the service that the handler calls, or fix the handler. The commands continue by themselves until their retries are used up.")
+		explained = explained || c.Lag.Age < r.age(t.accepted)+lagLimit
+	}
+	return explained
+}
