@@ -6,11 +6,12 @@ import (
 	"slices"
 )
 
-// maxUnordered is the number of commands without a target that are buffered per type.
+// maxUnordered is the number of unordered commands that are buffered per type.
 const maxUnordered = 2000
 
-// backlog tracks the commands of one type that have no target. Each has a key of its own, so those that wait for a retry
-// or a limit could fill the buffer and pause the reading of all types. The excess stays in the outbox instead.
+// backlog tracks the commands of one type that need no order: those without a target, and the calls of sagas. Each has a
+// key of its own, so those that wait for a retry or a limit could fill the buffer and pause the reading of all types.
+// The excess stays in the outbox instead.
 //
 // An undo can overtake an original that is still there. The original is then refused, because its saga row is closed.
 type backlog struct {
@@ -25,7 +26,7 @@ func (q *keyQueues) hasRoom(b *backlog, n int) bool {
 		b.buffered+n <= q.maxUnordered && q.bytes < maxBufferedBytes/2 && (q.count < q.maxBuffered/2 || b.buffered < q.depth)
 }
 
-// leaveUnread records the position of a command without a target, unless it can be buffered. It reports whether it did.
+// leaveUnread records the position of an unordered command, unless it can be buffered. It reports whether it did.
 func (q *keyQueues) leaveUnread(e *entry) bool {
 	b, partition := q.backlogs[e.command.Type], e.event.Partition
 	if b == nil {

@@ -65,8 +65,8 @@ const (
 // # Limits
 //
 // Reading pauses while 10,000 commands or 32 MiB are buffered. Commands that wait behind another command of their
-// target fill at most about half of that, and commands without a target at most 2,000 per type. An idle process checks
-// for offered commands once a second.
+// target fill at most about half of that, and the calls of sagas and commands without a target at most 2,000 per type.
+// An idle process checks for offered commands once a second.
 //
 // Commands whose type has a [bus.Limit] run only in the process that holds the lease. A new holder does not know the
 // calls of its predecessor, so the limit can be exceeded briefly after a change.

@@ -25,7 +25,7 @@ type entry struct {
 	command   bus.Command
 	decodeErr error // why the command cannot be decoded
 	progress  progress
-	unordered bool       // it has no target
+	unordered bool       // it has no target, or it is a saga's call
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
 	limiter   *limiter   // nil if its type has no limit
 
@@ -88,7 +88,8 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 	for i, event := range events {
 		e := &entry{event: event, fromSaga: event.Metadata.Headers[headerSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
 		e.command, e.decodeErr = decodeCommand(event)
-		e.unordered, e.policy = e.command.Target == "" && event.Version == 0, retryOf(event)
+		e.unordered = event.Version == 0 && (e.command.Target == "" || d.bus.RouteInfo(event.Type).Call)
+		e.policy = retryOf(event)
 		if entries[i] = e; e.position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}
@@ -125,8 +126,9 @@ SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
        LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
 
 	// These queries return nothing if commands in the range may have been cleaned.
-	byKeySQL  = rangeStart + `o.key = $2` + rangeEnd
-	byTypeSQL = rangeStart + `o.type = $2 AND o.key = o.id::text` + rangeEnd
+	byKeySQL         = rangeStart + `o.key = $2` + rangeEnd
+	byTypeSQL        = rangeStart + `o.type = $2` + rangeEnd
+	withoutTargetSQL = rangeStart + `o.type = $2 AND o.key = o.id::text` + rangeEnd
 
 	rangeStart = `
 SELECT ` + commandColumns + ` FROM (

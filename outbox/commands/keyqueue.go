@@ -85,6 +85,8 @@ func (q *keyQueues) keyOf(e *entry) *keyQueue {
 	name := e.event.PartitionKey
 	if e.event.Version > 0 { // a misrouted event needs no order, and cannot be read again by key
 		name = "\x00" + e.event.Position.String()
+	} else if e.unordered { // a call shares its target with its undo, which may be buffered first
+		name = e.command.ID.String()
 	}
 	k := q.keys[name]
 	if k == nil {

@@ -225,9 +225,11 @@ func (l *leader) refill() error {
 	drained, shares := append(l.queues.drained(), l.queues.dueBacklogs()...), 2*len(l.queues.keys)
 	l.mu.Unlock()
 	for _, k := range drained {
-		sql, count, size := byTypeSQL, l.queues.backlogPage(), pagesize.Bytes
+		sql, count, size := withoutTargetSQL, l.queues.backlogPage(), pagesize.Bytes
 		if !k.unordered {
 			sql, count, size = byKeySQL, min(l.queues.maxBuffered/shares+1, l.cfg.BatchSize), maxBufferedBytes/shares
+		} else if l.bus.RouteInfo(k.name).Call {
+			sql = byTypeSQL
 		}
 		events, err := l.readCommands(l.work, sql, k.partition, k.name, k.from, k.through, count, size)
 		if err != nil {

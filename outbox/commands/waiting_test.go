@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -158,4 +162,44 @@ func TestHealthReportsABufferFullOfWaitingCommands(t *testing.T) {
 		h := d.Health(t.Context())
 		return h.State == "degraded" && strings.Contains(h.Reason, "reading is paused")
 	})
+}
+
+// A call and its undo have one target but different types, so the undo can be buffered first.
+func TestUndoOvertakesAnUnreadCall(t *testing.T) {
+	t.Parallel()
+	f, clock := newSagaFixture(t), new(testClock)
+	var up atomic.Bool
+	var charges atomic.Int64
+	chain, err := upcast.NewChain(reflect.TypeFor[charge](), eventstore.Msgpack, nil)
+	livetest.Check(t, err)
+	livetest.Check(t, f.bus.HandleCall("call", chain, func(context.Context, *bus.Command) (bus.Reply, error) {
+		if !up.Load() {
+			return bus.Reply{}, bus.RetryAfter(time.Hour, errDown)
+		}
+		charges.Add(1)
+		return bus.Reply{}, nil
+	}))
+	calls := make([]flow.Command, 5)
+	for n := range calls {
+		calls[n] = f.newCommand(anything{"a"})
+		calls[n].Type, calls[n].Target = "call", fmt.Sprint("anything-", n)
+		calls[n].Data, err = eventstore.Msgpack.Marshal(charge{n})
+		livetest.Check(t, err)
+	}
+	f.run(Config{RetryFor: 1000 * time.Hour, RetryClock: clock.now, maxUnordered: 1})
+	f.insertAndEnqueue(calls...)
+	f.awaitFailures(calls[0].ID, 1)
+	undo := f.newUndo(calls[4], "4")
+	f.closeSteps(calls[4])
+	f.insertAndEnqueue(undo)
+	f.awaitReply(undo, flow.ReplyDone)
+
+	up.Store(true)
+	clock.advance(time.Hour)
+	for _, c := range calls[:4] {
+		f.awaitReply(c, flow.ReplyDone)
+	}
+	if r := f.awaitReply(calls[4], flow.ReplyRefused); r.Code != CodeSagaOver || charges.Load() != 4 {
+		t.Errorf("got code %q and %d charges, want %q and 4", r.Code, charges.Load(), CodeSagaOver)
+	}
 }
