@@ -39,7 +39,8 @@ func (a *App) sagaFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 	return found, err
 }
 
-// stepFindings reports sagas whose steps were added, removed, renamed or reordered while instances were unfinished.
+// stepFindings reports sagas whose steps were added, removed, renamed, reordered or changed between Send and Call
+// while instances were unfinished.
 func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Finding, _ error) {
 	for _, d := range a.wiring.sagas {
 		parts, _ := d.Parts() // validated with the wiring
@@ -48,20 +49,30 @@ func (a *App) stepFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fin
 			continue
 		}
 		var other []string
+		var retyped string // a step that was changed from Send to Call, or back
 		err := shapecheck.LiveProgress(ctx, pool, a.cfg.Schema, d.Name(), d.Version(), func(data []byte) {
 			var progress flow.Progress
 			if json.Unmarshal(data, &progress) == nil && len(progress.Plan) > 0 && !slices.Equal(progress.Plan, process.StepNames()) {
 				other = progress.Plan
 			}
+			for _, s := range progress.Steps {
+				isCall := slices.ContainsFunc(parts.Calls, func(c flow.Call) bool { return c.Step == s.Name && c.Field == "Do" })
+				if s.Intent > 0 && !flow.IsFinalStep(s.Name) && s.Call != isCall {
+					retyped = s.Name
+				}
+			}
 		})
 		if err != nil {
 			return found, err
 		}
-		if other != nil {
+		if other != nil || retyped != "" {
+			change := fmt.Sprintf("began with the steps %q, but it now has %q", other, process.StepNames())
+			if other == nil {
+				change = fmt.Sprintf("began step %q before it was changed between Send and Call", retyped)
+			}
 			found = append(found, Finding{
 				Code: "saga-steps-changed", Subject: d.Name(), AfterRollback: true,
-				Cause: fmt.Sprintf("unfinished instances of saga %q version %d began with the steps %q, but it now has %q",
-					d.Name(), d.Version(), other, process.StepNames()),
+				Cause:  fmt.Sprintf("unfinished instances of saga %q version %d %s", d.Name(), d.Version(), change),
 				Remedy: "restore the steps of this version, and make the change under a higher Version",
 			})
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -33,7 +34,7 @@ type Invocation struct {
 // once, so it must pass [Invocation.Key] to the provider. Its error decides the outcome:
 //
 //   - nil: the call succeeded.
-//   - [bus.Refuse]: the call had no effect. The saga compensates without undoing this step.
+//   - [bus.Refuse]: the call had no effect. The saga compensates without undoing this step; see [Step.OnRefusal].
 //   - [bus.Permanent]: the outcome is unknown, and retries cannot help. The step is undone too.
 //   - Any other error is retried with the same key; see [Step.Retry] and [bus.RetryAfter]. After the last attempt, the
 //     outcome is unknown.
@@ -167,21 +168,13 @@ func CallOn[E any](name string, events *eventstore.Catalog, f func(context.Conte
 	}
 	call := flow.Call{Type: m.callType, Saga: name, Field: "f", Payload: stateChain[calledEvent](c, nil), Options: opts}
 	call.Run = func(ctx context.Context, payload any, key, _ uuid.UUID) (flow.CallResult, error) {
-		called := payload.(calledEvent)
-		parts, err := flow.Expand(m, called.Event.recorded())
-		for n := 0; n < len(parts) && err == nil; n++ {
-			in := Invocation{Key: key.String()}
-			if called.Part == uuid.Nil && n > 0 { // an upcaster that splits the event was added after the call was sent
-				in.Key = uuid.NewSHA1(key, parts[n].Event.ID[:]).String()
-			} else if called.Part != uuid.Nil && called.Part != parts[n].Event.ID {
-				continue
+		return flow.CallResult{}, m.callWithEvent(payload.(calledEvent), key, func(part flow.EventPart, in Invocation) error {
+			e, err := typedEvent[E](part.Payload, part.Event)
+			if err != nil {
+				return err
 			}
-			var e Event[E]
-			if e, err = typedEvent[E](parts[n].Payload, parts[n].Event); err == nil {
-				err = f(ctx, e, in)
-			}
-		}
-		return flow.CallResult{}, err
+			return f(ctx, e, in)
+		})
 	}
 	return c.definition(flow.Parts{Reactor: m, StartTypes: m.types, Calls: []flow.Call{call}}, m.diagram)
 }
@@ -201,4 +194,28 @@ func (m *reactorMachine) callRequest(part flow.EventPart) (flow.CallRequest, err
 	data, err := eventstore.Msgpack.Marshal(called)
 	seed := flow.ReactorCommandID(m.name, part.Event.ID, 0)
 	return flow.CallRequest{Type: m.callType, Seed: seed, ContentType: eventstore.Msgpack.ContentType(), Data: data}, err
+}
+
+// callWithEvent decodes the event of a [CallOn], and passes the requested part to f. If an upcaster that splits the event
+// was added after the call was sent, f gets each part, with its own key.
+func (m *reactorMachine) callWithEvent(called calledEvent, key uuid.UUID, f func(flow.EventPart, Invocation) error) error {
+	parts, err := flow.Expand(m, called.Event.recorded())
+	if err != nil {
+		return err
+	}
+	parts = slices.DeleteFunc(parts, func(p flow.EventPart) bool { return called.Part != uuid.Nil && called.Part != p.Event.ID })
+	if len(parts) == 0 {
+		return bus.Permanent(fmt.Errorf("saga: reactor %q: event %s no longer decodes to the %s that caused the call: "+
+			"restore its upcasters, or discard the dead letter", m.name, called.Event.ID, m.types[0]))
+	}
+	for n, part := range parts {
+		in := Invocation{Key: key.String()}
+		if n > 0 {
+			in.Key = uuid.NewSHA1(key, part.Event.ID[:]).String()
+		}
+		if err := f(part, in); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -6,11 +6,12 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
-// Definition is a saga that a [Manager] can run. [Define], [After] and [NewReactor] return one. It is immutable and
-// safe for concurrent use, so it can be a package variable.
+// Definition is a saga that a [Manager] can run. [Define], [After], [NewReactor] and [CallOn] return one. It is
+// immutable and safe for concurrent use, so it can be a package variable.
 //
 // The functions in a definition must be pure, because they run again when a transaction is retried. They must not read
 // clocks or external state; a [Flow] gets the time from [Effects.Now]. Package sagatest detects most impure functions.
+// Only the functions that [Call] and [CallOn] call may have effects.
 //
 // An instance keeps the version that it started with. If no running process has that version, the instance's inputs are
 // buffered. It later skips the buffered events that its version does not read. See [Schema.Install] for how to deploy a

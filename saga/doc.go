@@ -35,8 +35,14 @@
 // A step learns its outcome from an [Answer], an event that its command caused, or from the reply, the result of the
 // command's handler.
 //
-// There are three other kinds of definition. A [Flow] is a state machine, for loops and branches. [After] sends a delayed
-// command that an event can cancel. [NewReactor] sends commands in reaction to events, and has no state.
+// To reach another service, make the step a function with [Call]. It gets the state and an idempotency key, and its
+// result is folded into the state:
+//
+//	{Name: "charge", Do: saga.Call(payments.Charge, State.charged), Undo: saga.Call(payments.Refund, nil)}
+//
+// There are other kinds of definition. A [Flow] is a state machine, for loops and branches. [After] sends a delayed
+// command that an event can cancel. [NewReactor] sends commands in reaction to events, and [CallOn] calls a function.
+// Neither has state.
 //
 // # Running with App
 //
@@ -53,7 +59,9 @@
 //
 // Call [Install] when you migrate. Then run a [Manager], and a dispatcher from package outbox/commands, in every process:
 //
-//	sender := commands.ForSagas(b, store.Outbox()) // b is the command bus
+//	err := commands.HandleCalls(b, Checkout) // b is the command bus
+//	...
+//	sender := commands.ForSagas(b, store.Outbox())
 //	manager, err := saga.NewManager(pool, store.Log(), sender, saga.Config{}, Checkout)
 //	...
 //	err = manager.Run(ctx)

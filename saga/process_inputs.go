@@ -171,6 +171,9 @@ func (t *transition) onReply() error {
 		return t.onUnknownOutcome(step, s, text)
 	}
 	s.KeyIntent = 0
+	if step.onRefusal != nil && r.State == flow.ReplyRefused {
+		t.i.Data = step.onRefusal(t.i.Data, r.Code)
+	}
 	return t.refuse(step, s, text)
 }
 

@@ -42,8 +42,9 @@ type stepPlan struct {
 	group             string         // the name of its group, if any
 	cond              func(any) bool // its If, or nil
 	send, undo        commandPlan
-	answers           map[string]answerPlan // by event type
-	succeedsOnReply   bool                  // Succeeded is empty, so a successful reply completes the step
+	onRefusal         func(state any, code string) any // or nil
+	answers           map[string]answerPlan            // by event type
+	succeedsOnReply   bool                             // Succeeded is empty, so a successful reply completes the step
 	deadline          time.Duration
 	retry             Retry
 	nothingToUndo     string
@@ -234,6 +235,9 @@ func addStep[S any](m *processMachine, s *Step[S], group string) *stepPlan {
 		name: s.Name, group: group, cond: untypedCondition(s.If), send: compileCommand(command), undo: compileCommand(s.Undo),
 		answers: map[string]answerPlan{}, succeedsOnReply: len(s.Succeeded) == 0,
 		deadline: s.Deadline, retry: s.Retry, nothingToUndo: s.NothingToUndo, pivot: s.Pivot, afterPivot: m.pivot != nil,
+	}
+	if fold := s.OnRefusal; fold != nil {
+		plan.onRefusal = func(state any, code string) any { return fold(state.(S), code) }
 	}
 	for _, list := range answerLists(s) {
 		for _, a := range list.answers {

@@ -139,9 +139,10 @@ func (r *recorder) attemptsUsed() int {
 	return max(1, r.in.Reply.Attempts)
 }
 
-// failedPermanently reports whether the input is a failure that retries cannot fix.
+// failedPermanently reports whether the input is a refusal, or a failure that retries cannot fix.
 func (r *recorder) failedPermanently() bool {
-	return r.in.Reply != nil && r.in.Reply.State == flow.ReplyFailed && r.in.Reply.Code == flow.CodePermanent
+	reply := r.in.Reply
+	return reply != nil && (reply.State == flow.ReplyRefused || reply.State == flow.ReplyFailed && reply.Code == flow.CodePermanent)
 }
 
 // failingLimit is how long a command without an attempt limit may keep failing before it is reported as stuck.

@@ -43,10 +43,12 @@ type Sender interface {
 }
 
 // PreparedCommand is a command in its stored form. Sender.Prepare sets Type, Target, ContentType and Data. The saga adds
-// ID, Step, Direction ("do", "undo" or "end"), Intent, Undoes (the ID that an undo reverses) and Again (sent before).
+// ID, Step, Direction ("do", "undo" or "end"), Intent, Undoes (the ID that an undo reverses), Again (sent before)
+// and Retry (the attempts that the step has left).
 type PreparedCommand = flow.Command
 
 // CommandReply is the result of a command, with the fields Command (its ID), State (a [ReplyState]), Code, Reason and At.
+// Attempts counts the attempts of a failed command. Result and ContentType hold the result of a [Call].
 type CommandReply = flow.Reply
 
 // ReplyTopic returns the outbox topic on which the results of a saga's commands are published.

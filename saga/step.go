@@ -27,6 +27,9 @@ type Step[S any] struct {
 	// Refused lists the events that report a permanent failure, which makes the saga compensate. It is not allowed
 	// after the pivot.
 	Refused []Answer[S]
+	// OnRefusal optionally returns the state after the step's handler or function has refused, so that a later command
+	// can say why. code is the refusal's code, such as the argument of bus.Refuse. It must be pure.
+	OnRefusal func(state S, code string) S
 	// Failed lists the events that report a temporary failure. The step is then retried according to Retry.
 	Failed []Answer[S]
 	// Deadline limits how long the step may take, including retries. A missed deadline means that the outcome is

@@ -269,7 +269,7 @@ func (c *stepValidator[S]) checkGroup(n int, g *Step[S]) {
 		c.addError(g.Name, "add steps, or leave Together out", "field Together is empty")
 	}
 	if g.Do.isSet() || g.Send.isSet() || g.Undo.isSet() || g.Succeeded != nil || g.Refused != nil || g.Failed != nil || g.Deadline != 0 ||
-		g.Retry != (Retry{}) || g.NothingToUndo != "" {
+		g.Retry != (Retry{}) || g.NothingToUndo != "" || g.OnRefusal != nil {
 		c.addError(g.Name, "set the other fields on its members", "a group may set only Name, If and Together")
 	}
 	if g.Pivot {

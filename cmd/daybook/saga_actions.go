@@ -155,7 +155,8 @@ func sagaAnswerCommand(s *settings) *cobra.Command {
 		}),
 		`Record that a step succeeded, or with --refused that it definitely did not. Use
 it when you know the result but the reply never arrived. --event and --payload
-also apply an event to the instance's state.`+sagaActionHelp,
+also apply an event to the instance's state. For a step that calls a function
+and uses its result, pass --event result with that result as --payload.`+sagaActionHelp,
 		`saga answer checkout 812 --step pay --reason "confirmed by the bank"`,
 		`saga answer checkout 812 --step pay --event paid --payload '{"id":7}' --reason T-42`)
 }

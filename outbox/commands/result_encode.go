@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
@@ -32,11 +33,14 @@ func successResult(reply bus.Reply) result {
 	return res
 }
 
-// encodeResult encodes a handler's result. Bytes are stored unchanged, and any other value as JSON.
+// encodeResult encodes a handler's result. Bytes are stored unchanged, and any other value as JSON. The result of a
+// saga.Call is already encoded.
 func encodeResult(value any) (data []byte, contentType string, err error) {
 	switch r := value.(type) {
 	case nil:
 		return nil, "", nil
+	case flow.CallResult:
+		data, contentType = r.Data, r.ContentType
 	case json.RawMessage:
 		data, contentType = r, eventstore.JSON.ContentType()
 	case []byte:
@@ -65,7 +69,7 @@ func encodeResult(value any) (data []byte, contentType string, err error) {
 // encryptResult encrypts the personal values in the result of a command. It waits for unavailable keys until ctx ends.
 func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, res *result) error {
 	var outages backoff.Exponential
-	for res.contentType == eventstore.JSON.ContentType() && personal.IsMarked(res.value) {
+	for mayBePersonal(res.contentType) && personal.IsMarked(res.value) {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -77,9 +81,14 @@ func (d *Dispatcher) encryptResult(ctx context.Context, command uuid.UUID, res *
 	return nil
 }
 
+// mayBePersonal reports whether a result was encoded by a codec that marks personal values.
+func mayBePersonal(contentType string) bool {
+	return contentType == eventstore.JSON.ContentType() || contentType == eventstore.Msgpack.ContentType()
+}
+
 // revealResult reverses encryptResult.
 func revealResult(command uuid.UUID, contentType string, result []byte) ([]byte, error) {
-	if contentType != eventstore.JSON.ContentType() {
+	if !mayBePersonal(contentType) {
 		return result, nil
 	}
 	if err := personal.CheckOwner(result, command); err != nil {

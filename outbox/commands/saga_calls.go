@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -46,7 +45,7 @@ func callHandler(call flow.Call) bus.Handler {
 		case len(result.Data) > maxResult:
 			return bus.Reply{}, bus.Permanent(fmt.Errorf("the call succeeded, but its result has %d bytes, more than 1 MiB: return only the fields that the saga needs", len(result.Data)))
 		}
-		return bus.Reply{Result: json.RawMessage(result.Data)}, nil
+		return bus.Reply{Result: result}, nil
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -138,7 +139,7 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		messages[i] = m
 	}
 	for part := range slices.Chunk(messages, maxEnqueued) {
-		if err := outbox.Schema(s.rows.Schema()).Enqueue(ctx, tx, part...); err != nil {
+		if err := outbox.Schema(s.rows.Schema()).Enqueue(ctx, pgsql.AcceptBatch(ctx, tx), part...); err != nil {
 			return fmt.Errorf("commands: enqueue for saga %q: %w", saga, err)
 		}
 	}
@@ -168,7 +169,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 		return flow.Reply{}, fmt.Errorf("commands: decode reply %s: its state %s is not a final state: let only dispatchers publish on the topic", e.ID, r.State)
 	}
 	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: attemptsOf(e)}
-	if r.ContentType != eventstore.JSON.ContentType() {
+	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls have such results, and a saga reads no others
 		return reply, nil
 	}
 	reply.Result, reply.ContentType = string(r.Result), r.ContentType

@@ -57,6 +57,8 @@ type HandAnswer struct {
 	Refused bool
 	// Type is the wire name of one of the step's declared answer events, and Payload is that event as JSON. The event
 	// is folded into the state. If both are empty, the state is unchanged.
+	//
+	// A saga.Call with a fold needs its result instead: set Type to "result", and Payload to the result as JSON.
 	Type    string
 	Payload json.RawMessage
 }

@@ -29,6 +29,9 @@ type Crashes struct {
 	// Bus returns a bus with the handlers of all the saga's commands. Pass middleware to bus.New first, followed by
 	// [bus.Idempotent] with w.Store and any middleware of your own. CrashEverywhere adds the functions of [saga.Call].
 	Bus func(w World, middleware ...bus.Middleware) *bus.Bus
+	// Define, if set, returns the definition for one run. Use it to bind the functions of a [saga.Call] to a fake
+	// provider of that run alone, because runs are concurrent. Its name must be that of the definition under test.
+	Define func(w World) saga.Definition
 	// Start appends the events that start the instance, and any data that must exist before them.
 	Start func(ctx context.Context, w World) error
 	// Effects returns the effects of the saga's commands as lines of text, in any order. Every run must produce the

@@ -75,6 +75,9 @@ func (r *crashRun) run() result {
 	keys, err := privacy.Open(ctx, r.world.Pool, privacy.Config{KMS: privacy.LocalKeyset(keyset)})
 	r.must("open the keys", err)
 	r.t.Cleanup(keys.Close)
+	if r.scenario.Define != nil {
+		r.def = r.scenario.Define(r.world)
+	}
 	r.must("install the saga", saga.Install(ctx, r.world.Pool, r.def))
 	r.sender = &faultySender{r: r}
 

@@ -6,6 +6,7 @@
 package personal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -250,7 +251,7 @@ func Masked(data, placeholder []byte) (masked []byte, ok bool) {
 // Loggable returns the text of a failure to process data, unless it could quote personal values. An erasure reaches the
 // stored text, but not a log.
 func Loggable(data []byte, text string) string {
-	if IsEnvelope(data) {
+	if bytes.Contains(data, []byte(magic)) { // a reply, or the command of a saga.CallOn, has the envelope inside
 		return "(not logged, because the payload has personal fields: see its dead letter or result)"
 	}
 	return text
