@@ -184,12 +184,10 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	if err != nil {
 		return err
 	}
-	var after int64
-	if !p.reordered {
-		after = p.events[len(p.events)-1].event.Position.Ordinal()
-	}
-	if err := p.runLocalSteps(ctx, tx, b, after, p.ended); err != nil {
-		return err
+	if !p.reordered { // otherwise earlier events may be waiting, which a local step must not overtake
+		if err := p.runLocalSteps(ctx, tx, b, p.events[len(p.events)-1].event.Position.Ordinal(), p.ended); err != nil {
+			return err
+		}
 	}
 	p.cfg.Probe("reacted")
 	for key, positions := range p.early.used {

@@ -110,7 +110,7 @@ func (a eventApplier) AlreadyApplied(e *eventstore.RecordedEvent) bool {
 }
 
 // runLocalSteps executes those of the transaction's commands that can be local steps, and lets their instances react.
-// after is the position up to which the transaction applies the saga's events in log order, or 0. ended is closed when
+// after is the position up to which the transaction applies the saga's events, or 0. ended is closed when
 // the transaction has ended. It is nil if the transaction is shared with other plans, which must not hold back the safe
 // head.
 func (t *txn) runLocalSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after int64, ended <-chan struct{}) error {

@@ -104,9 +104,6 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 	}
 	for _, c := range sends {
 		inst := from.instances[c.From]
-		if inst == nil { // a reactor has no instances
-			return
-		}
 		_, copyable := inst.machine.(flow.Copier)
 		if !copyable || count[c.From] > 1 || c.Again || c.Intent != 1 || c.Direction == flow.Undo || from.closed[c.ID] ||
 			inst.state.State != flow.Running || len(inst.buffer) > 0 || d.deferred[c.Target] || !d.t.local.worthTrying(c.Type) {
