@@ -94,7 +94,7 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 	if pages > 5*sagas {
 		t.Errorf("%d sagas took %d queries for outbox pages, want at most %d", sagas, pages, 5*sagas)
 	}
-	if want := int64(sagas * steps); committing < want {
+	if want := int64(2 * sagas * steps); committing < want {
 		t.Errorf("%d inserts were sent with their commit and %d alone, want at least %d with their commit", committing, lone, want)
 	}
 }
