@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -45,6 +46,9 @@ func (a *App) WaitIdle(ctx context.Context) error {
 		}
 		last = cmp.Or(pending, last)
 		if !poll.Sleep(ctx) {
+			if strings.HasPrefix(last, "dispatcher ") { // only the process with the lease knows the cause without a query
+				last += a.describeRetry(ctx)
+			}
 			return fmt.Errorf("daybook: not idle: %s: %w", last, ctx.Err())
 		}
 	}
@@ -145,24 +149,24 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 		if c.Owner == "" {
 			return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
 		}
-		if retrying, err := a.retryingCommands(ctx); retrying != "" || err != nil { // the lease is held by another process
-			return retrying, err
-		}
 	case c.Owner == "":
 		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
 	}
 	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
 }
 
-// retryingCommands describes the command that has been retried for the longest time, or returns "".
-func (a *App) retryingCommands(ctx context.Context) (text string, err error) {
-	err = a.pool.QueryRow(ctx, pgsql.Expand(retryingSQL, a.cfg.Schema)).Scan(&text)
-	return text, err
+// describeRetry returns a clause that names the command that has been retried for the longest time. It returns "" if
+// there is none, or if the database does not answer soon. ctx has already ended.
+func (a *App) describeRetry(ctx context.Context) (clause string) {
+	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
+	defer cancel()
+	_ = a.pool.QueryRow(ctx, pgsql.Expand(oldestRetrySQL, a.cfg.Schema)).Scan(&clause)
+	return clause
 }
 
-const retryingSQL = `
-SELECT coalesce((SELECT format('command "%s" %s is being retried: %s', type, id, reason) FROM {schema}.operations
-                  WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT 1), '')`
+const oldestRetrySQL = `
+SELECT format('; command "%s" %s is being retried: %s', type, id, reason) FROM {schema}.operations
+ WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT 1`
 
 // blockedWork describes a consumer's first dead letter. It returns an error if the dead letter needs an operator.
 func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {

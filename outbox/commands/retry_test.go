@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -252,6 +253,21 @@ func TestResendAndUndoEndTheWaitForARetry(t *testing.T) {
 	f.awaitReply(undo, flow.ReplyDone)
 	if r := f.awaitReply(do, flow.ReplyRefused); r.Code != CodeSagaOver || calls.Load() != 2 {
 		t.Errorf("got code %q after %d calls, want %q after 2", r.Code, calls.Load(), CodeSagaOver)
+	}
+}
+
+func TestRetriesOfOneTypeAreLoggedOnce(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.failWith(bus.RetryAfter(time.Hour, errDown))
+	var log strings.Builder
+	d := f.dispatcher(nil, Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	stop := f.start(d)
+	f.awaitFailures(f.send(anything{"a"}), 1)
+	f.awaitFailures(f.send(anything{"b"}), 1)
+	livetest.Check(t, stop())
+	if got := log.String(); strings.Count(got, "will be retried") != 1 || !strings.Contains(got, "target=anything-a") {
+		t.Errorf("got the log %s, want one warning that names the target", got)
 	}
 }
 

@@ -20,7 +20,7 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	".": {reads: "erasures projection_versions"},
+	".": {reads: "erasures operations projection_versions"},
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
@@ -42,7 +42,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events outbox outbox_topics projection_versions sagas schedules segments store timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events operations outbox outbox_topics projection_versions sagas schedules segments store timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",

@@ -15,6 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/aggregate/commandhttp"
+	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -74,6 +76,8 @@ func TestCommandsOutlastATenMinuteOutage(t *testing.T) {
 	}
 
 	apptest.WantPending(t, app, "the provider is down")
+	api := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) { registerProvider(app, nil) }, daybook.API))
+	apptest.WantPending(t, api, "the provider is down")
 	if h := app.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "retried: 3;") {
 		t.Errorf("got health %+v, want a ready App that reports 3 retries", h)
 	}
@@ -128,5 +132,53 @@ func TestCommandsOutlastAnHTTPProviderThatGoesAway(t *testing.T) {
 	livetest.Until(t, pool, "all three commands are done", notifiedSQL)
 	if served.Load() != 3 {
 		t.Errorf("the provider served %d requests, want 3", served.Load())
+	}
+}
+
+func TestErrorMarksOfDecisionsAndHandlers(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type (
+		decided struct{ Mark string }
+		handled struct{ Mark string }
+	)
+	unreachable := &net.OpError{Op: "dial", Err: errors.New("no route")}
+	marks := map[string]error{
+		"refuse": bus.Refuse("declined", errors.New("no funds")), "refuse-net": bus.Refuse("declined", unreachable),
+		"permanent": bus.Permanent(errors.New("no funds")), "permanent-net": bus.Permanent(unreachable),
+		"later": bus.RetryAfter(7*time.Second, errors.New("busy")),
+	}
+	app := daybooktest.Start(t, daybook.Config{Logger: slog.New(slog.DiscardHandler)}, func(app *daybook.App) {
+		daybook.Command(app, "decided", daybook.Aggregate(app, apptest.OrderType), func(c decided, _ apptest.Order) ([]apptest.Event, error) { return nil, marks[c.Mark] })
+		daybook.Handle(app, "handled", func(_ context.Context, _ string, c handled) (bus.Reply, error) { return bus.Reply{}, marks[c.Mark] })
+	})
+	client := newAPIClient(t, app.App)
+	commandhttp.Command(client.API, "POST /decided/{id}", commandhttp.Endpoint[decided]{To: pathID[decided], Key: commandhttp.KeyOptional})
+	commandhttp.Command(client.API, "POST /handled/{id}", commandhttp.Endpoint[handled]{To: pathID[handled], Key: commandhttp.KeyOptional})
+	for _, c := range []struct {
+		route, mark string
+		state       bus.OperationState
+		code        string
+		status      int
+		retryAfter  string
+	}{
+		{"decided", "refuse", bus.OperationRefused, "declined", 422, ""},
+		{"decided", "refuse-net", bus.OperationRefused, "declined", 422, ""},
+		{"decided", "permanent", bus.OperationRefused, "", 422, ""},
+		{"decided", "later", bus.OperationFailed, "", 503, "7"},
+		{"handled", "refuse-net", bus.OperationRefused, "declined", 422, ""},
+		{"handled", "permanent-net", bus.OperationFailed, "", 500, ""},
+		{"handled", "later", bus.OperationFailed, "", 503, "7"},
+	} {
+		command := map[string]any{"decided": decided{c.mark}, "handled": handled{c.mark}}[c.route]
+		for range 2 { // a repeat gets the same answer
+			reply, err := app.Send(t.Context(), "1", command, bus.WithKey(c.route+c.mark))
+			if got := bus.StateOf(reply, err); got != c.state || reply.Code != c.code {
+				t.Errorf("%s %s: got %s with code %q (%v), want %s with %q", c.route, c.mark, got, reply.Code, err, c.state, c.code)
+			}
+		}
+		if got := client.want(c.status, "", "POST /"+c.route+"/1", `{"Mark":"`+c.mark+`"}`).Get("Retry-After"); got != c.retryAfter {
+			t.Errorf("%s %s: got Retry-After %q, want %q", c.route, c.mark, got, c.retryAfter)
+		}
 	}
 }
