@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -140,6 +141,31 @@ func TestCallKeysAreStableAndUnique(t *testing.T) {
 	}
 	if len(keys) != 4 {
 		t.Errorf("got the keys %v, want four", keys)
+	}
+}
+
+func TestStepRetryCountsTheCallsOfItsFunction(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var lookups, undos callLog[signup]
+	failing := func(log *callLog[signup]) saga.Command[signup] {
+		return saga.Call(func(_ context.Context, s signup, call saga.Invocation) (int, error) {
+			log.add(s, call)
+			return 0, errors.New("the provider is down")
+		}, nil, bus.WithLimit(&bus.Limit{Concurrency: 1}))
+	}
+	app := startSignup(t, saga.Define(saga.Process[signup]{
+		Name: "signup", Version: 1, Events: CustomerType.Catalog(), UndoRetry: saga.Retry{Attempts: 3, Base: time.Millisecond},
+		Start: saga.StartOn(func(e saga.Event[Registered]) signup { return signup{Customer: e.Payload.Customer} }),
+		Steps: []saga.Step[signup]{
+			{Name: "lookup", Do: failing(&lookups), Undo: failing(&undos), Retry: saga.Retry{Attempts: 10, Base: time.Millisecond, Cap: time.Millisecond}},
+		},
+	}))
+	awaitRow(t, app, "daybook.sagas WHERE stuck = 'compensation_failed'")
+	for want, log := range map[int]*callLog[signup]{10: &lookups, 3: &undos} {
+		if _, calls := log.all(); len(calls) != want || calls[0] != calls[want-1] {
+			t.Errorf("got the calls %v, want %d with one key", calls, want)
+		}
 	}
 }
 
