@@ -31,6 +31,7 @@ type chaos struct {
 	seed        int64
 	verbose     bool
 	broker      bool
+	outage      *outage
 
 	killed atomic.Int64 // workers killed so far
 }
@@ -68,7 +69,7 @@ func (c *chaos) runWorker(ctx context.Context, path string, lifetime time.Durati
 	if c.broker {
 		cmd.Env = append(cmd.Env, brokerVariable+"=1")
 	}
-	cmd.Stderr = c.program.stderr
+	cmd.Stdout, cmd.Stderr = c.outage, c.program.stderr
 	stdin, err := cmd.StdinPipe() // the worker stops when the pipe closes, even if this process dies
 	if err != nil {
 		return err

@@ -39,13 +39,13 @@ stuck                                         0        0           0.00
 all runs, 1 so far: 60 orders
 
 stock  143 received = 13 available + 0 reserved + 130 shipped
-money  3,911.16 held by the provider = 3,911.16 taken less refunded = 3,911.16 of confirmed orders
+money  4,114.13 taken = 202.97 refunded + 3,911.16 of confirmed orders
 `
 	secondOf60 = "run 2: 60 orders\n\n" + outcomesOf60 + `
 all runs, 2 so far: 120 orders
 
 stock  286 received = 26 available + 0 reserved + 260 shipped
-money  7,822.32 held by the provider = 7,822.32 taken less refunded = 7,822.32 of confirmed orders
+money  8,228.26 taken = 405.94 refunded + 7,822.32 of confirmed orders
 `
 )
 
@@ -82,7 +82,7 @@ func (s cli) byPosition(t *testing.T, run int) map[string]string {
 	return byPosition
 }
 
-// Every order finishes, and has the same outcome whether or not workers are killed.
+// Every order finishes, and has the same outcome whether or not workers are killed and the provider goes down.
 func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
@@ -90,9 +90,12 @@ func TestOutcomesAreTheSameUnderChaos(t *testing.T) {
 	s := cli{url: postgrestest.URL(pool), pool: pool}
 	orders := orderCount()
 	first := s.mustRun(t, "-orders", strconv.Itoa(orders))
-	second := s.mustRun(t, "-chaos", "-orders", strconv.Itoa(orders))
+	second := s.mustRun(t, "-chaos", "-outage", "3s", "-orders", strconv.Itoa(orders))
 	if killed := regexp.MustCompile(`(?m)^[1-9]\d* workers were killed$`); !killed.MatchString(second.stderr) {
 		t.Errorf("no worker was killed:\n%s", second.stderr)
+	}
+	if down := regexp.MustCompile(`(?m)^the payment provider was down for [1-9]\w+: [1-9][\d,]* calls? could not connect$`); !down.MatchString(second.stderr) {
+		t.Errorf("no call met the outage:\n%s", second.stderr)
 	}
 	quiet, chaotic := s.byPosition(t, 1), s.byPosition(t, 2)
 	if len(quiet) != orders || !maps.Equal(quiet, chaotic) {
@@ -125,7 +128,7 @@ func checkOutput(t *testing.T, run, orders int, out string) {
 	}
 	timeline, diagram, _ := strings.Cut(rest[sentence[1]:], "\n\n")
 	checkTimeline(t, timeline)
-	if want := diagramHeading + "\n\n" + strings.TrimSpace(checkout.Definition.Diagram()) + "\n"; diagram != want {
+	if want := diagramHeading + "\n\n" + strings.TrimSpace(checkout.New(nil).Diagram()) + "\n"; diagram != want {
 		t.Errorf("run %d: got diagram\n%s\nwant\n%s", run, diagram, want)
 	}
 }
@@ -174,7 +177,7 @@ func TestResumesAfterInterrupt(t *testing.T) {
 	}
 	r := s.run(t, writeOrders(t, "ann,sold-out,1,895,visa,DE"))
 	// The refunded cent must be the only fault.
-	if r.code != 1 || !strings.Contains(r.stderr, "the audit found 1 fault\norder 1-000") || !strings.Contains(r.stderr, "cents refunded in the shop's records: got 0, want 1") {
+	if r.code != 1 || !strings.Contains(r.stderr, "the audit found 1 fault\norder 1-000") || !strings.Contains(r.stderr, "cents held by the provider") {
 		t.Errorf("got exit code %d, want 1 and a fault about the refunded cent; stderr:\n%s", r.code, r.stderr)
 	}
 	if !strings.HasPrefix(r.stdout, "run 2: 1 order\n\noutcome") || strings.Contains(r.stdout, "audit") {

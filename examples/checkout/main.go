@@ -5,7 +5,7 @@
 //	go run ./examples/checkout                     2,000 generated orders
 //	go run ./examples/checkout -orders 100 -seed 7
 //	go run ./examples/checkout orders.csv          or a .json file
-//	go run ./examples/checkout -chaos              kill workers at random
+//	go run ./examples/checkout -chaos              kill workers at random, and stop the provider for 30 seconds
 //	go run ./examples/checkout -broker             send commands through the broker too
 //
 // The simulated payment provider is an HTTP service that declines, times out, and answers late or twice. A relay
@@ -14,7 +14,7 @@
 // This package wires together the following packages, each of which can be read alone:
 //
 //	order, stock, payment, shipping    the aggregates
-//	checkout                           the saga
+//	checkout                           the saga and its calls to the provider
 //	shop                               command handlers and the webhook endpoint
 //	provider                           the payment provider and its client
 //	basket                             generates or reads the orders
@@ -30,6 +30,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/daybook-go/daybook/examples/checkout/basket"
 	"github.com/daybook-go/daybook/examples/checkout/order"
@@ -50,15 +51,16 @@ type program struct {
 
 // settings holds the flags and the file argument.
 type settings struct {
-	orderCount int
-	seed       int64
-	chaos      bool
-	broker     bool
-	verbose    bool
-	file       string
+	orderCount   int
+	seed         int64
+	chaos        bool
+	outageLength time.Duration // zero without -chaos
+	broker       bool
+	verbose      bool
+	file         string
 }
 
-const usage = `usage: checkout [-orders N] [-seed N] [-chaos] [-broker] [-v] [FILE]
+const usage = `usage: checkout [-orders N] [-seed N] [-chaos [-outage TIME]] [-broker] [-v] [FILE]
 
 Checkout places N generated orders, or those of a .csv or .json file, and runs a
 saga for each. DAYBOOK_DATABASE_URL names the database. Without it, a local
@@ -103,6 +105,7 @@ func (p *program) parse(args []string) (s settings, err error) {
 	flags.IntVar(&s.orderCount, "orders", 2000, "number of `orders` to generate")
 	flags.Int64Var(&s.seed, "seed", 1, "random seed: the same `number` gives the same orders and outcomes")
 	flags.BoolVar(&s.chaos, "chaos", false, "run the workers as child processes and kill them at random")
+	flags.DurationVar(&s.outageLength, "outage", 30*time.Second, "with -chaos, the `time` for which the payment provider refuses connections; 0 for no outage")
 	flags.BoolVar(&s.broker, "broker", false, "send commands through the broker, like events")
 	flags.BoolVar(&s.verbose, "v", false, "print the workers' logs")
 	err = flags.Parse(args)
@@ -117,6 +120,11 @@ func (p *program) parse(args []string) (s settings, err error) {
 		err = fmt.Errorf("got %d arguments: pass at most one file, after the flags", flags.NArg())
 	case s.orderCount < 1 || s.orderCount > 100_000:
 		err = fmt.Errorf("-orders %d is out of range: use 1 to 100,000", s.orderCount)
+	case s.outageLength < 0 || s.outageLength > maxOutage:
+		err = fmt.Errorf("-outage %s is out of range: use 0 to %s", s.outageLength, maxOutage)
+	}
+	if !s.chaos {
+		s.outageLength = 0
 	}
 	s.file = flags.Arg(0)
 	return s, err

@@ -10,7 +10,6 @@ import (
 
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
-	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -21,7 +20,7 @@ const (
 	progressInterval = 5 * time.Second
 	// stuckTimeout is how long a run waits when only stuck orders remain. A late reply may still resolve them.
 	stuckTimeout = 5 * time.Second
-	// stallTimeout is how long a run waits without any progress before it fails.
+	// stallTimeout is how long a run waits without any progress before it fails, in addition to an outage.
 	stallTimeout = 2 * time.Minute
 )
 
@@ -61,13 +60,17 @@ func (r *checkoutRun) readProgress(ctx context.Context) (p progress, err error) 
 	return p, err
 }
 
+func sagaNames() []string {
+	return []string{checkout.Name, checkout.CancelUnpaid.Name(), checkout.TakeOut.Name()}
+}
+
 // addCounts adds the counts of this program's sagas. Other programs may have sagas in the same store.
 func (p *progress) addCounts(counts []admin.Count) {
 	for _, c := range counts {
 		switch active := c.Running + c.Compensating; {
-		case c.Saga == checkout.Definition.Name():
+		case c.Saga == checkout.Name:
 			p.orders, p.compensating, p.stuck = active, c.Compensating, c.Stuck
-		case slices.ContainsFunc(checkout.All(), func(d saga.Definition) bool { return d.Name() == c.Saga }):
+		case slices.Contains(sagaNames(), c.Saga):
 			p.others += active
 		}
 	}
@@ -96,7 +99,7 @@ func (r *checkoutRun) waitSettled(ctx context.Context) (*audit.Books, error) {
 			}
 		}
 		idle := time.Since(changed)
-		if idle > stallTimeout || idle > stuckTimeout && current.stuck > 0 && current.stuck == current.orders {
+		if idle > stallTimeout+r.outageLength || idle > stuckTimeout && current.stuck > 0 && current.stuck == current.orders {
 			return nil, r.reportStall(ctx, current)
 		}
 		if time.Since(printed) > progressInterval {
@@ -125,9 +128,9 @@ func (r *checkoutRun) reportStall(ctx context.Context, current progress) error {
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, "orders did not finish: %s", current)
-	for _, d := range checkout.All() {
+	for _, name := range sagaNames() {
 		for _, state := range []string{"running", "compensating"} {
-			page, err := admin.List(ctx, r.pool, admin.Filter{Saga: d.Name(), State: state, Limit: maxExplained})
+			page, err := admin.List(ctx, r.pool, admin.Filter{Saga: name, State: state, Limit: maxExplained})
 			if err != nil {
 				return err
 			}

@@ -52,7 +52,7 @@ func (r *checkoutRun) report(ctx context.Context, books *audit.Books) error {
 	if err := r.explainCancelledOrder(ctx, books, prefix); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(checkout.Definition.Diagram()))
+	fmt.Fprintf(r.stdout, "\n%s\n\n%s\n", diagramHeading, strings.TrimSpace(checkout.New(nil).Diagram()))
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (r *checkoutRun) reportOutcomes(ctx context.Context, books *audit.Books) (i
 
 // sumStuckOrders sums the orders of this run whose sagas need an operator.
 func (r *checkoutRun) sumStuckOrders(ctx context.Context, books *audit.Books) (sum audit.Outcome, err error) {
-	f := admin.Filter{Saga: checkout.Definition.Name(), Stuck: true}
+	f := admin.Filter{Saga: checkout.Name, Stuck: true}
 	for {
 		page, err := admin.List(ctx, r.pool, f)
 		if err != nil {
@@ -108,14 +108,14 @@ func printOutcomes(out io.Writer, sums map[string]audit.Outcome, stuck audit.Out
 
 func printTotals(out io.Writer, books *audit.Books, bookings []provider.Booking) {
 	t := books.Totals()
-	var held int64
+	var refunded int64
 	for _, b := range bookings {
-		held += b.Cents - b.Refunded
+		refunded += b.Refunded
 	}
 	fmt.Fprintf(out, "stock  %s received = %s available + %s reserved + %s shipped\n",
 		formatInt(t.Received), formatInt(t.Available), formatInt(t.Reserved), formatInt(t.Shipped))
-	fmt.Fprintf(out, "money  %s held by the provider = %s taken less refunded = %s of confirmed orders\n",
-		formatCents(held), formatCents(t.Taken-t.Refunded), formatCents(t.Confirmed))
+	fmt.Fprintf(out, "money  %s taken = %s refunded + %s of confirmed orders\n",
+		formatCents(t.Taken), formatCents(refunded), formatCents(t.Confirmed))
 }
 
 // maxFaultsShown limits the faults that auditError lists.
@@ -143,7 +143,7 @@ func (r *checkoutRun) explainCancelledOrder(ctx context.Context, books *audit.Bo
 	if id == "" {
 		return nil // all were confirmed
 	}
-	e, err := admin.Explain(ctx, r.pool, checkout.Definition.Name(), id)
+	e, err := admin.Explain(ctx, r.pool, checkout.Name, id)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"time"
@@ -63,13 +64,13 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 	}
 	defer providerListener.Close()
 
-	r := &checkoutRun{program: p, settings: s, pool: pool, orders: orders}
+	r := &checkoutRun{program: p, settings: s, pool: pool, orders: orders, outage: &outage{length: s.outageLength, log: p.stderr}}
 	role, logger := daybook.Workers, p.logger(s.verbose)
 	if s.chaos { // the workers are child processes
 		role = daybook.API
-		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerListener), seed: s.seed, verbose: s.verbose, broker: s.broker}
+		r.chaos = &chaos{program: p, databaseURL: url, providerURL: urlOf(providerListener), seed: s.seed, verbose: s.verbose, broker: s.broker, outage: r.outage}
 	}
-	svc := newService(pool, role, urlOf(providerListener), s.broker, logger)
+	svc := newService(pool, role, urlOf(providerListener), s.broker, logger, io.Discard)
 	defer svc.close()
 	r.shop = svc.shop
 	if err := svc.app.Migrate(ctx); err != nil { // in production, a deployment step
@@ -89,11 +90,12 @@ func (p *program) checkout(ctx context.Context, s settings) error {
 		return err
 	}
 	// The provider outlives the App: if it stopped first, an interrupt would fail the payments in flight.
-	stopProvider, stopWebhooks := serve(providerListener, r.provider.Handler()), serve(shopListener, webhooks)
+	stopWebhooks := serve(shopListener, webhooks)
+	stopProvider, runOutage := r.outage.serve(providerListener, r.provider.Handler(), (len(orders)+1)/2)
 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	tasks := []daybook.Task{r.provider.Run, func(ctx context.Context) error {
+	tasks := []daybook.Task{r.provider.Run, runOutage, func(ctx context.Context) error {
 		defer stop()
 		return r.processOrders(ctx)
 	}}
@@ -121,6 +123,7 @@ type checkoutRun struct {
 
 	number int64  // counts the runs on this database, from 1
 	chaos  *chaos // nil without -chaos
+	outage *outage
 }
 
 func urlOf(l net.Listener) string { return "http://" + l.Addr().String() }
@@ -161,6 +164,7 @@ func (r *checkoutRun) processOrders(ctx context.Context) error {
 		placed.Sub(began).Round(time.Millisecond), took.Round(time.Millisecond), float64(len(r.orders))/took.Seconds())
 	if r.chaos != nil {
 		fmt.Fprintf(r.stderr, "%d workers were killed\n", r.chaos.killed.Load())
+		fmt.Fprintln(r.stderr, r.outage)
 	}
 	return r.report(ctx, books)
 }

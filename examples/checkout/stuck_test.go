@@ -6,11 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/examples/checkout/checkout"
-	"github.com/daybook-go/daybook/examples/checkout/payment"
-	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -30,19 +26,16 @@ func TestStuckIsCounted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	s := newCLI(t)
-	// Record a refund of one cent for each possible charge of the second order. The real refund then has a different
-	// amount, so the payment aggregate refuses it.
-	store, err := postgres.New(t.Context(), s.pool, postgres.Config{})
-	if err != nil {
+	if _, err := provider.Open(t.Context(), s.pool, provider.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	defer store.Close()
-	payments := aggregate.NewRepository(store, payment.Type)
-	for attempt := range 3 {
-		charge := flow.CommandID(flow.Ref{Saga: checkout.Definition.Name(), Key: "1-0002", Run: 1}, "take-payment", flow.Do, attempt+1)
-		if _, err := payments.Handle(t.Context(), "1-0002", payment.GiveBack{Charge: charge.String(), Cents: 1}.Decide); err != nil {
-			t.Fatal(err)
-		}
+	// The provider finds that the key of every refund belongs to another charge, and refuses the refund for good.
+	const reuseKey = `
+CREATE FUNCTION reuse_key() RETURNS trigger LANGUAGE plpgsql AS
+  'BEGIN INSERT INTO payment_provider.refunds VALUES (NEW.key, ''other'', 0); RETURN NEW; END';
+CREATE TRIGGER reuse_key BEFORE INSERT ON payment_provider.refunds FOR EACH ROW WHEN (NEW.charge <> 'other') EXECUTE FUNCTION reuse_key()`
+	if _, err := s.pool.Exec(t.Context(), reuseKey); err != nil {
+		t.Fatal(err)
 	}
 	r := s.run(t, writeOrders(t, "ann,cup,1,895,visa,DE", "bob,cup,2,1790,visa,AQ"))
 	want := "confirmed                                     1        1           8.95\n" +

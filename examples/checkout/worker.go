@@ -28,15 +28,8 @@ const (
 	// brokerSilence is how long a subscription waits for the broker before it reads the outbox. The broker is in this
 	// process, so it delivers nothing while another process runs the relay.
 	brokerSilence = 250 * time.Millisecond
-	// clientTimeout is how long a handler waits for the payment provider. It must far exceed a slow answer: repeated
-	// timeouts cancel a good order.
+	// clientTimeout is how long a call waits for the payment provider.
 	clientTimeout = 30 * time.Second
-	// commandAttempts is how often the dispatcher tries a command before it reports an unknown outcome to the saga.
-	commandAttempts = 2
-	// commandWorkers is the number of commands that run concurrently. They mostly wait for the provider.
-	commandWorkers = 64
-	// commandBatchSize is large because one command that waits for the provider delays the next batch.
-	commandBatchSize = 1000
 )
 
 // service is the shop's App. Any number of processes may run one. Each worker is active in one process, and another
@@ -52,14 +45,13 @@ type service struct {
 
 // region wiring
 
-func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger) *service {
+func newService(pool *pgxpool.Pool, role daybook.Role, providerURL string, commandsOverBroker bool, logger *slog.Logger, refusals io.Writer) *service {
 	app := daybook.New(pool, daybook.Config{
 		Strict: true, Roles: []daybook.Role{role}, Lease: lease, Logger: logger,
-		Commands: commands.Config{Workers: commandWorkers, BatchSize: commandBatchSize, Attempts: commandAttempts},
 	})
 	s := &service{app: app, client: provider.NewClient(providerURL, clientTimeout)}
 	s.shop = shop.Register(app, s.client)
-	app.Sagas(checkout.All()...)
+	app.Sagas(checkout.Sagas(reportingClient{s.client, refusals})...) // only -chaos needs the wrapper
 
 	// The rest is optional: without a broker, sagas and commands run on PostgreSQL alone.
 	s.broker = gochannel.NewGoChannel(gochannel.Config{OutputChannelBuffer: 64, BlockPublishUntilSubscriberAck: true}, nil)
@@ -92,7 +84,7 @@ func (p *program) work(ctx context.Context, providerURL string) error {
 		return err
 	}
 	defer pool.Close()
-	s := newService(pool, daybook.Workers, providerURL, os.Getenv(brokerVariable) != "", p.logger(os.Getenv(verboseVariable) != ""))
+	s := newService(pool, daybook.Workers, providerURL, os.Getenv(brokerVariable) != "", p.logger(os.Getenv(verboseVariable) != ""), p.stdout)
 	defer s.close()
 	return s.app.Run(ctx)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"net/http"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -39,10 +40,6 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 	daybook.Command(app, "stock.release", items, stock.Release.Decide)
 	daybook.Command(app, "stock.take-out", items, stock.TakeOut.Decide)
 
-	payments := daybook.Aggregate(app, payment.Type)
-	daybook.Command(app, "payment.take", payments, charge)
-	daybook.Command(app, "payment.refund", payments, refund)
-
 	parcels := daybook.Aggregate(app, shipping.Type)
 	daybook.Handle(app, "shipping.hand-over", func(ctx context.Context, id string, c shipping.HandOver) (bus.Reply, error) {
 		if id == stuckOrder { // the carrier fails until an operator has acted on this order
@@ -59,7 +56,7 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 		return bus.Reply{Token: receipt.Token, Repeated: receipt.Repeated}, err
 	})
 
-	app.Sagas(checkout.All()...)
+	app.Sagas(checkout.New(instantProvider{daybook.Aggregate(app, payment.Type)}), checkout.CancelUnpaid, checkout.TakeOut)
 	restock := func(sku string) func(context.Context, schedule.Firing) error {
 		return func(ctx context.Context, f schedule.Firing) error {
 			_, err := app.Send(ctx, sku, stock.Receive{Quantity: 5}, bus.WithKey(sku+" "+f.Slot.UTC().String()))
@@ -71,13 +68,19 @@ func registerShop(app *daybook.App, pool *pgxpool.Pool, schema string) {
 		schedule.Job{Name: "restock-lamps", Cron: "30 6 * * MON-FRI", Zone: "Europe/Berlin", Run: restock("lamp")})
 }
 
-func charge(c payment.Take, p payment.Payment) ([]payment.Event, error) {
-	if c.Card == provider.CardDeclined {
-		return payment.Decline{Charge: "charge-" + c.Order, Reason: "the card was declined"}.Decide(p)
-	}
-	return payment.Settle{Order: c.Order, Charge: "charge-" + c.Order, Receipt: "receipt-" + c.Order, Cents: c.Cents}.Decide(p)
+// instantProvider simulates a payment provider whose webhook arrives before its response.
+type instantProvider struct {
+	payments *aggregate.Repository[payment.Payment, payment.Event]
 }
 
-func refund(c payment.Refund, p payment.Payment) ([]payment.Event, error) {
-	return payment.GiveBack{Charge: "charge-" + c.Order, Cents: p.Held()}.Decide(p)
+func (p instantProvider) Take(ctx context.Context, key string, c provider.Charge) error {
+	if c.Card == provider.CardDeclined {
+		return &provider.StatusError{Status: http.StatusPaymentRequired, Reason: "the card was declined"}
+	}
+	_, err := p.payments.Handle(ctx, c.Order, payment.Settle{Order: c.Order, Charge: key, Receipt: "receipt-" + c.Order, Cents: c.Cents}.Decide)
+	return err
+}
+
+func (instantProvider) Refund(_ context.Context, _, charge string) (provider.Refund, error) {
+	return provider.Refund{Charge: charge}, nil
 }

@@ -56,5 +56,5 @@ func TestLedgerImport(t *testing.T) {
 func TestCheckout(t *testing.T) {
 	checkout, url := build(t, "./examples/checkout"), serve(t)
 	checkout.run(t, url, "nothing is missing", "-orders", "40")
-	checkout.run(t, url, "nothing is missing", "-orders", "10", "-chaos") // runs the workers in child processes
+	checkout.run(t, url, "nothing is missing", "-orders", "10", "-chaos", "-outage", "1s") // runs the workers in child processes
 }

@@ -99,8 +99,12 @@ func (b *Books) Reserved() (n int64) {
 func (b *Books) Faults(bookings []provider.Booking) []string {
 	f := &faults{}
 	b.checkItems(f)
+	held := map[string]int64{} // by order
+	for _, booking := range bookings {
+		held[booking.Order] += booking.Cents - booking.Refunded
+	}
 	for _, id := range slices.Sorted(maps.Keys(b.Orders)) {
-		b.checkOrder(f, id, b.Orders[id])
+		b.checkOrder(f, id, b.Orders[id], held[id])
 	}
 	b.checkCharges(f, bookings)
 	b.checkOrphans(f)
@@ -135,8 +139,8 @@ func (b *Books) checkItems(f *faults) {
 }
 
 // checkOrder checks that a confirmed order was paid, shipped, invoiced and mailed once, and that a cancelled order has
-// no remaining effect.
-func (b *Books) checkOrder(f *faults, id string, o order.Order) {
+// no remaining effect. held is the money that the provider holds for the order.
+func (b *Books) checkOrder(f *faults, id string, o order.Order, held int64) {
 	name := "order " + id
 	if o.Status != order.StatusConfirmed && o.Status != order.StatusCancelled {
 		f.add("%s is %s", name, o.Status)
@@ -158,10 +162,10 @@ func (b *Books) checkOrder(f *faults, id string, o order.Order) {
 	f.checkEqual(name+": items shipped", b.Sent[id], quantity)
 	f.checkEqual(name+": invoices", int64(o.Invoices), wantCount)
 	f.checkEqual(name+": mails", int64(o.Mails), wantCount)
-	f.checkEqual(name+": cents held", b.Payments[id].Held(), cents)
+	f.checkEqual(name+": cents held by the provider", held, cents)
 }
 
-// checkCharges compares the shop's record of each charge with the provider's.
+// checkCharges compares the webhooks that the shop has recorded with the provider's bookings.
 func (b *Books) checkCharges(f *faults, bookings []provider.Booking) {
 	known := map[string]bool{}
 	for _, booking := range bookings {
@@ -169,7 +173,6 @@ func (b *Books) checkCharges(f *faults, bookings []provider.Booking) {
 		c := b.Payments[booking.Order].Charges[booking.Charge]
 		name := fmt.Sprintf("order %s: charge %s", booking.Order, booking.Charge)
 		f.checkEqual(name+": cents taken in the shop's records", c.Taken, booking.Cents)
-		f.checkEqual(name+": cents refunded in the shop's records", c.Refunded, booking.Refunded)
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.Payments)) {
 		for _, charge := range slices.Sorted(maps.Keys(b.Payments[id].Charges)) {

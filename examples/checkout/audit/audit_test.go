@@ -107,11 +107,11 @@ func TestAuditFindsEachFault(t *testing.T) {
 		want    string
 	}{
 		"provider took a cent more":      {func(h *history) { h.bookings[1].Cents++ }, "order 1: charge b: cents taken"},
-		"provider refunded a cent less":  {func(h *history) { h.bookings[2].Refunded-- }, "order 2: charge c: cents refunded"},
+		"provider refunded a cent less":  {func(h *history) { h.bookings[2].Refunded-- }, "order 2: cents held by the provider: got 1"},
 		"charge unknown to the shop":     {func(h *history) { h.bookings = append(h.bookings, provider.Booking{Charge: "d", Order: "1", Cents: 1}) }, "order 1: charge d"},
 		"charge unknown to the provider": {func(h *history) { h.bookings = h.bookings[:2] }, "order 2: the provider has no charge c"},
-		"paid twice":                     {func(h *history) { h.payments["1"] = append(h.payments["1"], payment.Taken{Charge: "d", Cents: 900}) }, "order 1: cents held: got 1800"},
-		"not refunded":                   {func(h *history) { h.payments["2"] = h.payments["2"][1:] }, "order 2: cents held: got 450"},
+		"paid twice":                     {func(h *history) { h.bookings[0].Refunded = 0 }, "order 1: cents held by the provider: got 1800"},
+		"not refunded":                   {func(h *history) { h.bookings[2].Refunded = 0 }, "order 2: cents held by the provider: got 450"},
 		"shipped one less":               {func(h *history) { h.items["cup"][3] = stock.Shipped{Order: "1", Quantity: 1} }, "order 1: items shipped: got 1"},
 		"item lost":                      {func(h *history) { h.items["cup"][4] = stock.Released{Order: "2"} }, "item cup: available, reserved and shipped: got 4"},
 		"still reserved":                 {func(h *history) { h.items["cup"] = h.items["cup"][:4] }, "item cup: reserved: got 1"},

@@ -9,7 +9,8 @@ import (
 // Totals holds the sums over all orders, items and payments.
 type Totals struct {
 	Received, Available, Reserved, Shipped int64 // items
-	Taken, Refunded                        int64 // cents
+	Taken                                  int64 // cents that webhooks have reported
+	Refunded                               int64 // cents; only version 1 of the saga records refunds
 	Confirmed                              int64 // cents of confirmed orders
 }
 

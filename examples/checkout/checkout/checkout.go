@@ -11,16 +11,20 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
+// Name is the stored name of the saga of an order.
+const Name = "checkout"
+
 // Events is the catalog of all aggregates that take part in a checkout.
 var Events = eventstore.Join(order.Events, stock.Events, payment.Events, shipping.Events)
 
-// paid and cancelled extract the order ID, which is the saga's key, from an event. If the event also has a command's ID
-// as its causation ID, as the shop's payment events do, that ID takes precedence. A late webhook for a refunded charge
-// is therefore not attributed to the next attempt.
+// paid and cancelled extract the order ID, which is the saga's key, from an event.
 var (
 	paid      = saga.KeyOf(func(e saga.Event[payment.Taken]) string { return e.Payload.Order })
 	cancelled = saga.KeyOf(func(e saga.Event[order.Cancelled]) string { return e.Stream.ID })
 )
+
+// New returns the saga of an order, which charges cards through p.
+func New(p Provider) saga.Definition { return saga.Define(process(payments{p})) }
 
 // region definition
 
@@ -29,48 +33,47 @@ type (
 	answers = []saga.Answer[State]
 )
 
-// Definition is the saga of an order.
-var Definition = saga.Define(saga.Process[State]{
-	Name: "checkout", Version: 1, Events: Events,
-	Start: saga.StartOn(begin),
-	Steps: steps{
-		{
-			Name:      "reserve-stock",
-			Send:      saga.Send(State.reserve),
-			Undo:      saga.Send(State.release),
-			Succeeded: answers{saga.On(State.reserved)},
-			Refused:   answers{saga.On(State.rejected)},
-			Deadline:  5 * time.Minute,
-		},
-		{
-			Name:      "take-payment",
-			Send:      saga.Send(State.pay),
-			Undo:      saga.Send(State.refund),
-			Succeeded: answers{saga.OnKey(paid, State.paid)}, // arrives by webhook
-			Refused:   answers{saga.On(State.declined)},
-			Failed:    answers{saga.On(State.postponed)}, // may work next time
-			Deadline:  8 * time.Minute,
-			Retry:     saga.Retry{Attempts: 3, Base: time.Second, Cap: time.Minute},
-		},
-		{
-			Name:      "hand-over",
-			Send:      saga.Send(State.handOver),
-			Succeeded: answers{saga.On(State.handedOver)},
-			Refused:   answers{saga.On(State.noCarrier)}, // refunds, releases, cancels
-			Retry:     saga.Retry{Attempts: 5},
-			Pivot:     true,
-		},
-		{
-			Name: "tell",
-			Together: steps{
-				{Name: "invoice", Send: saga.Send(State.invoice), Succeeded: answers{saga.On(State.invoiced)}, Retry: saga.Retry{Forever: true}},
-				{Name: "mail", Send: saga.Send(State.mail), Succeeded: answers{saga.On(State.mailed)}, Retry: saga.Retry{Forever: true}},
+func process(p payments) saga.Process[State] {
+	return saga.Process[State]{
+		Name: Name, Version: 2, Events: Events,
+		Start: saga.StartOn(begin),
+		Steps: steps{
+			{
+				Name:      "reserve-stock",
+				Do:        saga.Send(State.reserve),
+				Undo:      saga.Send(State.release),
+				Succeeded: answers{saga.On(State.reserved)},
+				Refused:   answers{saga.On(State.rejected)},
+				Deadline:  5 * time.Minute,
+			},
+			{
+				Name:      "take-payment",
+				Do:        saga.Call(p.charge, nil),
+				Undo:      saga.Call(p.refund, nil),
+				Succeeded: answers{saga.OnKey(paid, State.paid)}, // arrives by webhook
+				OnRefusal: State.declined,
+				Deadline:  8 * time.Minute, // errors are retried until then
+			},
+			{
+				Name:      "hand-over",
+				Do:        saga.Send(State.handOver),
+				Succeeded: answers{saga.On(State.handedOver)},
+				Refused:   answers{saga.On(State.noCarrier)}, // refunds, releases, cancels
+				Retry:     saga.Retry{Attempts: 5},
+				Pivot:     true,
+			},
+			{
+				Name: "tell",
+				Together: steps{
+					{Name: "invoice", Do: saga.Send(State.invoice), Succeeded: answers{saga.On(State.invoiced)}, Retry: saga.Retry{Forever: true}},
+					{Name: "mail", Do: saga.Send(State.mail), Succeeded: answers{saga.On(State.mailed)}, Retry: saga.Retry{Forever: true}},
+				},
 			},
 		},
-	},
-	Completed:   saga.Send(State.confirm),
-	Compensated: saga.Send(State.cancel),
-})
+		Completed:   saga.Send(State.confirm),
+		Compensated: saga.Send(State.cancel),
+	}
+}
 
 // endregion
 
@@ -89,5 +92,7 @@ var TakeOut = saga.NewReactor("take-out", Events,
 		return e.Payload.SKU, stock.TakeOut{SKU: e.Payload.SKU, Order: e.Payload.Order}
 	}))
 
-// All returns the definitions to pass to App.Sagas or [saga.NewManager].
-func All() []saga.Definition { return []saga.Definition{Definition, CancelUnpaid, TakeOut} }
+// Sagas returns the definitions to pass to App.Sagas. They include version 1, which finishes the orders that it began.
+func Sagas(p Provider) []saga.Definition {
+	return []saga.Definition{New(p), Definition, CancelUnpaid, TakeOut}
+}

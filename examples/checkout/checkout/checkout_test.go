@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
 	"github.com/daybook-go/daybook/examples/checkout/payment"
@@ -19,7 +20,6 @@ const id = "1-0007"
 var (
 	placed  = order.Placed{Account: "ann", SKU: "kettle", Quantity: 2, Cents: 9000, Card: "visa", Country: "DE"}
 	reserve = stock.Reserve{SKU: "kettle", Order: id, Quantity: 2}
-	take    = payment.Take{Order: id, Account: "ann", Card: "visa", Cents: 9000}
 	parcel  = shipping.HandOver{Order: id, SKU: "kettle", Quantity: 2, Country: "DE"}
 
 	reserved = stock.Reserved{Order: id, Quantity: 2}
@@ -29,13 +29,13 @@ var (
 // given returns a scenario in which the order was placed and the events followed.
 func given(t *testing.T, events ...any) *sagatest.Scenario {
 	t.Helper()
-	return sagatest.For(t, checkout.Definition).In("order-" + id).Given(append([]any{placed}, events...)...)
+	return sagatest.For(t, checkout.New(nil)).In("order-" + id).Given(append([]any{placed}, events...)...)
 }
 
 func TestDefinitionsAreValid(t *testing.T) {
 	t.Parallel()
 	var errs []error
-	for _, d := range checkout.All() {
+	for _, d := range checkout.Sagas(nil) {
 		errs = append(errs, d.Validate())
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -45,9 +45,10 @@ func TestDefinitionsAreValid(t *testing.T) {
 
 func TestOrderIsConfirmed(t *testing.T) {
 	t.Parallel()
-	sagatest.For(t, checkout.Definition).In("order-"+id).
+	sagatest.For(t, checkout.New(nil)).In("order-"+id).
 		When(placed).ThenSendsTo("kettle", reserve).
-		When(reserved).ThenSendsTo(id, take).
+		When(reserved).ThenSends(sagatest.Call("take-payment")).
+		WhenCallReturns("take-payment", nil, nil).ThenNothing().
 		WhenKeyed(taken).ThenSendsTo(id, parcel).
 		When(shipping.HandedOver(parcel)).ThenSends(order.Invoice{Order: id}, order.TellCustomer{Order: id}).
 		When(order.Invoiced{Number: "R-1"}).ThenNothing().
@@ -68,7 +69,7 @@ func TestOutOfStock(t *testing.T) {
 func TestDeclined(t *testing.T) {
 	t.Parallel()
 	given(t, reserved).
-		When(payment.Declined{Charge: "c1", Reason: "no money"}).ThenCompensates("reserve-stock").
+		WhenCallReturns("take-payment", nil, bus.Refuse("card_declined", errors.New("no money"))).ThenCompensates("reserve-stock").
 		ThenSends(cancel(checkout.Declined)).
 		ThenCompensated()
 }
@@ -85,7 +86,7 @@ func TestNoCarrier(t *testing.T) {
 func TestCompensationCommands(t *testing.T) {
 	t.Parallel()
 	given(t, reserved, taken).
-		When(shipping.Refused{Order: id, Reason: "too far"}).ThenSendsTo(id, payment.Refund{Order: id}).
+		When(shipping.Refused{Order: id, Reason: "too far"}).ThenSends(sagatest.Call("take-payment.undo")).
 		WhenReply("take-payment", saga.ReplyDone).ThenSendsTo("kettle", stock.Release{SKU: "kettle", Order: id}).
 		WhenReply("reserve-stock", saga.ReplyDone).ThenSends(cancel(checkout.NoCarrier)).
 		WhenReply("compensated", saga.ReplyDone).ThenCompensated()
@@ -100,52 +101,15 @@ func TestOrderCancelledBeforeHandOver(t *testing.T) {
 		ThenCompensated()
 }
 
-// A busy provider has charged nothing, so the saga retries after a backoff and without a refund.
-func TestBusyProviderIsRetried(t *testing.T) {
+// If the outcome of the charge is unknown, the saga refunds it. It never charges under a second key.
+func TestNoAnswerIsRefunded(t *testing.T) {
 	t.Parallel()
-	given(t, reserved).
-		When(payment.Postponed{Charge: "c1", Reason: "busy"}).ThenNothing().
-		After(2 * time.Second).ThenSends(take).
-		WhenKeyed(taken).ThenSends(parcel)
-}
-
-func TestBusyProviderExhaustsRetries(t *testing.T) {
-	t.Parallel()
-	busy := payment.Postponed{Charge: "c1", Reason: "busy"}
-	given(t, reserved).
-		When(busy).ThenNothing().After(time.Minute).ThenSends(take).
-		When(busy).ThenNothing().After(time.Minute).ThenSends(take).
-		When(busy).ThenCompensates("reserve-stock").ThenSends(cancel(checkout.NoAnswer)).
-		ThenCompensated()
-}
-
-// region no answer
-
-// If the provider does not answer, the saga refunds the charge before it retries.
-func TestNoAnswerRefundsBeforeRetry(t *testing.T) {
-	t.Parallel()
-	refund := payment.Refund{Order: id}
-	s := given(t, reserved)
-	for range 2 {
-		s.WhenReply("take-payment", saga.ReplyFailed, "no answer").ThenSends(refund).
-			WhenReply("take-payment", saga.ReplyDone).ThenNothing().
-			After(time.Minute).ThenSends(take)
+	for _, err := range []error{bus.Permanent(errors.New("the bank does not answer")), errors.New("connection refused")} {
+		given(t, reserved).
+			WhenCallReturns("take-payment", nil, err).ThenCompensates("take-payment", "reserve-stock").
+			ThenSends(cancel(checkout.NoAnswer)).
+			ThenCompensated()
 	}
-	s.WhenReply("take-payment", saga.ReplyFailed, "no answer").ThenCompensates("take-payment", "reserve-stock").
-		ThenSends(cancel(checkout.NoAnswer)).
-		ThenCompensated()
-}
-
-// endregion
-
-// A late webhook for a refunded charge triggers another refund. It does not complete the next attempt.
-func TestLateWebhook(t *testing.T) {
-	t.Parallel()
-	given(t, reserved).
-		WhenReply("take-payment", saga.ReplyFailed, "no answer").ThenSends(payment.Refund{Order: id}).
-		WhenReply("take-payment", saga.ReplyDone).ThenNothing().
-		After(time.Minute).ThenSends(take).
-		WhenCausedByAttempt("take-payment", 1, taken).ThenSends(payment.Refund{Order: id}).ThenRunning()
 }
 
 // The payment's deadline passes before the webhook arrives. The late webhook repeats the refund.

@@ -39,12 +39,6 @@ func (s State) release() (string, stock.Release) {
 	return s.Wanted.SKU, stock.Release{SKU: s.Wanted.SKU, Order: s.Order}
 }
 
-func (s State) pay() (string, payment.Take) {
-	return s.Order, payment.Take{Order: s.Order, Account: s.Wanted.Account, Card: s.Wanted.Card, Cents: s.Wanted.Cents}
-}
-
-func (s State) refund() (string, payment.Refund) { return s.Order, payment.Refund{Order: s.Order} }
-
 func (s State) handOver() (string, shipping.HandOver) {
 	return s.Order, shipping.HandOver{Order: s.Order, SKU: s.Wanted.SKU, Quantity: s.Wanted.Quantity, Country: s.Wanted.Country}
 }
@@ -60,7 +54,7 @@ func (s State) cancel() (string, order.Cancel) {
 	return s.Order, order.Cancel{Order: s.Order, Reason: cmp.Or(s.Why, NoAnswer)}
 }
 
-// These methods apply the events that answer a step.
+// These methods apply the answers to a step.
 
 func (s State) reserved(saga.Event[stock.Reserved]) State { return s }
 
@@ -74,12 +68,10 @@ func (s State) paid(e saga.Event[payment.Taken]) State {
 	return s
 }
 
-func (s State) declined(saga.Event[payment.Declined]) State {
+func (s State) declined(string) State {
 	s.Why = Declined
 	return s
 }
-
-func (s State) postponed(saga.Event[payment.Postponed]) State { return s }
 
 func (s State) handedOver(saga.Event[shipping.HandedOver]) State { return s }
 

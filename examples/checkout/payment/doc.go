@@ -1,12 +1,9 @@
-// Package payment is the aggregate for the shop's record of an order's payment. The money itself is at the payment
-// provider. The handlers in package shop call the provider, and record its responses and webhooks in this aggregate.
+// Package payment is the aggregate that records the payment provider's webhooks, so that sagas can wait for them. The
+// money itself is at the provider.
 //
 //	payments := daybook.Aggregate(app, payment.Type)
-//	_, err := payments.Handle(ctx, "812", payment.Settle{Order: "812", Charge: id, Receipt: "r1", Cents: 9000}.Decide)
+//	_, err := payments.Handle(ctx, "812", payment.Settle{Order: "812", Charge: key, Receipt: "r1", Cents: 9000}.Decide)
 //
-// A charge has the ID of the command that requested it. An order may have several charges, because the saga starts a
-// new one after a failure or a timeout.
-//
-// Each charge is recorded as taken at most once and as refunded at most once, even if the provider's messages are
-// duplicated or reordered.
+// A charge is identified by its idempotency key. It is recorded as [Taken] at most once, even if its webhook is
+// duplicated. The other events and commands belong to version 1 of the checkout saga.
 package payment

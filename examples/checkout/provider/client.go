@@ -4,34 +4,25 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"time"
 )
 
-// ErrVoid means that the charge's refund arrived first, so the provider took no money.
-var ErrVoid = errors.New("provider: the charge was refunded before it arrived")
-
-// StatusError is an unexpected HTTP response. With status 500 or above, the outcome of the request is unknown.
+// StatusError is the response to a request that failed. With status 500 or above, the outcome of the request is unknown.
 type StatusError struct {
 	Status int
 	Reason string
+	// RetryAfter is the delay that the provider asks for before a retry, or zero.
+	RetryAfter time.Duration
+	// Final reports whether repeating the request cannot help.
+	Final bool
 }
 
 func (e *StatusError) Error() string {
 	return fmt.Sprintf("provider: status %d: %s", e.Status, e.Reason)
 }
-
-// Answer is the provider's immediate response to a charge.
-type Answer string
-
-// The answers to a charge.
-const (
-	Pending  Answer = "pending"  // accepted; a webhook reports when the money is taken
-	Declined Answer = "declined" // refused permanently
-	Busy     Answer = "busy"     // not attempted; retry with a new key
-)
 
 // Client calls a provider over HTTP. It is safe for concurrent use.
 type Client struct {
@@ -49,62 +40,44 @@ func NewClient(url string, timeout time.Duration) *Client {
 // Close closes the idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Charge requests a charge with an idempotency key. After [ErrVoid] or a [*StatusError] below 500, the request took no
-// money. After any other error the outcome is unknown: retry with the same key, or refund the charge.
-func (c *Client) Charge(ctx context.Context, key string, charge Charge) (Answer, error) {
-	status, reason, err := c.post(ctx, "/charges", key, charge, nil)
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("provider: charge: %w", err)
-	case status == http.StatusAccepted:
-		return Pending, nil
-	case status == http.StatusPaymentRequired:
-		return Declined, nil
-	case status == http.StatusServiceUnavailable:
-		return Busy, nil
-	case status == http.StatusConflict:
-		return "", ErrVoid
-	}
-	return "", &StatusError{Status: status, Reason: reason}
+// Take requests a charge with an idempotency key. If the provider accepts it, a webhook reports when the money is taken.
+// After a [*StatusError] below 500, such as 402 for a declined card, the request took no money. After any other error
+// the outcome is unknown: retry with the same key, or refund the charge.
+func (c *Client) Take(ctx context.Context, key string, charge Charge) error {
+	return c.post(ctx, "/charges", key, charge, &struct{}{})
 }
 
 // Refund refunds the charge whose idempotency key is charge; key is the refund's own idempotency key. If the provider
 // has not received the charge yet, it refuses the charge later.
 func (c *Client) Refund(ctx context.Context, key, charge string) (Refund, error) {
 	var refund Refund
-	status, reason, err := c.post(ctx, "/refunds", key, refundRequest{Charge: charge}, &refund)
-	switch {
-	case err != nil:
-		return refund, fmt.Errorf("provider: refund: %w", err)
-	case status != http.StatusOK:
-		return refund, &StatusError{Status: status, Reason: reason}
-	}
-	return refund, nil
+	err := c.post(ctx, "/refunds", key, refundRequest{Charge: charge}, &refund)
+	return refund, err
 }
 
-func (c *Client) post(ctx context.Context, path, key string, request, result any) (status int, reason string, err error) {
+func (c *Client) post(ctx context.Context, path, key string, request, result any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
-		return 0, "", err
+		return err
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.url+path, bytes.NewReader(body))
 	if err != nil {
-		return 0, "", err
+		return err
 	}
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set(KeyHeader, key)
 	response, err := c.http.Do(r)
 	if err != nil {
-		return 0, "", err
+		return fmt.Errorf("provider: %w", err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode/100 == 2 {
-		if result == nil {
-			return response.StatusCode, "", nil
-		}
-		return response.StatusCode, "", json.NewDecoder(response.Body).Decode(result)
+		return json.NewDecoder(response.Body).Decode(result)
 	}
-	var p errorBody
-	_ = json.NewDecoder(response.Body).Decode(&p) // the reason is optional
-	return response.StatusCode, p.Reason, nil
+	var failure errorBody
+	_ = json.NewDecoder(response.Body).Decode(&failure)            // the body is optional
+	seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // so is the header
+	return &StatusError{
+		Status: response.StatusCode, Reason: failure.Reason, RetryAfter: time.Duration(seconds) * time.Second, Final: failure.Final,
+	}
 }

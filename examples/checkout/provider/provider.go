@@ -69,7 +69,10 @@ type Refund struct {
 // errorBody is the response to a failed request.
 type errorBody struct {
 	Reason string `json:"reason"`
+	Final  bool   `json:"final"` // repeating the request cannot help
 }
+
+func finalError(reason string) errorBody { return errorBody{Reason: reason, Final: true} }
 
 // Handler returns the handler for POST /charges and POST /refunds.
 func (p *Provider) Handler() http.Handler {
@@ -85,12 +88,12 @@ func handle[R any](serve func(ctx context.Context, key string, request R) (statu
 		var request R
 		key := r.Header.Get(KeyHeader)
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&request); err != nil || key == "" {
-			writeJSON(w, http.StatusBadRequest, errorBody{"send a JSON body and an idempotency key in the header " + KeyHeader})
+			writeJSON(w, http.StatusBadRequest, finalError("send a JSON body and an idempotency key in the header "+KeyHeader))
 			return
 		}
 		status, body, err := serve(r.Context(), key, request)
 		if err != nil {
-			status, body = http.StatusInternalServerError, errorBody{"database error; retry with the same key"}
+			status, body = http.StatusInternalServerError, errorBody{Reason: "database error; retry with the same key"}
 		}
 		writeJSON(w, status, body)
 	}
@@ -98,18 +101,21 @@ func handle[R any](serve func(ctx context.Context, key string, request R) (statu
 
 func writeJSON(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
+	if status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+	}
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(body) // the client may have disconnected
 }
 
 func (p *Provider) serveCharge(ctx context.Context, key string, c Charge) (int, any, error) {
 	if c.Order == "" || c.Cents < 1 {
-		return http.StatusBadRequest, errorBody{"order must not be empty, and cents must be at least 1"}, nil
+		return http.StatusBadRequest, finalError("order must not be empty, and cents must be at least 1"), nil
 	}
 	result, err := p.charge(ctx, key, c)
 	switch {
 	case errors.Is(err, errKeyReused):
-		return http.StatusUnprocessableEntity, errorBody{"the idempotency key was used for a different request"}, nil
+		return http.StatusUnprocessableEntity, finalError("the idempotency key was used for a different request"), nil
 	case err != nil:
 		return 0, nil, err
 	}
@@ -120,15 +126,18 @@ func (p *Provider) serveCharge(ctx context.Context, key string, c Charge) (int, 
 	}
 	if result.timesOut && (result.created || c.Card == CardSilent) && result.outcome != void {
 		sleep(ctx, cmp.Or(p.cfg.GatewayTimeout, defaultGatewayTimeout))
-		return http.StatusGatewayTimeout, errorBody{"the bank did not answer; retry with the same key, or refund"}, nil
+		if !result.created {
+			return http.StatusGatewayTimeout, finalError("the bank does not answer; refund the charge"), nil
+		}
+		return http.StatusGatewayTimeout, errorBody{Reason: "the bank did not answer; retry with the same key"}, nil
 	}
 	switch result.outcome {
 	case declined:
-		return http.StatusPaymentRequired, errorBody{"the card was declined"}, nil
+		return http.StatusPaymentRequired, finalError("the card was declined"), nil
 	case busy:
-		return http.StatusServiceUnavailable, errorBody{"the charge was not attempted; retry with a new key"}, nil
+		return http.StatusServiceUnavailable, errorBody{Reason: "the provider is busy, and did not attempt the charge"}, nil
 	case void:
-		return http.StatusConflict, errorBody{"the charge was refunded before it arrived"}, nil
+		return http.StatusConflict, finalError("the charge was refunded before it arrived"), nil
 	}
 	return http.StatusAccepted, struct{}{}, nil
 }
@@ -142,12 +151,12 @@ func sleep(ctx context.Context, d time.Duration) {
 
 func (p *Provider) serveRefund(ctx context.Context, key string, r refundRequest) (int, any, error) {
 	if r.Charge == "" {
-		return http.StatusBadRequest, errorBody{"charge must be the idempotency key of a charge"}, nil
+		return http.StatusBadRequest, finalError("charge must be the idempotency key of a charge"), nil
 	}
 	refund, err := p.refund(ctx, key, r.Charge)
 	switch {
 	case errors.Is(err, errKeyReused):
-		return http.StatusUnprocessableEntity, errorBody{"the idempotency key was used for a different request"}, nil
+		return http.StatusUnprocessableEntity, finalError("the idempotency key was used for a different request"), nil
 	case err != nil:
 		return 0, nil, err
 	}

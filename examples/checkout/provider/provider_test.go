@@ -203,24 +203,33 @@ func TestRefundOfAnUnknownCharge(t *testing.T) {
 func TestDeclinedAndBusy(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
-	busyCharge := charge(orderWithPercentile(t, 0, 10), "visa")
 	for range 2 {
 		if answer, err := w.client.Charge(t.Context(), "d", charge("x", provider.CardDeclined)); answer != provider.Declined || err != nil {
 			t.Errorf("declined card: got %q, %v; want declined", answer, err)
 		}
-		if answer, err := w.client.Charge(t.Context(), "b1", busyCharge); answer != provider.Busy || err != nil {
-			t.Errorf("first charge: got %q, %v; want busy", answer, err)
+	}
+	retried, refunded := charge(orderWithPercentile(t, 0, 5), "visa"), charge(orderWithPercentile(t, 5, 10), "visa")
+	err := w.client.Take(t.Context(), "b1", retried)
+	if e, ok := errors.AsType[*provider.StatusError](err); !ok || e.RetryAfter != time.Second || e.Final {
+		t.Errorf("first charge: got %#v, want a request to retry after a second", err)
+	}
+	for range 2 {
+		if err := w.client.Take(t.Context(), "b1", retried); err != nil {
+			t.Errorf("retry with the same key: %v", err)
 		}
 	}
-	if answer, err := w.client.Charge(t.Context(), "b2", busyCharge); answer != provider.Pending || err != nil {
-		t.Errorf("retry with a new key: got %q, %v; want pending", answer, err)
+	if answer, err := w.client.Charge(t.Context(), "b2", refunded); answer != provider.Busy || err != nil {
+		t.Errorf("first charge: got %q, %v; want busy", answer, err)
 	}
-	for _, key := range []string{"d", "b1"} {
+	for _, key := range []string{"d", "b2"} {
 		if refund, err := w.client.Refund(t.Context(), "undo:"+key, key); refund.Cents != 0 || err != nil {
 			t.Errorf("refund of %s: got %+v, %v; want 0 cents", key, refund, err)
 		}
 	}
-	w.waitForWebhooks(t, "b2", 2) // the script for this percentile sends two copies
+	if _, err := w.client.Charge(t.Context(), "b2", refunded); !errors.Is(err, provider.ErrVoid) {
+		t.Errorf("retry after the refund: got %v, want ErrVoid", err)
+	}
+	w.waitForWebhooks(t, "b1", 2) // the script for this percentile sends two copies
 	w.checkTotals(t, 500, 0)
 }
 

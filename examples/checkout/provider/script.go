@@ -26,7 +26,7 @@ type script struct {
 const (
 	taken    = "taken"
 	declined = "declined"
-	busy     = "busy" // not attempted; a charge with a new key may succeed
+	busy     = "busy" // not attempted; a retry succeeds
 	lost     = "lost" // every request times out, and the card is not charged
 	void     = "void" // the refund arrived before the charge
 )

@@ -59,17 +59,19 @@ type chargeResult struct {
 	webhook int64 // the ID of the webhook that this request queued, if any
 }
 
-// charge stores a charge and queues its webhook. For a repeated key it returns the stored outcome.
+// charge stores a charge and queues its webhook. For a repeated key it returns the stored outcome, unless the provider
+// was busy then.
 func (p *Provider) charge(ctx context.Context, key string, c Charge) (b chargeResult, err error) {
 	err = pgx.BeginTxFunc(ctx, p.pool, readCommitted, func(tx pgx.Tx) error {
 		var isRetry bool
-		if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM payment_provider.charges WHERE order_id = $1 AND charge <> $2)",
-			c.Order, key).Scan(&isRetry); err != nil {
+		if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM payment_provider.charges WHERE order_id = $1)",
+			c.Order).Scan(&isRetry); err != nil {
 			return err
 		}
 		b = chargeResult{script: scriptFor(c, p.cfg.Seed, isRetry)}
-		tag, err := tx.Exec(ctx, `INSERT INTO payment_provider.charges (charge, order_id, account, card, cents, outcome)
-			VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING`, key, c.Order, c.Account, c.Card, c.Cents, b.outcome)
+		tag, err := tx.Exec(ctx, `INSERT INTO payment_provider.charges AS c (charge, order_id, account, card, cents, outcome)
+			VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (charge) DO UPDATE SET outcome = $6
+			WHERE (c.order_id, c.account, c.card, c.cents, c.outcome) = ($2, $3, $4, $5, $7)`, key, c.Order, c.Account, c.Card, c.Cents, b.outcome, busy)
 		if err != nil {
 			return err
 		}
@@ -98,13 +100,13 @@ func (b *chargeResult) loadExisting(ctx context.Context, tx pgx.Tx, key string, 
 	return nil
 }
 
-// refund refunds a charge at most once. It stores an unknown charge as void, so that the charge is refused if it
-// arrives later.
+// refund refunds a charge at most once. It stores a charge that was not attempted as void, so that the charge is refused
+// if it arrives later.
 func (p *Provider) refund(ctx context.Context, key, charge string) (r Refund, err error) {
 	r.Charge = charge
 	err = pgx.BeginTxFunc(ctx, p.pool, readCommitted, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `INSERT INTO payment_provider.charges (charge, order_id, account, card, cents, outcome)
-			VALUES ($1, '', '', '', 0, $2) ON CONFLICT DO NOTHING`, charge, void); err != nil {
+		if _, err := tx.Exec(ctx, `INSERT INTO payment_provider.charges AS c (charge, order_id, account, card, cents, outcome)
+			VALUES ($1, '', '', '', 0, $2) ON CONFLICT (charge) DO UPDATE SET outcome = $2 WHERE c.outcome = $3`, charge, void, busy); err != nil {
 			return err
 		}
 		var card, outcome string

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -15,14 +14,17 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/examples/checkout/audit"
 	"github.com/daybook-go/daybook/examples/checkout/checkout"
 	"github.com/daybook-go/daybook/examples/checkout/order"
+	"github.com/daybook-go/daybook/examples/checkout/payment"
 	"github.com/daybook-go/daybook/examples/checkout/provider"
 	"github.com/daybook-go/daybook/examples/checkout/shipping"
 	"github.com/daybook-go/daybook/examples/checkout/shop"
 	"github.com/daybook-go/daybook/examples/checkout/stock"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/sagatest"
 )
 
@@ -46,6 +48,7 @@ type crashFixture struct {
 type runningShop struct {
 	*shop.Shop
 	provider *provider.Provider
+	client   *provider.Client
 	close    func()
 }
 
@@ -75,9 +78,9 @@ func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 		c.t.Error(err)
 	}
 	providerServer := httptest.NewServer(o.provider.Handler())
-	client := provider.NewClient(providerServer.URL, 10*time.Second)
-	o.Shop = shop.New(w.Store, w.Store.Snapshots(), client)
-	hooks.Config.Handler = o.afterRequest(o.Webhooks(secret))
+	o.client = provider.NewClient(providerServer.URL, 10*time.Second)
+	o.Shop = shop.New(w.Store, w.Store.Snapshots(), o.client)
+	hooks.Config.Handler = o.Webhooks(secret)
 	var running sync.WaitGroup
 	running.Go(func() {
 		if err := o.provider.Run(ctx); err != nil {
@@ -89,23 +92,33 @@ func (c *crashFixture) shopFor(w sagatest.World) *runningShop {
 		running.Wait()
 		providerServer.Close()
 		hooks.Close()
-		client.Close()
+		o.client.Close()
 	})
 	c.shops[w.Pool] = o
 	return o
 }
 
-// afterRequest rejects webhooks until the Requested event is stored; the provider retries them. Otherwise a webhook
-// could let the saga refund first, and a repeated Take would store no Requested event. That is correct, but the test
-// needs the same events in every run.
-func (o *runningShop) afterRequest(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p, err := o.Payments.Load(r.Context(), orderID); err != nil || !p.Exists() {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return
+func (c *crashFixture) define(w sagatest.World) saga.Definition {
+	return checkout.New(c.shopFor(w).client)
+}
+
+// effects lists the events in the log. It omits the key of a charge, which differs between databases.
+func effects(ctx context.Context, w sagatest.World) (lines []string, _ error) {
+	for e, err := range w.Store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
+		if err != nil {
+			return nil, err
 		}
-		next.ServeHTTP(w, r)
-	})
+		event, err := checkout.Events.Decode(e)
+		if err != nil {
+			return nil, err
+		}
+		if taken, ok := event.(payment.Taken); ok {
+			taken.Charge = ""
+			event = taken
+		}
+		lines = append(lines, fmt.Sprintf("%s %s %+v", e.Stream, e.Type, event))
+	}
+	return lines, nil
 }
 
 func (c *crashFixture) bus(w sagatest.World, middleware ...bus.Middleware) *bus.Bus {
@@ -207,7 +220,9 @@ func TestCrashEverywhere(t *testing.T) {
 	for name, p := range orders {
 		t.Run(name, func(t *testing.T) {
 			c := newCrashFixture(t)
-			sagatest.CrashEverywhere(t, checkout.Definition, sagatest.Crashes{Bus: c.bus, Start: c.placeOrder(p), Check: c.check})
+			sagatest.CrashEverywhere(t, checkout.New(nil), sagatest.Crashes{
+				Define: c.define, Bus: c.bus, Start: c.placeOrder(p), Effects: effects, Check: c.check,
+			})
 		})
 	}
 }

@@ -83,8 +83,7 @@ func (s *Shop) registerCommands(b *bus.Bus) {
 	bus.HandleAggregate(b, stock.TakeOutType, s.Items, func(c stock.TakeOut) string { return c.SKU }, stock.TakeOut.Decide)
 
 	bus.Handle(b, shipping.HandOverType, s.handOver) // also changes the order
-	bus.Handle(b, payment.TakeType, s.take)          // take and refund call the provider
-	bus.Handle(b, payment.RefundType, s.refund)
+	s.registerVersion1(b)
 }
 
 // endregion

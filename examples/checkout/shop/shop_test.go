@@ -15,7 +15,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
@@ -78,81 +77,6 @@ func (w *fixture) paymentEvents(t *testing.T) []string {
 	return types
 }
 
-var take = payment.Take{Order: "7", Account: "ann", Card: "visa", Cents: 500}
-
-// A repeated command sends the same idempotency key and stores one event.
-func TestTakeUsesCommandIDAsKey(t *testing.T) {
-	t.Parallel()
-	for status, want := range map[int]string{
-		http.StatusAccepted: "payment.requested", http.StatusPaymentRequired: "payment.declined", http.StatusServiceUnavailable: "payment.postponed",
-	} {
-		w := newFixture(t)
-		w.status = status
-		id := uuid.New()
-		for range 2 {
-			if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got := w.paymentEvents(t); !slices.Equal(got, []string{want}) {
-			t.Errorf("status %d: got events %q, want %q", status, got, want)
-		}
-		for _, key := range w.keys {
-			if key != "/charges "+id.String() {
-				t.Errorf("got request %q, want a charge with key %s", key, id)
-			}
-		}
-	}
-}
-
-// A provider error is not stored as the command's result, so the command can be retried.
-func TestNoAnswerIsTransient(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.status = http.StatusInternalServerError
-	id := uuid.New()
-	if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); !aggregate.IsTransient(err) {
-		t.Fatalf("got %v, want a transient error", err)
-	}
-	w.status = http.StatusAccepted
-	if _, err := w.bus.Send(t.Context(), take, bus.WithID(id)); err != nil || len(w.paymentEvents(t)) != 1 {
-		t.Errorf("retry: got %v and events %q, want one event", err, w.paymentEvents(t))
-	}
-}
-
-func TestTakeAfterRefundIsRefused(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.status = http.StatusConflict
-	reply, err := w.bus.Send(t.Context(), take)
-	if !errors.Is(err, payment.ErrVoid) || !reply.Refused || len(w.paymentEvents(t)) != 0 {
-		t.Errorf("got %+v, %v and events %q; want ErrVoid as a refusal and no events", reply, err, w.paymentEvents(t))
-	}
-}
-
-// All compensations of one command send the same idempotency key.
-func TestRefundKeyNamesUndoneCommand(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	w.status, w.body = http.StatusOK, `{"cents":500}`
-	undone := uuid.New()
-	for range 2 {
-		if _, err := w.bus.Send(t.Context(), payment.Refund{Order: "7"}, bus.Undoes(undone)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if want := "/refunds undo:" + undone.String(); !slices.Equal(w.keys, []string{want, want}) {
-		t.Errorf("got requests %q, want %q twice", w.keys, want)
-	}
-	if got := w.paymentEvents(t); !slices.Equal(got, []string{"payment.refunded"}) {
-		t.Errorf("got events %q, want one refund", got)
-	}
-	w.body = `{"cents":0}`
-	if _, err := w.bus.Send(t.Context(), payment.Refund{Order: "8"}, bus.Undoes(uuid.New())); err != nil {
-		t.Errorf("nothing to refund: %v", err)
-	}
-}
-
 func (w *fixture) postWebhook(hook provider.Webhook, signingSecret string) int {
 	body, err := json.Marshal(hook)
 	if err != nil {
@@ -165,7 +89,7 @@ func (w *fixture) postWebhook(hook provider.Webhook, signingSecret string) int {
 	return rw.Code
 }
 
-// A repeated webhook stores one event, whose causation ID is the ID of the Take command.
+// A repeated webhook stores one event, whose causation ID is the charge's key.
 func TestWebhook(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
