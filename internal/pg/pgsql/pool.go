@@ -97,8 +97,18 @@ func Configure(cfg *pgxpool.Config, change func(*pgx.ConnConfig)) {
 }
 
 // AfterConnect runs hook on each new connection, after the AfterConnect hook of cfg.
+//
+// If hook fails, as it does when the pool is closed meanwhile, pgxpool closes the connection without calling BeforeClose.
+// AfterConnect calls it instead, because the hook of cfg has already seen the connection.
 func AfterConnect(cfg *pgxpool.Config, hook func(context.Context, *pgx.Conn) error) {
-	cfg.AfterConnect = chain(cfg.AfterConnect, hook)
+	paired, beforeClose := cfg.AfterConnect != nil, cfg.BeforeClose
+	cfg.AfterConnect = chain(cfg.AfterConnect, func(ctx context.Context, conn *pgx.Conn) error {
+		err := hook(ctx, conn)
+		if err != nil && paired && beforeClose != nil {
+			beforeClose(conn)
+		}
+		return err
+	})
 }
 
 func chain[T any](first, second func(context.Context, T) error) func(context.Context, T) error {
