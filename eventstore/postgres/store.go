@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/outboxsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
@@ -237,7 +238,7 @@ func newStatements(schema string) statements {
 		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
 		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
 		safeHead: x(statussql.SafeHead), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(statussql.LastDrawn),
-		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxKeySQL), outboxRange: x(outboxRangeSQL),
+		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxsql.Key), outboxRange: x(outboxsql.Range),
 		blocker: x(statussql.Blocker), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
 		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL), check: x(checkSQL), checkOutbox: x(checkOutboxSQL),
 		requireHistory: x(eventrows.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
@@ -245,8 +246,8 @@ func newStatements(schema string) statements {
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
 		snapshotDelete: x(snapshotDeleteSQL), snapshotDeleteOld: x(snapshotDeleteOldSQL),
 		snapshotDeleteMany: x(snapshotDeleteManySQL), snapshotDeleteManyOld: x(snapshotDeleteManyOldSQL),
-		outbox: x(outboxSQL), outboxPartition: x(outboxPartitionSQL), outboxTopic: x(outboxTopicSQL),
-		outboxPartitionTopic: x(outboxPartitionTopicSQL), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
+		outbox: x(outboxsql.All), outboxPartition: x(outboxsql.Partition), outboxTopic: x(outboxsql.Topic),
+		outboxPartitionTopic: x(outboxsql.PartitionTopic), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
 		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
 		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL), storeOutcomeAlone: x(storeOutcomeAloneSQL),
