@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/projection"
 	projectionadmin "github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
@@ -43,6 +44,7 @@ func startMetered(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App),
 	app := daybook.New(pool, daybook.Config{
 		Roles: roles, MaxConns: 6, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Telemetry: telemetry.New(telemetry.Config{MeterProvider: sdk.NewMeterProvider(sdk.WithReader(reader))}),
+		Commands:  commands.Config{Attempts: 5}, // a failing command is given up quickly
 	})
 	t.Cleanup(app.Close)
 	register(app)
