@@ -211,11 +211,18 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 		state.attempts += max(1, reply.Attempts)
 		reply.Stored, reply.Settled = false, false
 		reply.Repeated = reply.Repeated || state.keyed && aggregate.KeyRepeated(handlerCtx)
+		if _, own := aggregate.KeyRefusal(handlerCtx); !own && state.route.isFailure(err) {
+			reply.Refused, reply.Code, err = false, "", &sentinel.Failure{Err: err}
+			return
+		}
 		if inline, ok := errors.AsType[*sentinel.InlineRefusal](err); ok {
 			reply.Refused, reply.Code = true, inline.Code
 		}
 		if refusal, ok := errors.AsType[*sentinel.Refusal](err); ok {
 			reply.Refused, reply.Code = true, refusal.Code
+			if sender, ok := ctx.Value(commandKey{}).(*Command); ok && sender.state != nil && sender.state.route.info.Call {
+				err = &sentinel.Nested{Err: err}
+			}
 		}
 		if errors.Is(err, aggregate.ErrRefused) {
 			reply.Refused, reply.Repeated = true, true

@@ -26,8 +26,9 @@ func Refuse(code string, err error) error {
 }
 
 // Permanent marks a handler's error as a failure that retries cannot fix. An asynchronous command then fails at once.
-// Unlike a refusal, the command may have had external effects, so a saga undoes its step. A decision has no effects,
-// so its error remains a refusal.
+// Unlike a refusal, the command may have had external effects, so a saga undoes its step. This holds even if err is
+// the refusal of another command or append. A decision has no effects, so a refusal that is stored under the command's
+// own key remains a refusal.
 //
 // The result wraps err and has the same text. Permanent returns nil if err is nil.
 func Permanent(err error) error {
@@ -47,4 +48,13 @@ func RetryAfter(delay time.Duration, err error) error {
 		return nil
 	}
 	return aggregate.Transient(&sentinel.RetryAfter{Delay: min(max(delay, 0), time.Hour), Err: err})
+}
+
+// isFailure reports whether the handler's error is a failure, whatever refusal it wraps. A decision has no effects, so
+// its errors keep their meaning.
+func (r *route) isFailure(err error) bool {
+	if err == nil || r.info.Pure {
+		return false
+	}
+	return sentinel.Marked[*sentinel.Permanent](err) || sentinel.Marked[*sentinel.RetryAfter](err) || sentinel.Marked[*sentinel.Failure](err)
 }

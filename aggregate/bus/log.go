@@ -73,6 +73,9 @@ func classifyOutcome(reply Reply, err error) (outcome string, failed bool) {
 	if _, ok := errors.AsType[*PanicError](err); ok {
 		return "panicked", true
 	}
+	if isFailure(reply, err) {
+		return "failed", true
+	}
 	for _, known := range [...]struct {
 		sentinel error
 		outcome  string
@@ -88,6 +91,11 @@ func classifyOutcome(reply Reply, err error) (outcome string, failed bool) {
 		return "refused", false
 	}
 	return "failed", true
+}
+
+// isFailure reports whether the bus has found that the refusals in err are not those of the command.
+func isFailure(reply Reply, err error) bool {
+	return !reply.Stored && sentinel.Marked[*sentinel.Failure](err)
 }
 
 // isRefusal reports whether err is a final rejection, which the same command would get again.
@@ -117,6 +125,8 @@ func StateOf(reply Reply, err error) OperationState {
 	switch {
 	case err == nil:
 		return OperationDone
+	case isFailure(reply, err):
+		return OperationFailed
 	case errors.Is(err, ErrExpired):
 		return OperationExpired
 	case isRefusal(reply, err):

@@ -95,6 +95,11 @@ func classify(reply bus.Reply, err error) (result, bool) {
 		return successResult(reply), true
 	case errors.Is(err, personal.ErrUnavailable), errors.Is(err, eventstore.ErrUnavailable):
 		return result{}, false
+	case sentinel.Marked[*sentinel.Failure](err) && !reply.Stored: // the errors that it wraps describe other commands
+		if errors.As(err, new(*sentinel.Permanent)) {
+			return withCode(bus.OperationFailed, CodePermanent)
+		}
+		return result{}, false
 	case errors.As(err, &refused):
 		return result{
 			state: bus.OperationRefused, code: refused.Code, reason: refused.Text, stream: reply.Stream, version: reply.Version, stored: true,

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 // HandleCalls registers the functions that saga definitions declare with saga.Call and saga.CallOn as handlers on b.
@@ -40,6 +41,8 @@ func callHandler(call flow.Call) bus.Handler {
 		}
 		result, err := call.Run(ctx, c.Payload, key, c.Undoes)
 		switch {
+		case err != nil && !sentinel.Marked[*sentinel.Refusal](err): // the function may have had effects
+			return bus.Reply{}, &sentinel.Failure{Err: err}
 		case err != nil || result.ContentType == "":
 			return bus.Reply{}, err
 		case len(result.Data) > maxResult:

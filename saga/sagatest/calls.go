@@ -34,7 +34,7 @@ func (s *Scenario) WhenCallReturns(step string, result any, err error) *Scenario
 	if err != nil {
 		r.State, r.Reason, r.Attempts = flow.ReplyFailed, err.Error(), max(0, s.commandsByID[o.ID].Retry.Attempts)
 	}
-	if refusal, refused := errors.AsType[*sentinel.Refusal](err); refused {
+	if refusal, refused := errors.AsType[*sentinel.Refusal](err); refused && sentinel.Marked[*sentinel.Refusal](err) {
 		r.State, r.Code, r.Attempts = flow.ReplyRefused, refusal.Code, 0
 	} else if _, permanent := errors.AsType[*sentinel.Permanent](err); permanent {
 		r.Code, r.Attempts = flow.CodePermanent, 0
