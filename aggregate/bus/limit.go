@@ -8,6 +8,8 @@ import (
 
 // Limit bounds how fast asynchronous commands are executed, in all processes together. Use it to protect a provider, or
 // to stay within its quota. A zero field sets no bound. Do not change a Limit after passing it to [WithLimit].
+//
+// While a rolling deploy adds a command type, the limit may apply to each new process separately.
 type Limit struct {
 	// Concurrency is the maximum number of commands that run at once.
 	Concurrency int

@@ -28,7 +28,8 @@ type claimant struct {
 	name string          // identifies this process in the offers that it declines
 	work context.Context // ends shutdownGrace after the shutdown begins
 
-	claims map[int64]*claim // by position; only the loop changes it, with mu held
+	claims   map[int64]*claim // by position; only the loop changes it, with mu held
+	limiters limiters         // guarded by mu
 
 	// Used by the loop only.
 	canClaim bool
@@ -105,7 +106,9 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		}
 	}
 	own, _ := c.selectClaims(func(*claim) bool { return true })
-	types := slices.DeleteFunc(c.bus.Types(), func(name string) bool { return c.bus.RouteInfo(name).Limit != nil }) // only the leader enforces limits
+	c.mu.Lock()
+	types := slices.DeleteFunc(c.bus.Types(), c.atLimit)
+	c.mu.Unlock()
 	var positions []int64
 	tokens, expires := map[int64]string{}, time.Now().Add(c.cfg.Lease)
 	read := func(rows pgx.Rows) error {
@@ -137,14 +140,26 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 			held.err = errors.Join(err, ctx.Err())
 		case i < 0 || entries[i].decodeErr != nil: // a duplicate, or unreadable here: the leader decides
 			held.err = &handover{}
-		case c.freeWorkers() <= 0 || time.Now().After(expires):
+		case c.freeWorkers() <= 0 || time.Now().After(expires) || c.atLimit(entries[i].command.Type):
 			held.err = context.Canceled
 		default:
 			held.entry = entries[i]
-			c.start(running, entries[i], c.executeAndFinalize, func(_ *entry, err error) { held.err = err })
+			if held.entry.limiter = c.limiterFor(&c.limiters, held.entry.command.Type); held.entry.limiter != nil {
+				held.entry.admit()
+			}
+			c.start(running, entries[i], c.executeAndFinalize, func(_ *entry, err error) {
+				held.entry.leaveLimit()
+				held.err = err
+			})
 		}
 	}
 	return err
+}
+
+// atLimit reports whether the limit of a command type admits no attempt in this process now. The caller holds mu.
+func (c *claimant) atLimit(commandType string) bool {
+	m := c.limiterFor(&c.limiters, commandType)
+	return m != nil && c.admitsIn(m) > 0
 }
 
 // executeAndFinalize runs a command and makes its result irrevocable, because the result is committed ahead of the
@@ -256,7 +271,7 @@ func (c *claimant) release(ctx context.Context) error {
 	var returned []int64
 	states := map[*entry]retryState{}
 	for _, position := range positions {
-		if held := c.claims[position]; errors.Is(held.err, errWaits) {
+		if held := c.claims[position]; errors.Is(held.err, errWaits) && held.entry.retry.failures > 0 {
 			returned, states[held.entry] = append(returned, position), held.entry.retry
 		}
 	}

@@ -68,8 +68,9 @@ const (
 // target fill at most about half of that, and the calls of sagas and commands without a target at most 2,000 per type.
 // An idle process checks for offered commands once a second.
 //
-// Commands whose type has a [bus.Limit] run only in the process that holds the lease. A new holder does not know the
-// calls of its predecessor, so the limit can be exceeded briefly after a change.
+// Commands whose type has a [bus.Limit] run in the process that holds the lease. If that process cannot run them, as
+// in a rolling deploy, each of the others applies the limit by itself. A new holder keeps the rate, but does not count
+// handlers that are still running in another process.
 //
 // A handler that ignores the end of its context occupies a goroutine until it returns. With more than 64 such handlers,
 // no other command may be able to run; Health reports this. A command that a gate ([bus.Admit]) rejects holds its
@@ -98,6 +99,7 @@ type Dispatcher struct {
 	yieldedTypes    map[string]bool          // command types for which it has given up the lease; only the leader uses it
 	handledTypes    sync.Map                 // registered command types
 	unreadableSince sync.Map                 // registered command type -> time.Time of its first unreadable command
+	ranElsewhere    sync.Map                 // command type that cannot run here -> time.Time of its latest or next attempt in another process
 
 	// Set by Run.
 	conns   *service.Pool

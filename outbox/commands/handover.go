@@ -123,7 +123,23 @@ func (d *Dispatcher) handoverFor(e *entry, registered bool) *handover {
 	if reason == "" || d.cfg.WaitForHandler == 0 {
 		return nil
 	}
-	return &handover{command: c, until: e.event.RecordedAt.Add(d.cfg.WaitForHandler), reason: reason, unknownType: !registered}
+	return &handover{command: c, until: d.waitStart(c.Type, e.event.RecordedAt).Add(d.cfg.WaitForHandler), reason: reason, unknownType: !registered}
+}
+
+// extendHandovers records that another process has taken e, whose next attempt may follow after delay. If e cannot run
+// here, the wait of its type starts again, so that commands do not fail while they wait for a limit or a retry.
+func (l *leader) extendHandovers(e *entry, delay time.Duration) {
+	if e.offer.handover != nil {
+		l.ranElsewhere.Store(e.command.Type, l.waitStart(e.command.Type, time.Now().Add(max(delay, 0))))
+	}
+}
+
+// waitStart returns since, or the time in ranElsewhere if that is later.
+func (d *Dispatcher) waitStart(commandType string, since time.Time) time.Time {
+	if last, ok := d.ranElsewhere.Load(commandType); ok && last.(time.Time).After(since) {
+		return last.(time.Time)
+	}
+	return since
 }
 
 // unreadableHandover returns the handover for a command that this code cannot read, or whose handler cannot read an
@@ -136,7 +152,7 @@ func (d *Dispatcher) unreadableHandover(e *entry, cause error) *handover {
 		since = e.event.RecordedAt
 	}
 	return &handover{
-		command: e.command, until: since.Add(cmp.Or(d.cfg.WaitForHandler, defaultWaitForReader)),
+		command: e.command, until: d.waitStart(e.command.Type, since).Add(cmp.Or(d.cfg.WaitForHandler, defaultWaitForReader)),
 		reason: fmt.Sprintf("command %q: %v", e.command.Type, cause),
 	}
 }

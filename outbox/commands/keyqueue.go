@@ -9,7 +9,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
-	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
 // Reading pauses at these limits. Beyond half of them only the first command of each key is buffered.
@@ -30,7 +29,7 @@ type keyQueues struct {
 	maxBuffered, maxUnordered int
 	now                       func() time.Time // the retry clock
 	timed                     []*keyQueue      // keys that wait for a retry or a deadline, sorted by due
-	limiters                  map[*routeinfo.Limit]*limiter
+	limiters                  limiters
 	retrying                  map[*entry]retryState // a copy of entry.retry, which a worker may be changing
 	backlogs                  map[string]*backlog   // by command type
 }
@@ -56,7 +55,7 @@ type keyQueue struct {
 func newKeyQueues(depth int) keyQueues {
 	return keyQueues{
 		depth: depth, keys: map[string]*keyQueue{}, sagaKeys: map[uuid.UUID]*keyQueue{}, maxBuffered: maxBuffered, maxUnordered: maxUnordered,
-		now: time.Now, limiters: map[*routeinfo.Limit]*limiter{}, retrying: map[*entry]retryState{}, backlogs: map[string]*backlog{},
+		now: time.Now, retrying: map[*entry]retryState{}, backlogs: map[string]*backlog{},
 	}
 }
 

@@ -69,6 +69,9 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 		queues: newKeyQueues(d.cfg.BatchSize), unstored: map[*entry]retryState{},
 	}
 	l.queues.now = d.clock.now
+	if t.Epoch() > 1 {
+		l.queues.limiters.tookOver = time.Now()
+	}
 	l.queues.maxBuffered, l.queues.maxUnordered = cmp.Or(d.cfg.maxBuffered, maxBuffered), cmp.Or(d.cfg.maxUnordered, maxUnordered)
 	l.timer = time.AfterFunc(maxHold, l.handleTimer)
 	d.leading.Store(l)
@@ -213,7 +216,7 @@ func (l *leader) decode(events []eventstore.RecordedEvent) ([]*entry, error) {
 	for _, e := range entries {
 		_, final := e.sagaRow.finalResult()
 		e.recheck = e.fromSaga && final
-		e.offer.stored, e.limiter = slices.Contains(l.adopted, e.position()), l.limiterFor(e.command.Type)
+		e.offer.stored, e.limiter = slices.Contains(l.adopted, e.position()), l.limiterFor(&l.queues.limiters, e.command.Type)
 	}
 	return entries, err
 }
@@ -271,7 +274,7 @@ func (l *leader) schedule() {
 			}
 		}
 		if e.limiter == nil { // its handler may have been registered after it was read
-			e.limiter = l.limiterFor(e.command.Type)
+			e.limiter = l.limiterFor(&l.queues.limiters, e.command.Type)
 		}
 		if e.recheck || e.retry.failures > 0 {
 			e.recheck, e.sagaReadAt, e.retry.due = false, time.Time{}, l.clock.now()
@@ -289,10 +292,7 @@ func (l *leader) schedule() {
 
 // handleReturn updates the queues after a worker has returned. The caller holds mu.
 func (l *leader) handleReturn(e *entry, err error) {
-	if e.admitted {
-		e.admitted = false
-		e.limiter.running--
-	}
+	e.leaveLimit()
 	switch h, handedOver := errors.AsType[*handover](err); {
 	case errors.Is(err, errWaits):
 		if e.retry.failures > 0 {

@@ -186,11 +186,13 @@ func (l *leader) pollOffers() error {
 		case "open":
 			e.offer.claimed = false
 		case "claimed":
+			l.extendHandovers(e, 0)
 			if !e.offer.claimed {
 				e.offer.claimed, l.lastClaim = true, began
 			}
 		case "missing":
 			if r := statuses[e.command.ID].retry; r.failures > e.retry.failures { // a claimant has given it back
+				l.extendHandovers(e, r.due.Sub(l.clock.now()))
 				e.retry, e.offer, l.lastClaim = r, offer{}, began
 				l.queues.retryLater(e)
 				notifyWatchers(e)
@@ -199,6 +201,7 @@ func (l *leader) pollOffers() error {
 			// The next leader withdrew it, or our own withdrawal lost its reply. Offering it again checks the fencing token.
 			e.offer.stored, e.offer.claimed = false, false
 		case "finished":
+			l.extendHandovers(e, 0)
 			l.queues.remove(e)
 			notifyWatchers(e)
 			l.finishedElsewhere, l.lastClaim = l.finishedElsewhere+1, began

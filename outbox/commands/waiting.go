@@ -15,7 +15,8 @@ import (
 // abandoned handler that has returned. The check makes no query.
 const waitPoll = 10 * time.Millisecond
 
-// limiter enforces one bus.Limit. Only the leader starts limited commands, so the limit holds across processes.
+// limiter enforces one bus.Limit. The leader offers a limited command only if it cannot run it, so the limit holds
+// across processes unless they run different code.
 type limiter struct {
 	*routeinfo.Limit
 	ready   []*keyQueue // keys whose first command waits only for this limit and a worker, sorted by rank
@@ -23,25 +24,57 @@ type limiter struct {
 	next    time.Time // no attempt starts earlier
 }
 
+// limiters holds the limiters of a leader or a claimant.
+type limiters struct {
+	all      map[*routeinfo.Limit]*limiter
+	tookOver time.Time // when the lease passed from an earlier leader, or zero
+}
+
 // limiterFor returns the limiter of a command type, or nil. The caller holds mu.
-func (l *leader) limiterFor(commandType string) *limiter {
-	limit := l.bus.RouteInfo(commandType).Limit
-	if limit != nil && l.queues.limiters[limit] == nil {
-		l.queues.limiters[limit] = &limiter{Limit: limit}
+func (w *workers) limiterFor(in *limiters, commandType string) *limiter {
+	limit := w.bus.RouteInfo(commandType).Limit
+	if limit != nil && in.all[limit] == nil {
+		if in.all == nil {
+			in.all = map[*routeinfo.Limit]*limiter{}
+		}
+		in.all[limit] = &limiter{Limit: limit}
+		in.all[limit].pace(in.tookOver)
 	}
-	return l.queues.limiters[limit]
+	return in.all[limit]
+}
+
+// pace delays the next attempt, because one may have started at the time last.
+func (m *limiter) pace(last time.Time) {
+	if m.PerSecond > 0 && !last.IsZero() {
+		m.next = last.Add(time.Duration(min(float64(time.Second)/m.PerSecond, math.MaxInt64/2)))
+	}
+}
+
+// admit counts e against its limit until leaveLimit. The caller holds mu.
+func (e *entry) admit() {
+	e.limiter.pace(time.Now())
+	e.limiter.running++
+	e.admitted = true
+}
+
+// leaveLimit reverses admit, if e was admitted. The caller holds mu.
+func (e *entry) leaveLimit() {
+	if e.admitted {
+		e.admitted = false
+		e.limiter.running--
+	}
 }
 
 // admitsIn returns 0 if m admits an attempt, and otherwise when to ask again. An abandoned handler counts as running
 // until it returns. The caller holds mu.
-func (l *leader) admitsIn(m *limiter) time.Duration {
+func (w *workers) admitsIn(m *limiter) time.Duration {
 	if m.Concurrency > 0 {
 		if m.running >= m.Concurrency {
 			return maxHold // the worker that returns starts the next command
 		}
 		running := m.running
-		for _, h := range l.calls.Hung() {
-			if l.bus.RouteInfo(h.Label.commandType).Limit == m.Limit {
+		for _, h := range w.calls.Hung() {
+			if w.bus.RouteInfo(h.Label.commandType).Limit == m.Limit {
 				running++
 			}
 		}
@@ -52,11 +85,10 @@ func (l *leader) admitsIn(m *limiter) time.Duration {
 	return max(time.Until(m.next), 0)
 }
 
-// takeLimited returns the next command that its limit admits, unless a ready key has a lower rank. The command counts
-// against the limit until handleReturn. The caller holds mu.
+// takeLimited returns the next command that its limit admits, unless a ready key has a lower rank. The caller holds mu.
 func (l *leader) takeLimited() *entry {
 	var first *keyQueue
-	for _, m := range l.queues.limiters {
+	for _, m := range l.queues.limiters.all {
 		if len(m.ready) > 0 && (first == nil || m.ready[0].rank < first.rank) && l.admitsIn(m) == 0 {
 			first = m.ready[0]
 		}
@@ -66,12 +98,7 @@ func (l *leader) takeLimited() *entry {
 	}
 	l.queues.unlist(first)
 	e := first.entries[0]
-	m := e.limiter
-	if m.PerSecond > 0 {
-		m.next = time.Now().Add(time.Duration(min(float64(time.Second)/m.PerSecond, math.MaxInt64/2)))
-	}
-	m.running++
-	e.admitted = true
+	e.admit()
 	return e
 }
 
@@ -87,7 +114,7 @@ func (l *leader) setTimer() {
 			wait = min(wait, waitPoll)
 		}
 	}
-	for _, m := range q.limiters {
+	for _, m := range q.limiters.all {
 		if len(m.ready) > 0 && len(l.failed) == 0 { // otherwise resume schedules again
 			if in := l.admitsIn(m); in > 0 {
 				wait = min(wait, in)
@@ -113,7 +140,7 @@ func (l *leader) handleTimer() {
 // waiting returns roughly how many keys wait for a retry or a limit.
 func (q *keyQueues) waiting() int {
 	n := len(q.timed)
-	for _, m := range q.limiters {
+	for _, m := range q.limiters.all {
 		n += len(m.ready)
 	}
 	return n

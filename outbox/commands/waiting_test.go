@@ -12,9 +12,11 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -202,4 +204,97 @@ func TestUndoOvertakesAnUnreadCall(t *testing.T) {
 	if r := f.awaitReply(calls[4], flow.ReplyRefused); r.Code != CodeSagaOver || charges.Load() != 4 {
 		t.Errorf("got code %q and %d charges, want %q and 4", r.Code, charges.Load(), CodeSagaOver)
 	}
+}
+
+func TestClaimantRunsALimitedTypeThatTheLeaderLacks(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := newFixture(t)
+	var running atomic.Int64
+	var failed atomic.Bool
+	const wait = 3 * time.Second
+	f.handleProvider(func(context.Context, int) error {
+		defer running.Add(-1)
+		if running.Add(1) > 1 {
+			t.Error("more than 1 command runs at once")
+		}
+		if !failed.Swap(true) {
+			return bus.RetryAfter(wait, errDown) // outlasts WaitForHandler
+		}
+		return nil
+	}, bus.WithLimit(&bus.Limit{Concurrency: 1, PerSecond: 20}))
+	old, err := NewDispatcher(f.pool, Local(f.store.Outbox()), bus.New(bus.Config{}, bus.Idempotent(f.store)), Config{WaitForHandler: wait, Lease: time.Hour})
+	livetest.Check(t, err)
+	old.yieldedTypes["provider.charge"] = true
+	f.start(old)
+	livetest.Eventually(t, "the old process leads", func() bool { return old.leading.Load() != nil })
+	f.run(Config{})
+	var ids []uuid.UUID
+	for n := range 5 {
+		ids = append(ids, f.send(charge{n}))
+	}
+	for _, id := range ids {
+		f.awaitState(id, bus.OperationDone)
+	}
+}
+
+func TestRateHoldsAcrossAChangeOfLeader(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	f := newFixture(t)
+	starts := make(chan time.Time, 2)
+	f.handleProvider(func(context.Context, int) error { starts <- time.Now(); return nil }, bus.WithLimit(&bus.Limit{PerSecond: 1}))
+	for n := range 2 {
+		stop := f.start(f.dispatcher(nil, Config{}))
+		f.awaitState(f.send(charge{n}), bus.OperationDone)
+		livetest.Check(t, stop())
+	}
+	if first, second := <-starts, <-starts; second.Sub(first) < time.Second {
+		t.Errorf("got %v between the calls, want at least 1s", second.Sub(first))
+	}
+}
+
+// statementCounter is a pgx tracer that counts statements.
+type statementCounter struct{ atomic.Int64 }
+
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	c.Add(1)
+	return ctx
+}
+
+func (c *statementCounter) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
+	return ctx
+}
+
+func (c *statementCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {
+	c.Add(1)
+}
+func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (*statementCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
+
+func TestWaitingCommandsCostNoStatements(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	var idle, waiting statementCounter
+	start := func(c *statementCounter) *fixture {
+		f := newFixture(t, postgrestest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = c }))
+		f.failWith(bus.RetryAfter(time.Hour, errDown))
+		f.handleProvider(func(context.Context, int) error { return nil }, bus.WithLimit(&bus.Limit{PerSecond: 0.001}))
+		f.run(Config{RetryClock: new(testClock).now})
+		f.awaitState(f.send(charge{}), bus.OperationDone)
+		return f
+	}
+	start(&idle)
+	f := start(&waiting)
+	for n := range 5 {
+		f.send(charge{n})
+		f.awaitFailures(f.send(anything{fmt.Sprint(n)}), 1)
+	}
+	livetest.Eventually(t, "the counts are equal for a second", func() bool { // polling slows down after the last activity
+		idle.Store(0)
+		waiting.Store(0)
+		time.Sleep(time.Second) // the period that is measured
+		t.Logf("%d statements when idle, %d with waiting commands", idle.Load(), waiting.Load())
+		return idle.Load() > 0 && waiting.Load() <= idle.Load()
+	})
 }
