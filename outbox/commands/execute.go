@@ -77,6 +77,9 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 			state: bus.OperationFailed, code: CodeTargetHung, reason: "an earlier command for the same target hung, so this one was not executed; send it again under a new key",
 		})
 	}
+	if e.retry.usedUp {
+		return d.finalize(ctx, c, result{state: bus.OperationFailed, code: CodeExhausted, reason: e.retry.reason})
+	}
 	var delay, outages backoff.Exponential
 	deadline := time.Now().Add(limit - e.retry.spent)
 	for admitted := e.admitted; ctx.Err() == nil; admitted = false {

@@ -33,6 +33,7 @@ type retryState struct {
 	since, due time.Time     // the first failure and the next attempt
 	reason     string        // the latest error
 	spent      time.Duration // of Config.Timeout, if the attempts share it
+	usedUp     bool          // the command fails when it is due, without another attempt
 }
 
 // verdict is the consequence of a failed attempt.
@@ -76,8 +77,10 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verd
 	if hasDelay {
 		r.due = now.Add(requested.Delay)
 	}
-	if p := e.policy; p.Attempts != 0 {
-		usedUp = usedUp || p.Attempts > 0 && r.failures >= p.Attempts || r.due.Sub(r.since) > maxHold
+	stepIsOver := e.policy.Attempts > 0 && r.failures >= e.policy.Attempts
+	usedUp = usedUp || stepIsOver || e.policy.Attempts != 0 && r.due.Sub(r.since) > maxHold
+	if usedUp && hasDelay && e.fromSaga && !stepIsOver { // the saga may send it again at once, so the pause comes first
+		usedUp, r.usedUp = false, true
 	}
 
 	switch {

@@ -278,3 +278,21 @@ func TestStoppedClockDoesNotFreezeRetries(t *testing.T) {
 	f.run(Config{RetryFor: 50 * time.Millisecond, Clock: new(testClock).now})
 	f.awaitState(f.send(anything{"a"}), bus.OperationFailed)
 }
+
+func TestRequestedPauseEndsBeforeTheSagaMaySendAgain(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []flow.Retry{{Attempts: -1, Base: time.Second, Cap: time.Second}, {}} {
+		f, clock := newSagaFixture(t), new(testClock)
+		calls, do := f.failWith(bus.RetryAfter(time.Hour, errDown)), f.newCommand(anything{"a"})
+		f.run(Config{Attempts: 2, RetryClock: clock.now})
+		do.Retry = policy
+		f.insertAndEnqueue(do)
+		for n := range 2 {
+			f.awaitFailures(do.ID, n+1) // only a waiting command stores its failures
+			clock.advance(time.Hour)
+		}
+		if r := f.awaitReply(do, flow.ReplyFailed); r.Code != CodeExhausted || calls.Load() != 2 {
+			t.Errorf("%+v: got code %q after %d calls, want %q after 2", policy, r.Code, calls.Load(), CodeExhausted)
+		}
+	}
+}
