@@ -112,7 +112,7 @@ func TestCallScenarios(t *testing.T) {
 		start(t, step).WhenOperatorIsRefused(sagatest.Answer, "charge", `pass the event type "result"`)
 	})
 	t.Run("a group makes its calls together", func(t *testing.T) {
-		group := saleStep{Name: "both", Together: []saleStep{step, {Name: "tip", Do: chargeCall, Undo: plainSend}}}
+		group := saleStep{Name: "both", Together: []saleStep{step, {Name: "tip", Do: chargeCall, Undo: plainCall}}}
 		sagatest.For(t, saga.Define(saleProcess(group, shipStep))).When(saleOpened{}).ThenSends(charge, sagatest.Call("tip")).
 			WhenCallReturns("tip", saleReceipt{"r2"}, nil).WhenCallReturns("charge", receipt, nil).ThenSends(ship).
 			ThenState(sale{Receipts: "r2r1"})
@@ -351,6 +351,7 @@ func TestInvalidCalls(t *testing.T) {
 		"both Do and Send":       {Do: plainCall, Send: plainSend},
 		"Call has no function":   {Do: saga.Call[sale, int](nil, nil)},
 		"pass nil as the fold":   {Do: plainCall, Undo: chargeCall},
+		"make Undo a saga.Call":  {Do: plainCall, Undo: plainSend},
 		"is an interface":        {Do: saga.Call(returns[any], func(s sale, _ any) sale { return s })},
 		"cannot be stored":       {Do: saga.Call(returns[chan int], func(s sale, _ chan int) sale { return s })},
 		"would lose field":       {Do: saga.Call(returns[hidden], func(s sale, _ hidden) sale { return s })},

@@ -300,6 +300,10 @@ func (c *stepValidator[S]) checkStep(n int, step *Step[S]) {
 	}
 	checkCommand(c.validator, step.Name, field, command)
 	checkCommand(c.validator, step.Name, "Undo", step.Undo)
+	if command.call != nil && step.Undo.payload != nil {
+		c.addError(step.Name, "make Undo a saga.Call, which gets that key in Invocation.Undoes",
+			"field %s is a Call and Undo is a Send, whose handler would not get the key that the provider saw", field)
+	}
 	checkRetry(c.validator, step.Name, "Retry", step.Retry)
 	checkDuration(c.validator, step.Name, "Deadline", step.Deadline)
 	c.checkAnswers(step)
