@@ -28,9 +28,14 @@ func (r *reader) readRetrying(ctx context.Context, db pgsql.DB) (err error) {
 	return err
 }
 
+// retryingSQL reads the first commands after the dispatcher's checkpoint, which the oldest retried command holds back.
 const retryingSQL = `
 SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), min(accepted_at), min(failing_since)
-  FROM (SELECT * FROM {schema}.operations WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT $1) o
+  FROM (SELECT DISTINCT id FROM (
+         SELECT id FROM {schema}.outbox WHERE topic = 'commands'
+            AND first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
+          ORDER BY first_position LIMIT $1) m) m,
+       LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND failing_since IS NOT NULL AND finished_at IS NULL LIMIT 1) o
  GROUP BY type ORDER BY type`
 
 // checkRetrying reports the commands that the dispatcher c is retrying, and whether they explain its lag.

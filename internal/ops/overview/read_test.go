@@ -109,8 +109,8 @@ func TestProblems(t *testing.T) {
 	subscriber := consumer("mail", "projection", 1) + `; UPDATE consumers SET source = 'topic mail'`
 	dispatcher := consumer("commands", "dispatcher", 1) + `; UPDATE consumers SET source = 'topic commands'`
 	retried := func(sentAgo string) string {
-		return `INSERT INTO operations (id, type, reason, accepted_at, failing_since)
-SELECT gen_random_uuid(), 'charge', 'secret', now() - interval '` + sentAgo + `', now() - interval '1 minute' FROM generate_series(1, 2)`
+		return `UPDATE outbox SET id = gen_random_uuid(); INSERT INTO operations (id, type, reason, accepted_at, failing_since)
+SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - interval '1 minute' FROM outbox LIMIT 2`
 	}
 	manager := consumer("saga-checkout", "saga", 1) + ";" + consumer("saga-checkout-replies", "saga", 1)
 	type sql = []string
