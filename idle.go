@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -25,8 +26,9 @@ import (
 // token instead.
 //
 // It also waits for erasures, for rebuilds, and for the switch to a rebuilt version unless that switch is manual. It
-// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. It does wait for a
-// command that is being retried, which can take 15 minutes by default.
+// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A command that
+// waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does wait for any
+// other command that is being retried, which can take 15 minutes by default.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
 // the error names the pending work.
@@ -143,6 +145,9 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 	case c.Reason == registry.NeedsNewerCode:
 		return name + " is " + c.Reason, nil
 	case c.Kind == "dispatcher":
+		if waits, err := r.dispatcher.OnlyStepsWait(ctx); waits || err != nil {
+			return "", err
+		}
 		if h := r.dispatcher.Health(ctx); h.State == "degraded" { // with or without the lease
 			return h.Reason, nil
 		}
@@ -155,18 +160,24 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
 }
 
-// describeRetry returns a clause that names the command that has been retried for the longest time. It returns "" if
+// describeRetry returns a clause that names the oldest command that is being retried. It returns "" if
 // there is none, or if the database does not answer soon. ctx has already ended.
-func (a *App) describeRetry(ctx context.Context) (clause string) {
+func (a *App) describeRetry(ctx context.Context) string {
 	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
 	defer cancel()
-	_ = a.pool.QueryRow(ctx, pgsql.Expand(oldestRetrySQL, a.cfg.Schema)).Scan(&clause)
-	return clause
+	var commandType, id, reason string
+	var data []byte
+	if a.pool.QueryRow(ctx, pgsql.Expand(oldestRetrySQL, a.cfg.Schema)).Scan(&commandType, &id, &reason, &data) != nil {
+		return ""
+	}
+	return fmt.Sprintf("; command %q %s is being retried: %s", commandType, id, personal.Loggable(data, reason))
 }
 
 const oldestRetrySQL = `
-SELECT format('; command "%s" %s is being retried: %s', type, id, reason) FROM {schema}.operations
- WHERE failing_since IS NOT NULL AND finished_at IS NULL ORDER BY failing_since LIMIT 1`
+SELECT o.type, o.id::text, o.reason, m.data FROM {schema}.outbox m,
+       LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND o.failures > 0 AND o.finished_at IS NULL LIMIT 1) o
+ WHERE m.topic = 'commands' AND m.first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
+ ORDER BY m.first_position LIMIT 1`
 
 // blockedWork describes a consumer's first dead letter. It returns an error if the dead letter needs an operator.
 func (a *App) blockedWork(ctx context.Context, name string, c postgres.ConsumerStatus) (string, error) {
