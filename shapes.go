@@ -54,6 +54,7 @@ type Shapes struct {
 //
 //   - A field of a stored event, an unfinished saga's state or a queued command was renamed, dropped or retyped without
 //     a declaration.
+//   - A field of the result of a saga.Call was renamed or retyped while a saga has yet to read such a result.
 //   - An aggregate lacks a stored event type or version.
 //   - A new category has the events of a stored category that is no longer registered.
 //   - An unmarshal method rejects a stored value.
@@ -171,8 +172,8 @@ func (s Shapes) checker(pool *pgxpool.Pool, safeHead func() (int64, error)) shap
 	return shapecheck.Checker{DB: pool, Schema: cmp.Or(s.Schema, pgsql.DefaultSchema), Logger: s.Logger, Ignore: s.AllowDataLoss, SafeHead: safeHead}
 }
 
-// scopes returns the groups of types to check: one for each aggregate, consumer and saga state, and one for all
-// commands.
+// scopes returns the groups of types to check: one for each aggregate, consumer and saga state, one for the results of
+// each saga version's calls, and one for all commands.
 func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 	for _, category := range slices.Sorted(maps.Keys(s.Aggregates)) {
 		if s.Aggregates[category] == nil || (eventstore.StreamID{Category: category, ID: "1"}).Validate() != nil {
@@ -205,6 +206,15 @@ func (s Shapes) scopes() (scopes []shapecheck.Scope, err error) {
 		addConsumer("saga events "+d.Name(), parts.Events)
 		if parts.State != nil {
 			scopes = append(scopes, shapecheck.State(d.Name(), parts.Version(), parts.State))
+		}
+		results := upcast.Types{}
+		for _, call := range parts.Calls {
+			if call.Result != nil {
+				results[call.Type] = &upcast.Type{Name: call.Type, Chain: call.Result}
+			}
+		}
+		if len(results) > 0 {
+			scopes = append(scopes, shapecheck.Results(d.Name(), parts.Version(), results))
 		}
 	}
 	if s.Bus != nil {

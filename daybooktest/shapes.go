@@ -9,8 +9,8 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/shapetest"
 )
 
-// CheckShapes compares an application's events, saga states and commands with the golden file at path. It takes cfg and
-// register as [Start] does, but needs no database.
+// CheckShapes compares an application's events, saga states, call results and commands with the golden file at path. It
+// takes cfg and register as [Start] does, but needs no database.
 //
 //	daybooktest.CheckShapes(t, "testdata/shapes.json", daybook.Config{}, register)
 //

@@ -20,7 +20,7 @@ type tableRule struct {
 }
 
 var tableRules = map[string]tableRule{
-	".": {reads: "erasures operations projection_versions"},
+	".": {reads: "erasures operations outbox projection_versions segments"},
 	"eventstore/postgres": {
 		owns:  "epochs events migrations outbox outbox_topics outcome_turn outcomes outcomes_0 outcomes_1 ranges snapshots store stream_snapshots streams",
 		reads: "consumers outbox_tails parked projection_versions segments subscribers",
@@ -56,7 +56,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/timers":       {owns: "timers"},
 	"internal/evolution/shapecheck": {
 		owns:  "shapes",
-		reads: "events letters operations outbox saga_commands sagas segments stream_snapshots",
+		reads: "events letters operations outbox saga_commands saga_inputs sagas segments stream_snapshots",
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",

@@ -149,7 +149,13 @@ func (p Problem) adviseStep(format string, args ...any) string {
 	return "add " + step + " to its TypeOf"
 }
 
+// remedyForResult names no upcaster, because the result of a call has none.
+const remedyForResult = "restore the stored name and type of the field, or make the change in a new Version of the saga"
+
 func (p Problem) remedyForDropped() string {
+	if p.kind == Result {
+		return remedyForResult
+	}
 	if strings.HasPrefix(p.Field(), "#") { // a field that is stored by number can be renamed without an upcaster
 		p.Candidates = nil
 	}
@@ -173,6 +179,9 @@ func (p Problem) remedyForDropped() string {
 }
 
 func (p Problem) remedyForRetyped() string {
+	if p.kind == Result {
+		return remedyForResult
+	}
 	if p.upcast {
 		return fmt.Sprintf("restore it in %s, which an Upcast reads version %d into", p.goType, p.version)
 	}

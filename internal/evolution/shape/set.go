@@ -15,6 +15,7 @@ const (
 	Event   = "event"
 	State   = "saga state"
 	Command = "command"
+	Result  = "call result"
 )
 
 // Entry is the shape of one version of a type in one encoding. Its JSON is stored.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"math"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -38,8 +39,32 @@ func (c Checker) survey(ctx context.Context, s Scope, after int64, suspected []s
 		end, _, err = c.readEvents(ctx, s, names, after, add, func(int, int64) (bool, error) { return all, nil })
 		return survey, end, err
 	}
+	if s.Kind == shape.Result {
+		return survey, 0, c.surveyResults(ctx, s, suspected, survey)
+	}
 	return survey, 0, c.readLive(ctx, s, names, all, add)
 }
+
+// surveyResults adds an opaque payload for each changed call whose result the saga has yet to read. The result may not
+// exist yet, so only the declared shapes describe it.
+func (c Checker) surveyResults(ctx context.Context, s Scope, suspected []shape.Problem, survey *shape.Survey) error {
+	for _, e := range s.Entries() {
+		if !slices.ContainsFunc(suspected, func(p shape.Problem) bool { return p.Name == e.Name }) {
+			continue
+		}
+		var awaited bool
+		if err := c.DB.QueryRow(ctx, pgsql.Expand(awaitedSQL, c.Schema), s.saga, e.Name).Scan(&awaited); err != nil {
+			return err
+		} else if awaited {
+			survey.Add(e, nil, true)
+		}
+	}
+	return nil
+}
+
+const awaitedSQL = `
+SELECT EXISTS (SELECT FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.type = $2 AND (c.state = 'sent' OR EXISTS (
+         SELECT FROM {schema}.saga_inputs i WHERE (i.saga, i.key, i.run, i.kind) = (c.saga, c.key, c.run, 'reply'))))`
 
 // visitor receives a payload, and its position if it is an event.
 type visitor func(e shape.Entry, data []byte, position int64)

@@ -54,6 +54,12 @@ func State(saga string, version int, chain *upcast.Chain) Scope {
 	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.State, Types: types}, Name: "saga state " + name}, saga: saga, sagaVersion: version}
 }
 
+// Results returns the scope of the results of a saga version's calls, by command type. A result may lose fields.
+func Results(saga string, version int, types upcast.Types) Scope {
+	name := fmt.Sprintf("call results %s v%d", saga, version)
+	return Scope{Scope: shape.Scope{Set: shape.Set{Kind: shape.Result, Types: types}, Name: name, Partial: true}, saga: saga}
+}
+
 // Commands returns the scope of the stored commands that may still run. All applications share one row for this scope.
 func Commands(chains map[string]*upcast.Chain) Scope {
 	types := upcast.Types{}

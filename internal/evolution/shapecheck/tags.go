@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -97,7 +98,7 @@ func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row)
 	formerNames := map[string][]string{} // by row
 	for _, s := range scopes {
 		for name, t := range s.Types {
-			if t.Chain == nil {
+			if t.Chain == nil || s.Kind == shape.Result { // an erasure does not search results for untagged values
 				continue
 			}
 			for _, f := range t.Chain.TaggedFields() {

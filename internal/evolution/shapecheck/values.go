@@ -86,7 +86,7 @@ func (s Scope) fields(r *record) []string {
 // checkValues runs the application's unmarshal methods on the sampled events, and on the events that were appended
 // since the last scan. For saga state and commands, it runs them on the payloads that may still be decoded.
 func (c Checker) checkValues(ctx context.Context, s Scope, scan valueScan) (v valueCheck, err error) {
-	if len(scan.fields) == 0 {
+	if len(scan.fields) == 0 || s.Kind == shape.Result {
 		return v, nil
 	}
 	passed := new(valueBuilds)
