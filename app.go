@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -65,9 +64,6 @@ const (
 // settings of pool, so the application's queries cannot starve it. The caller closes pool after the App.
 func New(pool *pgxpool.Pool, cfg Config) *App {
 	cfg.setDefaults()
-	if len(cfg.Middleware) == 0 { // middleware could act on a command that is never sent
-		inherit(defaultLocalBudget, &cfg.Sagas.LocalBudget)
-	}
 	a := &App{pool: pool, cfg: cfg, phase: starting, opening: make(chan struct{}, 1)}
 	a.checkWiring = sync.OnceValue(a.seal)
 	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
@@ -148,6 +144,3 @@ func aggregateView[S, E any](typ *aggregate.Type[S, E]) appview.Aggregate {
 		return &state, func(event any) { state = typ.Fold(state, event.(E)) }
 	}}
 }
-
-// defaultLocalBudget is several times what a decision and its load usually take.
-const defaultLocalBudget = 10 * time.Millisecond

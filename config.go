@@ -31,6 +31,8 @@ const (
 	defaultCommandWorkers = 64
 	// defaultWaitForHandler covers the time in a rolling deploy between the first new sender and the first new worker.
 	defaultWaitForHandler = 2 * time.Minute
+	// defaultLocalBudget is several times what a decision and its load usually take.
+	defaultLocalBudget = 10 * time.Millisecond
 	// defaultRetryFor lets asynchronous commands outlast a ten-minute outage of another service.
 	defaultRetryFor = 15 * time.Minute
 )
@@ -153,6 +155,9 @@ func (c *Config) setDefaults() {
 		inherit(c.sharedConns(), &c.Store.MaxConns)
 	}
 	c.Sagas.StrictFields = true // the start-up check refuses undeclared removals
+	if len(c.Middleware) == 0 { // middleware could act on a local step that is never sent
+		inherit(defaultLocalBudget, &c.Sagas.LocalBudget)
+	}
 	inherit(defaultWaitForHandler, &c.Commands.WaitForHandler)
 	inherit(defaultCommandWorkers, &c.Commands.Workers)
 	if c.Commands.Attempts == 0 && c.Commands.Timeout == 0 { // RetryFor would change the meaning of both

@@ -124,7 +124,7 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	t.Parallel()
 	type state struct{ Tab string }
 	var cfg daybook.Config
-	cfg.Commands.Attempts = 1
+	cfg.Commands.Attempts, cfg.Sagas.LocalBudget = 1, -1 // the trace is also built from the commands in the outbox
 	app := daybooktest.Start(t, cfg, func(app *daybook.App) {
 		daybook.Command(app, "tab.charge", daybook.Aggregate(app, tabType), func(c tabCharged, _ tab) ([]any, error) { return []any{c}, nil })
 		daybook.Handle(app, "tab.print", func(context.Context, string, printTab) (bus.Reply, error) {
