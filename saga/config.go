@@ -58,11 +58,12 @@ type Config struct {
 	Timeout time.Duration
 	// LocalBudget turns on local steps, which are several times faster. A step of a [Process] that one aggregate decides
 	// then runs in the transaction that sends its command, and so do the steps after it. History and effects are the same
-	// as through the outbox. A command that is refused, fails or conflicts goes through the outbox, as do all that are
-	// still running when none has finished for LocalBudget.
+	// as through the outbox. A command goes through the outbox if it is refused, fails, conflicts or takes longer than
+	// LocalBudget. A saga with personal fields always uses the outbox.
 	//
 	// A local step passes through the bus before its saga has committed. Middleware may therefore see a command twice, or
-	// one that is never sent. It then gets an error that matches context.Canceled.
+	// one that is never sent. It then gets an error that matches context.Canceled, as it does if the saga's
+	// connection breaks during the commit.
 	//
 	// The default is off. A daybook.App without Config.Middleware uses 10 ms. A negative value turns local steps off.
 	LocalBudget time.Duration

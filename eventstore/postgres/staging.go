@@ -32,7 +32,7 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 	start := time.Now()
 	var plans []*plan
 	for i := range writes {
-		if p, err := s.store.plan(ctx, s.store.pool, writes[i:i+1]); err == nil { // otherwise the write counts as rejected
+		if p := s.plan(ctx, writes[i:i+1]); p != nil {
 			plans = append(plans, p)
 		}
 	}
@@ -58,6 +58,15 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 			}
 		}}
 	}
+}
+
+// plan returns nil if the write cannot be stored, or if a function of a route panics. The write then counts as rejected.
+func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan {
+	defer func() { _ = recover() }() // the dispatcher meets the panic again, and reports it
+	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil {
+		return p
+	}
+	return nil
 }
 
 // A group shortens lock_timeout, which must not affect the rest of the saga's transaction.

@@ -48,7 +48,7 @@ type decider struct {
 	queues   map[string][]*localStep // by target; the first step of a queue is ready or running
 	deferred map[string]bool         // the targets that have a deferred command, which later commands must follow
 	ready    []*localStep
-	running  int
+	running  map[*localStep]time.Time // when each started
 	reports  chan *localStep
 
 	decided        []*localStep // in an order in which each step follows those that it depends on
@@ -62,7 +62,7 @@ type decider struct {
 func newDecider(t *txn, ended <-chan struct{}) *decider {
 	return &decider{
 		t: t, preview: t.fork(), ended: ended, queues: map[string][]*localStep{}, deferred: map[string]bool{},
-		reports: make(chan *localStep, maxDeciding), lastOfTarget: map[string]*localStep{},
+		running: map[*localStep]time.Time{}, reports: make(chan *localStep, maxDeciding), lastOfTarget: map[string]*localStep{},
 		lastOfStream: map[eventstore.StreamID]*localStep{}, lastOfInstance: map[store.ID]*localStep{}, tried: map[string]bool{},
 	}
 }
@@ -78,11 +78,12 @@ func (d *decider) decideAll(ctx context.Context) []*localStep {
 	end := time.Now().Add(min(budgetsPerTx*budget, cfg.Timeout/4, cfg.Lease/2))
 	timer := time.NewTimer(budget)
 	defer timer.Stop()
-	for d.startReady(); d.running > 0; d.startReady() {
-		timer.Reset(min(budget, time.Until(end)))
+	for d.startReady(); len(d.running) > 0; d.startReady() {
+		// Under load every command may be over its budget, so wait a little longer as long as some are finishing.
+		timer.Reset(min(max(time.Until(d.lastStart().Add(budget)), budget/8), time.Until(end)))
 		select {
 		case step := <-d.reports:
-			d.running--
+			delete(d.running, step)
 			d.finish(step)
 		case <-timer.C:
 			return d.decided
@@ -91,6 +92,16 @@ func (d *decider) decideAll(ctx context.Context) []*localStep {
 		}
 	}
 	return d.decided
+}
+
+// lastStart returns when the most recent of the running commands started.
+func (d *decider) lastStart() (last time.Time) {
+	for _, began := range d.running {
+		if began.After(last) {
+			last = began
+		}
+	}
+	return last
 }
 
 // offer queues the commands that can be local steps. from is the transaction that has their instances.
@@ -118,7 +129,7 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 }
 
 func (d *decider) startReady() {
-	for len(d.ready) > 0 && d.running < maxDeciding && d.events < maxLocalEvents && d.bytes < pagesize.Bytes/2 {
+	for len(d.ready) > 0 && len(d.running) < maxDeciding && d.events < maxLocalEvents && d.bytes < pagesize.Bytes/2 {
 		d.start(d.ready[0])
 		d.ready = d.ready[1:]
 	}
@@ -153,7 +164,7 @@ func (d *decider) start(step *localStep) {
 		ID: step.ID, Saga: d.t.name, Type: step.Type, Target: step.Target, ContentType: step.ContentType, Data: step.Data, Metadata: step.Metadata,
 	}
 	ctx, cancel := context.WithTimeout(stage.Offer(*d.t.running.Load(), staged), d.t.cfg.Timeout)
-	d.running++
+	d.running[step] = time.Now()
 	d.tried[step.Type] = false
 	local.deciding.Add(1)
 	local.handlers.Add(1)

@@ -77,7 +77,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 		results = append(results, a.t.local.Queue(ctx, b, writes))
 	}
 	var backlog store.Backlog
-	a.t.Store.ReadBacklog(b, distinct(targets), a.t.types, after, &backlog)
+	a.t.Store.ReadBacklog(b, distinct(targets), a.t.filter().Types, after, &backlog)
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 )
@@ -59,5 +60,6 @@ SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
 
 var backlogEventsSQL = pagesize.SQL(eventrows.Columns, `
 SELECT e.* FROM {schema}.events e
- WHERE e.position > (SELECT `+checkpointSQL+`) AND e.position <= (SELECT `+checkpointSQL+` + `+maxBacklogPositions+`) AND e.type = ANY ($3::text[])
+ WHERE e.position > (SELECT `+checkpointSQL+`) AND e.position <= (SELECT `+checkpointSQL+` + `+maxBacklogPositions+`) 
+   AND `+upcast.SelectsSQL("$3::text[]")+`
  ORDER BY e.position LIMIT $4`, "position", pagesize.EventSize, pagesize.Bytes)
