@@ -3,6 +3,7 @@ package bus
 import (
 	"fmt"
 	"maps"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/worker/routeinfo"
@@ -41,7 +42,8 @@ func (b *Bus) HandleCall(name string, chain *upcast.Chain, h Handler, opts ...Ty
 	updated := &routes{byName: maps.Clone(current.byName), byType: current.byType}
 	updated.byName[name] = &route{
 		name: name, goType: chain.GoType(), codec: chain.Codec(), chain: chain, withoutKey: true, logger: b.logger, strict: true,
-		validate: func(any) error { return nil }, handle: h, info: routeinfo.Info{Call: true, Limit: (*routeinfo.Limit)(config.limit)},
+		validate: func(any) error { return nil }, handle: h,
+		info: routeinfo.Info{Call: true, Limit: (*routeinfo.Limit)(config.limit), Receiver: new(atomic.Pointer[routeinfo.Receiver])},
 	}
 	b.routes.Store(updated)
 	return nil

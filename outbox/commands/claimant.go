@@ -48,7 +48,7 @@ type claim struct {
 // claimOffers runs offered commands until ctx ends.
 func (d *Dispatcher) claimOffers(ctx context.Context) {
 	work, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	c := &claimant{workers: newWorkers(d), name: service.OwnerName(), work: work, claims: map[int64]*claim{}}
+	c := &claimant{workers: newWorkers(d, false), name: service.OwnerName(), work: work, claims: map[int64]*claim{}}
 	c.group.Go(func() {
 		<-ctx.Done()
 		signal(c.wake)

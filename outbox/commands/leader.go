@@ -65,7 +65,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	held, stop := context.WithCancel(t.Held)
 	work, abandon := context.WithCancel(t.Work)
 	l := &leader{
-		workers: newWorkers(d), term: t, reader: reader, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
+		workers: newWorkers(d, true), term: t, reader: reader, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
 		queues: newKeyQueues(d.cfg.BatchSize), unstored: map[*entry]retryState{},
 	}
 	l.queues.now = d.clock.now

@@ -53,7 +53,7 @@ func (l *leader) commit() error {
 		return nil
 	}
 	to, read := l.protectResults(l.checkpoint()), l.read
-	finished, offers := slices.Clone(l.finished), l.newOffers()
+	finished, offers, handedOver := slices.Clone(l.finished), l.newOffers(), l.handedOver
 	plan := newCommitPlan(l.Dispatcher, finished)
 	plan.offers = l.offerArgs(offers)
 	l.mu.Unlock()
@@ -69,7 +69,7 @@ func (l *leader) commit() error {
 		err = l.reader.Skip(to)
 	}
 	l.nextSkip = backoff.NextTick(time.Now(), logtail.IdleTick)
-	if n := len(finished) + l.finishedElsewhere; n > 0 && l.cfg.Observer != nil {
+	if n := len(finished) + l.finishedElsewhere + handedOver; n > 0 && l.cfg.Observer != nil {
 		l.cfg.Observer.ObserveBatch(eventstore.BatchObservation{
 			Consumer: dispatcherName, Version: dispatcherVersion, Events: n, Through: to.Floor(), Duration: time.Since(plan.earliestStart(began)), Err: err,
 		})
@@ -83,7 +83,7 @@ func (l *leader) commit() error {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.finishedElsewhere = 0
+	l.finishedElsewhere, l.handedOver = 0, l.handedOver-handedOver
 	l.dropFinished(len(finished))
 	for _, e := range finished {
 		if !e.result.stored {

@@ -4,22 +4,19 @@ import (
 	"context"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
-// Staging returns the means for a saga manager to execute commands in its own transactions, or nil if the store does not
-// allow that. It exists for package saga; see saga.Config.LocalBudget.
+// Staging returns the means for a saga manager to execute commands in its own transactions, and to receive the results
+// of calls from a dispatcher on the same bus. It exists for package saga; applications do not need it.
 func (s *SagaSender) Staging() *staging.Executor {
-	rows, ok := s.rows.(interface{ Staging() staging.Store })
-	if !ok || rows.Staging() == nil {
-		return nil
+	var store staging.Store
+	if rows, ok := s.rows.(interface{ Staging() staging.Store }); ok {
+		store = rows.Staging()
 	}
 	return &staging.Executor{
-		Store: rows.Staging(),
-		CanStage: func(commandType string) bool {
-			info := s.bus.RouteInfo(commandType)
-			return info.Pure && info.Limit == nil
-		},
+		Store: store, Route: s.bus.RouteInfo,
 		Dispatch: func(ctx context.Context, c staging.Command) {
 			// The saga learns the result from the command's stage. A dispatcher meets any error again, and reports it.
 			_, _ = s.bus.Dispatch(ctx, bus.Command{
@@ -28,4 +25,22 @@ func (s *SagaSender) Staging() *staging.Executor {
 			})
 		},
 	}
+}
+
+// handResultToSaga passes the success of a call to a manager in this process, and reports whether the saga has committed
+// it. The saga's row then records the result, so the command needs neither an operation nor a reply.
+//
+// A command that has failed before has an operation, and takes the usual path to finish it.
+func (d *Dispatcher) handResultToSaga(ctx context.Context, e *entry, res result) bool {
+	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || e.retry.failures > 0 {
+		return false
+	}
+	route := d.bus.RouteInfo(e.command.Type).Receiver
+	if route == nil {
+		return false
+	}
+	receive := route.Load()
+	return receive != nil && (*receive)(ctx, routeinfo.Result{
+		Command: e.command.ID, ContentType: res.contentType, Data: res.value, Headers: e.command.Metadata.Headers,
+	})
 }

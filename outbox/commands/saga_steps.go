@@ -90,6 +90,9 @@ func (d *Dispatcher) querySagaRows(ctx context.Context, ids, undone []string) (m
 			if err := rows.Scan(&c.ID, &s.closed, &s.state, &s.code, &s.reason, &s.done, &saga, &c.Type, &c.Target, &c.ContentType, &c.Data); err != nil {
 				return err
 			}
+			if s.state == bus.OperationDone && d.bus.RouteInfo(c.Type).Call {
+				s.closed = false // repeat the success, because no operation may have recorded it
+			}
 			c.Scope, found[c.ID] = sagaScope(saga), &s
 		}
 		return rows.Err()

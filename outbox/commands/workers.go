@@ -25,15 +25,18 @@ type workers struct {
 	group      sync.WaitGroup
 	wake       chan struct{} // wakes the loop
 	nextReport time.Time
+	// leading is set for a leader. A claimant reports results to the leader through their operations, so it needs them all.
+	leading bool
 
 	mu          sync.Mutex
 	running     map[*entry]struct{}
 	finished    []*entry // not committed yet
 	resultBytes int      // total size of the values in finished
+	handedOver  int      // results that their sagas have committed since the last observation
 }
 
-func newWorkers(d *Dispatcher) *workers {
-	return &workers{Dispatcher: d, wake: make(chan struct{}, 1), running: map[*entry]struct{}{}}
+func newWorkers(d *Dispatcher, leading bool) *workers {
+	return &workers{Dispatcher: d, leading: leading, wake: make(chan struct{}, 1), running: map[*entry]struct{}{}}
 }
 
 func signal(c chan<- struct{}) {
@@ -68,14 +71,19 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 			instrument.From(ctx).QueueFailure(e.command.Type)
 			w.log.Warn("a command failed", e.logAttributes("code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))...)
 		}
+		committed := err == nil && w.leading && w.handResultToSaga(ctx, e, res)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		delete(w.running, e)
 		w.busy.Add(-1)
-		if err == nil {
+		switch {
+		case committed:
+			e.result = &res
+			w.handedOver++
+		case err == nil:
 			e.result, w.finished = &res, append(w.finished, e)
 			w.resultBytes += len(res.value)
-		} else {
+		default:
 			e.began = time.Time{}
 		}
 		done(e, err)

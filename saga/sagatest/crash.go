@@ -57,8 +57,8 @@ type State = flow.State
 //   - All commands are delivered again after the instance has ended.
 //   - Idempotency keys expire at once, or before commands are delivered again.
 //
-// If the saga has steps that can run in its own transaction (saga.Config.LocalBudget), the faults that apply to them are
-// repeated with local steps turned on.
+// If the saga has local steps (saga.Config.LocalBudget) or calls, the crashes and redeliveries are repeated with the
+// shorter paths that these take in an App.
 //
 // The instance must always end, in the same state and with the same effects as without faults. The exception is an
 // expired deadline: unless the step is retried, the instance may be compensated instead, and every executed command
@@ -86,7 +86,8 @@ func CrashEverywhere(t *testing.T, def saga.Definition, s Crashes) {
 
 	all := disturbances(baseline)
 	local := newCrashRun(t, def, s, disturbance{name: baselineName, local: true})
-	if local.run().checkAgainst(t, want, false); local.localSteps.Load() > 0 {
+	parts, _ := local.def.Parts() // the definition is valid
+	if local.run().checkAgainst(t, want, false); local.localSteps.Load() > 0 || len(parts.Calls) > 0 {
 		for _, d := range disturbances(local) {
 			if d.slowStep+d.lateStep+d.duplicateStep == "" { // those faults need the step's command in the outbox
 				d.name, d.local = "local steps, "+d.name, true
@@ -108,7 +109,7 @@ const baselineName = "no faults"
 // disturbance describes the faults that are injected into one run.
 type disturbance struct {
 	name             string
-	local            bool           // turn local steps on
+	local            bool           // turn local steps on, and hand the results of calls directly to the manager
 	crashAt          map[string]int // by crash point, the visit at which the process is killed
 	rewind           bool           // reset the saga's checkpoints at the crash, or at the end if there is no crash
 	duplicateAll     bool           // send every command twice

@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -40,8 +41,9 @@ type crashRun struct {
 	scenario    Crashes
 	fault       disturbance
 	world       World
-	clockOffset atomic.Int64 // how far the manager's clock is ahead, in nanoseconds
-	localSteps  atomic.Int64 // counted when a manager stops
+	clockOffset atomic.Int64            // how far the manager's clock is ahead, in nanoseconds
+	managerBus  atomic.Pointer[bus.Bus] // of the current manager process
+	localSteps  atomic.Int64            // counted when a manager stops
 
 	mu              sync.Mutex
 	visitCounts     map[string]int    // by crash point
@@ -132,6 +134,7 @@ func (r *crashRun) runManager(ctx context.Context, pool *pgxpool.Pool) error {
 	if err := commands.HandleCalls(b, r.def); err != nil {
 		return err
 	}
+	r.managerBus.Store(b)
 	r.sender.inner.Store(commands.ForSagas(b, r.world.Store.Outbox()))
 	var budget time.Duration
 	if r.fault.local {
@@ -173,6 +176,9 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 	if err := commands.HandleCalls(b, r.def); err != nil {
 		return err
 	}
+	if r.fault.local {
+		r.handResultsToManager(b)
+	}
 	d, err := commands.NewDispatcher(pool, commands.Local(r.world.Store.Outbox()), b, commands.Config{
 		Lease: r.lease(), Wake: r.world.Store.Wake, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -180,6 +186,18 @@ func (r *crashRun) runDispatcher(ctx context.Context, pool *pgxpool.Pool) error 
 		return err
 	}
 	return d.Run(ctx)
+}
+
+// handResultsToManager makes the dispatcher on b hand the results of calls to the manager, as it does if they share a bus.
+func (r *crashRun) handResultsToManager(b *bus.Bus) {
+	for _, name := range b.Types() {
+		if route := b.RouteInfo(name).Receiver; route != nil {
+			route.Store(new(routeinfo.Receiver(func(ctx context.Context, result routeinfo.Result) bool {
+				receive := r.managerBus.Load().RouteInfo(name).Receiver.Load() // the manager has sent the command, so it has a bus
+				return receive != nil && (*receive)(ctx, result)
+			})))
+		}
+	}
 }
 
 // lease returns the lease duration. It is short only in runs that wait for a takeover, because a slow machine can lose

@@ -313,7 +313,7 @@ var rules = []rule{
 		external: [][]string{ids, pgx},
 	},
 	{pkg: "internal/worker/registry", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
-	{pkg: "internal/worker/routeinfo"},
+	{pkg: "internal/worker/routeinfo", external: [][]string{ids}},
 	{pkg: "internal/worker/staging", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/worker/retry", local: []string{"eventstore"}},
 	{pkg: "internal/worker/retry/retrytest", local: []string{"eventstore", "internal/worker/retry"}},

@@ -86,7 +86,7 @@ type rentals struct {
 // localBudget is so long that no decision misses it on a slow machine.
 const localBudget = time.Minute
 
-func newRentals(t *testing.T, cfg daybook.Config) *rentals {
+func newRentals(t *testing.T, cfg daybook.Config, more ...func(*daybook.App)) *rentals {
 	r := &rentals{
 		t: t, pool: postgrestest.New(t), onLend: func(Lend) error { return nil },
 		confirm: func(r Rental) Confirm {
@@ -134,6 +134,9 @@ func newRentals(t *testing.T, cfg daybook.Config) *rentals {
 		Steps:     []saga.Step[Rental]{lend("van", func(r Rental) string { return r.Van }), trailer},
 		Completed: saga.Send(func(s Rental) (string, Confirm) { return s.ID, r.confirm(s) }),
 	}))
+	for _, register := range more {
+		register(r.App)
+	}
 	livetest.Check(t, r.Migrate(t.Context()))
 	return r
 }

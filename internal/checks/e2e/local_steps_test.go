@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,9 +16,13 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/daybooktest"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
 )
 
 func wantLines(t *testing.T, name string, got []string, want ...string) {
@@ -262,4 +267,42 @@ func TestLocalStepsKeepInvariantsUnderContention(t *testing.T) {
 	if started, dispatched := len(r.states()), len(r.dispatched()); started != count || dispatched == 0 || dispatched == commands {
 		t.Errorf("%d of %d rentals started, and %d of %d commands were dispatched; want both paths", started, count, dispatched, commands)
 	}
+}
+
+// A route's function runs when the saga appends the events, outside the bus.
+func TestPanicOfARouteFailsOnlyTheLocalStep(t *testing.T) {
+	t.Parallel()
+	r := newRentals(t, withBudget(localBudget), func(app *daybook.App) {
+		app.PublishRoute(eventstore.Route{Topic: "loans", Where: func(stream eventstore.StreamID, _ eventstore.EventData) bool {
+			if stream.ID == "broken" {
+				panic("bug")
+			}
+			return true
+		}}, apptest.NewRecorder())
+	})
+	r.send("a", Request{"north", "broken"})
+	r.send("b", Request{"south", "south"})
+	r.run()
+	wantLines(t, "states", r.states(), "a compensated", "b completed")
+	wantLines(t, "dead letters", r.lines("SELECT consumer FROM daybook.letters"))
+}
+
+// Keys would be fetched after the append, while all readers of the log wait.
+func TestSagaWithPersonalFieldsHasNoLocalSteps(t *testing.T) {
+	t.Parallel()
+	type state struct {
+		Order string `privacy:"subject"`
+		Email string `privacy:"personal"`
+	}
+	cfg, keyset := withBudget(localBudget), filepath.Join(t.TempDir(), "keyset.json")
+	livetest.Check(t, privacy.AddLocalKey(keyset))
+	cfg.Privacy.KMS = privacy.LocalKeyset(keyset)
+	app := daybooktest.Start(t, cfg, apptest.WithSagas(saga.Define(saga.Process[state]{
+		Name: "mail", Version: 1, Events: apptest.Events,
+		Start: saga.StartOn(func(e saga.Event[apptest.Placed]) state { return state{e.Stream.ID, "ann@example.com"} }),
+		Steps: []saga.Step[state]{{Name: "pay", Send: saga.Send(func(s state) (string, apptest.Pay) { return s.Order, apptest.Pay{} }), Pivot: true}},
+	})))
+	apptest.PlaceOrder(t, app.App, "1")
+	app.Settle(t)
+	wantLines(t, "operations", livetest.QueryColumn[string](t, app.Pool, "SELECT type || ' ' || state FROM daybook.operations"), "order.pay done")
 }

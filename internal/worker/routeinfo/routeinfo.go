@@ -1,6 +1,13 @@
 // Package routeinfo describes the registered command types of a bus to the workers that execute them.
 package routeinfo
 
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/google/uuid"
+)
+
 // Info describes one command type.
 type Info struct {
 	// Pure is set if the handler only runs the decision of one aggregate, so it has no effect until its events are stored.
@@ -9,6 +16,19 @@ type Info struct {
 	Call bool
 	// Limit is nil if the type has no limit. Types with the same pointer share the limit.
 	Limit *Limit
+	// Receiver is nil unless Call is set. It holds a value while a manager in this process runs the call's saga.
+	Receiver *atomic.Pointer[Receiver]
+}
+
+// Receiver passes the result of a call to its saga, and reports whether the saga has committed it.
+type Receiver func(context.Context, Result) bool
+
+// Result is the encoded result of a successful call. Its personal values are encrypted.
+type Result struct {
+	Command     uuid.UUID
+	ContentType string
+	Data        []byte
+	Headers     map[string]string // the trace context
 }
 
 // Limit has the fields of bus.Limit.

@@ -9,13 +9,15 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 )
 
 // Executor executes staged commands.
 type Executor struct {
+	// Store is nil if appends cannot share a transaction.
 	Store
-	// CanStage reports whether the commands of a type have no effect until their events are stored.
-	CanStage func(commandType string) bool
+	// Route describes a command type.
+	Route func(commandType string) routeinfo.Info
 	// Dispatch passes a command to the bus, as a dispatcher would.
 	Dispatch func(ctx context.Context, c Command)
 }

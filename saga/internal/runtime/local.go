@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
@@ -57,25 +61,35 @@ type missRecord struct {
 }
 
 // newLocalState returns nil if the saga has no local steps.
-func newLocalState(sender Sender, cfg Config) *localState {
-	s, ok := sender.(interface{ Staging() *staging.Executor })
-	if !ok || cfg.LocalBudget <= 0 {
-		return nil
-	}
-	executor := s.Staging()
-	if executor == nil {
+//
+// A saga that reads a topic has none, because the log does not show which messages it has yet to read. Nor does a saga
+// with personal fields: it would fetch their keys after the append, while all readers of the log wait.
+func (sg *Saga) newLocalState(source consumer.Source) *localState {
+	_, readsTopic := source.(interface{ Carries() string })
+	if sg.executor == nil || sg.executor.Store == nil || sg.cfg.LocalBudget <= 0 || readsTopic || slices.ContainsFunc(sg.versions, hasPersonalFields) {
 		return nil
 	}
 	handled, _ := lru.New[uuid.UUID, struct{}](handledEvents) // the size is valid
-	return &localState{Executor: executor, handled: handled, misses: map[string]missRecord{}}
+	return &localState{Executor: sg.executor, handled: handled, misses: map[string]missRecord{}}
+}
+
+// hasPersonalFields reports whether a definition's state, or one of its commands or events, has personal fields.
+func hasPersonalFields(p flow.Parts) bool {
+	for _, name := range p.Types() {
+		if t, ok := p.Events.GoType(name); ok && personal.Has(t) {
+			return true
+		}
+	}
+	return p.State != nil && personal.Has(p.State.GoType()) ||
+		slices.ContainsFunc(p.Sends, func(s flow.Send) bool { return personal.Has(s.Payload) })
 }
 
 // worthTrying reports whether a command of the given type should run as a local step.
 func (l *localState) worthTrying(commandType string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.misses[commandType]
-	return (m.count < pauseAfterMisses || time.Since(m.last) > localPause) && l.CanStage(commandType)
+	m, route := l.misses[commandType], l.Route(commandType)
+	return route.Pure && route.Limit == nil && (m.count < pauseAfterMisses || time.Since(m.last) > localPause)
 }
 
 // recordResults takes the command types that one transaction has tried, and whether it stored any command of each.

@@ -77,7 +77,8 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	for i := range p.replies {
 		r := &p.replies[i]
 		o, sent := p.origins[r.Command]
-		if !sent || o.State == string(r.State) { // the command was cleaned up with its instance, or the reply is a duplicate
+		// The command may have been cleaned up with its instance, or the reply may be a duplicate. A success is final.
+		if !sent || o.State == string(r.State) || o.State == string(flow.ReplyDone) {
 			p.counts[Ignored]++
 			continue
 		}
@@ -103,7 +104,8 @@ func (p *replyPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	p.cfg.Probe("reacted")
 	for _, r := range last {
-		p.changes.Reply(r)
+		p.changes.Reply(r, p.closed[r.Command])
+		delete(p.closed, r.Command)
 	}
 	return p.write(ctx, tx, b)
 }

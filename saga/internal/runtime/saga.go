@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/internal/worker/staging"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -67,6 +68,7 @@ type Saga struct {
 
 	pool          atomic.Pointer[service.Pool]    // set by Attach
 	running       atomic.Pointer[context.Context] // set by Attach; the handlers of local steps run in it
+	executor      *staging.Executor               // nil if the Sender has none
 	local         *localState                     // nil without local steps
 	timers        *timers.Runner                  // nil for a reactor
 	poller        *poller
@@ -98,6 +100,9 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 			sg.machines[v.Machine.Version()] = v.Machine
 		}
 	}
+	if s, ok := sender.(interface{ Staging() *staging.Executor }); ok {
+		sg.executor = s.Staging()
+	}
 	replies, decode, err := sender.Replies(name)
 	if err != nil {
 		return nil, fmt.Errorf("replies of %q: %w", name, err)
@@ -106,7 +111,7 @@ func New(name string, versions []flow.Parts, source consumer.Source, sender Send
 	sg.poller = &poller{Saga: sg, wake: make(chan struct{}, 1), failures: map[store.ID]inputFailure{}}
 	events := consumer.Spec{Ref: consumer.Ref(sg.Store.Events()), Select: sg.filter, Applier: eventApplier{sg}, FixedStart: flow.StartOf(versions) != 0}
 	if sg.reactor == nil {
-		events.StandbyReason, sg.local = sg.Outdated, newLocalState(sender, cfg)
+		events.StandbyReason, sg.local = sg.Outdated, sg.newLocalState(source)
 		sg.timers, err = sg.newTimers()
 	}
 	sg.Events = consumer.New(events, source, cfg.Config)
@@ -131,6 +136,7 @@ func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 		return nil
 	}
 	tasks.Go(func() { sg.poller.run(ctx) })
+	tasks.Go(func() { sg.receiveResults(ctx) })
 	return sg.timers.RunShared(ctx, pool)
 }
 

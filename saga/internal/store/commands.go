@@ -36,9 +36,9 @@ func (c *Changes) Send(s Command) {
 // Close stops dispatchers from executing a command.
 func (c *Changes) Close(command uuid.UUID) { c.closed.add(command.String()) }
 
-// Reply records the result of a command. Call it at most once per command and transaction.
-func (c *Changes) Reply(r flow.Reply) {
-	c.replied.add(r.Command.String(), string(r.State), safetext.Clean(r.Code), safetext.Clean(r.Reason), r.At)
+// Reply records the result of a command, and closes it if closed is set. Call it at most once per command and transaction.
+func (c *Changes) Reply(r flow.Reply, closed bool) {
+	c.replied.add(r.Command.String(), string(r.State), safetext.Clean(r.Code), safetext.Clean(r.Reason), r.At, closed)
 }
 
 // InsertOnce records a reactor's commands, and calls inserted for each one that is new. It skips events whose commands
@@ -88,6 +88,12 @@ func (s Store) Reload(ctx context.Context, tx pgx.Tx, c *flow.Command) error {
 	return s.wrap("read a sent command", err)
 }
 
+// RepliesRunning reads whether the saga's reply consumer is neither paused nor stopped.
+func (s Store) RepliesRunning(b *pgx.Batch, running *bool) {
+	const sql = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE consumer = $1 AND version = $2 AND state = 'running')`
+	b.Queue(s.sql(sql), RepliesConsumer(s.Saga), ConsumerVersion).QueryRow(scan(running))
+}
+
 // ReplyParked reports whether a reply is a parked dead letter. Only a redrive delivers such a reply again.
 func (s Store) ReplyParked(ctx context.Context, tx pgx.Tx, reply uuid.UUID) (parked bool, err error) {
 	const sql = `SELECT EXISTS (SELECT FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state = 'parked' AND id = $3::text::uuid)`
@@ -119,8 +125,8 @@ const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command 
 // repliedSQL updates by ctid, which is safe because no other transaction can move these rows: their instances are
 // locked, and only the owner of the replies consumer updates a reactor's commands.
 const repliedSQL = `
-UPDATE {schema}.saga_commands c SET state = u.state, code = u.code, reason = u.reason, replied_at = u.at
-  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[]) AS u(id, state, code, reason, at)
+UPDATE {schema}.saga_commands c SET state = u.state, code = u.code, reason = u.reason, replied_at = u.at, closed = c.closed OR u.closed
+  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::boolean[]) AS u(id, state, code, reason, at, closed)
  CROSS JOIN LATERAL (SELECT x.ctid AS place FROM {schema}.saga_commands x WHERE x.command = u.id::uuid OFFSET 0) r
  WHERE c.ctid = r.place`
 
