@@ -14,10 +14,7 @@ import (
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/bench/delay"
 )
 
 const (
@@ -27,43 +24,88 @@ const (
 	slowStep       = 750 * time.Millisecond
 )
 
+// sagaMeasure is one comparison of two order engines.
+type sagaMeasure struct {
+	name    string
+	bound   float64
+	atLeast bool
+	measure func(*orderEngine, context.Context) (float64, error)
+}
+
+func latencyAtMost(bound float64) sagaMeasure {
+	return sagaMeasure{"ms per saga", bound, false, (*orderEngine).latency}
+}
+
+func rateAtLeast(bound float64) sagaMeasure {
+	return sagaMeasure{"sagas/s, 128 in flight", bound, true, (*orderEngine).rate}
+}
+
+var slowStepRate = sagaMeasure{"sagas/s, 1 % take 750 ms", 1.5, true, (*orderEngine).rateWithSlowSteps}
+
 // sagaPeerFigures compares a saga with a DBOS workflow. Each has three steps that make one durable write.
-func sagaPeerFigures(ctx context.Context, e *env) ([]figure, error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-	ours, err := daybookOrders(ctx, e.pool)
-	if err != nil {
-		return nil, err
+func sagaPeerFigures(steps stepKind, proxied bool, measures ...sagaMeasure) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) ([]figure, error) {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+		defer cancel()
+		title, pool := string(steps)+" steps", e.pool
+		if proxied {
+			delayed, stop, err := delay.Proxy(ctx, pool)
+			if err != nil {
+				return nil, err
+			}
+			defer stop()
+			title, pool = title+", proxy", delayed
+		}
+		ours, err := daybookOrders(ctx, pool, "daybook", steps, 1)
+		if err != nil {
+			return nil, err
+		}
+		defer ours.stop()
+		theirs, err := dbosOrders(ctx, pool)
+		if err != nil {
+			return nil, err
+		}
+		defer theirs.stop()
+		return compareEngines(ctx, e, title, "DBOS Go", ours, theirs, measures...)
 	}
-	defer ours.stop()
-	theirs, err := dbosOrders(ctx, e.pool)
-	if err != nil {
-		return nil, err
+}
+
+// sagaDefinitionFigures compares an App with 20 saga definitions, of which 19 are idle, with an App that has one.
+func sagaDefinitionFigures(ctx context.Context, e *env) (figures []figure, err error) {
+	for _, steps := range []stepKind{localSteps, functionSteps} {
+		many, err := daybookOrders(ctx, e.pool, "many_"+string(steps), steps, 20)
+		if err != nil {
+			return nil, err
+		}
+		one, err := daybookOrders(ctx, e.pool, "one_"+string(steps), steps, 1)
+		if err != nil {
+			many.stop()
+			return nil, err
+		}
+		found, err := compareEngines(ctx, e, string(steps)+" steps, 20 definitions", "one definition", many, one, latencyAtMost(1.25))
+		many.stop()
+		one.stop()
+		if figures = append(figures, found...); err != nil {
+			return figures, err
+		}
 	}
-	defer theirs.stop()
+	return figures, nil
+}
+
+func compareEngines(ctx context.Context, e *env, title, against string, ours, theirs *orderEngine, measures ...sagaMeasure) (figures []figure, err error) {
 	for _, engine := range []*orderEngine{ours, theirs} { // warms connections and plans
 		if _, err := engine.rate(ctx); err != nil {
 			return nil, err
 		}
 	}
-	var figures []figure
-	for _, f := range []struct {
-		name, unit string
-		bound      float64
-		atLeast    bool
-		measure    func(*orderEngine, context.Context) (float64, error)
-	}{
-		{"three-step sagas, 128 in flight", "sagas/s", 2, true, (*orderEngine).rate},
-		{"three-step sagas, 1 % of steps take 750 ms", "sagas/s", 1.2, true, (*orderEngine).rateWithSlowSteps},
-		{"latency of one saga", "ms", 1.5, false, (*orderEngine).latency},
-	} {
-		values, err := compare(f.name+", "+f.unit,
-			side{"Daybook", func() (float64, error) { return f.measure(ours, ctx) }},
-			side{"DBOS", func() (float64, error) { return f.measure(theirs, ctx) }})
+	for _, m := range measures {
+		values, err := compare(title+", "+m.name,
+			side{"Daybook", func() (float64, error) { return m.measure(ours, ctx) }},
+			side{against, func() (float64, error) { return m.measure(theirs, ctx) }})
 		if err != nil {
 			return nil, err
 		}
-		figures = append(figures, newFigure("peers", f.name, "×", "DBOS Go", f.bound, f.atLeast, divide(values[0], values[1])))
+		figures = append(figures, newFigure("peers", title+": "+m.name, "×", against, m.bound, m.atLeast, divide(values[0], values[1])))
 	}
 	return figures, errors.Join(ours.verify(ctx, e.pool), theirs.verify(ctx, e.pool))
 }
@@ -82,6 +124,23 @@ func (o order) work() {
 	if o.Slow && rand.New(rand.NewPCG(o.Number, uint64(o.Step))).IntN(100) == 0 {
 		time.Sleep(slowStep)
 	}
+}
+
+// writeStep is the function of one step, for DBOS and for saga.Call. It returns the number of the next step.
+func (o order) writeStep(ctx context.Context, pool *pgxpool.Pool, table string) (int, error) {
+	o.work()
+	_, err := pool.Exec(ctx, "INSERT INTO "+table+" VALUES ($1, $2, $3) ON CONFLICT DO NOTHING", o.id(), o.Step, stepDone{o.Step})
+	return o.Step + 1, err
+}
+
+// stepPool creates the table for [order.writeStep], and returns a new pool for it.
+func stepPool(ctx context.Context, database *pgxpool.Pool, table string) (*pgxpool.Pool, error) {
+	if _, err := database.Exec(ctx, "CREATE TABLE "+table+" (id text, step int, data jsonb NOT NULL, PRIMARY KEY (id, step))"); err != nil {
+		return nil, err
+	}
+	cfg := database.Config()
+	cfg.MaxConns = orderConns
+	return pgxpool.NewWithConfig(ctx, cfg)
 }
 
 // orderEngine is one side of the comparison.
@@ -122,7 +181,7 @@ func (g *orderEngine) rateWithSlowSteps(ctx context.Context) (float64, error) {
 
 // latency returns the median of consecutive orders in milliseconds.
 func (g *orderEngine) latency(ctx context.Context) (float64, error) {
-	took := make([]float64, 40)
+	took := make([]float64, 100)
 	for i := range took {
 		start := time.Now()
 		if err := g.next(ctx, false); err != nil {
@@ -147,12 +206,7 @@ func (g *orderEngine) verify(ctx context.Context, pool *pgxpool.Pool) error {
 // dbosOrders runs DBOS on the benchmark's database. It has no Conductor URL, key or enterprise feature, so it opens no
 // other connection.
 func dbosOrders(ctx context.Context, database *pgxpool.Pool) (*orderEngine, error) {
-	if _, err := database.Exec(ctx, "CREATE TABLE order_steps (id text, step int, data jsonb NOT NULL, PRIMARY KEY (id, step))"); err != nil {
-		return nil, err
-	}
-	cfg := database.Config()
-	cfg.MaxConns = orderConns
-	pool, err := pgxpool.NewWithConfig(ctx, cfg)
+	pool, err := stepPool(ctx, database, "order_steps")
 	if err != nil {
 		return nil, err
 	}
@@ -164,9 +218,7 @@ func dbosOrders(ctx context.Context, database *pgxpool.Pool) (*orderEngine, erro
 	workflow := func(ctx dbos.Context, o order) (_ order, err error) {
 		for o.Step < orderSteps && err == nil {
 			o.Step, err = dbos.RunAsStep(ctx, func(ctx context.Context) (int, error) {
-				o.work()
-				_, err := pool.Exec(ctx, "INSERT INTO order_steps VALUES ($1, $2, $3) ON CONFLICT DO NOTHING", o.id(), o.Step, stepDone{o.Step})
-				return o.Step + 1, err
+				return o.writeStep(ctx, pool, "order_steps")
 			})
 		}
 		return o, err
@@ -186,88 +238,4 @@ func dbosOrders(ctx context.Context, database *pgxpool.Pool) (*orderEngine, erro
 		},
 		countSQL: "SELECT (SELECT count(*) FROM dbos.workflow_status WHERE status = 'SUCCESS'), (SELECT count(*) FROM order_steps)",
 	}, dbos.Launch(root)
-}
-
-type (
-	orderPlaced struct{ Order order }
-	stepDone    struct{ Step int }
-)
-
-// daybookOrders runs an App with its default configuration.
-func daybookOrders(ctx context.Context, pool *pgxpool.Pool) (*orderEngine, error) {
-	stepEvents := eventstore.NewCatalog(eventstore.TypeOf[stepDone]("fulfilment.step_done"))
-	events := eventstore.Join(eventstore.NewCatalog(eventstore.TypeOf[orderPlaced]("order.placed")), stepEvents)
-	watch := new(orderWatch)
-	app := daybook.New(pool, daybook.Config{MaxConns: orderConns, Observer: watch, Logger: slog.New(slog.DiscardHandler)})
-	fulfilments := daybook.Aggregate(app, aggregate.Define("fulfilment", func(n int, _ stepDone) int { return n + 1 }, stepEvents))
-	daybook.Command(app, "fulfilment.step", fulfilments, func(o order, _ int) ([]stepDone, error) {
-		o.work()
-		return []stepDone{{o.Step}}, nil
-	})
-	process := saga.Process[order]{
-		Name: "order", Version: 1, Events: events, Start: saga.StartOn(func(e saga.Event[orderPlaced]) order { return e.Payload.Order }),
-	}
-	send := saga.Send(func(o order) (string, order) { return o.id(), o })
-	for i := range orderSteps {
-		process.Steps = append(process.Steps, saga.Step[order]{
-			Name: fmt.Sprint("step-", i), Send: send, Undo: send, Deadline: time.Hour, Succeeded: []saga.Answer[order]{saga.On(watch.advance)},
-		})
-	}
-	app.Sagas(saga.Define(process))
-	if err := app.Migrate(ctx); err != nil {
-		return nil, err
-	}
-	store, err := app.Open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return &orderEngine{
-		run: func(ctx context.Context, o order) error {
-			placed, err := events.Encode(orderPlaced{o})
-			if err != nil {
-				return err
-			}
-			completed := make(chan struct{})
-			watch.waiting.Store(o.Number, completed)
-			if _, err := store.Append(ctx, eventstore.To(eventstore.NewStreamID("order", o.id()), eventstore.NoStream, placed)); err != nil {
-				return err
-			}
-			select {
-			case <-completed:
-			case <-ctx.Done():
-			}
-			return ctx.Err()
-		},
-		stop: meanwhile(ctx, func(ctx context.Context) error { return app.Run(ctx) }),
-		countSQL: `SELECT (SELECT count(*) FROM daybook.sagas WHERE state = 'completed'),
-		                  (SELECT count(*) FROM daybook.events WHERE type = 'fulfilment.step_done')`,
-	}, nil
-}
-
-// orderWatch reports the commit that completes a saga, without polling.
-type orderWatch struct {
-	eventstore.NopObserver
-	waiting sync.Map // channels by order number
-	ending  []uint64 // in the open transaction; only the saga's event consumer uses it
-}
-
-func (w *orderWatch) advance(o order, _ saga.Event[stepDone]) order {
-	if o.Step++; o.Step == orderSteps {
-		w.ending = append(w.ending, o.Number)
-	}
-	return o
-}
-
-func (w *orderWatch) ObserveBatch(b eventstore.BatchObservation) {
-	if b.Consumer != "saga-order" {
-		return
-	}
-	if b.Err == nil {
-		for _, number := range w.ending {
-			if completed, ok := w.waiting.LoadAndDelete(number); ok {
-				close(completed.(chan struct{}))
-			}
-		}
-	}
-	w.ending = nil
 }
