@@ -37,7 +37,7 @@ func (d *Dispatcher) OnlyStepsWait(ctx context.Context) (bool, error) {
 
 // countStepWaits reads the first unfinished commands. It returns their number if all of them wait, and 0 otherwise.
 func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error) {
-	rows, _ := d.pool.Query(ctx, d.expand(unfinishedSQL), limit) // Collect returns the error
+	rows, _ := d.lifecycle.DB(d.pool).Query(ctx, d.expand(unfinishedSQL), limit) // Collect returns the error
 	commands, _, err := eventrows.Collect(rows, 0)
 	if err != nil {
 		return 0, err
@@ -48,7 +48,7 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 	}
 	var id string
 	notDue, queued, blockedKeys := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	rows, _ = d.pool.Query(ctx, d.expand(notDueSQL), ids)
+	rows, _ = d.lifecycle.DB(d.pool).Query(ctx, d.expand(notDueSQL), ids)
 	if _, err := pgx.ForEachRow(rows, []any{&id}, func() error { notDue[id] = true; return nil }); err != nil {
 		return 0, err
 	}
