@@ -87,6 +87,9 @@ func (c CommandInfo) inTransit() bool {
 	return (c.Where == WhereOutbox || c.Where == WherePublished) && !c.Closed
 }
 
+// retrying reports whether the dispatcher holds the command for another attempt.
+func (c CommandInfo) retrying() bool { return c.Failures > 0 && !c.Closed }
+
 // resultPending reports whether the command has a result that the saga has not received.
 func (c CommandInfo) resultPending() bool {
 	return c.ended() && c.RepliedAt.IsZero() && !c.FinishedAt.IsZero() && !c.Closed

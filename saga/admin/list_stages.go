@@ -54,13 +54,13 @@ var listStages = []*listStage{
 		func(l *listing, r *inspection) bool {
 			return !r.row.waitsSince.IsZero() && r.row.waitsSince.Before(l.ago(max(l.overdue, l.filter.Older)))
 		}, func(l *listing) time.Time { return l.ago(max(l.overdue, l.filter.Older)) }),
-	backlogStage("commands", "commands", "q.id", func(l *listing) []int64 { return l.checkpoints[dispatcherName] },
+	backlogStage("commands", ReasonOutboxBlocked, "commands", "q.id", (*listing).dispatcherCheckpoints,
 		func(l *listing) bool {
 			_, dispatcher := l.stalledConsumer(dispatcherName, time.Time{})
 			_, relay := l.stalledConsumer(relayName, time.Time{})
 			return dispatcher || l.relayed && relay
 		}, CommandInfo.inTransit),
-	backlogStage("ends", "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.checkpoints[store.RepliesConsumer(l.filter.Saga)] },
+	backlogStage("ends", ReasonOutboxBlocked, "", "CASE WHEN q.causation_id ~ '^[0-9a-f-]{36}$' THEN q.causation_id::uuid END", func(l *listing) []int64 { return l.checkpoints[store.RepliesConsumer(l.filter.Saga)] },
 		func(l *listing) bool {
 			_, stopped := l.stalledConsumer(store.RepliesConsumer(l.filter.Saga), time.Time{})
 			return stopped
@@ -74,7 +74,10 @@ var listStages = []*listStage{
 	rowStage(index{"retrying", "s.retries_since IS NOT NULL", "s.retries_since"}, []string{ReasonRetrying},
 		func(_ *listing, r *inspection) bool { return !r.row.retriesSince.IsZero() },
 		func(l *listing) time.Time { return l.now.Add(timers.Never) }),
+	backlogStage("failed commands", ReasonRetrying, "commands", "q.id", (*listing).dispatcherCheckpoints, nil, CommandInfo.retrying),
 }
+
+func (l *listing) dispatcherCheckpoints() []int64 { return l.checkpoints[dispatcherName] }
 
 // oldEnough reports whether a problem that began at since satisfies Filter.Older.
 func (l *listing) oldEnough(since time.Time) bool {
@@ -188,10 +191,10 @@ func (r *inspection) firstCommand(matches func(CommandInfo) bool) uuid.UUID {
 
 // backlogStage returns a stage that finds instances through the outbox messages that a consumer has not processed. An
 // empty topic means the saga's replies. commandExpr is the SQL expression for the ID of a message's command.
-func backlogStage(name, topic, commandExpr string, checkpoints func(*listing) []int64, active func(*listing) bool, matches func(CommandInfo) bool) *listStage {
+func backlogStage(name, reason, topic, commandExpr string, checkpoints func(*listing) []int64, active func(*listing) bool, matches func(CommandInfo) bool) *listStage {
 	sql := fmt.Sprintf(listBacklogSQL, commandExpr)
 	return &listStage{
-		name: name, reasons: []string{ReasonOutboxBlocked}, active: active,
+		name: name, reasons: []string{reason}, active: active,
 		finds:      func(_ *listing, r *inspection) bool { return r.firstCommand(matches) != uuid.Nil },
 		isFirstHit: func(_ *listing, r *inspection, c candidate) bool { return r.firstCommand(matches) == c.command },
 		find: func(ctx context.Context, l *listing, from listCursor, limit int) (found []candidate, end *listCursor, err error) {

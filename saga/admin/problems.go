@@ -16,7 +16,7 @@ import (
 func (r *inspection) problems() []Problem {
 	found := slices.Concat(r.pauseProblem(), r.storedProblem(), r.deadLetterProblems())
 	if !r.ended() {
-		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.retries())
+		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.retries(), r.commandRetries())
 	}
 	var all []Problem
 	for _, p := range found { // each step reports only its first problem
@@ -238,6 +238,20 @@ func (r *inspection) retries() []Problem {
 			p.Text += fmt.Sprintf("; attempt %d is due at %s", failed+1, formatTime(t.DueAt))
 		}
 		all = append(all, p)
+	}
+	return all
+}
+
+// commandRetries reports the commands that the dispatcher is retrying.
+func (r *inspection) commandRetries() []Problem {
+	var all []Problem
+	for _, c := range r.awaitedCommands() {
+		if c.retrying() {
+			all = append(all, Problem{
+				Reason: ReasonRetrying, Step: c.Step, Since: c.sent(), Text: describeCommand(c) + " " + c.WhereText(r.now),
+				Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", c.Step)},
+			})
+		}
 	}
 	return all
 }

@@ -164,7 +164,7 @@ func (r *inspection) timerOf(step string, suffixes ...string) *TimerInfo {
 func (r *inspection) overdueReplies() []Problem {
 	var all []Problem
 	for _, c := range r.awaitedCommands() {
-		if c.inTransit() || c.blockedAtRelay() || r.now.Sub(c.sent()) <= r.overdue || r.timerOf(c.Step) != nil {
+		if c.inTransit() || c.blockedAtRelay() || c.retrying() || r.now.Sub(c.sent()) <= r.overdue || r.timerOf(c.Step) != nil {
 			continue
 		}
 		p := Problem{
