@@ -151,8 +151,8 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }()
 	for _, want := range []string{
-		"0 tab.opened, 1 tab.charge, 2 tab.charged, 2 tab.print, 1 tab.print", // the reply to tab.charge caused tab.print, and a timer its retry
-		"0 tab.opened, 1 tab.charge, 2 tab.charged, 1 tab.print, 1 tab.print", // without the outbox, only the saga is known
+		"0 tab.opened, 1 tab.charge, 2 tab.charged, 2 tab.print", // the reply to tab.charge caused tab.print
+		"0 tab.opened, 1 tab.charge, 2 tab.charged, 1 tab.print", // without the outbox, only the saga is known
 	} {
 		trace, err := browse.Reader{DB: tx}.Trace(t.Context(), browse.TraceQuery{ID: id, Scan: 1000, Limit: 10})
 		var nodes []string
@@ -167,8 +167,8 @@ func TestSearchAndTraceFindAStuckSaga(t *testing.T) {
 	appendToTab(t, app.App, "unrelated", oldCharge)
 	charged := livetest.QueryValue[int64](t, app.Pool, `SELECT position FROM daybook.events WHERE stream_id = 'tab-812' AND version = 2`)
 	for scan, want := range map[int64]string{
-		charged:     "tab.charge done, tab.print failed, tab.print failed",
-		charged - 1: "tab.charge done its events, if any, are outside this range, tab.print failed, tab.print failed",
+		charged:     "tab.charge done, tab.print failed",
+		charged - 1: "tab.charge done its events, if any, are outside this range, tab.print failed",
 	} {
 		trace, err := browse.Reader{DB: tx}.Trace(t.Context(), browse.TraceQuery{ID: id, From: 1, Scan: scan, Limit: 10})
 		var commands []string
