@@ -218,12 +218,12 @@ type statements struct {
 	appended, searchIDs, streamHead                                                   string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
-	blocker, ensureRanges, rangesTop, notify, consumers, check, relayHealth           string
+	blocker, ensureRanges, rangesTop, notify, consumers, relayHealth                  string
 	requireHistory, requireMessages                                                   string
 	snapshotLoad, snapshotSave, snapshotTrim                                          string
 	snapshotDelete, snapshotDeleteOld, snapshotDeleteMany, snapshotDeleteManyOld      string
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
-	outboxSettings, checkOutbox, news, beforeNews, afterNews                          string
+	outboxSettings, news, beforeNews, afterNews                                       string
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
 	storeOutcomeAlone, storeOutcomeOne, storeOutcomeMany                              string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
@@ -240,7 +240,7 @@ func newStatements(schema string) statements {
 		safeHead: x(statussql.SafeHead), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(statussql.LastDrawn),
 		sequence: x(sequenceSQL), sequenceScan: x(sequenceScanSQL), sequenceSettings: x(sequenceSettingsSQL), outboxKey: x(outboxsql.Key), outboxRange: x(outboxsql.Range),
 		blocker: x(statussql.Blocker), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),
-		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL), check: x(checkSQL), checkOutbox: x(checkOutboxSQL),
+		consumers: x(statussql.Consumers), relayHealth: x(relayHealthSQL),
 		requireHistory: x(eventrows.RequireHistorySQL), requireMessages: x(requireMessagesSQL),
 		snapshotLoad: x(snapshotLoadSQL),
 		snapshotSave: x(snapshotSaveSQL), snapshotTrim: x(snapshotTrimSQL),
