@@ -99,7 +99,7 @@ func describeCommand(c admin.CommandInfo, now time.Time) string {
 	case admin.WhereDone, admin.WhereRefused, admin.WhereExpired, admin.WhereFailed: // WhereText already gives the result
 	default:
 		if c.Closed {
-			text += "; its step has ended, so it will not run"
+			text += "; its step has ended, but it may have run or may still be running"
 		}
 	}
 	return text + " (" + c.ID.String() + ")"

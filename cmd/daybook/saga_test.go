@@ -246,7 +246,7 @@ func TestSagaWhyExplainsFinishedInstance(t *testing.T) {
 	d.exec(`INSERT INTO daybook.saga_commands (command, saga, key, run, step, direction, intent, type, target, content_type, data, closed)
 		VALUES (gen_random_uuid(), 'checkout', '4', 1, 'pay', 'do', 1, 'TakePayment', '42', '', '', true)`)
 	wantContains(t, d.run("why", "checkout", "4"), "because pay was given up (attempts_exhausted: the bank is down)", "\ndone         -\n", "\ncompensated  stock\n",
-		"\nother        pay (given up: attempts_exhausted: the bank is down)\n", "; its step has ended, so it will not run (")
+		"\nother        pay (given up: attempts_exhausted: the bank is down)\n", "; its step has ended, but it may have run or may still be running (")
 }
 
 func TestSagaChangesRequireExplicitDatabase(t *testing.T) {

@@ -96,6 +96,7 @@ type Step struct {
 	Carried      bool      `json:"carried,omitempty"`      // a reply reported that the command was executed
 	Marked       bool      `json:"marked,omitempty"`       // an operator set the outcome
 	Call         bool      `json:"call,omitempty"`         // the step's command is a saga.Call
+	LacksResult  bool      `json:"lacksResult,omitempty"`  // an operator's answer must supply the result of the call
 	KeyIntent    int       `json:"keyIntent,omitempty"`    // intent of a call with an unknown outcome, whose key later calls reuse
 	Answered     bool      `json:"answered,omitempty"`     // a success event arrived before the result of the call
 	Text         string    `json:"text,omitempty"`         // reason for the refusal or the latest failure

@@ -171,11 +171,13 @@ func TestExplainOutboxBlocked(t *testing.T) {
 		t.Errorf("got remedy %q, want advice to start the dispatcher", e.Problems[0].Remedy)
 	}
 	w.addConsumer(dispatcherName, "dispatcher", 1, 0, after(20), noon)
+	prefix = strings.Replace(prefix, "for the dispatcher", "for the dispatcher (it may have started earlier)", 1)
 	w.wantSentence(w.explain(after(65)), ReasonOutboxBlocked, prefix+`is not running in any process`+suffix)
 	w.exec(`UPDATE daybook.consumers SET state = 'stopped', reason = 'the history has changed' WHERE consumer = 'commands'`)
 	w.wantSentence(w.explain(after(65)), ReasonOutboxBlocked, prefix+`is stopped (the history has changed)`+suffix)
 	w.exec(`UPDATE daybook.consumers SET state = 'running'`)
 	w.exec(`UPDATE daybook.segments SET expires_at = $1`, after(80))
+	prefix = strings.Replace(prefix, "waiting for the dispatcher (it may have started earlier)", "queued or already running", 1)
 	e = w.explain(after(65))
 	w.wantSentence(e, ReasonOutboxBlocked, prefix+`runs, but has made no progress since 2026-01-02T12:00:05Z (1m)`+suffix)
 	// A dispatcher that makes progress is slow, not stalled.

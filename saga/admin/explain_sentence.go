@@ -40,10 +40,13 @@ func (r *inspection) sentence(e Explanation) string {
 			prefix = "; it has been waiting for "
 		} else if i.state == string(flow.Compensating) {
 			prefix = " is being compensated and has been waiting for "
+			if cause := r.compensationCause(e); cause != "" {
+				prefix = " is being compensated" + cause + ", and has been waiting for "
+			}
 		}
 		text += prefix + sanitize(e.Awaits, 300) + " since " + formatSince(e.AwaitsSince, r.now)
 	case i.state == string(flow.Compensating):
-		text += "; it is being compensated"
+		text += "; it is being compensated" + r.compensationCause(e)
 	}
 	text += r.sentCommands(e)
 	return text + r.nextTimer(e) + "."
@@ -119,18 +122,7 @@ func (r *inspection) describeEnd(e Explanation) string {
 		return fmt.Sprintf(" was %s at %s, after %s.", r.row.state, formatTime(r.row.endedAt), took)
 	}
 	text := fmt.Sprintf(" was compensated at %s, after %s", formatTime(r.row.endedAt), took)
-	for _, s := range e.Other {
-		if s.State == string(flow.Refused) {
-			verb, why := describeRefusal(s.Text)
-			if verb != "expired" {
-				verb = "was " + verb
-			}
-			text += fmt.Sprintf(", because %s %s", sanitize(s.Name, 100), verb)
-			if why != "" {
-				text += " (" + sanitize(why, 300) + ")"
-			}
-		}
-	}
+	text += r.compensationCause(e)
 	var undone []string
 	for _, s := range e.Compensated {
 		undone = append(undone, sanitize(s.Name, 100))

@@ -82,14 +82,14 @@ func TestExplainCommandDeliveryState(t *testing.T) {
 	position := w.enqueue(id, "TakePayment", "42", after(5))
 	const prefix = `checkout "812" has been waiting for the result of take-payment since 2026-01-02T12:00:05Z (5s); TakePayment to 42 (take-payment) was sent at 2026-01-02T12:00:05Z and `
 	at := func(p int64) string { return eventstore.PositionAt(p).String() }
-	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+` behind 1 other command, waiting for the dispatcher.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+` behind 1 other command, queued or already running.`)
 
 	// With a relay that publishes commands.
 	w.addConsumer(relayName, "relay", 2, first, after(3600), after(5))
 	w.exec(`INSERT INTO daybook.outbox_tails (consumer, version, topic, partition, position) VALUES ('outbox-relay', 2, 'commands', 1, 1)`)
-	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+`, waiting for the relay.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is in the outbox at position `+at(position)+`, waiting for the relay (it may have started earlier).`)
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'outbox-relay'`, position)
-	w.wantSentence(w.explain(after(10)), "", prefix+`is published (position `+at(position)+`), and is waiting for the dispatcher.`)
+	w.wantSentence(w.explain(after(10)), "", prefix+`is published (position `+at(position)+`), and is queued or already running.`)
 
 	// The command has been dispatched.
 	w.exec(`UPDATE daybook.segments SET floor = $1 WHERE consumer = 'commands'`, position)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -20,12 +21,12 @@ type Whereabouts string
 
 // The delivery states.
 const (
-	WhereOutbox    Whereabouts = "outbox"    // stored, not yet delivered
-	WherePublished Whereabouts = "published" // published by the relay, not yet dispatched
-	WhereRunning   Whereabouts = "running"   // being executed, or waiting for a retry
+	WhereOutbox    Whereabouts = "outbox"    // stored and without a result; it may be running
+	WherePublished Whereabouts = "published" // published by the relay and without a result; it may be running
+	WhereRunning   Whereabouts = "running"   // known to have started, or waiting for a retry
 	WhereDone      Whereabouts = "done"      // executed
 	WhereRefused   Whereabouts = "refused"   // rejected by its handler
-	WhereExpired   Whereabouts = "expired"   // it never ran, and never will
+	WhereExpired   Whereabouts = "expired"   // cancelled before it took effect in the store
 	WhereFailed    Whereabouts = "failed"    // abandoned by the dispatcher
 	WhereSetAside  Whereabouts = "set aside" // blocked: it, or an earlier command of its key, is a dead letter of the relay
 	WhereUnknown   Whereabouts = "unknown"   // no longer in the outbox, result unknown
@@ -43,7 +44,7 @@ type CommandInfo struct {
 	SentAt     time.Time   `json:"sent_at"`
 	ResentAt   time.Time   `json:"resent_at,omitzero"` // the time of the latest resend
 	Where      Whereabouts `json:"where"`
-	Closed     bool        `json:"closed,omitempty"`   // its step has ended, so it will not run
+	Closed     bool        `json:"closed,omitempty"`   // its step has ended; it may have run, or may still be running
 	Position   string      `json:"position,omitempty"` // its position in the outbox
 	Behind     int         `json:"behind,omitempty"`   // the number of earlier commands waiting in its partition
 	Code       string      `json:"code,omitempty"`     // the result code
@@ -55,7 +56,8 @@ type CommandInfo struct {
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
-	head partitionHead
+	head       partitionHead
+	dispatcher consumerStatus
 }
 
 // partitionHead is the first command of a partition that a consumer has not processed.
@@ -82,7 +84,8 @@ func (c CommandInfo) ended() bool {
 // blockedAtRelay reports whether the command, or an earlier one of its key, is a dead letter of the relay.
 func (c CommandInfo) blockedAtRelay() bool { return c.Where == WhereSetAside && !c.Closed }
 
-// inTransit reports whether the command has yet to reach the dispatcher.
+// inTransit reports whether the command is in the outbox without a result. The dispatcher records no start, so the
+// command may be running.
 func (c CommandInfo) inTransit() bool {
 	return (c.Where == WhereOutbox || c.Where == WherePublished) && !c.Closed
 }
@@ -102,12 +105,15 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		var retryAt time.Time
 		err = row.Scan(bulk.Into(&c.ID, &c.Step, &c.Direction, &c.Intent, &c.Undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
 			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt, &failures, &retryAt)...)
+		c.dispatcher = r.consumers[dispatcherName]
 		if c.Where = Whereabouts(state); c.ended() {
+			c.qualifyReason()
 			return c, err
 		}
 		switch c.Where = Whereabouts(operation); {
 		case c.ended():
 			c.Code, c.Reason = code, reason
+			c.qualifyReason()
 		case c.Where != WhereRunning:
 			c.Where = ""
 		case failures > 0:
@@ -116,6 +122,15 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		return c, err
 	})
 	return err
+}
+
+// qualifyReason rewords the dispatcher's statement that it did not execute a command. That statement covers only the
+// last delivery: an earlier attempt may have failed, or its process may have crashed.
+func (c *CommandInfo) qualifyReason() {
+	const denial = "was not executed"
+	if (c.Where == WhereExpired || c.Code == "saga_over" || c.Code == "target_hung") && strings.Contains(c.Reason, denial) {
+		c.Reason = strings.Replace(c.Reason, denial, "was dropped", 1) + "; an earlier attempt may have had an effect"
+	}
 }
 
 const commandsSQL = `
@@ -207,8 +222,8 @@ SELECT l.letter FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2
    AND l.recorded_at <= $4 AND l.state IN ('retrying', 'parked') ORDER BY l.position LIMIT 1`
 )
 
-// WhereText describes the delivery state as a predicate, such as "is in the outbox at position 77, waiting for the
-// dispatcher". The text is safe for a terminal.
+// WhereText describes the delivery state as a predicate, such as "is in the outbox at position 77, queued or already
+// running". The text is safe for a terminal.
 func (c CommandInfo) WhereText(now time.Time) string {
 	at := func(t time.Time) string {
 		if t.IsZero() {
@@ -229,12 +244,9 @@ func (c CommandInfo) WhereText(now time.Time) string {
 		if c.Behind > 0 {
 			text += " behind " + formatCount(c.Behind, "other command")
 		}
-		if c.head.consumer == relayName {
-			return text + ", waiting for the relay"
-		}
-		return text + ", waiting for the dispatcher"
+		return text + ", " + c.describeQueued()
 	case WherePublished:
-		return "is published (position " + c.Position + "), and is waiting for the dispatcher"
+		return "is published (position " + c.Position + "), and is " + c.describeQueued()
 	case WhereRunning:
 		if c.Failures > 0 {
 			return fmt.Sprintf("has failed %s%s; attempt %d is due%s", formatTimes(c.Failures), why, c.Failures+1, at(c.RetryAt))
@@ -252,4 +264,20 @@ func (c CommandInfo) WhereText(now time.Time) string {
 		return "cannot be published because of dead letter " + c.Letter.String()
 	}
 	return "has left the outbox, and its result is unknown"
+}
+
+// describeQueued describes a command that is in the outbox without a result. A start leaves no record, and checkpoints
+// lag, so the command is known not to have started only if no dispatcher has ever run.
+func (c CommandInfo) describeQueued() string {
+	text := "waiting for the dispatcher"
+	switch {
+	case c.head.consumer == relayName:
+		text = "waiting for the relay"
+	case c.dispatcher.live > 0:
+		return "queued or already running"
+	}
+	if c.dispatcher.name != "" {
+		text += " (it may have started earlier)"
+	}
+	return text
 }

@@ -50,6 +50,16 @@ func (r *inspection) cliCommand(verb, step string) string {
 	return r.storeCommand("daybook saga "+verb+" %s %s --step %s --reason WHY", r.row.saga, r.row.key, step)
 }
 
+// answerCommand returns the command line that records the success of a step. If the state needs the result of the
+// step's call, the line has the placeholder RESULT_JSON for it.
+func (r *inspection) answerCommand(step string) string {
+	command := r.cliCommand("answer", step)
+	if s := r.step(step); s != nil && s.LacksResult {
+		command += " --event " + flow.ResultAnswer + " --payload RESULT_JSON"
+	}
+	return command
+}
+
 // storeCommand formats a command line like [safetext.Command], and adds --schema if the store is not in the default
 // schema.
 func (r *inspection) storeCommand(format string, args ...any) string {
@@ -114,9 +124,9 @@ func (r *inspection) storedProblem() []Problem {
 	case i.stuckStep == "":
 		r.advise(&p, "remove the cause and retry", r.cliCommand("retry", ""))
 	case i.kind == "flow" && step != nil && step.State != flow.Waiting: // in a flow, only a reaction can send a new command
-		r.advise(&p, "record its result manually", r.cliCommand("answer", i.stuckStep))
+		r.advise(&p, "record its result manually", r.answerCommand(i.stuckStep))
 	default:
-		r.advise(&p, "remove the cause and retry the step; or record its result manually", r.cliCommand("retry", i.stuckStep), r.cliCommand("answer", i.stuckStep))
+		r.advise(&p, "remove the cause and retry the step; or record its result manually", r.cliCommand("retry", i.stuckStep), r.answerCommand(i.stuckStep))
 	}
 	p.Text = cmp.Or(p.Text, "it needs an operator")
 	return []Problem{p}

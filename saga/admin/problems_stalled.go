@@ -171,7 +171,7 @@ func (r *inspection) overdueReplies() []Problem {
 			Reason: ReasonReplyOverdue, Step: c.Step, Since: c.sent(),
 			Text:     fmt.Sprintf("%s was sent at %s and %s; no answer has arrived", describeCommand(c), formatSince(c.sent(), r.now), c.WhereText(r.now)),
 			Remedy:   "retry, which resends the command with the same ID; or record its result manually",
-			Commands: []string{r.cliCommand("retry", c.Step), r.cliCommand("answer", c.Step)},
+			Commands: []string{r.cliCommand("retry", c.Step), r.answerCommand(c.Step)},
 		}
 		if c.Direction == string(flow.Undo) {
 			p.Remedy, p.Commands[1] = "retry, which resends the command with the same ID; or mark the step as undone", r.cliCommand("mark", c.Step)

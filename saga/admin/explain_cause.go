@@ -1,0 +1,53 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/daybook-go/daybook/internal/flow"
+)
+
+// compensationCause returns the clause that says why an instance began to compensate, or "" if that is unknown.
+//
+// The cause of an undone step comes from the history, because a failed undo replaces the step's text. A process records
+// a missed deadline or a cancellation only while it is running, so either one is the cause.
+func (r *inspection) compensationCause(e Explanation) string {
+	for _, h := range r.history {
+		switch {
+		case h.Kind == "timer" && strings.HasPrefix(h.Text, "no outcome within "):
+			return formatCause(h.Step, "missed its deadline", h.Text)
+		case h.Kind == "action" && h.Text == flow.ActionCancel+": compensating all steps":
+			return formatCause("an operator", "cancelled it", h.Reason)
+		}
+	}
+	text := ""
+	for _, s := range e.Other {
+		if s.State == string(flow.Refused) && !flow.IsFinalStep(s.Name) {
+			verb, why := describeRefusal(s.Text)
+			if verb != "expired" {
+				verb = "was " + verb
+			}
+			text += formatCause(s.Name, verb, why)
+		}
+	}
+	if text != "" || r.row.kind != "process" {
+		return text
+	}
+	for _, h := range slices.Backward(r.history) { // a step was given up with an unknown outcome, and is undone too
+		s := r.step(h.Step)
+		if h.Kind == "failed" && s != nil && s.Attempts > 0 && !flow.IsFinalStep(s.Name) && !strings.HasPrefix(h.Text, "undoing: ") {
+			_, why := describeRefusal(h.Text)
+			return formatCause(h.Step, "was given up", why)
+		}
+	}
+	return ""
+}
+
+func formatCause(subject, predicate, detail string) string {
+	text := fmt.Sprintf(", because %s %s", sanitize(subject, 100), predicate)
+	if detail != "" {
+		text += " (" + sanitize(detail, 300) + ")"
+	}
+	return text
+}
