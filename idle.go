@@ -170,7 +170,7 @@ func (a *App) describeRetry(ctx context.Context) string {
 	if a.pool.QueryRow(ctx, pgsql.Expand(oldestRetrySQL, a.cfg.Schema)).Scan(&commandType, &id, &reason, &data) != nil {
 		return ""
 	}
-	return fmt.Sprintf("; command %q %s is being retried: %s", commandType, id, personal.Loggable(data, reason))
+	return fmt.Sprintf("; command %q %s is being retried: %s", commandType, id, personal.LoggableRetry(data, reason))
 }
 
 const oldestRetrySQL = `

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -17,14 +18,19 @@ import (
 // logRetriesEvery limits the warnings about retries to one per command type in this time.
 const logRetriesEvery = 10 * time.Second
 
-// logAttributes identifies e in a log message, followed by more.
+// logAttributes identifies e in a log message, followed by more. The target of a call is the idempotency key that its
+// provider gets, so a call has its correlation ID instead, by which "daybook trace" finds the saga instance.
 func (e *entry) logAttributes(more ...any) []any {
 	attributes := []any{"type", e.command.Type, "id", e.command.ID}
-	if e.command.Target != "" {
+	saga := e.event.Metadata.Headers[headerSaga]
+	switch {
+	case e.fromSaga && strings.HasPrefix(e.command.Type, "saga."+saga): // this process may lack the call's handler
+		attributes = append(attributes, "correlation", e.event.Metadata.CorrelationID)
+	case e.command.Target != "":
 		attributes = append(attributes, "target", e.command.Target)
 	}
 	if e.fromSaga {
-		attributes = append(attributes, "saga", e.event.Metadata.Headers[headerSaga])
+		attributes = append(attributes, "saga", saga)
 	}
 	return append(attributes, more...)
 }
@@ -42,7 +48,7 @@ func (d *Dispatcher) logRetry(e *entry) {
 	}
 	d.mu.Unlock()
 	if !quiet {
-		d.log.Warn("a command will be retried", e.logAttributes("reason", personal.Loggable(e.event.Data, e.retry.reason))...)
+		d.log.Warn("a command will be retried", e.logAttributes("reason", personal.LoggableRetry(e.event.Data, e.retry.reason))...)
 	}
 }
 
@@ -59,7 +65,7 @@ func (l *leader) describeWaiting() (reason string) {
 	}
 	if r := retrying[oldest]; oldest != nil {
 		reason = fmt.Sprintf("commands being retried: %d; the oldest, %q %s, failed in attempt %d: %s",
-			len(retrying), oldest.command.Type, oldest.command.ID, r.failures, personal.Loggable(oldest.event.Data, r.reason))
+			len(retrying), oldest.command.Type, oldest.command.ID, r.failures, personal.LoggableRetry(oldest.event.Data, r.reason))
 	}
 	if l.queues.full() && l.queues.waiting() > 0 {
 		const paused = "reading is paused, because the buffer is full of commands that wait for a retry or a limit"

@@ -251,8 +251,17 @@ func Masked(data, placeholder []byte) (masked []byte, ok bool) {
 // Loggable returns the text of a failure to process data, unless it could quote personal values. An erasure reaches the
 // stored text, but not a log.
 func Loggable(data []byte, text string) string {
+	return loggable(data, text, "its dead letter or result")
+}
+
+// LoggableRetry is [Loggable] for a command that is being retried, which has neither a dead letter nor a result.
+func LoggableRetry(data []byte, text string) string {
+	return loggable(data, text, "`daybook status`, or `daybook saga why` for a saga's step")
+}
+
+func loggable(data []byte, text, where string) string {
 	if bytes.Contains(data, []byte(magic)) { // a reply, or the command of a saga.CallOn, has the envelope inside
-		return "(not logged, because the payload has personal fields: see its dead letter or result)"
+		return "(not logged, because the payload has personal fields: see " + where + ")"
 	}
 	return text
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/retry"
@@ -125,26 +126,43 @@ type stoppedRedrive struct {
 // LogChanges logs the keys that c has parked or released and the redrives that it has stopped. Call it after
 // [Changes.Committed].
 func (l *LogLimiter) LogChanges(log *slog.Logger, c *Changes) {
+	consumer := c.set.owner.Consumer
+	replies := strings.HasPrefix(consumer, "saga-") && strings.HasSuffix(consumer, "-replies")
 	for _, p := range c.transitions.parked {
 		m := p.Message
-		l.log(log, lineParked, append(keyAttrs(p.Topic, m.PartitionKey, m.Partition),
+		reason := personal.Loggable(m.Data, ReasonOf(p.Err))
+		if replies && p.Kind == eventstore.Permanent { // the error quotes the target and the error of a reactor's command
+			reason = "(not logged, because it may quote a command: see its dead letter)"
+		}
+		l.log(log, lineParked, append(keyAttrs(p.Topic, m.PartitionKey, m.Partition, replies),
 			"position", m.Position.String(), "type", m.Type, "kind", p.Kind.String(), "attempts", p.attempts,
-			"letter", DeadLetterID(c.set.owner, p.Topic, m.Position).String(), "error", personal.Loggable(m.Data, ReasonOf(p.Err)))...)
+			"letter", DeadLetterID(c.set.owner, p.Topic, m.Position).String(), "error", reason)...)
 	}
 	for _, k := range c.transitions.released {
-		l.log(log, lineReleased, append(keyAttrs(k.Topic, k.PartitionKey, k.Partition), "since", k.Since)...)
+		l.log(log, lineReleased, append(keyAttrs(k.Topic, k.PartitionKey, k.Partition, replies), "since", k.Since)...)
 	}
 	for _, r := range c.transitions.stopped {
 		l.log(log, lineStopped, "redrive", r.id.String(), "failed", r.failed)
 	}
 }
 
-func keyAttrs(topic, partitionKey string, partition int) []any {
-	attrs := []any{"sequence", partitionKey, "partition", partition}
+// keyAttrs identifies a key in a log message. reply means that the key orders the replies to commands.
+func keyAttrs(topic, partitionKey string, partition int, reply bool) []any {
+	attrs := []any{"partition", partition}
+	if !reply && topic != "commands" || !mayBeCallKey(partitionKey) {
+		attrs = append([]any{"sequence", partitionKey}, attrs...)
+	}
 	if topic != "" {
 		attrs = append(attrs, "topic", topic)
 	}
 	return attrs
+}
+
+// mayBeCallKey reports whether a partition key may be the idempotency key of a saga's call, which is never logged.
+// That key is a name-based UUID, and orders both the call's command and its reply.
+func mayBeCallKey(partitionKey string) bool {
+	id, err := uuid.Parse(partitionKey)
+	return err == nil && id.Version() == 5
 }
 
 // Panic describes a recovered panic of user code. An error that was caused by a panic has the method Panic() *Panic.
@@ -173,7 +191,8 @@ func (l *LogLimiter) LogPanic(log *slog.Logger, f Failure, attempt int) {
 	if p == nil || !l.addOrigin(p.Origin) && attempt != 1 {
 		return
 	}
-	l.log(log, linePanicked, append(keyAttrs(f.Topic, m.PartitionKey, m.Partition), "position", m.Position.String(), "type", m.Type,
+	reply := m.Type == "daybook.command.reply"
+	l.log(log, linePanicked, append(keyAttrs(f.Topic, m.PartitionKey, m.Partition, reply), "position", m.Position.String(), "type", m.Type,
 		"attempt", attempt, "panic", oneLine(p.Culprit+": "+personal.Loggable(m.Data, safetext.DescribePanic(p.Value))), "stack", p.Stack)...)
 }
 
