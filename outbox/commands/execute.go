@@ -59,7 +59,9 @@ func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
 			return result{}, err
 		}
 	}
-	if err := d.checkHandover(ctx, e); err != nil {
+	if err := d.checkHandover(ctx, e); errors.Is(err, errReturned) {
+		return returnedResult(e), nil
+	} else if err != nil {
 		return result{}, err
 	}
 	if e.fromSaga {

@@ -38,12 +38,21 @@ func (h *handover) Error() string {
 		h.reason, h.until.UTC().Format(time.RFC3339))
 }
 
-// checkHandover returns a [*handover] if the command must wait for a process with different code.
+// checkHandover returns a [*handover] if the command must wait for a process with different code. It returns
+// errReturned if the command must wait in its saga.
 func (d *Dispatcher) checkHandover(ctx context.Context, e *entry) error {
 	if _, final := e.sagaRow.finalResult(); e.fromSaga && final {
 		return nil
 	}
-	if h := d.handoverFor(e, d.handles(e.command.Type)); h != nil {
+	registered := d.handles(e.command.Type)
+	if e.fromSaga && !registered {
+		if needs, err := d.needsSagaVersion(ctx, e); err != nil {
+			return err
+		} else if needs {
+			return d.awaitSagaVersion(ctx, e)
+		}
+	}
+	if h := d.handoverFor(e, registered); h != nil {
 		return d.handOverIfWaiting(ctx, h)
 	}
 	return nil
@@ -80,7 +89,9 @@ func (l *leader) reviewHandovers() {
 			e.offer.handover = nil // its worker checks again, by the database's clock
 			continue
 		}
-		first = cmp.Or(first, h)
+		if !l.expectsClaim(e, now) {
+			first = cmp.Or(first, h)
+		}
 		if !l.yielding && (!l.canOffer || now.Sub(e.offer.since) > yieldAfter && !l.yieldedTypes[e.command.Type] && !l.runsSlowCommand()) {
 			if l.canOffer {
 				l.yieldedTypes[e.command.Type], h.yieldUntil = true, now.Add(yieldFor)
@@ -143,18 +154,23 @@ func (d *Dispatcher) waitStart(commandType string, since time.Time) time.Time {
 }
 
 // unreadableHandover returns the handover for a command that this code cannot read, or whose handler cannot read an
-// event. The wait starts no earlier than when this process first met such a command of that type. A backlog of old
-// commands therefore waits too, but only once.
+// event.
 func (d *Dispatcher) unreadableHandover(e *entry, cause error) *handover {
+	return &handover{
+		command: e.command, until: d.unreadableStart(e).Add(cmp.Or(d.cfg.WaitForHandler, defaultWaitForReader)),
+		reason: fmt.Sprintf("command %q: %v", e.command.Type, cause),
+	}
+}
+
+// unreadableStart returns the start of a wait that begins no earlier than when this process first failed to read a
+// command of that type. A backlog of old commands therefore waits too, but only once.
+func (d *Dispatcher) unreadableStart(e *entry) time.Time {
 	first, _ := d.unreadableSince.LoadOrStore(e.command.Type, time.Now())
 	since := first.(time.Time)
 	if e.event.RecordedAt.After(since) {
 		since = e.event.RecordedAt
 	}
-	return &handover{
-		command: e.command, until: d.waitStart(e.command.Type, since).Add(cmp.Or(d.cfg.WaitForHandler, defaultWaitForReader)),
-		reason: fmt.Sprintf("command %q: %v", e.command.Type, cause),
-	}
+	return d.waitStart(e.command.Type, since)
 }
 
 // handOverIfWaiting returns h, or nil if the wait is over.

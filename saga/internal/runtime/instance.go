@@ -175,6 +175,10 @@ func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 		if inst.state.Stuck.Reason == flow.HandlerMissing {
 			inst.state.Stuck = flow.Stuck{}
 		}
+		if r := in.Reply; r != nil && r.State == flow.ReplyFailed && r.Code == flow.CodeReturned {
+			fx = inst.sendAgain(in.Input)
+			return nil
+		}
 		fx, err = inst.machine.React(ctx, t.sender, inst.state, in.Input)
 		return err
 	})

@@ -34,6 +34,7 @@ type poller struct {
 	wake     chan struct{}
 	failures map[store.ID]inputFailure
 	guard    service.Guard[string]
+	foreign  foreignSample
 
 	mu         sync.Mutex
 	status     store.Status
@@ -104,6 +105,7 @@ func (p *poller) poll(ctx context.Context) (more bool, err error) {
 		}
 		more, rejected = more || drained, cmp.Or(rejected, err)
 	}
+	rejected = errors.Join(rejected, p.reportMissing(ctx, status.Foreign))
 	due := status.PlanDue
 	for n := 0; due && err == nil && n < maxActions; n++ {
 		due, err = p.executeNext(ctx, nil, nil)

@@ -184,7 +184,7 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	}
 	for n := range t.sends {
 		c := &t.sends[n]
-		if c.Again { // only an operator's retry sends a command again
+		if c.Again { // an operator's retry, or a command that a dispatcher returned
 			if err := t.Store.Reload(ctx, tx, &c.Command); errors.Is(err, pgx.ErrNoRows) {
 				inst := t.instances[c.From]
 				return inputError(inst.lastInput, fmt.Errorf("saga: send again: command %s of %s is not stored", c.ID, inst.Header.Ref))
@@ -207,10 +207,7 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 // save records an instance's newly buffered inputs, or else its new state. Only a new instance can have both.
 func (t *txn) save(inst *instance) error {
 	if len(inst.buffer) > 0 {
-		if inst.machine == nil && inst.Header.Stuck.Reason == "" {
-			t.noteStuck(inst, flow.Stuck{Reason: flow.HandlerMissing})
-		}
-		t.changes.Buffer(inst.ID, inst.buffer, inst.machine == nil)
+		t.changes.Buffer(inst.ID, inst.buffer)
 		if !inst.New {
 			return nil
 		}

@@ -116,9 +116,18 @@ const insertOnceSQL = insertCommandsSQL + `
 ON CONFLICT (command) DO NOTHING
 RETURNING command::text`
 
+// resentSQL also forgets the result of a command that a dispatcher returned, so that the command can run.
 const resentSQL = `
-UPDATE {schema}.saga_commands SET resent_at = coalesce($1::timestamptz, clock_timestamp())
+WITH reopened AS (DELETE FROM {schema}.operations WHERE id = ANY ($2::text[]::uuid[]) AND ` + returnedCondition + `)
+UPDATE {schema}.saga_commands
+   SET resent_at = coalesce($1::timestamptz, clock_timestamp()),
+       state = CASE WHEN ` + returnedCondition + ` THEN 'sent' ELSE state END,
+       code = CASE WHEN ` + returnedCondition + ` THEN '' ELSE code END,
+       reason = CASE WHEN ` + returnedCondition + ` THEN '' ELSE reason END,
+       replied_at = CASE WHEN ` + returnedCondition + ` THEN NULL ELSE replied_at END
  WHERE command = ANY ($2::text[]::uuid[])`
+
+const returnedCondition = `state = 'failed' AND code = '` + flow.CodeReturned + `'`
 
 const closeSQL = `UPDATE {schema}.saga_commands SET closed = true WHERE command = ANY ($1::text[]::uuid[]) AND NOT closed`
 

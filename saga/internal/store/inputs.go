@@ -21,13 +21,12 @@ type Input struct {
 	Body   []byte
 }
 
-// Buffer stores inputs that an instance cannot process yet. If its definition is missing, the instance is marked as
-// stuck, unless it already is.
-func (c *Changes) Buffer(id ID, inputs []Input, definitionMissing bool) {
+// Buffer stores inputs that an instance cannot process yet.
+func (c *Changes) Buffer(id ID, inputs []Input) {
 	for _, in := range inputs {
 		c.inputs.add(id.Key, id.Run, in.Kind, in.Body)
 	}
-	c.inputCounts.add(id.Key, id.Run, len(inputs), definitionMissing)
+	c.inputCounts.add(id.Key, id.Run, len(inputs))
 }
 
 // Inputs returns up to limit of an instance's oldest buffered inputs. Their total size is limited too.
@@ -72,12 +71,9 @@ SELECT $1, u.key, u.run, u.kind, u.body, coalesce($2::timestamptz, clock_timesta
 
 const countBufferedSQL = `
 UPDATE {schema}.sagas s
-   SET held = s.held + u.n, changed_at = n.now, revision = s.revision + 1,
-       stuck = CASE WHEN u.missing AND s.stuck = '' THEN 'handler_missing' ELSE s.stuck END,
-       stuck_text = CASE WHEN u.missing AND s.stuck = '' THEN 'no program that runs has version ' || s.version || ' of the definition' ELSE s.stuck_text END,
-       stuck_since = CASE WHEN u.missing AND s.stuck = '' THEN n.now ELSE s.stuck_since END
+   SET held = s.held + u.n, changed_at = n.now, revision = s.revision + 1
   FROM (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now) n,
-       unnest($3::text[], $4::int[], $5::int[], $6::boolean[]) AS u(key, run, n, missing)
+       unnest($3::text[], $4::int[], $5::int[]) AS u(key, run, n)
  CROSS JOIN LATERAL (SELECT x.ctid AS at FROM {schema}.sagas x WHERE x.saga = $1 AND x.key = u.key AND x.run = u.run OFFSET 0) r
  WHERE s.ctid = r.at`
 

@@ -16,6 +16,7 @@ const MaxStuck = 1000
 // Status is the result of a poll.
 type Status struct {
 	Buffered     []ID // instances that have buffered inputs and are not paused
+	Foreign      bool // an instance of another version has buffered inputs, and is neither stuck nor paused
 	PlanDue      bool
 	OverdueSince *time.Time // when the oldest overdue, unclaimed timer became available
 	Stuck        int
@@ -27,7 +28,7 @@ func (s Store) Poll(ctx context.Context, db pgsql.DB, versions []int, limit int,
 	b := &pgx.Batch{} // one implicit transaction
 	b.Queue(OrderedPlans)
 	b.Queue(s.sql(pollSQL), s.Saga, s.Now(), versions, limit, TimerQueue(s.Saga), overdueAfter, MaxStuck).
-		QueryRow(scan(&st.Buffered, &st.PlanDue, &st.OverdueSince, &st.Stuck, &st.StuckSince))
+		QueryRow(scan(&st.Buffered, &st.Foreign, &st.PlanDue, &st.OverdueSince, &st.Stuck, &st.StuckSince))
 	err = db.SendBatch(ctx, b).Close()
 	return st, s.wrap("read the status", err)
 }
@@ -36,6 +37,8 @@ const pollSQL = `
 SELECT (SELECT json_agg(h) FROM (
           SELECT s.key, s.run FROM {schema}.sagas s
            WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.version = ANY ($3::int[]) ORDER BY s.held LIMIT $4) h),
+       (SELECT s.held FROM {schema}.sagas s
+         WHERE s.saga = $1 AND s.held > 0 AND s.paused_at IS NULL AND s.stuck = '' AND s.version <> ALL ($3::int[]) ORDER BY s.held LIMIT 1) IS NOT NULL,
        EXISTS (SELECT FROM {schema}.saga_plans p
                 WHERE p.saga = $1 AND p.state = 'running' AND p.next_at <= coalesce($2::timestamptz, clock_timestamp())),
        (SELECT t.visible_at FROM {schema}.timers t
