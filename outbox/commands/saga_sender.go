@@ -138,6 +138,9 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		setRetryHeader(m.Metadata.Headers, c.Retry)
 		messages[i] = m
 	}
+	if err := s.reopenReturned(ctx, tx, commands); err != nil {
+		return fmt.Errorf("commands: enqueue for saga %q: %w", saga, err)
+	}
 	for part := range slices.Chunk(messages, maxEnqueued) {
 		if err := outbox.Schema(s.rows.Schema()).Enqueue(ctx, pgsql.AcceptBatch(ctx, tx), part...); err != nil {
 			return fmt.Errorf("commands: enqueue for saga %q: %w", saga, err)

@@ -8,8 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // errReturned is the error of a command that goes back to its saga.
@@ -20,6 +23,23 @@ var errReturned = errors.New("commands: the command waits for its version of the
 func returnedResult(e *entry) result {
 	reason := fmt.Sprintf("no handler for command %q: its saga sends it again when a process has its version", e.command.Type)
 	return result{state: bus.OperationFailed, code: flow.CodeReturned, reason: reason, finalized: true}
+}
+
+// reopenReturned deletes the operations of the returned commands that are sent again, because a dispatcher skips a
+// command whose operation has finished.
+func (s *SagaSender) reopenReturned(ctx context.Context, tx pgx.Tx, commands []flow.Command) error {
+	const sql = `DELETE FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND state = 'failed' AND code = $2`
+	var ids []string
+	for _, c := range commands {
+		if c.Again {
+			ids = append(ids, c.ID.String())
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	_, err := tx.Exec(ctx, pgsql.Expand(sql, s.rows.Schema()), ids, flow.CodeReturned)
+	return err
 }
 
 // needsSagaVersion reports whether the handler of a saga's command is expected to arrive with the sender's version of

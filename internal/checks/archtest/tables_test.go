@@ -73,7 +73,7 @@ var tableRules = map[string]tableRule{
 	},
 	"outbox/commands": {
 		owns:  "command_offers operations",
-		reads: "consumers outbox outbox_topics outcomes saga_commands segments store",
+		reads: "consumers outbox outbox_topics outcomes saga_commands saga_names sagas segments store",
 	},
 	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked projection_versions redrive_items redrives saga_names segments store"},
 	"outbox/inbox": {

@@ -118,7 +118,6 @@ RETURNING command::text`
 
 // resentSQL also forgets the result of a command that a dispatcher returned, so that the command can run.
 const resentSQL = `
-WITH reopened AS (DELETE FROM {schema}.operations WHERE id = ANY ($2::text[]::uuid[]) AND ` + returnedCondition + `)
 UPDATE {schema}.saga_commands
    SET resent_at = coalesce($1::timestamptz, clock_timestamp()),
        state = CASE WHEN ` + returnedCondition + ` THEN 'sent' ELSE state END,
