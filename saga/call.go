@@ -43,8 +43,9 @@ type Invocation struct {
 // result is discarded. It must be nil for an undo or a final command. If the step has Succeeded events, it is done when
 // both the result and one of those events have arrived.
 //
-// A result is stored like the state, and may have personal fields. If it exceeds 1 MiB or cannot be stored, the outcome
-// counts as unknown. Keep the stored names of its fields while calls are in progress.
+// A result is stored like the state, and may have personal fields. If it exceeds 1 MiB or cannot be stored or folded,
+// the step is not undone: the instance is stuck until an operator retries it with the same key, or supplies the result.
+// Keep the stored names of its fields while calls are in progress.
 //
 // The only option that applies is [bus.WithLimit]. App.Sagas registers f with the bus. Without an App, use
 // commands.HandleCalls.
@@ -139,11 +140,22 @@ func (c *callPlan) invoke(ctx context.Context, state any, in Invocation) (flow.C
 	if err != nil || c.results == nil {
 		return flow.CallResult{}, err
 	}
-	data, err := personal.Marshal(c.results.Codec(), result)
-	if err != nil {
-		return flow.CallResult{}, bus.Permanent(fmt.Errorf("the call succeeded, but its result cannot be stored: %w", err))
-	}
-	return flow.CallResult{ContentType: stored.ContentType(c.results), Data: data}, nil
+	encoded := flow.CallResult{ContentType: stored.ContentType(c.results)}
+	encoded.Err = catchPanic(func() (err error) {
+		encoded.Data, err = personal.Marshal(c.results.Codec(), result)
+		return err
+	})
+	return encoded, nil
+}
+
+// catchPanic returns the error of f, or its panic as an error.
+func catchPanic(f func() error) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("panic: %v", value)
+		}
+	}()
+	return f()
 }
 
 // CallOn defines a reactor that calls f once for each event of type E, for example to send a mail:

@@ -260,17 +260,54 @@ func TestLateResultIsFoldedBeforeTheNextUndo(t *testing.T) {
 	}
 }
 
-func TestUnusableResultIsNoSuccess(t *testing.T) {
+func TestUnusableResultIsNeitherSuccessNorFailure(t *testing.T) {
 	t.Parallel()
-	p := saleProcess(saleStep{Name: "charge", Do: chargeCall, Undo: plainCall})
-	d := driveSale(t, p)
-	if c := d.feed(replyTo(d.sent[0], confirmed)); c.Direction != flow.Undo || !strings.Contains(d.i.Steps[0].Text, "result_lost") {
-		t.Errorf("got %+v and step %+v for a missing result, want an undo", c, d.i.Steps[0])
+	type account struct {
+		Customer string `privacy:"subject"`
+		Holder   string `privacy:"personal"`
 	}
-	d = driveSale(t, p)
-	err := d.try(replyTo(d.sent[0], resultReply(t, struct{ FormerID string }{"r1"})))
-	if err == nil || !strings.Contains(err.Error(), "restore the stored names") {
-		t.Errorf("got %v for a renamed field, want an error with the remedy", err)
+	charge := func(context.Context, account, saga.Invocation) (saleReceipt, error) { return saleReceipt{}, nil }
+	fold := func(s account, r saleReceipt) account {
+		if r.ID == "panic" {
+			panic("broken fold")
+		}
+		s.Holder = r.ID
+		return s
+	}
+	def := saga.Define(saga.Process[account]{
+		Name: "sale", Version: 1, Events: saleEvents, Start: saga.StartOn(func(saga.Event[saleOpened]) account { return account{} }),
+		Steps: []saga.Step[account]{{Name: "charge", Do: saga.Call(charge, fold), Undo: saga.Call(charge, nil), Deadline: time.Hour}},
+	})
+	for cause, reply := range map[string]flow.Reply{
+		"no longer stored":         confirmed,
+		"restore the stored names": resultReply(t, struct{ FormerID string }{"r1"}),
+		"subject is zero":          resultReply(t, saleReceipt{"r1"}),
+		"broken fold":              resultReply(t, saleReceipt{"panic"}),
+	} {
+		d := drive(t, def)
+		d.feed(replyTo(d.sent[0], reply))
+		d.feed(flow.Input{Timer: "charge/deadline"})
+		if len(d.sent) != 1 || !strings.Contains(d.i.Stuck.Text, cause) || d.i.Data != (account{}) {
+			t.Errorf("%s: got %d commands and %+v, want a stuck instance without an undo", cause, len(d.sent), d.i)
+		}
+		if c := d.feed(operatorAction(flow.ActionCancel)); c.Direction != flow.Undo || c.Target != d.sent[0].Target || d.i.Stuck.Reason != "" {
+			t.Errorf("%s: got %+v and %+v after a cancellation, want the undo of the call", cause, c, d.i.Stuck)
+		}
+	}
+}
+
+func TestRepeatedCallIsUndoneWithItsKey(t *testing.T) {
+	t.Parallel()
+	d := driveSale(t, saleProcess(saleStep{Name: "charge", Do: chargeCall, Undo: plainCall, Retry: saga.Retry{Attempts: 2}}))
+	first := d.sent[0]
+	d.feed(replyTo(first, confirmed))
+	second := d.feed(operatorAction(flow.ActionRetry))
+	undo := d.feed(replyTo(second, gaveUp))
+	d.feed(replyTo(undo, confirmed))
+	third := d.feed(retryTimer)
+	late := d.feed(replyTo(second, resultReply(t, saleReceipt{"late"})))
+	if len(d.sent) != 5 || second.Target != first.Target || undo.Target != first.Target || late.Target != first.Target || third.Target == first.Target {
+		t.Errorf("got commands %+v, want the first key for all but the call after the undo", d.sent)
 	}
 }
 

@@ -118,6 +118,9 @@ func (t *transition) canAnswer(s *flow.Step) bool {
 func (t *transition) retryStep(step *stepPlan, s *flow.Step) error {
 	switch s.State {
 	case flow.Waiting:
+		if isStuck(t.i, s) { // the call has returned an unusable result, which a resend would only repeat
+			break
+		}
 		if s.Intent == 0 {
 			return t.actionError(s.Name, "its command has not been sent", "wait for its answer")
 		}

@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -39,8 +42,8 @@ func (t *transition) addPlanned(c flow.Command, plan commandPlan, state any, key
 	return callName + " with key " + key, nil
 }
 
-// keepKey makes the next call of a step reuse the idempotency key of the latest, whose outcome is unknown. A step that
-// has an undo is undone instead, so each of its intents has its own key.
+// keepKey makes the next call of a step reuse the idempotency key of the latest, whose outcome or result is unknown.
+// An undo ends the reuse.
 func keepKey(s *flow.Step) {
 	if s.Call {
 		s.KeyIntent = cmp.Or(s.KeyIntent, s.Intent)
@@ -55,37 +58,87 @@ func lacksResult(step *stepPlan, s *flow.Step) bool {
 	return step.foldsResult() && s.Intent > 0 && !s.Carried
 }
 
-// lostResult returns the failure that replaces the successful reply of a call whose result is missing.
-func lostResult(r flow.Reply) *flow.Reply {
-	r.State, r.Code, r.Reason = flow.ReplyFailed, "result_lost", cmp.Or(r.Reason, "the call succeeded, but its result is no longer stored")
-	return &r
-}
-
 // onResult handles the first successful reply to a call whose result changes the state.
 func (t *transition) onResult(step *stepPlan, s *flow.Step) error {
-	call, intent := step.send.call, t.in.Origin.Intent
-	answer := answerPlan{outcome: succeeded, fold: func(state, _ any, _ *eventstore.RecordedEvent) (any, error) {
-		result, _, err := stored.Decode(call.results, eventstore.Msgpack, 1, []byte(t.in.Reply.Result))
-		if misread := stored.EvidenceOf(err); misread > stored.Weak {
-			err = fmt.Errorf("it has a field that %s lacks, and lacks one of its fields", call.result)
-		} else if misread == stored.Weak {
-			err = nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("saga: %s: read the result of step %q: %w: restore the stored names and types of the result's fields", t.i.Ref, step.name, err)
-		}
-		t.fx.Result = result
-		return call.fold(state, result), nil
-	}}
-	switch {
-	case step.succeedsOnReply, s.Answered && intent == s.Intent, s.UndoIntent > 0 && intent <= s.Undoes:
-		return t.onSuccess(step, s, intent, answer) // a step that was undone without this result is undone again
-	case intent < s.Intent:
+	intent := t.in.Origin.Intent
+	succeeds := step.succeedsOnReply || s.Answered && intent == s.Intent ||
+		s.UndoIntent > 0 && intent <= s.Undoes // a step that was undone without this result is undone again
+	if !succeeds && intent < s.Intent {
 		t.fx.Ignored++
 		return nil
 	}
+	state, err := t.foldResult(step.send.call)
+	if err != nil {
+		return t.onUnusableResult(step, s, err)
+	}
+	if succeeds {
+		folded := func(_, _ any, _ *eventstore.RecordedEvent) (any, error) { return state, nil }
+		return t.onSuccess(step, s, intent, answerPlan{outcome: succeeded, fold: folded})
+	}
 	t.note("answered", step.name, "the call returned")
-	return t.fold(answer)
+	t.i.Data = state
+	return nil
+}
+
+// foldResult returns the state with the result in the input's reply. It fails if that state cannot be stored.
+func (t *transition) foldResult(call *callPlan) (state any, _ error) {
+	r := t.in.Reply
+	if r.ContentType == "" {
+		return nil, errors.New(cmp.Or(r.Reason, "the call succeeded, but its result is no longer stored"))
+	}
+	result, _, err := stored.Decode(call.results, eventstore.Msgpack, 1, []byte(r.Result))
+	if misread := stored.EvidenceOf(err); misread > stored.Weak {
+		err = fmt.Errorf("it has a field that %s lacks, and lacks one of its fields", call.result)
+	} else if misread == stored.Weak {
+		err = nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the call succeeded, but its result cannot be read: %w: restore the stored names and types of the result's fields", err)
+	}
+	err = catchPanic(func() error {
+		state = call.fold(t.i.Data, result)
+		_, err := stored.EncodeState(t.m.state, state, nil)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the call succeeded, but its result cannot be added to the state: %w", err)
+	}
+	t.fx.Result = result
+	return state, nil
+}
+
+// onUnusableResult handles a call that succeeded, but whose result cannot reach the state. That is no reason to undo
+// the call, so the step loses its deadline and waits for an operator. It stays Waiting, so that a compensation with
+// another cause still undoes it.
+func (t *transition) onUnusableResult(step *stepPlan, s *flow.Step, cause error) error {
+	latest := t.in.Origin.Intent == s.Intent
+	s.Carried = s.Carried && !latest
+	text := cause.Error()
+	switch {
+	case latest && t.i.State == flow.Running && !undoSent(s):
+		s.State, s.EndedAt = flow.Waiting, time.Time{}
+		s.Text = "result_lost: " + text
+		keepKey(s)
+		t.closeStep(step, s)
+		t.markStuck(step.name, flow.DeadLetter, s.Text+"; fix the cause and retry the step, which keeps its key, or answer it with the result")
+	case t.in.Reply.ContentType == "" || !step.undo.isSet(): // no undo can use the result
+		t.ignore(step.name, text)
+	default: // a redrive can still deliver the result to an undo
+		return fmt.Errorf("saga: %s: step %q: %w", t.i.Ref, step.name, cause)
+	}
+	return nil
+}
+
+// keyExtra returns the entry of Instance.Extra that holds the intent whose idempotency key a later intent has reused.
+// The undo of the later intent needs it. The entry is stored, so its name must not change.
+func keyExtra(step string, intent int) string { return "key:" + step + "/" + strconv.Itoa(intent) }
+
+// keyIntentOf returns the intent that determines the idempotency key of an intent of a step with an undo.
+func (t *transition) keyIntentOf(step string, intent int) int {
+	if reused, err := strconv.Atoi(t.i.Extra[keyExtra(step, intent)]); err == nil {
+		return reused
+	}
+	return intent
 }
 
 // foldHandResult applies the result of a call that an operator supplies as JSON.

@@ -25,6 +25,7 @@ func (t *transition) compensate(first string) error {
 	scheduleUndo := func(s *flow.Step) {
 		s.State, s.Place = flow.Waiting, t.nextPlace()
 		t.cancelStepTimers(t.m.byName[s.Name], s)
+		t.clearStuck(s.Name)
 	}
 	for n := range t.i.Steps {
 		s := &t.i.Steps[n]
@@ -103,7 +104,7 @@ func (t *transition) undoNext() error {
 func (t *transition) sendUndo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Undos++
 	s.UndoIntent = s.Undos
-	s.Undoes = max(1, s.Intent)
+	s.Undoes, s.KeyIntent = max(1, s.Intent), 0
 	s.State, s.SentAt = flow.Undoing, t.now
 	t.cancelRetries(s)
 	if restart {
@@ -135,7 +136,7 @@ func (t *transition) addUndoCommand(step *stepPlan, intent, undoes, failed int, 
 	sent, err := t.addPlanned(flow.Command{
 		Step: step.name, Direction: flow.Undo, Intent: intent, Undoes: flow.CommandID(t.i.Ref, step.name, flow.Do, undoes),
 		Retry: t.m.undoRetry.remaining(failed),
-	}, step.undo, state, undoes)
+	}, step.undo, state, t.keyIntentOf(step.name, undoes))
 	if err == nil {
 		t.note("undo", step.name, sent)
 	}

@@ -3,6 +3,7 @@ package saga
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 
 	"github.com/daybook-go/daybook/internal/flow"
 )
@@ -100,6 +101,9 @@ func (t *transition) startStep(step *stepPlan) error {
 func (t *transition) sendDo(step *stepPlan, s *flow.Step, restart bool) error {
 	s.Carried, s.Answered = false, s.Answered && s.KeyIntent > 0 // an answer is valid for all calls with its key
 	err := t.send(s, flow.Do, step.send, step.retry)
+	if s.KeyIntent > 0 && step.undo.isSet() {
+		t.i.Extra[keyExtra(step.name, s.Intent)] = strconv.Itoa(s.KeyIntent)
+	}
 	if err == nil && restart {
 		t.setDeadline(step)
 	}

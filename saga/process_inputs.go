@@ -60,8 +60,8 @@ func (t *transition) onEvent() error {
 	}
 	if outcomeUnknown {
 		s.EndedAt = time.Time{}
-		t.clearStuck(step.name)
 	}
+	t.clearStuck(step.name)
 	s.KeyIntent = 0
 	if answer.outcome == refused {
 		return t.refuse(step, s, e.Type)
@@ -144,9 +144,6 @@ func undoSent(s *flow.Step) bool { return s.UndoIntent > 0 && s.Undoes >= max(1,
 
 func (t *transition) onReply() error {
 	r, o := t.in.Reply, t.in.Origin
-	if step := t.m.byName[o.Step]; step != nil && step.foldsResult() && o.Direction == flow.Do && r.State == flow.ReplyDone && r.ContentType == "" {
-		r = lostResult(*r)
-	}
 	text := replyText(r)
 	if o.Direction == flow.End {
 		return t.onFinalReply(text)
@@ -224,7 +221,7 @@ func (t *transition) onTimer() error {
 		t.note("timer", name, "the undo missed its deadline")
 		t.markStuck(name, flow.ReplyOverdue, fmt.Sprintf("not confirmed as undone within %v", t.m.undoDeadline))
 		return nil
-	case suffix == deadlineTimer && t.i.State == flow.Running:
+	case suffix == deadlineTimer && t.i.State == flow.Running && !(s.State == flow.Waiting && isStuck(t.i, s)):
 		return t.onDeadline(step, s)
 	}
 	t.fx.Ignored++

@@ -24,6 +24,7 @@ type Call struct {
 type CallResult struct {
 	ContentType string
 	Data        []byte
+	Err         error // why the result of the successful call cannot be encoded
 }
 
 // CallRequest is the payload that a machine passes to [Preparer.Prepare] for a [Call].

@@ -40,6 +40,9 @@ func encodeResult(value any) (data []byte, contentType string, err error) {
 	case nil:
 		return nil, "", nil
 	case flow.CallResult:
+		if r.Err != nil {
+			return nil, "", r.Err
+		}
 		data, contentType = r.Data, r.ContentType
 	case json.RawMessage:
 		data, contentType = r, eventstore.JSON.ContentType()

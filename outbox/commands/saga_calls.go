@@ -45,10 +45,8 @@ func callHandler(call flow.Call) bus.Handler {
 			return bus.Reply{}, &sentinel.Failure{Err: err}
 		case err != nil || result.ContentType == "":
 			return bus.Reply{}, err
-		case len(result.Data) > maxResult:
-			return bus.Reply{}, bus.Permanent(fmt.Errorf("the call succeeded, but its result has %d bytes, more than 1 MiB: return only the fields that the saga needs", len(result.Data)))
 		}
-		return bus.Reply{Result: result}, nil
+		return bus.Reply{Result: result}, nil // a success, even if the result cannot be stored
 	}
 }
 

@@ -30,9 +30,10 @@ func (s *SagaSender) Staging() *staging.Executor {
 // handResultToSaga passes the success of a call to a manager in this process, and reports whether the saga has committed
 // it. The saga's row then records the result, so the command needs neither an operation nor a reply.
 //
-// A command that has failed before has an operation, and takes the usual path to finish it.
+// A command that has failed before has an operation, and takes the usual path to finish it. So does a call whose result
+// is omitted, because only a reply carries the reason.
 func (d *Dispatcher) handResultToSaga(ctx context.Context, e *entry, res result) bool {
-	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || e.retry.failures > 0 {
+	if !e.fromSaga || res.state != bus.OperationDone || res.finalized || res.reason != "" || e.retry.failures > 0 {
 		return false
 	}
 	route := d.bus.RouteInfo(e.command.Type).Receiver
