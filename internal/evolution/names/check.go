@@ -1,6 +1,7 @@
 package names
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ func (c Checker) Check(ctx context.Context) (record func() error, err error) {
 	var refusals []error
 	for _, r := range renames {
 		if r.certain && !r.Accepted {
-			refusals = append(refusals, refusal{r.Finding})
+			refusals = append(refusals, refusal{r.Finding, r.call})
 		}
 	}
 	return func() error {
@@ -87,7 +88,7 @@ func (c Checker) Unclaimed(ctx context.Context) (found []finding.Finding, _ erro
 	for _, old := range state.sorted() {
 		inUse := state.claimed[old.Name] || slices.Contains(renamed, old) && old.Kind != Command || state.claimedElsewhere(old)
 		if !inUse && !slices.Contains([]activity{empty, paused, retired}, old.state) {
-			found = append(found, unclaimedFinding(old.Name))
+			found = append(found, c.unclaimedFinding(old.Name))
 		}
 	}
 	return found, nil
@@ -144,6 +145,7 @@ func isCommand(n *storedName) bool { return n.Kind == Command }
 type rename struct {
 	finding.Finding
 	certain bool
+	call    bool // the old name is the command type of a saga's call
 }
 
 // renames returns the suspected renames that can do harm.
@@ -158,19 +160,30 @@ func (c Checker) renames(ctx context.Context, state *comparison) (found []rename
 		}
 	}
 	for _, old := range renamed {
-		if old.state != empty || old.Kind == Command && state.hasKeys {
+		remedy := c.callRemedy(old.Name)
+		call := remedy != ""
+		if old.state != empty || old.Kind == Command && state.hasKeys && !call { // no client retries a call
 			f := []finding.Finding{renameFinding(old, state.ledger.entryOf(old.Name).Successor)}
+			if call { // all calls of a saga have the same payload, so the successor is only a guess
+				f[0].Cause, f[0].Remedy = fmt.Sprintf("the call %q is no longer defined, so its queued commands fail", old.Name.Name), remedy
+			}
 			finding.Accept(f, c.Accept)
-			found = append(found, rename{f[0], state.certain[old.Name] && old.state != empty})
+			found = append(found, rename{f[0], state.certain[old.Name] && old.state != empty, call})
 		}
 	}
 	return found, nil
 }
 
 // refusal is the error for a rename.
-type refusal struct{ finding.Finding }
+type refusal struct {
+	finding.Finding
+	call bool // the queued calls fail whether or not this is a rename, so accepting it is no remedy
+}
 
 func (r refusal) Error() string {
+	if r.call {
+		return r.Cause + ": " + r.Remedy
+	}
 	return fmt.Sprintf("%s: %s; if this is not a rename, add %q to Config.Accept", r.Cause, r.Remedy, r.ID())
 }
 
@@ -204,7 +217,7 @@ func renameFinding(old *storedName, successor string) finding.Finding {
 	}
 }
 
-func unclaimedFinding(n Name) finding.Finding {
+func (c Checker) unclaimedFinding(n Name) finding.Finding {
 	harm, removal := "", "accept this finding"
 	switch n.Kind {
 	case Aggregate:
@@ -224,9 +237,10 @@ func unclaimedFinding(n Name) finding.Finding {
 	case Group:
 		harm = "its state in `daybook status` is no longer updated"
 	}
+	remedy := "register it under this name; if it was removed on purpose, " + removal
 	return finding.Finding{
 		Code: "unclaimed-" + string(n.Kind), Subject: n.Name, AfterRollback: true,
 		Cause:  fmt.Sprintf("%s %q is stored, but no running code seems to register it, so %s", n.Kind, n.Name, harm),
-		Remedy: "register it under this name; if it was removed on purpose, " + removal,
+		Remedy: cmp.Or(c.callRemedy(n), remedy),
 	}
 }

@@ -193,6 +193,9 @@ func (p Problem) remedyForRetyped() string {
 }
 
 func (p Problem) remedyForRemoved() string {
+	if p.kind == Command && strings.HasPrefix(p.Name, "saga.") {
+		return "keep the definition that has it, such as a saga's step or CallOn, until its stored work has finished"
+	}
 	if p.kind != Event {
 		return "register it under this name until its stored work has finished"
 	}
