@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -91,11 +92,14 @@ func (s Scope) lostTags(r *record) (found []finding.Finding) {
 // row stays until a release tags the field as public.
 //
 // A new row is marked "renamed" if a former name of its type already has the same field, and no event can have been
-// stored under the new name. Such a row does not make erasures outdated. Call recordTags before saving the changed rows,
-// because they declare the new name.
+// stored under the new name. The other versions of a saga count as former names of its state. The rows of a call are
+// always marked, because they repeat those of the state. A marked row does not make erasures outdated.
+//
+// Call recordTags before saving the changed rows, because they declare the new name.
 func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row) error {
 	tagged, public := map[string]personal.Field{}, []string{}
 	formerNames := map[string][]string{} // by row
+	callRows := []string{}
 	for _, s := range scopes {
 		for name, t := range s.Types {
 			if t.Chain == nil || s.Kind == shape.Result { // an erasure does not search results for untagged values
@@ -107,7 +111,13 @@ func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row)
 					public = append(public, row)
 				} else {
 					tagged[row] = f
-					if name == t.Name && len(t.Former) > 0 && !foundEvents(changed, name) {
+					switch {
+					case s.Kind == shape.Command && isState(scopes, t.Chain):
+						callRows = append(callRows, row)
+					case foundEvents(changed, name):
+					case s.Kind == shape.State:
+						formerNames[row] = []string{s.saga}
+					case name == t.Name && len(t.Former) > 0:
 						formerNames[row] = t.Former
 					}
 				}
@@ -123,19 +133,33 @@ func (c Checker) recordTags(ctx context.Context, scopes []Scope, changed []*Row)
 		_, err = c.DB.Exec(ctx, pgsql.Expand(`
 WITH removed AS (DELETE FROM {schema}.shapes WHERE scope = ANY ($2::text[]) AND NOT $1::text::jsonb ? scope)
 INSERT INTO {schema}.shapes (scope, revision, record)
-SELECT key, 1, CASE WHEN $3::text::jsonb ? key
-         AND EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope LIKE 'personal %' AND ($3::text::jsonb -> key) ? (s.record ->> 'type')
-                        AND s.record - 'type' - 'renamed' = value - 'type')
+SELECT key, 1, CASE WHEN key = ANY ($4::text[]) OR $3::text::jsonb ? key
+         AND EXISTS (SELECT FROM {schema}.shapes s WHERE s.scope LIKE 'personal %' AND CASE WHEN value ->> 'kind' = $5
+                       THEN ($3::text::jsonb -> key) ? regexp_replace(s.record ->> 'type', ' v[0-9]+$', '')
+                        AND s.record - 'type' - 'version' - 'renamed' = value - 'type' - 'version'
+                       ELSE ($3::text::jsonb -> key) ? (s.record ->> 'type') AND s.record - 'type' - 'renamed' = value - 'type' END)
          AND NOT EXISTS (SELECT FROM {schema}.shapes s, jsonb_build_array(jsonb_build_object('name', value -> 'type')) entry
                           WHERE s.record -> 'declared' @> entry OR s.record -> 'stored' @> entry)
        THEN value || '{"renamed": true}' ELSE value END
   FROM jsonb_each($1::text::jsonb) ORDER BY key
-    ON CONFLICT DO NOTHING`, c.Schema), string(rows), public, string(former))
+    ON CONFLICT DO NOTHING`, c.Schema), string(rows), public, string(former), callRows, shape.State)
 	}
 	if err == nil || pgsql.IsContention(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, pgsql.ReadOnlyTransaction) { // leave the recording to another process
 		return nil
 	}
 	return fmt.Errorf("record the personal fields: %w", err)
+}
+
+// isState reports whether chain describes the state of a saga, which is also the payload of the saga's calls.
+func isState(scopes []Scope, chain *upcast.Chain) bool {
+	for _, s := range scopes {
+		for _, t := range s.Types {
+			if s.Kind == shape.State && t.Chain == chain {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // foundEvents reports whether the check that changed the rows has found stored events of the type name.
