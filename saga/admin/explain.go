@@ -215,7 +215,7 @@ func (r *inspection) addSteps(e *Explanation) {
 		}
 		info := StepInfo{
 			Name: s.Name, State: string(s.State), Intent: s.Intent, Attempts: s.Attempts, Undos: s.UndoAttempts, Carried: s.Carried, Marked: s.Marked,
-			Text: s.Text, BeganAt: s.BeganAt, SentAt: s.SentAt, EndedAt: s.EndedAt,
+			Text: s.Text, BeganAt: s.BeganAt, SentAt: s.SentAt, EndedAt: s.EndedAt, LacksResult: s.LacksResult,
 		}
 		switch s.State {
 		case flow.Done:

@@ -106,6 +106,9 @@ type StepInfo struct {
 	BeganAt  time.Time `json:"began_at,omitzero"`
 	SentAt   time.Time `json:"sent_at,omitzero"`
 	EndedAt  time.Time `json:"ended_at,omitzero"`
+
+	// LacksResult reports that the state needs the result of the step's function, so a [HandAnswer] must supply it.
+	LacksResult bool `json:"lacks_result,omitempty"`
 }
 
 // StateText formats the step's state and its cause. If a "refused" step ran out of attempts, its external outcome is
