@@ -4,8 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 	"sync"
 
@@ -15,7 +18,7 @@ import (
 )
 
 const (
-	maxFormBytes   = 16 << 10
+	maxFormBytes   = 256 << 10
 	maxReasonBytes = 500
 	maxSubmissions = 1024
 )
@@ -27,6 +30,7 @@ type actionFunc func(context.Context, *request) (action, error)
 type action struct {
 	Title, Text string
 	Facts       []fact
+	Inputs      []input // the fields above the reason
 	Button      string
 	Danger      bool
 	// Back is the page that shows the result.
@@ -40,22 +44,56 @@ type action struct {
 
 type fact struct{ Name, Value string }
 
+// input is a field of an action's form: a choice if it has Options, and otherwise text.
+type input struct {
+	Name, Label, Hint string
+	Options           []option // the first is the default
+	Multiline         bool
+}
+
+type option struct{ Value, Label string }
+
+// input returns the submitted value of a field.
+func (r *request) input(in input) string { return strings.TrimSpace(r.http.PostForm.Get(in.Name)) }
+
+// invalid returns an error that marks the field. The text continues a sentence that starts with the label.
+func (in input) invalid(format string, args ...any) error {
+	return &failure{status: http.StatusBadRequest, Text: in.Label + " " + fmt.Sprintf(format, args...), field: in.Name}
+}
+
+func (in input) check(value string) error {
+	if len(in.Options) > 0 && !slices.ContainsFunc(in.Options, func(o option) bool { return o.Value == value }) {
+		return in.invalid("is %.100q. Choose one of the options.", value)
+	}
+	if !safetext.Valid(value) {
+		return in.invalid("is not text. Use UTF-8 without NUL bytes.")
+	}
+	return nil
+}
+
 // confirmation is the form of an action.
 type confirmation struct {
 	Action                       action
 	Nonce, State, Reason, Notice string
+	Typed                        url.Values
+	Invalid                      string // the name of the field that Notice is about
 }
 
 func (a action) fingerprint() string { return fmt.Sprintf("%x", sha256.Sum256([]byte(a.State))) }
 
-func (a action) form(status int, reason, notice string) page {
-	data := confirmation{Action: a, Nonce: rand.Text(), State: a.fingerprint(), Reason: reason, Notice: notice}
-	return page{Template: "confirm", Title: a.Title, Data: data, Static: true, status: status}
+// form returns the confirmation page, with the submitted values and the cause of their rejection, if any.
+func (a action) form(r *request, f failure) page {
+	data := confirmation{Action: a, Nonce: rand.Text(), State: a.fingerprint(), Reason: r.reason(), Notice: f.Text, Typed: r.http.PostForm, Invalid: f.field}
+	return page{Template: "confirm", Title: a.Title, Data: data, Static: true, status: f.status}
+}
+
+func (r *request) reason() string {
+	return safetext.Printable(strings.Join(strings.Fields(r.http.PostForm.Get("reason")), " "))
 }
 
 func (describe actionFunc) confirm(ctx context.Context, r *request) (page, error) {
 	a, err := describe(ctx, r)
-	return a.form(http.StatusOK, "", ""), err
+	return a.form(r, failure{}), err
 }
 
 func (describe actionFunc) execute(ctx context.Context, r *request) (page, error) {
@@ -63,23 +101,38 @@ func (describe actionFunc) execute(ctx context.Context, r *request) (page, error
 	if err != nil {
 		return page{}, err
 	}
-	reason := safetext.Printable(strings.Join(strings.Fields(r.http.PostForm.Get("reason")), " "))
-	switch {
-	case reason == "":
-		return a.form(http.StatusBadRequest, reason, "Enter a reason."), nil
-	case len(reason) > maxReasonBytes:
-		return a.form(http.StatusBadRequest, reason, fmt.Sprintf("The reason has %d bytes. Shorten it to %d.", len(reason), maxReasonBytes)), nil
-	case r.http.PostForm.Get("state") != a.fingerprint():
-		return a.form(http.StatusConflict, reason, "The state has changed since you opened this form. Check the details and confirm again."), nil
+	var message string
+	if err = a.check(r); err == nil {
+		message, err = a.Run(ctx, r.reason())
 	}
-	message, err := a.Run(ctx, reason)
 	if err == nil {
 		return page{Redirect: a.Back, flash: message}, nil
 	}
 	if f := classify(err); f.status == http.StatusServiceUnavailable {
-		return a.form(f.status, reason, fmt.Sprintf("%s. %s Check whether the action took effect before you repeat it. (%v)", f.Title, f.Text, err)), nil
+		return a.form(r, failure{status: f.status, Text: fmt.Sprintf("%s. %s Check whether the action took effect before you repeat it. (%v)", f.Title, f.Text, err)}), nil
 	}
-	return a.form(http.StatusConflict, reason, err.Error()), nil
+	if f, ok := errors.AsType[*failure](err); ok {
+		return a.form(r, *f), nil
+	}
+	return a.form(r, failure{status: http.StatusConflict, Text: err.Error()}), nil
+}
+
+// check validates the submitted form.
+func (a action) check(r *request) error {
+	for _, in := range a.Inputs {
+		if err := in.check(r.input(in)); err != nil {
+			return err
+		}
+	}
+	switch reason := r.reason(); {
+	case reason == "":
+		return badRequest("Enter a reason.")
+	case len(reason) > maxReasonBytes:
+		return badRequest("The reason has %d bytes. Shorten it to %d.", len(reason), maxReasonBytes)
+	case r.http.PostForm.Get("state") != a.fingerprint():
+		return conflict("The state has changed since you opened this form. Check the details and confirm again.")
+	}
+	return nil
 }
 
 // submit handles the POST of a confirmation form.
@@ -89,7 +142,7 @@ func (c *Console) submit(w http.ResponseWriter, r *request, describe actionFunc)
 	}
 	r.http.Body = http.MaxBytesReader(w, r.http.Body, maxFormBytes)
 	if r.http.ParseForm() != nil {
-		return page{}, badRequest("The form is malformed or has more than %s bytes. Go back and shorten the reason.", number(maxFormBytes))
+		return page{}, badRequest("The form is malformed or has more than %s bytes. Go back and shorten it, or use the CLI.", number(maxFormBytes))
 	}
 	nonce := r.http.PostForm.Get("nonce")
 	if nonce == "" {

@@ -37,6 +37,8 @@ type (
 var parcelType = aggregate.Define("parcel", func(n int, _ parcelOrdered) int { return n + 1 },
 	eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered")))
 
+var deliveryEvents = eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered"), eventstore.TypeOf[parcelCleared]("parcel.cleared"))
+
 // depot is the fixture of a parcel service: a store, and a standalone console that is opened as an operator and has only
 // the runtime grants. Its workers run in separate Apps.
 type depot struct {
@@ -77,7 +79,7 @@ func (d *depot) delivery(app *daybook.App) {
 	}
 	app.Sagas(saga.Define(saga.Process[parcelState]{
 		Name: "delivery", Version: 1,
-		Events: eventstore.NewCatalog(eventstore.TypeOf[parcelOrdered]("parcel.ordered"), eventstore.TypeOf[parcelCleared]("parcel.cleared")),
+		Events: deliveryEvents,
 		Start:  saga.StartOn(func(e saga.Event[parcelOrdered]) parcelState { return parcelState{e.Stream.ID, e.Payload.Content} }),
 		Steps: []saga.Step[parcelState]{
 			{Name: "pack", Send: send("pack"), Undo: send("unpack")},
@@ -139,7 +141,7 @@ func (r response) linkTo(prefix string) string {
 	return html.UnescapeString(found[1])
 }
 
-var actionLink = regexp.MustCompile(`href="(?:saga|projection|deadletter)-(\w+)\?`)
+var actionLink = regexp.MustCompile(`href="(?:saga|projection|deadletter|command)-(\w+)\?`)
 
 // offers checks the verbs of all action links on the page.
 func (r response) offers(want string) response {

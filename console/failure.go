@@ -21,7 +21,8 @@ import (
 type failure struct {
 	status      int
 	Title, Text string
-	Cause       error // may be nil
+	Cause       error  // may be nil
+	field       string // the name of the invalid input, if any
 }
 
 func (f *failure) Error() string { return f.Text }

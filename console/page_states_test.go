@@ -98,7 +98,7 @@ func TestPagesOfAFlow(t *testing.T) {
 	d.order("812")
 	address := d.await("sagas?saga=courier&state=stuck", "no <courier> came").linkTo("saga?")
 	d.get(address).want(200, "Stuck at step ship", "ship stuck", "give-up due", "daybook saga answer courier 812").
-		lacks("<courier>", "order of the definition").offers("pause")
+		lacks("<courier>", "order of the definition").offers("pause answer")
 	d.broken.Store(false)
 	d.order("813")
 	d.await("saga?saga=courier&key=813", "It ended").want(200, "Completed", "No timer is set").offers("")

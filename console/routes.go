@@ -46,6 +46,8 @@ var routes = map[string]route{
 	"sagas":       {section: "sagas", page: sagasPage},
 	"saga":        {section: "sagas", page: sagaPage},
 	"saga-retry":  {section: "sagas", action: sagaAction("retry")},
+	"saga-answer": {section: "sagas", action: sagaAction("answer")},
+	"saga-mark":   {section: "sagas", action: sagaAction("mark")},
 	"saga-cancel": {section: "sagas", action: sagaAction("cancel")},
 	"saga-pause":  {section: "sagas", action: sagaAction("pause")},
 	"saga-resume": {section: "sagas", action: sagaAction("resume")},

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,13 +151,9 @@ func stepLabel(name string) string {
 
 // Drawing lays out the steps from stored data, so it needs no definition.
 func (v sagaView) Drawing() (steps []drawnStep) {
-	started := map[string]admin.StepInfo{}
-	for _, s := range slices.Concat(v.Done, v.Now, v.Compensated, v.Other) {
-		started[s.Name] = s
-	}
 	var previous admin.StepInfo
 	for _, name := range v.Order {
-		s := started[name]
+		s := v.step(name)
 		d := drawnStep{Name: stepLabel(name), Do: stepBox{State: s.State, Failures: s.Attempts}, Undo: stepBox{Failures: s.Undos}}
 		d.Parallel = previous.Intent > 0 && !s.BeganAt.IsZero() && s.BeganAt.Equal(previous.BeganAt) && !s.BeganAt.Equal(previous.EndedAt)
 		previous = s
@@ -190,13 +187,15 @@ func (v sagaView) Drawing() (steps []drawnStep) {
 
 var undoStates = map[flow.StepState]string{flow.Undoing: "waiting", flow.UndoLater: "retrying", flow.UndoFailed: "failed", flow.Undone: "undone"}
 
-// allows reports whether an action applies now. Only a retry has a step.
+// allows reports whether an action applies now. Only retry, answer and mark have a step.
 func (v sagaView) allows(verb, step string) bool {
 	switch {
 	case slices.ContainsFunc(v.Actions, func(a admin.ActionInfo) bool { return a.State == "open" }), !v.EndedAt.IsZero():
 		return false
 	case verb == "retry":
 		return slices.Contains(v.Retryable, step)
+	case verb == "answer", verb == "mark":
+		return v.Reason != admin.ReasonPaused && (v.advises(verb, step) || verb == "answer" && v.awaitsResult(step))
 	case verb == "cancel":
 		return v.Cancelable
 	}
@@ -222,10 +221,22 @@ func (v sagaView) buttons() (remedies, others []button) {
 			remedies = append(remedies, button{Label: "Redrive " + l.Type, Style: "primary", URL: link("deadletter-redrive", "id", l.ID)})
 		}
 	}
+	for _, step := range v.Order {
+		to := &others
+		if v.advises("answer", step) {
+			to = &remedies
+		}
+		offer(to, "answer", step, "Record result of "+stepLabel(step), "")
+		offer(&remedies, "mark", step, "Mark "+step+" as undone", "")
+	}
 	offer(&remedies, "resume", "", "Resume", "primary")
 	offer(&others, "pause", "", "Pause", "")
 	offer(&others, "cancel", "", "Cancel saga", "danger")
 	return remedies, others
+}
+
+func (r *request) sagaOperator(reason string) admin.Operator {
+	return admin.Operator{DB: r.pool, Schema: r.schema, Actor: r.user.Name, Reason: reason}
 }
 
 func sagaAction(verb string) actionFunc {
@@ -256,6 +267,18 @@ func sagaAction(verb string) actionFunc {
 			apply = func(o admin.Operator, ctx context.Context, s admin.Selection) (admin.Plan, error) {
 				return o.Retry(ctx, s, step)
 			}
+		case "answer":
+			s := v.step(step)
+			// A refused answer changes nothing, so its form can be corrected and submitted again.
+			applied := slices.DeleteFunc(slices.Clone(v.Actions), func(a admin.ActionInfo) bool { return a.State == "refused" })
+			a.State, a.Facts = fmt.Sprint(v.Run, len(applied), step, s.LacksResult), append(a.Facts, fact{"Step", stepLabel(step)})
+			return v.describeAnswer(r, a, s), nil
+		case "mark":
+			a.Button, a.Text = "Mark as undone", "Confirm that you have undone this step manually. The saga continues with its next compensation. This cannot be reversed."
+			a.Title, a.Facts = "Mark step "+step+" as undone?", append(a.Facts, fact{"Step", step})
+			apply = func(o admin.Operator, ctx context.Context, s admin.Selection) (admin.Plan, error) {
+				return o.MarkUndone(ctx, s, step)
+			}
 		case "cancel":
 			a.Button, a.Text = "Cancel saga", "The saga stops and runs its compensations to undo the steps that have started. This cannot be reversed."
 			a.Facts = append(a.Facts, fact{"Steps", fmt.Sprintf("%d finished, %d in progress", len(v.Done), len(v.Now))})
@@ -274,9 +297,9 @@ func sagaAction(verb string) actionFunc {
 				return o.Resume(ctx, s, false)
 			}
 		}
-		a.Title = a.Button + " " + v.name() + "?"
+		a.Title = cmp.Or(a.Title, a.Button+" "+v.name()+"?")
 		a.Run = func(ctx context.Context, reason string) (string, error) {
-			_, err := apply(admin.Operator{DB: r.pool, Schema: r.schema, Actor: r.user.Name, Reason: reason}, ctx, admin.Of(v.Saga, v.Key))
+			_, err := apply(r.sagaOperator(reason), ctx, admin.Of(v.Saga, v.Key))
 			return a.Button + " requested.", err
 		}
 		return a, nil

@@ -21,7 +21,7 @@ func TestAStuckSagaIsExplainedAndRetried(t *testing.T) {
 	d.until("SELECT bool_and(expires_at < clock_timestamp()) FROM daybook.segments")
 
 	stuck := d.get(address).want(200, "Stuck at step ship", "pack done", "customs skipped", "pay done", "ship stuck", parcelContent, "trace?id=").
-		lacks("<carrier>", "<i>", `class="parallel"`).offers("pause retry")
+		lacks("<carrier>", "<i>", `class="parallel"`).offers("pause retry answer")
 	d.get(stuck.linkTo("stream?")).want(200, "parcel.ordered")
 	vic := visit(t, d.app, viewer)
 	vic.get(address).want(200, "Stuck at step ship").lacks(parcelContent).offers("")
@@ -48,7 +48,7 @@ func TestASagaIsPausedResumedAndCancelled(t *testing.T) {
 	d.order("abroad")
 	d.until("SELECT count(*) = 2 FROM daybook.saga_commands WHERE replied_at IS NOT NULL")
 	const instance = "?saga=delivery&key=abroad"
-	d.await("saga"+instance, "customs/deadline", "pay not started").offers("pause cancel")
+	d.await("saga"+instance, "customs/deadline", "pay not started").offers("answer pause cancel")
 	d.get("saga-resume" + instance).want(409)
 	d.get("saga-pause" + instance + "&run=2").want(409)
 
@@ -56,7 +56,7 @@ func TestASagaIsPausedResumedAndCancelled(t *testing.T) {
 	d.await("saga"+instance, "Paused by an operator", "suspended", "fraud check done").offers("resume")
 	d.get("sagas?state=paused").want(200, "delivery abroad")
 	d.act("saga-resume"+instance, "no fraud").want(200)
-	d.await("saga"+instance, "no fraud done").offers("pause cancel")
+	d.await("saga"+instance, "no fraud done").offers("answer pause cancel")
 
 	d.act("saga-cancel"+instance, "customer called").want(200)
 	d.await("saga"+instance, "its steps were undone").want(200, "undo pack undone", "ship not started", "ada cancel customer called").offers("")

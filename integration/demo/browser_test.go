@@ -21,6 +21,8 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
+const desktopWidth, desktopHeight = 1360, 860
+
 // browser is one tab. The console refreshes itself, so each step finds its element and uses it within one script.
 type browser struct {
 	t    *testing.T
@@ -52,7 +54,7 @@ func startBrowser(t *testing.T, base string) *browser {
 	t.Cleanup(closeBrowser)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	t.Cleanup(closeTab)
-	check(t, chromedp.Do(ctx, chromedp.EmulateViewport(1360, 860))) // the first action owns the browser, so it has no timeout
+	check(t, chromedp.Do(ctx, chromedp.EmulateViewport(desktopWidth, desktopHeight))) // the first action owns the browser, so it has no timeout
 	messages, unsubscribe := iter.Pull2(chromedp.Console(ctx))
 	t.Cleanup(unsubscribe)
 	return &browser{t, ctx, base, messages}
@@ -156,7 +158,24 @@ func (b *browser) inspect(name string) {
 		b.t.Errorf("%s is wider than the window", name)
 	}
 	b.screenshot(name)
+	for _, width := range []int64{390, 360} {
+		check(b.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(width, 740)))
+		if found := evaluate[[]string](b, sidewaysScript); len(found) > 0 {
+			b.t.Errorf("%s at %d px: these elements are cut off or need scrolling sideways:\n%s", name, width, strings.Join(found, "\n"))
+		}
+	}
+	b.screenshot(name + "-phone")
+	check(b.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(desktopWidth, desktopHeight)))
 }
+
+// sidewaysScript lists the elements that reach beyond the window, or whose content is wider than they are. Form fields,
+// text with an ellipsis and text for screen readers are exempt.
+const sidewaysScript = `[...document.querySelectorAll("html, .sidebar a, .topbar *, .messages *, main *")].filter(e => {
+	if (!e.checkVisibility() || e.closest(".sr-only, thead, svg")) return false;
+	const box = e.getBoundingClientRect(), style = getComputedStyle(e);
+	const overflows = e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0 && style.textOverflow != "ellipsis" && !e.matches("input, select");
+	return box.left < 0 || box.right > document.documentElement.clientWidth + 0.5 || overflows;
+}).slice(-5).map(e => e.outerHTML.slice(0, 160))`
 
 func (b *browser) screenshot(name string) {
 	b.t.Helper()

@@ -1,0 +1,103 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/saga/admin"
+)
+
+// answerTimeout limits the wait for a worker to accept a result. A later refusal appears on the saga's page.
+const answerTimeout = 5 * time.Second
+
+var refusalPrefix = regexp.MustCompile(`^saga: answer .*?" run \d+: `)
+
+// advises reports whether a problem of the step is resolved by "daybook saga verb".
+func (v sagaView) advises(verb, step string) bool {
+	return slices.ContainsFunc(v.Problems, func(p admin.Problem) bool {
+		return p.Step == step && slices.ContainsFunc(p.Commands, func(c string) bool { return strings.HasPrefix(c, "daybook saga "+verb+" ") })
+	})
+}
+
+// awaitsResult reports whether the step's command was sent and has not succeeded yet.
+func (v sagaView) awaitsResult(step string) bool {
+	s := v.step(step)
+	return v.State == string(flow.Running) && s.Intent > 0 && (s.State == string(flow.Waiting) || s.State == string(flow.RetryLater))
+}
+
+func (v sagaView) step(name string) admin.StepInfo {
+	for _, s := range slices.Concat(v.Done, v.Now, v.Compensated, v.Other) {
+		if s.Name == name {
+			return s
+		}
+	}
+	return admin.StepInfo{}
+}
+
+// describeAnswer completes a with the form for the result of a step.
+func (v sagaView) describeAnswer(r *request, a action, step admin.StepInfo) action {
+	a.Button, a.Title = "Record result", "Record the result of step "+stepLabel(step.Name)+"?"
+	a.Text = "The saga continues as if the step had reported this result. Check it in the system that executes the step: this cannot be reversed."
+	const unencrypted = " It is stored unencrypted: do not include personal data."
+	outcome := input{Name: "outcome", Label: "Outcome", Options: []option{{"done", "It succeeded"}, {"refused", "It had no effect: do not retry it"}}}
+	event := input{Name: "event", Label: "Event type", Hint: "Optional. An answer event of this step, which is applied to the saga's state."}
+	payload := input{Name: "payload", Label: "Event payload", Hint: "The event as JSON." + unencrypted, Multiline: true}
+	switch {
+	case flow.IsFinalStep(step.Name) || v.Kind == "after": // these can only succeed, and have no answer events
+	case step.LacksResult:
+		payload.Label, payload.Hint = "Result", "If it succeeded, the value that the step's function returns, as JSON."+unencrypted
+		a.Inputs = []input{outcome, payload}
+	default:
+		a.Inputs = []input{outcome, event, payload}
+	}
+	a.Run = func(ctx context.Context, reason string) (string, error) {
+		answer := admin.HandAnswer{Refused: r.input(outcome) == "refused", Type: r.input(event), Payload: json.RawMessage(r.input(payload))}
+		if step.LacksResult && !answer.Refused {
+			answer.Type = flow.ResultAnswer
+		}
+		switch empty := len(answer.Payload) == 0; {
+		case answer.Type == "" && empty:
+			answer.Payload = nil
+		case answer.Type == "" && step.LacksResult:
+			return "", payload.invalid("is set, but a step without effect has no result. Clear it, or change the outcome.")
+		case answer.Type == "":
+			return "", event.invalid("is empty, but there is a payload. Enter the event's type, or clear the payload.")
+		case empty:
+			return "", payload.invalid("is empty. Enter JSON, such as `{\"id\": 7}`, or text in double quotes.")
+		default:
+			if err := json.Unmarshal(answer.Payload, new(json.RawMessage)); err != nil {
+				return "", payload.invalid("is not JSON: %v. Put names and text in double quotes, as in `{\"id\": \"a7\"}`.", err)
+			}
+		}
+		plan, err := r.sagaOperator(reason).Answer(ctx, admin.Of(v.Saga, v.Key), step.Name, answer)
+		if err != nil {
+			return "", err
+		}
+		return r.awaitAnswer(ctx, plan)
+	}
+	return a
+}
+
+// awaitAnswer returns a worker's refusal as an error, so that the form can be corrected. Only a worker has the saga's
+// definition, which says whether a result fits.
+func (r *request) awaitAnswer(ctx context.Context, plan admin.Plan) (message string, err error) {
+	if plan.Running() && plan.Waits == "" {
+		waiting, cancel := context.WithTimeout(ctx, answerTimeout)
+		defer cancel()
+		plan, _ = admin.WaitPlan(waiting, r.pool, plan.ID, nil, admin.InSchema(r.schema)) // the request is stored even if the wait fails
+	}
+	switch {
+	case len(plan.Refusals) > 0:
+		text := refusalPrefix.ReplaceAllString(plan.Refusals[0].Result, "") // the form already names the instance
+		r.hideSagaText(ctx, plan.Saga, plan.Refusals[0].Key, "", &text)
+		return "", conflict("The saga did not accept this result: %s", text)
+	case plan.Done > 0:
+		return "Result recorded.", nil
+	}
+	return "Result submitted. A worker has yet to accept it.", nil
+}
