@@ -1,0 +1,119 @@
+package report
+
+import (
+	"errors"
+	"regexp"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// Cause classifies a failure. The values are stored, and a newer release may store others.
+type Cause string
+
+// The causes of failures.
+const (
+	MissingPrivilege    Cause = "missing_privilege" // Object is, for example, "table events"
+	MissingObject       Cause = "missing_object"    // a table, column, function or schema does not exist
+	DiskFull            Cause = "disk_full"
+	ReadOnly            Cause = "read_only"
+	DatabaseUnavailable Cause = "database_unavailable"
+	Locked              Cause = "locked" // another transaction holds a lock for too long
+	BrokerUnreachable   Cause = "broker_unreachable"
+	BrokerDenied        Cause = "broker_denied" // the broker refuses the credentials, or access to the topic
+	Gap                 Cause = "gap"
+	NewerCode           Cause = "newer_code" // only newer code can continue
+	HandlerError        Cause = "handler_error"
+	HungHandler         Cause = "hung_handler"
+	Other               Cause = "other"
+)
+
+// Mark returns an error with the text of err for which [Classify] returns cause and object. It returns nil for nil.
+func Mark(err error, cause Cause, object string) error {
+	if err == nil {
+		return nil
+	}
+	return markedError{err, cause, object}
+}
+
+type markedError struct {
+	error
+	cause  Cause
+	object string
+}
+
+func (e markedError) Unwrap() error                 { return e.error }
+func (e markedError) FailureCause() (Cause, string) { return e.cause, e.object }
+
+// causer is an error that knows its cause.
+type causer interface {
+	error
+	FailureCause() (cause Cause, object string)
+}
+
+// These match the English messages of PostgreSQL, which has no field for the object. In other languages, the object
+// stays unknown.
+var (
+	deniedObject  = regexp.MustCompile(`^(?:permission denied for|must be owner of) (.+)$`)
+	missingObject = regexp.MustCompile(`^((?:relation|column|schema) .+) does not exist$`)
+)
+
+// Classify returns the cause of err and its object. An error can state them with [Mark], or with a method
+// FailureCause() (Cause, string). If the cause is unknown, Classify returns fallback.
+func Classify(err error, fallback Cause) (cause Cause, object string) {
+	if known, ok := errors.AsType[causer](err); ok {
+		return known.FailureCause()
+	}
+	find := func(pattern *regexp.Regexp) string {
+		if server, ok := errors.AsType[*pgconn.PgError](err); ok {
+			if match := pattern.FindStringSubmatch(server.Message); match != nil {
+				return match[1]
+			}
+		}
+		return ""
+	}
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	switch {
+	case pgsql.Is(err, pgsql.InsufficientPrivilege):
+		return MissingPrivilege, find(deniedObject)
+	case pgsql.Is(err, outage.DiskFull):
+		return DiskFull, ""
+	case pgsql.Is(err, pgsql.ReadOnlyTransaction):
+		return ReadOnly, ""
+	case errors.Is(err, eventstore.ErrNewerVersion), pgsql.Is(err, "DB006"):
+		return NewerCode, ""
+	case fallback == BrokerUnreachable: // a network error then comes from the broker
+	case connecting, pgsql.IsOutage(err):
+		return DatabaseUnavailable, ""
+	case pgsql.IsMissing(err), pgsql.Is(err, "42703"):
+		return MissingObject, find(missingObject)
+	case pgsql.IsContention(err):
+		return Locked, ""
+	}
+	return fallback, ""
+}
+
+// writeError returns the error that the function write_report has caught.
+func writeError(sqlState, message string) error {
+	return &pgconn.PgError{Severity: "ERROR", Code: sqlState, Message: message}
+}
+
+// Remedy returns the usual repair of a fault of the database, or "" for other causes.
+func (c Cause) Remedy() string {
+	switch c {
+	case MissingPrivilege:
+		return "grant the missing privilege to the application's role; `daybook grants --role ROLE` prints those of the store"
+	case MissingObject:
+		return "run the migrations, or restore the missing object"
+	case DiskFull:
+		return "free or add disk space on the database server"
+	case ReadOnly:
+		return "wait for the failover to end, or check default_transaction_read_only"
+	case DatabaseUnavailable:
+		return "check the database server and the network"
+	}
+	return ""
+}

@@ -1,0 +1,247 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"log/slog"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/evolution/buildid"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+const (
+	checkEvery   = time.Second      // how often the workers are compared with the row
+	carryAfter   = 5 * time.Second  // the age of the row at which a lease renewal carries the report
+	writeAfter   = 10 * time.Second // the age at which the report is written alone
+	refreshAfter = 15 * time.Second // the age at which changes of progress and error texts are written
+	lostAfter    = 30 * time.Second
+
+	maxWorkers  = 2000 // in a row; failing workers come first
+	maxTexts    = 50   // error texts of full length in a row
+	shortError  = 160  // the length of the other texts
+	maxEnded    = 200
+	endedExpiry = 10 * time.Minute
+)
+
+// WriteSQL writes the report in the parameter $1, and returns the result for [Delivery.Done].
+const WriteSQL = `SELECT {schema}.write_report($1::text::jsonb)`
+
+// Reporter writes the report of one process to one store. It is safe for concurrent use.
+type Reporter struct {
+	ID, Schema string
+	Roles      []string
+	// Connect calls use with a connection and a timeout.
+	Connect func(ctx context.Context, use func(context.Context, pgsql.Conn) error) error
+
+	mu      sync.Mutex
+	log     *slog.Logger
+	sources []*func() Worker
+	ended   []Worker
+
+	// The holder of writing owns the fields below.
+	writing                     sync.Mutex
+	started                     time.Time
+	build, version              string
+	stored                      []Worker // nil while the row is missing or in doubt
+	storedAt, renewedAt, failed time.Time
+}
+
+// Add includes a worker in the report until remove is called. source must not block. The first logger that is not nil
+// receives the failures to write the report.
+func (r *Reporter) Add(log *slog.Logger, source func() Worker) (remove func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.log, r.sources = cmp.Or(r.log, log), append(r.sources, &source)
+	return func() {
+		last := source()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.sources = slices.DeleteFunc(r.sources, func(s *func() Worker) bool { return s == &source })
+		if last.Kind == Consumer && last.Failing() {
+			last.State = ended
+			r.ended = append(r.ended[max(len(r.ended)-maxEnded+1, 0):], last)
+		}
+	}
+}
+
+// Workers returns the current reports of the workers, with times by the clock of this process.
+func (r *Reporter) Workers() []Worker {
+	r.mu.Lock()
+	sources := slices.Clone(r.sources)
+	r.mu.Unlock()
+	all := make([]Worker, 0, len(sources))
+	for _, source := range sources {
+		w := (*source)()
+		// Several consumers can add the same subscription.
+		if w.Kind != Subscription || !slices.Contains(all, w) {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// collect returns the workers of the row, within its limits.
+func (r *Reporter) collect() []Worker {
+	all := r.Workers()
+	r.mu.Lock()
+	r.ended = slices.DeleteFunc(r.ended, func(w Worker) bool { return time.Since(w.LastError.At) > endedExpiry })
+	all = append(all, r.ended...)
+	r.mu.Unlock()
+	rank := func(w Worker) int {
+		if w.Failing() {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(all, func(a, b Worker) int {
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name), a.Version-b.Version, a.Segment-b.Segment)
+	})
+	all, texts := all[:min(len(all), maxWorkers)], 0
+	for i, w := range all {
+		if w.LastError == nil {
+			continue
+		}
+		if texts++; texts > maxTexts {
+			short := *w.LastError
+			short.Error = safetext.Truncate(short.Error, shortError)
+			all[i].LastError = &short
+		}
+	}
+	return all
+}
+
+// sameCondition reports whether two reports of a worker differ only in details that can wait.
+func sameCondition(a, b Worker) bool {
+	if a.key() != b.key() || a.Owner != b.Owner || !a.FailingSince.Equal(b.FailingSince) || a.Progress.IsZero() != b.Progress.IsZero() {
+		return false
+	}
+	if a.Failing() && b.Failing() { // the state alternates with each retry
+		return a.LastError.Cause == b.LastError.Cause && a.LastError.Object == b.LastError.Object && (a.State == ended) == (b.State == ended)
+	}
+	return a.State == b.State
+}
+
+func sameDetails(a, b Worker) bool {
+	sameError := a.LastError == b.LastError || a.LastError != nil && b.LastError != nil && *a.LastError == *b.LastError
+	return sameError && a.State == b.State && a.Progress.Equal(b.Progress)
+}
+
+// Run keeps the row current until ctx ends, and then marks it as stopped. stop limits that last write.
+func (r *Reporter) Run(ctx, stop context.Context) {
+	r.writing.Lock()
+	r.started, r.build, r.version = time.Now(), buildid.Current(), version()
+	r.writing.Unlock()
+	for wait := checkEvery / 5; backoff.Sleep(ctx, wait); wait = checkEvery {
+		r.write(stop, r.prepare(writeAfter, false))
+	}
+	r.write(stop, r.prepare(0, true))
+}
+
+func (r *Reporter) write(ctx context.Context, d *Delivery) {
+	if d != nil {
+		var result string
+		err := r.Connect(ctx, func(ctx context.Context, db pgsql.Conn) error {
+			return db.QueryRow(ctx, pgsql.Expand(WriteSQL, r.Schema), d.JSON).Scan(&result)
+		})
+		d.Done(result, err)
+	}
+}
+
+// Delivery is a report on its way to the database. The caller passes JSON to write_report, and must then call Done.
+type Delivery struct {
+	JSON string
+
+	r       *Reporter
+	workers []Worker // nil if the row is only renewed
+}
+
+// Carry returns the report that a lease renewal should carry, or nil. After a failure it returns nil until the report
+// has been written alone.
+func (r *Reporter) Carry() *Delivery { return r.prepare(carryAfter, false) }
+
+// prepare returns a delivery if the workers have changed or the row is older than age.
+func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
+	if !r.writing.TryLock() {
+		return nil
+	}
+	d := &Delivery{r: r, workers: r.collect()}
+	changed := r.stored == nil || !slices.EqualFunc(r.stored, d.workers, sameCondition)
+	due := time.Since(r.renewedAt) >= age
+	switch {
+	case r.started.IsZero(), !changed && !due,
+		age == carryAfter && r.stored == nil,
+		stopped && r.renewedAt.IsZero(),                 // there is no row to mark
+		!stopped && time.Since(r.failed) < 2*checkEvery: // a failing database gets no more load
+		r.writing.Unlock()
+		return nil
+	}
+	row := map[string]any{"id": r.ID, "seconds": lostAfter.Seconds(), "now": time.Now()}
+	if changed || stopped || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
+		host, _ := os.Hostname()
+		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), r.build, r.version
+		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, d.workers
+	} else {
+		d.workers = nil
+	}
+	if stopped {
+		row["seconds"] = 0
+	}
+	encoded, _ := json.Marshal(row) // these types always encode
+	d.JSON = string(encoded)
+	return d
+}
+
+// Done records the result of write_report, or the error of its statement. d may be nil.
+func (d *Delivery) Done(result string, err error) {
+	if d == nil {
+		return
+	}
+	r := d.r
+	defer r.writing.Unlock()
+	const stateLength = 5
+	switch {
+	case err == nil && result == "":
+		if r.renewedAt, r.failed = time.Now(), (time.Time{}); d.workers != nil {
+			r.stored, r.storedAt = d.workers, r.renewedAt
+		}
+		return
+	case err == nil && result == "missing":
+		r.stored = nil
+		return
+	case err == nil:
+		err = writeError(result[:stateLength], result[stateLength:])
+	}
+	r.mu.Lock()
+	log := r.log
+	r.mu.Unlock()
+	// The workers log outages themselves, and contention passes.
+	if cause, _ := Classify(err, Other); log != nil && r.failed.IsZero() && (cause == MissingPrivilege || cause == MissingObject || cause == DiskFull) {
+		log.Warn("the process cannot write its report, so `daybook status` does not see its errors", "error", err.Error(), "remedy", cause.Remedy())
+	}
+	r.stored, r.failed = nil, time.Now()
+}
+
+// version returns the version of the main module or else its VCS revision, if the executable has one.
+func version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	if v := info.Main.Version; v != "" && v != "(devel)" {
+		return v
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			return s.Value[:min(len(s.Value), 12)]
+		}
+	}
+	return ""
+}
