@@ -39,6 +39,18 @@ func (a *actionFlags) addBulkFlags(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&a.dryRun, "dry-run", false, "show the selection without changing anything")
 }
 
+// waitFlags holds --wait and --no-wait, which every command has whose work the application's workers finish.
+type waitFlags struct{ wait, noWait bool }
+
+// addWaitFlags adds both flags. awaited names the work, such as "the plan".
+func (w *waitFlags) addWaitFlags(cmd *cobra.Command, awaited string, byDefault bool) {
+	cmd.Flags().BoolVar(&w.wait, "wait", byDefault, "wait for "+awaited+" to finish")
+	cmd.Flags().BoolVar(&w.noWait, "no-wait", false, "return without waiting for "+awaited)
+	cmd.MarkFlagsMutuallyExclusive("wait", "no-wait")
+}
+
+func (w *waitFlags) waits() bool { return w.wait && !w.noWait }
+
 func (a *actionFlags) options() deadletter.Options {
 	return deadletter.Options{Actor: cmp.Or(a.actor, whoami()), Reason: a.reason}
 }

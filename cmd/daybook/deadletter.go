@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"time"
 
@@ -65,6 +66,7 @@ operator acts.`,
 			if err := cmp.Or(err, pages.validate()); err != nil {
 				return err
 			}
+			s.required = sel.names()
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				all, next, err := readPages(pages, func(after string, limit int) ([]deadletter.Letter, string, error) {
 					f.After, f.Limit = after, limit
@@ -96,7 +98,7 @@ GROUP column to --group to list, redrive or discard that group.`,
 			if err != nil {
 				return err
 			}
-			f.Limit = limit
+			f.Limit, s.required = limit, sel.names()
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
 				return printResult(s, groups, err, printGroups)
@@ -189,7 +191,6 @@ type deadLetterFilter struct {
 
 // addCommonFlags adds the filters that apply to groups as well as to single dead letters.
 func (s *deadLetterFilter) addCommonFlags(cmd *cobra.Command) {
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return rejectEmptyFilters(cmd) }
 	f := cmd.Flags()
 	f.StringVar(&s.consumer, "consumer", "", "filter by consumer `NAME`")
 	f.IntVar(&s.version, "version", 0, "filter by consumer version")
@@ -211,6 +212,15 @@ func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 		usage = "filter by state: open (default), parked, retrying, closed, applied, discarded, behind or \"taken over\""
 	}
 	f.StringVar(&s.state, "state", "", usage)
+}
+
+// names returns the names that the filter refers to.
+func (s *deadLetterFilter) names() []givenName {
+	names := []givenName{{consumerNames, s.consumer}, {topicNames, s.topic}, {groupNames, s.group}, {messageTypeNames, s.typ}}
+	if s.consumer != "" && s.version != 0 {
+		names = append(names, givenName{versionNames, fmt.Sprintf("%s v%d", s.consumer, s.version)})
+	}
+	return names
 }
 
 func (s *deadLetterFilter) filter(now time.Time) (deadletter.Filter, error) {

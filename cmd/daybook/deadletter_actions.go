@@ -17,7 +17,7 @@ func redriveCommand(s *settings) *cobra.Command {
 	var act actionFlags
 	var rate float64
 	var canary, maxFailures int
-	var wait bool
+	var w waitFlags
 	cmd := &cobra.Command{
 		Use:   "redrive [LETTER]",
 		Short: "Retry dead letters",
@@ -37,6 +37,7 @@ needs confirmation. The application's workers must be running.`,
 			if err != nil {
 				return err
 			}
+			s.suggested = sel.names()
 			switch {
 			case maxFailures < 0:
 				return fmt.Errorf("--max-failures %d: must be at least 1, or 0 for no limit", maxFailures)
@@ -55,7 +56,7 @@ needs confirmation. The application's workers must be running.`,
 					return err
 				}
 				printf(s.out, "plan %s: %s of %s v%d\n", plan.ID, pluralize(plan.Items, "dead letter"), sanitize(plan.Consumer, 200), plan.Version)
-				if !wait {
+				if !w.waits() {
 					return nil
 				}
 				return redrivePlans(letters).wait(cmd.Context(), s, plan.ID, plan)
@@ -68,7 +69,7 @@ needs confirmation. The application's workers must be running.`,
 	cmd.Flags().Float64Var(&rate, "rate", 0, "partition keys to retry per second (default unlimited)")
 	cmd.Flags().IntVar(&canary, "canary", 0, "retry `N` dead letters first, and continue only if all succeed")
 	cmd.Flags().IntVar(&maxFailures, "max-failures", 1, "stop after `N` failures; 0 for no limit")
-	cmd.Flags().BoolVar(&wait, "wait", false, redriveWaitUsage)
+	w.addWaitFlags(cmd, "the plan and its retries", false)
 	return cmd
 }
 
@@ -154,6 +155,7 @@ the next message of each partition key. The events stay in the log.`,
 			if err != nil {
 				return err
 			}
+			s.suggested = sel.names()
 			if act.reason == "" && !act.dryRun {
 				return errors.New(reasonMissing)
 			}
@@ -168,8 +170,8 @@ the next message of each partition key. The events stay in the log.`,
 				if n := len(d.Letters); n > 0 {
 					printf(s.out, "discarded %s; daybook deadletter undo can restore one until a later message with its partition key is processed\n", pluralize(n, "dead letter"))
 				}
-				if d.Left > 0 {
-					printf(s.out, "skipped %s that changed in the meantime\n", pluralize(d.Left, "dead letter"))
+				if err == nil && d.Left > 0 {
+					return &exitError{exitPlanFailed, fmt.Errorf("skipped %s that changed in the meantime or wait behind another: see `daybook deadletter list`", pluralize(d.Left, "dead letter"))}
 				}
 				return err
 			})
@@ -208,8 +210,6 @@ refused once a later message with that key has been processed.`,
 	return cmd
 }
 
-const redriveWaitUsage = "wait for the plan and its retries to finish; Ctrl-C leaves it running"
-
 func redrivePlansCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Short:   "List redrives, or show the progress of one",
@@ -217,7 +217,7 @@ func redrivePlansCommand(s *settings) *cobra.Command {
 		Example: examples(`deadletter plans --running`, `deadletter plans 0190f5fe-7c00-7a00-8000-000000000000 --wait`),
 		Args:    cobra.MaximumNArgs(1),
 	}
-	return plansCommand(s, cmd, "consumer", redriveWaitUsage, s.withDeadLetters, redrivePlans)
+	return plansCommand(s, cmd, consumerNames, redriveIDs, s.withDeadLetters, redrivePlans)
 }
 
 func printRedrive(out io.Writer, p deadletter.Plan, _ time.Time) error {
@@ -260,6 +260,7 @@ letters are left unchanged.`,
 			if err != nil {
 				return err
 			}
+			s.suggest(redriveIDs, id.String())
 			return s.withDeadLetters(cmd.Context(), true, func(letters *deadletter.Letters) error {
 				if err := letters.Cancel(cmd.Context(), id, act.options()); err != nil {
 					return err

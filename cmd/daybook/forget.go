@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
-	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/ops/browse"
 )
 
 const (
@@ -21,6 +21,8 @@ const (
 	exitPending = 3
 	// exitNotErased means that the erasure is complete, except for values that it cannot remove.
 	exitNotErased = 4
+	// exitUnknownSubject means that the subject is blocked, but the store had no data of it to erase.
+	exitUnknownSubject = 5
 )
 
 func (s *settings) withErasures(ctx context.Context, requireExplicit bool, f func(*erasure.Erasures) error) error {
@@ -29,7 +31,7 @@ func (s *settings) withErasures(ctx context.Context, requireExplicit bool, f fun
 
 func forgetCommand(s *settings) *cobra.Command {
 	var act actionFlags
-	var noWait bool
+	var w waitFlags
 	cmd := &cobra.Command{
 		Use:   "forget SUBJECT",
 		Short: "Erase the personal data of a subject",
@@ -40,7 +42,8 @@ application's workers update the projections, so they must be running.
 Places that cannot be checked are listed as "Not checked".
 
 Exit codes: 0 done, 1 failed, 2 not confirmed, 3 the key is destroyed but copies
-may remain, 4 done except for values that were stored without encryption.`,
+may remain, 4 done except for values that were stored without encryption, 5 the
+store has never had encrypted data of the subject, whose ID is now blocked.`,
 		Example: examples(`forget customer-42 --reason "ticket 1093"`),
 		Args:    namedArgs("SUBJECT"),
 	}
@@ -50,39 +53,60 @@ may remain, 4 done except for values that were stored without encryption.`,
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
 		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
-			e := erasure.New(pool, s.schema)
 			// An error is ignored here, because the erasure below reports it with a remedy.
-			if known, err := keyring.Knows(ctx, pool, s.schema, request.Subject); err == nil && !known {
-				printf(s.errOut, "Subject %q has no encrypted data: check its spelling. Once forgotten, this ID can never store personal data.\n", request.Subject)
+			if nearest, err := subjectIDs.lookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject); err == nil && nearest != "" {
+				printf(s.errOut, "Subject %q has no encrypted data: check its spelling (%s). Once forgotten, this ID can never store personal data.\n", request.Subject, nearest)
 			}
 			if !act.yes {
 				if err := s.askYesNo(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
 					return err
 				}
 			}
-			if noWait {
-				return printResult(s, request.Subject, e.Start(ctx, request), printStarted)
-			}
-			status, err := e.Forget(ctx, request)
-			if errors.Is(err, erasure.ErrPending) {
-				if s.json {
-					err = errors.Join(err, printJSON(s.out, status))
-				}
-				return &exitError{exitPending, err}
-			}
-			if err = printResult(s, status, err, printForgotten); err == nil && len(status.NotErased) > 0 {
-				return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
-			}
-			return err
+			return s.forget(ctx, pool, request, w.waits())
 		})
 	}
-	f := cmd.Flags()
-	f.StringVar(&act.reason, "reason", "", "reason for the permanent audit record; omit personal data (required)")
-	f.StringVar(&act.actor, "actor", "", "name for the audit record (default user@host)")
-	f.BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
-	f.BoolVar(&noWait, "no-wait", false, "return once the key is destroyed")
+	act.addAuditFlags(cmd, true)
+	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
+	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
+	w.addWaitFlags(cmd, "the removal of copies", true)
 	s.addOutputFlag(cmd)
 	return cmd
+}
+
+// forget erases a subject. A subject that never had a key is blocked too, but its erasure does not count as a success,
+// because a misspelled ID leaves the real subject's data in place.
+func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasure.Request, wait bool) (err error) {
+	e, status := erasure.New(pool, s.schema), erasure.Status{Request: request}
+	if wait {
+		status, err = e.Forget(ctx, request)
+	} else {
+		err = e.Start(ctx, request)
+	}
+	if errors.Is(err, erasure.ErrPending) {
+		if s.json {
+			err = errors.Join(err, printJSON(s.out, status))
+		}
+		return &exitError{exitPending, err}
+	} else if err != nil {
+		return err
+	}
+	if status.Reason != request.Reason {
+		printf(s.errOut, "The first audit record stays: %s by %s.\n", sanitize(status.Reason, 200), sanitize(status.Actor, 200))
+	}
+	nearest, err := subjectIDs.lookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject) // the subject can no longer get a key
+	switch {
+	case err != nil:
+		return fmt.Errorf("the key of subject %q is destroyed, but its spelling could not be checked: %w", request.Subject, err)
+	case nearest != "" && status.Events == 0 && len(status.NotErased) == 0:
+		return &exitError{exitUnknownSubject, fmt.Errorf("nothing was erased: the store has never had encrypted data of subject %q: check its spelling; %s\n"+
+			"this ID is now blocked, and can never store personal data", request.Subject, nearest)}
+	case !wait:
+		return printResult(s, request.Subject, nil, printStarted)
+	}
+	if err = printResult(s, status, nil, printForgotten); err == nil && len(status.NotErased) > 0 {
+		return &exitError{exitNotErased, fmt.Errorf("personal values of subject %q remain: %s", status.Subject, sanitize(strings.Join(status.NotErased, "; "), 2000))}
+	}
+	return err
 }
 
 func printStarted(w io.Writer, subject string, _ time.Time) error {
@@ -144,7 +168,8 @@ either format.`,
 		},
 	}
 	s.addOutputFlag(export)
-	cmd.AddCommand(list, export, &cobra.Command{
+	var w waitFlags
+	importList := &cobra.Command{
 		Use:   "import FILE",
 		Short: "Forget every subject of an export",
 		Long: `Forget every subject of an export, and redo the outdated erasures among them.
@@ -152,9 +177,11 @@ Use - as FILE to read standard input.`,
 		Example: examples(`erasure import erasures.jsonl`),
 		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0]) })
+			return s.withErasures(cmd.Context(), true, func(e *erasure.Erasures) error { return s.importErasures(cmd.Context(), e, args[0], w.waits()) })
 		},
-	})
+	}
+	w.addWaitFlags(importList, "all pending erasures", false)
+	cmd.AddCommand(list, export, importList)
 	return cmd
 }
 
@@ -164,6 +191,9 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 		state := "pending: " + strings.Join(status.Pending, "; ")
 		if status.Complete() {
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
+			if status.Events == 0 && len(status.NotErased) == 0 {
+				state += "; no event had its values: check the spelling"
+			}
 		}
 		if status.Unencrypted > 0 {
 			state += "; not erased: " + pluralize(int(status.Unencrypted), "unencrypted event")
@@ -200,7 +230,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 	return w.Flush()
 }
 
-func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path string) error {
+func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path string, wait bool) error {
 	in := s.in
 	if path != "-" {
 		file, err := os.Open(path)
@@ -211,8 +241,20 @@ func (s *settings) importErasures(ctx context.Context, e *erasure.Erasures, path
 		in = file
 	}
 	added, err := e.Import(ctx, in)
-	if err == nil {
+	if err != nil {
+		return err
+	} else if !wait {
 		_, err = printf(s.out, "%s added. The application's workers remove the copies; `daybook erasure list` shows the pending work.\n", pluralize(added, "erasure"))
+		return err
 	}
+	for status, err := range e.All(ctx) {
+		if err == nil && !status.Complete() {
+			_, err = e.Forget(ctx, status.Request)
+		}
+		if err != nil {
+			return &exitError{exitPending, fmt.Errorf("%s added: %w", pluralize(added, "erasure"), err)}
+		}
+	}
+	_, err = printf(s.out, "%s added, and none is pending. `daybook erasure list` shows any values that remain.\n", pluralize(added, "erasure"))
 	return err
 }

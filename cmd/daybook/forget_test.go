@@ -34,6 +34,7 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	t.Parallel()
 	pool := postgrestest.New(t)
 	expect := commandChecker(t, postgrestest.URL(pool))
+	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('7', 'key')")
 	expect(1, "--reason is required", "forget", "7", "--yes")
 	expect(1, "SUBJECT is empty", "forget", "", "--reason=r", "--yes")
 	expect(1, "daybook migrate", "forget", "7", "--reason=r", "--yes", "--schema=other")
@@ -132,4 +133,26 @@ func TestKeysRotateToTheAddedKey(t *testing.T) {
 	expect(0, "rewrapped", "keys", "rotate", path)
 	livetest.Check(t, os.WriteFile(path, old, 0o600))
 	expect(1, "privacy", "keys", "rotate", path)
+}
+
+func TestForgetOfAnUnknownSubjectFailsButBlocksIt(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool := postgrestest.New(t)
+	expect := commandChecker(t, postgrestest.URL(pool))
+	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('customer-42', 'key')")
+	expect(exitUnknownSubject, "known subjects: customer-42", "forget", "custmer-42", "--reason=r", "--yes", "--no-wait")
+	expect(0, "is destroyed", "forget", "customer-42", "--reason=r", "--yes", "--no-wait")
+	if !livetest.QueryValue[bool](t, pool, "SELECT erasure IS NOT NULL FROM daybook.subject_keys WHERE subject = 'custmer-42'") {
+		t.Error("the unknown subject is not blocked")
+	}
+	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
+	path := filepath.Join(t.TempDir(), "erasures.jsonl")
+	livetest.Check(t, os.WriteFile(path, []byte(expect(0, "", "erasure", "export")), 0o600))
+	expect(0, "none is pending", "erasure", "import", path, "--wait")
+	if out := expect(0, "completed", "erasure", "list"); strings.Contains(out, "pending") {
+		t.Errorf("an erasure is pending after import --wait:\n%s", out)
+	}
+	expect(exitUnknownSubject, "nothing was erased", "forget", "custmer-42", "--reason=r", "--yes", "--wait")
+	expect(0, "is forgotten", "forget", "customer-42", "--reason=r", "--yes")
 }

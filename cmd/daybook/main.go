@@ -28,6 +28,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox/deadletter"
+	projectionadmin "github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -55,6 +56,8 @@ type settings struct {
 	sessionPooler bool
 	// pollInterval is the time between two reads of an awaited plan. The default is 1 s.
 	pollInterval time.Duration
+	// required and suggested are the names that withDatabase looks up.
+	required, suggested []givenName
 	// findDevServer returns the URL of the development server, which is used if no database is given.
 	findDevServer func(ctx context.Context, out io.Writer) (url string, release func(), err error)
 }
@@ -68,7 +71,7 @@ func rootCommand(s *settings) *cobra.Command {
 			if cmd.Flags().Changed("database") && s.url == "" { // usually an unset shell variable
 				return errors.New("--database is empty: give a URL, or leave the flag out for the development server")
 			}
-			return nil
+			return rejectEmptyFilters(cmd)
 		},
 	}
 	root.SetOut(s.out)
@@ -144,7 +147,13 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		return err
 	}
 	defer pool.Close()
-	return f(pool)
+	if err := s.checkNames(ctx, pool, s.required, nil); err != nil {
+		return err
+	}
+	if err = f(pool); exitCode(err) == exitRefused {
+		return s.checkNames(ctx, pool, s.suggested, err)
+	}
+	return err
 }
 
 // awaitServer calls [postgres.AdaptToPooler], and retries until the connect timeout while the server is starting.
@@ -172,8 +181,8 @@ func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgre
 
 // The exit codes besides 0 (success) and 1 (failure).
 const (
-	exitRefused     = 2   // nothing changed: the action was not allowed or not confirmed, or nothing was selected
-	exitPlanFailed  = 3   // the awaited plan was stopped or cancelled, or had failures
+	exitRefused     = 2   // nothing changed: a name is unknown, the action was refused, or nothing was selected
+	exitPlanFailed  = 3   // the action was stopped or cancelled, or failed for some of the selection
 	exitStuck       = 3   // the saga instance is stuck
 	exitInterrupted = 130 // the wait was interrupted; the operation continues
 )
@@ -196,7 +205,7 @@ func exitCode(err error) int {
 		return 0
 	case errors.As(err, &exit):
 		return exit.code
-	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound),
+	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound), errors.Is(err, projectionadmin.ErrRefused),
 		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan):
 		return exitRefused
 	}

@@ -49,20 +49,22 @@ func (k planKind[P]) wait(ctx context.Context, s *settings, id uuid.UUID, plan P
 		safetext.Command("daybook "+k.group+" plans %s", id), safetext.Command("daybook "+k.group+" "+k.cancel+" %s", id))}
 }
 
-// plansCommand turns cmd into the command "plans [PLAN]". ownerFlag names the flag that filters the list by consumer or
-// saga. connect opens the API that kind adapts.
-func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUsage string,
+// plansCommand turns cmd into the command "plans [PLAN]". owners are the consumers or sagas that filter the list, and ids
+// are the plans. connect opens the API that kind adapts.
+func plansCommand[API, P any](s *settings, cmd *cobra.Command, owners, ids nameKind,
 	connect func(context.Context, bool, func(API) error) error, kind func(API) planKind[P],
 ) *cobra.Command {
-	owner := cmd.Flags().String(ownerFlag, "", "filter by "+ownerFlag)
+	owner := cmd.Flags().String(owners.noun, "", "filter by "+owners.noun)
 	running := cmd.Flags().Bool("running", false, "list only running plans")
-	wait := cmd.Flags().Bool("wait", false, waitUsage)
+	var w waitFlags
+	w.addWaitFlags(cmd, "the plan", false)
 	s.addOutputFlag(cmd)
 	cmd.Use = "plans [PLAN]"
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
+		s.require(owners, *owner)
 		if len(args) == 0 {
-			if *wait {
+			if w.waits() {
 				return errors.New("--wait needs a plan ID")
 			}
 			return connect(ctx, false, func(api API) error {
@@ -74,9 +76,10 @@ func plansCommand[API, P any](s *settings, cmd *cobra.Command, ownerFlag, waitUs
 		if err != nil {
 			return err
 		}
+		s.suggest(ids, id.String())
 		return connect(ctx, false, func(api API) error {
 			plan, err := kind(api).read(ctx, id)
-			if err == nil && *wait {
+			if err == nil && w.waits() {
 				return kind(api).wait(ctx, s, id, plan)
 			}
 			return printResult(s, plan, err, kind(api).print)

@@ -60,8 +60,8 @@ type projectionCLI struct {
 	ops     *admin.Projections
 	name    string
 	version int
-	noWait  bool
-	audit   actionFlags
+	waitFlags
+	audit actionFlags
 }
 
 type projectionStep = func(context.Context) error
@@ -80,13 +80,14 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
 			c.name = args[0]
+			c.suggest(projectionNames, c.name)
 		}
 		if len(args) > 1 {
 			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {
 				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], helpHint(cmd))
 			}
 		}
-		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair")
+		reads := readOnly || verb == "verify" && !cmd.Flags().Changed("repair") && c.audit.reason == "" && c.waits()
 		err = c.withDatabase(cmd.Context(), !reads, func(pool *pgxpool.Pool) error {
 			c.ops = admin.New(pool, c.schema).As(c.audit.options().Actor, c.audit.reason)
 			for _, step := range steps {
@@ -96,10 +97,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 			}
 			return nil
 		})
-		switch {
-		case errors.Is(err, admin.ErrRefused):
-			return &exitError{exitRefused, err}
-		case err != nil && cmd.Context().Err() != nil:
+		if err != nil && cmd.Context().Err() != nil {
 			return &exitError{exitInterrupted, err}
 		}
 		return err
@@ -110,8 +108,8 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 // waitingCommand returns a subcommand that starts an operation, waits for it unless --no-wait is set, and shows the
 // result.
 func (c *projectionCLI) waitingCommand(use, short string, start projectionStep) *cobra.Command {
-	cmd := c.command(use, short, start, c.wait, c.show)
-	cmd.Flags().BoolVar(&c.noWait, "no-wait", false, "return once the request is stored")
+	cmd := c.command(use, short, start, c.awaitBuild, c.show)
+	c.addWaitFlags(cmd, "the "+cmd.Name(), true)
 	return cmd
 }
 
@@ -139,6 +137,15 @@ func (c *projectionCLI) rebuildCommand() (cmd *cobra.Command) {
 func (c *projectionCLI) verifyCommand() *cobra.Command {
 	var keys []string
 	cmd := c.command("verify NAME", "Recompute a view from its events and list the keys that differ", func(ctx context.Context) error {
+		if !c.waits() && len(keys) > 0 {
+			return errors.New("--repair needs to wait for a worker: leave out --no-wait")
+		} else if !c.waits() {
+			if err := c.ops.StartVerify(ctx, c.name); err != nil {
+				return err
+			}
+			printf(c.errOut, "the verification is requested: see its result with `%s`\n", safetext.Command("daybook projection history %s -o json", c.name))
+			return c.history(ctx)
+		}
 		for _, key := range keys {
 			if err := c.ops.Repair(ctx, c.name, key); err != nil {
 				return err
@@ -155,6 +162,7 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			safetext.Command("daybook projection verify %s --repair KEY", c.name))}
 	})
 	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
+	c.addWaitFlags(cmd, "the verification", true)
 	return cmd
 }
 
@@ -189,8 +197,8 @@ func (c *projectionCLI) history(ctx context.Context) error {
 	return printResult(c.settings, all, err, printProjectionHistory)
 }
 
-func (c *projectionCLI) wait(ctx context.Context) error {
-	if c.noWait {
+func (c *projectionCLI) awaitBuild(ctx context.Context) error {
+	if !c.waits() {
 		return nil
 	}
 	bar := newProgressBar(c.errOut)

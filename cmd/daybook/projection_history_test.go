@@ -42,3 +42,12 @@ func TestProjectionCommandsWorkWithoutTheHistoryTable(t *testing.T) {
 	w.wantVersions("show tills", "1 active paused")
 	w.run("projection history tills", 0, "no actions")
 }
+
+func TestVerifyWithoutWaitingRecordsItsReason(t *testing.T) {
+	t.Parallel()
+	w := newTillFixture(t)
+	w.install(1)
+	w.run("projection verify tills --no-wait --repair 1", 1, "leave out --no-wait")
+	w.run("projection verify tills --no-wait --reason audit", 0, "audit")
+	w.run("projection history tills -o json", 0, `"state": "waiting"`)
+}

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -58,6 +56,7 @@ Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
+			s.require(sagaNames, args[0])
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run), admin.OverdueAfter(overdue))
 				err = printResult(s, e, err, printExplanation)
@@ -84,6 +83,7 @@ timers, retries and operator actions.` + sagaReadHelp,
 		Example: examples(`saga history checkout 812`),
 		Args:    namedArgs("SAGA KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			s.require(sagaNames, args[0])
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run))
 				if err != nil {
@@ -108,11 +108,8 @@ type sagaFilter struct {
 	older              time.Duration
 }
 
-func (f *sagaFilter) filter(cmd *cobra.Command, name string) (admin.Filter, error) {
-	if err := rejectEmptyFilters(cmd); err != nil {
-		return admin.Filter{}, err
-	}
-	return admin.Filter{Saga: name, Stuck: f.stuck, Reason: f.stuckReason, State: f.state, Older: f.older}, nil
+func (f *sagaFilter) filter(name string) admin.Filter {
+	return admin.Filter{Saga: name, Stuck: f.stuck, Reason: f.stuckReason, State: f.state, Older: f.older}
 }
 
 func sagaListCommand(s *settings) *cobra.Command {
@@ -144,15 +141,16 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 					return fmt.Errorf("SAGA is missing: use daybook saga list SAGA; %s", describeKnownSagas(names))
 				})
 			}
-			filter, err := f.filter(cmd, args[0])
-			if err := cmp.Or(err, pages.validate()); err != nil {
+			if err := pages.validate(); err != nil {
 				return err
 			}
 			if overdue <= 0 {
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
+			filter := f.filter(args[0])
 			filter.After = pages.after
-			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
+			s.require(sagaNames, args[0])
+			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
 				var page admin.Page
 				page.Sagas, page.Next, err = readPages(pages, func(after string, limit int) ([]admin.Summary, string, error) {
 					f := filter
@@ -162,15 +160,6 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 				})
 				if err != nil {
 					return err
-				}
-				if len(page.Sagas) == 0 && page.Next == "" {
-					names, err := admin.Names(cmd.Context(), db, admin.InSchema(s.schema))
-					if err != nil {
-						return err
-					}
-					if !slices.Contains(names, filter.Saga) {
-						return &exitError{exitRefused, fmt.Errorf("no saga %q; %s", filter.Saga, describeKnownSagas(names))}
-					}
 				}
 				if s.json {
 					return printJSON(s.out, page)
@@ -207,6 +196,9 @@ Name instances by key, or select them with --all-stuck, --reason-is or --state.
 More than one needs confirmation. The command stores a plan, which the
 application's workers run. An instance that refuses the action stays unchanged.
 
-Exit codes: 0 done, 1 failed, 2 refused or nothing selected. With --wait: 3 the
+By default, the command watches the plan for up to 3s and reports the refusals
+that it sees. --wait waits for the whole plan, and --no-wait returns at once.
+
+Exit codes: 0 done or stored, 1 failed, 2 refused or nothing selected, 3 the
 plan was cancelled or an instance refused, 130 the wait was interrupted.`
 )

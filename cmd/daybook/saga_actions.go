@@ -16,9 +16,9 @@ import (
 type sagaActionFlags struct {
 	actionFlags
 	sagaFilter
+	waitFlags
 	step string
 	rate float64
-	wait bool
 }
 
 // addFlags adds the flags to cmd. It adds --step only if stepUsage is not empty.
@@ -31,22 +31,19 @@ func (a *sagaActionFlags) addFlags(cmd *cobra.Command, stepUsage string) {
 	f.StringVar(&a.state, "state", "", "select by state: running or compensating")
 	f.DurationVar(&a.older, "older", 0, "only instances that have been unchanged or stuck for this long")
 	f.Float64Var(&a.rate, "rate", 0, "instances to process per second (default unlimited)")
-	f.BoolVar(&a.wait, "wait", false, "wait for the plan to finish; Ctrl-C leaves it running")
+	a.addWaitFlags(cmd, "the plan", false)
 	if stepUsage != "" {
 		f.StringVar(&a.step, "step", "", stepUsage)
 	}
 }
 
 // selection returns the instances whose keys are in args, or else the instances that the flags select.
-func (a *sagaActionFlags) selection(cmd *cobra.Command, args []string) (admin.Selection, error) {
-	f, err := a.filter(cmd, args[0])
+func (a *sagaActionFlags) selection(args []string) (admin.Selection, error) {
 	switch {
-	case err != nil:
-		return admin.Selection{}, err
 	case a.sagaFilter == (sagaFilter{}) && len(args) == 1:
 		return admin.Selection{}, &exitError{exitRefused, errors.New("nothing is selected: give instance keys, or use --all-stuck, --reason-is or --state")}
 	case len(args) == 1:
-		return admin.Matching(f), nil
+		return admin.Matching(a.filter(args[0])), nil
 	case a.sagaFilter != (sagaFilter{}):
 		return admin.Selection{}, errors.New("give instance keys or select with flags, not both")
 	}
@@ -64,7 +61,7 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 		Short: short,
 		Args:  namedArgs("SAGA [KEY…]"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			sel, err := a.selection(cmd, args)
+			sel, err := a.selection(args)
 			switch {
 			case err != nil:
 				return err
@@ -73,28 +70,48 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 			case stepRequired && a.step == "":
 				return errors.New("--step is missing: name the step")
 			}
-			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
+			ctx := cmd.Context()
+			s.require(sagaNames, args[0])
+			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
-				preview, expect, done, err := s.previewSagas(cmd.Context(), o, cmd.Name(), sel, a.actionFlags)
+				preview, err := o.Preview(ctx, sel)
+				var refusals []error
+				if err == nil && (!a.waits() || a.dryRun) { // with --wait, the manager gives its own reason
+					refusals, err = s.predictRefusals(ctx, db, preview, cmd.Name(), a.step)
+				}
+				if err != nil {
+					return err
+				} else if len(refusals) == preview.Instances {
+					return &exitError{exitRefused, errors.Join(refusals...)}
+				}
+				expect, done, err := s.previewSagas(ctx, preview, cmd.Name(), a.actionFlags)
 				if err != nil || done {
 					return err
 				}
 				o.Rate, o.Expect = a.rate, expect
-				plan, err := submit(o, cmd.Context(), sel, a.step)
+				plan, err := submit(o, ctx, sel, a.step)
 				if err != nil {
 					return err
 				}
 				printf(s.out, "plan %s: %s %s of %s\n", plan.ID, plan.Action, pluralize(plan.Items, "instance"), sanitize(plan.Saga, 100))
 				if out := preview.LeftOut(); out != "" {
 					printf(s.out, "left out: %s\n", out)
+					if len(args) > 1 {
+						refusals = append(refusals, fmt.Errorf("plan %s leaves out some of the named instances: %s", plan.ID, out))
+					}
 				}
-				if plan.Waits != "" && !a.wait {
-					printf(s.out, "waiting: %s\n", sanitize(plan.Waits, 200))
+				switch {
+				case a.waits():
+					err = s.sagaPlans(db).wait(ctx, s, plan.ID, plan)
+				case a.noWait || cmd.Flags().Changed("wait"):
+					err = s.awaitVerdict(ctx, db, plan, 0)
+				default:
+					err = s.awaitVerdict(ctx, db, plan, verdictTimeout)
 				}
-				if !a.wait {
-					return nil
+				if err == nil && len(refusals) > 0 {
+					return &exitError{exitPlanFailed, errors.Join(refusals...)}
 				}
-				return s.sagaPlans(db).wait(cmd.Context(), s, plan.ID, plan)
+				return err
 			})
 		},
 	}
@@ -105,12 +122,9 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 	return cmd
 }
 
-// previewSagas counts the selected instances and asks for confirmation if necessary. expect is the confirmed count, or
-// 0. For a dry run it prints the selection and sets done.
-func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb string, sel admin.Selection, act actionFlags) (p admin.Preview, expect int, done bool, err error) {
-	if p, err = o.Preview(ctx, sel); err != nil {
-		return p, 0, false, err
-	}
+// previewSagas asks for confirmation if necessary. expect is the confirmed count, or 0. For a dry run it prints the
+// selection and sets done.
+func (s *settings) previewSagas(ctx context.Context, p admin.Preview, verb string, act actionFlags) (expect int, done bool, err error) {
 	text := fmt.Sprintf("%s of %s", pluralize(p.Instances, "instance"), sanitize(p.Saga, 100))
 	if out := p.LeftOut(); out != "" {
 		text += "; left out: " + out
@@ -121,10 +135,10 @@ func (s *settings) previewSagas(ctx context.Context, o admin.Operator, verb stri
 			printf(s.out, "  %s run %d, %s %s %s\n", sanitize(i.Key, 100), i.Run, i.State, i.Reason, sanitize(i.Step, 60))
 		}
 		printLine(s.out, "nothing was changed")
-		return p, 0, true, nil
+		return 0, true, nil
 	}
 	expect, err = s.confirm(ctx, act, verb, p.Instances, "instance", text)
-	return p, expect, false, err
+	return expect, false, err
 }
 
 func sagaRetryCommand(s *settings) *cobra.Command {

@@ -35,6 +35,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			case newest < 1:
 				return errors.New("--newest is missing: give the deployed version, from 1")
 			}
+			s.suggest(sagaNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Withdraw(cmd.Context(), args[0], newest); err != nil {
 					return err
@@ -64,6 +65,7 @@ Exit codes: 0 done, 1 failed, 2 refused.`,
 			if act.reason == "" {
 				return errors.New(reasonMissing)
 			}
+			s.suggest(sagaNames, args[0])
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				if err := act.operator(s, db).Retire(cmd.Context(), args[0]); err != nil {
 					return err

@@ -29,7 +29,7 @@ or an instance refused, 130 the wait was interrupted.`,
 		),
 		Args: namedArgs("[PLAN]"),
 	}
-	return plansCommand(s, cmd, "saga", "wait for the plan to finish; Ctrl-C leaves it running", s.withDatabase, s.sagaPlans)
+	return plansCommand(s, cmd, sagaNames, sagaPlanIDs, s.withDatabase, s.sagaPlans)
 }
 
 func sagaCancelPlanCommand(s *settings) *cobra.Command {
@@ -51,6 +51,7 @@ Exit codes: 0 done, 1 failed, 2 the plan does not exist or has finished.`,
 			if act.reason == "" {
 				return errors.New(reasonMissing)
 			}
+			s.suggest(sagaPlanIDs, id.String())
 			return s.withDatabase(cmd.Context(), true, func(db *pgxpool.Pool) error {
 				plan, err := act.operator(s, db).CancelPlan(cmd.Context(), id)
 				if err != nil {
@@ -94,7 +95,7 @@ func sagaProgress(p admin.Plan) string {
 func sagaOutcome(out io.Writer, p admin.Plan) error {
 	printRefusals(out, p)
 	switch {
-	case p.State != "done":
+	case p.State == "cancelled":
 		return &exitError{exitPlanFailed, fmt.Errorf("plan %s is %s, with %s left unchanged", p.ID, p.State, pluralize(p.Left(), "instance"))}
 	case p.Refused == 0 && p.Action == "retry":
 		printf(out, "the step was restarted; see its result with %s\n", safetext.Command("daybook saga why %s KEY", p.Saga))

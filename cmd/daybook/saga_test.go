@@ -152,9 +152,10 @@ func TestSagaActionsBecomePlans(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	d := newSagaFixture(t)
+	d.exec(`UPDATE daybook.sagas SET paused_at = now() WHERE key = '2'`)
 	for verb, args := range map[string][]string{
 		"retry": {"retry", "checkout", "1"}, "answer": {"answer", "checkout", "1", "--step", "pay", "--event", "paid", "--payload", `{"receipt":"r"}`},
-		"cancel": {"cancel", "checkout", "1"}, "mark": {"mark", "checkout", "1", "--step", "pay"}, "pause": {"pause", "checkout", "1"}, "resume": {"resume", "checkout", "1", "--shift"},
+		"cancel": {"cancel", "checkout", "1"}, "mark": {"mark", "checkout", "3", "--step", "pay"}, "pause": {"pause", "checkout", "1"}, "resume": {"resume", "checkout", "2", "--shift"},
 	} {
 		out := d.run(append(args, "--reason", "it is "+verb, "--actor", "ann")...)
 		wantContains(t, out, ": "+verb+" 1 instance of checkout\n", "waiting: no process runs the manager of checkout\n")

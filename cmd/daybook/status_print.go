@@ -24,17 +24,24 @@ func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
 	return errors.Join(printConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Sagas, r.At), printSchedules(out, r.Schedules.Summary, r.At))
 }
 
-// printProblems prints the problems, most urgent first, or OK if none needs attention.
+// printProblems prints the problems, most urgent first, or OK if none needs attention. The first line has both cause and
+// remedy, because scripts and notifications often keep only that line.
 func printProblems(out io.Writer, r statusReport) {
 	if r.Status == overview.OK {
 		printf(out, "OK: %s\n", r.Summary)
 	}
-	for _, p := range r.Problems {
+	for i, p := range r.Problems {
+		isFirstLine := i == 0 && r.Status != overview.OK
+		if isFirstLine {
+			p.Summary += " " + p.Remedy
+		}
 		printf(out, "%s: %s\n", strings.ToUpper(string(p.Severity)), p.Summary)
 		if p.Detail != "" {
 			printf(out, "  Detail: %s\n", sanitize(p.Detail, 300))
 		}
-		printf(out, "  %s\n", p.Remedy)
+		if !isFirstLine {
+			printf(out, "  %s\n", p.Remedy)
+		}
 	}
 }
 

@@ -134,7 +134,7 @@ func TestStatusCountsBlockedKeys(t *testing.T) {
 	f.exec(`UPDATE daybook.segments SET last_partition = 31 WHERE consumer = 'orders' AND segment = 0`)
 	f.exec(`UPDATE daybook.parked SET partition = CASE sequence WHEN 'order-1' THEN 31 ELSE 32 END`)
 	out, err := run(t, "status", "--database", f.url)
-	if err != nil || !strings.Contains(out, "WARNING: Projection orders v1 has 3 dead letters.\n") {
+	if err != nil || !strings.Contains(out, "WARNING: Projection orders v1 has 3 dead letters. ") {
 		t.Errorf("got %v, want a warning of 3 dead letters:\n%s", err, out)
 	}
 	wantRow(t, consumerRow(t, f.url, "quiet"), map[string]string{"BLOCKED": "0"})
@@ -189,9 +189,12 @@ func TestStatusFailOn(t *testing.T) {
 		}
 	}
 	f.exec(`UPDATE daybook.consumers SET since = now() - interval '1 hour'`)
-	want("CRITICAL: Projection orders v1 has had no worker for 1h.\n", map[string]int{"--over=0": 0, "--fail-on=warning": 3, "--fail-on=critical": 3})
+	want("CRITICAL: Projection orders v1 has had no worker for 1h. ", map[string]int{"--over=0": 0, "--fail-on=warning": 3, "--fail-on=critical": 3})
 	f.exec(`UPDATE daybook.segments SET owner = 'a', expires_at = now() + interval '1 hour'`)
-	want("WARNING: Projection orders v1 has 1 dead letter.\n", map[string]int{"--fail-on=critical,lag": 0, "--fail-on=lag, Dead-Letters": 3})
+	want("WARNING: Projection orders v1 has 1 dead letter. ", map[string]int{"--fail-on=critical,lag": 0, "--fail-on=lag, Dead-Letters": 3})
+	out, _ := run(t, "status", "--database", f.url)
+	first, _, _ := strings.Cut(out, "\n")
+	wantContains(t, first, "1 dead letter", "`daybook deadletter ")
 	f.exec(`UPDATE daybook.parked SET state = 'retrying'`)
 	want("OK: Nothing needs attention.\nINFO: ", map[string]int{"--fail-on=warning,dead_letters": 0, "--fail-on=": 1, "--fail-on=warn": 1})
 }

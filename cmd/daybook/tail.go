@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -27,7 +28,10 @@ Events appear in log order and none is skipped. An open transaction that has app
 later events; "daybook status" names it. If the connection is lost, the command fails and prints
 the position to resume after.
 
---last searches the newest million events. To search the whole log, use --after 0.`,
+--last searches the newest million events. To search the whole log, use --after 0.
+
+The exit code is 2 if a type or category does not exist. With --follow, the command warns at once
+and keeps waiting; it fails only if the name is still unknown when you press Ctrl-C.`,
 		Example: "  daybook tail --category order\n  daybook tail -n 50 --follow=false\n  daybook tail --after 0 --type order.placed -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -40,10 +44,25 @@ the position to resume after.
 			if len(query.Types)+len(query.Categories) > 0 {
 				query.NoMatch = func() { s.printNoMatch(query) }
 			}
-			ctx := cmd.Context()
+			s.require(eventTypeNames, query.Types...)
+			s.requireCategories(query.Categories...)
+			ctx, names := cmd.Context(), s.required
+			if query.Follow { // the first event with such a name may be the one to wait for
+				s.required = nil
+			}
 			return s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
+				var unknown error
+				if query.Follow {
+					if unknown = s.checkNames(ctx, pool, names, nil); unknown != nil {
+						printf(s.errOut, "Warning: %v. Waiting for new events.\n", unknown)
+						query.NoMatch = nil
+					}
+				}
 				reached, err := browse.Reader{DB: pool, Schema: s.schema}.Tail(ctx, store, query, s.printEventLine)
 				if query.Follow && ctx.Err() != nil {
+					if unknown != nil {
+						return s.checkNames(context.WithoutCancel(ctx), pool, names, nil)
+					}
 					return nil
 				} else if err != nil && reached >= 0 {
 					return fmt.Errorf("%w\nto resume, use --after %d", err, reached)

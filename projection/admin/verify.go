@@ -38,7 +38,7 @@ type Difference struct {
 // snapshot of its rows. Events that are blocked or discarded are left out. Differences are not an error.
 //
 // Verify calls progress, unless that is nil, several times a second. It fails after 30 seconds without a worker.
-// Cancelling ctx cancels the verification.
+// Cancelling ctx cancels the verification. It is recorded in the history only if [Projections.As] has set a reason.
 //
 // The worker holds one connection and about 64 MiB of rows; it reads the log several times for a larger view. Events
 // are folded in log order, so folds that depend on the order across partition keys can show differences.
@@ -107,7 +107,7 @@ func (p *Projections) check(ctx context.Context, verb, name string, key *string,
 			return err
 		}
 		var db versions.Beginner = p.pool
-		if key != nil {
+		if key != nil || p.reason != "" {
 			db = p.recording(verb, name, b.Version)
 		}
 		var request viewcheck.Request

@@ -89,12 +89,3 @@ func (f *Finder) Fingerprint(ctx context.Context, db pgsql.DB, schema string, r 
 	}
 	return append(hash, digests...), err
 }
-
-// Knows reports whether subject has a key or was forgotten.
-func Knows(ctx context.Context, db pgsql.DB, schema, subject string) (known bool, err error) {
-	if err := pgsql.CheckSchema(schema); err != nil {
-		return false, err
-	}
-	err = db.QueryRow(ctx, pgsql.Expand(`SELECT EXISTS (SELECT FROM {schema}.subject_keys WHERE subject = $1)`, schema), subject).Scan(&known)
-	return known, err
-}
