@@ -173,7 +173,10 @@ func isStuck(i *flow.Instance, s *flow.Step) bool { return i.Extra[flow.StuckExt
 
 func (r *recorder) clearStuck(step string) { delete(r.i.Extra, flow.StuckExtra+step) }
 
-func (r *recorder) updateStuck() { r.i.UpdateStuck(r.in, r.fx) }
+func (r *recorder) updateStuck() {
+	r.i.DateFailures(r.now)
+	r.i.UpdateStuck(r.in, r.fx)
+}
 
 // replyText formats a reply as "state (code): reason". Packages admin and overview parse this stored text.
 func replyText(r *flow.Reply) string {

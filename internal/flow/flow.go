@@ -104,6 +104,10 @@ type Step struct {
 	BeganAt      time.Time `json:"beganAt,omitzero"`
 	SentAt       time.Time `json:"sentAt,omitzero"` // when the latest command or undo was sent
 	EndedAt      time.Time `json:"endedAt,omitzero"`
+
+	// The times of the first failures that Attempts and UndoAttempts count. Older releases drop them.
+	FailedAt     time.Time `json:"failedAt,omitzero"`
+	UndoFailedAt time.Time `json:"undoFailedAt,omitzero"`
 }
 
 // Reason codes for an instance that is stuck or delayed. Some are stored; Explain derives the others.

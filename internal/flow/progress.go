@@ -1,6 +1,7 @@
 package flow
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"time"
@@ -55,8 +56,8 @@ type Progress struct {
 	Cause Cause `json:"cause,omitzero"`
 }
 
-// WaitingSince returns when an instance started waiting for an answer without a deadline, and when for a retry. Each is
-// nil if there is no such wait. Both are stored in indexed columns, so that a listing can find stalled instances
+// WaitingSince returns when an instance started waiting for an answer without a deadline, and when a step that is
+// being retried first failed. Each is nil if there is no such wait. Both are stored in indexed columns, so that a listing can find stalled instances
 // without reading their progress.
 func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 	if i.State.Over() {
@@ -76,7 +77,8 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 		return at
 	}
 	for n := range i.Steps {
-		switch s := &i.Steps[n]; s.State {
+		s := &i.Steps[n]
+		switch s.State {
 		case Waiting, Undoing:
 			if (s.Intent > 0 || s.UndoIntent > 0) && (m == nil || !m.HasDeadline(s)) {
 				answer = earliest(answer, s)
@@ -84,8 +86,51 @@ func WaitingSince(m Machine, i *Instance) (answer, retry *time.Time) {
 		case RetryLater, UndoLater:
 			retry = earliest(retry, s)
 		}
+		if f := s.Failure(s.SentAt); f.Attempts > 0 && !f.Since.IsZero() && (retry == nil || f.Since.Before(*retry)) {
+			retry = &f.Since
+		}
 	}
 	return answer, retry
+}
+
+// Failure describes the failed attempts of a step that is being retried.
+type Failure struct {
+	Attempts int
+	Since    time.Time // the first failure
+	Undo     bool
+}
+
+// answerGrace is how long an executed attempt may wait for its answer before the earlier failures stop counting.
+const answerGrace = time.Minute
+
+// Failure returns the zero value unless the step has failed, and its next attempt is pending or under way.
+func (s Step) Failure(now time.Time) Failure {
+	switch {
+	case s.State == UndoLater, s.State == Undoing && s.UndoAttempts > 0:
+		return Failure{s.UndoAttempts, cmp.Or(s.UndoFailedAt, s.SentAt), true}
+	case s.State == Waiting && s.Carried && now.Sub(s.SentAt) > answerGrace:
+	case s.State == RetryLater, s.Attempts > 0 && (s.State == Waiting || s.State == Undoing && s.Again):
+		return Failure{s.Attempts, cmp.Or(s.FailedAt, s.BeganAt), false}
+	}
+	return Failure{}
+}
+
+// DateFailures records the time of each step's first failure, after a reaction. If several attempts are counted at once,
+// the dispatcher or an older release made them, and the first one dates the failure.
+func (i *Instance) DateFailures(now time.Time) {
+	date := func(at time.Time, attempts int, firstAttempt time.Time) time.Time {
+		switch attempts {
+		case 0:
+			return time.Time{}
+		case 1:
+			return cmp.Or(at, Instant(now))
+		}
+		return cmp.Or(at, firstAttempt)
+	}
+	for n := range i.Steps {
+		s := &i.Steps[n]
+		s.FailedAt, s.UndoFailedAt = date(s.FailedAt, s.Attempts, s.BeganAt), date(s.UndoFailedAt, s.UndoAttempts, s.SentAt)
+	}
 }
 
 // IsFinalStep reports whether name is one of the step names that are reserved for the final commands.

@@ -56,8 +56,9 @@ type CommandInfo struct {
 	RepliedAt  time.Time   `json:"replied_at,omitzero"` // when the saga received the result
 	Letter     uuid.UUID   `json:"letter,omitzero"`     // the relay's dead letter that blocks it
 
-	head       partitionHead
-	dispatcher consumerStatus
+	failingSince time.Time
+	head         partitionHead
+	dispatcher   consumerStatus
 }
 
 // partitionHead is the first command of a partition that a consumer has not processed.
@@ -104,7 +105,7 @@ func (r *inspection) scanCommands(rows pgx.Rows) (err error) {
 		var failures int
 		var retryAt time.Time
 		err = row.Scan(bulk.Into(&c.ID, &c.Step, &c.Direction, &c.Intent, &c.Undoes, &c.Type, &c.Target, &state, &c.Code, &c.Reason, &c.Closed,
-			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt, &failures, &retryAt)...)
+			&c.SentAt, &c.ResentAt, &c.RepliedAt, &operation, &code, &reason, &c.StartedAt, &c.FinishedAt, &failures, &retryAt, &c.failingSince)...)
 		c.dispatcher = r.consumers[dispatcherName]
 		if c.Where = Whereabouts(state); c.ended() {
 			c.qualifyReason()
@@ -135,7 +136,7 @@ func (c *CommandInfo) qualifyReason() {
 
 const commandsSQL = `
 SELECT k.command, k.step, k.direction, k.intent, k.undoes, k.type, k.target, k.state, k.code, k.reason, k.closed, k.sent_at, k.resent_at, k.replied_at,
-       coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at, coalesce(o.failures, 0), o.retry_at
+       coalesce(o.state, ''), coalesce(o.code, ''), coalesce(o.reason, ''), o.started_at, o.finished_at, coalesce(o.failures, 0), o.retry_at, o.failing_since
   FROM (SELECT * FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC, c.command LIMIT $4) k
   LEFT JOIN {schema}.operations o ON o.id = k.command
  ORDER BY k.sent_at, k.command`

@@ -16,7 +16,7 @@ import (
 func (r *inspection) problems() []Problem {
 	found := slices.Concat(r.pauseProblem(), r.storedProblem(), r.deadLetterProblems())
 	if !r.ended() {
-		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.retries(), r.commandRetries())
+		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.commandRetries(), r.retries())
 	}
 	var all []Problem
 	for _, p := range found { // each step reports only its first problem
@@ -226,19 +226,20 @@ func (r *inspection) deadLetterProblems() []Problem {
 	return all
 }
 
-// retries reports the steps that wait for an automatic retry.
+// retries reports the steps that have failed and are retried automatically.
 func (r *inspection) retries() []Problem {
 	var all []Problem
 	for _, s := range r.progress.Steps {
-		if s.State != flow.RetryLater && s.State != flow.UndoLater {
+		f := s.Failure(r.now)
+		if f == (flow.Failure{}) {
 			continue
 		}
-		prefix, failed := "", s.Attempts
-		if s.State == flow.UndoLater {
-			prefix, failed = "the undo of ", s.UndoAttempts
+		prefix, failed := "", f.Attempts
+		if f.Undo {
+			prefix = "the undo of "
 		}
 		p := Problem{
-			Reason: ReasonRetrying, Step: s.Name, Since: s.SentAt, Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},
+			Reason: ReasonRetrying, Step: s.Name, Since: cmp.Or(f.Since, s.SentAt), Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", s.Name)},
 			Text: fmt.Sprintf("%s%s has failed %s", prefix, sanitize(s.Name, 100), formatTimes(failed)),
 		}
 		if s.Text != "" {
@@ -257,8 +258,12 @@ func (r *inspection) commandRetries() []Problem {
 	var all []Problem
 	for _, c := range r.awaitedCommands() {
 		if c.retrying() {
+			since := c.sent()
+			if s := r.step(c.Step); s != nil {
+				since = cmp.Or(s.Failure(r.now).Since, c.failingSince, since)
+			}
 			all = append(all, Problem{
-				Reason: ReasonRetrying, Step: c.Step, Since: c.sent(), Text: describeCommand(c) + " " + c.WhereText(r.now),
+				Reason: ReasonRetrying, Step: c.Step, Since: since, Text: describeCommand(c) + " " + c.WhereText(r.now),
 				Remedy: "wait, or retry now", Commands: []string{r.cliCommand("retry", c.Step)},
 			})
 		}
