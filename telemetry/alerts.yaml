@@ -19,6 +19,20 @@ groups:
           description: Every process is down or cannot read the database, so most other alerts cannot fire.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#metrics-are-absent
 
+      # This rule and DaybookProblemWaiting cover the problems of `daybook status` that the other rules miss. The pages for
+      # lag and failed commands stay quiet while this rule reports a cause for them.
+      - alert: DaybookProblemCritical
+        expr: |
+          max by (job, daybook_schema, daybook_problem_kind) (
+            daybook_problems{daybook_problem_severity="critical", daybook_problem_kind=~"disk_full|history_missing|writes_failing|crash_loop|worker_failing"}
+          ) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: Work has stopped ({{ $labels.daybook_problem_kind }})
+          description: The first line of `daybook status` names the cause and the remedy.
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#status-reports-a-problem
+
       - alert: DaybookProjectionDown
         expr: max by (job, daybook_schema, daybook_projection_name) (daybook_projection_state{daybook_projection_role="active", daybook_projection_state="no_worker"}) == 1
         for: 1m
@@ -51,6 +65,7 @@ groups:
           max by (job, daybook_schema, daybook_projection_name) (daybook_projection_lag_seconds) > 60
           and deriv((max by (job, daybook_schema, daybook_projection_name) (daybook_projection_lag_seconds))[10m:1m]) >= 0
           unless on (job, daybook_schema, daybook_projection_name) daybook_projection_state{daybook_projection_role="active", daybook_projection_state=~"paused|outgoing"} == 1
+          unless on (job, daybook_schema) daybook_problems{daybook_problem_kind=~"disk_full|crash_loop|worker_failing", daybook_problem_severity="critical"} > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -63,6 +78,7 @@ groups:
           max by (job, daybook_schema, daybook_consumer_name) (daybook_consumer_lag_seconds{daybook_consumer_kind!="relay"}) > 60
           and deriv((max by (job, daybook_schema, daybook_consumer_name) (daybook_consumer_lag_seconds{daybook_consumer_kind!="relay"}))[10m:1m]) >= 0
           unless on (job, daybook_schema, daybook_consumer_name) daybook_consumer_state{daybook_consumer_state="paused"} == 1
+          unless on (job, daybook_schema) daybook_problems{daybook_problem_kind=~"disk_full|crash_loop|worker_failing", daybook_problem_severity="critical"} > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -92,6 +108,7 @@ groups:
         expr: |
           max by (job, daybook_schema) (daybook_outbox_oldest_age_seconds) > 60
           unless on (job, daybook_schema) daybook_consumer_state{daybook_consumer_kind="relay", daybook_consumer_state="paused"} == 1
+          unless on (job, daybook_schema) daybook_problems{daybook_problem_kind=~"disk_full|crash_loop|worker_failing", daybook_problem_severity="critical"} > 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -135,6 +152,7 @@ groups:
           and
           sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count{daybook_command_outcome="failed", error_type!~"canceled|overloaded"}[1h]))
             / sum by (job, daybook_schema) (rate(daybook_command_duration_seconds_count[1h])) > 14.4 * 0.001
+          unless on (job, daybook_schema) daybook_problems{daybook_problem_kind=~"disk_full|writes_failing", daybook_problem_severity="critical"} > 0
         for: 2m
         labels: {severity: page}
         annotations:
@@ -261,3 +279,18 @@ groups:
           summary: An erasure is unfinished
           description: It was requested {{ $value | humanizeDuration }} ago.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#an-erasure-does-not-finish
+
+      - alert: DaybookProblemWaiting
+        expr: |
+          max by (job, daybook_schema, daybook_problem_kind) (
+            daybook_problems{daybook_problem_severity="warning", daybook_problem_kind=~"writes_failing|crash_loop|worker_failing"}
+            or daybook_problems{daybook_problem_kind=~"inbox_gap|retrying|commands_failed|late_events|findings|replication_slot|paused"}
+            or (daybook_problems{daybook_problem_kind=~"lag|commands_retrying"} unless on (job, daybook_schema) ALERTS{alertname=~"Daybook.*FallingBehind"})
+            or (daybook_problems{daybook_problem_kind="rebuild"} unless on (job, daybook_schema) ALERTS{alertname="DaybookRebuildStalled"})
+          ) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Work needs an operator ({{ $labels.daybook_problem_kind }})
+          description: "`daybook status` names the cause and the remedy."
+          runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#status-reports-a-problem

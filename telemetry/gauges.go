@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,13 +17,18 @@ import (
 
 	"github.com/daybook-go/daybook/internal/instrument/attach"
 	"github.com/daybook-go/daybook/internal/ops/overview"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
 // collectTimeout is half of Prometheus's default scrape timeout, so counters still arrive while the database hangs.
 const collectTimeout = 5 * time.Second
 
-// collector reads the gauges from the database whenever the SDK collects. It caches nothing, so no value is stale.
+// holdTime is how long a gauge keeps its last value while it cannot be read. A gap would restart the waiting period of
+// an alert. The time exceeds that of DaybookCollectorAbsent, which therefore fires before the gauge disappears.
+const holdTime = 3 * time.Minute
+
+// collector reads the gauges from the database whenever the SDK collects.
 // Every process collects, so a dead worker is reported as long as any process survives.
 type collector struct {
 	*instruments
@@ -28,11 +36,25 @@ type collector struct {
 	up      gauge
 	state   stateGauges
 	failing atomic.Bool
+
+	mu      sync.Mutex
+	samples map[seriesKey]sample
+}
+
+type seriesKey struct {
+	gauge  gauge
+	labels attribute.Distinct
+}
+
+type sample struct {
+	value  float64
+	labels []attribute.KeyValue
+	readAt time.Time
 }
 
 func newCollector(in *instruments, app attach.App) *collector {
-	up := in.gauge("collector.up", "{collector}", "1 if the other gauges were read from the database, 0 if they are absent.")
-	return &collector{instruments: in, app: app, up: up, state: newStateGauges(in)}
+	up := in.gauge("collector.up", "{collector}", "1 if all other gauges were read from the database, 0 if some are absent or up to three minutes old.")
+	return &collector{instruments: in, app: app, up: up, state: newStateGauges(in), samples: map[seriesKey]sample{}}
 }
 
 // run reports the gauges until ctx ends.
@@ -57,12 +79,31 @@ func (c *collector) run(ctx context.Context, db *pgxpool.Pool) error {
 }
 
 func (c *collector) collect(ctx context.Context, db *pgxpool.Pool, set setGauge) error {
-	reading, err := overview.Read(ctx, db, c.app.Schema)
+	reading, err := overview.ReadParts(ctx, db, c.app.Schema)
 	set(c.up, oneIf(err == nil))
-	if err == nil {
-		c.state.report(set, reading)
-	}
+	c.observe(set, reading, err, time.Now())
 	return err
+}
+
+// observe reports the gauges of a reading. After an error, it fills the gaps with recent values, unless a table is gone.
+func (c *collector) observe(set setGauge, reading overview.Reading, err error, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.samples, func(_ seriesKey, s sample) bool {
+		return err == nil || pgsql.IsMissing(err) || now.Sub(s.readAt) > holdTime
+	})
+	c.state.report(func(g gauge, value float64, labels ...attribute.KeyValue) {
+		labels = slices.Clip(slices.Clone(labels))
+		all := attribute.NewSet(labels...)
+		key := seriesKey{g, all.Equivalent()}
+		// A problem that was not found may be in an unread part.
+		if _, held := c.samples[key]; !held || g != c.state.problems || value > 0 {
+			c.samples[key] = sample{value, labels, now}
+		}
+	}, reading)
+	for key, s := range c.samples {
+		set(key.gauge, s.value, s.labels...)
+	}
 }
 
 // Every state and reason has a series, at 0 unless it applies. A backend that receives pushed metrics would keep the last
@@ -80,7 +121,7 @@ type setGauge func(g gauge, value float64, attrs ...attribute.KeyValue)
 
 // stateGauges describe the whole store, so all of its processes report the same values.
 type stateGauges struct {
-	stall, ahead                                        gauge
+	problems, stall, ahead                              gauge
 	projectionState, projectionLag, lagEvents, progress gauge
 	consumerState, consumerLag                          gauge
 	outbox, outboxAge, deadLetters, deadLetterAge       gauge
@@ -91,6 +132,7 @@ type stateGauges struct {
 func newStateGauges(in *instruments) stateGauges {
 	const lag = "Age of the oldest unprocessed event, or the time without a worker if that is longer."
 	return stateGauges{
+		problems:        in.gauge("problems", "{problem}", "Problems that daybook status reports, by kind and severity."),
 		stall:           in.gauge("eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers."),
 		ahead:           in.gauge("checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
 		projectionState: in.gauge("projection.state", "{projection}", "1 for the current state of a projection version."),
@@ -114,13 +156,28 @@ func newStateGauges(in *instruments) stateGauges {
 }
 
 func (g *stateGauges) report(set setGauge, r overview.Reading) {
-	set(g.stall, r.Log.Stall.Seconds())
+	g.reportProblems(set, r.Attention())
+	if r.Has(overview.PartLog) {
+		set(g.stall, r.Log.Stall.Seconds())
+	}
+	if r.Has(overview.PartSchedules) {
+		set(g.scheduleAge, r.Schedules.Late.Age.Seconds())
+		set(g.failedSchedules, float64(r.Schedules.Failed))
+	}
+	if r.Has(overview.PartErasures) {
+		set(g.erasureAge, r.Erasures.Age.Seconds())
+	}
+	if r.Has(overview.PartSagas) {
+		set(g.timerAge, r.OverdueTimers.Age.Seconds())
+		for _, s := range r.Sagas {
+			g.reportSaga(set, s)
+		}
+	}
+	if !r.Has(overview.PartConsumers) {
+		return
+	}
 	set(g.outbox, float64(r.Outbox.Count))
 	set(g.outboxAge, r.Outbox.Age.Seconds())
-	set(g.timerAge, r.OverdueTimers.Age.Seconds())
-	set(g.scheduleAge, r.Schedules.Late.Age.Seconds())
-	set(g.failedSchedules, float64(r.Schedules.Failed))
-	set(g.erasureAge, r.Erasures.Age.Seconds())
 	var ahead float64
 	for _, c := range r.Consumers {
 		ahead += oneIf(c.Ahead && c.InService())
@@ -132,8 +189,17 @@ func (g *stateGauges) report(set setGauge, r overview.Reading) {
 	}
 	set(g.ahead, ahead)
 	g.reportDeadLetters(set, r.Consumers)
-	for _, s := range r.Sagas {
-		g.reportSaga(set, s)
+}
+
+func (g *stateGauges) reportProblems(set setGauge, problems []overview.Problem) {
+	for _, kind := range overview.Kinds() {
+		for _, severity := range []overview.Severity{overview.Warning, overview.Critical} {
+			var n float64
+			for _, p := range problems {
+				n += oneIf(p.Kind == kind && p.Severity == severity)
+			}
+			set(g.problems, n, attribute.String("daybook.problem.kind", string(kind)), attribute.String("daybook.problem.severity", string(severity)))
+		}
 	}
 }
 

@@ -27,8 +27,8 @@ type Config struct {
 //
 // Counters and histograms measure the work of one process, so sum them. Gauges describe the whole store, and every
 // process reports them during App.Run, so take their maximum. Each collection reads the gauges on one connection of the
-// workers' pool or, without workers, of the pool passed to [daybook.New]. If that fails or takes over five seconds, the
-// gauges are absent and daybook.collector.up is 0.
+// workers' pool or, without workers, of the pool passed to [daybook.New]. If a query fails or is too slow for the limit
+// of five seconds, daybook.collector.up is 0, and the affected gauges keep their last values for three minutes.
 //
 // In a process with several Apps, token waits and outbox.Enqueue report to the App that owns their store. Admission
 // gates report to the App of their bus. A call that could belong to several Apps, such as a direct call of a gate,

@@ -372,3 +372,62 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{job="failing"}', value: 1}
+
+  - name: DaybookProblemCritical
+    interval: 1m
+    input_series:
+      - {series: 'daybook_problems{job="disk", daybook_problem_kind="disk_full", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_problems{job="writes", daybook_problem_kind="writes_failing", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_problems{job="crashes", daybook_problem_kind="crash_loop", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_problems{job="history", daybook_problem_kind="history_missing", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_problems{job="brief", daybook_problem_kind="worker_failing", daybook_problem_severity="critical"}', values: 0x29 1 0x9}
+      - {series: 'daybook_problems{job="build", daybook_problem_kind="worker_failing", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_problems{job="own-rule", daybook_problem_kind="no_worker", daybook_problem_severity="critical"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookProblemCritical", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="disk"}', value: 1}
+          - {labels: '{job="writes"}', value: 1}
+          - {labels: '{job="crashes"}', value: 1}
+          - {labels: '{job="history"}', value: 1}
+
+  - name: DaybookProblemWaiting
+    interval: 1m
+    input_series:
+      - {series: 'daybook_problems{job="step", daybook_problem_kind="retrying", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_problems{job="build", daybook_problem_kind="worker_failing", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_problems{job="paged", daybook_problem_kind="worker_failing", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_problems{job="brief", daybook_problem_kind="retrying", daybook_problem_severity="warning"}', values: 0x27 1x3 0x9}
+      - {series: 'daybook_problems{job="own-rule", daybook_problem_kind="dead_letters", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_problems{job="switch", daybook_problem_kind="rebuild", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_problems{job="blocked", daybook_problem_kind="rebuild", daybook_problem_severity="warning"}', values: 1x40}
+      - {series: 'daybook_projection_state{job="blocked", daybook_projection_name="orders", daybook_projection_state="blocked"}', values: 1x40}
+      - {series: 'daybook_problems{job="catching-up", daybook_problem_kind="lag", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_projection_lag_seconds{job="catching-up", daybook_projection_name="orders"}', values: 9000-60x40}
+      - {series: 'daybook_problems{job="falling-behind", daybook_problem_kind="lag", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_projection_lag_seconds{job="falling-behind", daybook_projection_name="orders"}', values: 100+60x40}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="DaybookProblemWaiting", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="step"}', value: 1}
+          - {labels: '{job="build"}', value: 1}
+          - {labels: '{job="switch"}', value: 1}
+          - {labels: '{job="catching-up"}', value: 1}
+
+  - name: One cause pages once
+    interval: 1m
+    input_series:
+      - {series: 'daybook_problems{job="broker", daybook_problem_kind="worker_failing", daybook_problem_severity="critical"}', values: 1x40}
+      - {series: 'daybook_outbox_oldest_age_seconds{job="broker"}', values: 100+60x40}
+      - {series: 'daybook_projection_lag_seconds{job="broker", daybook_projection_name="orders"}', values: 100+60x40}
+      - {series: 'daybook_consumer_lag_seconds{job="broker", daybook_consumer_name="commands"}', values: 100+60x40}
+      - {series: 'daybook_problems{job="no-report", daybook_problem_kind="worker_failing", daybook_problem_severity="critical"}', values: 0x40}
+      - {series: 'daybook_outbox_oldest_age_seconds{job="no-report"}', values: 100+60x40}
+    promql_expr_test:
+      - expr: count by (job, alertname) (ALERTS{severity="page", alertstate="firing", job!=""})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{job="broker", alertname="DaybookProblemCritical"}', value: 1}
+          - {labels: '{job="no-report", alertname="DaybookOutboxStale"}', value: 1}

@@ -17,8 +17,8 @@ type retryingCommands struct {
 }
 
 // readRetrying finds nothing on a schema before version 20.
-func (r *reader) readRetrying(ctx context.Context, db pgsql.DB) (err error) {
-	rows, _ := db.Query(ctx, pgsql.Expand(retryingSQL, r.Schema), maxCounted)
+func (r *reader) readRetrying(ctx context.Context) (err error) {
+	rows, _ := r.pool.Query(ctx, pgsql.Expand(retryingSQL, r.Schema), maxCounted)
 	r.retrying, err = bulk.Collect(rows, func(c *retryingCommands) []any {
 		return []any{&c.commandType, &c.reason, &c.count, &c.accepted, &c.since}
 	})

@@ -68,8 +68,11 @@ type Consumer struct {
 	deployed  bool // a process defines this version of a projection
 	candidate bool // it runs, and can become active without an operator
 	replaying bool // it has not reached its target, so its lag is as old as the events that it replays
+	restoring bool // it is retired and incomplete, but its code is deployed again and may read it
 
-	stalledFor time.Duration // the longest time that a segment with lag has not advanced
+	failure     struct{ messageType, text string } // of the first blocked key
+	retryingFor time.Duration                      // the age of the oldest blocked key
+	stalledFor  time.Duration                      // the longest time that a segment with lag has not advanced
 }
 
 // Segment is a range of partitions with its own lease and checkpoint.
@@ -196,6 +199,9 @@ SELECT s.consumer, s.version, s.kind, s.state, s.reason, s.segment, s.owner, s.f
  ORDER BY s.consumer, abs(s.version), s.version DESC, s.segment`
 
 func (r *reader) readConsumers(ctx context.Context) error {
+	if i := slices.IndexFunc(r.unread, func(u unreadPart) bool { return u.name == PartLog || u.name == PartConsumers }); i >= 0 {
+		return r.unread[i].err
+	}
 	rows, err := bulk.Collect(r.query(ctx, segmentsSQL, r.Log.SafeHead), func(s *segmentRow) []any {
 		return []any{&s.name, &s.version, &s.kind, &s.state, &s.reason, &s.Number, &s.Owner, &s.Checkpoint, &s.oldest, &s.BlockedKeys,
 			&s.NoWorkerSince, &s.source, &s.first, &s.last, &s.role, &s.intent, &s.deployed, &s.seen, &s.retirement, &s.replaying, &s.advanced}
@@ -203,7 +209,7 @@ func (r *reader) readConsumers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Consumers, r.noRelay = []Consumer{}, true
+	all := []Consumer{}
 	for len(rows) > 0 {
 		n := 1
 		for n < len(rows) && rows[n].name == rows[0].name && rows[n].version == rows[0].version {
@@ -213,8 +219,9 @@ func (r *reader) readConsumers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.Consumers, rows = append(r.Consumers, c), rows[n:]
+		all, rows = append(all, c), rows[n:]
 	}
+	r.Consumers, r.noRelay = all, true
 	r.markDeployments()
 	for _, c := range r.Consumers {
 		if c.InService() {
@@ -225,7 +232,7 @@ func (r *reader) readConsumers(ctx context.Context) error {
 			r.noRelay = false
 		}
 	}
-	return nil
+	return r.readUnconsumed(ctx)
 }
 
 // markDeployments finds the active versions that another version is replacing. After a rollback, that is a retired one.
@@ -285,6 +292,12 @@ func (r *reader) combineSegments(ctx context.Context, rows []segmentRow) (Consum
 	for _, l := range r.deadLetters {
 		if l.Consumer == first.name && l.Version == first.version {
 			c.DeadLetters, c.Retrying = Backlog{Count: l.Parked, Age: r.age(l.OldestParked)}, l.Retrying
+			c.retryingFor = r.age(l.Oldest)
+		}
+	}
+	if c.DeadLetters.Count+c.Retrying > 0 {
+		if err := r.row(ctx, failureSQL, []any{first.name, first.version, c.DeadLetters.Count > 0}, &c.failure.messageType, &c.failure.text); err != nil {
+			return c, err
 		}
 	}
 	if !slices.ContainsFunc(rows, func(s segmentRow) bool { return s.retirement == "" }) {
@@ -295,6 +308,11 @@ func (r *reader) combineSegments(ctx context.Context, rows []segmentRow) (Consum
 	r.finishConsumer(&c, first.intent)
 	return c, nil
 }
+
+const failureSQL = `
+SELECT coalesce(min(type), ''), coalesce(min(left(errors[1], 1000)), '') FROM (
+  SELECT type, errors FROM {schema}.letters WHERE consumer = $1 AND version = $2 AND state IN ('retrying', 'parked') AND (state = 'parked') = $3
+   ORDER BY topic, sequence, position LIMIT 1) l`
 
 // retire applies an operator's retirement, unless messages wait that only this relay or dispatcher can deliver.
 func (r *reader) retire(ctx context.Context, c *Consumer, note string) (err error) {
@@ -323,7 +341,7 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 			c.CatchUp = &CatchUp{ETA: p.ETA}
 		}
 		if c.Kind == "inline" && p.Applied < p.Head && c.State != Running {
-			row.Checkpoint = p.Applied
+			row.Checkpoint, row.replaying = p.Applied, state == Rebuilding
 		}
 	}
 }
@@ -332,7 +350,10 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 func (r *reader) finishConsumer(c *Consumer, intent string) {
 	inactive := c.Role == versions.Building || c.Role == versions.Retired
 	c.candidate = inactive && !c.Shadow && c.Working() && (c.deployed || len(c.Owners) > 0) && (intent == versions.Auto || intent == versions.Requested)
+	c.restoring = c.Role == versions.Retired && intent != versions.Requested && c.replaying && (c.State == Rebuilding || c.State == NoWorker && c.deployed)
 	switch {
+	case c.restoring:
+		c.State = Rebuilding
 	case inactive && intent == versions.Rejected,
 		c.Role == versions.Retired && intent != versions.Requested,
 		c.Kind == "saga" && c.State == Paused && strings.HasPrefix(c.Reason, "retired by "):

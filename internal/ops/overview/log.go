@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -60,7 +61,7 @@ func (r *reader) readLog(ctx context.Context) (err error) {
 		return err
 	}
 	l.Head, l.SafeHead = head.Int64, max(min(safe.Int64, head.Int64), 0)
-	if err := r.row(ctx, storeSQL, []any{l.Head}, &r.At, &l.end, &l.skipped, nil, nil); err != nil {
+	if err := r.row(ctx, storeSQL, []any{l.Head}, &r.At, &l.end, &l.skipped); err != nil {
 		return err
 	}
 	l.Slots, err = pgx.CollectRows(r.query(ctx, statussql.Slots, statussql.SlotLimit), pgx.RowToStructByPos[Slot])
@@ -92,15 +93,28 @@ func (r *reader) readStall(ctx context.Context) error {
 	return nil
 }
 
-// storeSQL also makes the later statements use ordered index scans, which stop at their limit.
 const storeSQL = `
-SELECT clock_timestamp(), greatest($1::bigint, outbox_cleaned, timeline_start, (SELECT max(cleaned) FROM {schema}.outbox_topics)), skipped,
-       set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)
+SELECT clock_timestamp(), greatest($1::bigint, outbox_cleaned, timeline_start, (SELECT max(cleaned) FROM {schema}.outbox_topics)), skipped
   FROM {schema}.store`
 
 const hiddenSQL = `
 SELECT least((SELECT recorded_at FROM {schema}.events WHERE position > $1 ORDER BY position LIMIT 1),
              (SELECT recorded_at FROM {schema}.outbox WHERE first_position > $1 ORDER BY first_position LIMIT 1))`
+
+// probeDatabase finds the conditions under which no process can write a report.
+func (r *reader) probeDatabase(ctx context.Context) error {
+	err := r.pool.QueryRow(ctx, probeSQL).Scan(&r.readOnly, nil)
+	if r.diskFull = pgsql.Is(err, outage.DiskFull); r.diskFull || pgsql.Is(err, "53400") { // temp_file_limit forbids the probe
+		return nil
+	}
+	return err
+}
+
+// probeSQL writes a temporary file of 70 kB, which needs no privilege. A read-only default of the role or the session
+// says nothing about the application.
+const probeSQL = `
+SELECT EXISTS (SELECT FROM pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on' AND source IN ('configuration file', 'database')),
+       (SELECT count(*) FROM generate_series(1, CASE WHEN set_config('work_mem', '64kB', true) <> '' THEN 5000 END))`
 
 // appendSample is the number of events that are counted in each interval.
 const appendSample = 200

@@ -5,20 +5,11 @@
 package overview
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
-	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/outbox/deadletter"
-	"github.com/daybook-go/daybook/projection/admin"
 )
 
 // Reading is the state of a store at one moment.
@@ -38,6 +29,10 @@ type Reading struct {
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
 
+	unread         []unreadPart
+	diskFull       bool
+	readOnly       bool
+	failing        []failingWork
 	noRelay        bool
 	windows        []lateEvents
 	retrying       []retryingCommands
@@ -55,68 +50,6 @@ type Backlog struct {
 
 func (b *Backlog) add(o Backlog) {
 	*b = Backlog{b.Count + o.Count, max(b.Age, o.Age), b.Estimated || o.Estimated}
-}
-
-// reader fills a reading from one snapshot.
-type reader struct {
-	Reading
-	tx          pgx.Tx
-	projections []admin.Status
-	deadLetters []deadletter.ConsumerStatus
-}
-
-// Read uses one connection at a time and needs no write access. It fails if any part cannot be read, and ctx limits its time.
-// Its cost depends on the number of segments, blocked keys and schedules, not on that of events or finished sagas.
-func Read(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
-	schema = cmp.Or(schema, pgsql.DefaultSchema)
-	r := reader{Reading: Reading{Schema: schema}}
-	if err := r.read(ctx, pool); err != nil {
-		return Reading{}, fmt.Errorf("read the status of schema %q: %w", schema, err)
-	}
-	r.diagnose()
-	return r.Reading, nil
-}
-
-func (r *reader) read(ctx context.Context, pool *pgxpool.Pool) error {
-	letters, err := deadletter.New(pool, deadletter.Config{Schema: r.Schema})
-	if err != nil {
-		return err
-	}
-	if r.deadLetters, err = letters.Status(ctx); err != nil {
-		return err
-	}
-	if r.projections, err = admin.New(pool, r.Schema).List(ctx); err != nil {
-		return err
-	}
-	if err := r.readWindows(ctx, pool); err != nil {
-		return err
-	}
-	if err := r.readFindings(ctx, pool); err != nil {
-		return err
-	}
-	if err := r.readRetrying(ctx, pool); err != nil {
-		return err
-	}
-	return bulk.Tx{ReadOnly: true}.Run(ctx, pool, func(tx pgx.Tx) error {
-		r.tx = tx
-		for _, part := range []func(context.Context) error{r.readLog, r.readConsumers, r.readUnconsumed, r.readSagas, r.readSchedules, r.readErasures} {
-			if err := part(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// row scans one row. A NULL time is read as zero.
-func (r *reader) row(ctx context.Context, sql string, args []any, into ...any) error {
-	return r.tx.QueryRow(ctx, pgsql.Expand(sql, r.Schema), args...).Scan(bulk.Into(into...)...)
-}
-
-// query runs a statement in the reading's transaction. An error is reported by the returned rows.
-func (r *reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
-	rows, _ := r.tx.Query(ctx, pgsql.Expand(sql, r.Schema), args...)
-	return rows
 }
 
 // age returns the time from t to the reading, or 0 for the zero time.
@@ -139,13 +72,3 @@ func Span(d time.Duration) string {
 	}
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
-
-func (r *reader) readErasures(ctx context.Context) error {
-	var oldest time.Time
-	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest)
-	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
-	return err
-}
-
-const erasuresSQL = `
-SELECT count(*), min(requested_at) FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`

@@ -49,12 +49,21 @@ const (
 	ErasurePending   Kind = "erasure_pending"
 	SlotLagging      Kind = "replication_slot"
 	WorkPaused       Kind = "paused"
+	DiskFull         Kind = "disk_full"
+	WritesFailing    Kind = "writes_failing"
+	CrashLoop        Kind = "crash_loop"
+	WorkerFailing    Kind = "worker_failing"
+	InboxGap         Kind = "inbox_gap"
+	Retrying         Kind = "retrying"
+	CommandsFailed   Kind = "commands_failed"
+	Unreadable       Kind = "unreadable"
 )
 
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
-	return []Kind{HistoryMissing, CheckpointAhead, SafeHeadStalled, ConsumerStopped, WorkerMissing, OutboxStale, TimersOverdue, SagaStuck,
-		DeadLetters, CommandsRetrying, LateEvents, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused}
+	return []Kind{DiskFull, HistoryMissing, CheckpointAhead, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped, WorkerFailing, WorkerMissing,
+		OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed, LateEvents, Findings, Lagging, Rebuild,
+		ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused, Unreadable}
 }
 
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
@@ -110,6 +119,8 @@ func (r *Reading) diagnose() {
 		r.checkSaga(s)
 	}
 	r.checkSchedules()
+	r.checkFailing()
+	r.checkUnread()
 	kinds := Kinds()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
 		return cmp.Or(b.Severity.rank()-a.Severity.rank(), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), cmp.Compare(b.Age, a.Age))
@@ -136,10 +147,10 @@ func (b Backlog) describe(noun string) string {
 func count(n int, noun string) string { return Backlog{Count: int64(n)}.describe(noun) }
 
 // readFindings finds no recorded findings on an older schema, or for a role that may not read them.
-func (r *reader) readFindings(ctx context.Context, db pgsql.DB) error {
-	all, err := findingstore.List(ctx, db, r.Schema)
+func (r *reader) readFindings(ctx context.Context) error {
+	all, err := findingstore.List(ctx, r.pool, r.Schema)
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		all, err = findingstore.WithCurrentHistory(ctx, db, r.Schema, nil)
+		all, err = findingstore.WithCurrentHistory(ctx, r.pool, r.Schema, nil)
 	}
 	for _, f := range all {
 		if f.Code == findingstore.HistoryMissing {

@@ -14,6 +14,7 @@ import (
 const (
 	workerGrace = 30 * time.Second // covers a restart
 	stallLimit  = 30 * time.Second
+	retryGrace  = 30 * time.Second // with the default policy, all five attempts are over after 15 s
 	lagLimit    = time.Minute
 	// longLimit applies to a build that awaits its deployment or does not advance, and to an erasure. It also makes lag critical.
 	longLimit = 10 * time.Minute
@@ -34,6 +35,12 @@ func escalate(serious bool, lower, higher Severity) Severity {
 }
 
 func (r *Reading) checkStore() {
+	if r.diskFull {
+		r.report(Problem{}, Critical, DiskFull, "The database's disk is full.", "Free or add disk space. Work then continues by itself.")
+	} else if r.readOnly {
+		r.report(Problem{}, Critical, WritesFailing, "The database is read-only.",
+			"Turn off default_transaction_read_only. Managed services turn it on when the disk is nearly full.")
+	}
 	if b := r.Log.Blocker; b != nil && r.Log.Stall >= stallLimit {
 		remedy := fmt.Sprintf("Let it finish, or end it with `SELECT pg_terminate_backend(%d)`.", b.PID)
 		if b.PID == 0 {
@@ -77,13 +84,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 		r.report(about, Critical, CheckpointAhead, title+" has processed events that are no longer in the log.",
 			"Commits were lost, usually in a restore. Stop all processes, run `daybook epoch new`, and rebuild the consumer.")
 	}
-	if d := c.DeadLetters; d.Count > 0 {
-		r.report(Problem{Subject: about.Subject, Age: d.Age}, Warning, DeadLetters, fmt.Sprintf("%s has %s.", title, d.describe("dead letter")),
-			"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
-	} else if c.Retrying > 0 {
-		r.report(Problem{Subject: about.Subject}, Info, DeadLetters, fmt.Sprintf("%s is retrying %s.", title, count(int(c.Retrying), "failed message")),
-			"See the errors with `daybook deadletter groups`.")
-	}
+	r.checkDeadLetters(c)
 	serving := c.Role == "" || c.Role == "active"
 	switch c.State {
 	case Stopped:
@@ -115,9 +116,29 @@ func (r *Reading) checkConsumer(c Consumer) {
 	case Ready:
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:
+		if c.restoring && c.Lag.Age >= stallLimit {
+			r.report(c.problem(c.Lag.Age), Warning, Rebuild,
+				fmt.Sprintf("%s is retired but deployed again, and its rows are incomplete: it has replayed %d%% of the log.", title, int(c.Progress*100)),
+				"An erasure empties retired versions. Deploy the newer release again, or follow the replay with "+c.command("show")+".")
+			return
+		}
 		r.report(about, Info, Rebuild, fmt.Sprintf("%s has replayed %d%% of the log.", title, int(c.Progress*100)), "Follow it with "+c.command("show")+".")
 	}
 	r.checkProgress(c)
+}
+
+func (r *Reading) checkDeadLetters(c Consumer) {
+	about, cause := c.problem(c.DeadLetters.Age), ""
+	if about.Detail = c.failure.text; c.failure.messageType != "" {
+		cause = fmt.Sprintf("It failed on a message of type %s. ", safetext.Shorten(c.failure.messageType, 80))
+	}
+	if d := c.DeadLetters; d.Count > 0 {
+		r.report(about, Warning, DeadLetters, fmt.Sprintf("%s has %s.", c.title(), d.describe("dead letter")),
+			cause+"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
+	} else if about.Age = c.retryingFor; c.Retrying > 0 {
+		r.report(about, escalate(about.Age >= retryGrace, Info, Warning), DeadLetters,
+			fmt.Sprintf("%s is retrying %s.", c.title(), count(int(c.Retrying), "failed message")), cause+"See the errors with `daybook deadletter groups`.")
+	}
 }
 
 // checkProgress covers every state in which a consumer should advance. A worker that keeps losing and retaking its lease
@@ -235,7 +256,7 @@ func (r *Reading) checkSaga(s Saga) {
 		}
 		about.Subject.Key, about.Detail = e.Key, e.Text
 		summary = fmt.Sprintf("Saga %s %s is stuck%s because %s.", s.Saga, safetext.Shorten(e.Key, 80), step, cmp.Or(stuckCauses[e.Reason], e.Reason))
-		remedy = "See the cause and the fix with " + suggest("daybook saga why %s %s", s.Saga, e.Key) + "."
+		remedy = explainSaga(s.Saga, e.Key)
 	}
 	r.report(about, escalate(s.StuckBy[admin.ReasonCompensationFailed] > 0, Warning, Critical), SagaStuck, summary, remedy)
 }

@@ -49,6 +49,9 @@ func (r *reader) readSagas(ctx context.Context) error {
 		if err := r.readStuck(ctx, s); err != nil {
 			return err
 		}
+		if err := r.readFailingSteps(ctx, s); err != nil {
+			return err
+		}
 		s.MoreStuck = s.MoreStuck && (s.Stuck < s.Running+s.Compensating || s.Stuck >= admin.CountsCap)
 	}
 	return nil

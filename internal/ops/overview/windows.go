@@ -38,14 +38,14 @@ SELECT (SELECT count(*) FROM late),
        (SELECT max((SELECT e.recorded_at FROM {schema}.events e WHERE e.position <= m.position ORDER BY e.position DESC LIMIT 1)) FROM marks m)`
 
 // readWindows needs a connection outside the reading's transaction, because the role may lack rights on a window's tables.
-func (r *reader) readWindows(ctx context.Context, db pgsql.DB) error {
+func (r *reader) readWindows(ctx context.Context) error {
 	for _, p := range r.projections {
 		if p.Kind != "window" || p.Role != versions.Active {
 			continue
 		}
 		l, b := lateEvents{name: p.Name, version: p.Version}, versions.Build{Ref: registry.Ref{Name: p.Name, Version: p.Version}}
 		sql := pgsql.Expand(fmt.Sprintf(lateSQL, pgsql.Quote(b.Storage(), p.Name+"_late")), r.Schema)
-		err := db.QueryRow(ctx, sql, lateBurst, lateSpan).Scan(bulk.Into(&l.count, &l.lastBurst)...)
+		err := r.pool.QueryRow(ctx, sql, lateBurst, lateSpan).Scan(bulk.Into(&l.count, &l.lastBurst)...)
 		if l.unreadable = pgsql.Is(err, pgsql.InsufficientPrivilege); err != nil && !l.unreadable && !pgsql.IsMissing(err) {
 			return fmt.Errorf("read the late events of %q: %w", p.Name, err)
 		}

@@ -1,0 +1,191 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox/deadletter"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+// Part names a part of a reading that can fail while the others are read.
+type Part string
+
+// The parts that have gauges of their own.
+const (
+	PartLog       Part = "log"
+	PartConsumers Part = "consumers"
+	PartSagas     Part = "sagas"
+	PartSchedules Part = "schedules"
+	PartErasures  Part = "erasures"
+)
+
+const (
+	partTimeout = 30 * time.Second // applies if the context has no deadline
+	lockTimeout = 2 * time.Second
+)
+
+type unreadPart struct {
+	name Part
+	err  error
+}
+
+// step reads a part, or a piece of it.
+type step struct {
+	part Part
+	read func(context.Context) error
+}
+
+// reader fills a reading.
+type reader struct {
+	Reading
+	pool        *pgxpool.Pool
+	tx          pgx.Tx
+	projections []admin.Status
+	deadLetters []deadletter.ConsumerStatus
+}
+
+// Read uses one connection at a time and needs no write access. If a part other than the log and the consumers times
+// out, the reading has a problem of the kind [Unreadable]. Any other failure is returned.
+// Its cost depends on the number of segments, blocked keys and schedules, not on that of events or finished sagas.
+func Read(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
+	r, err := ReadParts(ctx, pool, schema)
+	if !r.Has(PartConsumers) || slices.ContainsFunc(r.unread, func(u unreadPart) bool { return !isTimeout(u.err) }) {
+		return Reading{}, err
+	}
+	return r, nil
+}
+
+func isTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || pgsql.Is(err, pgsql.LockNotAvailable, "57014") // statement timeout
+}
+
+// ReadParts is like [Read], but also returns the readable parts if it fails. See [Reading.Has].
+func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
+	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
+	// These steps use the pool, because they expect errors or start transactions of their own.
+	for _, s := range []step{{PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings},
+		{"commands", r.readRetrying}, {"database", r.probeDatabase}} {
+		r.run(ctx, s)
+	}
+	steps := []step{{PartSagas, r.readSagas}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},
+		{PartLog, r.readLog}, {PartConsumers, r.readConsumers}}
+	for len(steps) > 0 {
+		steps = r.runInSnapshot(ctx, steps)
+	}
+	r.diagnose()
+	if len(r.unread) > 0 {
+		return r.Reading, fmt.Errorf("read the status of schema %q: %w", r.Schema, r.unread[0].err)
+	}
+	return r.Reading, nil
+}
+
+// Has reports whether a part was read. Otherwise its fields are zero or incomplete.
+func (r Reading) Has(part Part) bool {
+	return !slices.ContainsFunc(r.unread, func(u unreadPart) bool { return u.name == part })
+}
+
+// run gives a step half of the remaining time, so that a slow query leaves time for the other parts. The consumers are
+// read last, and get all of it.
+func (r *reader) run(ctx context.Context, s step) (ok bool) {
+	limit := partTimeout
+	if deadline, set := ctx.Deadline(); set {
+		limit = time.Until(deadline) / 2
+	}
+	if s.part != PartConsumers || r.tx == nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, limit)
+		defer cancel()
+	}
+	err := s.read(ctx)
+	r.recordFailure(s.part, err)
+	return err == nil
+}
+
+func (r *reader) recordFailure(part Part, err error) {
+	if err != nil && r.Has(part) {
+		r.unread = append(r.unread, unreadPart{part, err})
+	}
+}
+
+// runInSnapshot runs steps in one transaction until one fails, and returns those that remain.
+func (r *reader) runInSnapshot(ctx context.Context, steps []step) []step {
+	err := bulk.Tx{ReadOnly: true, LockTimeout: lockTimeout}.Run(ctx, r.pool, func(tx pgx.Tx) error {
+		r.tx = tx
+		err := r.row(ctx, snapshotSQL, nil, &r.At, nil, nil)
+		for ok := err == nil; ok && len(steps) > 0; steps = steps[1:] {
+			ok = r.run(ctx, steps[0])
+		}
+		return err
+	})
+	if err == nil {
+		return steps
+	}
+	for _, s := range steps {
+		r.recordFailure(s.part, err)
+	}
+	return nil
+}
+
+// snapshotSQL also makes the later statements use ordered index scans, which stop at their limit.
+const snapshotSQL = `SELECT clock_timestamp(), set_config('enable_sort', 'off', true), set_config('enable_bitmapscan', 'off', true)`
+
+func (r *reader) readBuilds(ctx context.Context) error {
+	letters, err := deadletter.New(r.pool, deadletter.Config{Schema: r.Schema})
+	if err != nil {
+		return err
+	}
+	if r.deadLetters, err = letters.Status(ctx); err != nil {
+		return err
+	}
+	r.projections, err = admin.New(r.pool, r.Schema).List(ctx)
+	return err
+}
+
+// row scans one row. A NULL time is read as zero.
+func (r *reader) row(ctx context.Context, sql string, args []any, into ...any) error {
+	return r.tx.QueryRow(ctx, pgsql.Expand(sql, r.Schema), args...).Scan(bulk.Into(into...)...)
+}
+
+// query runs a statement in the reading's transaction. An error is reported by the returned rows.
+func (r *reader) query(ctx context.Context, sql string, args ...any) pgx.Rows {
+	rows, _ := r.tx.Query(ctx, pgsql.Expand(sql, r.Schema), args...)
+	return rows
+}
+
+func (r *Reading) checkUnread() {
+	if len(r.unread) == 0 {
+		return
+	}
+	var names []string
+	for _, u := range r.unread {
+		names = append(names, string(u.name))
+	}
+	cause := "a query failed"
+	if isTimeout(r.unread[0].err) {
+		cause = "a query is slow or waits for a lock"
+	}
+	r.report(Problem{Detail: r.unread[0].err.Error()}, Warning, Unreadable,
+		fmt.Sprintf("The status of the %s is unknown, because %s.", strings.Join(names, ", "), cause),
+		"Look for long transactions and lock waits in pg_stat_activity.")
+}
+
+func (r *reader) readErasures(ctx context.Context) error {
+	var oldest time.Time
+	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest)
+	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
+	return err
+}
+
+const erasuresSQL = `
+SELECT count(*), min(requested_at) FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`

@@ -1,0 +1,121 @@
+package overview
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// failingWork is a saga step, timer, job or erasure that has failed repeatedly and is still being retried.
+type failingWork struct {
+	subject             Subject
+	title, text, remedy string // text is the latest error
+	attempts, others    int    // attempts is 0 if unknown; others counts the saga's further instances
+	since               time.Time
+}
+
+// readFailingSteps finds the step of a saga that has been failing longest. The dispatcher's retries are not included.
+func (r *reader) readFailingSteps(ctx context.Context, s *Saga) error {
+	if s.Running+s.Compensating == 0 {
+		return nil
+	}
+	var oldest failingWork
+	var key string
+	var stored []byte
+	var instances int
+	_, err := pgx.ForEachRow(r.query(ctx, failingStepsSQL, s.Saga, maxSkipped), []any{&key, &stored}, func() error {
+		var progress flow.Progress
+		_ = json.Unmarshal(stored, &progress) // the manager reports progress that cannot be decoded
+		for _, step := range progress.Steps {
+			f := step.Failure(r.At)
+			if f.Attempts < 2 || r.age(f.Since) < retryGrace {
+				continue
+			}
+			if instances++; instances == 1 || f.Since.Before(oldest.since) {
+				title := "Step "
+				if f.Undo {
+					title = "The undo of step "
+				}
+				oldest = failingWork{
+					subject: Subject{Saga: s.Saga, Key: key}, text: step.Text, attempts: f.Attempts, since: f.Since,
+					title: fmt.Sprintf("%s%s of saga %s %s", title, step.Name, s.Saga, safetext.Shorten(key, 80)), remedy: explainSaga(s.Saga, key),
+				}
+			}
+			break
+		}
+		return nil
+	})
+	if oldest.others = instances - 1; instances > 0 {
+		r.failing = append(r.failing, oldest)
+	}
+	return err
+}
+
+func explainSaga(saga, key string) string {
+	return "See the cause and the fix with " + suggest("daybook saga why %s %s", saga, key) + "."
+}
+
+const failingStepsSQL = `
+SELECT key, progress FROM (SELECT * FROM {schema}.sagas WHERE saga = $1 AND retries_since IS NOT NULL ORDER BY retries_since LIMIT $2) s
+ WHERE stuck = '' AND paused_at IS NULL`
+
+// readFailing finds a failing timer of each saga, the failing jobs, and the projections whose OnForget fails.
+func (r *reader) readFailing(ctx context.Context) error {
+	var w failingWork
+	var kind, owner, name string
+	_, err := pgx.ForEachRow(r.query(ctx, failingSQL, maxListed, maxSkipped), bulk.Into(&kind, &owner, &name, &w.attempts, &w.text, &w.since), func() error {
+		switch kind {
+		case "timer":
+			saga := strings.TrimPrefix(owner, "saga:")
+			key, timer := splitTimerName(name)
+			w.subject, w.remedy = Subject{Saga: saga, Key: key}, explainSaga(saga, key)
+			w.title = fmt.Sprintf("Timer %s of saga %s %s", timer, saga, safetext.Shorten(key, 80))
+		case "job":
+			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."
+		default:
+			w.subject, w.title = Subject{}, "The erasure callback OnForget of projection "+owner
+			w.remedy = "See the error with `daybook erasure list`, and deploy a fix."
+		}
+		if r.age(w.since) >= retryGrace {
+			r.failing = append(r.failing, w)
+		}
+		return nil
+	})
+	return err
+}
+
+// failingSQL leaves out the timers that have used up their attempts, which are postponed by centuries.
+const failingSQL = `
+SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM (SELECT 'saga:' || saga AS queue FROM {schema}.saga_names) q, LATERAL (
+  SELECT * FROM (SELECT * FROM {schema}.timers WHERE queue = q.queue AND attempts > 0 AND visible_at < now() + interval '100 years' ORDER BY visible_at LIMIT $2) t
+   WHERE attempts > 1 ORDER BY due_at LIMIT 1) t
+UNION ALL
+(SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot) FROM {schema}.schedule_firings
+  WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) ORDER BY job LIMIT $1)
+UNION ALL
+SELECT 'erasure', v.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
+  FROM (SELECT subject, requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e, {schema}.projection_versions v, LATERAL (
+       SELECT error FROM {schema}.projection_erasures WHERE consumer = v.consumer AND version = v.version AND subject = e.subject AND error <> '' LIMIT 1) m
+ GROUP BY v.consumer`
+
+func (r *Reading) checkFailing() {
+	for _, w := range r.failing {
+		about := Problem{Subject: w.subject, Detail: w.text, Age: r.age(w.since)}
+		summary := fmt.Sprintf("%s has been failing for %s", w.title, Span(about.Age))
+		if w.attempts > 0 {
+			summary += fmt.Sprintf(" (%s)", count(w.attempts, "attempt"))
+		}
+		if w.others > 0 {
+			about.Subject.Key, summary = "", summary+", like at least "+count(w.others, "other instance")
+		}
+		r.report(about, Warning, Retrying, summary+".", w.remedy)
+	}
+}
