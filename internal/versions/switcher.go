@@ -53,6 +53,10 @@ type watch struct {
 
 	delay   backoff.Exponential
 	retryAt time.Time
+
+	name      string
+	holders   map[lockHolder]time.Time // when each was first seen
+	holdersAt time.Time
 }
 
 // Step takes the current builds of the projection and switches if a build is ready. It sends no statement unless a
@@ -77,6 +81,7 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	}
 	next, wanted := candidate(builds, active, abandoned)
 	if !wanted {
+		s.watched.holders = nil
 		if next, ok = Pending(builds); !ok && active.Complete {
 			return false, nil
 		} else if !ok {
@@ -100,6 +105,9 @@ func (s *Switcher) Step(ctx context.Context, pool *pgxpool.Pool, builds []Build)
 	// Each attempt pauses the active version. Wait at least twice as long as the attempt took, so that the version runs
 	// for two thirds of the time.
 	w.retryAt = time.Now().Add(w.delay.Next() + 2*time.Since(began))
+	if pgsql.IsContention(err) {
+		w.observeHolders(ctx, pool, active, next)
+	}
 	if errors.Is(err, errNotReady) || pgsql.IsContention(err) {
 		return true, nil
 	}

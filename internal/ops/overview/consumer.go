@@ -68,8 +68,10 @@ type Consumer struct {
 	deployed  bool // a process defines this version of a projection
 	candidate bool // it runs, and can become active without an operator
 	replaying bool // it has not reached its target, so its lag is as old as the events that it replays
+	reported  bool // a live process reports on it
 	restoring bool // it is retired and incomplete, but its code is deployed again and may read it
 
+	failing     string                             // the cause for which its workers fail, or ""
 	failure     struct{ messageType, text string } // of the first blocked key
 	retryingFor time.Duration                      // the age of the oldest blocked key
 	stalledFor  time.Duration                      // the longest time that a segment with lag has not advanced
@@ -116,6 +118,9 @@ func (c Consumer) ShowsLag(lag Backlog) bool { return !c.LagUnknown && (c.Workin
 
 // needsNewerCode reports whether its workers have met an event that they cannot read.
 func (c Consumer) needsNewerCode() bool { return c.Reason == registry.NeedsNewerCode }
+
+// serving reports whether users depend on the consumer now, unlike on a build.
+func (c Consumer) serving() bool { return c.Role == "" || c.Role == versions.Active }
 
 func (c Consumer) isProjection() bool { return c.Kind == "projection" || c.Kind == "inline" }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // Reading is the state of a store at one moment.
@@ -28,8 +29,11 @@ type Reading struct {
 	OverdueTimers Backlog   `json:"overdue_timers"` // of sagas
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
+	// Processes are ordered by start time, live ones first. Older releases do not report themselves.
+	Processes []report.Process `json:"processes"`
 
 	unread         []unreadPart
+	denied         []string // the optional tables that the role may not read
 	diskFull       bool
 	readOnly       bool
 	failing        []failingWork

@@ -108,6 +108,7 @@ func (r Reading) Headline() (Severity, string) {
 
 func (r *Reading) diagnose() {
 	r.Problems = []Problem{}
+	r.checkReports()
 	r.checkStore()
 	for _, c := range r.Consumers {
 		r.checkConsumer(c)

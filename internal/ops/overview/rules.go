@@ -23,7 +23,6 @@ const (
 const (
 	startWorkers = "Start the application's workers, or check their logs if they are running."
 	deployNewer  = "Deploy the code that wrote its next event. The worker's log names the event."
-	findStall    = "See its worker's log. The worker may be waiting for newer code, crashing in a loop, or running a slow or failing handler."
 )
 
 // escalate returns the higher severity if serious holds.
@@ -36,13 +35,13 @@ func escalate(serious bool, lower, higher Severity) Severity {
 
 func (r *Reading) checkStore() {
 	if r.diskFull {
-		r.report(Problem{}, Critical, DiskFull, "The database's disk is full.", "Free or add disk space. Work then continues by itself.")
+		r.report(Problem{}, Critical, DiskFull, "The database's disk is full.", diskRemedy)
 	} else if r.readOnly {
 		r.report(Problem{}, Critical, WritesFailing, "The database is read-only.",
 			"Turn off default_transaction_read_only. Managed services turn it on when the disk is nearly full.")
 	}
 	if b := r.Log.Blocker; b != nil && r.Log.Stall >= stallLimit {
-		remedy := fmt.Sprintf("Let it finish, or end it with `SELECT pg_terminate_backend(%d)`.", b.PID)
+		remedy := endTransaction(b.PID)
 		if b.PID == 0 {
 			remedy = fmt.Sprintf("Commit or roll back the prepared transaction %q.", b.Prepared)
 		}
@@ -61,6 +60,10 @@ func (r *Reading) checkStore() {
 		r.report(Problem{Age: e.Age}, escalate(e.Age >= longLimit, Info, Warning), ErasurePending,
 			fmt.Sprintf("The store has %s, the oldest requested %s ago.", e.describe("unfinished erasure"), Span(e.Age)), "See the cause with `daybook erasure list`.")
 	}
+}
+
+func endTransaction(pid int) string {
+	return fmt.Sprintf("Let it finish, or end it with `SELECT pg_terminate_backend(%d)`.", pid)
 }
 
 func (c Consumer) problem(age time.Duration) Problem {
@@ -85,14 +88,13 @@ func (r *Reading) checkConsumer(c Consumer) {
 			"Commits were lost, usually in a restore. Stop all processes, run `daybook epoch new`, and rebuild the consumer.")
 	}
 	r.checkDeadLetters(c)
-	serving := c.Role == "" || c.Role == "active"
 	switch c.State {
 	case Stopped:
 		remedy := "Fix the cause, then restart its workers."
 		if c.isProjection() {
 			remedy = "Fix the cause, then run " + c.command("resume") + "."
 		}
-		r.report(about, escalate(serving, Warning, Critical), ConsumerStopped, title+" has stopped after an error.", remedy)
+		r.report(about, escalate(c.serving(), Warning, Critical), ConsumerStopped, title+" has stopped after an error.", remedy)
 	case Paused:
 		remedy := "Resume it when the reason for the pause has passed."
 		if c.isProjection() {
@@ -101,7 +103,7 @@ func (r *Reading) checkConsumer(c Consumer) {
 		if c.Kind == "projection" && !c.deployed && !c.Shadow {
 			remedy += c.ifRemoved()
 		}
-		missed := serving && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
+		missed := c.serving() && c.Lag.Age >= lagLimit && (c.deployed || !c.isProjection())
 		r.report(about, escalate(missed, Info, Warning), WorkPaused, title+" is paused.", remedy)
 	case NoWorker:
 		if c.needsNewerCode() { // checkWorkers reports the others
@@ -148,7 +150,7 @@ func (r *Reading) checkProgress(c Consumer) {
 	case c.State == Waiting && c.NoWorkerFor >= longLimit: // already a warning
 	case c.State == Rebuilding, c.State == Waiting, c.State == NoWorker && c.replaying:
 		if c.stalledFor >= longLimit {
-			r.report(c.problem(c.stalledFor), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), findStall)
+			r.report(c.problem(c.stalledFor), Warning, Rebuild, fmt.Sprintf("%s has made no progress for %s.", c.title(), Span(c.stalledFor)), c.lagRemedy())
 		}
 	case c.State == Running, c.State == Ready, c.State == NoWorker && c.Kind != "inline": // an inline view has a queue, not a checkpoint
 		r.checkLag(c)
@@ -160,14 +162,7 @@ func (r *Reading) checkLag(c Consumer) {
 	if c.Kind == "dispatcher" && c.State == Running && c.Lag.Count > 0 && r.checkRetrying(c) {
 		return
 	}
-	remedy := findStall
-	if c.needsNewerCode() {
-		remedy = deployNewer
-	} else if c.NoWorkerFor >= workerGrace {
-		remedy = startWorkers
-	} else if c.Kind == "relay" {
-		remedy = "Check the broker and the relay's log."
-	}
+	remedy := c.lagRemedy()
 	switch {
 	case c.Lag.Age < lagLimit:
 	case c.Kind == "relay":
@@ -177,13 +172,27 @@ func (r *Reading) checkLag(c Consumer) {
 	}
 }
 
+func (c Consumer) lagRemedy() string {
+	switch {
+	case c.failing != "":
+		return "It catches up once this cause is fixed: " + c.failing + "."
+	case c.needsNewerCode():
+		return deployNewer
+	case c.NoWorkerFor >= workerGrace:
+		return startWorkers
+	case c.reported:
+		return "Its workers report no lasting error. See whether it is catching up with `daybook status --over 10s`."
+	}
+	return "The cause is unknown, because no process reports on it; older releases do not. See its worker's log."
+}
+
 // checkWorkers reports all consumers without a worker together, because one dead process leaves many.
 func (r *Reading) checkWorkers() {
 	for _, severity := range []Severity{Critical, Info} {
 		var names []string
 		var latest Consumer
 		for _, c := range r.Consumers {
-			if c.State == NoWorker && !c.needsNewerCode() && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
+			if c.State == NoWorker && !c.needsNewerCode() && c.failing == "" && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
 				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
 					latest = c
 				}
