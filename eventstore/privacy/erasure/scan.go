@@ -44,7 +44,15 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if s.tags, err = e.readTags(ctx, tx); err != nil {
 		return err
 	}
-	if err := e.eachPayload(ctx, tx, s.add, payloadsSQL, s.tags.names(), traces); err != nil {
+	var readsFailed bool // a role that may not read failed commands does not keep any
+	if err := tx.QueryRow(ctx, `SELECT has_table_privilege(to_regclass($1), 'SELECT') IS TRUE`, e.sql("{schema}.failed_commands")).Scan(&readsFailed); err != nil {
+		return err
+	}
+	sql := payloadsSQL
+	if readsFailed {
+		sql += ` UNION ALL ` + failedPayloadsSQL
+	}
+	if err := e.eachPayload(ctx, tx, s.add, sql, s.tags.names(), traces); err != nil {
 		return err
 	}
 	if streams := s.subjectsByStream(); len(streams) > 0 {
@@ -92,7 +100,11 @@ SELECT * FROM (
   UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.letters WHERE topic = 'commands'
   UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.held WHERE topic = 'commands'
   UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.saga_commands
-  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, data FROM {schema}.sagas) p
+  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, data FROM {schema}.sagas) p` + mayBePersonalSQL
+
+const failedPayloadsSQL = `SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.failed_commands` + mayBePersonalSQL
+
+const mayBePersonalSQL = `
  WHERE (substr(data, 1, 7) = decode('c1', 'hex') || 'DBPRIV'::bytea OR type = ANY ($1::text[]))
    AND ($2::bytea[] IS NULL OR EXISTS (SELECT FROM unnest($2::bytea[]) t WHERE position(t IN data) > 0))`
 

@@ -1,0 +1,218 @@
+package commandadmin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+// ErrRefused means that an action is not possible in the command's state. The error's text says why.
+var ErrRefused = errors.New("refused")
+
+// Action is an operator's action on a command.
+type Action struct {
+	ID uuid.UUID `json:"id"`
+	// Command is zero if a dispatcher dismissed the failed commands that exceeded the limit.
+	Command uuid.UUID `json:"command"`
+	Type    string    `json:"type"`
+	// Action is retry, cancel or dismiss.
+	Action string    `json:"action"`
+	Actor  string    `json:"actor"`
+	Reason string    `json:"reason,omitempty"`
+	At     time.Time `json:"at"`
+	// State is waiting, done or refused. Result explains it in a sentence, and never quotes a payload.
+	State  string `json:"state"`
+	Result string `json:"result"`
+}
+
+// describe converts a stored result, which is a constant of this package or the state in which the command finished.
+func describe(action, result string) (state, text string) {
+	switch {
+	case result == "" && action == "cancel":
+		return "waiting", "The cancellation waits for a dispatcher, or for a running attempt to end. The command may still take effect."
+	case result == "":
+		return "waiting", "The retry waits for a dispatcher."
+	case result == "queued":
+		return "done", "The command is queued again."
+	case result == "dismissed":
+		return "done", "Removed from the failed commands."
+	case result == "due":
+		return "done", "The next attempt starts without a wait."
+	case action == "cancel" && (result == CodeCancelled || result == "expired"):
+		return "done", "The command is cancelled, and will not take effect."
+	case result == "done":
+		return "refused", "Too late: the command has taken effect."
+	case result == Failed:
+		return "refused", "Too late: the command has failed. Retry it, or cancel it to dismiss it."
+	}
+	return "refused", "Too late: the command has finished (" + result + ")."
+}
+
+// CanRetry reports whether [Admin.Retry] accepts the command.
+func (c Command) CanRetry() bool { return c.refusal("retry") == "" }
+
+// CanCancel reports whether [Admin.Cancel] accepts the command.
+func (c Command) CanCancel() bool { return c.refusal("cancel") == "" }
+
+// refusal returns why an action is not possible, or "".
+func (c Command) refusal(action string) string {
+	dismiss := "; dismiss it with `" + safetext.Command("daybook command cancel %s", c.ID.String()) + "`"
+	switch {
+	case c.SagaKey != "":
+		return "a saga sent it: use `" + safetext.Command("daybook saga "+action+" %s %s --reason WHY", c.Saga, c.SagaKey) + "`"
+	case c.Saga != "":
+		return "a reactor sent it: if it fails, see `" + safetext.Command("daybook deadletter list --consumer %s", "saga-"+c.Saga+"-replies") + "`"
+	case c.State == Failed && !c.kept:
+		return "it failed, and its payload was not kept: send it again under a new key"
+	case !c.kept && c.State != Queued && c.State != Running:
+		return "too late: its state is " + c.State
+	case action == "cancel":
+		return ""
+	case c.kept && c.keyUsed:
+		return "it may have taken effect, or its idempotency key belongs to another command" + dismiss
+	case c.kept && c.pastDeadline:
+		return "its deadline has passed" + dismiss
+	case c.Requested == "cancel":
+		return "it is being cancelled"
+	case !c.kept && c.RetryAt.IsZero():
+		return "it is " + c.State + ", and has not failed"
+	}
+	return ""
+}
+
+// Retry queues a failed command again, with its ID and idempotency key, and reopens its operation. For a command that
+// waits for a retry, it asks the dispatcher to skip the wait.
+func (a Admin) Retry(ctx context.Context, id uuid.UUID, actor, reason string) (Action, error) {
+	return a.act(ctx, "retry", id, actor, reason)
+}
+
+// Cancel dismisses a failed command, or asks the dispatcher to cancel an unfinished one. Once the action is done, the
+// command cannot take effect.
+func (a Admin) Cancel(ctx context.Context, id uuid.UUID, actor, reason string) (Action, error) {
+	return a.act(ctx, "cancel", id, actor, reason)
+}
+
+func (a Admin) act(ctx context.Context, action string, id uuid.UUID, actor, reason string) (done Action, err error) {
+	v := bulk.Validator(action + " command " + id.String())
+	if err := cmp.Or(v.Required("actor", actor, 200, "name the operator"), v.Text("reason", reason, 2000, "give a short text")); err != nil {
+		return done, err
+	}
+	err = bulk.Tx{LockTimeout: 10 * time.Second}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) error {
+		a.DB = tx
+		if err := bulk.Lock(ctx, tx, "daybook command "+id.String()); err != nil {
+			return err
+		}
+		c, err := a.Get(ctx, id)
+		if err != nil {
+			return err
+		} else if why := c.refusal(action); why != "" {
+			return fmt.Errorf("%s: %w: %s", v, ErrRefused, why)
+		}
+		result := ""
+		if c.kept && action == "retry" {
+			result, err = "queued", a.requeue(ctx, tx, id)
+		} else if c.kept {
+			action, result, err = "dismiss", "dismissed", a.exec(ctx, `DELETE FROM {schema}.failed_commands WHERE id = $1::uuid`, id.String())
+		}
+		if err == nil {
+			done, err = a.readAction(ctx, recordSQL, id.String(), c.position, c.Type, action, actor, reason, result)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", v, err)
+		}
+		return nil
+	})
+	return done, err
+}
+
+// requeue moves a failed command back to the outbox.
+func (a Admin) requeue(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
+	// An earlier request must get its result from the operation before that is reopened.
+	if err := a.exec(ctx, settleSQL+` AND a.command = $1::uuid`, id.String()); err != nil {
+		return err
+	}
+	if err := a.exec(ctx, `SELECT {schema}.reopen_command($1::uuid)`, id.String()); err != nil {
+		return err
+	}
+	m := outbox.Message{Topic: "commands", ID: id}
+	var headers []byte
+	meta := &m.Metadata
+	err := tx.QueryRow(ctx, pgsql.Expand(takeSQL, a.Schema), id.String()).Scan(
+		&m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data)
+	if err == nil {
+		meta.Headers, err = eventstore.DecodeHeaders(headers)
+	}
+	if err != nil {
+		return err
+	}
+	// Enqueue merges the metadata of its context. The operator's would change the command's tenant, actor and scope.
+	bare, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	return outbox.Schema(a.Schema).Enqueue(bare, tx, m)
+}
+
+// Wait polls until an action no longer waits. It returns [ErrRefused] if the action came too late. If ctx ends first,
+// the action keeps waiting.
+func (a Admin) Wait(ctx context.Context, action Action) (Action, error) {
+	action, err := bulk.Watch[Action]{
+		Every: 100 * time.Millisecond, Progress: func(Action) string { return "" }, Ended: func(x Action) bool { return x.State != "waiting" },
+		Read: func(ctx context.Context) (Action, error) {
+			return a.readAction(ctx, actionsSQL+` WHERE a.id = $1::uuid`, action.ID.String())
+		},
+	}.Wait(ctx, action)
+	if err == nil && action.State == "refused" {
+		err = fmt.Errorf("%s command %s: %w: %s", action.Action, action.Command, ErrRefused, action.Result)
+	}
+	return action, err
+}
+
+// History returns the latest 100 actions on a command, newest first. If command is zero, it covers all commands.
+func (a Admin) History(ctx context.Context, command uuid.UUID) ([]Action, error) {
+	rows := a.query(ctx, actionsSQL+` WHERE $1::boolean OR a.command = $2::uuid ORDER BY a.at DESC LIMIT 100`, command == uuid.Nil, command.String())
+	all, err := pgx.CollectRows(rows, scanAction)
+	if err != nil {
+		return nil, fmt.Errorf("read the actions on commands: %w", err)
+	}
+	return all, nil
+}
+
+func (a Admin) readAction(ctx context.Context, sql string, args ...any) (Action, error) {
+	return pgx.CollectOneRow(a.query(ctx, sql, args...), scanAction)
+}
+
+func scanAction(row pgx.CollectableRow) (x Action, err error) {
+	err = row.Scan(bulk.Into(&x.ID, &x.Command, &x.Type, &x.Action, &x.Actor, &x.Reason, &x.At, &x.Result)...)
+	x.State, x.Result = describe(x.Action, x.Result)
+	return x, err
+}
+
+const (
+	// resultSQL derives the result of a request from the operation, so it holds under a dispatcher of any release.
+	resultSQL = `coalesce(nullif(a.result, ''),
+       (SELECT CASE WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN o.code ELSE o.state END
+          FROM {schema}.operations o WHERE o.id = a.command AND o.finished_at IS NOT NULL),
+       CASE WHEN a.position <= ` + checkpointSQL + ` THEN 'result unknown' ELSE '' END)`
+	settleSQL = `UPDATE {schema}.command_actions a SET result = ` + resultSQL + ` WHERE a.result = '' AND ` + resultSQL + ` <> ''`
+
+	actionColumns = `a.id::text, a.command::text, a.type, a.action, a.actor, a.reason, a.at, ` + resultSQL
+	actionsSQL    = `SELECT ` + actionColumns + ` FROM {schema}.command_actions a`
+	recordSQL     = `
+INSERT INTO {schema}.command_actions AS a (command, position, type, action, actor, reason, result) VALUES ($1::uuid, $2, $3, $4, $5, $6, $7)
+RETURNING ` + actionColumns
+
+	takeSQL = `
+DELETE FROM {schema}.failed_commands WHERE id = $1::uuid
+RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data`
+)

@@ -1,0 +1,225 @@
+// Package commandadmin lists, retries and cancels asynchronous commands for the CLI and the console. It needs neither
+// the application's code nor its encryption keys.
+//
+// Unfinished commands are read from the outbox, after the dispatcher's checkpoint. A dispatcher copies each failed
+// command to the table failed_commands. An action on a failed command takes effect at once. An action on an unfinished
+// command is a request, because only the leading dispatcher knows whether the command is running.
+package commandadmin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// The states by which commands are listed. Running includes the commands that wait for a retry.
+const (
+	Queued  = "queued"
+	Running = "running"
+	Failed  = "failed"
+)
+
+const defaultLimit = 50
+
+// ErrNotFound means that the store has no trace of a command.
+var ErrNotFound = errors.New("not found")
+
+// Admin works on the commands of one store.
+type Admin struct {
+	// DB must be a pool, a connection or a transaction of pgx.
+	DB     pgsql.DB
+	Schema string
+}
+
+// Command is the status of an asynchronous command.
+type Command struct {
+	ID     uuid.UUID `json:"id"`
+	Type   string    `json:"type"`
+	Target string    `json:"target,omitempty"`
+	// State is Queued, Running or Failed. [Admin.Get] also returns done, refused, expired, cancelled and dismissed.
+	State string `json:"state"`
+	Code  string `json:"code,omitempty"`
+	// Error is the latest error. It can quote the payload.
+	Error string `json:"error,omitempty"`
+	// Attempts counts the failed attempts.
+	Attempts int `json:"attempts"`
+	// Saga is the saga or reactor that sent the command. SagaKey is empty for a reactor.
+	Saga          string `json:"saga,omitempty"`
+	SagaKey       string `json:"saga_key,omitempty"`
+	CorrelationID string `json:"correlation_id,omitempty"`
+	// Requested is "retry" or "cancel" while that action waits for a dispatcher.
+	Requested    string    `json:"requested,omitempty"`
+	EnqueuedAt   time.Time `json:"enqueued_at"`
+	FailingSince time.Time `json:"failing_since,omitzero"`
+	// RetryAt is the time of the next attempt, if the command waits for one.
+	RetryAt    time.Time `json:"retry_at,omitzero"`
+	FinishedAt time.Time `json:"finished_at,omitzero"`
+
+	position              int64
+	kept                  bool // it has a row in failed_commands
+	keyUsed, pastDeadline bool
+}
+
+func (c *Command) scanTargets() []any {
+	return []any{&c.ID, &c.Type, &c.Target, &c.State, &c.Code, &c.Error, &c.Attempts, &c.Saga, &c.SagaKey, &c.CorrelationID, &c.Requested,
+		&c.EnqueuedAt, &c.FailingSince, &c.RetryAt, &c.FinishedAt, &c.position, &c.kept, &c.keyUsed, &c.pastDeadline}
+}
+
+// Query selects a page of commands.
+type Query struct {
+	// State is Queued, Running or Failed. If it is empty, the failed commands are followed by the unfinished ones.
+	State, Type string
+	// After is the Next of the previous page.
+	After string
+	// Limit is at most 1,000. Default 50.
+	Limit int
+}
+
+// Page lists failed commands newest first, and unfinished ones oldest first.
+type Page struct {
+	Commands []Command `json:"commands"`
+	// Next is empty on the last page. A page examines a limited number of commands, so it can be empty and have a Next.
+	Next string `json:"next,omitempty"`
+}
+
+type cursor struct {
+	Failed   bool
+	Position int64
+}
+
+// List returns a page of commands.
+func (a Admin) List(ctx context.Context, q Query) (Page, error) {
+	const v = bulk.Validator("list commands")
+	at, err := bulk.DecodeCursor(v, q.After, func(c cursor) bool { return q.State == "" || c.Failed == (q.State == Failed) })
+	if err := cmp.Or(err, v.Limit(q.Limit), v.Text("type", q.Type, 0, "give the name of a command type"),
+		v.That(slices.Contains([]string{"", Queued, Running, Failed}, q.State), "state", q.State, "is unknown", "use queued, running or failed")); err != nil {
+		return Page{}, err
+	}
+	at, q.Limit = cmp.Or(at, &cursor{Failed: q.State == "" || q.State == Failed}), cmp.Or(q.Limit, defaultLimit)
+	page, err := a.list(ctx, q, *at)
+	if err != nil || q.State != "" || !at.Failed || page.Next != "" {
+		return page, err
+	}
+	if q.Limit -= len(page.Commands); q.Limit == 0 {
+		page.Next = bulk.EncodeCursor(cursor{})
+		return page, nil
+	}
+	rest, err := a.list(ctx, q, cursor{})
+	return Page{append(page.Commands, rest.Commands...), rest.Next}, err
+}
+
+func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err error) {
+	s, from := bulk.Query{Order: "m.position"}, queuedSQL
+	if at.Failed {
+		s.Order, from = "m.position DESC", failedSQL
+		s.Seek(at.Position > 0, "m.position < %s", at.Position)
+	} else {
+		s.Seek(true, "m.position > %s", at.Position)
+		s.Filter(true, "o.finished_at IS NULL AND coalesce(s.state, 'sent') = 'sent'")
+		s.Filter(q.State != "", stateSQL+" = %s", q.State)
+	}
+	s.Filter(q.Type != "", "m.type = %s", q.Type)
+	sql := s.PageSQL(columnsSQL, "("+from+") m"+joinsSQL, q.Limit)
+	page.Commands, page.Next, err = bulk.ReadPage(a.query(ctx, sql, s.Args...), q.Limit, (*Command).scanTargets,
+		func(c Command) cursor { return cursor{at.Failed, c.position} })
+	if err != nil {
+		return Page{}, fmt.Errorf("list commands: %w", err)
+	}
+	seen := map[uuid.UUID]bool{} // a command that was sent again is in the outbox twice
+	page.Commands = slices.DeleteFunc(page.Commands, func(c Command) bool {
+		duplicate := seen[c.ID]
+		seen[c.ID] = true
+		return duplicate
+	})
+	return page, nil
+}
+
+// Get returns a command in any state, or [ErrNotFound].
+func (a Admin) Get(ctx context.Context, id uuid.UUID) (Command, error) {
+	found, err := bulk.Collect(a.query(ctx, getSQL, id.String()), (*Command).scanTargets)
+	if err != nil {
+		return Command{}, fmt.Errorf("read command %s: %w", id, err)
+	} else if len(found) == 0 {
+		return Command{}, fmt.Errorf("command %s: %w: it may have finished long ago; see `daybook command list`", id, ErrNotFound)
+	}
+	return found[0], nil
+}
+
+// Failures summarizes the failed commands that wait for an operator. Sagas report their own commands.
+type Failures struct {
+	Count int
+	// Oldest is the time of the earliest failure.
+	Oldest time.Time
+	Newest Command
+}
+
+// Failures returns the zero value if the schema is too old to keep failed commands.
+func (a Admin) Failures(ctx context.Context) (Failures, error) {
+	found, err := bulk.Collect(a.query(ctx, failuresSQL), func(f *Failures) []any { return append(f.Newest.scanTargets(), &f.Count, &f.Oldest) })
+	if err != nil && !pgsql.IsMissing(err) {
+		return Failures{}, fmt.Errorf("count failed commands: %w", err)
+	} else if len(found) == 0 {
+		return Failures{}, nil
+	}
+	return found[0], nil
+}
+
+// query plans each statement with its arguments. An error is reported by the returned rows.
+func (a Admin) query(ctx context.Context, sql string, args ...any) pgx.Rows {
+	rows, _ := a.DB.Query(ctx, pgsql.Expand(sql, a.Schema), append([]any{pgx.QueryExecModeExec}, args...)...)
+	return rows
+}
+
+func (a Admin) exec(ctx context.Context, sql string, args ...any) error {
+	_, err := a.DB.Exec(ctx, pgsql.Expand(sql, a.Schema), args...)
+	return err
+}
+
+const (
+	checkpointSQL = `coalesce((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1), 0)`
+
+	// failedSQL and queuedSQL are the sources of the rows m. failed_at is null unless the command is kept.
+	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used FROM {schema}.failed_commands`
+	queuedSQL = `
+SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used
+  FROM {schema}.outbox WHERE topic = 'commands' AND data IS NOT NULL AND first_position > ` + checkpointSQL
+
+	joinsSQL = `
+  LEFT JOIN LATERAL (SELECT * FROM {schema}.operations WHERE id = m.id LIMIT 1) o ON true
+  LEFT JOIN LATERAL (SELECT * FROM {schema}.saga_commands WHERE command = m.id LIMIT 1) s ON true`
+
+	stateSQL = `CASE WHEN m.failed_at IS NOT NULL THEN 'failed'
+            WHEN o.state = 'failed' AND o.code = '` + CodeCancelled + `' THEN 'cancelled'
+            WHEN o.state = 'failed' AND (SELECT true FROM {schema}.command_actions a WHERE a.command = m.id AND a.action = 'dismiss' LIMIT 1) THEN 'dismissed'
+            WHEN o.finished_at IS NULL AND s.state <> 'sent' THEN s.state
+            WHEN o.state <> 'accepted' THEN o.state ELSE 'queued' END`
+
+	columnsSQL = `m.id::text, m.type, CASE m.key WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
+       coalesce(o.code, s.code, ''), coalesce(o.reason, s.reason, ''), greatest(o.failures, m.attempts),
+       coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
+       coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), ''),
+       coalesce(o.accepted_at, m.recorded_at), o.failing_since, CASE WHEN o.finished_at IS NULL THEN o.retry_at END,
+       coalesce(m.failed_at, o.finished_at), m.position, m.failed_at IS NOT NULL,
+       m.key_used OR coalesce(o.state <> 'failed', false), coalesce(o.deadline < now(), false)`
+
+	// getSQL searches the outbox only for an unfinished command, because no index has the ID.
+	getSQL = `
+SELECT ` + columnsSQL + ` FROM (SELECT * FROM (` + failedSQL + ` WHERE id = $1::uuid
+  UNION ALL ` + queuedSQL + ` AND id = $1::uuid AND NOT EXISTS (SELECT FROM {schema}.operations WHERE id = $1::uuid AND finished_at IS NOT NULL)
+  UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false FROM {schema}.saga_commands WHERE command = $1::uuid
+  UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false FROM {schema}.operations WHERE id = $1::uuid) m
+ ORDER BY failed_at IS NULL, position DESC LIMIT 1) m` + joinsSQL
+
+	failuresSQL = `
+SELECT ` + columnsSQL + `, n.* FROM (` + failedSQL + ` ORDER BY position DESC LIMIT 1) m` + joinsSQL + `,
+       (SELECT count(*), min(failed_at) FROM {schema}.failed_commands) n`
+)

@@ -1,0 +1,100 @@
+package commandadmin
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// CodeCancelled is the code of the failed operation of a cancelled command.
+const CodeCancelled = "cancelled"
+
+// Beyond either limit, [Admin.Clean] dismisses the oldest failed commands.
+const (
+	maxKept      = 10_000
+	maxKeptBytes = 256 << 20
+)
+
+// KeptSQL is true for the operation o of a failed command that is kept.
+const KeptSQL = `(o.state = 'failed' AND EXISTS (SELECT FROM {schema}.failed_commands f WHERE f.id = o.id))`
+
+// Usable reports whether the tables of this package exist, and the role may write them. A dispatcher calls the other
+// methods in this file only then.
+func (a Admin) Usable(ctx context.Context) (bool, error) {
+	return pgx.CollectOneRow(a.query(ctx, `
+SELECT (has_table_privilege(to_regclass($1), 'INSERT') AND has_table_privilege(to_regclass($2), 'UPDATE')) IS TRUE`,
+		pgsql.Expand("{schema}.failed_commands", a.Schema), pgsql.Expand("{schema}.command_actions", a.Schema)), pgx.RowTo[bool])
+}
+
+// Failure identifies a command that has failed for good.
+type Failure struct {
+	Position   int64 // in the outbox
+	Scope, Key string
+	Attempts   int
+	// TookEffect means that the handler had an effect that its idempotency key does not record.
+	TookEffect bool
+}
+
+// Keep copies failed commands from the outbox. Call it in the transaction that finishes their operations.
+func (a Admin) Keep(ctx context.Context, failures []Failure) error {
+	b, sql := &pgx.Batch{}, pgsql.Expand(keepSQL, a.Schema)
+	for _, f := range failures {
+		b.Queue(sql, f.Position, f.Scope, f.Key, f.TookEffect, f.Attempts)
+	}
+	return a.DB.SendBatch(ctx, b).Close()
+}
+
+// Request is an action that waits for the dispatcher. It applies to the copies of its command up to Position.
+type Request struct {
+	ID, Command uuid.UUID
+	Position    int64
+	Cancel      bool // otherwise it is a retry
+}
+
+// Requests returns the waiting actions on unfinished commands.
+func (a Admin) Requests(ctx context.Context) ([]Request, error) {
+	return pgx.CollectRows(a.query(ctx, `
+SELECT a.id::text, a.command::text, a.position, a.action = 'cancel' FROM {schema}.command_actions a
+ WHERE a.result = '' AND `+resultSQL+` = '' ORDER BY a.position`), pgx.RowToStructByPos[Request])
+}
+
+// MarkDue records that the dispatcher has ended a wait, as the request asked.
+func (a Admin) MarkDue(ctx context.Context, r Request) error {
+	return a.exec(ctx, `UPDATE {schema}.command_actions SET result = 'due' WHERE id = $1::uuid`, r.ID.String())
+}
+
+// Clean stores the results of requests, so call it before removing operations. It also dismisses the failed commands
+// that exceed the limits, records that as an action, and returns their number.
+func (a Admin) Clean(ctx context.Context) (dismissed int, err error) {
+	if err := a.exec(ctx, settleSQL); err != nil {
+		return 0, err
+	}
+	return pgx.CollectOneRow(a.query(ctx, trimSQL, maxKept, maxKeptBytes), pgx.RowTo[int])
+}
+
+const (
+	// keepSQL notes whether the key has a success or a refusal, because the key may expire before an operator looks.
+	keepSQL = `
+INSERT INTO {schema}.failed_commands (id, position, scope, idempotency_key, key_used, attempts, recorded_at, key, type, content_type, tenant,
+       correlation_id, causation_id, actor, headers, data)
+SELECT id, first_position, $2::text, $3::text,
+       $4::boolean OR EXISTS (SELECT FROM {schema}.outcomes o WHERE o.scope = $2::text AND o.key = $3::text AND o.kind <> 2), $5::int,
+       recorded_at, key, type, coalesce(content_type, ''), tenant, correlation_id, causation_id, actor, headers, data
+  FROM {schema}.outbox WHERE first_position = $1::bigint AND topic = 'commands' AND data IS NOT NULL
+    ON CONFLICT DO NOTHING`
+
+	trimSQL = `
+WITH ranked AS (
+  SELECT position, count(*) OVER w AS nth, sum(octet_length(data) + octet_length(headers)) OVER w AS bytes
+    FROM {schema}.failed_commands WINDOW w AS (ORDER BY position DESC)),
+gone AS (
+  DELETE FROM {schema}.failed_commands WHERE position <= (SELECT max(position) FROM ranked WHERE nth > $1::bigint OR bytes > $2::bigint) RETURNING 1),
+recorded AS (
+  INSERT INTO {schema}.command_actions (command, position, type, action, actor, reason, result)
+  SELECT '00000000-0000-0000-0000-000000000000', 0, '', 'dismiss', 'dispatcher',
+         'oldest failed commands that exceeded the limit: ' || count(*), 'dismissed' FROM gone HAVING count(*) > 0)
+SELECT count(*) FROM gone`
+)
