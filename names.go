@@ -35,8 +35,40 @@ func (a *App) checkStored(ctx context.Context, pool *pgxpool.Pool, budget shapec
 		if err := recordNames(); err != nil {
 			return err
 		}
-		return recordShapes()
+		if err := recordShapes(); err != nil {
+			return err
+		}
+		return checker.Shapes.RecordReaders(ctx, a.eventReaders())
 	}, errors.Join(namesErr, shapesErr)
+}
+
+// eventReaders returns the consumers of events by their key in the ledger of names. The definitions must be valid.
+func (a *App) eventReaders() map[string]shapecheck.Reader {
+	readers := map[string]shapecheck.Reader{}
+	add := func(claim names.Kind, r shapecheck.Reader) {
+		key := string(claim) + " " + r.Name
+		r.Types = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Types, readers[key].Types)))) // of all versions
+		readers[key] = r
+	}
+	for _, p := range a.wiring.projections() {
+		subject, _ := projection.Inspect(p)
+		r := shapecheck.Reader{Kind: "view", Name: p.ConsumerRef().Name, Types: subject.Types}
+		if subject.Table == "" {
+			r.Kind = "projection"
+		}
+		add(names.Projection, r)
+	}
+	for _, d := range a.wiring.sagas {
+		if parts, err := d.Parts(); err == nil && parts.Reactor != nil {
+			add(names.Saga, shapecheck.Reader{Kind: "reactor", Name: d.Name(), Types: parts.Types()})
+		} else if err == nil {
+			add(names.Saga, shapecheck.Reader{Kind: "saga", Name: d.Name(), Types: parts.Types()})
+		}
+	}
+	for _, r := range a.wiring.routes {
+		add(names.Topic, shapecheck.Reader{Kind: "topic", Name: r.Topic, Types: r.Types, Patterns: r.Patterns, Categories: r.Categories})
+	}
+	return readers
 }
 
 // renameFindings reports suspected renames that checkStored does not refuse, and renames that were accepted.
