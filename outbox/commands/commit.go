@@ -23,6 +23,7 @@ type commitPlan struct {
 	*Dispatcher
 	finished []*entry // sorted by ID, which is the lock order
 	replies  []*entry // the commands that this commit finishes and that need a reply
+	failed   []*entry // the commands that this commit finishes as failed
 	offers   []any    // the arguments of offerSQL, if any
 }
 
@@ -51,12 +52,15 @@ func (p *commitPlan) Load(batch *pgx.Batch) {
 	}
 	if len(p.finished) > 0 {
 		p.cfg.probe(probeRan)
-		batch.Queue(p.sql.finish, finishArgs(p.finished)...).Query(p.collectReplies)
+		batch.Queue(p.sql.finish, finishArgs(p.finished)...).Query(p.collectFinished)
 	}
 }
 
-// Apply queues the replies on the batch that commits. If last is nil, it sends them at once.
+// Apply keeps the failed commands, and queues the replies on the batch that commits. If last is nil, it sends them at once.
 func (p *commitPlan) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
+	if err := p.keepFailed(ctx, tx); err != nil {
+		return err
+	}
 	if last != nil {
 		tx = &pgsql.Committing{Tx: tx, Last: last}
 	}
@@ -81,14 +85,17 @@ func notifyWatchers(entries ...*entry) {
 	watchers.notify(ids)
 }
 
-// collectReplies sets p.replies from the rows that finishSQL returns.
-func (p *commitPlan) collectReplies(rows pgx.Rows) error {
+// collectFinished sets p.replies and p.failed from the rows that finishSQL returns.
+func (p *commitPlan) collectFinished(rows pgx.Rows) error {
 	var id uuid.UUID
-	p.replies = nil
+	p.replies, p.failed = nil, nil
 	_, err := pgx.ForEachRow(rows, []any{&id}, func() error {
 		i, found := slices.BinarySearchFunc(p.finished, id, func(e *entry, id uuid.UUID) int { return bytes.Compare(e.command.ID[:], id[:]) })
 		if found && p.finished[i].command.ReplyTo != "" {
 			p.replies = append(p.replies, p.finished[i])
+		}
+		if found && p.finished[i].result.state == bus.OperationFailed {
+			p.failed = append(p.failed, p.finished[i])
 		}
 		return nil
 	})

@@ -40,20 +40,23 @@ type leader struct {
 	// Used by the loop only.
 	lastCommit, nextSkip, nextPoll   time.Time
 	lastClaim, nextReview, nextStore time.Time
-	finishedElsewhere                int // commands that other processes finished since the last observation
+	finishedElsewhere                int       // commands that other processes finished since the last observation
+	servesRequests                   bool      // the role may read the requests of operators
+	nextRequests                     time.Time // zero while there are no unfinished commands
 
 	// Guarded by mu.
-	queues   keyQueues
-	read     lease.Progress
-	reading  bool
-	readErr  error
-	failed   []*entry // commands that stopped with runErr and must be queued again
-	runErr   error
-	offered  []*entry
-	yielding bool
-	lastUndo time.Time             // when an undo was last read
-	timer    *time.Timer           // ends the waits for retries and limits
-	unstored map[*entry]retryState // failures that the operations do not show yet
+	queues    keyQueues
+	read      lease.Progress
+	reading   bool
+	readErr   error
+	failed    []*entry // commands that stopped with runErr and must be queued again
+	runErr    error
+	offered   []*entry
+	yielding  bool
+	lastUndo  time.Time             // when an undo was last read
+	timer     *time.Timer           // ends the waits for retries and limits
+	unstored  map[*entry]retryState // failures that the operations do not show yet
+	cancelled map[uuid.UUID]int64   // by command, the position up to which an operator has cancelled its copies
 }
 
 // lead runs one lease term.
@@ -66,7 +69,7 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 	work, abandon := context.WithCancel(t.Work)
 	l := &leader{
 		workers: newWorkers(d, true), term: t, reader: reader, held: held, work: work, room: make(chan struct{}, 1), read: t.Applied(),
-		queues: newKeyQueues(d.cfg.BatchSize), unstored: map[*entry]retryState{},
+		queues: newKeyQueues(d.cfg.BatchSize), unstored: map[*entry]retryState{}, cancelled: map[uuid.UUID]int64{},
 	}
 	l.queues.now = d.clock.now
 	if t.Epoch() > 1 {
@@ -86,6 +89,9 @@ func (d *Dispatcher) lead(t *lease.Term) error {
 		l.timer.Stop()
 	}()
 	if err := l.adoptOffers(); err != nil {
+		return err
+	}
+	if err := l.serveRequests(); err != nil {
 		return err
 	}
 	defer context.AfterFunc(held, func() { signal(l.wake) })()
@@ -157,6 +163,7 @@ func (l *leader) step() error {
 	l.reportProgress(l.work)
 	l.storeRetries()
 	l.reviewHandovers()
+	l.pollRequests()
 	return err
 }
 
@@ -176,6 +183,9 @@ func (l *leader) pause() time.Duration {
 	}
 	if len(l.unstored) > 0 {
 		pause = min(pause, time.Until(l.nextStore))
+	}
+	if !l.nextRequests.IsZero() {
+		pause = min(pause, time.Until(l.nextRequests))
 	}
 	return max(pause, time.Microsecond)
 }

@@ -86,7 +86,7 @@ func (l *leader) commit() error {
 	l.finishedElsewhere, l.handedOver = 0, l.handedOver-handedOver
 	l.dropFinished(len(finished))
 	for _, e := range finished {
-		if !e.result.stored {
+		if !e.result.stored && e.key != nil { // see cancelAhead
 			l.queues.remove(e)
 		}
 	}

@@ -87,6 +87,12 @@ func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, erro
 		}
 		e.offer = offer{}
 	}
+	l.mu.Lock()
+	cancelled := l.isCancelled(e)
+	l.mu.Unlock()
+	if cancelled {
+		return l.cancel(ctx, e)
+	}
 	return l.execute(ctx, e)
 }
 
@@ -113,7 +119,7 @@ func (l *leader) newOffers() (offers []*entry) {
 	for i := 0; want > 0 && i < len(l.queues.ready); {
 		k := l.queues.ready[i]
 		_, unstored := l.unstored[k.entries[0]] // a claimant would miss its latest failures
-		if e := k.entries[0]; e.decodeErr != nil || e.budget.hung || e.limiter != nil || unstored || time.Since(k.since) < offerAfter {
+		if e := k.entries[0]; e.decodeErr != nil || e.budget.hung || e.limiter != nil || unstored || l.isCancelled(e) || time.Since(k.since) < offerAfter {
 			i++
 			continue
 		}
