@@ -16,7 +16,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Daybook reports no state
-          description: Every process is down or cannot read the database, so most other alerts cannot fire.
+          description: Every process is down or cannot read all of the state, so other alerts may be unable to fire.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#metrics-are-absent
 
       # This rule and DaybookProblemWaiting cover the problems of `daybook status` that the other rules miss. The pages for

@@ -2,6 +2,8 @@ package telemetry
 
 import (
 	"context"
+	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"testing"
@@ -78,4 +80,52 @@ func TestGaugesOfAReading(t *testing.T) {
 	want(g.failedSchedules, 2)
 	want(g.erasureAge, 420)
 	want(g.retrying, 0, 0, 4)
+}
+
+func TestGaugesOutlastFailedReadings(t *testing.T) {
+	c := newCollector(&instruments{meter: sdk.NewMeterProvider().Meter(scope)}, attach.App{})
+	stuck := overview.Reading{
+		Consumers: []overview.Consumer{{Name: "commands", State: overview.NoWorker, NoWorkerFor: time.Second}},
+		Problems:  []overview.Problem{{Kind: overview.WorkerMissing, Severity: overview.Critical}},
+	}
+	for i, step := range []struct {
+		reading overview.Reading
+		err     error
+		after   time.Duration
+		want    float64
+	}{
+		{stuck, nil, 0, 1},
+		{overview.Reading{}, context.DeadlineExceeded, holdTime, 1},
+		{overview.Reading{}, context.DeadlineExceeded, holdTime + 1, 0},
+		{stuck, nil, time.Hour, 1},
+		{overview.Reading{}, nil, time.Hour, 0},
+	} {
+		got := map[gauge]float64{}
+		c.observe(func(g gauge, value float64, _ ...attribute.KeyValue) { got[g] += value }, step.reading, step.err, time.Unix(0, 0).Add(step.after))
+		if got[c.state.consumerLag] != step.want || got[c.state.problems] != step.want {
+			t.Errorf("step %d: got lag %v and %v problems, want %v of each", i, got[c.state.consumerLag], got[c.state.problems], step.want)
+		}
+	}
+}
+
+func TestEveryKindOfProblemHasAnAlert(t *testing.T) {
+	rules, err := os.ReadFile("alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ownRule := map[overview.Kind]string{
+		overview.CheckpointAhead: "CheckpointAheadOfHead", overview.SafeHeadStalled: "SafeHeadStalled", overview.ConsumerStopped: "ProjectionFailed",
+		overview.WorkerMissing: "ConsumerDown", overview.OutboxStale: "OutboxStale", overview.TimersOverdue: "TimersOverdue",
+		overview.SagaStuck: "SagasStuck", overview.DeadLetters: "DeadLettersWaiting", overview.ScheduleLate: "SchedulesLate",
+		overview.ScheduleFailed: "ScheduleFailed", overview.ErasurePending: "ErasureOverdue", overview.Unreadable: "CollectorAbsent",
+	}
+	for _, kind := range overview.Kinds() {
+		pattern := `daybook_problem_kind=~?"(\w+\|)*` + string(kind) + `[|"]`
+		if name, ok := ownRule[kind]; ok {
+			pattern = "alert: Daybook" + name + "\n"
+		}
+		if !regexp.MustCompile(pattern).Match(rules) {
+			t.Errorf("alerts.yaml has no rule for problems of the kind %s", kind)
+		}
+	}
 }

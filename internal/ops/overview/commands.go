@@ -43,7 +43,7 @@ func (r *Reading) checkRetrying(c Consumer) (explained bool) {
 	for _, t := range r.retrying {
 		about := c.problem(r.age(t.since))
 		about.Detail = t.reason
-		r.report(about, escalate(about.Age >= longLimit, Warning, Critical), CommandsRetrying,
+		r.report(about, escalate(about.Age >= retryGrace, Info, escalate(about.Age >= longLimit, Warning, Critical)), CommandsRetrying,
 			fmt.Sprintf("%s is retrying %s of type %s, the oldest for %s.", c.title(), count(t.count, "command"), t.commandType, Span(about.Age)),
 			"Restore the service that the handler calls, or fix the handler. The commands continue by themselves until their retries are used up.")
 		explained = explained || c.Lag.Age < r.age(t.accepted)+lagLimit

@@ -113,6 +113,10 @@ func TestProblems(t *testing.T) {
 SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - interval '1 minute' FROM outbox LIMIT 2`
 	}
 	manager := consumer("saga-checkout", "saga", 1) + ";" + consumer("saga-checkout-replies", "saga", 1)
+	failing := func(key, step string) string {
+		return instance(key, `retries_since = now(), progress = convert_to(format('{"steps": [{"name": "pay", "text": "secret", %s, "failedAt": %s, "sentAt": %2$s}]}',
+'`+step+`', to_json(now() - interval '13 minutes')), 'UTF8')`)
+	}
 	type sql = []string
 	for _, c := range []struct {
 		name            string
@@ -171,6 +175,23 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 			"warning saga_stuck, warning dead_letters, warning erasure_pending", "Saga checkout 812 is stuck at step pay because a command or event failed."},
 		{"failed compensation", sql{manager, instance("1", stuck+"'dead_letter'"), instance("2", stuck+"'compensation_failed'")},
 			"critical saga_stuck", "Saga checkout has 2 stuck instances, the oldest for 1h."},
+		{"failing step", sql{manager, failing("1", `"state": "retrying", "attempts": 9`)}, "warning retrying", "Step pay of saga checkout 1 has been failing for 13m (9 attempts)."},
+		{"failing step during an attempt", sql{manager, failing("1", `"state": "waiting", "attempts": 9`), failing("2", `"state": "undo later", "undoAttempts": 2`)}, "warning retrying", ""},
+		{"first retry", sql{manager, failing("1", `"state": "retrying", "attempts": 1`)}, "", ""},
+		{"retry that awaits its answer", sql{manager, failing("1", `"state": "waiting", "attempts": 9, "carried": true`)}, "", ""},
+		{"failing timer", sql{`INSERT INTO saga_names (saga) VALUES ('checkout') ON CONFLICT DO NOTHING`, `INSERT INTO timers (queue, name, due_at, visible_at, attempts, error)
+VALUES ('saga:checkout', '1:7:1:remind', now() - interval '1 hour', now() + interval '1 hour', 9, 'secret')`},
+			"warning retrying", "Timer remind of saga checkout 7 has been failing for 1h (9 attempts)."},
+		{"failing job", sql{job("export", "1 hour", "0"),
+			`INSERT INTO schedule_firings (job, tenant, slot, state, failures, error) VALUES ('export', '', now() - interval '1 hour', 'retrying', 9, 'secret')`},
+			"warning retrying", "Job export has been failing for 1h (9 attempts)."},
+		{"failing job that was deleted", nil, "", ""},
+		{"failing erasure", sql{active, erasure, `INSERT INTO projection_erasures VALUES ('orders', 1, 'secret', 'secret')`}, "warning retrying, warning erasure_pending", ""},
+		{"new failed message", sql{active, parked, `UPDATE parked SET state = 'retrying', since = now() + interval '1 hour'`}, "", ""},
+		{"message that keeps failing", sql{active, parked, `UPDATE parked SET state = 'retrying', since = now() - interval '1 hour'`}, "warning dead_letters", ""},
+		{"emptied version", sql{build(2, "active", "auto"), build(1, "retired", "auto"), first, behind + " WHERE version = 1", died("version = 1")}, "", ""},
+		{"emptied version deployed again", sql{build(2, "active", "auto"), build(1, "retired", "auto"), first, behind + " WHERE version = 1", advanced}, "warning rebuild",
+			"Projection orders v1 is retired but deployed again, and its rows are incomplete: it has replayed 40% of the log."},
 		{"paused instance", sql{manager, instance("1", "paused_at = now()")}, "", ""},
 		{"overdue timer", sql{manager, instance("1", "awaits = ''"),
 			`INSERT INTO timers (queue, name, due_at, visible_at) VALUES ('saga:checkout', 'x', now() - interval '1 hour', now() - interval '1 hour')`},

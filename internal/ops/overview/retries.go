@@ -79,7 +79,7 @@ func (r *reader) readFailing(ctx context.Context) error {
 			w.subject, w.remedy = Subject{Saga: saga, Key: key}, explainSaga(saga, key)
 			w.title = fmt.Sprintf("Timer %s of saga %s %s", timer, saga, safetext.Shorten(key, 80))
 		case "job":
-			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."
+			w.subject, w.title, w.remedy = Subject{Job: owner}, "Job "+owner, "Fix the job, or restore the service that it calls."+ifJobRemoved
 		default:
 			w.subject, w.title = Subject{}, "The erasure callback OnForget of projection "+owner
 			w.remedy = "See the error with `daybook erasure list`, and deploy a fix."
@@ -98,7 +98,8 @@ SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM 
   SELECT * FROM (SELECT * FROM {schema}.timers WHERE queue = q.queue AND attempts > 0 AND visible_at < now() + interval '100 years' ORDER BY visible_at LIMIT $2) t
    WHERE attempts > 1 ORDER BY due_at LIMIT 1) t
 UNION ALL
-(SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot) FROM {schema}.schedule_firings
+(SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot)
+   FROM {schema}.schedule_firings JOIN {schema}.schedules USING (job, tenant)
   WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) ORDER BY job LIMIT $1)
 UNION ALL
 SELECT 'erasure', v.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)

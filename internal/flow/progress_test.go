@@ -1,0 +1,36 @@
+package flow
+
+import (
+	"testing"
+	"time"
+)
+
+func TestRetriedStepKeepsTimeOfFirstFailure(t *testing.T) {
+	at := func(minute int64) time.Time { return time.Unix(minute*60, 0).UTC() }
+	i := &Instance{State: Running, Steps: []Step{{Name: "pay", BeganAt: at(1)}}}
+	s := &i.Steps[0]
+	for n, c := range []struct {
+		state           StepState
+		attempts, undos int
+		want            time.Time
+	}{
+		{Waiting, 0, 0, time.Time{}},
+		{RetryLater, 1, 0, at(2)},
+		{Waiting, 1, 0, at(2)},
+		{RetryLater, 2, 0, at(2)},
+		{Done, 2, 0, time.Time{}},
+		{Undoing, 2, 0, time.Time{}},
+		{UndoLater, 2, 1, at(7)},
+		{Undoing, 2, 1, at(7)},
+	} {
+		s.State, s.Attempts, s.UndoAttempts, s.SentAt = c.state, c.attempts, c.undos, at(int64(n+1))
+		i.DateFailures(s.SentAt)
+		var got time.Time
+		if _, since := WaitingSince(nil, i); since != nil {
+			got = *since
+		}
+		if !got.Equal(c.want) {
+			t.Errorf("reaction %d: failing since %v, want %v", n+1, got, c.want)
+		}
+	}
+}
