@@ -4,13 +4,20 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // readinessTimeout limits the database queries of one readiness request.
 const readinessTimeout = 3 * time.Second
+
+// startTime is how long a worker may take to start before Health reports a problem.
+const startTime = 5 * time.Second
 
 // Health returns the App's status, with one part per component. It queries the database.
 //
@@ -19,13 +26,17 @@ const readinessTimeout = 3 * time.Second
 //
 // Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
 // Such problems affect all replicas alike, so failing readiness would turn them into an outage. Alert on State !=
-// "running".
+// "running". That includes a worker of any other process that has failed for ten seconds.
+//
+// State is "starting" until Run has started every worker.
 func (a *App) Health(ctx context.Context) eventstore.Health {
 	now := a.currentPhase()
 	h := eventstore.Health{Component: "app", State: string(now)}
 	r := a.opened.Load()
 	if now != running || r == nil {
-		h.Reason = "App.Run is not active"
+		if now != starting || !a.runCalled() {
+			h.Reason = "App.Run is not active"
+		}
 		return h
 	}
 	h.Ready = true
@@ -47,13 +58,55 @@ func (a *App) Health(ctx context.Context) eventstore.Health {
 	for _, part := range a.rebuildHealth(ctx, r) {
 		include(part, true)
 	}
+	started := true
 	for _, c := range r.components {
-		include(c.Health(ctx), !a.cfg.hasRole(API))
+		part := c.Health(ctx)
+		if !hasStarted(part) {
+			part = eventstore.Health{Component: part.Component, State: string(starting), Since: r.started}
+			if time.Since(r.started) < startTime {
+				started, h.Parts = false, append(h.Parts, part)
+				continue
+			}
+			part.Reason = "its start waits for the database: look for an outage or a held lock"
+		}
+		include(part, !a.cfg.hasRole(API))
 	}
 	if r.letters != nil {
 		include(r.letters.Health(ctx), false)
 	}
+	if h.Ready {
+		for _, part := range a.reportedFailures(ctx, r) {
+			include(part, false)
+		}
+	}
+	if !started {
+		if h.Ready = h.Ready && a.cfg.hasRole(API); h.Reason == "" {
+			h.State = string(starting)
+		}
+	}
 	return h
+}
+
+// hasStarted reports whether a component and all its parts have begun to run. A component that ends also ends the App.
+func hasStarted(h eventstore.Health) bool {
+	return h.State != "not running" && !slices.ContainsFunc(h.Parts, func(part eventstore.Health) bool { return !hasStarted(part) })
+}
+
+// reportedFailures returns the failing workers of all processes. It ignores errors: the store's health shows an outage,
+// and the process logs a missing grant.
+func (a *App) reportedFailures(ctx context.Context, r *runtime) []eventstore.Health {
+	ctx, cancel := a.latency.WithTimeout(ctx, time.Second)
+	defer cancel()
+	parts, _ := report.Failures(ctx, a.healthDB(r), a.cfg.Schema)
+	return parts
+}
+
+// healthDB returns the pool for health queries. A process without workers uses the application's pool.
+func (a *App) healthDB(r *runtime) *pgxpool.Pool {
+	if r.pool != nil {
+		return r.pool.Background
+	}
+	return a.pool
 }
 
 // firstProblem returns h or its first part that needs attention.

@@ -38,6 +38,8 @@ type runtime struct {
 	letters *deadletter.Letters
 	// gauges is set in a process with telemetry and without workers.
 	gauges *pgxpool.Pool
+	// started is when Run started the workers. It is set before the phase becomes running.
+	started time.Time
 }
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
@@ -190,7 +192,7 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 	if r.pool, err = service.Open(a.pool, pool.Config(), int(a.cfg.workerConns())); err != nil {
 		return err
 	}
-	r.pool.Hooks = a.hooks
+	r.pool.Hooks, r.pool.Roles = a.hooks, a.roleNames()
 	r.letters, err = deadletter.New(r.pool.Background, a.cfg.DeadLetters)
 	return err
 }

@@ -11,18 +11,13 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
-// builds lists the stored versions of the registered projections. A process without workers queries the application's
-// pool.
+// builds lists the stored versions of the registered projections.
 func (a *App) builds(ctx context.Context, r *runtime) ([]versions.Build, error) {
 	names := a.projectionNames()
 	if len(names) == 0 {
 		return nil, nil
 	}
-	db := a.pool
-	if r.pool != nil {
-		db = r.pool.Background
-	}
-	return versions.List(ctx, db, a.cfg.Schema, names...)
+	return versions.List(ctx, a.healthDB(r), a.cfg.Schema, names...)
 }
 
 // rebuildHealth returns one entry per projection that is unreadable or is being rebuilt by any process.

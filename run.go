@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -50,19 +52,25 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	}
 
 	s := supervisor{shutDown: stop}
-	s.start(ctx, r.store.Run)
+	env := instrument.Env{Hooks: a.hooks, Roles: a.roleNames()}
+	if r.pool != nil {
+		env.Pool = r.pool
+	}
+	reportCtx := instrument.WithEnv(ctx, env) // so that the process has one report
+	s.start(reportCtx, r.store.Run)
 	a.startTelemetry(ctx, &s, r)
 	s.start(ctx, a.watchFindings)
 	if r.pool != nil {
 		workerCtx := service.WithPool(ctx, r.pool)
 		s.start(workerCtx, r.letters.Run)
 		if r.keys != nil {
-			s.start(ctx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
+			s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
 		}
 		for _, c := range slices.Backward(r.components) {
 			s.start(workerCtx, c.Run)
 		}
 	}
+	r.started = time.Now()
 	a.setPhase(running)
 	taskCtx, stopTasks := context.WithCancelCause(context.WithoutCancel(ctx))
 	if len(tasks) > 0 {
@@ -74,6 +82,13 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	return s.stop()
 }
 
+func (a *App) roleNames() (names []string) {
+	for _, role := range a.cfg.Roles {
+		names = append(names, string(role))
+	}
+	return names
+}
+
 // claimRun saves stop for Close. It returns false if Run was already called.
 func (a *App) claimRun(stop func()) bool {
 	a.mu.Lock()
@@ -83,6 +98,12 @@ func (a *App) claimRun(stop func()) bool {
 	}
 	a.stop = stop
 	return true
+}
+
+func (a *App) runCalled() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.stop != nil
 }
 
 // runTasks waits for all tasks. The first failure stops the others.

@@ -210,7 +210,7 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 	defer s.clearOutage() // the next lease term starts without a recorded outage
 	defer l.close()
 	if s.number == 0 { // only the owner of segment 0 runs cleanup
-		background.Go(func() { s.clean(ctx) })
+		background.Go(func() { s.clean(ctx, t.Pool) })
 	}
 	for {
 		err := l.step(ctx)
@@ -219,6 +219,9 @@ func (s *segment) publishOutbox(t *lease.Term) error {
 		}
 		if err != nil {
 			return err
+		}
+		if !l.uncommitted {
+			t.SetIdle()
 		}
 	}
 }
@@ -229,9 +232,9 @@ const lockRelaySQL = `SELECT pg_advisory_xact_lock(hashtextextended('daybook rel
 
 // clean runs outbox cleanup periodically until ctx ends. The first run is immediate, so that a short-lived relay cleans
 // too.
-func (r *Relay) clean(ctx context.Context) {
+func (r *Relay) clean(ctx context.Context, pool *service.Pool) {
 	service.Periodic{
-		Every: r.cfg.CleanEvery, Logger: r.log, Do: r.cleanOnce,
+		Every: r.cfg.CleanEvery, Logger: r.log, Do: r.cleanOnce, Reporter: pool.Reporter(r.ref.Store), Name: "outbox cleanup",
 		Failed: "relay cannot clean the outbox, which grows until it can", Recovered: "relay cleans the outbox again",
 	}.Run(ctx)
 }

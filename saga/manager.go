@@ -80,6 +80,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		for n, s := range m.sagas {
 			workers = append(workers, s.Events, s.Replies)
 			s.Attach(ctx, pool)
+			defer s.AddReport(pool)()
 			all.Go(func() { errs[n] = s.Run(ctx, pool) })
 		}
 		err := consumer.Run(ctx, pool, workers...)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -23,29 +24,39 @@ const keysNotRemoved = "daybook: removing expired idempotency keys failed"
 
 // Run performs the store's background work until ctx ends, and then returns nil. It exchanges notifications of appends
 // with other processes, adds table partitions in advance, removes expired idempotency keys, and logs transactions that
-// hold back the safe head. It logs database outages and retries until they end.
+// hold back the safe head. It logs database outages and retries until they end. It reports the process, and the
+// failures of its appends, to `daybook status`.
 //
 // Run listens on one connection outside the pool, unless [Config.TransactionPooler] is set.
 func (s *Store) Run(ctx context.Context) error {
+	reporter, leave := s.reporter(ctx)
+	defer leave()
+	defer s.appends.AddTo(reporter)()
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.cfg.TransactionPooler {
 		g.Go(func() error { return s.listen(ctx) })
 	}
 	g.Go(func() error { return s.notifyOthers(ctx) })
 	g.Go(func() error { return s.watchHead(ctx, maxHeadHold, maxHeadHold) })
-	maintain := func(every time.Duration, task func(context.Context) error, failed, recovered string) {
+	maintain := func(name string, every time.Duration, task func(context.Context) error, failed, recovered string) {
 		do := func(ctx context.Context) error {
 			defer s.stagger()()
 			return task(ctx)
 		}
 		g.Go(func() error {
-			service.Periodic{Every: every, Logger: s.cfg.Logger, Failed: failed, Recovered: recovered, Critical: true, Do: do}.Run(ctx)
+			service.Periodic{
+				Every: every, Logger: s.cfg.Logger, Failed: failed, Recovered: recovered, Critical: true, Do: do, Reporter: reporter, Name: name,
+			}.Run(ctx)
 			return nil
 		})
 	}
-	maintain(rangeCheckInterval, s.EnsureRanges, "daybook: adding table partitions failed", "daybook: adding table partitions works again")
-	maintain(s.rotationInterval(), s.rotateOutcomes, keysNotRemoved, "daybook: removing expired idempotency keys works again")
+	maintain("table partitions", rangeCheckInterval, s.EnsureRanges, "daybook: adding table partitions failed", "daybook: adding table partitions works again")
+	maintain("idempotency keys", s.rotationInterval(), s.rotateOutcomes, keysNotRemoved, "daybook: removing expired idempotency keys works again")
 	return g.Wait()
+}
+
+func (s *Store) reporter(ctx context.Context) (r *report.Reporter, leave func()) {
+	return service.Reporter(ctx, s.cfg.Schema, s.pool.Pool)
 }
 
 // stagger waits for the running maintenance task, so that an idle store needs one connection. It gives up after ten

@@ -134,6 +134,9 @@ const maxHeadHold = 10 * time.Second
 // the database, limited by ctx. It also advances a lagging position sequence, like [Store.EnsureRanges], and reports
 // the store as not ready if that fails.
 //
+// After an append has failed for a cause such as a missing privilege or a full disk, Health tests whether the cause is
+// gone. The store is not ready while no append can succeed, and is "degraded" while only some fail.
+//
 // If a relay has ever run, the result has a part named "relay". That part is not ready when a message has waited for
 // more than 30 seconds in a segment without an owner. The store itself stays ready, because appends and reads still
 // work.
@@ -174,6 +177,12 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 	if drawn >= top-size {
 		return notReady("ranges low", "the last table partition is in use: run Store.Run or App.Run, or call ensure_ranges")
 	}
+	if appends, blocked := s.appends.Check(ctx); appends.Failing() {
+		failing := appends.Health()
+		if h.State, h.Reason, h.Since = failing.State, "appends fail: "+failing.Reason, failing.Since; blocked {
+			return notReady("appends fail", h.Reason)
+		}
+	}
 	part, known, err := s.relayHealth(ctx)
 	if err != nil {
 		return notReady("unreachable", err.Error())
@@ -189,7 +198,7 @@ func (s *Store) health(ctx context.Context, maxHold time.Duration) eventstore.He
 		h.Since = time.Now().Add(-blocker.Age)
 		return notReady("head held", blocker.String())
 	}
-	if !s.cfg.TransactionPooler && !s.listening.Load() {
+	if h.Reason == "" && !s.cfg.TransactionPooler && !s.listening.Load() {
 		h.State, h.Reason = "polling", "not listening for notifications (is App.Run or Store.Run running?): events of other processes are seen by polling"
 	}
 	return h

@@ -24,6 +24,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -120,6 +121,7 @@ type Store struct {
 	blockerTimer blockerTimer
 	wake         signal
 	ranges       ranges
+	appends      report.Appends
 	listening    atomic.Bool
 	notify       chan struct{}
 	id           string // identifies this Store's own notifications
@@ -152,6 +154,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
+	s.appends.DB, s.appends.Schema, s.appends.Logger, s.appends.Join = pool, cfg.Schema, cfg.Logger, s.reporter
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
@@ -194,7 +197,10 @@ func (s *Store) open(ctx context.Context) error {
 }
 
 // Close closes the store's own connections and waits for those in use. The pool passed to [New] stays open.
-func (s *Store) Close() { s.pool.Close() }
+func (s *Store) Close() {
+	s.appends.Close()
+	s.pool.Close()
+}
 
 // Epoch returns the identity of the store's history. Every token contains it.
 func (s *Store) Epoch() uuid.UUID { return s.epoch }

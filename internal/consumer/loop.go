@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // batchLoop reads, applies and commits batches for one lease term.
@@ -106,6 +107,9 @@ func (l *batchLoop) next(until time.Time) (Batch, error) {
 // advance moves the checkpoint past unselected events, because readers may be waiting for their positions.
 func (l *batchLoop) advance(batch Batch) error {
 	l.reached = batch.progressAfter(l.reached, l.Partitions, 0)
+	if !batch.More && l.Applied().Covers(l.reached) {
+		l.SetIdle()
+	}
 	if l.Applied().Covers(l.reached) || !batch.More && time.Now().Before(l.nextAdvance) {
 		return nil
 	}
@@ -191,7 +195,7 @@ func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) 
 	case retrySuspect:
 		e, attempts := events[d.index], l.suspect.attempts
 		l.Term.ReportFailure(parking.Failure{Message: e, Err: failed.err, Due: time.Now()}, attempts)
-		l.w.SetState(lease.Retrying, l.w.handlerError(e, attempts, failed.err).Error())
+		l.w.Fail(lease.Retrying, l.w.handlerError(e, attempts, failed.err))
 		if d.index == 0 && attempts < l.Config.Attempts && !backoff.Sleep(l.Held, backoff.Nth(attempts)) {
 			return 0, l.Held.Err()
 		}
@@ -205,7 +209,9 @@ func (l *batchLoop) dependencyError(e eventstore.RecordedEvent, failed *failedEr
 	if lease.IsOutdated(failed.err) {
 		return fmt.Errorf("consumer: %s at position %s: %w", l.Ref(), e.Position, failed.err)
 	}
-	return fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", l.Ref(), e.Type, e.Position, failed.err)
+	err := fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", l.Ref(), e.Type, e.Position, failed.err)
+	cause, object := report.Classify(err, report.HandlerError)
+	return report.Mark(err, cause, object)
 }
 
 // applyAsBatch applies the first n events with one plan, skipping those of blocked keys.

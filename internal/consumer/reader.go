@@ -28,12 +28,15 @@ func (r Reader) Read(ctx context.Context, from Progress, deliver func([]eventsto
 		return err
 	}
 	defer feed.Close()
-	for ctx.Err() == nil {
+	for idle := true; ctx.Err() == nil; {
 		batch, err := feed.Next(ctx, time.Time{})
 		if err != nil {
 			return err
 		}
 		from = batch.progressAfter(from, r.t.Partitions, len(batch.Events))
+		if idle = idle && len(batch.Events) == 0; idle && !batch.More {
+			r.t.SetIdle()
+		}
 		if err := deliver(batch.Events, from); err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -48,6 +49,7 @@ type Spec struct {
 	OwnerSuffix       string
 	StandbyReason     func(ctx context.Context, db pgsql.Conn) (string, error)
 	LazyStandbyReason bool
+	Obstacle          func() (since time.Time, err error)
 }
 
 // Rebuild holds the options for building a projection from old events. All are optional.

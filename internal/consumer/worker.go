@@ -52,7 +52,7 @@ func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worke
 	w.Worker = lease.NewWorker(lease.Spec{
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
-		Run: w.runTerm, Hung: w.describeHung,
+		Run: w.runTerm, Hung: w.describeHung, Obstacle: spec.Obstacle, Source: source,
 	}, shared)
 	return w
 }

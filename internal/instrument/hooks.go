@@ -35,6 +35,8 @@ type Env struct {
 	Hooks *Hooks
 	// Pool is the workers' *service.Pool. This package cannot name that type, because domains must not import pgx.
 	Pool any
+	// Roles are the roles of the App, for the report of the process.
+	Roles []string
 }
 
 type envKey struct{}

@@ -21,7 +21,7 @@ const (
 // clean periodically removes old operations until ctx ends. Only the leader cleans.
 func (d *Dispatcher) clean(ctx context.Context) {
 	service.Periodic{
-		Every: d.cfg.CleanEvery, Delayed: true, Logger: d.log, Do: d.cleanOnce,
+		Every: d.cfg.CleanEvery, Delayed: true, Logger: d.log, Do: d.cleanOnce, Reporter: d.conns.Reporter(d.schema), Name: "command cleanup",
 		Failed:    "dispatcher: removing old operations and commands failed; will retry",
 		Recovered: "dispatcher: removing old operations and commands works again",
 	}.Run(ctx)

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -151,7 +153,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
 	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(finishSQL), d.expand(progressSQL), d.expand(sagaRowsSQL)
-	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead}, cfg.leaseConfig())
+	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
 	return d, nil
 }
 
@@ -248,6 +250,22 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.outageReason, d.outageSince
 	}
 	return h
+}
+
+// obstacle returns the error that keeps the dispatcher from running commands, or nil.
+func (d *Dispatcher) obstacle() (since time.Time, err error) {
+	if hung := d.calls.Hung(); len(hung) >= maxHung {
+		return since, report.Mark(errors.New(service.DescribeHung(hung)), report.HungHandler, "")
+	}
+	if d.lacksIdempotent.Load() {
+		return since, report.Mark(errors.New(noIdempotent), report.Other, "")
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.waiting == 0 {
+		return since, nil
+	}
+	return d.outageSince, report.Mark(errors.New(d.outageReason), report.DatabaseUnavailable, "")
 }
 
 const noIdempotent = "the bus has no bus.Idempotent: expired or failed commands may still take effect: pass that middleware to bus.New"

@@ -50,8 +50,10 @@ func (l *Letters) lockName(operation string) string {
 // called in every process. An App calls it for you.
 func (l *Letters) Run(ctx context.Context) error {
 	alarmed := false
+	reporter, leave := service.Reporter(ctx, l.cfg.Schema, l.pool)
+	defer leave()
 	service.Periodic{
-		Every: l.cfg.Every, Logger: l.cfg.Logger,
+		Every: l.cfg.Every, Logger: l.cfg.Logger, Reporter: reporter, Name: "dead letter pruning",
 		Failed: "pruning dead letters failed; retrying", Recovered: "pruning dead letters recovered",
 		Do: func(ctx context.Context) error {
 			_, err := l.Prune(ctx, l.cfg.Retention)

@@ -154,7 +154,7 @@ func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
 func (r *Runner) maintain(ctx context.Context) {
 	var cleaned time.Time
 	service.Periodic{
-		Every: r.cfg.Refresh, Delayed: true, Logger: r.cfg.Logger,
+		Every: r.cfg.Refresh, Delayed: true, Logger: r.cfg.Logger, Reporter: r.conns.Load().Reporter(r.cfg.Schema), Name: "schedules",
 		Failed: "schedule maintenance failed; retrying", Recovered: "schedule maintenance recovered",
 		Do: func(ctx context.Context) error {
 			if err := r.refresh(ctx, false); err != nil || time.Since(cleaned) < time.Hour {

@@ -42,9 +42,11 @@ func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
 	}
+	reporter, leave := service.Reporter(ctx, e.schema, e.pool)
+	defer leave()
 	service.Periodic{
 		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.wrapError(e.advance(ctx, "")) },
-		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue",
+		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue", Reporter: reporter, Name: "erasure",
 	}.Run(ctx)
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -62,7 +63,11 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 		})
 		b.err = pool.Latency.WithConn(ctx, pool.Leases, statementTimeout, func(ctx context.Context, db pgsql.Conn) (err error) {
 			seal()
-			b.results, err = op.Run(ctx, db, b.requests...)
+			var carried *report.Delivery
+			if op == registry.Renew {
+				carried = pool.Reporter(r.Store).Carry()
+			}
+			b.results, err = op.RunWith(ctx, db, carried, b.requests...)
 			return err
 		})
 		seal()

@@ -97,8 +97,13 @@ func (t *Term) SetApplied(to Progress) {
 		t.OnCommit()
 	}
 	t.w.setApplied(to)
+	t.w.failures.Succeed()
 	t.resetBackoff()
 }
+
+// SetIdle records that the worker has read its source and has nothing to do, which ends a failure. Any goroutine may
+// call it.
+func (t *Term) SetIdle() { t.w.failures.Idle() }
 
 // Rollback ends the transaction of conn, if it has one, so that its locks are gone before the next attempt.
 func (t *Term) Rollback(conn *service.Conn) {

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -84,15 +86,15 @@ func (m *Member) current() bool { return !m.readAt.IsZero() && time.Since(m.read
 // assigned reports whether a segment is assigned to this process. A stale list assigns nothing, so a process that was
 // frozen refreshes it first. problem, if set, says why the process cannot get any segment. changed is closed by the
 // next change.
-func (m *Member) assigned(segment int) (mine bool, problem string, changed <-chan struct{}) {
+func (m *Member) assigned(segment int) (mine bool, problem error, changed <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch current := m.current(); {
 	case m.stopped:
 	case m.err != nil && !current:
-		problem = m.err.Error()
+		problem = m.err
 	case m.withdrawReason != "" && len(m.names) == 0:
-		problem = m.withdrawReason
+		problem = report.Mark(errors.New(m.withdrawReason), report.NewerCode, "")
 	case current:
 		mine = ownerOf(segment, m.names) == m.name
 	}
@@ -114,8 +116,8 @@ func (w *Worker) awaitAssignment(ctx context.Context) bool {
 		if mine {
 			break
 		}
-		if problem != "" {
-			w.SetState(Waiting, problem)
+		if problem != nil {
+			w.failToAcquire(problem)
 		} else {
 			w.SetState(Standby, "")
 		}

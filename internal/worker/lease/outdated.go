@@ -34,6 +34,7 @@ func (w *Worker) releaseOutdated(ctx context.Context, t *Term) {
 // yieldToNewerCode gives newer processes time to take the segment. The worker holds no lease.
 func (w *Worker) yieldToNewerCode(ctx context.Context, cause error) {
 	reason := registry.NeedsNewerCode + ": " + cause.Error()
+	w.recordFailure(cause)
 	w.SetState(Waiting, reason)
 	w.recovering = true
 	if w.member != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // State is the state of a worker.
@@ -34,11 +35,19 @@ type Status struct {
 	Hung string
 	// Parked counts the blocked keys while this worker owns the segment.
 	Parked parking.Counts
+	// FailingSince is the time of the first failure since a success, or zero. LastError is the text of the latest one.
+	FailingSince time.Time
+	LastError    string
 }
 
 // Health reports the status as a component's health. Blocked keys leave it ready but degraded. Hung handlers come
-// first in the reason.
+// first in the reason. A failing worker is waiting even while it tries again.
 func (s Status) Health(component string) eventstore.Health {
+	if !s.FailingSince.IsZero() && s.State != Standby && s.State != Stopped {
+		if s.Since = s.FailingSince; s.State == Running {
+			s.State, s.Reason = Waiting, s.LastError
+		}
+	}
 	h := eventstore.Health{Component: component, State: string(s.State), Reason: s.Reason, Since: s.Since}
 	h.Ready = s.State == Running || s.State == Standby || s.State == Paused
 	if blocked := s.Parked.Summary(); h.Ready && blocked != "" {
@@ -58,12 +67,93 @@ func (w *Worker) Status() Status {
 	if w.spec.Hung != nil {
 		s.Hung = w.spec.Hung()
 	}
+	if failed := w.currentFailure(); failed.Failing() {
+		s.FailingSince, s.LastError = failed.FailingSince, failed.LastError.Error
+	}
 	return s
+}
+
+// currentFailure returns the worker's progress and failure. The caller holds mu.
+func (w *Worker) currentFailure() report.Worker {
+	running := w.status.State == Running
+	if running && time.Since(w.status.Since) > report.Quiet { // an idle worker may have no success to show
+		w.failures.Expire(report.Quiet)
+	}
+	r := w.failures.Fill(report.Worker{})
+	// Holding the lease shows that the database accepts writes again. If the next attempt fails, the failure continues.
+	if running && r.Failing() && time.Since(w.status.Since) > time.Second &&
+		(r.LastError.Cause == report.DatabaseUnavailable || r.LastError.Cause == report.ReadOnly) {
+		r.FailingSince = time.Time{}
+	}
+	return r
+}
+
+// report returns the worker's entry in the report of the process.
+func (w *Worker) report() report.Worker {
+	w.mu.Lock()
+	r, state := w.currentFailure(), w.status.State
+	w.mu.Unlock()
+	if state == Running && w.spec.Obstacle != nil {
+		since, err := w.spec.Obstacle()
+		w.obstacles.Observe(since, err, report.BrokerUnreachable)
+	}
+	switch blocked := w.obstacles.Fill(report.Worker{}); {
+	case blocked.Failing() && !r.Failing():
+		if r.Progress.Before(blocked.FailingSince) { // later progress would end the failures of earlier owners
+			blocked.Progress = r.Progress
+		}
+		if r = blocked; state == Running {
+			state = Waiting
+		}
+	case r.LastError == nil:
+		r.LastError = blocked.LastError
+	}
+	r.Kind, r.Name, r.Version, r.Segment = report.Consumer, w.spec.Name, w.spec.Version, w.spec.Segment
+	r.Owner, r.State = w.owner, string(state)
+	return r
+}
+
+// Fail records a failed attempt, and sets the state in which the worker waits for the next one.
+func (w *Worker) Fail(state State, err error) {
+	w.SetState(state, err.Error())
+	w.recordFailure(err)
+}
+
+func (w *Worker) recordFailure(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	cause := report.Other
+	if w.status.State == Retrying {
+		cause = report.HandlerError
+	}
+	w.failures.Fail(err, cause)
+	w.onlyAcquireFailed = false
+}
+
+func (w *Worker) failToAcquire(err error) {
+	w.SetState(Waiting, err.Error())
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.onlyAcquireFailed = w.failures.Fail(err, report.Other) || w.onlyAcquireFailed
+}
+
+// endFailure ends a failure that the change to state makes obsolete. The caller holds mu.
+func (w *Worker) endFailure(state State) {
+	switch {
+	case state == Paused, w.onlyAcquireFailed && (state == Standby || state == Running):
+		w.failures.Expire(0)
+		w.obstacles.Expire(0)
+		w.onlyAcquireFailed = false
+	case state == Running && w.status.State == Standby: // another process may have succeeded meanwhile
+		w.failures.Expire(report.Quiet)
+		w.obstacles.Expire(report.Quiet)
+	}
 }
 
 // SetState sets the worker's state and reason, and logs a change of state.
 func (w *Worker) SetState(state State, reason string) {
 	w.mu.Lock()
+	w.endFailure(state)
 	old := w.status.State
 	if old != state {
 		w.status.Since = time.Now()

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -75,6 +76,11 @@ type Spec struct {
 	StopWithSiblings bool
 	// Hung, if set, describes the worker's handlers that ignore their context and still run. It returns "" for none.
 	Hung func() string
+	// Obstacle, if set, returns the error that holds up a running term without ending it, and since when. It returns nil
+	// if there is none, and must not block. The cause of an unmarked error is [report.BrokerUnreachable].
+	Obstacle func() (since time.Time, err error)
+	// Source is the worker's source of messages. If it has a method Report() report.Worker, the process reports it too.
+	Source any
 }
 
 // Worker competes for the lease of one segment.
@@ -91,8 +97,12 @@ type Worker struct {
 	outdatedAt    Progress  // the checkpoint that only newer code can pass
 	outdatedSince time.Time
 
+	failures, obstacles report.Tracker
+
 	mu     sync.Mutex
 	status Status
+	// onlyAcquireFailed is set while the failure consists of attempts to get the lease, so that any answer ends it.
+	onlyAcquireFailed bool
 }
 
 // NewWorker returns a worker that does nothing until it is passed to [Run]. cfg must be valid.
@@ -124,7 +134,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 			w.yieldToNewerCode(ctx, err)
 			continue
 		case err != nil:
-			w.SetState(Waiting, err.Error())
+			w.failToAcquire(err)
 			delay.Sleep(ctx)
 			continue
 		case t == nil:
@@ -144,7 +154,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 		}
 		switch stop, stops := errors.AsType[stopper](err); {
 		case stops:
-			if w.stop(ctx, t, stop.Error()) {
+			if w.stop(ctx, t, stop) {
 				w.leaveMember()
 				return
 			}
@@ -165,7 +175,7 @@ func (w *Worker) run(ctx context.Context, pool *service.Pool) {
 			w.yieldToNewerCode(ctx, err)
 		default:
 			// The last commit may or may not have succeeded. Acquiring the lease again reads the checkpoint.
-			w.SetState(Waiting, err.Error())
+			w.Fail(Waiting, err)
 			w.recovering = true
 			delay.Sleep(ctx)
 		}
@@ -176,8 +186,9 @@ func (w *Worker) standbyPoll() time.Duration { return min(w.cfg.Lease/4, time.Se
 
 // stop records why the worker has stopped. It tries at least once, and retries until ctx ends. The lease is not renewed
 // meanwhile, so another process may take over. stop then reports false, and the worker stands by.
-func (w *Worker) stop(ctx context.Context, t *Term, reason string) bool {
-	reason = retry.StorableText(reason)
+func (w *Worker) stop(ctx context.Context, t *Term, cause error) bool {
+	reason := retry.StorableText(cause.Error())
+	w.recordFailure(cause)
 	w.SetState(Stopped, reason)
 	var delay backoff.Exponential
 	for {
@@ -218,6 +229,11 @@ func Run(ctx context.Context, pool *service.Pool, workers ...*Worker) (hung []st
 			members[m] = true
 			m.reset()
 			all.Go(func() { m.run(ctx, pool) })
+		}
+		reporter := pool.Reporter(w.spec.Store)
+		defer reporter.Add(w.cfg.Logger, w.report)()
+		if source, ok := w.spec.Source.(interface{ Report() report.Worker }); ok {
+			defer reporter.Add(w.cfg.Logger, source.Report)()
 		}
 		ended[i] = make(chan struct{})
 		all.Go(func() {

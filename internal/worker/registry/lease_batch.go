@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // LeaseRequest is one row of a [LeaseOp]. From and To are the checkpoints of [Advance].
@@ -72,6 +73,11 @@ func (op LeaseOp) Waiting() LeaseOp {
 
 // Run answers requests in their order, in one round trip. db must not be a transaction.
 func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest) ([]LeaseResult, error) {
+	return op.RunWith(ctx, db, nil, requests...)
+}
+
+// RunWith is like [LeaseOp.Run], but the statement also writes a report, unless d is nil. op must then be [Renew].
+func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, d *report.Delivery, requests ...LeaseRequest) ([]LeaseResult, error) {
 	var (
 		names, owners               []string
 		versions, segments          []int
@@ -95,11 +101,16 @@ func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest
        set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`)
 	}
 	results := make([]LeaseResult, len(requests))
-	sql := pgsql.Expand(string(op), requests[0].Store)
-	b.Queue(sql, names, versions, segments, owners, seconds, epochs, revisions, from, to).Query(func(rows pgx.Rows) error {
-		var n int
-		var result LeaseResult
-		_, err := pgx.ForEachRow(rows, []any{&n, &result}, func() error {
+	var n int
+	var result LeaseResult
+	reported := report.Missing // the statement writes no report if it renews no lease
+	sql, dest := string(op), []any{&n, &result}
+	args := []any{names, versions, segments, owners, seconds, epochs, revisions, from, to}
+	if d != nil {
+		sql, dest, args = sql+`, (SELECT {schema}.write_report($10::text::jsonb))`, append(dest, &reported), append(args, d.JSON)
+	}
+	b.Queue(pgsql.Expand(sql, requests[0].Store), args...).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, dest, func() error {
 			results[n-1] = result
 			return nil
 		})
@@ -108,5 +119,7 @@ func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest
 	if writes {
 		b.Queue("commit")
 	}
-	return results, db.SendBatch(ctx, b).Close()
+	err := db.SendBatch(ctx, b).Close()
+	d.Done(reported, err)
+	return results, err
 }

@@ -67,15 +67,15 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 	if known, ok := errors.AsType[causer](err); ok {
 		return known.FailureCause()
 	}
+	server, fromServer := errors.AsType[*pgconn.PgError](err)
 	find := func(pattern *regexp.Regexp) string {
-		if server, ok := errors.AsType[*pgconn.PgError](err); ok {
+		if fromServer {
 			if match := pattern.FindStringSubmatch(server.Message); match != nil {
 				return match[1]
 			}
 		}
 		return ""
 	}
-	_, connecting := errors.AsType[*pgconn.ConnectError](err)
 	switch {
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
 		return MissingPrivilege, find(deniedObject)
@@ -86,12 +86,13 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 	case errors.Is(err, eventstore.ErrNewerVersion), pgsql.Is(err, "DB006"):
 		return NewerCode, ""
 	case fallback == BrokerUnreachable: // a network error then comes from the broker
-	case connecting, pgsql.IsOutage(err):
+	case pgsql.IsContention(err):
+		return Locked, ""
+	case fallback == HandlerError && !fromServer && !errors.Is(err, outage.ErrUnavailable): // the handler may call any service
+	case pgsql.IsOutage(err):
 		return DatabaseUnavailable, ""
 	case pgsql.IsMissing(err), pgsql.Is(err, "42703"):
 		return MissingObject, find(missingObject)
-	case pgsql.IsContention(err):
-		return Locked, ""
 	}
 	return fallback, ""
 }

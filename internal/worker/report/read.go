@@ -105,8 +105,14 @@ func joinSegments(all []Process, segments []segment) {
 		}
 		var since time.Time
 		for _, w := range workers[s.Lease] {
-			if w.Failing() && w.Owner != s.Owner && (succeeded[s.Lease].After(w.LastError.At) || s.Committed.After(w.LastError.At)) {
-				w.FailingSince = time.Time{}
+			if w.Failing() && w.Owner != s.Owner {
+				failed := w.LastError.At
+				if w.retired() || owners[w.Owner].State != Alive {
+					failed = w.FailingSince
+				}
+				if succeeded[s.Lease].After(failed) || s.Committed.After(failed) {
+					w.FailingSince = time.Time{}
+				}
 			}
 			if w.Failing() && (since.IsZero() || w.FailingSince.Before(since)) {
 				since = w.FailingSince
@@ -120,5 +126,10 @@ func joinSegments(all []Process, segments []segment) {
 	}
 	for i := range all {
 		all[i].Workers = slices.DeleteFunc(all[i].Workers, func(w Worker) bool { return w.State == ended })
+		for j := range all[i].Workers {
+			if w := &all[i].Workers[j]; w.retired() {
+				w.FailingSince = time.Time{}
+			}
+		}
 	}
 }

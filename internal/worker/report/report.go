@@ -99,9 +99,12 @@ type Failure struct {
 	At    time.Time `json:"at"`
 }
 
-// ended is the state of a worker that was failing when it ended. It stays in the row, so that the next owner of its
-// segment continues the failure.
+// ended is the state of a worker that was failing when it ended.
 const ended = "ended"
+
+// retired reports whether the worker has left its segment to others. Its failure stays in the row only so that the next
+// owner continues it.
+func (w Worker) retired() bool { return w.State == ended || w.State == "standby" }
 
 // workerKey identifies a worker's task across processes.
 type workerKey struct {

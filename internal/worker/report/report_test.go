@@ -25,13 +25,8 @@ func start(t *testing.T, pool *pgxpool.Pool, id string, sources ...func() report
 	for _, source := range sources {
 		r.Add(nil, source)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		r.Run(ctx, context.WithoutCancel(ctx))
-	}()
-	stop = func() { cancel(); <-done }
+	end := r.Start()
+	stop = func() { end(context.Background()) }
 	t.Cleanup(stop)
 	return stop
 }

@@ -31,8 +31,7 @@ const (
 	endedExpiry = 10 * time.Minute
 )
 
-// WriteSQL writes the report in the parameter $1, and returns the result for [Delivery.Done].
-const WriteSQL = `SELECT {schema}.write_report($1::text::jsonb)`
+const writeSQL = `SELECT {schema}.write_report($1::text::jsonb)`
 
 // Reporter writes the report of one process to one store. It is safe for concurrent use.
 type Reporter struct {
@@ -49,14 +48,17 @@ type Reporter struct {
 	// The holder of writing owns the fields below.
 	writing                     sync.Mutex
 	started                     time.Time
-	build, version              string
 	stored                      []Worker // nil while the row is missing or in doubt
 	storedAt, renewedAt, failed time.Time
+	warned                      bool
 }
 
 // Add includes a worker in the report until remove is called. source must not block. The first logger that is not nil
-// receives the failures to write the report.
+// receives the failures to write the report. A nil Reporter ignores the worker.
 func (r *Reporter) Add(log *slog.Logger, source func() Worker) (remove func()) {
+	if r == nil {
+		return func() {}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.log, r.sources = cmp.Or(r.log, log), append(r.sources, &source)
@@ -124,7 +126,7 @@ func sameCondition(a, b Worker) bool {
 		return false
 	}
 	if a.Failing() && b.Failing() { // the state alternates with each retry
-		return a.LastError.Cause == b.LastError.Cause && a.LastError.Object == b.LastError.Object && (a.State == ended) == (b.State == ended)
+		return a.LastError.Cause == b.LastError.Cause && a.LastError.Object == b.LastError.Object && a.retired() == b.retired()
 	}
 	return a.State == b.State
 }
@@ -134,22 +136,35 @@ func sameDetails(a, b Worker) bool {
 	return sameError && a.State == b.State && a.Progress.Equal(b.Progress)
 }
 
-// Run keeps the row current until ctx ends, and then marks it as stopped. stop limits that last write.
-func (r *Reporter) Run(ctx, stop context.Context) {
+// Start keeps the row current until stop is called. stop marks the row as stopped, and gives up when its context ends.
+func (r *Reporter) Start() (stop func(context.Context)) {
+	running, end := context.WithCancel(context.Background())
+	writes, abandon := context.WithCancel(context.Background())
+	var done sync.WaitGroup
+	done.Go(func() { r.run(running, writes) })
+	return func(ctx context.Context) {
+		defer abandon()
+		defer context.AfterFunc(ctx, abandon)()
+		end()
+		done.Wait()
+	}
+}
+
+func (r *Reporter) run(ctx, writes context.Context) {
 	r.writing.Lock()
-	r.started, r.build, r.version = time.Now(), buildid.Current(), version()
+	r.started = time.Now()
 	r.writing.Unlock()
 	for wait := checkEvery / 5; backoff.Sleep(ctx, wait); wait = checkEvery {
-		r.write(stop, r.prepare(writeAfter, false))
+		r.write(writes, r.prepare(writeAfter, false))
 	}
-	r.write(stop, r.prepare(0, true))
+	r.write(writes, r.prepare(0, true))
 }
 
 func (r *Reporter) write(ctx context.Context, d *Delivery) {
 	if d != nil {
 		var result string
 		err := r.Connect(ctx, func(ctx context.Context, db pgsql.Conn) error {
-			return db.QueryRow(ctx, pgsql.Expand(WriteSQL, r.Schema), d.JSON).Scan(&result)
+			return db.QueryRow(ctx, pgsql.Expand(writeSQL, r.Schema), d.JSON).Scan(&result)
 		})
 		d.Done(result, err)
 	}
@@ -186,7 +201,7 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	row := map[string]any{"id": r.ID, "seconds": lostAfter.Seconds(), "now": time.Now()}
 	if changed || stopped || time.Since(r.storedAt) >= refreshAfter && !slices.EqualFunc(r.stored, d.workers, sameDetails) {
 		host, _ := os.Hostname()
-		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), r.build, r.version
+		row["host"], row["pid"], row["build"], row["version"] = safetext.Clean(host), os.Getpid(), buildid.Current(), version()
 		row["roles"], row["started"], row["stopped"], row["workers"] = pgsql.NotNull(r.Roles), r.started, stopped, d.workers
 	} else {
 		d.workers = nil
@@ -199,6 +214,9 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 	return d
 }
 
+// Missing is the result of a report that found no row to renew, or was not written.
+const Missing = "missing"
+
 // Done records the result of write_report, or the error of its statement. d may be nil.
 func (d *Delivery) Done(result string, err error) {
 	if d == nil {
@@ -209,11 +227,11 @@ func (d *Delivery) Done(result string, err error) {
 	const stateLength = 5
 	switch {
 	case err == nil && result == "":
-		if r.renewedAt, r.failed = time.Now(), (time.Time{}); d.workers != nil {
+		if r.renewedAt, r.warned = time.Now(), false; d.workers != nil {
 			r.stored, r.storedAt = d.workers, r.renewedAt
 		}
 		return
-	case err == nil && result == "missing":
+	case err == nil && result == Missing:
 		r.stored = nil
 		return
 	case err == nil:
@@ -223,7 +241,8 @@ func (d *Delivery) Done(result string, err error) {
 	log := r.log
 	r.mu.Unlock()
 	// The workers log outages themselves, and contention passes.
-	if cause, _ := Classify(err, Other); log != nil && r.failed.IsZero() && (cause == MissingPrivilege || cause == MissingObject || cause == DiskFull) {
+	if cause, _ := Classify(err, Other); log != nil && !r.warned && (cause == MissingPrivilege || cause == MissingObject || cause == DiskFull) {
+		r.warned = true
 		log.Warn("the process cannot write its report, so `daybook status` does not see its errors", "error", err.Error(), "remedy", cause.Remedy())
 	}
 	r.stored, r.failed = nil, time.Now()

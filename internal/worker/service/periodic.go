@@ -6,9 +6,13 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
-// Periodic is a maintenance task. After a failure it runs again at the next interval.
+// retryEvery limits the interval of a failing task, so that its report ends soon after the repair.
+const retryEvery = 20 * time.Second
+
+// Periodic is a maintenance task. After a failure it runs again at the next interval, or after retryEvery.
 type Periodic struct {
 	Every             time.Duration // the longest interval; jitter shortens it by up to half
 	Delayed           bool          // wait one interval before the first run
@@ -16,12 +20,18 @@ type Periodic struct {
 	Failed, Recovered string // the log messages for a failure, and for the first success after failures
 	Critical          bool   // log every failure as an error; by default only the first of a series is logged, as a warning
 	Do                func(context.Context) error
+	Reporter          *report.Reporter // may be nil
+	Name              string           // of the task in the report
 }
 
 // Run repeats the task until ctx ends.
 func (p Periodic) Run(ctx context.Context) {
-	failing := false
-	for now := !p.Delayed; now || backoff.Sleep(ctx, backoff.Jitter(p.Every)); now = false {
+	var tracker report.Tracker
+	defer p.Reporter.Add(p.Logger, func() report.Worker {
+		return tracker.Fill(report.Worker{Kind: report.Maintenance, Name: p.Name, State: "running"})
+	})()
+	failing, interval := false, p.Every
+	for now := !p.Delayed; now || backoff.Sleep(ctx, backoff.Jitter(interval)); now = false {
 		err := p.Do(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -33,6 +43,11 @@ func (p Periodic) Run(ctx context.Context) {
 		case err == nil && failing:
 			p.Logger.Info(p.Recovered)
 		}
-		failing = err != nil
+		if failing, interval = err != nil, p.Every; failing {
+			tracker.Fail(err, report.Other)
+			interval = min(interval, retryEvery)
+		} else {
+			tracker.Idle()
+		}
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
@@ -40,6 +39,8 @@ type Pool struct {
 	Latency *pgsql.Latency
 	// Hooks is the telemetry of the App that opened the pool, or nil.
 	Hooks *instrument.Hooks
+	// Roles are the roles of that App.
+	Roles []string
 	// Shared holds the state of packages that batch statements across components, under keys of their own.
 	Shared sync.Map
 
@@ -51,6 +52,7 @@ type Pool struct {
 	inWork   atomic.Int32  // handlers with a connection of Work
 	waiting  atomic.Int32  // handlers that wait for another consumer
 	users    int           // guarded by sharedMu
+	reports  reporters
 }
 
 // Open returns a pool of at most maxConns connections, for components that were created from the application's pool
@@ -94,7 +96,8 @@ func open(user *pgxpool.Pool, cfg *pgxpool.Config, work, reserve, overflow int) 
 
 // Close closes the connections. It waits briefly for those in use, which otherwise close when they are released.
 func (p *Pool) Close() {
-	ctx, closed := context.WithCancel(context.Background())
+	ctx, closed := p.Latency.WithTimeout(context.Background(), closeTimeout)
+	p.reports.stop(p.Latency)
 	go func() {
 		defer closed()
 		for _, db := range []*pgxpool.Pool{p.Leases, p.Background, p.overflow, p.handlers} {
@@ -103,7 +106,7 @@ func (p *Pool) Close() {
 			}
 		}
 	}()
-	backoff.Sleep(ctx, p.Latency.Extend(closeTimeout))
+	<-ctx.Done()
 }
 
 // WithPool returns the context for the workers of an App. Components that run with it report to p.Hooks, and use p's

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -102,10 +103,12 @@ func (r *Runner) finishCall(c *call, err error) {
 	case c.abandoned: // its timers were already released
 	case err == nil:
 		r.status.Fired += int64(len(c.entries))
+		r.failures.Succeed()
 		r.untrack(len(c.entries))
 	case c.session.ctx.Err() != nil:
 		r.requeue(c.entries...) // the shutdown releases them
 	case isOutage(err):
+		r.failures.Fail(err, report.HandlerError)
 		if r.logLimit.allow(time.Now()) {
 			r.log.Warn("due timers are waiting for the database", "timers", formatNames(c.names()), "error", err.Error())
 		}
@@ -124,6 +127,10 @@ func (r *Runner) finishCall(c *call, err error) {
 	default:
 		r.status.Failed++
 		failed = true
+		// Other failures belong to the timer, which stores them.
+		if cause, _ := report.Classify(err, report.HandlerError); cause == report.MissingPrivilege || cause == report.MissingObject {
+			r.failures.Fail(err, cause)
+		}
 	}
 	r.mu.Unlock()
 	if failed {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -35,11 +36,12 @@ type Handler func(ctx context.Context, due []Timer) error
 // Runner claims the timers of one queue and passes them to a handler when they are due. It is safe for concurrent use,
 // but only one Run may be active at a time.
 type Runner struct {
-	cfg     Config
-	handle  Handler
-	log     *slog.Logger
-	guard   service.Guard[*call]
-	running atomic.Bool
+	cfg             Config
+	handle          Handler
+	log             *slog.Logger
+	guard           service.Guard[*call]
+	running         atomic.Bool
+	failures, hangs report.Tracker
 
 	wakeClaim    chan struct{} // there may be timers to claim
 	wakeDispatch chan struct{} // the heap or the set of calls has changed
@@ -102,6 +104,7 @@ func (r *Runner) Run(ctx context.Context, db DB) error { return r.runOn(ctx, db,
 
 // RunShared is [Runner.Run] on the reserved connections of pool.
 func (r *Runner) RunShared(ctx context.Context, pool *service.Pool) error {
+	defer pool.Reporter(r.cfg.Schema).Add(r.cfg.Logger, r.report)()
 	return r.runOn(ctx, pool.Background, pool.Leases, pool.Latency)
 }
 
@@ -229,6 +232,7 @@ func (r *Runner) recordDBError(s *session, err error) {
 	}
 	r.mu.Lock()
 	r.failedAt = time.Now()
+	r.failures.Fail(err, report.Other)
 	changed := r.status.setState(Waiting, err.Error())
 	r.mu.Unlock()
 	if changed {

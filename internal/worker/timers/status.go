@@ -2,6 +2,7 @@ package timers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // State is the state of a [Runner].
@@ -82,6 +84,23 @@ func (r *Runner) Health(context.Context) eventstore.Health {
 		h.Ready = h.Ready && n < r.cfg.Workers+maxHung
 	}
 	return h
+}
+
+// report returns the runner's entry in the report of the process.
+func (r *Runner) report() report.Worker {
+	s := r.Status()
+	if w := r.failures.Fill(report.Worker{}); s.State == Running && w.Failing() && s.Since.After(w.LastError.At) {
+		r.failures.Idle() // its statements work again
+	} else if s.State == Running {
+		r.failures.Expire(report.Quiet) // another process may have handled the timer
+	}
+	w := report.Worker{Kind: report.Timers, Name: r.cfg.Queue, State: string(s.State)}
+	if len(s.Hung) == 0 {
+		r.hangs.Idle()
+		return r.failures.Fill(w)
+	}
+	r.hangs.Observe(s.Hung[0].Since, errors.New(r.Health(context.Background()).Reason), report.HungHandler)
+	return r.hangs.Fill(w)
 }
 
 // ShutdownError names the timers whose handlers did not return in time. The timers were released, so those handlers

@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 // AddHealth adds the health of the saga's consumers, timers and poller to h. running is true while [Saga.Run] runs.
@@ -114,6 +117,25 @@ func (p *poller) health() (h eventstore.Health, timersOverdueSince *time.Time) {
 			"deploy newer code or StateUpcasters; `daybook saga why` has the cause", p.unreadable))
 	}
 	return h, p.status.OverdueSince
+}
+
+// AddReport includes the saga's poller in the report of the process until remove is called.
+func (sg *Saga) AddReport(pool *service.Pool) (remove func()) {
+	if sg.reactor != nil {
+		return func() {}
+	}
+	var tracker report.Tracker
+	return pool.Reporter(sg.Store.Schema).Add(sg.log, func() report.Worker {
+		h, _ := sg.poller.health()
+		sg.poller.mu.Lock()
+		err := sg.poller.err
+		sg.poller.mu.Unlock()
+		if h.State == "hung" {
+			err = report.Mark(errors.New(h.Reason), report.HungHandler, "")
+		}
+		tracker.Observe(h.Since, err, report.Other)
+		return tracker.Fill(report.Worker{Kind: report.Saga, Name: sg.name, State: h.State})
+	})
 }
 
 // Pending describes work that is due now, or returns "". It checks events and replies first, because processing them can

@@ -1,0 +1,50 @@
+package report
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// grace is how long a worker may fail before [Failures] returns it.
+const grace = 10 * time.Second
+
+// Health describes a failing worker as a component that is degraded.
+func (w Worker) Health() eventstore.Health {
+	h := eventstore.Health{Component: strings.TrimSpace(string(w.Kind) + " " + w.Name), Ready: true, State: "degraded", Since: w.FailingSince}
+	if h.Reason = w.LastError.Error; w.LastError.Cause.Remedy() != "" {
+		h.Reason += ": " + w.LastError.Cause.Remedy()
+	}
+	return h
+}
+
+// Failures returns the health of the workers that have failed for ten seconds, in any live process. It lists each task
+// once. Unless a worker is failing, it costs one small statement.
+func Failures(ctx context.Context, db pgsql.DB, schema string) (parts []eventstore.Health, err error) {
+	var failing bool
+	if err := db.QueryRow(ctx, pgsql.Expand(anyFailingSQL, schema)).Scan(&failing); err != nil || !failing {
+		return nil, err
+	}
+	all, err := Read(ctx, db, schema)
+	listed := map[string]bool{}
+	for _, p := range all {
+		for _, w := range p.Workers {
+			if p.State != Alive || !w.Failing() || time.Since(w.FailingSince) < grace {
+				continue
+			}
+			if h := w.Health(); !listed[h.Component] {
+				listed[h.Component], h.Reason = true, fmt.Sprintf("in process %s/%d: %s", p.Host, p.PID, h.Reason)
+				parts = append(parts, h)
+			}
+		}
+	}
+	return parts, err
+}
+
+const anyFailingSQL = `
+SELECT EXISTS (SELECT FROM {schema}.processes
+                WHERE CASE WHEN expires_at > clock_timestamp() THEN workers @? '$[*] ? (@.state != "standby" && @.state != "ended").failing_since' END)`

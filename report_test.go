@@ -1,0 +1,221 @@
+package daybook_test
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/internal/worker/report"
+)
+
+// reportedStore is a migrated store with the view "status", and a role with the privileges of a running program.
+type reportedStore struct {
+	t           *testing.T
+	owner, pool *pgxpool.Pool
+	log         livetest.LogBuffer
+}
+
+func registerStatusView(app *daybook.App) {
+	apptest.RegisterOrders(app)
+	app.Project(apptest.StatusView("status"))
+}
+
+func newReportedStore(t *testing.T) *reportedStore {
+	testscale.Long(t)
+	t.Parallel()
+	s := &reportedStore{t: t, owner: postgrestest.New(t)}
+	livetest.Check(t, apptest.New(t, s.owner, registerStatusView).Migrate(t.Context()))
+	s.pool = livetest.RuntimeRole(t, s.owner, pgsql.DefaultSchema, "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
+	return s
+}
+
+func (s *reportedStore) newApp(roles ...daybook.Role) *daybook.App {
+	app := daybook.New(s.pool, daybook.Config{Roles: roles, Logger: slog.New(slog.NewTextHandler(&s.log, nil))})
+	s.t.Cleanup(app.Close)
+	registerStatusView(app)
+	return app
+}
+
+// start runs an App until the test ends.
+func (s *reportedStore) start(roles ...daybook.Role) *daybook.App {
+	app := s.newApp(roles...)
+	livetest.Start(s.t, func(ctx context.Context) error { return app.Run(ctx) })
+	livetest.Eventually(s.t, "the App starts", func() bool { return app.Health(s.t.Context()).State != "starting" })
+	return app
+}
+
+// alter runs a GRANT or REVOKE that ends before the name of the role.
+func (s *reportedStore) alter(sql string) {
+	livetest.Exec(s.t, s.owner, sql+" "+pgsql.Quote(s.pool.Config().ConnConfig.User))
+}
+
+// await returns the first worker of a live process that is of the given kind and satisfies ok.
+func (s *reportedStore) await(kind report.Kind, ok func(report.Worker) bool) (p report.Process, w report.Worker) {
+	s.t.Helper()
+	livetest.Eventually(s.t, "the report of a worker of kind "+string(kind), func() bool {
+		all, err := report.Read(s.t.Context(), s.owner, pgsql.DefaultSchema)
+		livetest.Check(s.t, err)
+		for _, p = range all {
+			for _, w = range p.Workers {
+				if p.State == report.Alive && w.Kind == kind && ok(w) {
+					return true
+				}
+			}
+		}
+		return false
+	})
+	return p, w
+}
+
+func (s *reportedStore) awaitState(app *daybook.App, state string) {
+	s.t.Helper()
+	livetest.Eventually(s.t, "the App is "+state, func() bool { return app.Health(s.t.Context()).State == state })
+}
+
+func recovered(w report.Worker) bool { return w.LastError != nil && !w.Failing() }
+
+func TestFailingAppendsAreReportedUntilRepaired(t *testing.T) {
+	const fullDisk = `
+CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$;
+CREATE TRIGGER fail BEFORE INSERT ON daybook.events EXECUTE FUNCTION fail()`
+	t.Parallel()
+	for _, c := range []struct {
+		cause         report.Cause
+		object        string
+		fault, repair func(*reportedStore)
+	}{
+		{
+			report.MissingPrivilege, "table events",
+			func(s *reportedStore) { s.alter("REVOKE INSERT ON daybook.events FROM") },
+			func(s *reportedStore) { s.alter("GRANT INSERT ON daybook.events TO") },
+		},
+		{
+			report.DiskFull, "",
+			func(s *reportedStore) { livetest.Exec(s.t, s.owner, fullDisk) },
+			func(s *reportedStore) { livetest.Exec(s.t, s.owner, "DROP TRIGGER fail ON daybook.events") },
+		},
+	} {
+		t.Run(string(c.cause), func(t *testing.T) {
+			s := newReportedStore(t)
+			app := s.start(daybook.API)
+			c.fault(s)
+			if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
+				t.Fatal("the command succeeded")
+			}
+			p, w := s.await(report.Append, report.Worker.Failing)
+			if w.LastError.Cause != c.cause || w.LastError.Object != c.object || !slices.Equal(p.Roles, []string{"api"}) {
+				t.Errorf("got %+v from roles %v, want %s of %q from the role api", w.LastError, p.Roles, c.cause, c.object)
+			}
+			s.awaitState(app, "unavailable")
+			if h := app.Health(t.Context()); h.Ready || !strings.Contains(h.Reason, c.cause.Remedy()) || !strings.Contains(s.log.String(), "appends fail") {
+				t.Errorf("got health %+v and log %q, want both to report the failure", h, s.log.String())
+			}
+
+			c.repair(s)
+			s.await(report.Append, recovered) // without a command or a call of Health
+			s.awaitState(app, "running")
+			if n := livetest.QueryValue[int](t, s.owner, "SELECT count(*) FROM daybook.events"); n != 0 {
+				t.Errorf("the probes left %d events", n)
+			}
+		})
+	}
+}
+
+func TestAppWithoutRunReportsFailingAppends(t *testing.T) {
+	s := newReportedStore(t)
+	app := s.newApp()
+	apptest.PlaceOrder(t, app, "1")
+	s.alter("REVOKE INSERT ON daybook.events FROM")
+	if _, err := app.Send(t.Context(), "2", apptest.Place{Cents: 500}); err == nil {
+		t.Fatal("the command succeeded")
+	}
+	s.await(report.Append, report.Worker.Failing)
+}
+
+func TestFailureOfViewOutlastsRetriesAndHandover(t *testing.T) {
+	s := newReportedStore(t)
+	api, first := s.start(daybook.API), s.start(daybook.Projections)
+	s.alter("REVOKE INSERT ON ALL TABLES IN SCHEMA readmodels FROM")
+	apptest.PlaceOrder(t, api, "1")
+	old, began := s.await(report.Consumer, report.Worker.Failing)
+	if began.LastError.Cause != report.MissingPrivilege || !strings.HasPrefix(began.LastError.Object, "table status") {
+		t.Errorf("got %+v, want the missing privilege on the view's table", began.LastError)
+	}
+	if !slices.Contains(old.Leases, report.Lease{Consumer: began.Name, Version: began.Version}) {
+		t.Errorf("got leases %v, want that of the view", old.Leases)
+	}
+
+	second := s.start(daybook.Projections)
+	first.Close()
+	_, w := s.await(report.Consumer, func(w report.Worker) bool { return w.Failing() && w.Owner != began.Owner })
+	if drift := w.FailingSince.Sub(began.FailingSince); drift > w.LastError.At.Sub(began.FailingSince)/2 {
+		t.Errorf("the failure began at %v under the new owner, want %v", w.FailingSince, began.FailingSince)
+	}
+	s.awaitState(second, "unavailable")
+	s.awaitState(api, "degraded")
+
+	s.alter("GRANT INSERT ON ALL TABLES IN SCHEMA readmodels TO")
+	s.await(report.Consumer, recovered)
+	s.awaitState(second, "running")
+	s.awaitState(api, "running")
+}
+
+func TestUnwritableReportCostsNoLease(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*reportedStore){
+		"table":    func(s *reportedStore) { s.alter("REVOKE ALL ON daybook.processes FROM") },
+		"function": func(s *reportedStore) { s.alter("REVOKE EXECUTE ON FUNCTION daybook.write_report FROM PUBLIC,") },
+		"lock": func(s *reportedStore) {
+			tx, err := s.owner.Begin(s.t.Context())
+			livetest.Check(s.t, err)
+			s.t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
+			livetest.Exec(s.t, tx, "LOCK TABLE daybook.processes")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newReportedStore(t)
+			app := s.start()
+			s.await(report.Consumer, func(w report.Worker) bool { return w.Name == "status" && w.State == "running" })
+			const lease = "FROM daybook.segments WHERE consumer = 'status'"
+			epoch := livetest.QueryValue[int](t, s.owner, "SELECT epoch "+lease)
+			fault(s)
+			until := livetest.QueryValue[time.Time](t, s.owner, "SELECT now() + interval '19 seconds'") // a renewal in 9 s
+			livetest.Until(t, s.owner, "the lease is renewed", "SELECT expires_at > $1 "+lease, until)
+			if got := livetest.QueryValue[int](t, s.owner, "SELECT epoch "+lease); got != epoch || !app.Health(t.Context()).Ready {
+				t.Errorf("got lease epoch %d and health %+v, want epoch %d and a ready App", got, app.Health(t.Context()), epoch)
+			}
+			if log := s.log.String(); name != "lock" && !strings.Contains(log, "daybook grants") {
+				t.Errorf("got log %q, want the remedy", log)
+			}
+		})
+	}
+}
+
+func TestHealthIsStartingUntilWorkersRun(t *testing.T) {
+	testscale.Long(t)
+	app := apptest.New(t, postgrestest.New(t), apptest.RegisterShop, daybook.Workers)
+	livetest.Check(t, app.Migrate(t.Context()))
+	livetest.Check(t, app.Run(t.Context(), func(ctx context.Context) error {
+		h := app.Health(ctx)
+		for ; h.State == "starting"; h = app.Health(ctx) {
+			if h.Ready || h.Reason != "" {
+				t.Errorf("got %+v, want it not ready and without a reason", h)
+			}
+		}
+		if strings.Contains(h.Reason, "call Run") {
+			t.Errorf("got %+v while Run is active", h)
+		}
+		return nil
+	}))
+}
