@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -49,4 +50,23 @@ func (r *Reading) checkRetrying(c Consumer) (explained bool) {
 		explained = explained || c.Lag.Age < r.age(t.accepted)+lagLimit
 	}
 	return explained
+}
+
+func (r *reader) readFailedCommands(ctx context.Context) (err error) {
+	r.failedCommands, err = commandadmin.Admin{DB: r.pool, Schema: r.Schema}.Failures(ctx)
+	return r.tolerate(err, "failed_commands", "command_actions")
+}
+
+func (r *Reading) checkFailedCommands() {
+	f := r.failedCommands
+	if f.Count == 0 {
+		return
+	}
+	summary := fmt.Sprintf("An asynchronous command of type %s has failed for good.", f.Newest.Type)
+	remedy := "Fix the cause, then run " + suggest("daybook command retry %s", f.Newest.ID) + ", or give it up with `daybook command cancel`."
+	if f.Count > 1 {
+		summary = fmt.Sprintf("%d asynchronous commands have failed for good, the latest of type %s.", f.Count, f.Newest.Type)
+		remedy = "See the errors with `daybook command list --state failed`, fix the cause, then retry or cancel each."
+	}
+	r.report(Problem{Detail: f.Newest.Error, Age: r.age(f.Oldest)}, Warning, CommandsFailed, summary, remedy)
 }

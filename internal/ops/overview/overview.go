@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -36,6 +37,7 @@ type Reading struct {
 	denied         []string // the optional tables that the role may not read
 	diskFull       bool
 	readOnly       bool
+	failedCommands commandadmin.Failures
 	failing        []failingWork
 	noRelay        bool
 	windows        []lateEvents

@@ -121,6 +121,7 @@ func (r *Reading) diagnose() {
 	}
 	r.checkSchedules()
 	r.checkFailing()
+	r.checkFailedCommands()
 	r.checkUnread()
 	kinds := Kinds()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {

@@ -57,10 +57,12 @@ func (r *reader) readProcesses(ctx context.Context) error {
 	return r.tolerate(err, "processes")
 }
 
-// tolerate drops the error of a query on a table that the schema or the role's grants predate.
-func (r *reader) tolerate(err error, table string) error {
+// tolerate drops the error of a query on tables that the schema or the role's grants predate.
+func (r *reader) tolerate(err error, tables ...string) error {
 	if pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		r.denied = append(r.denied, r.Schema+"."+table)
+		for _, table := range tables {
+			r.denied = append(r.denied, r.Schema+"."+table)
+		}
 	} else if !pgsql.IsMissing(err) && !pgsql.Is(err, "42703") { // undefined column
 		return err
 	}

@@ -167,6 +167,8 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 		{"retried commands", sql{dispatcher, messages("commands", 2), retried("1 hour")}, "warning commands_retrying",
 			"The command dispatcher is retrying 2 commands of type charge, the oldest for 1m."},
 		{"lag that retries do not explain", sql{dispatcher, messages("commands", 3), retried("2 minutes")}, "critical lag, warning commands_retrying", ""},
+		{"failed command", sql{`INSERT INTO failed_commands VALUES (gen_random_uuid(), 1, '', '', false, 5, now(), now(), '', 'charge', '', '', '', '', '', '', 'secret')`},
+			"warning commands_failed", "An asynchronous command of type charge has failed for good."},
 		{"quiet topic", sql{subscriber, behind, messages("saga-x-replies", 3)}, "", ""},
 		{"busy topic", sql{subscriber, messages("mail", 3), messages("saga-x-replies", 3)}, "critical lag, warning outbox_stale", "Projection mail v1 is 1h behind (3 events)."},
 		{"broker outage", sql{relay, messages("mail", 3)}, "critical outbox_stale", "The outbox has 3 unpublished messages, the oldest from 1h ago."},
@@ -202,7 +204,8 @@ VALUES ('saga:checkout', '1:7:1:remind', now() - interval '1 hour', now() + inte
 			`INSERT INTO schedule_firings (job, tenant, slot, state, error, ended_at) VALUES ('report', '', now(), 'failed', 'secret', now())`},
 			"warning schedule_late, warning schedule_failed", "Schedule report is 1h late."},
 	} {
-		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules; DELETE FROM operations`}, c.setup...)...)
+		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules; DELETE FROM operations;
+DELETE FROM failed_commands`}, c.setup...)...)
 		r := s.read()
 		var found []string
 		for _, p := range r.Attention() {
