@@ -49,11 +49,12 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/worker/registry": {
 		owns:  "checkpoints consumers segments",
-		reads: "parked redrives store",
+		reads: "parked redrives store suspects",
 	},
 	"internal/checks/release/bank": {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop": {reads: "consumers projection_versions sagas segments"},
 	"internal/worker/timers":       {owns: "timers"},
+	"internal/worker/crash":        {owns: "suspects"},
 	"internal/evolution/shapecheck": {
 		owns:  "shapes",
 		reads: "events letters operations outbox saga_commands saga_inputs sagas segments stream_snapshots",

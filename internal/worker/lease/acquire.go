@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -95,8 +96,14 @@ func (t *Term) takeOver(ctx context.Context) error {
 	ctx, cancel := t.uncancellable(ctx)
 	defer cancel()
 	t.setExpiry(time.Now(), t.lease.Duration)
+	t.lease.AfterOutage = t.w.Status().State == Waiting
 	if t.Takeover, err = t.lease.Take(ctx, db); err != nil {
 		return err
+	}
+	if t.Crashed && t.CrashedBefore {
+		crash.Watch(t.Pool, crash.Period)
+	} else if t.Crashed { // a single crash is usually an accident, so watch only the work that it interrupted
+		crash.Watch(t.Pool, t.lease.Duration)
 	}
 	t.parkedRev, t.Partitions = t.lease.ParkedRev, cmp.Or(t.w.spec.Partitions, t.Partitions)
 	if err := db.QueryRow(ctx, pgsql.Expand(timelineSQL, t.lease.Store)).Scan(&t.TimelineStart); err != nil {

@@ -16,6 +16,8 @@ type Lease struct {
 	Segment  int
 	Owner    string
 	Duration time.Duration
+	// AfterOutage keeps Take from counting a restart, because the previous owner may have been unable to renew.
+	AfterOutage bool
 
 	Epoch, ParkedRev int64
 }
@@ -27,7 +29,27 @@ type Takeover struct {
 	First, Last   int // the partitions of the segment, both inclusive
 	StoreEpoch    uuid.UUID
 	Partitions    int // the store's partition count
+
+	Restarts int // see RestartsSQL
+	// Crashed reports that the previous owner did not release the lease. CrashedBefore reports that the same happened
+	// in the ten minutes before, with or without progress in between.
+	Crashed, CrashedBefore bool
 }
+
+const (
+	// RestartsSQL is the number of restarts without progress of a segment s: takeovers in a row of a lease that was not
+	// released. A commit resets it. So does an owner that keeps the lease for two durations, and at least five seconds.
+	RestartsSQL = `(CASE WHEN s.committed_at > s.restarted_at OR s.expires_at > s.settles_at THEN 0 ELSE s.restarts END)`
+
+	// SuspectedSQL is the most deaths that count against one message of the consumer of a segment s, including a call in
+	// progress. Among consumers that restart together, the likely cause has the highest value.
+	SuspectedSQL = `(SELECT coalesce(max(x.deaths), 0) FROM {schema}.suspects x
+  WHERE x.consumer = s.consumer AND x.version = s.version AND x.owner <> '' AND x.noted_at > clock_timestamp() - interval '10 minutes')`
+
+	// crashedSQL is true in Take if another worker has left its name in the lease. Names that operators and outdated
+	// workers leave there lack the process ID.
+	crashedSQL = `(NOT $6 AND s.owner <> $4 AND s.owner ~ '^[^ ]*/[0-9]+/')`
+)
 
 // leaseEnded is true for a segment s whose lease has ended. An expiry beyond the longest possible lease means that the
 // clock was set back, so it counts as ended too. The fence keeps that lease's owner from committing.
@@ -41,16 +63,23 @@ WITH c AS (
   SELECT state, source FROM {schema}.consumers WHERE consumer = $1 AND version = $2),
 u AS (
   UPDATE {schema}.segments AS s
-     SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5)
+     SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5),
+         restarts = `+RestartsSQL+` + `+crashedSQL+`::int,
+         restarted_at = CASE WHEN `+crashedSQL+` THEN statement_timestamp() ELSE s.restarted_at END,
+         settles_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5 + greatest(2 * $5, 5)) ELSE s.settles_at END
     FROM c
    WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused' AND (`+leaseEnded+` OR s.owner = $4)
-  RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition),
+  RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition, s.restarts, s.restarted_at = statement_timestamp()),
 r AS (
   UPDATE {schema}.consumers AS x SET state = 'running', reason = '', since = clock_timestamp()
     FROM u WHERE x.consumer = $1 AND x.version = $2 AND x.state = 'stopped')
-SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store) FROM c, u`,
-		l.Segment, l.Owner, l.Duration.Seconds()).
-		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Checkpoint, &t.First, &t.Last, &t.StoreEpoch, &t.Partitions)
+SELECT c.*, u.*, (SELECT epoch::text FROM {schema}.store), (SELECT partitions FROM {schema}.store),
+       EXISTS (SELECT FROM {schema}.segments
+                WHERE consumer = $1 AND version = $2 AND segment = $3 AND restarted_at > clock_timestamp() - interval '10 minutes')
+  FROM c, u`,
+		l.Segment, l.Owner, l.Duration.Seconds(), l.AfterOutage).
+		Scan(&t.State, &t.Source, &l.Epoch, &l.ParkedRev, &t.Checkpoint, &t.First, &t.Last, &t.Restarts, &t.Crashed,
+			&t.StoreEpoch, &t.Partitions, &t.CrashedBefore)
 	return t, err
 }
 

@@ -33,7 +33,7 @@ type Conn struct {
 // Acquire returns a connection for a transaction that runs user code. Callers are served in order. Within
 // [Guard.Call], the wait does not count towards the timeout, and the connection is attached to the call.
 func (p *Pool) Acquire(ctx context.Context) (*Conn, error) {
-	resume := pauseTimeout(ctx)
+	resume := PauseTimeout(ctx)
 	select {
 	case p.slots <- struct{}{}:
 		resume()
@@ -64,7 +64,7 @@ func (p *Pool) AcquireShort(ctx context.Context) (*Conn, error) {
 }
 
 func (p *Pool) acquire(ctx context.Context, db *pgxpool.Pool, freeSlot, done func()) (*Conn, error) {
-	defer pauseTimeout(ctx)()
+	defer PauseTimeout(ctx)()
 	pooled, err := db.Acquire(ctx)
 	if err != nil {
 		done()

@@ -156,8 +156,8 @@ func (c *call) Deadline() (time.Time, bool) {
 	return c.deadline, true
 }
 
-// pauseTimeout stops the clock of the guarded call of ctx, if any, until resume is called.
-func pauseTimeout(ctx context.Context) (resume func()) {
+// PauseTimeout stops the clock of the guarded call of ctx, if any, until resume is called.
+func PauseTimeout(ctx context.Context) (resume func()) {
 	c, paused := callOf(ctx), time.Now()
 	if c == nil || !c.timer.Stop() {
 		return func() {}

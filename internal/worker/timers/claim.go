@@ -56,7 +56,7 @@ func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([
 	query.Query(func(rows pgx.Rows) (err error) {
 		claimed, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
 			t := Timer{Queue: request.Queue}
-			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Description, &t.Payload)
+			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Description, &t.Payload, &t.TakenOver)
 			return t, err
 		})
 		return err
@@ -141,7 +141,7 @@ const (
 	claimSQL = `
 WITH n AS MATERIALIZED (SELECT coalesce($2::timestamptz, clock_timestamp()) AS now),
 due AS MATERIALIZED (
-  SELECT ctid, id, visible_at FROM {schema}.timers
+  SELECT ctid, id, visible_at, owner NOT IN ('', $5::text) AS taken_over FROM {schema}.timers
    WHERE queue || '' = $1 AND (visible_at, id + 0) > (coalesce($7::timestamptz, (SELECT now - $9::interval FROM n), '-infinity'), $8::bigint)
      AND visible_at <= (SELECT now + $3::interval FROM n)
      AND (owner = '' OR visible_at <= (SELECT now FROM n))
@@ -150,7 +150,7 @@ claimed AS (
   UPDATE {schema}.timers SET token = token + 1, owner = $5::text, visible_at = (SELECT now + $6::interval FROM n)
    WHERE ctid = ANY(ARRAY(SELECT ctid FROM due))
   RETURNING name, id, due_at, token, visible_at, attempts, does, payload)
-SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload
+SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload, due.taken_over
   FROM claimed c JOIN due ON due.id = c.id`
 
 	// renewSQL skips locked rows, because the other leases could expire while it waited.

@@ -31,6 +31,7 @@ type Timer struct {
 	Attempts    int    // failed attempts, as counted by [Retry]
 	Description string // for operators
 	Payload     []byte
+	TakenOver   bool // another owner's lease has expired
 }
 
 // Setting describes a timer for [Set].
