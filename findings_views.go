@@ -2,13 +2,17 @@ package daybook
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/buildid"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
+	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -48,6 +52,14 @@ func (a *App) auditViews(ctx context.Context, pool *pgxpool.Pool) ([]Finding, er
 	r := a.opened.Load()
 	if err != nil || r == nil {
 		return nil, err
+	}
+	if r.pool != nil && pool == r.pool.Background && len(subjects) > 0 { // every start runs the audit, and with it the folds
+		notes := crash.Notes{Pool: r.pool, Ref: registry.Ref{Store: a.cfg.Schema, Name: "view audit"}, Log: a.cfg.Logger}
+		end, ok := notes.BeginOptional(ctx, crash.IDOf([]byte(buildid.Current())))
+		if !ok {
+			return nil, errors.New("skipped the audit of views: two audits by this build are still running, or their processes died")
+		}
+		defer end()
 	}
 	return a.viewAudits.Run(ctx, viewcheck.Log{Pool: pool, SafeHead: r.store.SafeHead}, subjects)
 }

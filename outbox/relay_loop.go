@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
@@ -78,6 +79,7 @@ func (s *segment) newPublishLoop(ctx context.Context, t *lease.Term) (*publishLo
 		return nil, err
 	}
 	l.queues = newQueueSet(s.cfg.Lanes, newEncoder(l.epoch, s.ref.Store), s.publisher)
+	l.queues.notes = &crash.Notes{Pool: t.Pool, Ref: s.ref, Lease: t.Config.Lease, Log: s.log}
 	s.watchQueues(l.queues)
 	l.ctx, l.stop = context.WithCancel(ctx)
 	l.shared.enter()
@@ -179,6 +181,12 @@ func (l *publishLoop) publish(ctx context.Context, through eventstore.Position) 
 		l.cfg.Observer.ObservePublish(observation)
 		if err := l.term.Work.Err(); err != nil {
 			return err
+		}
+		for _, q := range l.queues.all {
+			if q.err != nil && errors.Is(q.err.Err, crash.ErrKilled) { // a diagnosis would publish the message again
+				l.blockKey(q, faultMessage, eventstore.Permanent)
+				q.err = nil
+			}
 		}
 		if err := l.handleFailures(ctx, through); err != nil {
 			return err

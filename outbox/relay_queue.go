@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 )
 
 // job is one call of Publish. If its message is nil, it publishes a head message.
@@ -66,12 +67,14 @@ func (q *publishQueue) setInFlight(c publishCall) {
 // queueSet publishes a page through several queues in parallel. Each partition maps to one queue, which keeps it in
 // order. Only oldestCall is safe for concurrent use.
 type queueSet struct {
-	encoder   *encoder
-	publisher message.Publisher
-	all       []*publishQueue
-	ctx       context.Context // of the current round; written only between rounds
-	busy      sync.WaitGroup  // queues running in this round
-	watchdog  *watchdog       // may be nil
+	encoder    *encoder
+	publisher  message.Publisher
+	all        []*publishQueue
+	ctx        context.Context // of the current round; written only between rounds
+	busy       sync.WaitGroup  // queues running in this round
+	watchdog   *watchdog       // may be nil
+	notes      *crash.Notes    // may be nil
+	roundNoted bool            // one note covers all messages of the current round
 }
 
 func newQueueSet(n int, e *encoder, publisher message.Publisher) *queueSet {
@@ -118,6 +121,7 @@ func (s *queueSet) publishRound(ctx context.Context) (messages, heads int, err *
 	s.ctx = ctx
 	s.watchdog.begin()
 	defer s.watchdog.end()
+	defer s.noteRound()()
 	var last *publishQueue
 	for _, q := range s.all {
 		q.messages, q.heads, q.err, q.accepted = 0, 0, nil, q.accepted[:0]
@@ -141,6 +145,33 @@ func (s *queueSet) publishRound(ctx context.Context) (messages, heads int, err *
 	}
 	return messages, heads, err
 }
+
+// watched reports whether calls of the publisher need notes; see package crash.
+func (s *queueSet) watched() bool { return s.notes != nil && crash.Watched(s.notes.Pool) }
+
+// noteRound stores one note for the messages of a round. If they include a suspect, send notes each of them instead.
+func (s *queueSet) noteRound() (end func()) {
+	var ids []crash.ID
+	if s.watched() {
+		for _, q := range s.all {
+			for _, j := range q.jobs[q.next:] {
+				if j.isMessage() && !j.done {
+					ids = append(ids, j.crashID())
+				}
+			}
+		}
+	}
+	if len(ids) > 1 {
+		if end, err := s.notes.Begin(s.ctx, ids...); err == nil {
+			s.roundNoted = true
+			return func() { s.roundNoted = false; end() }
+		}
+	}
+	return func() {}
+}
+
+// crashID includes the topic, because an event has the same ID on each of its topics.
+func (j job) crashID() crash.ID { return crash.IDOf(append([]byte(j.topic), j.message.ID[:]...)) }
 
 func (s *queueSet) drain(q *publishQueue) {
 	for q.err = nil; q.next < len(q.jobs) && q.err == nil; {
@@ -174,6 +205,13 @@ func (s *queueSet) publishNext(q *publishQueue) *PublishError {
 
 // send publishes j, which need not be the next job, and counts it in q.
 func (s *queueSet) send(q *publishQueue, j job) error {
+	if j.isMessage() && !s.roundNoted && s.watched() {
+		end, err := s.notes.Begin(s.ctx, j.crashID())
+		if err != nil {
+			return err
+		}
+		defer end()
+	}
 	q.setInFlight(publishCall{j.topic, j.position, time.Now()})
 	err := s.publish(j)
 	q.setInFlight(publishCall{})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
@@ -99,6 +100,9 @@ func (l *publishLoop) republish(m *eventstore.OutboxMessage, after eventstore.Po
 			l.endOutage()
 			return nil, nil
 		}
+	}
+	if errors.Is(q.err.Err, crash.ErrKilled) {
+		return new(l.newFailure(&j, eventstore.Permanent, q.err.Err, round)), nil
 	}
 	cause, kind := l.diagnose(q)
 	switch {

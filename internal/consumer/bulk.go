@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 )
 
@@ -38,7 +39,8 @@ type bulksKey struct{}
 // applyInBulk applies a batch together with the following ones if the worker is far behind. Otherwise it applies only
 // that batch.
 func (l *batchLoop) applyInBulk(batch Batch) error {
-	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 || !l.reached.Covers(l.w.bulkFailed) {
+	if l.w.spec.Rebuild.Bulk == nil || !batch.More || len(batch.Events) == 0 || l.w.rate() > 0 || l.Blocked.Len() > 0 ||
+		!l.reached.Covers(l.w.bulkFailed) || crash.Watched(l.Pool) {
 		return l.applyPaced(batch)
 	}
 	running := lease.Shared[atomic.Int64](l.Pool, bulksKey{})

@@ -17,6 +17,7 @@
 //     no attempts. A single event then tests whether the outage is over.
 //   - With Config.Timeout, a handler that ignores its context is abandoned, and its transaction cannot commit. Its key
 //     is blocked, and this process does not retry the event while the handler still runs.
+//   - An event whose handler keeps killing the process fails permanently; see package crash.
 //   - Only the end of the worker's own context is a shutdown. A context error from a handler is an ordinary failure.
 //
 // # Costs and limits

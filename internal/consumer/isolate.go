@@ -25,9 +25,10 @@ type isolator struct {
 	onFailure OnFailure
 	kindOf    func(error) eventstore.FailureKind
 
+	singles int // number of events that must still be tried one at a time
+
 	// With StopConsumer.
 	suspect suspect
-	singles int // number of events that must still be tried one at a time
 
 	// With BlockKey.
 	savepointBatches int // number of transactions that must still use savepoints

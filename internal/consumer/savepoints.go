@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -16,6 +17,13 @@ import (
 // applyWithSavepoints applies the first n events one by one in one transaction. An event that fails is rolled back alone
 // and becomes a dead letter. The other events run once and keep their effects.
 func (l *batchLoop) applyWithSavepoints(batch Batch, n int) outcome {
+	end, err := l.note(batch.Events[:n])
+	if errors.Is(err, crash.ErrSplit) {
+		return l.applyWithSavepoints(batch, 1)
+	} else if err != nil {
+		return outcome{err: err}
+	}
+	defer end()
 	conn, err := l.acquireConn(l.work)
 	if err != nil {
 		return outcome{err: err}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -114,7 +115,11 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 	read := func(rows pgx.Rows) error {
 		var position int64
 		var token string
-		_, err := pgx.ForEachRow(rows, []any{&position, &token}, func() error {
+		var expired bool // another process did not release its claim
+		_, err := pgx.ForEachRow(rows, []any{&position, &token, &expired}, func() error {
+			if expired {
+				crash.Watch(c.conns, c.cfg.Lease)
+			}
 			positions, tokens[position] = append(positions, position), token
 			return nil
 		})
@@ -296,7 +301,7 @@ UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock
      AND o.epoch = (SELECT g.epoch FROM {schema}.segments g JOIN {schema}.consumers c USING (consumer, version)
                      WHERE ` + segmentCondition + ` AND g.expires_at > clock_timestamp() AND c.state = 'running')
    ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
-RETURNING position, token::text`
+RETURNING position, token::text, (SELECT was.token IS NOT NULL FROM {schema}.command_offers was WHERE was.position = command_offers.position)`
 
 	ownClaimsCondition = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
 

@@ -89,7 +89,7 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		if e.limiter != nil && !admitted && !late {
 			return result{}, errWaits
 		}
-		reply, err := d.callBus(ctx, c, time.Until(deadline), d.dispatch)
+		reply, err := d.callHandler(ctx, c, time.Until(deadline))
 		if ctx.Err() != nil {
 			return result{}, context.Cause(ctx)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 )
 
 // These codes appear in Operation.Code and Reply.Code. The last four, and [CodeSagaOver], are refusals; the others are
@@ -34,7 +35,8 @@ const (
 	CodeTargetHung = "target_hung"
 	// CodeExhausted means that the command has used up its attempts, and Config.RetryFor if that applies.
 	CodeExhausted = "attempts_exhausted"
-	// CodePermanent means that the handler's error was marked by [bus.Permanent].
+	// CodePermanent means that the handler's error was marked by [bus.Permanent], or that the handler keeps killing
+	// its process.
 	CodePermanent = flow.CodePermanent
 	// CodeReusedKey means that the idempotency key was already used for a different request.
 	CodeReusedKey = "reused_key"
@@ -74,6 +76,8 @@ type result struct {
 	expiredEarlier bool
 	// handlerSkipped means that the command reached no handler, so the outcome under its key is unknown.
 	handlerSkipped bool
+	// killed means that the handler keeps killing the process, so not even the cancellation may reach it.
+	killed bool
 	// finalized means that the command was cancelled under its key as far as possible, or that its saga prevents a
 	// rerun.
 	finalized bool
@@ -93,6 +97,8 @@ func classify(reply bus.Reply, err error) (result, bool) {
 	switch {
 	case err == nil:
 		return successResult(reply), true
+	case errors.Is(err, crash.ErrKilled):
+		return result{state: bus.OperationFailed, code: CodePermanent, reason: err.Error(), handlerSkipped: true, killed: true}, true
 	case errors.Is(err, personal.ErrUnavailable), errors.Is(err, eventstore.ErrUnavailable):
 		return result{}, false
 	case sentinel.Marked[*sentinel.Failure](err) && !reply.Stored: // the errors that it wraps describe other commands

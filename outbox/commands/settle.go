@@ -19,7 +19,13 @@ import (
 // finalize makes res irrevocable by settling the command, so that no attempt still in flight can take effect. If the
 // command turns out to have succeeded or been refused, finalize returns that result instead.
 func (d *Dispatcher) finalize(ctx context.Context, c bus.Command, res result) (result, error) {
-	s, err := d.settle(ctx, c)
+	settle := d.settle
+	if res.killed {
+		settle = func(ctx context.Context, c bus.Command) (settlement, error) {
+			return d.settleWithoutHandler(ctx, c, res)
+		}
+	}
+	s, err := settle(ctx, c)
 	if err != nil {
 		return result{}, err
 	}
@@ -54,7 +60,7 @@ type settlement struct {
 func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, error) {
 	c.Deadline = instrument.SettleDeadline()
 	s, err := d.retrySettle(ctx, func() (settlement, bool) {
-		reply, err := d.callBus(ctx, c, d.latency.Extend(settleTimeout), d.dispatch)
+		reply, err := d.callHandler(ctx, c, d.latency.Extend(settleTimeout))
 		hung := errors.Is(err, service.ErrAbandoned)
 		s := settlement{err: err, stored: reply.Settled || hung}
 		s.result, s.ok = classify(reply, err)
@@ -63,8 +69,14 @@ func (d *Dispatcher) settle(ctx context.Context, c bus.Command) (settlement, err
 	if !s.result.handlerSkipped {
 		return s, err
 	}
+	return d.settleWithoutHandler(ctx, c, s.result)
+}
+
+// settleWithoutHandler calls [Dispatcher.settleByKey] up to Config.Attempts times.
+func (d *Dispatcher) settleWithoutHandler(ctx context.Context, c bus.Command, res result) (settlement, error) {
+	c.Deadline = instrument.SettleDeadline()
 	return d.retrySettle(ctx, func() (settlement, bool) {
-		byKey := d.settleByKey(ctx, c, s.result)
+		byKey := d.settleByKey(ctx, c, res)
 		return byKey, byKey.ok
 	})
 }

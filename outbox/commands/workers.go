@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 )
 
 // reportEvery is how often the progress of running commands is stored.
@@ -71,7 +72,8 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 			instrument.From(ctx).QueueFailure(e.command.Type)
 			w.log.Warn("a command failed", e.logAttributes("code", res.code, "reason", personal.Loggable(e.event.Data, res.reason))...)
 		}
-		committed := err == nil && w.leading && w.handResultToSaga(ctx, e, res)
+		// After a crash the result goes to the reply consumer, which can isolate a reaction that kills the process.
+		committed := err == nil && w.leading && !crash.Watched(w.conns) && w.handResultToSaga(ctx, e, res)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		delete(w.running, e)

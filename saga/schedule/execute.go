@@ -13,6 +13,8 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/worker/crash"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -36,6 +38,14 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 	}
 	e := &execution{runner: r, job: w, timer: t, key: key{w.Name, tenant}, slot: slot}
 	conns := r.conns.Load()
+	// After repeated crashes the firing runs apart from other suspects, so that their crashes do not use up its attempts.
+	// Job.Attempts decides when it has failed, so the verdict is ignored.
+	if t.TakenOver {
+		notes := crash.Notes{Pool: conns, Ref: registry.Ref{Store: r.cfg.Schema, Name: t.Queue}, Lease: r.cfg.Lease, Log: r.cfg.Logger}
+		if end, err := notes.Begin(ctx, t.ID); err == nil {
+			defer end()
+		}
+	}
 	beginCtx, cancelBegin := conns.Latency.WithTimeout(ctx, r.cfg.beginTimeout)
 	attempt, err := e.begin(beginCtx)
 	cancelBegin()

@@ -4,6 +4,11 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	livetest.RunChild(runKillerChild)
+	goleak.VerifyTestMain(m)
+}

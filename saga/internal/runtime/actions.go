@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -156,7 +157,14 @@ func (a *action) passToMachine(ctx context.Context, tx pgx.Tx, b *pgx.Batch) (re
 		}
 		a.counts[TimersSet] += int64(revived)
 	}
-	refusal = a.keepAlive(ctx, tx, func() error { return a.apply(ctx, inst, in) })
+	refusal = a.keepAlive(ctx, tx, func() error {
+		end, err := a.notes().Begin(ctx, crash.IDOf(fmt.Append(nil, a.item.Plan, *a.item.Number))) // a plan has no lease; see noteInputs
+		if err != nil {
+			return err
+		}
+		defer end()
+		return a.apply(ctx, inst, in)
+	})
 	switch {
 	case ctx.Err() != nil: // after a timeout, the item stays open for another attempt
 		return nil, ctx.Err()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -195,6 +196,11 @@ func (t *txn) applyBuffered(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *
 	}
 	failed := -1
 	err = t.keepAlive(ctx, tx, func() error {
+		end, err := t.noteInputs(ctx, stored)
+		if err != nil {
+			return err
+		}
+		defer end()
 		for n, in := range inputs {
 			if err := t.safely(func() error { return t.applyOnce(ctx, inst, in, seen) }); err != nil {
 				failed = n
@@ -323,7 +329,7 @@ func (t *txn) writeWithout(ctx context.Context, tx pgx.Tx, b *pgx.Batch, inst *i
 func (p *poller) inputFailed(ctx context.Context, id store.ID, cause error) error {
 	attempts := p.failures[id].attempts + 1
 	state := errors.Is(cause, flow.ErrState)
-	if !p.policy.Exhausted(attempts) {
+	if !p.policy.Exhausted(attempts) && !errors.Is(cause, crash.ErrKilled) {
 		p.failures[id] = inputFailure{attempts, time.Now().Add(p.policy.Delay(attempts, nil)), state}
 		return nil
 	}

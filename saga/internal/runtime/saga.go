@@ -78,6 +78,7 @@ type Saga struct {
 	keyring       keyring.Finder
 	warnedOfCopy  atomic.Bool
 	warnedOfField atomic.Bool
+	killers       sync.Map     // the crash.ID of each buffered input that this process must not run again
 	quietReplies  atomic.Int64 // consecutive replies that advanced no instance
 	totals        [counters]atomic.Int64
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/flow"
+	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -32,6 +33,9 @@ func byDueTime(a, b timers.Timer) int { return a.Due.Compare(b.Due) }
 // fire fires the timers that [Saga.awaitReady] admits, and releases the others without counting an attempt.
 func (sg *Saga) fire(ctx context.Context, due []timers.Timer) error {
 	db := sg.pool.Load().Background
+	if slices.ContainsFunc(due, func(t timers.Timer) bool { return t.TakenOver }) {
+		crash.Watch(sg.pool.Load(), sg.cfg.Lease)
+	}
 	slices.SortStableFunc(due, byDueTime)
 	ready, later, err := sg.awaitReady(ctx, db, due)
 	if err == nil && len(ready) > 0 {
@@ -59,12 +63,19 @@ func (sg *Saga) parseTimer(timer timers.Timer) (store.ID, string) {
 
 // fireReady fires timers in one transaction. If it fails, the runner retries them one by one.
 func (sg *Saga) fireReady(ctx context.Context, due []timers.Timer) error {
+	end, err := sg.noteTimers(ctx, due)
+	if errors.Is(err, crash.ErrKilled) {
+		return sg.exhaustTimer(ctx, due[0], err)
+	} else if err != nil {
+		return err
+	}
+	defer end()
 	ids := make([]store.ID, len(due))
 	for n, timer := range due {
 		ids[n], _ = sg.parseTimer(timer)
 	}
 	t := sg.newTxn()
-	err := t.run(ctx, t.beginLocked(ids...), func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
+	err = t.run(ctx, t.beginLocked(ids...), func(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		held, err := timers.LockOwned(ctx, tx, sg.Store.Schema, due)
 		if err != nil {
 			return err
