@@ -79,24 +79,19 @@ func (s *Subscription) detach(reader *reader[item]) {
 	idle := s.followers == 0
 	s.mu.Unlock()
 	if idle {
+		s.failures.Expire(0)
 		s.setState(true, "standby", "no consumer is running")
 	}
 }
 
 func (r *receiver) run(ctx context.Context) {
-	subscribe.Run(ctx, r.sub.subscriber, r.sub.cfg.Topic, func(msg *message.Message) {
+	r.sub.status.Run(ctx, r.sub.subscriber, r.sub.cfg.Topic, func(msg *message.Message) {
 		r.sub.counts.received.Add(1)
 		if it, ok := r.accept(ctx, msg); ok && !r.put(ctx, it) {
 			msg.Nack() // shutting down; the broker may redeliver it to another process
 			return
 		}
 		msg.Ack()
-	}, func(opened int, failure string) {
-		if opened > 0 {
-			r.sub.setState(true, "following", "")
-		} else if failure != "" {
-			r.sub.setState(false, "waiting", failure)
-		}
 	})
 }
 

@@ -3,6 +3,7 @@ package outbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // Health reports the state of the relay in this process, without accessing the database or the broker. The result is
@@ -77,17 +80,24 @@ func worst(parts []eventstore.Health) eventstore.Health {
 
 func (s *segment) health() eventstore.Health {
 	status := s.worker.Status()
+	if since, err := s.obstacle(); err != nil && status.State == lease.Running {
+		status.State, status.Reason, status.Since = lease.Waiting, err.Error(), since
+	}
+	return status.Health(fmt.Sprintf("relay segment %d", s.number))
+}
+
+// obstacle returns why the segment waits for the broker, and since when.
+func (s *segment) obstacle() (since time.Time, err error) {
 	c, late := s.watchdog.slowCall()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case status.State != lease.Running:
 	case late:
-		status.State, status.Reason, status.Since = lease.Waiting, c.describe(), c.began
+		return c.began, report.Mark(errors.New(c.describe()), report.BrokerUnreachable, fmt.Sprintf("topic %q", c.topic))
 	case s.outageErr != nil:
-		status.State, status.Reason, status.Since = lease.Waiting, s.outageErr.Error(), s.outageSince
+		return s.outageSince, subscribe.WithCause(s.outageErr, s.outageErr.Topic)
 	}
-	return status.Health(fmt.Sprintf("relay segment %d", s.number))
+	return time.Time{}, nil
 }
 
 // recordOutage records a publish error for Health, and logs the first error of an outage.

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
@@ -86,6 +87,8 @@ type Subscription struct {
 	subscriber message.Subscriber
 	cfg        SubscriptionConfig
 	log        *slog.Logger
+	status     subscribe.Status
+	failures   report.Tracker
 
 	mu        sync.Mutex
 	followers int
@@ -145,6 +148,14 @@ func newSubscription(rows Rows, cfg SubscriptionConfig) (*Subscription, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Subscription{rows: rows, cfg: cfg, log: cfg.Logger.With("topic", cfg.Topic, "group", cfg.Group)}
 	s.pools = map[consumer.Ref]*pgxpool.Pool{}
+	s.status.OnChange = func(failure error) {
+		s.failures.Observe(time.Time{}, failure, report.BrokerUnreachable)
+		if failure != nil {
+			s.setState(false, "waiting", failure.Error())
+		} else {
+			s.setState(true, "following", "")
+		}
+	}
 	component := fmt.Sprintf("subscription %s of %s", cfg.Group, cfg.Topic)
 	s.state = eventstore.Health{Component: component, Ready: true, State: "standby", Reason: "no consumer is running", Since: time.Now()}
 	return s, nil
@@ -199,12 +210,17 @@ func (s *Subscription) Stats() Stats {
 	}
 }
 
-// Health reports the state of the subscription in this process. It is not ready while subscribing at the broker fails.
-// Its consumers then continue by polling the store.
+// Health reports the state of the subscription in this process. It is not ready while the broker is unavailable or
+// refuses it. Its consumers then continue by polling the store.
 func (s *Subscription) Health(context.Context) eventstore.Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state
+}
+
+// Report returns the subscription's entry in the report of its process. Runners call it.
+func (s *Subscription) Report() report.Worker {
+	return s.failures.Fill(report.Worker{Kind: report.Subscription, Name: s.cfg.Topic, State: s.Health(context.Background()).State})
 }
 
 func (s *Subscription) setState(ready bool, state, reason string) {

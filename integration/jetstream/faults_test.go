@@ -40,12 +40,34 @@ func newSecuredServer(t *testing.T, restricted map[string][]string) securedServe
 
 func (s securedServer) url(user string) string { return "nats://" + user + ":secret@" + s.host }
 
+// refusal starts a server of its own, and replaces the only user with refused while the refusal lasts.
+func refusal(name, cause string, refused server.User) adaptertest.Refusal {
+	return adaptertest.Refusal{Name: name, Cause: cause, Prepare: func(t *testing.T, _ string) (string, func(bool)) {
+		users := map[bool]server.User{true: refused, false: {Username: "app", Password: "secret"}}
+		options := &server.Options{Port: server.RANDOM_PORT, StoreDir: t.TempDir(), Users: []*server.User{new(users[false])}}
+		running, err := start(options)
+		livetest.Check(t, err)
+		t.Cleanup(running.Close)
+		return "nats://app:secret@" + running.inner.Addr().String(), func(refused bool) {
+			changed := options.Clone()
+			changed.Users = []*server.User{new(users[refused])}
+			livetest.Check(t, running.inner.ReloadOptions(changed))
+		}
+	}}
+}
+
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	s := newSecuredServer(t, map[string][]string{"consumer": {"$JS.API.STREAM.INFO.*", "$JS.API.CONSUMER.>", "$JS.ACK.>"}})
 	adaptertest.Faults(t, adaptertest.Server{
 		Open: defaults, URL: s.url("app"), AckTimeout: 10 * time.Second,
 		Consumer: func(*testing.T, string, string) string { return s.url("consumer") },
+		Refusals: []adaptertest.Refusal{
+			refusal("acl", "Permissions Violation", server.User{Username: "app", Password: "secret", Permissions: &server.Permissions{
+				Publish: &server.SubjectPermission{Deny: []string{"$JS.API.CONSUMER.MSG.NEXT.>"}},
+			}}),
+			refusal("password", "(?i)authorization violation", server.User{Username: "app", Password: "other"}),
+		},
 		Foreign: func(t *testing.T, topic string) int {
 			foreign := []*nats.Msg{
 				{Data: []byte("hello")},

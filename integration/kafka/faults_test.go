@@ -67,6 +67,25 @@ func (c securedCluster) setPolicy(topic, policy string) {
 		map[string]sarama.IncrementalAlterConfigsEntry{"cleanup.policy": {Operation: sarama.IncrementalAlterConfigsOperationSet, Value: &policy}}, false))
 }
 
+// denyRead adds or removes a rule that forbids the user reader to read a topic.
+func (c securedCluster) denyRead(t *testing.T, topic string, deny bool) {
+	admin, err := sarama.NewClusterAdmin(c.ListenAddrs(), c.settings())
+	livetest.Check(t, err)
+	defer admin.Close()
+	if deny {
+		err = admin.CreateACLs([]*sarama.ResourceAcls{{
+			Resource: sarama.Resource{ResourceType: sarama.AclResourceTopic, ResourceName: topic, ResourcePatternType: sarama.AclPatternLiteral},
+			Acls:     []*sarama.Acl{{Principal: "User:reader", Host: "*", Operation: sarama.AclOperationRead, PermissionType: sarama.AclPermissionDeny}},
+		}})
+	} else {
+		_, err = admin.DeleteACL(sarama.AclFilter{
+			ResourceType: sarama.AclResourceTopic, ResourceName: &topic, ResourcePatternTypeFilter: sarama.AclPatternLiteral,
+			Operation: sarama.AclOperationRead, PermissionType: sarama.AclPermissionDeny,
+		}, false)
+	}
+	livetest.Check(t, err)
+}
+
 func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := startSecured(t)
@@ -85,6 +104,9 @@ func TestFaults(t *testing.T) {
 			livetest.Check(t, p.SendMessages(records))
 			return len(records)
 		},
+		Refusals: []adaptertest.Refusal{{Name: "acl", Cause: "not authorized", Prepare: func(t *testing.T, topic string) (string, func(bool)) {
+			return c.url("reader"), func(refused bool) { c.denyRead(t, topic, refused) }
+		}}},
 		Proxied: func(t *testing.T, p *adaptertest.Proxy) outbox.Broker {
 			return adaptertest.With(kafka.New, kafka.Config{Configure: func(s *sarama.Config) {
 				s.Net.Proxy.Enable, s.Net.Proxy.Dialer = true, p

@@ -58,6 +58,19 @@ func TestFaults(t *testing.T) {
 			a.do("XGROUP", "CREATE", topic, durable, "0")
 			return a.user("reader", "+xread", "+xrevrange", "+xreadgroup", "+xack", "+xpending", "+xclaim")
 		},
+		Refusals: []adaptertest.Refusal{
+			{Name: "acl", Cause: "NOPERM", Prepare: func(*testing.T, string) (string, func(bool)) {
+				return a.user("acl", "+@all"), func(refused bool) {
+					a.do("ACL", "SETUSER", "acl", map[bool]string{true: "resetkeys", false: "allkeys"}[refused])
+				}
+			}},
+			{Name: "password", Cause: "WRONGPASS", Prepare: func(*testing.T, string) (string, func(bool)) {
+				return a.user("rotated", "+@all"), func(refused bool) {
+					a.do("ACL", "SETUSER", "rotated", "resetpass", map[bool]string{true: ">other", false: ">secret"}[refused])
+					a.do("CLIENT", "KILL", "USER", "rotated")
+				}
+			}},
+		},
 		Foreign: func(_ *testing.T, topic string) int {
 			entries := [][]any{
 				{"hello", "world"}, {"hello", "world"}, {"\x00\xff", "\xfe\x00"},

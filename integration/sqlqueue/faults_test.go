@@ -59,6 +59,21 @@ func TestFaults(t *testing.T) {
 	adaptertest.Faults(t, adaptertest.Server{
 		Open: defaults, URL: c.URL(),
 		Consumer: func(_ *testing.T, topic, _ string) string { return c.consumer(topic) },
+		Refusals: []adaptertest.Refusal{
+			{Name: "acl", Cause: "permission denied", Prepare: func(t *testing.T, topic string) (string, func(bool)) {
+				return c.consumer(topic), func(refused bool) {
+					livetest.Exec(t, c.pool, map[bool]string{
+						true: "REVOKE SELECT ON watermill_" + topic + " FROM reader_" + topic, false: "GRANT SELECT ON watermill_" + topic + " TO reader_" + topic,
+					}[refused])
+				}
+			}},
+			{Name: "password", Cause: "password authentication failed", Prepare: func(t *testing.T, topic string) (string, func(bool)) {
+				return c.consumer(topic), func(refused bool) {
+					livetest.Exec(t, c.pool, "ALTER USER reader_"+topic+" PASSWORD "+map[bool]string{true: "'other'", false: "'secret'"}[refused])
+					livetest.Exec(t, c.pool, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1", "reader_"+topic)
+				}
+			}},
+		},
 		Foreign: func(t *testing.T, topic string) int {
 			return int(livetest.Exec(t, c.pool, `
 INSERT INTO watermill_`+topic+` (uuid, payload, metadata, transaction_id)

@@ -15,6 +15,8 @@ import (
 const (
 	// Timeout limits one call of Publish or Subscribe, including connecting and the creation of its topic.
 	Timeout = 30 * time.Second
+	// Silence is how long a server may leave a subscription without an answer before that is reported as a failure.
+	Silence = 10 * time.Second
 	// Retention is how long a topic that an adapter creates keeps messages. It equals the outbox's default.
 	Retention = 7 * 24 * time.Hour
 	// RedeliveryDelay is the pause before a message that was not acknowledged is delivered again.
@@ -30,6 +32,8 @@ type Driver interface {
 	Publish(ctx context.Context, topic string, messages []*message.Message) error
 	// Subscribe returns once later messages are certain to reach the Receiver. durable is the name under which the
 	// broker stores the subscriber's progress. If it is nil, the subscriber receives only new messages.
+	//
+	// A Receiver that outlasts an outage reports its cause and its end through package brokerstatus.
 	Subscribe(ctx context.Context, topic string, durable *string) (Receiver, error)
 	// Close is called once, after all other calls and all Receivers have returned.
 	Close() error

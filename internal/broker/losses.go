@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 const (
@@ -31,7 +32,7 @@ type Loss struct {
 func Refusal(losses []Loss) error {
 	for _, l := range losses {
 		if l.Refuse {
-			return fmt.Errorf("%s: %s", l.Cause, l.Remedy)
+			return report.Mark(fmt.Errorf("%s: %s", l.Cause, l.Remedy), report.Other, "")
 		}
 	}
 	return nil

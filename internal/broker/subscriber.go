@@ -14,6 +14,9 @@ import (
 
 var errNoAnswer = fmt.Errorf("the server did not answer within %v", Timeout)
 
+// ErrSilent is the cause that a Receiver reports after [Silence].
+var ErrSilent = fmt.Errorf("the server has not answered for %v", Silence)
+
 // Receiver sends messages to out until the subscription's context ends or the subscription fails.
 type Receiver func(out chan<- *message.Message)
 

@@ -92,8 +92,9 @@ func New(pool *pgxpool.Pool, subscriber message.Subscriber, cfg Config, handler 
 		in.now = cfg.Clock
 	}
 	in.state.log = cfg.Logger.With("inbox", cfg.Name, "version", in.ref.Version, "topic", cfg.Topic)
+	in.state.broker.OnChange = in.state.logBroker
 	in.worker = consumer.New(consumer.Spec{
-		Ref: in.ref, Partitions: cfg.Partitions, Applier: applier{in},
+		Ref: in.ref, Partitions: cfg.Partitions, Applier: applier{in}, Obstacle: in.obstacle,
 		Destination: instrument.Destination{Name: cfg.Topic},
 	}, source{in}, cfg.workerConfig(pool))
 	return in, nil

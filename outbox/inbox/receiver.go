@@ -28,14 +28,14 @@ type receiver struct {
 func (in *Inbox) startReceiver() receiver {
 	out := make(chan delivery)
 	run := func(ctx context.Context) {
-		subscribe.Run(ctx, in.subscriber, in.cfg.Topic, func(msg *message.Message) {
+		in.state.broker.Run(ctx, in.subscriber, in.cfg.Topic, func(msg *message.Message) {
 			got, err := outbox.Decode(msg)
 			select {
 			case out <- delivery{msg, got, err}:
 			case <-ctx.Done():
 				msg.Nack() // the broker redelivers it in the next lease term
 			}
-		}, in.state.subscriptionChanged)
+		})
 	}
 	stop, wait := subscribe.Start(slices.Repeat([]func(context.Context){run}, in.cfg.Subscriptions)...)
 	return receiver{out, stop, wait}

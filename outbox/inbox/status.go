@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/report"
+	"github.com/daybook-go/daybook/outbox/internal/subscribe"
 )
 
 // unreadableLogInterval is the minimum time between two log records about unreadable messages.
@@ -23,9 +26,10 @@ type state struct {
 
 	received, repeated, refused, stored atomic.Int64
 
+	broker       subscribe.Status
+	brokerFailed atomic.Bool // as last logged
+
 	mu               sync.Mutex
-	brokerError      string // why the subscription failed; empty if it works
-	subscriptions    int
 	gaps             []Gap
 	lag              time.Duration
 	lagAt            time.Time
@@ -68,7 +72,7 @@ type Lag struct {
 func (in *Inbox) Lag() Lag {
 	in.state.mu.Lock()
 	defer in.state.mu.Unlock()
-	return Lag{in.state.lag, in.state.lagAt, in.state.subscriptions > 0, slices.Clone(in.state.gaps)}
+	return Lag{in.state.lag, in.state.lagAt, in.state.broker.Subscribed(), slices.Clone(in.state.gaps)}
 }
 
 // Health reports the inbox's state in this process, without querying the database or broker. The inbox is not ready
@@ -78,31 +82,39 @@ func (in *Inbox) Lag() Lag {
 // publisher's relay counts as draining. The reason also lists abandoned handlers that are still running.
 func (in *Inbox) Health(context.Context) eventstore.Health {
 	s := in.worker.Status()
-	in.state.mu.Lock()
-	defer in.state.mu.Unlock()
+	since, obstacle := in.obstacle()
 	switch {
 	case !in.life.Running():
 		s = lease.Status{State: "not running", Reason: "call Run", Since: s.Since}
 	case s.State != lease.Running:
-	case in.state.brokerError != "":
-		s.State, s.Reason = lease.Waiting, in.state.brokerError
-	case len(in.state.gaps) > 0:
-		gap := &GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
-		s.State, s.Reason, s.Since = "gap", gap.Error(), gap.Since
+	case obstacle != nil:
+		s.State, s.Reason, s.Since = lease.Waiting, obstacle.Error(), since
+		if errors.As(obstacle, new(*GapError)) {
+			s.State = "gap"
+		}
 	}
 	return s.Health(fmt.Sprintf("inbox %s v%d of %s", in.ref.Name, in.ref.Version, in.cfg.Topic))
 }
 
-// subscriptionChanged adds delta to the number of subscriptions. reason is the broker's error, or empty if it works.
-func (s *state) subscriptionChanged(delta int, reason string) {
-	s.mu.Lock()
-	s.subscriptions += delta
-	changed := (s.brokerError == "") != (reason == "")
-	s.brokerError = reason
-	s.mu.Unlock()
-	switch {
-	case changed && reason != "":
-		s.log.Warn("inbox cannot subscribe; retrying", "reason", reason)
+// obstacle returns the failure of the broker or else the first overdue gap, and when it began.
+func (in *Inbox) obstacle() (since time.Time, err error) {
+	if since, err = in.state.broker.Failure(); err != nil {
+		return since, err
+	}
+	in.state.mu.Lock()
+	defer in.state.mu.Unlock()
+	if len(in.state.gaps) == 0 {
+		return time.Time{}, nil
+	}
+	gap := &GapError{in.ref.Name, in.cfg.Topic, in.state.gaps[0]}
+	return gap.Since, report.Mark(gap, report.Gap, fmt.Sprintf("topic %q", in.cfg.Topic))
+}
+
+// logBroker logs the start and the end of an outage.
+func (s *state) logBroker(failure error) {
+	switch changed := s.brokerFailed.Swap(failure != nil) != (failure != nil); {
+	case changed && failure != nil:
+		s.log.Warn("inbox cannot subscribe; retrying", "reason", failure.Error())
 	case changed:
 		s.log.Info("inbox subscribed")
 	}

@@ -12,12 +12,16 @@
 package jetstream
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -62,13 +66,21 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 	if cfg.TLS != nil {
 		options = append(options, nats.Secure(cfg.TLS))
 	}
-	options = append(append(options, cfg.Options...), disconnectOnWriteError)
+	options = append(options, cfg.Options...)
 	return broker.Dial("jetstream", Classify, func(ctx context.Context) (broker.Driver, error) {
-		conn, err := connect(ctx, url, options)
+		d := &driver{cfg: cfg}
+		conn, err := connect(ctx, url, append(slices.Clip(options), d.dialer.install))
+		if errors.Is(err, nats.ErrNoServers) && d.dialer.lastError() != nil {
+			err = fmt.Errorf("%w: %w", err, d.dialer.lastError())
+		}
 		if err != nil {
 			return nil, err
 		}
-		d := &driver{cfg: cfg}
+		logError := conn.ErrorHandler()
+		conn.SetErrorHandler(func(conn *nats.Conn, s *nats.Subscription, err error) {
+			d.pullers.Range(func(p, _ any) bool { p.(*puller).noteViolation(err); return true })
+			logError(conn, s, err)
+		})
 		if d.js, err = jetstream.New(conn); err == nil {
 			d.publisher, err = conn.JetStream()
 		}
@@ -87,6 +99,25 @@ type driver struct {
 	publisher nats.JetStream // returns the same error types as watermill-nats, so Classify fits both
 	js        jetstream.JetStream
 	cfg       Config
+	dialer    dialer
+	pullers   sync.Map // the running pullers are the keys
+}
+
+// disconnected returns why the client is reconnecting, or nil if it is not.
+func (d *driver) disconnected() error {
+	conn := d.js.Conn()
+	if !conn.IsReconnecting() {
+		return nil
+	}
+	return fmt.Errorf("reconnect: %w", cmp.Or(d.dialer.lastError(), conn.LastError(), nats.ErrDisconnected))
+}
+
+// explain adds the cause to the error of a call without a connection, for which the client blames its buffer.
+func (d *driver) explain(err error) error {
+	if cause := d.disconnected(); cause != nil && (errors.Is(err, nats.ErrReconnectBufExceeded) || errors.Is(err, context.DeadlineExceeded)) {
+		return fmt.Errorf("%w (%w)", cause, err)
+	}
+	return err
 }
 
 func (d *driver) Publish(ctx context.Context, topic string, messages []*message.Message) error {
@@ -98,7 +129,7 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 			}
 		}
 		if err != nil {
-			return err
+			return d.explain(err)
 		}
 	}
 	return nil
@@ -204,39 +235,56 @@ func request[T any](ctx context.Context, d *driver, api string, call func(contex
 		return result, fmt.Errorf("%w: check that JetStream is enabled (nats-server -js)", err)
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		if last := d.js.Conn().LastError(); errors.Is(last, nats.ErrPermissionViolation) && strings.Contains(last.Error(), api) {
+		if last := d.js.Conn().LastError(); errors.Is(last, nats.ErrPermissionViolation) && (strings.Contains(last.Error(), api) || strings.Contains(last.Error(), "Subscription to")) {
 			return result, last
 		}
+		err = fmt.Errorf("the server did not answer within %v: %w", requestTimeout, err)
+	}
+	if err != nil {
+		err = d.explain(err)
 	}
 	return result, err
 }
 
-// disconnectOnWriteError makes the client reconnect after a failed write. Otherwise the client would keep writing after
-// a partial message, and each caller would wait for its own write to time out.
-func disconnectOnWriteError(o *nats.Options) error {
+// dialer retains the result of the last dial, which the client discards. Its sockets close after a failed write, so that
+// the client reconnects. Otherwise the client would keep writing after a partial message, and each caller would wait for
+// its own write to time out.
+type dialer struct {
+	inner nats.CustomDialer
+	last  atomic.Pointer[error]
+}
+
+// install is the [nats.Option] that wraps the configured dialer.
+func (d *dialer) install(o *nats.Options) error {
 	switch {
 	case o.CustomDialer != nil:
-		o.CustomDialer = dialer{o.CustomDialer}
+		d.inner = o.CustomDialer
 	case o.Dialer != nil:
-		o.CustomDialer = dialer{o.Dialer}
+		d.inner = o.Dialer
 	default:
-		o.CustomDialer = dialer{&net.Dialer{Timeout: o.Timeout}}
+		d.inner = &net.Dialer{Timeout: o.Timeout}
 	}
+	o.CustomDialer = d
 	return nil
 }
 
-type dialer struct{ inner nats.CustomDialer }
-
-func (d dialer) Dial(network, address string) (net.Conn, error) {
+func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	conn, err := d.inner.Dial(network, address)
-	if err != nil {
+	if d.last.Store(&err); err != nil {
 		return nil, err
 	}
 	return socket{conn}, nil
 }
 
+func (d *dialer) lastError() error {
+	if err := d.last.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 // SkipTLSHandshake forwards an optional method of [nats.CustomDialer].
-func (d dialer) SkipTLSHandshake() bool {
+func (d *dialer) SkipTLSHandshake() bool {
 	inner, ok := d.inner.(interface{ SkipTLSHandshake() bool })
 	return ok && inner.SkipTLSHandshake()
 }

@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
 
 const (
@@ -29,6 +31,8 @@ const (
 // faults. The iterator hides prefetched messages, so their AckWait expires. It drops messages when heartbeats have
 // filled its buffer. And it mistakes an empty message with a Status header for a status of the server.
 type puller struct {
+	driver   *driver
+	report   func(error)
 	conn     *nats.Conn
 	consumer *jetstream.ConsumerInfo
 	prefetch int
@@ -40,6 +44,9 @@ type puller struct {
 	reconnects uint64      // of conn, at the last tick
 	failed     bool        // the subscription ends after the held messages
 
+	violations  chan error
+	deniedUntil time.Time // a violation of permissions is reported until then
+
 	sincePull, sinceReply, sinceMessage, sinceExtension int // in ticks
 
 	idle   chan struct{} // signals that no message has arrived for idleTicks
@@ -47,8 +54,11 @@ type puller struct {
 	seen   uint64        // the stream sequence of the last message
 }
 
-func newPuller(conn *nats.Conn, consumer *jetstream.ConsumerInfo, prefetch int) (_ *puller, err error) {
+func newPuller(ctx context.Context, d *driver, consumer *jetstream.ConsumerInfo, prefetch int) (_ *puller, err error) {
+	conn := d.js.Conn()
+	report, _ := brokerstatus.Reporter(ctx)
 	p := &puller{
+		driver: d, report: report, violations: make(chan error, 1),
 		conn: conn, consumer: consumer, prefetch: prefetch, reconnects: conn.Stats().Reconnects,
 		incoming: make(chan *nats.Msg, 2*prefetch+16), // two requests can overlap, and the server adds statuses
 		idle:     make(chan struct{}, 1),
@@ -60,6 +70,8 @@ func newPuller(conn *nats.Conn, consumer *jetstream.ConsumerInfo, prefetch int) 
 // run delivers messages until ctx ends or the consumer is lost.
 func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 	defer p.release()
+	p.driver.pullers.Store(p, nil)
+	defer p.driver.pullers.Delete(p)
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var current *message.Message
@@ -87,6 +99,9 @@ func (p *puller) run(ctx context.Context, out chan<- *message.Message) {
 			}
 		case reply := <-p.incoming:
 			p.receive(reply)
+		case err := <-p.violations:
+			p.deniedUntil = time.Now().Add(p.consumer.Config.AckWait + pullExpiry) // a redelivery repeats the violation
+			p.report(err)
 		case <-ticker.C:
 			p.onTick()
 		case <-ctx.Done():
@@ -127,6 +142,23 @@ func (p *puller) receive(reply *nats.Msg) {
 	case status == "400", status == "409" && strings.Contains(description, "consumer deleted"):
 		p.failed = true
 	}
+	if p.failed && status != "" && !isMessage(reply) {
+		p.report(fmt.Errorf("consumer %q: status %s %s", p.consumer.Name, status, description))
+	} else if !p.failed && status != "503" && time.Now().After(p.deniedUntil) {
+		p.report(nil)
+	}
+}
+
+// noteViolation passes err to run if it refuses a pull request or an acknowledgement of this consumer. The server
+// reports that only to the connection. Any goroutine may call noteViolation.
+func (p *puller) noteViolation(err error) {
+	if name := "." + p.consumer.Stream + "." + p.consumer.Name; errors.Is(err, nats.ErrPermissionViolation) &&
+		(strings.Contains(err.Error(), name+`"`) || strings.Contains(err.Error(), name+".")) {
+		select {
+		case p.violations <- err:
+		default:
+		}
+	}
 }
 
 // onTick runs at each tick. It extends the AckWait of held messages, and detects a lost connection or consumer.
@@ -139,6 +171,9 @@ func (p *puller) onTick() {
 	}
 	if reconnects := p.conn.Stats().Reconnects; reconnects != p.reconnects || p.conn.IsReconnecting() {
 		p.reconnects, p.requested = reconnects, 0 // the request is lost with the connection
+		if err := p.driver.disconnected(); err != nil {
+			p.report(err)
+		}
 		return
 	}
 	if p.sincePull++; p.requested > 0 {

@@ -48,7 +48,7 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	if err != nil {
 		return nil, err
 	}
-	p, err := newPuller(d.js.Conn(), consumer, jetstream.DefaultMaxMessages)
+	p, err := newPuller(ctx, d, consumer, jetstream.DefaultMaxMessages)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (d *driver) subscribeDurable(ctx context.Context, topic, durable, stream st
 	if err != nil {
 		return nil, err
 	}
-	p, err := newPuller(d.js.Conn(), consumer, 32)
+	p, err := newPuller(ctx, d, consumer, 32)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -63,13 +64,23 @@ func (d dialer) Dial(network, address string) (net.Conn, error) {
 	return d(context.Background(), network, address)
 }
 
+// newClient connects to a cluster. Some servers refuse a login by closing the connection, so the error then lists the
+// likely causes.
+func newClient(servers []string, settings *sarama.Config) (sarama.Client, error) {
+	client, err := sarama.NewClient(servers, settings)
+	if settings.Net.SASL.Enable && errors.Is(err, io.EOF) && !errors.As(err, new(*net.OpError)) {
+		err = fmt.Errorf("%w: the server closed the connection at login: check the user, password, SASL mechanism and TLS", err)
+	}
+	return client, err
+}
+
 // withTopic calls f with a new client that loads the metadata of only one topic.
 func (c cluster) withTopic(name string, f func(topic) error) error {
 	s := *c.settings
 	if s.Metadata.Full = false; !s.Metadata.AllowAutoTopicCreation {
 		s.Metadata.Retry.Max = 0 // retries would only delay the answer that the topic is missing
 	}
-	client, err := sarama.NewClient(c.servers, &s)
+	client, err := newClient(c.servers, &s)
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ type driver struct {
 // open returns a driver after checking that the cluster accepts the client. The producer starts only with the first
 // publish, because it needs write permission.
 func open(ctx context.Context, servers []string, settings *sarama.Config, cfg Config) (broker.Driver, error) {
-	client, err := sarama.NewClient(servers, connect(ctx, servers, settings).settings)
+	client, err := newClient(servers, connect(ctx, servers, settings).settings)
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), err)
 	}

@@ -1,10 +1,13 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -12,11 +15,17 @@ import (
 	"github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
 
-// leaveTimeout is how long a subscription that ends may take to commit its offsets and leave its group.
-const leaveTimeout = 3 * time.Second
+const (
+	// leaveTimeout is how long a subscription that ends may take to commit its offsets and leave its group.
+	leaveTimeout = 3 * time.Second
+	// probeInterval is the pause between two checks of a monitored subscription.
+	probeInterval = 2 * time.Second
+)
 
 // subscription extends Watermill's subscriber through its hooks, by acting as its logger, tracer and unmarshaler.
 type subscription struct {
@@ -26,6 +35,8 @@ type subscription struct {
 	topic, durable string
 	name, group    string // in Kafka; group is empty unless the subscription is durable
 	stop           context.CancelFunc
+	report         func(error)
+	joined         atomic.Bool // the subscription has a session in its group
 
 	mu   sync.Mutex
 	next map[int32]int64 // the expected offset of each claimed partition
@@ -44,6 +55,8 @@ func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_
 		}
 	}()
 	s := &subscription{driver: d, cluster: connect(lifetime, d.servers, d.settings), topic: name, name: TopicName(name), stop: stop}
+	var monitored bool
+	s.report, monitored = brokerstatus.Reporter(ctx)
 	settings := *s.cluster.settings
 	settings.Consumer.Return.Errors = durable != nil // Watermill reads only the errors of a group
 	cfg := kafka.SubscriberConfig{Brokers: d.servers, OverwriteSaramaConfig: &settings, Unmarshaler: s, Tracer: s}
@@ -63,8 +76,13 @@ func (d *driver) Subscribe(ctx context.Context, name string, durable *string) (_
 		return nil, err
 	}
 	return func(out chan<- *message.Message) {
+		var probing sync.WaitGroup
+		defer probing.Wait()
 		defer stop()
 		defer disconnect()
+		if monitored {
+			probing.Go(func() { s.probe(ctx) })
+		}
 		broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)
 		receive(out)
 	}, nil
@@ -84,13 +102,65 @@ func (s *subscription) prepare(t topic) error {
 	return t.checkPermissions(s.group)
 }
 
+// probe reports whether the cluster serves the topic, until ctx ends. sarama retries forever, and reveals few errors.
+func (s *subscription) probe(ctx context.Context) {
+	for ctx.Err() == nil {
+		lifetime, disconnect := context.WithCancelCause(ctx)
+		silence := time.AfterFunc(broker.Silence, func() { disconnect(broker.ErrSilent) })
+		err := connect(lifetime, s.driver.servers, s.driver.settings).withTopic(s.name, func(t topic) error {
+			for {
+				if err := t.ping(); err != nil {
+					return err
+				}
+				if s.group == "" || s.joined.Load() {
+					s.report(nil)
+				}
+				silence.Reset(probeInterval + broker.Silence)
+				if !backoff.Sleep(ctx, probeInterval) {
+					return nil
+				}
+			}
+		})
+		if silence.Stop(); ctx.Err() == nil {
+			s.report(cmp.Or(context.Cause(lifetime), err))
+		}
+		disconnect(nil)
+		backoff.Sleep(ctx, probeInterval)
+	}
+}
+
+// ping fails unless the leader of each partition lets the user read. It fetches past the end, so it transfers no records.
+func (t topic) ping() error {
+	if err := t.find(); err != nil {
+		return err
+	}
+	partitions, err := t.client.Partitions(t.name)
+	asked := map[int32]bool{}
+	for _, partition := range partitions {
+		leader, err := t.client.Leader(t.name, partition)
+		if err == nil && !asked[leader.ID()] {
+			asked[leader.ID()] = true
+			_, err = t.fetch(partition, math.MaxInt64)
+		}
+		if err != nil && !errors.Is(err, sarama.ErrOffsetOutOfRange) {
+			return fmt.Errorf("read partition %d: %w", partition, err)
+		}
+	}
+	return err
+}
+
 // With implements [watermill.LoggerAdapter].
 func (s *subscription) With(watermill.LogFields) watermill.LoggerAdapter { return s }
 
-// Error ends a subscription that has lost its permissions, so that the next Subscribe returns the error.
+// Error reports why the subscription cannot join its group. It also ends a subscription that has lost its permissions,
+// so that the next Subscribe returns the error.
 func (s *subscription) Error(_ string, err error, _ watermill.LogFields) {
-	if errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrGroupAuthorizationFailed) ||
-		errors.Is(err, sarama.ErrSASLAuthenticationFailed) {
+	refused := errors.Is(err, sarama.ErrTopicAuthorizationFailed) || errors.Is(err, sarama.ErrGroupAuthorizationFailed) ||
+		errors.Is(err, sarama.ErrSASLAuthenticationFailed)
+	if err != nil && (refused || s.group != "" && !s.joined.Load()) {
+		s.report(err)
+	}
+	if refused {
 		s.stop()
 	}
 }
@@ -192,7 +262,13 @@ func (h groupHandler) Setup(session sarama.ConsumerGroupSession) error {
 			return err
 		}
 	}
+	h.s.joined.Store(true)
 	return h.ConsumerGroupHandler.Setup(session)
+}
+
+func (h groupHandler) Cleanup(session sarama.ConsumerGroupSession) error {
+	h.s.joined.Store(false)
+	return h.ConsumerGroupHandler.Cleanup(session)
 }
 
 // partitionConsumer ends a subscription without a group when one of its partitions stops, for example because retention

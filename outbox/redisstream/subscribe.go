@@ -16,6 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 )
 
 const (
@@ -59,13 +60,19 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 		defer disconnect()
 		return nil, errors.Join(err, s.client.Close())
 	}
+	report, _ := brokerstatus.Reporter(ctx)
 	return func(out chan<- *message.Message) {
 		defer disconnect()
 		defer s.client.Close()
 		defer broker.CancelAfterGrace(ctx, lifetime, leaveTimeout, disconnect)()
+		report(nil) // start has checked the permissions
 		for retry := (backoff.Exponential{Max: time.Second}); ctx.Err() == nil; {
-			switch err := step(ctx, out); {
-			case err == nil, errors.Is(err, redis.Nil):
+			err := step(ctx, out)
+			if errors.Is(err, redis.Nil) {
+				err = nil
+			}
+			switch report(err); {
+			case err == nil:
 				retry.Reset()
 			case redis.HasErrorPrefix(err, "NOGROUP"):
 				d.losses.Report(topic, s.group, fmt.Sprintf("Redis has lost group %q, and possibly its unread messages", s.group),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/broker"
+	"github.com/daybook-go/daybook/internal/ctxvalue/brokerstatus"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -47,6 +48,8 @@ type subscription struct {
 	name   string
 	group  string
 	at     position // without a group
+
+	silence *time.Timer // reports a poll that hangs; it is stopped while the subscriber has a message
 }
 
 func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (broker.Receiver, error) {
@@ -70,9 +73,14 @@ func (d *driver) Subscribe(ctx context.Context, topic string, durable *string) (
 	if err := start(ctx); err != nil {
 		return nil, err
 	}
+	report, _ := brokerstatus.Reporter(ctx)
 	return func(out chan<- *message.Message) {
+		s.silence = time.AfterFunc(broker.Silence, func() { report(broker.ErrSilent) })
+		defer s.silence.Stop()
 		for ctx.Err() == nil {
-			switch delivered, err := poll(ctx, out); {
+			s.silence.Reset(broker.Silence)
+			delivered, err := poll(ctx, out)
+			switch report(err); {
 			case errors.Is(err, errMoved), errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err), pgsql.Is(err, pgsql.InsufficientPrivilege, "28000", "28P01"):
 				return // retrying fixes none of these; the next Subscribe does, or returns the error
 			case err != nil:
@@ -100,7 +108,7 @@ func (s *subscription) pollNew(ctx context.Context, out chan<- *message.Message)
 		return false, errMoved
 	}
 	rows, err := s.read(ctx, s.driver.readers, s.at)
-	s.at = deliver(ctx, out, s.at, rows, s.driver.readers.Begin)
+	s.at = s.deliver(ctx, out, s.at, rows, s.driver.readers.Begin)
 	return len(rows) > 0, err
 }
 
@@ -167,7 +175,7 @@ func (s *subscription) pollInGroup(ctx context.Context, out chan<- *message.Mess
 		_ = tx.Rollback(finishing) // closes the connection if it fails
 	})
 	var shared bool // a handler uses tx, so its writes commit with the position or not at all
-	to := deliver(ctx, out, from, rows, func(ctx context.Context) (pgx.Tx, error) {
+	to := s.deliver(ctx, out, from, rows, func(ctx context.Context) (pgx.Tx, error) {
 		if shared = shared || unlock.Stop(); !shared {
 			return nil, errUnlocked
 		}
@@ -203,7 +211,9 @@ func (s *subscription) read(ctx context.Context, db pgsql.DB, after position) ([
 
 // deliver repeats each row until it is acknowledged, and returns the position of the last acknowledged row. Once a
 // handler has asked for a transaction, a failure ends the batch instead, so that the earlier work commits.
-func deliver(ctx context.Context, out chan<- *message.Message, at position, rows []row, begin beginFunc) position {
+func (s *subscription) deliver(ctx context.Context, out chan<- *message.Message, at position, rows []row, begin beginFunc) position {
+	s.silence.Stop()
+	defer s.silence.Reset(broker.Silence)
 	began, transactional := time.Now(), false
 	for _, r := range rows {
 		for {

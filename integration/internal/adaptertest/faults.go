@@ -31,6 +31,8 @@ type Server struct {
 	AckTimeout time.Duration
 	// Proxied returns a broker whose connections all pass through the proxy. By default the host in URL is replaced.
 	Proxied func(t *testing.T, p *Proxy) outbox.Broker
+	// Refusals are the ways in which the test can withdraw and restore the access of a running consumer.
+	Refusals []Refusal
 }
 
 // Faults checks the part of the contract that concerns failures. It uses topics that begin with "fault".
@@ -42,6 +44,7 @@ func Faults(t *testing.T, s Server) {
 	t.Run("frozen while in use", func(t *testing.T) { s.frozen(t, "faultwarm", true) })
 	t.Run("foreign messages", s.foreignMessages)
 	t.Run("consumer rights", s.consumerRights)
+	t.Run("health", s.health)
 }
 
 // Redeliveries exceeds the lowest default delivery limit of a supported broker, which is 20 on RabbitMQ 4.
@@ -185,16 +188,18 @@ func drain(messages <-chan *message.Message, err error) error {
 	return err
 }
 
+func (s Server) proxied(t *testing.T, p *Proxy) outbox.Broker {
+	if s.Proxied != nil {
+		return s.Proxied(t, p)
+	}
+	u := s.url(t)
+	u.Host = p.Address(u.Host)
+	return s.Open.Broker(t, u.String())
+}
+
 func (s Server) frozen(t *testing.T, topic string, inUse bool) {
 	p := NewProxy(t)
-	if s.Proxied == nil {
-		s.Proxied = func(t *testing.T, p *Proxy) outbox.Broker {
-			u := s.url(t)
-			u.Host = p.Address(u.Host)
-			return s.Open.Broker(t, u.String())
-		}
-	}
-	closing, surviving := s.Proxied(t, p), s.Proxied(t, p)
+	closing, surviving := s.proxied(t, p), s.proxied(t, p)
 	var ended []func() error
 	if inUse {
 		RoundTrip(t, surviving, topic+"other")

@@ -1,6 +1,7 @@
 package adaptertest
 
 import (
+	"context"
 	"net"
 	"sync"
 	"testing"
@@ -9,21 +10,25 @@ import (
 // Proxy forwards TCP connections on 127.0.0.1. While it is frozen, it accepts connections and forwards nothing, not even
 // the end of a connection.
 type Proxy struct {
-	t       *testing.T
-	ended   chan struct{}
-	running sync.WaitGroup
+	t                  *testing.T
+	ended              chan struct{}
+	running, listening sync.WaitGroup
 
 	mu        sync.Mutex
 	addresses map[string]string // by target
 	thawed    chan struct{}     // nil unless frozen
 	stalled   int
+	up        context.Context // ends with SetDown(true) and with the test
+	goDown    context.CancelFunc
 }
 
 // NewProxy returns a proxy that ends with the test.
 func NewProxy(t *testing.T) *Proxy {
 	p := &Proxy{t: t, ended: make(chan struct{}), addresses: map[string]string{}}
+	p.up, p.goDown = context.WithCancel(context.Background())
 	t.Cleanup(func() {
 		p.mu.Lock()
+		p.goDown()
 		close(p.ended)
 		p.mu.Unlock()
 		p.running.Wait()
@@ -41,20 +46,40 @@ func (p *Proxy) Address(target string) string {
 	default:
 	}
 	if p.addresses[target] == "" {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			p.t.Error(err)
-			return ""
-		}
-		p.addresses[target] = l.Addr().String()
-		p.running.Go(func() { <-p.ended; _ = l.Close() })
-		p.running.Go(func() {
-			for client, err := l.Accept(); err == nil; client, err = l.Accept() {
-				p.running.Go(func() { p.serve(client, target) })
-			}
-		})
+		p.listen("127.0.0.1:0", target)
 	}
 	return p.addresses[target]
+}
+
+// listen forwards from address to target until the proxy goes down. The caller holds p.mu.
+func (p *Proxy) listen(address, target string) {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		p.t.Error(err)
+		return
+	}
+	p.addresses[target] = l.Addr().String()
+	up := p.up
+	p.listening.Go(func() { <-up.Done(); _ = l.Close() })
+	p.running.Go(func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			p.running.Go(func() { p.serve(up, client, target) })
+		}
+	})
+}
+
+// SetDown closes all connections and refuses new ones, or accepts connections again.
+func (p *Proxy) SetDown(down bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.goDown()
+	p.listening.Wait()
+	if !down {
+		p.up, p.goDown = context.WithCancel(context.Background())
+		for target, address := range p.addresses {
+			p.listen(address, target)
+		}
+	}
 }
 
 // Dial connects to target through the proxy, for clients that learn addresses from the server.
@@ -84,7 +109,7 @@ func (p *Proxy) Stalled() int {
 	return p.stalled
 }
 
-func (p *Proxy) serve(client net.Conn, target string) {
+func (p *Proxy) serve(up context.Context, client net.Conn, target string) {
 	defer client.Close()
 	server, err := net.Dial("tcp", target)
 	if err != nil {
@@ -96,7 +121,7 @@ func (p *Proxy) serve(client net.Conn, target string) {
 	p.running.Go(func() { p.forward(client, server); done <- struct{}{} })
 	select {
 	case <-done:
-	case <-p.ended:
+	case <-up.Done():
 	}
 }
 

@@ -54,7 +54,7 @@ func withConsumerRuntime(more ...string) []string {
 
 // brokerRule returns the rule for a broker adapter that uses the given client modules.
 func brokerRule(name string, clients ...string) rule {
-	return rule{pkg: "outbox/" + name, local: []string{"eventstore", "outbox", "internal/broker"}, external: [][]string{ids, syncTools, watermill, clients}}
+	return rule{pkg: "outbox/" + name, local: []string{"eventstore", "outbox", "internal/broker", "internal/ctxvalue/brokerstatus"}, external: [][]string{ids, syncTools, watermill, clients}}
 }
 
 // rules holds the import rule of every package. The first matching rule applies, so a rule for "x/..." must follow the
@@ -207,7 +207,7 @@ var rules = []rule{
 		local:    withConsumerRuntime("outbox", "outbox/internal/subscribe"),
 		external: [][]string{ids, pgx, syncTools, watermill},
 	},
-	{pkg: "outbox/internal/subscribe", local: []string{"internal/worker/service"}, external: [][]string{watermill}},
+	{pkg: "outbox/internal/subscribe", local: []string{"internal/ctxvalue/brokerstatus", "internal/worker/service"}, external: [][]string{watermill}},
 
 	// Broker adapters.
 	brokerRule("jetstream", watermill[0]+"-nats", "github.com/nats-io/nats.go"),
@@ -239,6 +239,7 @@ var rules = []rule{
 	},
 
 	// Values carried in a context.
+	{pkg: "internal/ctxvalue/brokerstatus"},
 	{pkg: "internal/ctxvalue/keydetail"},
 	{pkg: "internal/ctxvalue/prefetch", local: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/ctxvalue/replay"},
