@@ -17,6 +17,10 @@ type ImportConfig struct {
 	// Publish applies [Config.Routes] to the events. Default false: brokers do not receive them, and a projection that is
 	// already fed by a subscription needs a rebuild. Skipped events are never published.
 	Publish bool
+	// KeepEncrypted stores a payload unchanged if it is already encrypted for this store's keyring and for its event's
+	// ID. No keys need to be open, but the store must have the keys that encrypted it. `daybook import` copies them
+	// first. Default false: Import decrypts such a payload and encrypts it again.
+	KeepEncrypted bool
 }
 
 // ImportResult counts the events of an import. The first Imported + Skipped events are stored, even after an error.
@@ -45,7 +49,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	case replay.Active(ctx):
 		return result, nil
 	}
-	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring}
+	w := importer.Writer{SQL: &s.sql.imports, Schema: s.cfg.Schema, Partitions: s.partitions, Keyring: &s.keyring, KeepEncrypted: cfg.KeepEncrypted}
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes
 	}

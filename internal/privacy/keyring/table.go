@@ -53,6 +53,21 @@ func (t Table) SetRoot(ctx context.Context, id uuid.UUID, old, root []byte) (boo
 	return t.write(ctx, `UPDATE {schema}.keyring SET id = $1, root = $3 WHERE coalesce(root, '') = $2 RETURNING 1`, id.String(), pgsql.NotNull(old), root)
 }
 
+// Adopt gives the store the ID and root keyset of another store. It reports false if a subject has ever had a key here.
+// Processes that have opened the previous keyring can use no keys until they restart.
+func (t Table) Adopt(ctx context.Context, id uuid.UUID, root []byte) (adopted bool, err error) {
+	var b pgx.Batch
+	b.Queue(`BEGIN ISOLATION LEVEL READ COMMITTED`)
+	// The lock has its own statement, so that the update sees the keys that were created during the wait.
+	b.Queue(pgsql.Expand(`SELECT `+durable+` FROM {schema}.keyring FOR UPDATE`, t.Schema))
+	b.Queue(pgsql.Expand(`
+WITH adopted AS (UPDATE {schema}.keyring SET id = $1, root = $2 WHERE NOT EXISTS (SELECT FROM {schema}.subject_keys WHERE had_key) RETURNING 1)
+SELECT EXISTS (TABLE adopted)`, t.Schema), id.String(), root).QueryRow(func(row pgx.Row) error { return row.Scan(&adopted) })
+	b.Queue(`COMMIT`)
+	err = t.DB.SendBatch(ctx, &b).Close()
+	return adopted, err
+}
+
 // Keys are subjects' keys as of one snapshot.
 type Keys struct {
 	Root     []byte // the keyset that wraps the keys

@@ -229,6 +229,16 @@ func CheckOwner(data []byte, owner uuid.UUID) error {
 	return nil
 }
 
+// SealedBy returns the ID of the keyring that sealed data. ok is false unless data is an undamaged envelope that was
+// sealed for owner.
+func SealedBy(data []byte, owner uuid.UUID) (keyring uuid.UUID, ok bool) {
+	var e envelope
+	if !e.parse(data) || !e.sealed() || CheckOwner(data, owner) != nil {
+		return uuid.Nil, false
+	}
+	return e.keys().id, true
+}
+
 // Masked is [Redacted] for display: every personal value becomes placeholder, so that a hidden number does not read as
 // zero. The placeholder is one value in the codec's format. ok is false unless data is an undamaged envelope.
 func Masked(data, placeholder []byte) (masked []byte, ok bool) {

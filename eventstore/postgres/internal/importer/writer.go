@@ -25,6 +25,8 @@ type Writer struct {
 	Routes     []eventstore.Route
 	Now        *time.Time // the time of outbox rows; nil selects the database's clock
 	Keyring    *keyring.Finder
+	// KeepEncrypted leaves payloads unchanged that are already encrypted for this store.
+	KeepEncrypted bool
 }
 
 // Batch is a chunk that is ready to be written: its personal values are encrypted, and its outbox rows are known.
@@ -45,6 +47,16 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 		if e := &chunk[i]; personal.IsEnvelope(e.Data) {
 			payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID, Derived: true})
 		}
+	}
+	if w.KeepEncrypted && len(payloads) > 0 {
+		own, _, err := keyring.Table{DB: db, Schema: w.Schema}.Root(ctx)
+		if err != nil {
+			return Batch{}, err
+		}
+		payloads = slices.DeleteFunc(payloads, func(p personal.Payload) bool {
+			ring, sealed := personal.SealedBy(*p.Data, p.Owner)
+			return sealed && ring == own.ID
+		})
 	}
 	if err := w.seal(ctx, db, payloads); err != nil {
 		return Batch{}, err
