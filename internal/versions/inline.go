@@ -83,6 +83,21 @@ func StartQueues(ctx context.Context, tx pgx.Tx, builds []Build, b Build) (start
 	return true, update(ctx, tx, b.Ref, "tracked = true, adopted = false, backfilled = 0, target = $3", end)
 }
 
+// QueueActive starts the queue of the active version of an inline view, so that the view also receives the events of a
+// process that lacks its definition. It does nothing if the version already has a queue.
+func QueueActive(ctx context.Context, pool Beginner, store, name string) error {
+	return Transact(ctx, pool, store, name, func(tx pgx.Tx, builds []Build) error {
+		active, _ := ActiveOf(builds)
+		if !active.FoldsDirectly() {
+			return nil
+		}
+		if _, err := BlockAppends(ctx, tx, store); err != nil {
+			return err
+		}
+		return update(ctx, tx, active.Ref, "tracked = true")
+	})
+}
+
 // InlineAware is an SQL expression that declares that the current transaction supports the queues of inline views. The
 // trigger of [GuardInline] then lets the transaction write to those views.
 const InlineAware = "set_config('daybook.inline_unclaimed', '', true)"
