@@ -1,0 +1,164 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/transfer"
+	"github.com/daybook-go/daybook/projection/admin"
+)
+
+// withTransfer runs f on an explicitly selected store, and shows its progress on standard error.
+func (s *settings) withTransfer(ctx context.Context, f func(transfer.Database) error) error {
+	err := s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+		store, err := postgres.New(ctx, pool, postgres.Config{
+			Schema: s.schema, MaxConns: 2, TransactionPooler: s.pooler, SessionPooler: s.sessionPooler,
+			Logger: slog.New(slog.DiscardHandler), // the result has the warnings of an import
+		})
+		if err != nil {
+			return err
+		}
+		defer store.Close()
+		bar := newProgressBar(s.errOut)
+		defer bar.finish()
+		return f(transfer.Database{Pool: pool, Store: store, Schema: s.schema, Progress: func(phase string, done, total int64) {
+			bar.update(admin.Status{State: phase, Applied: done, Head: total})
+		}})
+	})
+	if err != nil && ctx.Err() != nil {
+		return &exitError{exitInterrupted, fmt.Errorf("interrupted: %w", err)}
+	}
+	return err
+}
+
+func exportCommand(s *settings) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "export [FILE]",
+		Short: "Write all events to a JSON Lines file",
+		Long: `Write all events in log order, then the wrapped keys and the erasures. Without
+FILE, or with -, the lines go to standard output and the summary to standard
+error.
+
+FILE must not exist, and only its owner can read it. An interrupted export
+leaves FILE.partial, from which the same command resumes.
+
+A later "daybook forget" does not reach the file: protect it like a backup.`,
+		Example: examples(`export events.jsonl`, `export | gzip > events.jsonl.gz`),
+		Args:    namedArgs("[FILE]"),
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		toFile := len(args) == 1 && args[0] != "-"
+		if f, ok := s.out.(*os.File); ok && !toFile && isTerminal(f) {
+			return errors.New("standard output is a terminal: give a FILE, or redirect the output")
+		} else if toFile && strings.HasSuffix(args[0], ".gz") {
+			return fmt.Errorf("FILE %q would not be compressed: use `daybook export | gzip`, or compress the file afterwards", args[0])
+		}
+		var result transfer.ExportResult
+		summary := *s
+		err := s.withTransfer(cmd.Context(), func(d transfer.Database) (err error) {
+			if toFile {
+				result, err = d.ExportFile(cmd.Context(), args[0])
+			} else {
+				summary.out = s.errOut
+				result, err = d.Export(cmd.Context(), s.out)
+			}
+			return err
+		})
+		return printResult(&summary, result, err, printExport)
+	}
+	s.addOutputFlag(cmd)
+	return cmd
+}
+
+func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
+	if r.Resumed > 0 {
+		printf(w, "Resumed after %s.\n", pluralize(r.Resumed, "event"))
+	}
+	if r.Keys > 0 {
+		printLine(w, "The export and the keyset together reveal personal data, also after a later `daybook forget`: protect it like a backup.")
+	}
+	_, err := printf(w, "Exported %s up to position %d, %s and %s.\n",
+		pluralize(r.Events, "event"), r.Position, pluralize(r.Keys, "wrapped key"), pluralize(r.Erasures, "erasure"))
+	return err
+}
+
+func importCommand(s *settings) *cobra.Command {
+	var opts transfer.ImportOptions
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Store the events of a JSON Lines file",
+		Long: `Store the events of "daybook export", or of another system. Use - as FILE to read
+standard input. The file may be in UTF-16 or compressed with gzip.
+
+Every line is checked first, so a bad line stores nothing. Stored events are
+skipped, so the same command resumes an interrupted import. Nothing is published.
+
+A line needs stream, type and data:
+  {"stream":"account-42","type":"account.opened","data":{"Owner":"c-7"}}
+It may have version, id, recorded_at, schema_version, partition_key, tenant,
+correlation_id, causation_id, actor and headers. A payload that is not JSON
+needs data_base64 and content_type instead of data. A line has at most 96 MiB.`,
+		Example: examples(`import events.jsonl --dry-run`, `import events.jsonl`),
+		Args:    namedArgs("FILE"),
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		in := s.in
+		if args[0] != "-" {
+			file, err := os.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer file.Close()
+			in = file
+		}
+		if file, ok := in.(*os.File); ok {
+			if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+				opts.Size = info.Size()
+			}
+		}
+		var result transfer.ImportResult
+		err := s.withTransfer(cmd.Context(), func(d transfer.Database) (err error) {
+			if s.pooler {
+				return errors.New("import needs temporary tables, which a pooler in transaction mode loses: connect directly, or give --session-pooler for one in session mode")
+			}
+			result, err = d.Import(cmd.Context(), in, opts)
+			return err
+		})
+		return printResult(s, result, err, func(w io.Writer, r transfer.ImportResult, _ time.Time) error { return printImport(w, r, opts.DryRun) })
+	}
+	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "check the file against the store without changing anything")
+	cmd.Flags().BoolVar(&opts.RunSagas, "run-sagas", false, "let installed sagas and reactors react to the imported events")
+	s.addOutputFlag(cmd)
+	return cmd
+}
+
+func printImport(w io.Writer, r transfer.ImportResult, dryRun bool) error {
+	if len(r.Sagas) > 0 {
+		printf(w, "These sagas and reactors react to the events: %s.\n", strings.Join(r.Sagas, ", "))
+	}
+	if len(r.Rebuild) > 0 {
+		printf(w, "These projections read a subscription and miss the events, so rebuild them: %s.\n", strings.Join(r.Rebuild, ", "))
+	}
+	if r.Unencrypted > 0 {
+		printf(w, "Personal fields are not encrypted in %s, so `daybook forget` cannot erase them.\n", pluralize(r.Unencrypted, "event"))
+	}
+	if r.KeyringReplaced {
+		printLine(w, "The file's keyring replaces the store's unused one: restart the application after the import, with the source's keyset.")
+	}
+	if dryRun {
+		_, err := printf(w, "Dry run: would import %s and skip %d already stored.\n", pluralize(r.Events-r.Skipped, "event"), r.Skipped)
+		return err
+	}
+	_, err := printf(w, "Imported %s and %s; skipped %d already stored.\n", pluralize(r.Imported, "event"), pluralize(r.Erasures, "erasure"), r.Skipped)
+	return err
+}

@@ -1,0 +1,206 @@
+package transfer
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+)
+
+// headTimeout is how long an export waits for a transaction that hides committed events from readers.
+const headTimeout = 10 * time.Second
+
+// ExportResult describes a complete export.
+type ExportResult struct {
+	Counts
+	Position int64 `json:"position"` // of the last event
+	Resumed  int64 `json:"resumed"`  // the events that an earlier run had written
+}
+
+// Export writes the log to w, followed by the wrapped keys and the erasures. It includes every event that was committed
+// before the call.
+func (d Database) Export(ctx context.Context, w io.Writer) (ExportResult, error) {
+	return d.export(ctx, w, ExportResult{})
+}
+
+// ExportFile is [Database.Export] to a new file. It writes to path + ".partial" and renames that file at the end. If the
+// partial file exists, ExportFile continues after its last whole event.
+func (d Database) ExportFile(ctx context.Context, path string) (ExportResult, error) {
+	if err := requireAbsent(path); err != nil {
+		return ExportResult{}, err
+	}
+	f, err := os.OpenFile(path+".partial", os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return ExportResult{}, err
+	}
+	defer f.Close()
+	result, err := d.resume(ctx, f)
+	if err != nil {
+		return result, fmt.Errorf("resume %s: %w", f.Name(), err)
+	}
+	if result, err = d.export(ctx, f, result); err != nil {
+		return result, fmt.Errorf("%w\nthe same command resumes from %s", err, f.Name())
+	}
+	if err := cmp.Or(f.Sync(), f.Close(), requireAbsent(path)); err != nil {
+		return result, err
+	}
+	return result, os.Rename(f.Name(), path)
+}
+
+func requireAbsent(path string) error {
+	if _, err := os.Lstat(path); err == nil {
+		return fmt.Errorf("file %q exists, and an export never overwrites: remove it, or choose another name", path)
+	}
+	return nil
+}
+
+// resume truncates a partial file after its last whole event, and returns the progress up to there. It always drops the
+// keys, because a subject may have been forgotten since they were written.
+func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, _ error) {
+	errForeign := errors.New("it is not from this store's history: remove it, or choose another name")
+	want, _ := json.Marshal(d.header()) // cannot fail
+	r := bufio.NewReader(f)
+	first, _ := r.ReadSlice('\n') // a read error recurs below
+	if !bytes.HasPrefix(append(want, '\n'), first) {
+		return result, errForeign
+	}
+	var last event
+	var size int64
+	for offset := int64(len(first)); ctx.Err() == nil; {
+		line, err := r.ReadBytes('\n')
+		if err != nil && err != io.EOF {
+			return result, err
+		}
+		var e event
+		if err != nil || json.Unmarshal(line, &e) != nil || e.Position <= last.Position {
+			break
+		}
+		offset += int64(len(line))
+		last, size = e, offset
+		result.Events++
+	}
+	// A failover can lose events without changing the epoch.
+	var found bool
+	err := d.Pool.QueryRow(ctx, d.sql(`SELECT EXISTS (SELECT FROM {schema}.events WHERE position = $1 AND id = $2)`), last.Position, last.ID.String()).Scan(&found)
+	if err != nil || !found && size > 0 {
+		return result, cmp.Or(err, errForeign)
+	}
+	result.Position, result.Resumed = last.Position, result.Events
+	_, err = f.Seek(size, io.SeekStart)
+	return result, cmp.Or(err, f.Truncate(size), f.Chmod(0o600))
+}
+
+func (d Database) header() record { return record{Header: &header{formatVersion, d.Store.Epoch()}} }
+
+// export writes everything that follows the events that result already counts.
+func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) (ExportResult, error) {
+	end, err := d.awaitHistory(ctx)
+	if err != nil {
+		return result, err
+	}
+	out := bufio.NewWriterSize(w, 64<<10) // keeps its first error until Flush
+	records := json.NewEncoder(out)
+	if result.Events == 0 {
+		_ = records.Encode(d.header())
+	}
+	for e, err := range d.Store.ReadAll(ctx, eventstore.PositionAt(result.Position), eventstore.Filter{}) {
+		if err != nil {
+			return result, err
+		}
+		line, err := encodeEvent(e)
+		if err != nil {
+			return result, fmt.Errorf("stream %q version %d: %w", e.Stream, e.Version, err)
+		}
+		if _, err := out.Write(line); err != nil {
+			return result, err
+		}
+		if result.Position, result.Events = e.Position.Ordinal(), result.Events+1; result.Events%1000 == 0 {
+			d.Progress("exporting", result.Position, end)
+		}
+	}
+	// Keys are read after the events, so that none is missing. Erasures are read last, so that each missing key has one.
+	if result.Keys, err = d.exportKeys(ctx, records); err != nil {
+		return result, fmt.Errorf("export the keys: %w", err)
+	}
+	for status, err := range erasure.New(d.Pool, d.Schema).All(ctx) {
+		if err != nil {
+			return result, err
+		}
+		_ = records.Encode(record{Erasure: &status.Request})
+		result.Erasures++
+	}
+	_ = records.Encode(record{End: &result.Counts})
+	if err := out.Flush(); err != nil {
+		return result, err
+	}
+	d.Progress("exporting", 1, 1)
+	return result, nil
+}
+
+// awaitHistory checks that no event is missing, and waits until all committed events are readable. It returns the
+// position of the last one.
+func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
+	if err := eventrows.RequireHistory(ctx, d.Pool, d.Schema, 0, 1<<62); err != nil {
+		return 0, err
+	}
+	var stored, expected int64
+	err := d.Pool.QueryRow(ctx, d.sql(`
+SELECT coalesce(max(position), 0), count(*), (SELECT coalesce(sum(version), 0)::bigint FROM {schema}.streams) FROM {schema}.events`)).Scan(&end, &stored, &expected)
+	if err != nil {
+		return 0, err
+	}
+	if stored != expected {
+		return 0, &eventstore.HistoryError{
+			Reason: fmt.Sprintf("the log has %d events, but its streams have %d", stored, expected),
+			Remedy: "run `daybook check`, and restore the missing events from a backup",
+		}
+	}
+	for deadline := time.Now().Add(headTimeout); ; backoff.Sleep(ctx, 50*time.Millisecond) {
+		safe, err := d.Store.SafeHead(ctx)
+		if err != nil || safe.Ordinal() >= end {
+			return end, err
+		}
+		if time.Now().After(deadline) {
+			if blocker, found, err := d.Store.Blocker(ctx); found || err != nil {
+				return 0, cmp.Or(err, fmt.Errorf("committed events are not readable yet: %s", blocker))
+			}
+		}
+	}
+}
+
+// exportKeys writes the root keyset and the subjects' keys from one snapshot, so that a rotation cannot separate them.
+func (d Database) exportKeys(ctx context.Context, records *json.Encoder) (count int64, err error) {
+	err = pgx.BeginTxFunc(ctx, d.Pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
+		table := keyring.Table{DB: tx, Schema: d.Schema}
+		ring, root, err := table.Root(ctx)
+		if err != nil || root == nil {
+			return err
+		}
+		_ = records.Encode(record{Keyring: &wrappedRoot{ring.ID, root}})
+		for after := ""; ; {
+			page, err := table.Page(ctx, after, pageSize)
+			if err != nil || len(page.Subjects) == 0 {
+				return err
+			}
+			for i, subject := range page.Subjects {
+				_ = records.Encode(record{Key: &wrappedKey{subject, page.Wrapped[i]}})
+				after, count = subject, count+1
+			}
+		}
+	})
+	return count, err
+}

@@ -1,0 +1,190 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// ImportOptions configures [Database.Import].
+type ImportOptions struct {
+	Size     int64 // of the input in bytes, for progress; 0 if unknown
+	DryRun   bool  // check the input, and store nothing
+	RunSagas bool  // accept that installed sagas and reactors react to the events
+}
+
+// ImportResult describes an import. After a dry run, Imported and Erasures are 0.
+type ImportResult struct {
+	Events   int64 `json:"events"`
+	Imported int64 `json:"imported"`
+	Skipped  int64 `json:"skipped"`  // already stored
+	Erasures int64 `json:"erasures"` // new to the store
+	// Unencrypted counts the new events that have values in clear text in fields that the store knows as personal.
+	Unencrypted int64 `json:"unencrypted"`
+	// KeyringReplaced means that the file's keyring replaces an unused one. Running applications must restart.
+	KeyringReplaced bool     `json:"keyring_replaced"`
+	Sagas           []string `json:"sagas,omitempty"`   // will react to the events
+	Rebuild         []string `json:"rebuild,omitempty"` // projections that a subscription feeds, which miss the events
+}
+
+// importer is the state of one import. Its connection holds the temporary tables.
+type importer struct {
+	Database
+	ImportOptions
+	input
+	conn   *pgx.Conn
+	result ImportResult
+
+	// Set by check.
+	pending, firstNew int64 // the number of new events, and the line of the first
+	storeKeyring      wrappedRoot
+	adopt             bool // the store must take over the file's keyring
+	inlineViews       []string
+}
+
+// Import checks all of r, and then stores the events that the store lacks. It publishes nothing. After an interruption,
+// call it again with the same input. d.Pool must not lead through a pooler in transaction mode.
+func (d Database) Import(ctx context.Context, r io.Reader, opts ImportOptions) (ImportResult, error) {
+	pooled, err := d.Pool.Acquire(ctx)
+	if err != nil {
+		return ImportResult{}, err
+	}
+	im := &importer{Database: d, ImportOptions: opts, conn: pooled.Hijack()}
+	defer im.conn.Close(ctx) // drops the temporary tables
+
+	// The pipe lets a cancellation interrupt a read from standard input.
+	pr, pw := io.Pipe()
+	defer pr.Close()
+	defer context.AfterFunc(ctx, func() { pw.CloseWithError(ctx.Err()) })()
+	go func() {
+		_, err := io.Copy(pw, r)
+		pw.CloseWithError(err)
+	}()
+	if err = im.stage(ctx, &progressReader{Reader: pr, im: im}); err == nil {
+		err = im.check(ctx)
+	}
+	if err != nil {
+		return im.result, fmt.Errorf("%w\nnothing was stored", err)
+	}
+	d.Progress("checking", 1, 1)
+	if opts.DryRun {
+		return im.result, nil
+	}
+	// Erasures come first, so that no key of a forgotten subject is ever stored.
+	for _, step := range []func(context.Context) error{im.storeErasures, im.storeKeys, im.storeEvents} {
+		if err := step(ctx); err != nil {
+			return im.result, fmt.Errorf("%w\n%d of %d events are stored: the same command resumes", err, im.result.Imported+im.result.Skipped, im.Events)
+		}
+	}
+	return im.result, nil
+}
+
+// progressReader reports the progress of reading the input, once for each MiB.
+type progressReader struct {
+	io.Reader
+	im         *importer
+	read, next int64
+}
+
+func (p *progressReader) Read(b []byte) (int, error) {
+	if p.read >= p.next {
+		p.im.Progress("checking", p.read*9/10, p.im.Size) // the last tenth is for the checks in the database
+		p.next = p.read + 1<<20
+	}
+	n, err := p.Reader.Read(b)
+	p.read += int64(n)
+	return n, err
+}
+
+func (im *importer) storeErasures(ctx context.Context) error {
+	erasures := erasure.New(im.Pool, im.Schema)
+	var line int64
+	var data []byte
+	rows, _ := im.conn.Query(ctx, im.sql(`
+SELECT position, data FROM lines l WHERE kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.erasures WHERE subject = l.subject) ORDER BY 1`))
+	added, err := pgx.ForEachRow(rows, []any{&line, &data}, func() error {
+		var request erasure.Request
+		if err := cmp.Or(json.Unmarshal(data, &request), erasures.Start(ctx, request)); err != nil {
+			return fmt.Errorf("line %d: %w", line, err)
+		}
+		return nil
+	})
+	im.result.Erasures = added.RowsAffected()
+	return err
+}
+
+// storeKeys stores the keys that the new events need. A subject that is forgotten meanwhile gets none.
+func (im *importer) storeKeys(ctx context.Context) error {
+	table := keyring.Table{DB: im.Pool, Schema: im.Schema}
+	if im.adopt {
+		if adopted, err := table.Adopt(ctx, im.keyring.ID, im.keyring.Wrapped); !adopted {
+			return cmp.Or(err, errOtherKeyring)
+		}
+	}
+	for after := ""; ; {
+		page := keyring.Keys{Root: im.keyring.Wrapped}
+		err := im.conn.QueryRow(ctx, `
+SELECT array_agg(subject ORDER BY subject), array_agg(data ORDER BY subject)
+  FROM (SELECT subject, data FROM needed JOIN lines USING (subject) WHERE kind = 'key' AND subject > $1 ORDER BY subject LIMIT $2) k`,
+			after, pageSize).Scan(&page.Subjects, &page.Wrapped)
+		if err != nil || len(page.Subjects) == 0 {
+			return err
+		}
+		if current, err := table.Create(ctx, page); !current {
+			return cmp.Or(err, errOtherKeyring)
+		}
+		after = page.Subjects[len(page.Subjects)-1]
+	}
+}
+
+// pageSQL selects the new events of the lines ($1, $2] in the form of the events table.
+const pageSQL = `
+SELECT position, number AS version, coalesce(recorded_at, now()) AS recorded_at, coalesce(id, '00000000-0000-0000-0000-000000000000') AS id,
+       0 AS partition, schema_version, flags, stream_id, key AS partition_key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data
+  FROM planned WHERE position > $1 AND position <= $2 AND line > $1 AND line <= $2 AND number > stored ORDER BY position`
+
+func (im *importer) storeEvents(ctx context.Context) error {
+	for _, name := range im.inlineViews {
+		if err := versions.QueueActive(ctx, im.Pool, im.Schema, name); err != nil {
+			return fmt.Errorf("queue events for inline view %q: %w", name, err)
+		}
+	}
+	for after := im.firstNew - 1; im.pending > 0 && after < im.line; {
+		page, err := eventrows.ReadPage(ctx, im.conn, im.Schema, "position", pageSQL, pgx.QueryExecModeDescribeExec, after, after+pageSize)
+		if err != nil {
+			return err
+		}
+		after += pageSize
+		seen := make(map[uuid.UUID]bool, len(page))
+		stored, err := im.Store.Import(ctx, func(yield func(eventstore.RecordedEvent, error) bool) {
+			for _, e := range page {
+				if e.ID == uuid.Nil {
+					e.ID = derivedID(e)
+				}
+				if seen[e.ID] || !yield(e, nil) { // one transaction takes each ID once, so a repeated ID starts the next page
+					return
+				}
+				seen[e.ID], after = true, e.Position.Ordinal()
+			}
+		}, postgres.ImportConfig{KeepEncrypted: true})
+		im.result.Imported += stored.Imported
+		im.result.Skipped += stored.Skipped
+		if err != nil {
+			return err
+		}
+		im.Progress("importing", im.result.Imported+im.result.Skipped, im.Events)
+	}
+	return nil
+}

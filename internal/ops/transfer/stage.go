@@ -1,0 +1,165 @@
+package transfer
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/evolution/shape"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
+)
+
+// stageSQL creates the table of the input's lines. position is the line number. A key or an erasure has only the first
+// four columns. An event's version, id and recorded_at are NULL if its line omits them. encrypted and cleartext list
+// the subjects of its personal values.
+const stageSQL = `
+SET statement_timeout = 0; SET jit = off;
+CREATE TEMP TABLE lines (
+  position bigint PRIMARY KEY, kind text, subject text COLLATE "C", data bytea,
+  stream_id text COLLATE "C", version bigint, id uuid, recorded_at timestamptz, type text COLLATE "C", schema_version int, flags int,
+  partition_key text COLLATE "C", content_type text COLLATE "C", tenant text COLLATE "C", correlation_id text COLLATE "C",
+  causation_id text COLLATE "C", actor text COLLATE "C", headers bytea, encrypted text[] COLLATE "C", cleartext text[] COLLATE "C")`
+
+const stageColumns = `position kind subject data stream_id version id recorded_at type schema_version flags partition_key content_type
+tenant correlation_id causation_id actor headers encrypted cleartext`
+
+// input is the state of reading a file.
+type input struct {
+	Counts
+	line     int64
+	isExport bool // the file has a header
+	ended    bool
+	keyring  wrappedRoot
+	sealedBy uuid.UUID                   // the keyring that the encrypted payloads name
+	tagged   map[string][]personal.Field // the target's personal fields, by event type
+}
+
+// stage validates each line of r by itself, and copies it to the table lines.
+func (im *importer) stage(ctx context.Context, r io.Reader) error {
+	if _, err := im.conn.Exec(ctx, stageSQL); err != nil {
+		return fmt.Errorf("create a temporary table, which needs the TEMPORARY privilege on the database: %w", err)
+	}
+	rows, _ := im.conn.Query(ctx, im.sql(`SELECT record FROM {schema}.shapes WHERE scope LIKE 'personal %' AND record->>'kind' = $1`), shape.Event)
+	fields, err := pgx.CollectRows(rows, pgx.RowTo[personal.Field])
+	if err != nil {
+		return err
+	}
+	in := &im.input
+	in.tagged = map[string][]personal.Field{}
+	for _, f := range fields {
+		in.tagged[f.Type] = append(in.tagged[f.Type], f)
+	}
+	lines, err := scanLines(r)
+	if err != nil {
+		return err
+	}
+	var lineErr error // not returned to COPY, which would send it to the server's log
+	columns := strings.Fields(stageColumns)
+	_, err = im.conn.CopyFrom(ctx, pgx.Identifier{"lines"}, columns, pgx.CopyFromFunc(func() ([]any, error) {
+		for lineErr == nil && lines.Scan() {
+			in.line++
+			var row []any
+			if row, lineErr = in.add(bytes.Trim(lines.Bytes(), " \t\r\ufeff")); row != nil && lineErr == nil {
+				return append(row, make([]any, len(columns)-len(row))...), nil
+			}
+		}
+		return nil, nil
+	}))
+	switch readErr := lines.Err(); {
+	case err != nil:
+		return err
+	case errors.Is(readErr, bufio.ErrTooLong):
+		return fmt.Errorf("line %d: the text is longer than 96 MiB: write one event per line", in.line+1)
+	case readErr != nil:
+		return fmt.Errorf("read the input after line %d: %w: check that it is a whole, undamaged file", in.line, readErr)
+	case lineErr != nil:
+		return fmt.Errorf("line %d: %w", in.line, lineErr)
+	case in.isExport && !in.ended:
+		return fmt.Errorf("line %d: the export is cut off, because its end line is missing: finish the export, or copy the file again", in.line)
+	case !in.isExport && in.Events == 0:
+		return errors.New("the input has no events, as after a failed export: check the file, or the command that wrote it")
+	case in.sealedBy != uuid.Nil && in.sealedBy != in.keyring.ID:
+		return fmt.Errorf("events are encrypted with keyring %s, which the input lacks: keep the keyring, subject_key and erasure lines of the export", in.sealedBy)
+	}
+	return nil
+}
+
+// add validates a line, and returns its row of the table lines. The row is nil if the line needs none.
+func (in *input) add(text []byte) (row []any, _ error) {
+	if len(text) == 0 {
+		return nil, nil
+	}
+	l, err := parseLine(text)
+	switch {
+	case err != nil:
+		return nil, err
+	case in.ended, l.Header != nil && (in.isExport || in.Counts != Counts{}):
+		return nil, errors.New("an export is joined with other lines: import each file by itself")
+	case l.Header != nil && l.Header.Format != formatVersion:
+		return nil, invalid("format", l.Header.Format, "is unknown", "import it with the release of daybook that wrote it, or a later one")
+	case l.Header != nil:
+		in.isExport = true
+	case l.End != nil && *l.End != in.Counts:
+		return nil, fmt.Errorf("end counts %s, but the file has %s: copy the file again; if you changed it on purpose, remove its first and last line",
+			l.End.describe(), in.describe())
+	case l.End != nil:
+		in.ended = true
+	case l.Keyring != nil && len(l.Keyring.Wrapped) == 0, l.Key != nil && len(l.Key.Wrapped) == 0:
+		return nil, missing("wrapped", "keep the line as it was exported")
+	case l.Keyring != nil:
+		in.keyring = *l.Keyring
+	case l.Key != nil:
+		in.Keys++
+		return []any{in.line, "key", l.Key.Subject, l.Key.Wrapped}, personal.CheckSubject(l.Key.Subject)
+	case l.Erasure != nil:
+		in.Erasures++
+		if r := l.Erasure; strings.TrimSpace(r.Actor) == "" || strings.TrimSpace(r.Reason) == "" {
+			return nil, missing("the erasure's actor or reason", "keep the line as it was exported")
+		}
+		request, err := json.Marshal(l.Erasure)
+		return []any{in.line, "erasure", l.Erasure.Subject, request}, cmp.Or(err, personal.CheckSubject(l.Erasure.Subject))
+	default:
+		return in.addEvent(l.event)
+	}
+	return nil, nil
+}
+
+func (in *input) addEvent(e event) (row []any, _ error) {
+	data, err := e.validate()
+	if err != nil {
+		return nil, err
+	}
+	if ring, sealed := personal.SealedBy(data, e.ID); sealed {
+		if in.sealedBy = cmp.Or(in.sealedBy, ring); ring != in.sealedBy {
+			return nil, invalid("keyring", ring, "of the payload differs from that of earlier lines", "import the exports of different stores separately")
+		}
+	}
+	var cleartext []string
+	if fields := in.tagged[e.Type]; fields != nil {
+		values, _ := personal.FindCleartext(data, fields)
+		_, id, _ := strings.Cut(e.Stream, "-")
+		for _, v := range values {
+			cleartext = append(cleartext, safetext.Clean(cmp.Or(v.Subject(), id)))
+		}
+	}
+	in.Events++
+	headers, err := eventstore.EncodeHeaders(e.Headers)
+	return []any{
+		in.line, "event", nil, data, e.Stream, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
+		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.Type, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,
+		e.Tenant, e.CorrelationID, e.CausationID, e.Actor, pgsql.NotNull(headers), personal.Subjects(data), cleartext,
+	}, err
+}
