@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -39,9 +40,13 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
+	retained, err := d.cleanFailed(ctx)
+	if err != nil {
+		return err
+	}
 	for {
 		var removed int
-		if err := d.db.QueryRow(ctx, d.expand(cleanSQL), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
+		if err := d.db.QueryRow(ctx, d.expand(fmt.Sprintf(cleanSQL, retained)), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {
@@ -60,7 +65,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(hasRelaySQL)).Scan(&hasRelay); err != nil || hasRelay {
 		return err
 	}
-	_, err := local.rows.Clean(ctx, neverLost)
+	_, err = local.rows.Clean(ctx, neverLost)
 	return err
 }
 
@@ -71,11 +76,12 @@ SELECT (SELECT o.recorded_at FROM {schema}.outbox o
          WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `)
          ORDER BY o.first_position LIMIT 1)`
 
-// cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover.
+// cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
+// also skips those that match the condition %s.
 const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
-   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz)
+   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT %s
    ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)

@@ -64,7 +64,8 @@ type Config struct {
 	// For these two cases, 0 means 2 minutes.
 	WaitForHandler time.Duration
 	// KeepOperations is how long an operation can be queried after it finishes. Enqueuing the same key after that
-	// creates a new operation with the same ID. It gets the first outcome if the store still has the key. Default 24 h.
+	// creates a new operation with the same ID. It gets the first outcome if the store still has the key. The
+	// operation of a failed command stays until an operator retries or dismisses the command. Default 24 h.
 	KeepOperations time.Duration
 	// CleanEvery is the interval at which older operations are removed. Default 1 min.
 	CleanEvery time.Duration

@@ -45,8 +45,9 @@
 //     outcome. The key does not cover a handler's effects outside the store.
 //   - Commands with the same target run one at a time, in the order in which they were sent. A slow command delays only
 //     its own target, as long as some process has a free worker.
-//   - Every command finishes as done, refused, expired or failed, and that result never changes. The result and the reply
-//     are committed together.
+//   - Every command finishes as done, refused, expired or failed, and the result and the reply are committed together. The
+//     result never changes, unless an operator retries a failed command.
+//   - A failed command is kept until an operator retries or dismisses it with "daybook command". A saga keeps its own.
 //   - A command whose deadline passes before it starts never runs.
 //   - A failing command is retried with backoff and without occupying a worker: in an App, for 15 minutes by default.
 //   - An outage of the store's database uses up neither the attempts nor the timeout of a command.

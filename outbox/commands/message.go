@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -220,7 +221,8 @@ const ReplyType = "daybook.command.reply"
 // Reply is the result of a command, sent as a message to the topic in Command.ReplyTo. Read it with [DecodeReply].
 //
 // The message's ID is [ReplyID], its CausationID is the command's ID, and its key is the command's target. The outbox
-// stores one reply per command, but a broker may deliver it more than once.
+// stores one reply per command, but a broker may deliver it more than once. If an operator retries a failed command, a
+// further reply follows with a different ID.
 type Reply struct {
 	// State is done, refused, expired or failed.
 	State bus.OperationState
@@ -270,8 +272,12 @@ func encodeReply(e *entry) (outbox.Message, error) {
 	if err != nil {
 		return outbox.Message{}, fmt.Errorf("commands: encode the reply to %s: %w", c.ID, err)
 	}
+	id := ReplyID(c.ID)
+	if retry := e.event.Metadata.Headers[commandadmin.HeaderRetried]; retry != "" { // receivers may drop a repeated ID
+		id = uuid.NewSHA1(id, []byte(retry))
+	}
 	return outbox.Message{
-		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: ReplyID(c.ID), Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
+		Topic: c.ReplyTo, Key: cmp.Or(c.Target, c.ID.String()), ID: id, Type: ReplyType, ContentType: eventstore.Msgpack.ContentType(), Data: data,
 		Metadata: eventstore.Metadata{
 			Tenant: c.Metadata.Tenant, Actor: c.Metadata.Actor, CorrelationID: cmp.Or(c.Metadata.CorrelationID, c.ID.String()), CausationID: c.ID.String(),
 			Headers: replyHeaders(e),

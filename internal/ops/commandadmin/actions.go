@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/google/uuid"
@@ -150,12 +151,16 @@ func (a Admin) requeue(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
 	meta := &m.Metadata
 	err := tx.QueryRow(ctx, pgsql.Expand(takeSQL, a.Schema), id.String()).Scan(
 		&m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data)
-	if err == nil {
-		meta.Headers, err = eventstore.DecodeHeaders(headers)
-	}
 	if err != nil {
 		return err
 	}
+	stored, err := eventstore.DecodeHeaders(headers)
+	if err != nil {
+		return err
+	}
+	meta.Headers = map[string]string{}
+	maps.Copy(meta.Headers, stored)
+	meta.Headers[HeaderRetried] = uuid.NewString()
 	// Enqueue merges the metadata of its context. The operator's would change the command's tenant, actor and scope.
 	bare, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -129,8 +129,12 @@ func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err err
 	}
 	s.Filter(q.Type != "", "m.type = %s", q.Type)
 	sql := s.PageSQL(columnsSQL, "("+from+") m"+joinsSQL, q.Limit)
-	page.Commands, page.Next, err = bulk.ReadPage(a.query(ctx, sql, s.Args...), q.Limit, (*Command).scanTargets,
-		func(c Command) cursor { return cursor{at.Failed, c.position} })
+	err = bulk.Tx{ReadOnly: true}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) (err error) { // its settings prevent a scan of the outbox
+		a.DB = tx
+		page.Commands, page.Next, err = bulk.ReadPage(a.query(ctx, sql, s.Args...), q.Limit, (*Command).scanTargets,
+			func(c Command) cursor { return cursor{at.Failed, c.position} })
+		return err
+	})
 	if err != nil {
 		return Page{}, fmt.Errorf("list commands: %w", err)
 	}

@@ -12,6 +12,9 @@ import (
 // CodeCancelled is the code of the failed operation of a cancelled command.
 const CodeCancelled = "cancelled"
 
+// HeaderRetried is set on a failed command that is queued again. Its value differs for each retry.
+const HeaderRetried = "daybook-command-retried"
+
 // Beyond either limit, [Admin.Clean] dismisses the oldest failed commands.
 const (
 	maxKept      = 10_000
