@@ -32,17 +32,29 @@ var consolePages = []struct{ name, path, want string }{
 	{"dead letter", "deadletter?id={letter}", "no fare"},
 	{"schedules", "schedules", "report"},
 	{"schedule", "schedule?job=report", "report"},
+	{"commands", "commands", "no seat"},
+	{"queued commands", "commands?state=queued", "trip.queued"},
+	{"commands without a match", "commands?type=unknown", "unknown"},
+	{"events", "events", "trip.moved"},
+	{"events of a type", "events?type=trip.moved", "trip-t"},
+	{"events of a category and time", "events?category=booking&since=24h", "booking-t"},
+	{"events without a match", "events?type=unknown", "were searched"},
+	{"event types", "event-types", "trip.moved"},
+	{"workers", "workers", "Workers"},
 	{"activity", "activity", "Activity"},
 }
 
 // pageFigures compares the console's pages on stores of 100,000 and 1 million events, with three streams and one
-// finished saga per ten events, and without the optional indexes. The console caches no results.
+// finished saga and command per ten events, and without the optional indexes. The console caches no results.
 // -quick keeps these sizes, because limits and query plans depend on them.
 func pageFigures(ctx context.Context, e *env) ([]figure, error) {
 	sides := make([][]side, len(consolePages))
 	for _, events := range []int{100_000, 1_000_000} {
 		schema, start := fmt.Sprint("console_", events), time.Now()
 		if err := seedTrips(ctx, e, schema, events); err != nil {
+			return nil, err
+		}
+		if err := seedCommands(ctx, e, schema, events/eventsPerTrip); err != nil {
 			return nil, err
 		}
 		fmt.Printf("  stored %d events in %s\n", events, time.Since(start).Round(time.Second))

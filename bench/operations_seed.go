@@ -87,6 +87,22 @@ func seedTrips(ctx context.Context, e *env, schema string, events int) error {
 	return errors.Join(err, checkRowCount(ctx, e.pool, schema+".events", int64(events)), checkRowCount(ctx, e.pool, schema+".sagas", int64(trips)))
 }
 
+// seedCommands stores finished operations, of which the latest 1,000 have failed, and 5,000 queued commands.
+func seedCommands(ctx context.Context, e *env, schema string, finished int) error {
+	_, err := e.pool.Exec(ctx, pgsql.Expand(fmt.Sprintf(`
+INSERT INTO {schema}.operations (id, type, state, reason, finished_at)
+SELECT md5(n::text)::uuid, 'trip.move', CASE WHEN n <= 1000 THEN 'failed' ELSE 'done' END, CASE WHEN n <= 1000 THEN 'no seat' ELSE '' END,
+       now() - n * interval '10 ms' FROM generate_series(1, %d) n;
+INSERT INTO {schema}.failed_commands (id, position, scope, idempotency_key, key_used, attempts, recorded_at, key, type, content_type, tenant,
+       correlation_id, causation_id, actor, headers, data)
+SELECT md5(n::text)::uuid, 1001 - n, '', n, false, 5, now(), 'trip-t' || n, 'trip.move', '', '', '', '', '', '', '' FROM generate_series(1, 1000) n;
+SELECT {schema}.ensure_ranges(3);
+INSERT INTO {schema}.outbox (first_position, last_position, id, partition, topic, key, type, content_type, data)
+SELECT p, p, gen_random_uuid(), 0, 'commands', 'trip-t' || p, 'trip.queued', '', ''
+  FROM (SELECT nextval('{schema}.log_position') AS p FROM generate_series(1, 5000)) positions`, finished), schema))
+	return err
+}
+
 func runTrip(ctx context.Context, e *env, schema string) error {
 	app := tripApp(e, schema)
 	booking, err := tripEvents.Encode(booked{Legs: tripSteps})
