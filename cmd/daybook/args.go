@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 // helpHint returns the "see --help" advice that ends a usage error.
@@ -31,7 +31,7 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 	minDistance := 2
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		d := editDistance(name, f.Name)
+		d := storenames.EditDistance(name, f.Name)
 		if strings.HasPrefix(f.Name, name) {
 			d = 1
 		}
@@ -44,28 +44,6 @@ func similarFlags(cmd *cobra.Command, name string) (similar []string) {
 		similar = append(similar, "--"+f.Name)
 	})
 	return similar
-}
-
-// editDistance returns the Levenshtein distance between a and b, in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0]++
-		for j := range len(b) {
-			above := row[j+1]
-			substitution := diagonal
-			if a[i] != b[j] {
-				substitution++
-			}
-			row[j+1] = min(substitution, row[j]+1, above+1)
-			diagonal = above
-		}
-	}
-	return row[len(b)]
 }
 
 // namedArgs validates arguments against a usage such as "SAGA KEY". Brackets mark an optional argument, and "[KEY…]"
@@ -114,20 +92,6 @@ func rejectEmptyFilters(cmd *cobra.Command) error {
 		}
 	}
 	return nil
-}
-
-func parseTime(flag, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
-		return now.Add(-ago), nil
-	}
-	t, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return t, fmt.Errorf("%s %q: give a time like 2006-01-02T15:04:05Z, or an age like 2h30m", flag, text)
-	}
-	return t, nil
 }
 
 func parseID(kind, text string) (uuid.UUID, error) {

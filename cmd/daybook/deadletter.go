@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
 
@@ -216,9 +218,9 @@ func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 
 // names returns the names that the filter refers to.
 func (s *deadLetterFilter) names() []givenName {
-	names := []givenName{{consumerNames, s.consumer}, {topicNames, s.topic}, {groupNames, s.group}, {messageTypeNames, s.typ}}
+	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.Topic, s.topic}, {storenames.Group, s.group}, {storenames.MessageType, s.typ}}
 	if s.consumer != "" && s.version != 0 {
-		names = append(names, givenName{versionNames, fmt.Sprintf("%s v%d", s.consumer, s.version)})
+		names = append(names, givenName{storenames.Version, fmt.Sprintf("%s v%d", s.consumer, s.version)})
 	}
 	return names
 }
@@ -229,8 +231,8 @@ func (s *deadLetterFilter) filter(now time.Time) (deadletter.Filter, error) {
 		Type: s.typ, State: deadletter.State(s.state), Kind: s.kind,
 	}
 	var err, err2 error
-	f.Since, err = parseTime("--since", s.since, now)
-	f.Until, err2 = parseTime("--until", s.until, now)
+	f.Since, err = browse.ParseTime("--since", s.since, now)
+	f.Until, err2 = browse.ParseTime("--until", s.until, now)
 	return f, errors.Join(err, err2)
 }
 

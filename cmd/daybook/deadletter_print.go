@@ -72,7 +72,7 @@ func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now tim
 
 func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	w, line := newFieldList(out)
-	when := func(t time.Time) string { return t.Format(time.RFC3339) + " (" + formatAge(t, now) + ")" }
+	when := func(t time.Time) string { return formatTime(t, now) }
 	line("dead letter", "%s", d.ID)
 	line("consumer", "%s v%d", d.Consumer, d.Version)
 	if d.Topic != "" {

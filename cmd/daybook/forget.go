@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 const (
@@ -54,7 +55,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 		}
 		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
 			// An error is ignored here, because the erasure below reports it with a remedy.
-			if nearest, err := subjectIDs.lookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject); err == nil && nearest != "" {
+			if nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject); err == nil && nearest != "" {
 				printf(s.errOut, "Subject %q has no encrypted data: check its spelling (%s). Once forgotten, this ID can never store personal data.\n", request.Subject, nearest)
 			}
 			if !act.yes {
@@ -93,7 +94,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 	if status.Reason != request.Reason {
 		printf(s.errOut, "The first audit record stays: %s by %s.\n", sanitize(status.Reason, 200), sanitize(status.Actor, 200))
 	}
-	nearest, err := subjectIDs.lookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject) // the subject can no longer get a key
+	nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject) // the subject can no longer get a key
 	switch {
 	case err != nil:
 		return fmt.Errorf("the key of subject %q is destroyed, but its spelling could not be checked: %w", request.Subject, err)

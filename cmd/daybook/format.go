@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -19,6 +20,14 @@ func formatAge(t, now time.Time) string {
 		return "in " + overview.Span(t.Sub(now))
 	}
 	return overview.Span(now.Sub(t))
+}
+
+// formatTime returns t with its age, or "" if t is zero.
+func formatTime(t, now time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return t.Format(time.RFC3339) + " (" + formatAge(t, now) + ")"
 }
 
 // formatDue returns a due time relative to now, such as "in 9m" or "9m ago".
@@ -58,6 +67,16 @@ func pluralize[N int | int64](n N, noun string) string {
 }
 
 func orDash(text string) string { return cmp.Or(text, "-") }
+
+func formatList(items []string) string { return orDash(strings.Join(items, ", ")) }
+
+// mapSlice returns the text of each item.
+func mapSlice[T any](items []T, text func(T) string) (texts []string) {
+	for _, item := range items {
+		texts = append(texts, text(item))
+	}
+	return texts
+}
 
 func idOrDash(id uuid.UUID) string {
 	if id == uuid.Nil {

@@ -21,8 +21,8 @@ Select the database with --database or DAYBOOK_DATABASE_URL. Without either,
 migrate and most read commands use the local development server. Every read
 command takes -o json.`
 	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
-	groupCommands(root, "Inspect", "status", "console", "stream", "tail", "trace", "check")
-	groupCommands(root, "Operate", "projection", "saga", "deadletter", "retire")
+	groupCommands(root, "Inspect", "status", "console", "worker", "event", "stream", "tail", "trace", "check")
+	groupCommands(root, "Operate", "projection", "saga", "command", "deadletter", "retire")
 	groupCommands(root, "Protect personal data", "forget", "erasure", "keys")
 	groupCommands(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
@@ -46,6 +46,14 @@ func groupCommands(parent *cobra.Command, heading string, names ...string) {
 
 // showHelp is the RunE of a command group. Without a RunE, cobra would not validate the group's arguments.
 func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+
+// listingCommand returns the command group of a noun. The noun alone, or its plural, does the same as "list".
+func listingCommand(s *settings, noun, short string, list func(*settings) *cobra.Command, others ...*cobra.Command) *cobra.Command {
+	cmd := list(s)
+	cmd.Use, cmd.Aliases, cmd.Short, cmd.Args = noun, []string{noun + "s"}, short, rejectUnknownCommand
+	cmd.AddCommand(append(others, list(s))...)
+	return cmd
+}
 
 // examples formats command lines for the help, and puts the program's name before each.
 func examples(lines ...string) string { return "  daybook " + strings.Join(lines, "\n  daybook ") }

@@ -86,7 +86,7 @@ func TestReadCommandsPrintOnlyJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"status", "status --fail-on warning", "check", "epoch", "grants --role app", "projection list",
+		"status", "status --fail-on warning", "check", "epoch", "grants --role app", "projection list", "command list", "event list", "event types", "worker list",
 		"deadletter list", "deadletter groups", "deadletter status", "deadletter plans",
 		"saga list checkout", "saga why checkout 1", "saga history checkout 1", "saga plans", "saga plans --wait " + plan,
 	} {

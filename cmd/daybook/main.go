@@ -25,6 +25,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -82,6 +83,8 @@ func rootCommand(s *settings) *cobra.Command {
 	root.AddCommand(streamCommand(s), tailCommand(s), traceCommand(s), versionCommand(s), capacityCommand(s))
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadLetterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
+	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
+		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand))
 	setUpHelp(root)
 	return root
 }
@@ -179,6 +182,16 @@ func (s *settings) withStore(ctx context.Context, f func(*pgxpool.Pool, *postgre
 	})
 }
 
+// addRemedy adds the remedy to an error about a missing table or privilege.
+func (s *settings) addRemedy(err error) error {
+	if pgsql.IsMissing(err) {
+		return fmt.Errorf("schema %q has no store, or an outdated one: check --database and --schema, or run `daybook migrate`: %w", s.schema, err)
+	} else if pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		return fmt.Errorf("%w: apply the output of `daybook grants --role ROLE`", err)
+	}
+	return err
+}
+
 // The exit codes besides 0 (success) and 1 (failure).
 const (
 	exitRefused     = 2   // nothing changed: a name is unknown, the action was refused, or nothing was selected
@@ -206,6 +219,7 @@ func exitCode(err error) int {
 	case errors.As(err, &exit):
 		return exit.code
 	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound), errors.Is(err, projectionadmin.ErrRefused),
+		errors.Is(err, commandadmin.ErrRefused), errors.Is(err, commandadmin.ErrNotFound),
 		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan):
 		return exitRefused
 	}

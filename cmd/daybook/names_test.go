@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -51,6 +52,12 @@ func TestUnknownNamesFailWithTheNearestNames(t *testing.T) {
 		{"saga retry NAME --all-stuck --reason r", "chekout", "sagas: checkout"},
 		{"saga retire NAME --reason r", "chekout", "sagas: checkout"},
 		{"saga withdraw NAME --newest 1 --reason r", "chekout", "sagas: checkout"},
+		{"event list --type NAME", "order.notd", "types: order.noted"},
+		{"event list --category NAME", "orde", "categories: order"},
+		{"event types NAME", "order.notd", "no event types"},
+		{"command list --type NAME", "order.place", "no command types"},
+		{"command show NAME", otherPlan, "not found"},
+		{"command retry NAME", otherPlan, "not found"},
 		{"stream list --category NAME", "orders", "categories: order"},
 		{"stream show NAME", "Order-812", "streams: order-812"},
 		{"tail -f=false --type order.noted,NAME", "order.notd", "types: order.noted"},
@@ -75,7 +82,7 @@ func TestUnknownNamesFailWithTheNearestNames(t *testing.T) {
 
 func TestNearestNamesComeFirst(t *testing.T) {
 	t.Parallel()
-	got := describeNearest("consumers", "Invoice", strings.Fields("a b c d e voices invoices invoices"))
+	got := storenames.Nearest("consumers", "Invoice", strings.Fields("a b c d e voices invoices invoices"))
 	if want := "nearest consumers: invoices, voices, c, e, a"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -83,7 +90,7 @@ func TestNearestNamesComeFirst(t *testing.T) {
 
 func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 	t.Parallel()
-	waitByDefault := []string{"forget", "projection rebuild", "projection switch", "projection rollback", "projection verify"}
+	waitByDefault := []string{"forget", "projection rebuild", "projection switch", "projection rollback", "projection verify", "command retry", "command cancel"}
 	waitOnRequest := []string{
 		"deadletter redrive", "deadletter plans", "erasure import", "saga plans",
 		"saga retry", "saga answer", "saga cancel", "saga mark", "saga skip", "saga pause", "saga resume",

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -80,7 +81,7 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if len(args) > 0 {
 			c.name = args[0]
-			c.suggest(projectionNames, c.name)
+			c.suggest(storenames.Projection, c.name)
 		}
 		if len(args) > 1 {
 			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {

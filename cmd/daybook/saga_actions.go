@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/saga/admin"
 )
 
@@ -71,7 +72,7 @@ func (s *settings) sagaActionCommand(use, short, stepUsage string, stepRequired 
 				return errors.New("--step is missing: name the step")
 			}
 			ctx := cmd.Context()
-			s.require(sagaNames, args[0])
+			s.require(storenames.Saga, args[0])
 			return s.withDatabase(ctx, true, func(db *pgxpool.Pool) error {
 				o := a.operator(s, db)
 				preview, err := o.Preview(ctx, sel)

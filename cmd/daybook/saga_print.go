@@ -13,6 +13,9 @@ import (
 
 func printExplanation(out io.Writer, e admin.Explanation, _ time.Time) error {
 	printLine(out, sanitize(e.Sentence, maxTextLength))
+	if e.Reason == admin.ReasonRetrying && !e.Since.IsZero() {
+		printf(out, "Failing since %s.\n", formatTime(e.Since, e.At))
+	}
 	printLine(out)
 	w, line := newFieldList(out)
 	for i, p := range e.Problems {

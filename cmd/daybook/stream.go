@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -41,7 +42,7 @@ func (s *settings) withReader(ctx context.Context, limit int, f func(browse.Read
 
 // requireCategories is like require, but leaves a name with a dash to the reader, which explains that mistake.
 func (s *settings) requireCategories(names ...string) {
-	s.require(categoryNames, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.Contains(name, "-") })...)
+	s.require(storenames.Category, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return strings.Contains(name, "-") })...)
 }
 
 func streamCommand(s *settings) *cobra.Command {
@@ -128,7 +129,7 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 			if after < 0 {
 				return fmt.Errorf("--after %d: give a version, or 0 for the start", after)
 			}
-			s.suggest(streamIDs, args[0])
+			s.suggest(storenames.Stream, args[0])
 			return s.withReader(cmd.Context(), limit, func(r browse.Reader) error {
 				stream, err := r.Stream(cmd.Context(), args[0])
 				if errors.Is(err, browse.ErrNotFound) {

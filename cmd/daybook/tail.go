@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -44,7 +45,7 @@ and keeps waiting; it fails only if the name is still unknown when you press Ctr
 			if len(query.Types)+len(query.Categories) > 0 {
 				query.NoMatch = func() { s.printNoMatch(query) }
 			}
-			s.require(eventTypeNames, query.Types...)
+			s.require(storenames.EventType, query.Types...)
 			s.requireCategories(query.Categories...)
 			ctx, names := cmd.Context(), s.required
 			if query.Follow { // the first event with such a name may be the one to wait for
