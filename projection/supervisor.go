@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -72,7 +73,8 @@ func (r *Runner) snapshot() (all []buildStatus) {
 // supervise runs until ctx ends. builds is the result of the first poll.
 func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build) error {
 	s := &supervisor{
-		Runner: r, conns: conns, tasks: service.Tasks{Logger: r.cfg.Logger}, changed: make(chan struct{}, 1),
+		Runner: r, conns: conns, changed: make(chan struct{}, 1),
+		tasks:     service.Tasks{Logger: r.cfg.Logger, Reporter: conns.Reporter(r.refs()[0].Store)},
 		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
 	s.update(ctx, builds)
@@ -181,7 +183,7 @@ func (s *supervisor) step(ctx context.Context, name string, builds []versions.Bu
 		if soon {
 			s.pollSoon()
 		}
-		return err
+		return cmp.Or(err, switcher.HeldUp())
 	})
 }
 

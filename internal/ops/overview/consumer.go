@@ -119,6 +119,10 @@ func (c Consumer) ShowsLag(lag Backlog) bool { return !c.LagUnknown && (c.Workin
 // needsNewerCode reports whether its workers have met an event that they cannot read.
 func (c Consumer) needsNewerCode() bool { return c.Reason == registry.NeedsNewerCode }
 
+func (c Consumer) expectsWorker() bool {
+	return c.InService() && c.State != Paused && c.State != Stopped
+}
+
 // serving reports whether users depend on the consumer now, unlike on a build.
 func (c Consumer) serving() bool { return c.Role == "" || c.Role == versions.Active }
 

@@ -38,6 +38,7 @@ type Reading struct {
 	diskFull       bool
 	readOnly       bool
 	failedCommands commandadmin.Failures
+	crashes        []restarting // the likely cause first
 	failing        []failingWork
 	noRelay        bool
 	windows        []lateEvents

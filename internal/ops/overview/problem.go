@@ -109,6 +109,7 @@ func (r Reading) Headline() (Severity, string) {
 func (r *Reading) diagnose() {
 	r.Problems = []Problem{}
 	r.checkReports()
+	r.checkCrashes()
 	r.checkStore()
 	for _, c := range r.Consumers {
 		r.checkConsumer(c)

@@ -127,16 +127,12 @@ func (in *incident) merge(o incident) {
 func (r *Reading) examine(w report.Worker) (in incident, ok bool) {
 	c := &Consumer{}
 	if w.Kind == report.Consumer {
-		i := slices.IndexFunc(r.Consumers, func(c Consumer) bool {
-			return c.Name == w.Name && c.Version == max(w.Version, -w.Version) && c.Shadow == (w.Version < 0)
-		})
-		if i < 0 {
+		if c = r.findConsumer(w.Name, w.Version); c == nil {
 			return in, false
 		}
-		c = &r.Consumers[i]
 		c.reported = true
 	}
-	if !w.Failing() || !c.InService() || c.State == Paused || c.State == Stopped || c.needsNewerCode() {
+	if !w.Failing() || !c.expectsWorker() || c.needsNewerCode() {
 		return in, false
 	}
 	in = incident{about: Problem{Detail: w.LastError.Error, Age: r.age(w.FailingSince)}, kind: WorkerFailing, critical: true, cause: causeOf(w.LastError)}

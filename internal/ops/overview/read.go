@@ -75,7 +75,7 @@ func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading,
 	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
 	// These steps use the pool, because they expect errors or start transactions of their own.
 	for _, s := range []step{{PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings},
-		{"commands", r.readRetrying}, {"commands", r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}} {
+		{"commands", r.readRetrying}, {"commands", r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
 	steps := []step{{PartSagas, r.readSagas}, {PartSchedules, r.readSchedules}, {PartErasures, r.readErasures}, {"retries", r.readFailing},

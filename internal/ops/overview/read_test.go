@@ -117,6 +117,9 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 		return instance(key, `retries_since = now(), progress = convert_to(format('{"steps": [{"name": "pay", "text": "secret", %s, "failedAt": %s, "sentAt": %2$s}]}',
 '`+step+`', to_json(now() - interval '13 minutes')), 'UTF8')`)
 	}
+	restarted := func(times string) string {
+		return `UPDATE segments SET restarted_at = now() - interval '1 second', settles_at = 'infinity', restarts = ` + times
+	}
 	type sql = []string
 	for _, c := range []struct {
 		name            string
@@ -142,6 +145,11 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 		{"forgotten manual switch", sql{active, died("true"), build(2, "building", "manual")}, "critical no_worker", ""},
 		{"dead during a deployment", sql{active, build(2, "building", "auto"), died("true")}, "critical no_worker, warning rebuild", ""},
 		{"blocked build", sql{build(2, "building", "auto"), `UPDATE projection_versions SET problem = 'secret'`, active}, "warning rebuild", ""},
+		{"killed once", sql{active, relay, restarted("1")}, "", ""},
+		{"crash loop", sql{active, relay, restarted("3"), behind + " WHERE consumer = 'orders'"}, "critical crash_loop, critical lag",
+			"Projection orders v1 and 1 other consumer are in a crash loop: the process has died and restarted 3 times without progress."},
+		{"crash loop that was given up", sql{active, restarted("3"), died("true")}, "critical crash_loop, critical no_worker", ""},
+		{"progress after a crash loop", sql{active, restarted("3"), advanced}, "", ""},
 		{"lag", sql{active, behind}, "critical lag", "Projection orders v1 is 1h behind (6 events)."},
 		{"lag between two leases", sql{active, behind, released}, "critical lag", "Projection orders v1 is 1h behind (6 events)."},
 		{"lag of a dead worker", sql{active, behind, died("true")}, "critical no_worker, critical lag", ""},

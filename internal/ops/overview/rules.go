@@ -192,7 +192,7 @@ func (r *Reading) checkWorkers() {
 		var names []string
 		var latest Consumer
 		for _, c := range r.Consumers {
-			if c.State == NoWorker && !c.needsNewerCode() && c.failing == "" && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
+			if c.State == NoWorker && !c.needsNewerCode() && (c.failing == "" || !c.reported) && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
 				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
 					latest = c
 				}

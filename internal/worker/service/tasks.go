@@ -7,16 +7,27 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // Tasks runs named background tasks that a polling loop may request repeatedly. Its methods must be called from one
 // goroutine.
 type Tasks struct {
 	Logger *slog.Logger
+	// Reporter receives the tasks that fail for a known cause. It may be nil.
+	Reporter *report.Reporter
 
-	busy, failing sync.Map // by name
+	busy, failing sync.Map // by name; failing holds a *failingTask
 	running       sync.WaitGroup
 }
+
+type failingTask struct {
+	report.Tracker
+	remove func()
+}
+
+// abandonedAfter is how long a failed task stays in the report if it does not run again.
+const abandonedAfter = 20 * time.Second
 
 // Go calls f in a goroutine, unless a task of that name is running or has failed within the last second.
 func (t *Tasks) Go(ctx context.Context, name string, f func() error) {
@@ -33,12 +44,33 @@ func (t *Tasks) Go(ctx context.Context, name string, f func() error) {
 
 // Failed reports whether err is not nil. It logs the first of a task's consecutive failures.
 func (t *Tasks) Failed(ctx context.Context, name string, err error) bool {
-	if err == nil {
+	stored, failedBefore := t.failing.Load(name)
+	task, _ := stored.(*failingTask)
+	if err == nil && failedBefore {
 		t.failing.Delete(name)
-	} else if _, logged := t.failing.LoadOrStore(name, nil); !logged && ctx.Err() == nil {
-		t.Logger.Warn(name+" failed", "error", err.Error())
+		task.remove()
 	}
-	return err != nil
+	if err == nil || ctx.Err() != nil {
+		return err != nil
+	}
+	if !failedBefore {
+		t.Logger.Warn(name+" failed", "error", err.Error())
+		task = new(failingTask)
+		task.remove = t.Reporter.Add(t.Logger, func() report.Worker { return task.describe(name) })
+		t.failing.Store(name, task)
+	}
+	if cause, _ := report.Classify(err, report.Other); cause != report.Other { // a build stores its other failures itself
+		task.Fail(err, cause)
+	}
+	return true
+}
+
+func (task *failingTask) describe(name string) report.Worker {
+	w := task.Fill(report.Worker{Kind: report.Maintenance, Name: name, State: "running"})
+	if w.Failing() && time.Since(w.LastError.At) > abandonedAfter {
+		task.Idle()
+	}
+	return w
 }
 
 // Wait waits for all tasks, for at most limit.
@@ -49,4 +81,7 @@ func (t *Tasks) Wait(limit time.Duration) {
 		t.running.Wait()
 	}()
 	backoff.Sleep(ctx, limit)
+	for _, task := range t.failing.Range {
+		task.(*failingTask).remove()
+	}
 }
