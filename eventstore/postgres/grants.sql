@@ -13,7 +13,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
   {schema}.sagas, {schema}.saga_names, {schema}.saga_history, {schema}.saga_commands, {schema}.saga_inputs, {schema}.saga_plans,
   {schema}.schedules, {schema}.schedule_firings, {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks,
   {schema}.projection_erasures, {schema}.saga_plan_items, {schema}.shapes, {schema}.command_offers, {schema}.findings,
-  {schema}.processes, {schema}.suspects TO {role};
+  {schema}.processes, {schema}.suspects, {schema}.failed_commands, {schema}.command_actions TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
 GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased,
   outside, scanned_tags, checked_tags, first_completed_at) ON {schema}.erasures TO {role};
@@ -22,7 +22,7 @@ GRANT EXECUTE ON FUNCTION {schema}.ensure_ranges(int), {schema}.partition_of(tex
   {schema}.commit_batch(text, int, int, bigint, bigint, bigint, bigint, text[], int[], bigint[], bigint[], boolean),
   {schema}.declare_lost(interval, timestamptz), {schema}.raise_cleaned(interval, timestamptz), {schema}.drop_cleaned(int),
   {schema}.turn_outcomes(interval, timestamptz), {schema}.refuse_known_key(), {schema}.track_inline(), {schema}.erase_copies(text),
-  {schema}.erase_all_copies(text[]), {schema}.write_report(jsonb), {schema}.without_errors(jsonb, timestamptz) TO {role};
+  {schema}.erase_all_copies(text[]), {schema}.reopen_command(uuid), {schema}.write_report(jsonb), {schema}.without_errors(jsonb, timestamptz) TO {role};
 -- A rebuild calls a function in the schema of the read models. Also grant USAGE on any other schema that a view uses.
 DO $$ BEGIN
   IF has_schema_privilege(to_regnamespace('readmodels')::oid, 'USAGE WITH GRANT OPTION') THEN
