@@ -24,6 +24,7 @@ command takes -o json.`
 	groupCommands(root, "Inspect", "status", "console", "worker", "event", "stream", "tail", "trace", "check")
 	groupCommands(root, "Operate", "projection", "saga", "command", "deadletter", "retire")
 	groupCommands(root, "Protect personal data", "forget", "erasure", "keys")
+	groupCommands(root, "Move events", "export", "import")
 	groupCommands(root, "Set up", "migrate", "grants", "epoch", "plan")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 "))
 	root.Version = readBuildVersion().String()

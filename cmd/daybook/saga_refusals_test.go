@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -57,4 +58,12 @@ func TestRefusalOfAManagerFailsWithoutWait(t *testing.T) {
 	if err := s.awaitVerdict(t.Context(), d.pool, plans[0], 20*verdictTimeout); exitCode(err) != exitPlanFailed {
 		t.Errorf("got %v, want the refusal", err)
 	}
+}
+
+func TestSagaWhyDatesTheFirstFailure(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 1, 2, 12, 13, 0, 0, time.UTC)
+	var out strings.Builder
+	livetest.Check(t, printExplanation(&out, admin.Explanation{Reason: admin.ReasonRetrying, Since: now.Add(-13 * time.Minute), At: now}, now))
+	wantContains(t, out.String(), "Failing since 2026-01-02T12:00:00Z (13m).")
 }
