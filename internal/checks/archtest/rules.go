@@ -282,6 +282,11 @@ var rules = []rule{
 	},
 	{pkg: "internal/ops/statussql", local: []string{"internal/worker/registry"}},
 	{
+		pkg:      "internal/ops/transfer",
+		local:    []string{"eventstore", "eventstore/postgres", "eventstore/privacy/erasure", "internal/pg/eventrows", "internal/versions"},
+		external: [][]string{ids, pgx, {"golang.org/x/text"}},
+	},
+	{
 		pkg:      "internal/ops/viewcheck",
 		local:    withConsumerRuntime("internal/pg/eventrows", "internal/versions"),
 		external: [][]string{ids, pgx, syncTools},

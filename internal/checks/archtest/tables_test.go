@@ -63,6 +63,7 @@ var tableRules = map[string]tableRule{
 		owns:  "projection_erasures projection_pending projection_versions",
 		reads: "consumers erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
 	},
+	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes streams subject_keys"},
 	"internal/ops/viewcheck": {
 		owns:  "projection_checks",
 		reads: "consumers erasures events letters projection_pending streams subscribers",
