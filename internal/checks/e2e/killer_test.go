@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"runtime/debug"
@@ -148,8 +149,9 @@ const (
 )
 
 type killerCase struct {
-	die      func()
-	register func(*daybook.App, killer)
+	die       func()
+	onFailure projection.OnFailure
+	register  func(*daybook.App, killer)
 	// isolated is a query that reports whether the message, and no other, has failed.
 	isolated string
 	// before runs after the orders are placed, and after runs once the message is isolated.
@@ -158,6 +160,26 @@ type killerCase struct {
 
 var killerCases = map[string]killerCase{
 	"projection": {die: exitProcess, isolated: killedLetter, register: func(app *daybook.App, k killer) { k.project(app) }, after: (*killerRun).redrive},
+	"stopping projection": {die: exitProcess, onFailure: projection.Stop, register: func(app *daybook.App, k killer) { k.project(app) },
+		isolated: `SELECT state = 'stopped' AND reason ` + diedText + ` FROM daybook.consumers WHERE consumer = 'killer'`},
+	"queue of a blocked key": {die: exitProcess, register: func(app *daybook.App, k killer) {
+		app.Project(projection.Projection{Name: "killer", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[apptest.Placed]) error {
+				if k.die == nil { // the first process blocks every key
+					return errors.New("not yet")
+				}
+				return nil
+			}),
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Paid]) error { return nil }),
+			projection.Handle(func(_ context.Context, _ pgx.Tx, e projection.Event[apptest.Shipped]) error {
+				return k.handle(e.Stream.ID)
+			}),
+		}})
+	}, before: func(r *killerRun) {
+		r.sendToAll(apptest.Pay{})
+		r.sendToAll(apptest.Ship{})
+		r.runFixed(`SELECT min(floor) = (SELECT max(position) FROM daybook.events) FROM daybook.segments WHERE consumer = 'killer'`)
+	}, isolated: killedLetter + ` WHERE type <> 'order.placed'`},
 	"rebuild": {die: overflowStack, isolated: killedLetter, register: func(app *daybook.App, k killer) {
 		app.Project(projection.View[string, apptest.Order]{Name: "killer", Version: 1, Events: apptest.Events, Folds: []projection.Fold[string, apptest.Order]{
 			projection.On(projection.ByStream, func(o apptest.Order, e projection.Event[apptest.Placed]) apptest.Order {
@@ -248,6 +270,7 @@ var killerOrders = []string{"first", "bad", "last"}
 func newKillerApp(c killerCase, k killer, roles ...daybook.Role) *daybook.App {
 	cfg := daybook.Config{Roles: roles, Lease: 500 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
 	cfg.Sagas.Poll, cfg.Schedules.Poll = 50*time.Millisecond, 50*time.Millisecond
+	cfg.Projections.OnFailure, cfg.Projections.Attempts, cfg.Projections.RetryCap = c.onFailure, 100, time.Second
 	app := daybook.New(k.pool, cfg)
 	apptest.RegisterOrders(app)
 	c.register(app, k)
@@ -350,7 +373,11 @@ func TestMessageThatKillsItsProcessIsIsolated(t *testing.T) {
 				if c.before != nil {
 					c.before(r)
 				}
-				deaths := r.run("", `SELECT (`+c.isolated+`) AND (SELECT count(*) = 2 FROM handled)`)
+				others := `(SELECT count(*) = 2 FROM handled)`
+				if c.onFailure == projection.Stop {
+					others = `(SELECT count(*) = 1 FROM handled)`
+				}
+				deaths := r.run("", `SELECT (`+c.isolated+`) AND `+others)
 				t.Logf("isolated after %d deaths", deaths)
 				if c.after != nil {
 					c.after(r)
