@@ -93,8 +93,11 @@ func Watch(pool *service.Pool, d time.Duration) {
 	}
 }
 
-// Watched reports whether the workers of pool must note their calls.
+// Watched reports whether the workers of pool must note their calls. pool may be nil.
 func Watched(pool *service.Pool) bool {
+	if pool == nil {
+		return false
+	}
 	until := processOf(pool).until.Load()
 	return until != nil && time.Now().Before(*until)
 }
