@@ -131,7 +131,10 @@ func (sg *Saga) Attach(ctx context.Context, pool *service.Pool) {
 func (sg *Saga) Run(ctx context.Context, pool *service.Pool) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	cleanup := service.Periodic{Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered"}
+	cleanup := service.Periodic{
+		Every: cleanEvery, Do: sg.clean, Logger: sg.log, Failed: "saga cleanup failed", Recovered: "saga cleanup recovered",
+		Reporter: pool.Reporter(sg.Store.Schema), Name: "cleanup of saga " + sg.name,
+	}
 	tasks.Go(func() { cleanup.Run(ctx) })
 	if sg.reactor != nil { // a reactor has no instances or timers
 		return nil
