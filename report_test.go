@@ -2,15 +2,19 @@ package daybook_test
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -218,4 +222,64 @@ func TestHealthIsStartingUntilWorkersRun(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+// reportWrites is a pgx tracer that counts the statements that write a report.
+type reportWrites struct{ alone, carried, withWorkers atomic.Int64 }
+
+func (w *reportWrites) count(n *atomic.Int64, sql string, args []any) {
+	if strings.Contains(sql, "write_report") {
+		n.Add(1)
+		if strings.Contains(fmt.Sprint(args...), `"workers":`) {
+			w.withWorkers.Add(1)
+		}
+	}
+}
+
+func (w *reportWrites) TraceQueryStart(ctx context.Context, _ *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	w.count(&w.alone, q.SQL, q.Args)
+	return ctx
+}
+
+func (w *reportWrites) TraceBatchQuery(_ context.Context, _ *pgx.Conn, q pgx.TraceBatchQueryData) {
+	w.count(&w.carried, q.SQL, q.Args)
+}
+
+func (*reportWrites) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
+	return ctx
+}
+func (*reportWrites) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (*reportWrites) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}
+
+func TestIdleOwnerSendsReportWithRenewals(t *testing.T) {
+	s := newReportedStore(t)
+	var writes reportWrites
+	cfg := s.pool.Config()
+	cfg.ConnConfig.Tracer = &writes
+	s.pool = livetest.Connect(t, cfg)
+	s.start()
+	livetest.Eventually(t, "a renewal carries the report, and the next one costs neither a statement nor a rewrite", func() bool {
+		carried, others := writes.carried.Load(), writes.alone.Load()+writes.withWorkers.Load()
+		livetest.Eventually(t, "a renewal carries the report", func() bool { return writes.carried.Load() > carried })
+		return carried > 0 && writes.alone.Load()+writes.withWorkers.Load() == others
+	})
+	if n := livetest.QueryValue[int](t, s.owner, "SELECT count(*) FROM daybook.processes"); n != 1 {
+		t.Errorf("got %d rows for one App, want 1", n)
+	}
+}
+
+// A privilege that only some appends need must not take every replica out of service.
+func TestPartlyFailingAppendsLeaveTheAppReady(t *testing.T) {
+	s := newReportedStore(t)
+	app := s.start(daybook.API)
+	s.alter("REVOKE INSERT ON daybook.outcomes FROM")
+	if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}, bus.WithKey("key")); err == nil {
+		t.Fatal("the command succeeded")
+	}
+	apptest.PlaceOrder(t, app, "2")
+	if h := app.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "outcomes") {
+		t.Errorf("got %+v, want a ready App that is degraded by the table outcomes", h)
+	}
+	s.alter("GRANT INSERT ON daybook.outcomes TO")
+	s.await(report.Append, recovered)
 }

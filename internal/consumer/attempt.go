@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -55,8 +56,8 @@ func (t *term) attempt(ctx context.Context, events []eventstore.RecordedEvent, f
 	case t.work.Err() != nil:
 		return attemptResult{}, context.Cause(t.work)
 	case len(hung) > calls.limit:
-		return attemptResult{}, Stop(fmt.Errorf("consumer: %s has stopped: %s; the limit per process is %d: make them return when ctx ends, and restart the process",
-			t.Ref(), summarize(hung), calls.limit))
+		return attemptResult{}, Stop(report.Mark(fmt.Errorf("consumer: %s has stopped: %s; the limit per process is %d: make them return when ctx ends, and restart the process",
+			t.Ref(), summarize(hung), calls.limit), report.HungHandler, ""))
 	}
 	t.shrinkBatchLimit(len(events))
 	return attemptResult{}, t.timeoutError(&stillRunsError{timeout}, len(events))

@@ -109,8 +109,8 @@ type Dispatcher struct {
 	latency *pgsql.Latency // conns.Latency
 
 	mu            sync.Mutex
-	outageReason  string // the error that began the current outage
-	waiting       int    // the number of commands that wait for the outage to end
+	outageErr     error // the error that began the current outage
+	waiting       int   // the number of commands that wait for the outage to end
 	outageSince   time.Time
 	retryLoggedAt map[string]time.Time // by command type
 }
@@ -247,7 +247,7 @@ func (d *Dispatcher) Health(context.Context) eventstore.Health {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.waiting > 0 {
-		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.outageReason, d.outageSince
+		h.Ready, h.State, h.Reason, h.Since = false, string(lease.Waiting), d.outageErr.Error(), d.outageSince
 	}
 	return h
 }
@@ -265,7 +265,8 @@ func (d *Dispatcher) obstacle() (since time.Time, err error) {
 	if d.waiting == 0 {
 		return since, nil
 	}
-	return d.outageSince, report.Mark(errors.New(d.outageReason), report.DatabaseUnavailable, "")
+	cause, object := report.Classify(d.outageErr, report.Other)
+	return d.outageSince, report.Mark(d.outageErr, cause, object)
 }
 
 const noIdempotent = "the bus has no bus.Idempotent: expired or failed commands may still take effect: pass that middleware to bus.New"

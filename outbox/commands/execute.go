@@ -223,8 +223,8 @@ func (d *Dispatcher) trackOutage(err error) {
 		return
 	}
 	if d.waiting++; d.waiting == 1 {
-		d.outageReason, d.outageSince = err.Error(), time.Now()
-		d.log.Warn("commands are waiting for the database", "reason", d.outageReason)
+		d.outageErr, d.outageSince = err, time.Now()
+		d.log.Warn("commands are waiting for the database", "reason", err.Error())
 	}
 }
 

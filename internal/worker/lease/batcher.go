@@ -63,11 +63,14 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 		})
 		b.err = pool.Latency.WithConn(ctx, pool.Leases, statementTimeout, func(ctx context.Context, db pgsql.Conn) (err error) {
 			seal()
-			var carried *report.Delivery
+			carried, reported := "", report.Missing
 			if op == registry.Renew {
-				carried = pool.Reporter(r.Store).Carry()
+				if d := pool.Reporter(r.Store).Carry(); d != nil {
+					carried = d.JSON
+					defer func() { d.Done(reported, err) }()
+				}
 			}
-			b.results, err = op.RunWith(ctx, db, carried, b.requests...)
+			b.results, err = op.RunWith(ctx, db, carried, &reported, b.requests...)
 			return err
 		})
 		seal()

@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
-	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // LeaseRequest is one row of a [LeaseOp]. From and To are the checkpoints of [Advance].
@@ -73,11 +72,12 @@ func (op LeaseOp) Waiting() LeaseOp {
 
 // Run answers requests in their order, in one round trip. db must not be a transaction.
 func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest) ([]LeaseResult, error) {
-	return op.RunWith(ctx, db, nil, requests...)
+	return op.RunWith(ctx, db, "", nil, requests...)
 }
 
-// RunWith is like [LeaseOp.Run], but the statement also writes a report, unless d is nil. op must then be [Renew].
-func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, d *report.Delivery, requests ...LeaseRequest) ([]LeaseResult, error) {
+// RunWith is like [LeaseOp.Run], but the statement also passes report to write_report, unless it is empty. op must
+// then be [Renew]. The function's result is stored in reported, and it is not called if no lease is renewed.
+func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, report string, reported *string, requests ...LeaseRequest) ([]LeaseResult, error) {
 	var (
 		names, owners               []string
 		versions, segments          []int
@@ -103,11 +103,10 @@ func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, d *report.Delivery, 
 	results := make([]LeaseResult, len(requests))
 	var n int
 	var result LeaseResult
-	reported := report.Missing // the statement writes no report if it renews no lease
 	sql, dest := string(op), []any{&n, &result}
 	args := []any{names, versions, segments, owners, seconds, epochs, revisions, from, to}
-	if d != nil {
-		sql, dest, args = sql+`, (SELECT {schema}.write_report($10::text::jsonb))`, append(dest, &reported), append(args, d.JSON)
+	if report != "" {
+		sql, dest, args = sql+`, (SELECT {schema}.write_report($10::text::jsonb))`, append(dest, reported), append(args, report)
 	}
 	b.Queue(pgsql.Expand(sql, requests[0].Store), args...).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, dest, func() error {
@@ -119,7 +118,5 @@ func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, d *report.Delivery, 
 	if writes {
 		b.Queue("commit")
 	}
-	err := db.SendBatch(ctx, b).Close()
-	d.Done(reported, err)
-	return results, err
+	return results, db.SendBatch(ctx, b).Close()
 }

@@ -171,9 +171,10 @@ ROLLBACK`
 // grantedSQL checks the privileges on the table $1. The error names no schema, so the store's schema $2 is preferred.
 // Any other table is a read model.
 const grantedSQL = `
-SELECT coalesce(bool_or(appends) FILTER (WHERE own), bool_or(appends AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')))
-  FROM (SELECT c.oid, n.nspname = $2 AS own, has_table_privilege(c.oid, 'SELECT') AND has_table_privilege(c.oid, 'INSERT') AS appends
-          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = $1 AND c.relkind IN ('r', 'p')) t`
+SELECT coalesce(bool_or(reads AND (inserts OR $1::text NOT IN ('outbox', 'outcomes'))) FILTER (WHERE own),
+                bool_or(reads AND inserts AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')))
+  FROM (SELECT c.oid, n.nspname = $2::text AS own, has_table_privilege(c.oid, 'SELECT') AS reads, has_table_privilege(c.oid, 'INSERT') AS inserts
+          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = $1::text AND c.relkind IN ('r', 'p')) t`
 
 // Report returns the entry for the report of the process.
 func (a *Appends) Report() Worker { return a.tracker.Fill(Worker{Kind: Append, State: "running"}) }

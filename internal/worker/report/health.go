@@ -8,10 +8,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // grace is how long a worker may fail before [Failures] returns it.
 const grace = 10 * time.Second
+
+// crashLoop is the number of restarts without progress that a single kill does not explain.
+const crashLoop = 2
 
 // Health describes a failing worker as a component that is degraded.
 func (w Worker) Health() eventstore.Health {
@@ -23,11 +27,19 @@ func (w Worker) Health() eventstore.Health {
 }
 
 // Failures returns the health of the workers that have failed for ten seconds, in any live process. It lists each task
-// once. Unless a worker is failing, it costs one small statement.
+// once. A further part reports processes that keep dying. Unless a worker is failing, it costs one small statement.
 func Failures(ctx context.Context, db pgsql.DB, schema string) (parts []eventstore.Health, err error) {
 	var failing bool
-	if err := db.QueryRow(ctx, pgsql.Expand(anyFailingSQL, schema)).Scan(&failing); err != nil || !failing {
-		return nil, err
+	var restarts int
+	err = db.QueryRow(ctx, pgsql.Expand(anyFailingSQL, schema)).Scan(&failing, &restarts)
+	if restarts >= crashLoop {
+		parts = append(parts, eventstore.Health{
+			Component: "workers", Ready: true, State: "degraded",
+			Reason: fmt.Sprintf("a process has died %d times without progress: run `daybook status`, and read its last output", restarts),
+		})
+	}
+	if err != nil || !failing {
+		return parts, err
 	}
 	all, err := Read(ctx, db, schema)
 	listed := map[string]bool{}
@@ -47,4 +59,5 @@ func Failures(ctx context.Context, db pgsql.DB, schema string) (parts []eventsto
 
 const anyFailingSQL = `
 SELECT EXISTS (SELECT FROM {schema}.processes
-                WHERE CASE WHEN expires_at > clock_timestamp() THEN workers @? '$[*] ? (@.state != "standby" && @.state != "ended").failing_since' END)`
+                WHERE CASE WHEN expires_at > clock_timestamp() THEN workers @? '$[*] ? (@.state != "standby" && @.state != "ended").failing_since' END),
+       (SELECT coalesce(max(` + registry.RestartsSQL + `), 0) FROM {schema}.segments s WHERE s.expires_at > clock_timestamp())`

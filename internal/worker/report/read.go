@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Read returns the reports of all processes, in one statement. Live processes come first, each group by start time.
@@ -44,7 +45,7 @@ const readSQL = `
 SELECT p.id, p.host, p.pid, p.build, p.version, p.roles, p.started_at, p.seen_at, p.state, p.workers, p.skew, p.unwritten,
        CASE WHEN row_number() OVER () = 1 THEN (
          SELECT jsonb_agg(jsonb_build_object('consumer', s.consumer, 'version', s.version, 'segment', s.segment,
-                  'owner', CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END,
+                  'owner', CASE WHEN s.expires_at > clock_timestamp() THEN s.owner END, 'restarts', ` + registry.RestartsSQL + `,
                   'committed', CASE WHEN isfinite(s.committed_at) THEN s.committed_at END) ORDER BY s.consumer, s.version, s.segment)
            FROM {schema}.segments s) END
   FROM (SELECT *, CASE WHEN stopped THEN 'stopped' WHEN expires_at < clock_timestamp() THEN 'lost' ELSE 'alive' END AS state
@@ -54,6 +55,7 @@ SELECT p.id, p.host, p.pid, p.build, p.version, p.roles, p.started_at, p.seen_at
 type segment struct {
 	Lease
 	Owner     string    `json:"owner"`
+	Restarts  int       `json:"restarts"`
 	Committed time.Time `json:"committed"`
 }
 
@@ -82,7 +84,7 @@ func unwrittenReport(sqlState string, at time.Time) Worker {
 	return Worker{Kind: Maintenance, Name: "report", State: "waiting", FailingSince: at, LastError: &Failure{Cause: cause, Error: err.Error(), At: at}}
 }
 
-// joinSegments fills in the leases, and joins the failures of each segment across its owners. A success of any owner
+// joinSegments fills in the leases and restarts, and joins the failures of each segment across its owners. A success of any owner
 // ends the earlier failures of the others. The remaining failures all get the earliest start.
 func joinSegments(all []Process, segments []segment) {
 	owners, succeeded := map[string]*Process{}, map[Lease]time.Time{}
@@ -105,7 +107,7 @@ func joinSegments(all []Process, segments []segment) {
 		}
 		var since time.Time
 		for _, w := range workers[s.Lease] {
-			if w.Failing() && w.Owner != s.Owner {
+			if w.Restarts = s.Restarts; w.Failing() && w.Owner != s.Owner {
 				failed := w.LastError.At
 				if w.retired() || owners[w.Owner].State != Alive {
 					failed = w.FailingSince

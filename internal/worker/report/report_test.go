@@ -3,10 +3,14 @@ package report_test
 import (
 	"context"
 	"errors"
+	"eventstore"
+	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
@@ -77,4 +81,73 @@ func TestReportFollowsWorker(t *testing.T) {
 
 	stop()
 	await(t, pool, "a", func(p report.Process) bool { return p.State == report.Stopped })
+}
+
+func TestReportsAreBounded(t *testing.T) {
+	t.Parallel()
+	pool := postgrestest.New(t)
+	livetest.Exec(t, pool, `
+INSERT INTO daybook.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, workers, skew)
+SELECT n, '', n, '', '', '{}', now(), now(), now() - n * interval '1 minute', '[]', '0' FROM generate_series(1, 2000) n`)
+	var sources []func() report.Worker
+	for i := range 3000 {
+		var tracker report.Tracker
+		if i >= 2880 {
+			tracker.Fail(errors.New(strings.Repeat("x", 100_000)), report.Other)
+		}
+		sources = append(sources, func() report.Worker { return tracker.Fill(report.Worker{Kind: report.Timers, Name: strconv.Itoa(i)}) })
+	}
+	start(t, pool, "a", sources...)
+	p := await(t, pool, "a", func(report.Process) bool { return true })
+	failing, texts := 0, 0
+	for _, w := range p.Workers {
+		if w.Failing() {
+			failing, texts = failing+1, texts+len(w.LastError.Error)
+		}
+	}
+	if len(p.Workers) != 2000 || failing != 120 || texts > 64_000 {
+		t.Errorf("got %d workers, %d failing, with %d bytes of errors; want 2000, 120 and at most 64,000", len(p.Workers), failing, texts)
+	}
+	if n := livetest.QueryValue[int](t, pool, "SELECT count(*) FROM daybook.processes"); n != 100 {
+		t.Errorf("got %d rows, want 100", n)
+	}
+}
+
+func TestAppendsIgnoreErrorsOfTheRequest(t *testing.T) {
+	t.Parallel()
+	for _, err := range []error{
+		&eventstore.ConflictError{}, &eventstore.InvalidError{}, eventstore.ErrBusy, context.Canceled, context.DeadlineExceeded,
+		errors.New("refused by an inline view"), &net.OpError{Err: errors.New("another service is down")},
+		&pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
+	} {
+		var appends report.Appends
+		if appends.Record(1, err); appends.Report().LastError != nil {
+			t.Errorf("%v counts as a failure", err)
+		}
+	}
+}
+
+func TestClassify(t *testing.T) {
+	t.Parallel()
+	network := &net.OpError{Err: errors.New("refused")}
+	for _, c := range []struct {
+		err            error
+		fallback, want report.Cause
+		object         string
+	}{
+		{&pgconn.PgError{Code: "42501", Message: "permission denied for table events"}, report.Other, report.MissingPrivilege, "table events"},
+		{&pgconn.PgError{Code: "42P01", Message: `relation "a" does not exist`}, report.HandlerError, report.MissingObject, `relation "a"`},
+		{&pgconn.PgError{Code: "53100"}, report.HandlerError, report.DiskFull, ""},
+		{&pgconn.PgError{Code: "25006"}, report.Other, report.ReadOnly, ""},
+		{&pgconn.PgError{Code: "55P03"}, report.Other, report.Locked, ""},
+		{eventstore.ErrNewerVersion, report.Other, report.NewerCode, ""},
+		{network, report.Other, report.DatabaseUnavailable, ""},
+		{network, report.HandlerError, report.HandlerError, ""},
+		{network, report.BrokerUnreachable, report.BrokerUnreachable, ""},
+		{report.Mark(network, report.Gap, "topic a"), report.Other, report.Gap, "topic a"},
+	} {
+		if cause, object := report.Classify(c.err, c.fallback); cause != c.want || object != c.object {
+			t.Errorf("%v with fallback %s: got %s of %q, want %s of %q", c.err, c.fallback, cause, object, c.want, c.object)
+		}
+	}
 }

@@ -217,11 +217,8 @@ func (r *Reporter) prepare(age time.Duration, stopped bool) *Delivery {
 // Missing is the result of a report that found no row to renew, or was not written.
 const Missing = "missing"
 
-// Done records the result of write_report, or the error of its statement. d may be nil.
+// Done records the result of write_report, or the error of its statement.
 func (d *Delivery) Done(result string, err error) {
-	if d == nil {
-		return
-	}
 	r := d.r
 	defer r.writing.Unlock()
 	const stateLength = 5
