@@ -14,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -268,18 +267,23 @@ func TestIdleOwnerSendsReportWithRenewals(t *testing.T) {
 	}
 }
 
-// A privilege that only some appends need must not take every replica out of service.
+// An inline view may concern only some appends, so its missing privilege must not take every replica out of service.
 func TestPartlyFailingAppendsLeaveTheAppReady(t *testing.T) {
 	s := newReportedStore(t)
-	app := s.start(daybook.API)
-	s.alter("REVOKE INSERT ON daybook.outcomes FROM")
-	if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}, bus.WithKey("key")); err == nil {
+	view := apptest.StatusView("totals")
+	view.Inline = true
+	register := func(app *daybook.App) { registerStatusView(app); app.Project(view) }
+	livetest.Check(t, apptest.New(t, s.owner, register).Migrate(t.Context()))
+	s.alter("GRANT SELECT ON ALL TABLES IN SCHEMA readmodels TO")
+	app := apptest.New(t, s.pool, register, daybook.API)
+	livetest.Start(t, func(ctx context.Context) error { return app.Run(ctx) })
+	s.awaitState(app, "running")
+	if _, err := app.Send(t.Context(), "1", apptest.Place{Cents: 500}); err == nil {
 		t.Fatal("the command succeeded")
 	}
-	apptest.PlaceOrder(t, app, "2")
-	if h := app.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "outcomes") {
-		t.Errorf("got %+v, want a ready App that is degraded by the table outcomes", h)
+	if h := app.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "table totals") {
+		t.Errorf("got %+v, want a ready App that is degraded by the table of the inline view", h)
 	}
-	s.alter("GRANT INSERT ON daybook.outcomes TO")
+	s.alter("GRANT INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels TO")
 	s.await(report.Append, recovered)
 }

@@ -154,7 +154,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
-	s.appends.DB, s.appends.Schema, s.appends.Logger, s.appends.Join = pool, cfg.Schema, cfg.Logger, s.reporter
+	s.appends = report.Appends{DB: pool, Schema: cfg.Schema, Logger: cfg.Logger, ProbeSQL: probeSQL, Join: s.reporter}
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load

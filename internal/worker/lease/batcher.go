@@ -63,14 +63,15 @@ func runBatched(ctx context.Context, pool *service.Pool, op registry.LeaseOp, r 
 		})
 		b.err = pool.Latency.WithConn(ctx, pool.Leases, statementTimeout, func(ctx context.Context, db pgsql.Conn) (err error) {
 			seal()
-			carried, reported := "", report.Missing
+			var extra *registry.Extra
 			if op == registry.Renew {
 				if d := pool.Reporter(r.Store).Carry(); d != nil {
-					carried = d.JSON
+					reported := report.Missing
+					extra = &registry.Extra{SQL: report.CarrySQL, Arg: d.JSON, Result: &reported}
 					defer func() { d.Done(reported, err) }()
 				}
 			}
-			b.results, err = op.RunWith(ctx, db, carried, &reported, b.requests...)
+			b.results, err = op.RunWith(ctx, db, extra, b.requests...)
 			return err
 		})
 		seal()

@@ -72,12 +72,17 @@ func (op LeaseOp) Waiting() LeaseOp {
 
 // Run answers requests in their order, in one round trip. db must not be a transaction.
 func (op LeaseOp) Run(ctx context.Context, db pgsql.DB, requests ...LeaseRequest) ([]LeaseResult, error) {
-	return op.RunWith(ctx, db, "", nil, requests...)
+	return op.RunWith(ctx, db, nil, requests...)
 }
 
-// RunWith is like [LeaseOp.Run], but the statement also passes report to write_report, unless it is empty. op must
-// then be [Renew]. The function's result is stored in reported, and it is not called if no lease is renewed.
-func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, report string, reported *string, requests ...LeaseRequest) ([]LeaseResult, error) {
+// Extra is a subquery that a statement evaluates once, if it returns any row. SQL refers to Arg as $10.
+type Extra struct {
+	SQL         string
+	Arg, Result any
+}
+
+// RunWith is like [LeaseOp.Run], but also evaluates extra, unless it is nil. op must then be [Renew].
+func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, extra *Extra, requests ...LeaseRequest) ([]LeaseResult, error) {
 	var (
 		names, owners               []string
 		versions, segments          []int
@@ -105,8 +110,8 @@ func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, report string, repor
 	var result LeaseResult
 	sql, dest := string(op), []any{&n, &result}
 	args := []any{names, versions, segments, owners, seconds, epochs, revisions, from, to}
-	if report != "" {
-		sql, dest, args = sql+`, (SELECT {schema}.write_report($10::text::jsonb))`, append(dest, reported), append(args, report)
+	if extra != nil {
+		sql, dest, args = sql+", ("+extra.SQL+")", append(dest, extra.Result), append(args, extra.Arg)
 	}
 	b.Queue(pgsql.Expand(sql, requests[0].Store), args...).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, dest, func() error {

@@ -29,6 +29,8 @@ type Appends struct {
 	DB     *pgxpool.Pool
 	Schema string
 	Logger *slog.Logger
+	// ProbeSQL makes the writes that every append makes, and rolls them back.
+	ProbeSQL string
 	// Join returns the reporter to use while appends fail, unless [Appends.AddTo] has set one.
 	Join func(context.Context) (r *Reporter, leave func())
 
@@ -126,7 +128,7 @@ func (a *Appends) Check(ctx context.Context) (w Worker, blocked bool) {
 func (a *Appends) probe(ctx context.Context, last *Failure) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	sql := probeSQL
+	sql := a.ProbeSQL
 	if last.Cause == DatabaseUnavailable {
 		sql = "SELECT"
 	}
@@ -157,16 +159,6 @@ func (a *Appends) probe(ctx context.Context, last *Failure) {
 	}
 	a.blocked = err != nil
 }
-
-// probeSQL writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space.
-const probeSQL = `
-BEGIN;
-SET LOCAL lock_timeout = '1s';
-INSERT INTO {schema}.streams SELECT * FROM {schema}.streams WHERE false;
-UPDATE {schema}.streams SET version = version WHERE false;
-INSERT INTO {schema}.events (version, id, partition, stream_id, type, data)
-SELECT 1, gen_random_uuid(), 0, 'probe-' || gen_random_uuid(), 'daybook.probe', string_agg(uuid_send(gen_random_uuid()), '') FROM generate_series(1, 1024);
-ROLLBACK`
 
 // grantedSQL checks the privileges on the table $1. The error names no schema, so the store's schema $2 is preferred.
 // Any other table is a read model.

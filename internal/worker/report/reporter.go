@@ -31,7 +31,11 @@ const (
 	endedExpiry = 10 * time.Minute
 )
 
-const writeSQL = `SELECT {schema}.write_report($1::text::jsonb)`
+const (
+	writeSQL = `SELECT {schema}.write_report($1::text::jsonb)`
+	// CarrySQL writes a report as the [registry.Extra] of a lease renewal.
+	CarrySQL = `SELECT {schema}.write_report($10::text::jsonb)`
+)
 
 // Reporter writes the report of one process to one store. It is safe for concurrent use.
 type Reporter struct {
