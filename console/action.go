@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
@@ -21,6 +22,8 @@ const (
 	maxFormBytes   = 256 << 10
 	maxReasonBytes = 500
 	maxSubmissions = 1024
+	// workerTimeout limits the wait for a worker to accept an action. A later refusal appears in the history.
+	workerTimeout = 4 * time.Second
 )
 
 // actionFunc describes an action without running it. It is called for the confirmation page and again on submission.

@@ -35,6 +35,11 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
+	commands, err := commandActivity(ctx, r, uuid.Nil)
+	if r.omitCommands(err) != nil {
+		return page{}, err
+	}
+	all = append(all, commands...)
 	actions, err := projections.New(r.pool, r.schema).History(ctx, "")
 	if err != nil {
 		return page{}, err
@@ -62,7 +67,7 @@ func activityPage(ctx context.Context, r *request) (page, error) {
 		all = append(all, entry)
 	}
 	return page{Template: "activity", Title: "Activity", Data: newest(all, 100),
-		Subtitle: "The latest 100 operator actions on sagas, projections and dead letters, from the console, the CLI and Go code."}, err
+		Subtitle: "The latest 100 operator actions on sagas, commands, projections and dead letters, from the console, the CLI and Go code."}, err
 }
 
 func projectionActivity(a projections.Action) activity {

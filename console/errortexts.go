@@ -84,6 +84,9 @@ func (r *request) hideDeadLetterErrors(ctx context.Context, all ...deadLetterErr
 // buildFailure matches the stored problems of a build, which a paused consumer can also show.
 var buildFailure = regexp.MustCompile(`^(blocked|inline|the switch failed): `)
 
+// errorFreeProblems are the kinds whose detail is no error text, unless it repeats the failure of a consumer.
+var errorFreeProblems = []overview.Kind{overview.SafeHeadStalled, overview.WorkPaused, overview.WorkerMissing}
+
 func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Reading) {
 	var failures []string
 	for i := range reading.Consumers {
@@ -93,8 +96,8 @@ func (r *request) hideOverviewErrors(ctx context.Context, reading *overview.Read
 		}
 	}
 	for i := range reading.Problems {
-		if p := &reading.Problems[i]; p.Subject.Consumer == "" && p.Kind != overview.SafeHeadStalled || slices.Contains(failures, p.Detail) {
-			r.hideErrors(ctx, &p.Detail) // a stuck saga's detail can be the error of a consumer
+		if p := &reading.Problems[i]; !slices.Contains(errorFreeProblems, p.Kind) || slices.Contains(failures, p.Detail) {
+			r.hideErrors(ctx, &p.Detail)
 		}
 	}
 }

@@ -19,7 +19,7 @@ const maxJSONBytes = 256 << 10
 var templateFuncs = template.FuncMap{
 	"link": link, "number": number, "plural": plural, "duration": duration, "shorten": safetext.Shorten,
 	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
-	"prose": proseHTML, "command": safetext.Command, "capped": capped,
+	"prose": proseHTML, "command": safetext.Command, "capped": capped, "join": strings.Join,
 	"entryKind": overview.EntryKind, "entryText": overview.EntryText, "sagaTone": sagaTone,
 }
 
@@ -102,13 +102,13 @@ func badgeHTML(state any, tone ...string) template.HTML {
 
 func toneOf(state string) string {
 	switch strings.ToLower(state) {
-	case "ok", "live", "active", "done", "completed", "succeeded", "resolved", "redriven", "caught up":
+	case "ok", "live", "active", "done", "completed", "succeeded", "resolved", "redriven", "caught up", "alive":
 		return "ok"
 	case "running", "waiting", "building", "rebuilding", "verifying", "catching up", "scheduled":
 		return "info"
-	case "paused", "retrying", "compensating", "overdue", "late", "missed", "blocked", "behind", "warning":
+	case "paused", "retrying", "compensating", "overdue", "late", "missed", "blocked", "behind", "warning", "lost":
 		return "warn"
-	case "stuck", "failed", "parked", "stopped", "no worker", "critical":
+	case "stuck", "failed", "failing", "parked", "stopped", "no worker", "critical":
 		return "bad"
 	}
 	return "muted"

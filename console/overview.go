@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -44,6 +45,18 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 func (d overviewData) Fix(p overview.Problem) *button {
 	s := p.Subject
 	switch {
+	case slices.Contains([]overview.Kind{overview.DiskFull, overview.WritesFailing, overview.CrashLoop, overview.WorkerFailing, overview.InboxGap}, p.Kind):
+		return &button{Label: "View workers", URL: link("workers", "name", s.Consumer)}
+	case p.Kind == overview.CommandsFailed:
+		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Failed)}
+	case p.Kind == overview.CommandsRetrying:
+		return &button{Label: "View commands", URL: link("commands", "state", commandadmin.Running)}
+	case p.Kind == overview.Findings:
+		return &button{Label: "View findings", URL: link("findings")}
+	case p.Kind == overview.Retrying && s.Job != "":
+		return &button{Label: "View schedule", URL: link("schedules", "from", s.Job)}
+	case p.Kind == overview.Retrying && s.Saga != "" && s.Key == "":
+		return &button{Label: "View sagas", URL: link("sagas", "saga", s.Saga, "state", "retrying")}
 	case p.Kind == overview.DeadLetters:
 		return &button{Label: "View dead letters", URL: link("deadletters", "consumer", s.Consumer)}
 	case p.Kind == overview.TimersOverdue, p.Kind == overview.ScheduleLate, p.Kind == overview.ScheduleFailed:
@@ -64,7 +77,7 @@ func (d overviewData) Fix(p overview.Problem) *button {
 
 // NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
-	return p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters
+	return p.Kind == overview.Unreadable || p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 
 func (overviewData) IsProjection(kind string) bool { return kind == "projection" || kind == "inline" }

@@ -50,14 +50,14 @@ type button struct{ Label, URL, Style string }
 // frame is the data passed to every page template.
 type frame struct {
 	page
-	User             User
-	Operator         bool
-	Route            string
-	Section          section
-	Sections         []section
-	Search, Flash    string
-	Database, Schema string
-	AssetVersion     string
+	User                  User
+	Operator              bool
+	Route                 string
+	Section               section
+	Sections              []section
+	Search, Flash, Notice string
+	Database, Schema      string
+	AssetVersion          string
 }
 
 func (c *Console) render(w http.ResponseWriter, r *request, p page) {
@@ -111,7 +111,7 @@ func (c *Console) frame(r *request, p page) frame {
 	p.Static = p.Static || current.page == nil
 	f := frame{
 		page: p, User: r.user, Operator: r.user.Role == Operator, Route: r.name, Search: safetext.Clean(r.param("q")),
-		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version, Sections: sections,
+		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version, Sections: sections, Notice: r.notice,
 	}
 	for _, s := range sections {
 		if s.Route == current.section {

@@ -33,6 +33,9 @@ var routes = map[string]route{
 	"stream":  {section: "streams", page: streamPage},
 	"trace":   {section: "streams", page: tracePage},
 
+	"events":      {section: "events", page: eventsPage},
+	"event-types": {section: "events", page: eventTypesPage},
+
 	"projections":         {section: "projections", page: projectionsPage},
 	"projection":          {section: "projections", page: projectionPage},
 	"projection-pause":    {section: "projections", action: projectionAction("pause")},
@@ -57,6 +60,12 @@ var routes = map[string]route{
 	"deadletter-redrive": {section: "deadletters", action: redriveDeadLetters},
 	"deadletter-discard": {section: "deadletters", action: discardDeadLetters},
 
+	"commands":       {section: "commands", page: commandsPage},
+	"command":        {section: "commands", page: commandPage},
+	"command-retry":  {section: "commands", action: commandAction("retry")},
+	"command-cancel": {section: "commands", action: commandAction("cancel")},
+
+	"workers":  {section: "workers", page: workersPage},
 	"findings": {section: "findings", page: findingsPage},
 	"activity": {section: "activity", page: activityPage},
 }
@@ -67,10 +76,13 @@ type section struct{ Route, Label, Icon string }
 var sections = []section{
 	{"", "Overview", "overview"},
 	{"streams", "Streams", "streams"},
+	{"events", "Events", "events"},
+	{"commands", "Commands", "commands"},
 	{"projections", "Projections", "projections"},
 	{"sagas", "Sagas", "sagas"},
 	{"deadletters", "Dead letters", "deadletters"},
 	{"schedules", "Schedules", "schedules"},
+	{"workers", "Workers", "workers"},
 	{"findings", "Findings", "alert"},
 	{"activity", "Activity", "activity"},
 }
@@ -88,7 +100,8 @@ type request struct {
 	schema string
 	pool   *pgxpool.Pool // use only one connection at a time
 
-	personalStore *bool // whether the store has personal data; nil until hidesErrors has checked
+	notice        string // names a part that the page leaves out
+	personalStore *bool  // whether the store has personal data; nil until hidesErrors has checked
 }
 
 // checkQuery rejects parameters that PostgreSQL cannot accept, and those that [url.URL.Query] would silently drop.

@@ -6,14 +6,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/admin"
 )
-
-// answerTimeout limits the wait for a worker to accept a result. A later refusal appears on the saga's page.
-const answerTimeout = 5 * time.Second
 
 var refusalPrefix = regexp.MustCompile(`^saga: answer .*?" run \d+: `)
 
@@ -87,7 +83,7 @@ func (v sagaView) describeAnswer(r *request, a action, step admin.StepInfo) acti
 // definition, which says whether a result fits.
 func (r *request) awaitAnswer(ctx context.Context, plan admin.Plan) (message string, err error) {
 	if plan.Running() && plan.Waits == "" {
-		waiting, cancel := context.WithTimeout(ctx, answerTimeout)
+		waiting, cancel := context.WithTimeout(ctx, workerTimeout)
 		defer cancel()
 		plan, _ = admin.WaitPlan(waiting, r.pool, plan.ID, nil, admin.InSchema(r.schema)) // the request is stored even if the wait fails
 	}

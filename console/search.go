@@ -2,10 +2,14 @@ package console
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/admin"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
@@ -24,6 +28,13 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 	names, err := searchNames(ctx, r, text)
 	if err != nil {
 		return page{}, err
+	}
+	if id, err := uuid.Parse(text); err == nil {
+		if c, err := r.commands().Get(ctx, id); err == nil {
+			names = append(names, nameMatch{c.State + " command", c.Type + " " + c.Target, link("command", "id", id)})
+		} else if !errors.Is(err, commandadmin.ErrNotFound) && r.omitCommands(err) != nil {
+			return page{}, err
+		}
 	}
 	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
 	r.hideMatchErrors(ctx, matches)
