@@ -33,7 +33,7 @@ func (d *depot) installMailer() (enqueue func(target string) string, start func(
 			default:
 				return bus.Reply{}, bus.Permanent(err)
 			}
-		})
+		}, bus.WithoutKey())
 	})
 	return func(target string) string {
 		id, err := mailer.Enqueue(d.t.Context(), target, parcelStep{})
@@ -128,7 +128,8 @@ func TestPagesWithoutTheGrantsOnCommands(t *testing.T) {
 	role := livetest.RuntimeRole(t, d.pool, "daybook")
 	livetest.Exec(t, d.pool, "REVOKE ALL ON daybook.command_actions, daybook.failed_commands, daybook.processes FROM "+pgsql.Quote(role.Config().ConnConfig.User))
 	b := visit(t, appOn(t, role), operator)
-	for address, status := range map[string]int{"": 200, "activity": 200, "search?q=" + uuid.NewString(): 200, "commands": 503, "workers": 503} {
+	b.get("").want(200, "may not read", "Grant it")
+	for address, status := range map[string]int{"activity": 200, "search?q=" + uuid.NewString(): 200, "commands": 503, "workers": 503} {
 		b.get(address).want(status, "daybook grants")
 	}
 }

@@ -131,6 +131,10 @@ func visitPages(b *browser) {
 		{"deadletters", "deadletters", "no tax rate"},
 		{"schedules", "schedules", "restock-lamps"},
 		{"schedule", "schedule?job=restock-honey", "restock-honey"},
+		{"events", "events?category=order", "order.confirmed"},
+		{"event-types", "event-types", "checkout"},
+		{"commands", "commands", "Commands"},
+		{"workers", "workers", "holds the lease"},
 		{"overview", "", "812"},
 	} {
 		b.open(page.path)
