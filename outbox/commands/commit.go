@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // commitPlan holds the writes of one commit: results, their replies, and new offers. It implements consumer.Plan.
@@ -139,7 +140,7 @@ func finishArgs(finished []*entry) []any {
 		if res.state == bus.OperationDone {
 			fraction = 1
 		}
-		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(states, string(res.state))
+		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, wire.ScopeOf(c)), append(types, c.Type), append(states, string(res.state))
 		notes, codes, reasons = append(notes, note), append(codes, res.code), append(reasons, res.reason)
 		contentTypes, streams, tokens = append(contentTypes, res.contentType), append(streams, textOf(res.stream)), append(tokens, textOf(res.token))
 		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, res.value...), int64(res.version)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // maxSagaRowAge is how long a saga's command may wait before its row is read again.
@@ -86,10 +87,10 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 	entries := make([]*entry, len(events))
 	var ids []string
 	for i, event := range events {
-		e := &entry{event: event, fromSaga: event.Metadata.Headers[headerSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
-		e.command, e.decodeErr = decodeCommand(event)
+		e := &entry{event: event, fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
+		e.command, e.decodeErr = wire.Decode(event)
 		e.unordered = event.Version == 0 && (e.command.Target == "" || d.bus.RouteInfo(event.Type).Call)
-		e.policy = retryOf(event)
+		e.policy = wire.RetryOf(event)
 		if entries[i] = e; e.position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // OnlyStepsWait reports whether there are unfinished commands, and each of them waits under its saga step's Retry and is
@@ -53,8 +54,8 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 		return 0, err
 	}
 	for i, c := range commands {
-		undoes := c.Metadata.Headers[headerUndoes]
-		waits := notDue[ids[i]] && retryOf(c).Attempts != 0 || blockedKeys[c.PartitionKey] || queued[undoes]
+		undoes := c.Metadata.Headers[wire.HeaderUndoes]
+		waits := notDue[ids[i]] && wire.RetryOf(c).Attempts != 0 || blockedKeys[c.PartitionKey] || queued[undoes]
 		if !waits || notDue[undoes] { // an undo ends the wait of its original
 			return 0, nil
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 func TestCommandEncodingRoundTrips(t *testing.T) {
@@ -54,11 +55,11 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 			}).Draw(t, "expected")
 			c.Expected = &e
 		}
-		m, err := encodeCommand(c)
+		m, err := wire.Encode(c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := decodeCommand(eventstore.RecordedEvent{
+		got, err := wire.Decode(eventstore.RecordedEvent{
 			EventData: eventstore.EventData{
 				ID: m.ID, Type: m.Type, ContentType: m.ContentType, Data: m.Data, Metadata: m.Metadata,
 			},
@@ -76,13 +77,13 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 // A foreign message on the topic is not mistaken for a command.
 func TestDecodeCommandRejectsInvalidMessages(t *testing.T) {
 	t.Parallel()
-	for name, header := range map[string]string{headerExpected: "-1", headerDeadline: "tomorrow", headerClass: "first", headerReplyTo: Topic, headerUndoes: "it"} {
-		c, err := decodeCommand(eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: eventstore.Metadata{Headers: map[string]string{name: header}}}})
+	for name, header := range map[string]string{wire.HeaderExpected: "-1", wire.HeaderDeadline: "tomorrow", wire.HeaderClass: "first", wire.HeaderReplyTo: Topic, wire.HeaderUndoes: "it"} {
+		c, err := wire.Decode(eventstore.RecordedEvent{EventData: eventstore.EventData{Metadata: eventstore.Metadata{Headers: map[string]string{name: header}}}})
 		if err == nil || c.ReplyTo != "" {
 			t.Errorf("%s %q was read as %+v", name, header, c)
 		}
 	}
-	if _, err := decodeCommand(eventstore.RecordedEvent{Version: 1, Stream: eventstore.NewStreamID("a", "b")}); err == nil {
+	if _, err := wire.Decode(eventstore.RecordedEvent{Version: 1, Stream: eventstore.NewStreamID("a", "b")}); err == nil {
 		t.Error("an event was read as a command")
 	}
 }
@@ -106,11 +107,11 @@ func TestScopesOfSendersDiffer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sent, err := assignIdentity(ctx, bare)
+		sent, err := wire.AssignIdentity(ctx, bare)
 		if err != nil || sent.Scope != prepared.Scope {
 			t.Errorf("%.20v: scope %.80q, %v; the bus says %.80q", m, sent.Scope, err, prepared.Scope)
 		}
-		if _, err := encodeCommand(sent); err != nil {
+		if _, err := wire.Encode(sent); err != nil {
 			t.Errorf("%.20v cannot be sent: %v", m, err)
 		}
 		if before, taken := ids[sent.ID]; taken {

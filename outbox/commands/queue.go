@@ -22,6 +22,7 @@ import (
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // QueueConfig configures a [Queue]. The zero value is ready to use.
@@ -61,12 +62,8 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 	return q, nil
 }
 
-var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
-
 // OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
-func OperationID(scope, key string) uuid.UUID {
-	return uuid.NewSHA1(operationNamespace, fmt.Appendf(nil, "%d:%s%s", len(scope), scope, key))
-}
+func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, key) }
 
 // Enqueue stores a command and its operation, in state accepted, in a transaction of its own. It returns the
 // operation's ID. Create the command with [bus.Bus.Prepare]. A command with a key from [bus.WithKey] gets its ID from
@@ -87,11 +84,11 @@ func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 }
 
 func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
-	c, err := assignIdentity(ctx, c)
+	c, err := wire.AssignIdentity(ctx, c)
 	if err != nil {
 		return uuid.Nil, err
 	}
-	m, err := encodeCommand(c)
+	m, err := wire.Encode(c)
 	if err != nil {
 		return uuid.Nil, err
 	}
@@ -132,7 +129,7 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	case err != nil:
 		return uuid.Nil, err
 	case !same:
-		return uuid.Nil, &eventstore.ReusedKeyError{Scope: c.Scope, Key: keyOf(c)}
+		return uuid.Nil, &eventstore.ReusedKeyError{Scope: c.Scope, Key: wire.KeyOf(c)}
 	}
 	return c.ID, nil
 }
@@ -156,7 +153,7 @@ func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, e
 		}
 		q.secret.Store(secret)
 	}
-	return requestOf(*secret, c), nil
+	return wire.RequestOf(*secret, c), nil
 }
 
 const (
@@ -195,16 +192,16 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 	messages := make([]outbox.Message, len(commands))
 	keyed := keyedCommands{tx: tx, schema: cmp.Or(string(s), string(outbox.DefaultSchema))}
 	for i, c := range commands {
-		c, err := assignIdentity(ctx, c)
+		c, err := wire.AssignIdentity(ctx, c)
 		var m outbox.Message
 		if err == nil {
-			m, err = encodeCommand(c)
+			m, err = wire.Encode(c)
 		}
 		if err != nil {
 			return fmt.Errorf("commands: enqueue %q: %w", c.Type, err)
 		}
 		messages[i] = m
-		if tx != nil && hasCallerKey(c) { // the outbox reports a nil tx
+		if tx != nil && wire.HasCallerKey(c) { // the outbox reports a nil tx
 			keyed.commands = append(keyed.commands, c)
 		}
 	}
@@ -265,7 +262,7 @@ func (k *keyedCommands) check(ctx context.Context) error {
 	k.unseen, k.requests = nil, requests
 	for i, c := range k.commands {
 		var err error
-		request, same := requestOf(k.secret, c), true
+		request, same := wire.RequestOf(k.secret, c), true
 		switch first, seen := requests[ids[i]]; {
 		case !seen:
 			k.unseen = append(k.unseen, c)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // A command that is enqueued twice, by ID or by key, is stored once. A different command with the same ID or key is
@@ -89,7 +90,7 @@ func TestEnqueueRejectsInvalidCommands(t *testing.T) {
 		"long target":      func(c *bus.Command) { c.Target = fmt.Sprintf("%600d", 1) },
 		"bad reply topic":  func(c *bus.Command) { c.ReplyTo = "a\nb" },
 		"replies commands": func(c *bus.Command) { c.ReplyTo = Topic },
-		"own header":       func(c *bus.Command) { c.Metadata.Headers = map[string]string{headerReplyTo: "x"} },
+		"own header":       func(c *bus.Command) { c.Metadata.Headers = map[string]string{wire.HeaderReplyTo: "x"} },
 		"late deadline":    func(c *bus.Command) { c.Deadline = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC) },
 		"unknown class":    func(c *bus.Command) { c.Class = admission.Class(77) },
 	} {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // CodeCancelled means that an operator cancelled the command before it took effect. Its state is failed.
@@ -31,7 +32,7 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 	for _, e := range p.failed {
 		if c, code := e.command, e.result.code; !e.fromSaga && code != CodeCancelled {
 			failures = append(failures, commandadmin.Failure{
-				Position: e.position(), Scope: scopeOf(c), Key: keyOf(c), Attempts: e.retry.failures, TookEffect: code == CodeKeyUnused,
+				Position: e.position(), Scope: wire.ScopeOf(c), Key: wire.KeyOf(c), Attempts: e.retry.failures, TookEffect: code == CodeKeyUnused,
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // logRetriesEvery limits the warnings about retries to one per command type in this time.
@@ -22,7 +23,7 @@ const logRetriesEvery = 10 * time.Second
 // provider gets, so a call has its correlation ID instead, by which "daybook trace" finds the saga instance.
 func (e *entry) logAttributes(more ...any) []any {
 	attributes := []any{"type", e.command.Type, "id", e.command.ID}
-	saga := e.event.Metadata.Headers[headerSaga]
+	saga := e.event.Metadata.Headers[wire.HeaderSaga]
 	switch {
 	case e.fromSaga && strings.HasPrefix(e.command.Type, "saga."+saga): // this process may lack the call's handler
 		attributes = append(attributes, "correlation", e.event.Metadata.CorrelationID)
@@ -110,7 +111,7 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
 	now := d.clock.now()
 	for _, e := range slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID }) {
 		c, r := e.command, states[e]
-		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, scopeOf(c)), append(types, c.Type), append(reasons, r.reason)
+		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, wire.ScopeOf(c)), append(types, c.Type), append(reasons, r.reason)
 		deadlines, accepted, failures = append(deadlines, deadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
 	}

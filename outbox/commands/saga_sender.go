@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // SagaSender sends the commands of sagas through the outbox and reads their replies from it. It implements saga.Sender,
@@ -127,15 +128,15 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 	}
 	messages := make([]outbox.Message, len(commands))
 	for i, c := range commands {
-		m, err := encodeCommand(bus.Command{
+		m, err := wire.Encode(bus.Command{
 			ID: c.ID, Type: c.Type, Data: c.Data, ContentType: c.ContentType, Target: c.Target, Scope: sagaScope(saga), Undoes: c.Undoes,
 			ReplyTo: sagaReplies(saga), Metadata: meta[i],
 		})
 		if err != nil {
 			return fmt.Errorf("commands: enqueue %q of saga %q: %w", c.Type, saga, err)
 		}
-		m.Metadata.Headers[headerSaga] = saga
-		setRetryHeader(m.Metadata.Headers, c.Retry)
+		m.Metadata.Headers[wire.HeaderSaga] = saga
+		wire.SetRetryHeader(m.Metadata.Headers, c.Retry)
 		messages[i] = m
 	}
 	if err := s.reopenReturned(ctx, tx, commands); err != nil {
@@ -171,7 +172,7 @@ func flowReply(e eventstore.RecordedEvent) (flow.Reply, error) {
 	if !ok {
 		return flow.Reply{}, fmt.Errorf("commands: decode reply %s: its state %s is not a final state: let only dispatchers publish on the topic", e.ID, r.State)
 	}
-	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: attemptsOf(e)}
+	reply := flow.Reply{Command: id, State: state, Code: r.Code, Reason: r.Reason, At: e.RecordedAt, Attempts: wire.AttemptsOf(e)}
 	if r.ContentType != eventstore.Msgpack.ContentType() { // only calls have such results, and a saga reads no others
 		return reply, nil
 	}

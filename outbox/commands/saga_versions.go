@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // errReturned is the error of a command that goes back to its saga.
@@ -45,7 +46,7 @@ func (s *SagaSender) reopenReturned(ctx context.Context, tx pgx.Tx, commands []f
 // needsSagaVersion reports whether the handler of a saga's command is expected to arrive with the sender's version of
 // the saga. That is so for the call of a step, and for any command of a withdrawn version.
 func (d *Dispatcher) needsSagaVersion(ctx context.Context, e *entry) (needs bool, err error) {
-	if strings.HasPrefix(e.command.Type, "saga."+e.event.Metadata.Headers[headerSaga]+".v") {
+	if strings.HasPrefix(e.command.Type, "saga."+e.event.Metadata.Headers[wire.HeaderSaga]+".v") {
 		return true, nil
 	}
 	if err := d.db.QueryRow(ctx, d.expand(withdrawnSQL), e.command.ID.String()).Scan(&needs); err != nil {

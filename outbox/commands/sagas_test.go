@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // A saga's commands use their IDs as idempotency keys, and the saga receives their results.
@@ -233,7 +234,7 @@ func TestSagaSender(t *testing.T) {
 		for _, err := range []error{
 			f.sender.Enqueue(ctx, tx, checkout, nil, []flow.Command{c}),
 			f.sender.Enqueue(ctx, tx, strings.Repeat("x", 300), make([]eventstore.Metadata, 1), []flow.Command{c}),
-			f.sender.Enqueue(ctx, tx, checkout, []eventstore.Metadata{{Headers: map[string]string{headerSaga: "x"}}}, []flow.Command{c}),
+			f.sender.Enqueue(ctx, tx, checkout, []eventstore.Metadata{{Headers: map[string]string{wire.HeaderSaga: "x"}}}, []flow.Command{c}),
 		} {
 			if !errors.Is(err, eventstore.ErrInvalid) {
 				t.Errorf("got %v, want ErrInvalid", err)

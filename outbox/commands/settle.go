@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // finalize makes res irrevocable by settling the command, so that no attempt still in flight can take effect. If the
@@ -128,10 +129,10 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 	var code, reason, stream string
 	var version int64
 	var request, secret []byte
-	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), scopeOf(c), keyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), wire.ScopeOf(c), wire.KeyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
 	own := true
-	if err == nil && kind == eventstore.OutcomeDone && hasCallerKey(c) {
-		own, err = producedOutcome(c, stream, secret, request)
+	if err == nil && kind == eventstore.OutcomeDone && wire.HasCallerKey(c) {
+		own, err = wire.ProducedOutcome(c, stream, secret, request)
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
@@ -139,7 +140,7 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 	case err != nil:
 		return result{}, false, err
 	case !own:
-		reused := &eventstore.ReusedKeyError{Scope: scopeOf(c), Key: c.Key}
+		reused := &eventstore.ReusedKeyError{Scope: wire.ScopeOf(c), Key: c.Key}
 		return result{state: bus.OperationFailed, code: CodeReusedKey, reason: reused.Error()}, true, nil
 	case kind == eventstore.OutcomeRefused:
 		refused := &aggregate.RefusedError{Code: code, Text: reason}

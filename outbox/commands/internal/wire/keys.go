@@ -1,0 +1,73 @@
+package wire
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+)
+
+// KeyOf returns the idempotency key of c, which is its ID unless the sender set one.
+func KeyOf(c bus.Command) string {
+	if c.Key == "" {
+		return c.ID.String()
+	}
+	return c.Key
+}
+
+// ScopeOf returns the command's scope. Like the bus, it derives an empty scope from the metadata.
+func ScopeOf(c bus.Command) string {
+	if c.Scope == "" {
+		return aggregate.ScopeOf(c.Metadata)
+	}
+	return c.Scope
+}
+
+// HasCallerKey reports whether a command has an idempotency key other than its ID.
+func HasCallerKey(c bus.Command) bool { return KeyOf(c) != c.ID.String() }
+
+var operationNamespace = uuid.NewSHA1(uuid.NameSpaceURL, []byte("urn:daybook:operations"))
+
+// OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
+func OperationID(scope, key string) uuid.UUID {
+	return uuid.NewSHA1(operationNamespace, fmt.Appendf(nil, "%d:%s%s", len(scope), scope, key))
+}
+
+// RequestOf returns the request that identifies c under its key. As for a synchronous command, the expected version is
+// not part of it, so a retry may change that.
+func RequestOf(secret []byte, c bus.Command) personal.Request {
+	return personal.Request{Data: c.Data, Hash: func(data []byte) []byte {
+		h := hmac.New(sha256.New, secret)
+		parts := [][]byte{[]byte("operation"), []byte(c.Type), data}
+		if c.To != "" { // otherwise the address is part of the data
+			parts = append(parts, []byte(c.To))
+		}
+		for _, part := range parts {
+			h.Write(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(len(part))))
+			h.Write(part)
+		}
+		return h.Sum(nil)
+	}}
+}
+
+// ProducedOutcome reports whether the stored request hash of a successful outcome belongs to c. It is used when no
+// handler can be called, so it tries each form in which a handler could have stored c.
+func ProducedOutcome(c bus.Command, stream string, secret, stored []byte) (bool, error) {
+	hash := func(request []byte) []byte { return keydetail.Hash(secret, ScopeOf(c), KeyOf(c), request) }
+	for _, operation := range []string{"handle " + stream, "transact"} {
+		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
+			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
+			if same, err := personal.ParseRequest(request, hash).Matches(stored); same || err != nil {
+				return same, err
+			}
+		}
+	}
+	return false, nil
+}
