@@ -2,10 +2,11 @@ package commands
 
 import (
 	"context"
-	"fmt"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -40,13 +41,16 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
-	retained, err := d.cleanFailed(ctx)
+	sql := cleanSQL
+	keeps, err := d.cleanFailed(ctx)
 	if err != nil {
 		return err
+	} else if !keeps {
+		sql = strings.Replace(sql, commandadmin.KeptSQL, "false", 1)
 	}
 	for {
 		var removed int
-		if err := d.db.QueryRow(ctx, d.expand(fmt.Sprintf(cleanSQL, retained)), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
+		if err := d.db.QueryRow(ctx, d.expand(sql), d.cfg.KeepOperations, now, cleanBatch, pending).Scan(&removed); err != nil {
 			return err
 		}
 		if removed < cleanBatch {
@@ -77,11 +81,11 @@ SELECT (SELECT o.recorded_at FROM {schema}.outbox o
          ORDER BY o.first_position LIMIT 1)`
 
 // cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
-// also skips those that match the condition %s.
+// also skips the operations of failed commands, which hold their errors.
 const cleanSQL = `
 WITH old AS MATERIALIZED (
   SELECT o.id FROM {schema}.operations o
-   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT %s
+   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
    ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
 gone AS (
   DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)

@@ -49,18 +49,17 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// cleanFailed enforces the limits of the failed commands. It returns the SQL condition for an operation o that must be
-// retained, because it holds the error of a failed command.
-func (d *Dispatcher) cleanFailed(ctx context.Context) (retained string, err error) {
+// cleanFailed enforces the limits of the failed commands, and reports whether this role keeps any.
+func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 	admin := commandadmin.Admin{DB: d.db, Schema: d.schema}
 	if usable, err := admin.Usable(ctx); !usable {
-		return "false", err
+		return false, err
 	}
 	dismissed, err := admin.Clean(ctx)
 	if dismissed > 0 {
 		d.log.Warn("dispatcher: dismissed the oldest failed commands, because too many are kept: retry or cancel the others", "dismissed", dismissed)
 	}
-	return commandadmin.KeptSQL, err
+	return true, err
 }
 
 // pollRequests serves the requests once the leader has had unfinished commands for requestPoll.

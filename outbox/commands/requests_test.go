@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
@@ -274,5 +275,30 @@ SELECT gen_random_uuid(), n, '', n, false, 1, now(), now(), n, 'test.unknown', '
 	}
 	if all, err := f.admin().History(t.Context(), uuid.Nil); err != nil || len(all) != 1 || !strings.HasSuffix(all[0].Reason, ": 3") {
 		t.Errorf("got the history %+v, %v; want the dismissal", all, err)
+	}
+}
+
+func TestRuntimeRoleKeepsFailedCommandsOnlyWithGrants(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	owner := postgrestest.New(t)
+	f, err := openFixture(t.Context(), livetest.RuntimeRole(t, owner, "daybook"))
+	livetest.Check(t, err)
+	t.Cleanup(f.store.Close)
+	f.t = t
+	var log livetest.LogBuffer
+	f.run(Config{Logger: log.Logger()})
+	id := f.sendUnknown()
+	f.awaitState(id, bus.OperationFailed)
+	_, err = f.admin().Retry(t.Context(), id, "ada", "")
+	livetest.Check(t, err)
+	f.awaitState(id, bus.OperationFailed)
+
+	role := queryValue[string](f, `SELECT quote_ident(current_user)`)
+	livetest.Exec(t, owner, `REVOKE ALL ON daybook.failed_commands, daybook.command_actions FROM `+role)
+	f.awaitState(f.sendUnknown(), bus.OperationFailed)
+	f.awaitState(f.send(add{"1", 1}), bus.OperationDone)
+	if !strings.Contains(log.String(), "daybook grants") {
+		t.Errorf("the log lacks the remedy: %s", log.String())
 	}
 }
