@@ -8,12 +8,13 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/retry"
 )
 
 // retryingCommands describes the asynchronous commands of one type that are being retried.
 type retryingCommands struct {
-	commandType, reason string // the reason is the most recent error
-	count               int
+	commandType, reason string    // the reason is the most recent error
+	count, failures     int       // failures is the highest of any command
 	accepted, since     time.Time // of the oldest
 }
 
@@ -21,7 +22,7 @@ type retryingCommands struct {
 func (r *reader) readRetrying(ctx context.Context) (err error) {
 	rows, _ := r.pool.Query(ctx, pgsql.Expand(retryingSQL, r.Schema), maxCounted)
 	r.retrying, err = bulk.Collect(rows, func(c *retryingCommands) []any {
-		return []any{&c.commandType, &c.reason, &c.count, &c.accepted, &c.since}
+		return []any{&c.commandType, &c.reason, &c.count, &c.failures, &c.accepted, &c.since}
 	})
 	if pgsql.Is(err, "42703") { // undefined column
 		return nil
@@ -31,7 +32,7 @@ func (r *reader) readRetrying(ctx context.Context) (err error) {
 
 // retryingSQL reads the first commands after the dispatcher's checkpoint, which the oldest retried command holds back.
 const retryingSQL = `
-SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), min(accepted_at), min(failing_since)
+SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), max(failures), min(accepted_at), min(failing_since)
   FROM (SELECT DISTINCT id FROM (
          SELECT id FROM {schema}.outbox WHERE topic = 'commands'
             AND first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
@@ -44,7 +45,8 @@ func (r *Reading) checkRetrying(c Consumer) (explained bool) {
 	for _, t := range r.retrying {
 		about := c.problem(r.age(t.since))
 		about.Detail = t.reason
-		r.report(about, escalate(about.Age >= retryGrace, Info, escalate(about.Age >= longLimit, Warning, Critical)), CommandsRetrying,
+		lasting := about.Age >= retryGrace || retry.Policy{}.Exhausted(t.failures)
+		r.report(about, escalate(lasting, Info, escalate(about.Age >= longLimit, Warning, Critical)), CommandsRetrying,
 			fmt.Sprintf("%s is retrying %s of type %s, the oldest for %s.", c.title(), count(t.count, "command"), t.commandType, Span(about.Age)),
 			"Restore the service that the handler calls, or fix the handler. The commands continue by themselves until their retries are used up.")
 		explained = explained || c.Lag.Age < r.age(t.accepted)+lagLimit
