@@ -40,8 +40,8 @@ var basics = []string{
 	"internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
 	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
 	"internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
-	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/worker/routeinfo",
-	"internal/worker/staging",
+	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/worker/report",
+	"internal/worker/routeinfo", "internal/worker/staging",
 }
 
 // library lists the package trees that App wires together.
@@ -49,7 +49,8 @@ var library = []string{"aggregate/...", "eventstore/...", "internal/...", "outbo
 
 // withConsumerRuntime returns more, plus the packages on which every kind of consumer is built.
 func withConsumerRuntime(more ...string) []string {
-	return append(more, "eventstore", "internal/consumer", "internal/worker/lease", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry", "internal/worker/service")
+	return append(more, "eventstore", "internal/consumer", "internal/worker/crash", "internal/worker/lease", "internal/worker/parking",
+		"internal/worker/registry", "internal/worker/retry", "internal/worker/service")
 }
 
 // brokerRule returns the rule for a broker adapter that uses the given client modules.
@@ -189,10 +190,15 @@ var rules = []rule{
 	{
 		pkg: "outbox/commands",
 		local: withConsumerRuntime(
-			"aggregate", "aggregate/admission", "aggregate/bus", "internal/flow", "internal/pg/eventrows",
-			"internal/worker/logtail", "outbox",
+			"aggregate", "aggregate/admission", "aggregate/bus", "internal/flow", "internal/ops/commandadmin",
+			"internal/pg/eventrows", "internal/worker/logtail", "outbox", "outbox/commands/internal/wire",
 		),
 		external: [][]string{ids, pgx, syncTools, codecs},
+	},
+	{
+		pkg:      "outbox/commands/internal/wire",
+		local:    []string{"aggregate", "aggregate/admission", "aggregate/bus", "eventstore", "internal/flow"},
+		external: [][]string{ids},
 	},
 	{
 		pkg: "outbox/deadletter",
@@ -260,11 +266,15 @@ var rules = []rule{
 
 	// Operator queries and actions.
 	{
-		pkg:      "internal/ops/browse",
-		local:    []string{"eventstore", "eventstore/postgres", "internal/appview", "internal/pg/eventrows", "outbox/commands"},
+		pkg: "internal/ops/browse",
+		local: []string{
+			"eventstore", "eventstore/postgres", "internal/appview", "internal/evolution/shapecheck", "internal/ops/bulk",
+			"internal/ops/statussql", "internal/pg/eventrows", "outbox/commands",
+		},
 		external: [][]string{ids, pgx, codecs, {protobuf}},
 	},
 	{pkg: "internal/ops/bulk", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/ops/commandadmin", local: []string{"eventstore", "internal/ops/bulk", "outbox"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/ops/finding"},
 	{
 		pkg:      "internal/ops/findingstore",
@@ -274,13 +284,14 @@ var rules = []rule{
 	{
 		pkg: "internal/ops/overview",
 		local: []string{
-			"internal/ops/bulk", "internal/ops/findingstore", "internal/ops/statussql", "internal/versions",
-			"internal/worker/registry", "internal/worker/retry", "outbox/deadletter", "projection/admin", "saga/admin",
-			"saga/schedule",
+			"internal/flow", "internal/ops/bulk", "internal/ops/commandadmin", "internal/ops/findingstore",
+			"internal/ops/statussql", "internal/versions", "internal/worker/registry", "internal/worker/retry",
+			"outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule",
 		},
 		external: [][]string{pgx},
 	},
 	{pkg: "internal/ops/statussql", local: []string{"internal/worker/registry"}},
+	{pkg: "internal/ops/storenames", local: []string{"internal/ops/browse"}, external: [][]string{pgx}},
 	{
 		pkg:      "internal/ops/transfer",
 		local:    []string{"eventstore", "eventstore/postgres", "eventstore/privacy/erasure", "internal/pg/eventrows", "internal/versions"},
@@ -303,12 +314,13 @@ var rules = []rule{
 	{pkg: "internal/privacy/personal", external: [][]string{ids, codecs}},
 
 	// Parts of background workers.
+	{pkg: "internal/worker/crash", local: []string{"internal/worker/registry", "internal/worker/service"}, external: [][]string{pgx}},
 	{pkg: "internal/worker/handlertx", local: withConsumerRuntime("internal/versions"), external: [][]string{pgx}},
 	{
 		pkg: "internal/worker/lease",
 		local: []string{
-			"eventstore", "internal/worker/parking", "internal/worker/registry", "internal/worker/retry",
-			"internal/worker/service",
+			"eventstore", "internal/worker/crash", "internal/worker/parking", "internal/worker/registry",
+			"internal/worker/retry", "internal/worker/service",
 		},
 		external: [][]string{pgx},
 	},
@@ -319,6 +331,7 @@ var rules = []rule{
 		external: [][]string{ids, pgx},
 	},
 	{pkg: "internal/worker/registry", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/worker/report", local: []string{"eventstore", "internal/worker/registry"}, external: [][]string{pgx}},
 	{pkg: "internal/worker/routeinfo", external: [][]string{ids}},
 	{pkg: "internal/worker/staging", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/worker/retry", local: []string{"eventstore"}},

@@ -28,10 +28,17 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
-		reads: "consumers events held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
-		calls: "erase_all_copies erase_copies", // erasure redacts error texts in many tables, some of which the workers' role cannot update
+		reads: "consumers events failed_commands held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
+		calls: "erase_all_copies erase_copies erase_reports", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas streams subject_keys"},
+	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
+	"internal/ops/commandadmin": {
+		owns:  "command_actions failed_commands",
+		reads: "operations outbox outcomes saga_commands segments",
+		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
+	},
+	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics redrives saga_names saga_plans sagas shapes streams"},
+	"internal/worker/report":  {owns: "processes", reads: "segments"},
 	"internal/worker/lease": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
@@ -42,7 +49,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events operations outbox outbox_topics projection_versions sagas schedules segments store timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
