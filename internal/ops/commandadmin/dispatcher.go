@@ -22,7 +22,7 @@ const (
 )
 
 // KeptSQL is true for the operation o of a failed command that is kept.
-const KeptSQL = `(o.state = 'failed' AND EXISTS (SELECT FROM {schema}.failed_commands f WHERE f.id = o.id))`
+const KeptSQL = `(o.state = 'failed' AND (SELECT true FROM {schema}.failed_commands f WHERE f.id = o.id) IS NOT NULL)`
 
 // Usable reports whether the tables of this package exist, and the role may write them. A dispatcher calls the other
 // methods in this file only then.
