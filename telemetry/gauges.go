@@ -109,7 +109,7 @@ func (c *collector) observe(set setGauge, reading overview.Reading, err error, n
 // Every state and reason has a series, at 0 unless it applies. A backend that receives pushed metrics would keep the last
 // value of a series that disappears.
 var (
-	consumerStates   = []overview.State{overview.Running, overview.NoWorker, overview.Paused, overview.Stopped, overview.Retired}
+	consumerStates   = []overview.State{overview.Running, overview.Failing, overview.NoWorker, overview.Paused, overview.Stopped, overview.Retired}
 	projectionStates = append([]overview.State{overview.Rebuilding, overview.Ready, overview.Waiting, overview.Blocked, overview.Outgoing}, consumerStates...)
 	stuckReasons     = []string{
 		admin.ReasonDeadLetter, admin.ReasonCompensationFailed, admin.ReasonReplyOverdue,

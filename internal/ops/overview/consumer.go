@@ -21,6 +21,7 @@ type State string
 // The states of a consumer.
 const (
 	Running    State = "running"
+	Failing    State = "failing" // it has workers, but they keep failing or dying
 	Rebuilding State = "rebuilding"
 	Ready      State = "ready"     // built, and waiting for a manual switch
 	NoWorker   State = "no worker" // at least one segment has no lease, even if there is no lag

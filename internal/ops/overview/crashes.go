@@ -1,19 +1,22 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // crashLoop is the number of restarts without progress that an ordinary kill does not explain.
 const crashLoop = 2
 
-// restarting describes a consumer whose process keeps dying.
+// restarting describes a consumer whose process has died since its last progress.
 type restarting struct {
 	name              string
 	version, restarts int
@@ -23,7 +26,7 @@ type restarting struct {
 // readCrashes reads the segments, because a dying process writes no report.
 func (r *reader) readCrashes(ctx context.Context) error {
 	read := func(deaths string) (err error) {
-		rows, _ := r.pool.Query(ctx, pgsql.Expand(fmt.Sprintf(crashesSQL, deaths), r.Schema), crashLoop)
+		rows, _ := r.pool.Query(ctx, pgsql.Expand(fmt.Sprintf(crashesSQL, deaths), r.Schema))
 		r.crashes, err = bulk.Collect(rows, func(c *restarting) []any { return []any{&c.name, &c.version, &c.restarts, &c.deaths} })
 		return err
 	}
@@ -36,28 +39,37 @@ func (r *reader) readCrashes(ctx context.Context) error {
 
 const crashesSQL = `
 SELECT consumer, version, max(` + registry.RestartsSQL + `), max(%s) FROM {schema}.segments s
- WHERE ` + registry.RestartsSQL + ` >= $1 GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
+ WHERE ` + registry.RestartsSQL + ` > 0 GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
 
-// checkCrashes reports one problem, because all consumers of a process restart together. It names the likely cause.
+// checkCrashes reports one problem, because all consumers of a process restart together. It names every consumer that
+// was handling a message at the most deaths.
 func (r *Reading) checkCrashes() {
-	var first restarting
-	var affected []*Consumer
+	var suspects []string
+	var about Problem
+	var restarts, deaths int
 	for _, crash := range r.crashes {
-		if c := r.findConsumer(crash.name, crash.version); c != nil && c.expectsWorker() {
-			if affected = append(affected, c); len(affected) == 1 {
-				first = crash
-			}
+		c := r.findConsumer(crash.name, crash.version)
+		if c == nil || !c.expectsWorker() {
+			continue
+		}
+		if restarts = max(restarts, crash.restarts); crash.restarts >= crashLoop {
 			c.failing = "its process keeps dying"
+			c.Reason = cmp.Or(c.Reason, c.failing)
+		}
+		if deaths = max(deaths, crash.deaths); crash.deaths == deaths && (deaths > 0 || crash.restarts >= crashLoop) {
+			suspects, about.Subject = append(suspects, c.title()), c.problem(0).Subject
 		}
 	}
-	if len(affected) == 0 {
+	if restarts < crashLoop {
 		return
 	}
-	subject, about := affected[0].title()+" is in a crash loop", affected[0].problem(0)
-	if n := len(affected); n > 1 && first.deaths == 0 {
-		subject, about = fmt.Sprintf("%s and %s are in a crash loop", affected[0].title(), count(n-1, "other consumer")), Problem{}
+	subject := safetext.Shorten(strings.Join(suspects, " or "), 300) + " is in a crash loop"
+	if n := len(suspects); n > 1 {
+		if about = (Problem{}); deaths == 0 {
+			subject = fmt.Sprintf("%s and %s are in a crash loop", suspects[0], count(n-1, "other consumer"))
+		}
 	}
-	r.report(about, Critical, CrashLoop, fmt.Sprintf("%s: the process has died and restarted %d times without progress.", subject, first.restarts),
+	r.report(about, Critical, CrashLoop, fmt.Sprintf("%s: the process has died and restarted %d times without progress.", subject, restarts),
 		"Read the last output of the process for an exit, a panic or a lack of memory. If one message is the cause, it becomes a dead letter after five deaths.")
 }
 

@@ -111,8 +111,11 @@ func (r *Reading) diagnose() {
 	r.checkReports()
 	r.checkCrashes()
 	r.checkStore()
-	for _, c := range r.Consumers {
+	for i, c := range r.Consumers {
 		r.checkConsumer(c)
+		if c.State == Running && c.failing != "" {
+			r.Consumers[i].State, r.Consumers[i].CatchUp = Failing, nil
+		}
 	}
 	r.checkWorkers()
 	r.checkWindows()

@@ -67,3 +67,15 @@ func TestReportedFailures(t *testing.T) {
 		}
 	}
 }
+
+func TestCrashLoopNamesEverySuspect(t *testing.T) {
+	t.Parallel()
+	r := Reading{crashes: []restarting{{"a", 1, 2, 1}, {"b", 1, 1, 1}, {"c", 1, 2, 0}}}
+	for _, crash := range r.crashes {
+		r.Consumers = append(r.Consumers, Consumer{Name: crash.name, Version: 1, State: Running})
+	}
+	r.diagnose()
+	if _, got := r.Headline(); !strings.HasPrefix(got, "Consumer a or Consumer b is in a crash loop") || r.Consumers[2].State != Failing {
+		t.Errorf("got %q and consumers %+v, want a and b as the suspects, and c failing", got, r.Consumers)
+	}
+}

@@ -78,6 +78,13 @@ func (c Consumer) command(verb string) string {
 // suggest returns a shell command in backquotes.
 func suggest(format string, args ...any) string { return "`" + safetext.Command(format, args...) + "`" }
 
+// buildFailures explains the prefixes of a build's stored problem, whose rest can quote a payload.
+var buildFailures = map[string]string{
+	"blocked":           "It fails on an event. ",
+	"inline":            "It fails on an event. ",
+	"the switch failed": "The database refuses the switch, for example because of a dependent object. ",
+}
+
 func (r *Reading) checkConsumer(c Consumer) {
 	if !c.InService() {
 		return
@@ -111,7 +118,8 @@ func (r *Reading) checkConsumer(c Consumer) {
 				fmt.Sprintf("%s has been waiting for newer code for %s.", title, Span(c.NoWorkerFor)), deployNewer)
 		}
 	case Blocked:
-		r.report(about, Warning, Rebuild, title+" cannot finish building.", "See the cause with "+c.command("show")+".")
+		stage, _, _ := strings.Cut(c.Reason, ": ")
+		r.report(about, Warning, Rebuild, title+" cannot finish building.", buildFailures[stage]+"See the cause with "+c.command("show")+".")
 	case Waiting:
 		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
 			"Deploy this version, or abandon the build with "+suggest("daybook projection rebuild %s --cancel", c.Name)+".")
