@@ -197,7 +197,7 @@ var rules = []rule{
 	},
 	{
 		pkg:      "outbox/commands/internal/wire",
-		local:    []string{"aggregate", "aggregate/admission", "aggregate/bus", "eventstore", "internal/flow"},
+		local:    []string{"aggregate", "aggregate/admission", "aggregate/bus", "eventstore", "internal/flow", "outbox"},
 		external: [][]string{ids},
 	},
 	{
