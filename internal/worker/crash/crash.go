@@ -57,7 +57,7 @@ const (
 	// redeliveries.
 	Period = 5 * time.Minute
 	// The wait before the last call lasts one lease, within these limits.
-	minDelay, maxDelay = 2 * time.Second, 10 * time.Second
+	minDelay, maxDelay = 4 * time.Second, 10 * time.Second
 	// A note outlasts its call, because a goroutine that panics may let the handler return before the process ends.
 	minLinger, maxLinger = time.Millisecond, 25 * time.Millisecond
 	// maxExclusive limits how long a hung call keeps other suspects waiting.
