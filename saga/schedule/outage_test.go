@@ -49,9 +49,7 @@ CREATE TRIGGER too_late BEFORE UPDATE ON daybook.timers FOR EACH ROW
 		return s.Lost == 1 && s.State == "waiting"
 	})
 	w.exec(`DELETE FROM full_disk`)
-	w.eventually("the firing ends", func() bool {
-		return queryValue[bool](w, `SELECT ended_at IS NOT NULL FROM daybook.schedule_firings ORDER BY slot LIMIT 1`)
-	})
+	w.waitUntilIdle() // also for the slots that the clock has passed, so that no call is running at shutdown
 	if got := queryValue[string](w, `SELECT state || ' ' || failures FROM daybook.schedule_firings ORDER BY slot LIMIT 1`); got != "done 0" {
 		t.Errorf("got state and failures %q, want done 0", got)
 	}
