@@ -26,10 +26,26 @@ const startTime = 5 * time.Second
 //
 // Any other problem, such as a broker outage or a dead letter, sets State to "degraded" and names the cause in Reason.
 // Such problems affect all replicas alike, so failing readiness would turn them into an outage. Alert on State !=
-// "running". That includes a worker of any other process that has failed for ten seconds.
+// "running". That includes a worker of any other process that has failed for ten seconds. It also includes the
+// warnings of `daybook status` about work that is held up, such as dead workers, at most 15 s after they appear.
 //
 // State is "starting" until Run has started every worker.
 func (a *App) Health(ctx context.Context) eventstore.Health {
+	h := a.componentHealth(ctx)
+	if h.State != string(running) {
+		return h
+	}
+	if r := a.opened.Load(); r != nil {
+		if p := a.statusProblem(ctx, r); p != nil {
+			h.State, h.Reason, h.Since, h.Parts = p.State, p.Component+": "+p.Reason, p.Since, append(h.Parts, *p)
+		}
+	}
+	return h
+}
+
+// componentHealth is Health without the reading of the store's status, which is too slow for a probe and never affects
+// readiness.
+func (a *App) componentHealth(ctx context.Context) eventstore.Health {
 	now := a.currentPhase()
 	h := eventstore.Health{Component: "app", State: string(now)}
 	r := a.opened.Load()
@@ -132,12 +148,13 @@ func (a *App) Liveness() http.Handler {
 }
 
 // Readiness returns a handler for readiness probes. It answers 200 if [App.Health] is ready, and otherwise 503. The
-// JSON body has the state of each component. It omits reasons, because they can quote keys and database addresses.
+// JSON body has the state of each component. It omits reasons, because they can quote keys and database addresses. It
+// also omits the warnings of `daybook status`.
 func (a *App) Readiness() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.latency.WithTimeout(r.Context(), readinessTimeout)
 		defer cancel()
-		writeProbe(w, a.Health(ctx))
+		writeProbe(w, a.componentHealth(ctx))
 	})
 }
 

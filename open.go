@@ -40,6 +40,7 @@ type runtime struct {
 	gauges *pgxpool.Pool
 	// started is when Run started the workers. It is set before the phase becomes running.
 	started time.Time
+	status  statusCache
 }
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and

@@ -1,0 +1,62 @@
+package daybook
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/overview"
+)
+
+const (
+	// statusTimeout limits one reading of the store's status.
+	statusTimeout = 2 * time.Second
+	// A reading takes about thirty statements, so Health reuses it. A problem expires sooner, so that its repair shows.
+	statusQuietFor, statusProblemFor = 15 * time.Second, time.Second
+)
+
+// statusCache holds the problem of the latest reading of the store's status.
+type statusCache struct {
+	problem atomic.Pointer[eventstore.Health] // nil if there is none
+
+	reading sync.Mutex // held by the caller that reads; the others use the previous result
+	expires time.Time
+}
+
+// statusProblem returns the most urgent problem of `daybook status` that holds up work, or nil. It covers the problems
+// that no component of this process can see, such as dead workers and failed commands.
+func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health {
+	c := &r.status
+	if !c.reading.TryLock() {
+		return c.problem.Load()
+	}
+	defer c.reading.Unlock()
+	if time.Now().Before(c.expires) {
+		return c.problem.Load()
+	}
+	ctx, cancel := a.latency.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	// After an error, the previous result stays. The store's health shows an outage.
+	if reading, err := overview.Read(ctx, a.healthDB(r), a.cfg.Schema); err == nil {
+		c.problem.Store(firstBlockingProblem(reading))
+	}
+	problem, keep := c.problem.Load(), statusQuietFor
+	if problem != nil {
+		keep = statusProblemFor
+	}
+	c.expires = time.Now().Add(keep)
+	return problem
+}
+
+func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
+	for _, p := range reading.Attention() {
+		switch p.Kind {
+		case overview.Findings, overview.LateEvents, overview.SlotLagging, overview.WorkPaused, overview.Unreadable:
+		default:
+			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
+		}
+	}
+	return nil
+}
