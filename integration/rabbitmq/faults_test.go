@@ -181,6 +181,7 @@ func (n node) rights(t *testing.T) {
 					t.Error("subscribed to a queue that receives nothing")
 				}
 			}
+			adaptertest.ExpectWaiting(t, defaults.Broker(t, n.as(user)), topic, "ACCESS_REFUSED")
 		})
 	}
 }

@@ -63,7 +63,7 @@ func (s Server) health(t *testing.T) {
 	run("login", func(t *testing.T, topic string) {
 		u := s.url(t)
 		u.User = url.UserPassword(u.User.Username(), "hunter")
-		startIdle(t, s.Open.Broker(t, u.String()), topic).expectFailure("(?i)auth|password")
+		ExpectWaiting(t, s.Open.Broker(t, u.String()), topic, "(?i)auth|password")
 	})
 	for _, r := range s.Refusals {
 		run(r.Name, func(t *testing.T, topic string) {
@@ -71,6 +71,12 @@ func (s Server) health(t *testing.T) {
 			expectNoticed(t, s.Open.Broker(t, address), topic, r.Cause, set)
 		})
 	}
+}
+
+// ExpectWaiting starts an inbox and a subscription, and checks that both wait for a reason that matches cause.
+func ExpectWaiting(t *testing.T, b outbox.Broker, topic, cause string) {
+	t.Helper()
+	startIdle(t, b, topic).expectFailure(cause)
 }
 
 func expectNoticed(t *testing.T, b outbox.Broker, topic, cause string, setFault func(bool)) {
