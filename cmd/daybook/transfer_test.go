@@ -36,11 +36,7 @@ func newTransferStore(t *testing.T, opts ...postgrestest.Option) transferStore {
 
 func (s transferStore) execute(ctx context.Context, in io.Reader, errOut io.Writer, args ...string) (string, error) {
 	var out strings.Builder
-	env := &settings{in: in, out: &out, errOut: errOut}
-	cmd := rootCommand(env)
-	if found, _, _ := cmd.Find([]string{"export"}); found == cmd {
-		cmd.AddCommand(exportCommand(env), importCommand(env))
-	}
+	cmd := rootCommand(&settings{in: in, out: &out, errOut: errOut})
 	cmd.SetArgs(append(args, "--database", postgrestest.URL(s.pool)))
 	err := cmd.ExecuteContext(ctx)
 	return out.String(), err
@@ -184,6 +180,8 @@ func TestImportNamesABadLineAndStoresNothing(t *testing.T) {
 	}
 	wantContains(t, s.fail(numberedEvents(6000)+`{"stream":"order-1","type":"t","data":1,"version":5}`, "import", "-"), "line 6001: ", "nothing was stored")
 	wantContains(t, s.fail("\n", "import", "-"), "has no events")
+	wantContains(t, s.fail(good+strings.Repeat("x", 96<<20+1), "import", "-"), "line 3: the text is longer than 96 MiB")
+	wantContains(t, s.fail(strings.ReplaceAll(numberedEvents(2), "\n", "\r"), "import", "-"), "CR only")
 	wantContains(t, s.fail(`{"daybook_export":{"format":2}}`, "import", "-"), `format "2" is unknown`)
 	wantContains(t, s.run(`{"stream":"old-1","type":"t","data":2,"version":2}`, "import", "-"), "Imported 1 event ")
 }
@@ -223,6 +221,15 @@ func TestImportReadsFilesAsPeopleSaveThem(t *testing.T) {
 		wantContains(t, target.run(text, "import", "-", "--json"), `"events": 3`)
 		target.wantContentOf(source)
 	}
+}
+
+func TestImportReadsTimesAsDatabasesPrintThem(t *testing.T) {
+	t.Parallel()
+	s := newTransferStore(t)
+	for _, at := range []string{"2024-03-01T08:30:00.500000999Z", "2024-03-01 09:30:00.5+01", "2024-03-01T03:00:00.5-0530"} {
+		s.run(`{"stream":"a-1","type":"t","data":1,"recorded_at":"`+at+`"}`, "import", "-") // another time would be a conflict
+	}
+	wantContains(t, s.run("", "export"), `"recorded_at":"2024-03-01T08:30:00.5Z"`)
 }
 
 func TestTransferResumes(t *testing.T) {

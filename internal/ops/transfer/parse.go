@@ -44,6 +44,15 @@ func scanLines(r io.Reader) (*bufio.Scanner, error) {
 	}
 	lines := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(fallback)))
 	lines.Buffer(nil, maxLine)
+	searched := 0 // bufio.ScanLines would search a long line from its start after each read, which takes minutes
+	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		if !atEOF && bytes.IndexByte(data[searched:], '\n') < 0 {
+			searched = len(data)
+			return 0, nil, nil
+		}
+		searched = 0
+		return bufio.ScanLines(data, atEOF)
+	})
 	return lines, nil
 }
 
@@ -52,6 +61,19 @@ func invalid(field string, value any, reason, remedy string) error {
 }
 
 func missing(field, remedy string) error { return fmt.Errorf("%s is missing: %s", field, remedy) }
+
+// timestamp is a time in RFC 3339, or as SQL databases print it: with a space, or with a shorter offset.
+type timestamp time.Time
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (t *timestamp) UnmarshalText(text []byte) (err error) {
+	for _, zone := range []string{"Z07:00", "Z0700", "Z07"} {
+		if *(*time.Time)(t), err = time.Parse("2006-01-02T15:04:05"+zone, strings.Replace(string(text), " ", "T", 1)); err == nil {
+			break
+		}
+	}
+	return err
+}
 
 // line is a parsed line, which is either an event or a record.
 type line struct {
@@ -74,7 +96,7 @@ func (l *line) field(name string) (target any, want string) {
 	case "schema_version":
 		return &l.SchemaVersion, number
 	case "recorded_at":
-		return &l.RecordedAt, `a time with a zone, such as "2006-01-02T15:04:05Z"`
+		return (*timestamp)(&l.RecordedAt), `a time with a zone, such as "2006-01-02T15:04:05Z"`
 	case "position":
 		return &l.Position, number
 	case "partition_key":
@@ -116,6 +138,8 @@ func parseLine(text []byte) (l line, _ error) {
 	switch {
 	case !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0:
 		return l, errors.New("the text is not UTF-8: save the file as UTF-8, and put binary payloads into data_base64")
+	case bytes.Contains(text, []byte("}\r{")):
+		return l, errors.New("lines end with CR only: save the file with LF or CRLF")
 	case text[0] == '[':
 		return l, errors.New("the text is an array: write one JSON object per line, for example with `jq -c '.[]'`")
 	}

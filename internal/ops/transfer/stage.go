@@ -82,7 +82,7 @@ func (im *importer) stage(ctx context.Context, r io.Reader) error {
 	case err != nil:
 		return err
 	case errors.Is(readErr, bufio.ErrTooLong):
-		return fmt.Errorf("line %d: the text is longer than 96 MiB: write one event per line", in.line+1)
+		return fmt.Errorf("line %d: the text is longer than 96 MiB: write one event per line, with a payload of at most 64 MiB", in.line+1)
 	case readErr != nil:
 		return fmt.Errorf("read the input after line %d: %w: check that it is a whole, undamaged file", in.line, readErr)
 	case lineErr != nil:
