@@ -86,7 +86,7 @@ func (m *Member) current() bool { return !m.readAt.IsZero() && time.Since(m.read
 // assigned reports whether a segment is assigned to this process. A stale list assigns nothing, so a process that was
 // frozen refreshes it first. problem, if set, says why the process cannot get any segment. changed is closed by the
 // next change.
-func (m *Member) assigned(segment int) (mine bool, problem error, changed <-chan struct{}) {
+func (m *Member) assigned(segment int) (mine bool, changed <-chan struct{}, problem error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch current := m.current(); {
@@ -98,7 +98,7 @@ func (m *Member) assigned(segment int) (mine bool, problem error, changed <-chan
 	case current:
 		mine = ownerOf(segment, m.names) == m.name
 	}
-	return mine, problem, m.changed
+	return mine, m.changed, problem
 }
 
 // reassigned reports whether this process must give up a segment. A failed refresh does not reassign it.
@@ -112,7 +112,7 @@ func (m *Member) reassigned(segment int) (moved bool, changed <-chan struct{}) {
 // awaitAssignment waits until the worker may try to acquire its lease. It reports false if ctx ends first.
 func (w *Worker) awaitAssignment(ctx context.Context) bool {
 	for w.member != nil && ctx.Err() == nil {
-		mine, problem, changed := w.member.assigned(w.spec.Segment)
+		mine, changed, problem := w.member.assigned(w.spec.Segment)
 		if mine {
 			break
 		}
