@@ -21,7 +21,10 @@ const (
 	DiskFull            Cause = "disk_full"
 	ReadOnly            Cause = "read_only"
 	DatabaseUnavailable Cause = "database_unavailable"
-	Locked              Cause = "locked" // another transaction holds a lock for too long
+	Locked              Cause = "locked"           // another transaction holds a lock for too long
+	TableMissing        Cause = "table_missing"    // a table that Daybook manages for a projection does not exist
+	TableLocked         Cause = "table_locked"     // such a table is locked; Object names it and the other transaction's process
+	KeysUnavailable     Cause = "keys_unavailable" // the keys of personal data have changed or cannot be opened
 	BrokerUnreachable   Cause = "broker_unreachable"
 	BrokerDenied        Cause = "broker_denied" // the broker refuses the credentials, or access to the topic
 	Gap                 Cause = "gap"
@@ -101,6 +104,11 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 func writeError(sqlState, message string) error {
 	return &pgconn.PgError{Severity: "ERROR", Code: sqlState, Message: message}
 }
+
+// RestoreTable is the remedy for [TableMissing]. A table that is created by hand would lack the events before the
+// checkpoint.
+const RestoreTable = "If it was renamed, rename it back. If it was dropped, do not create it by hand: " +
+	"for a view, call App.Migrate or projection.Install, which creates it and replays the log; for another projection, raise its Version"
 
 // Remedy returns the usual repair of a fault of the database, or "" for other causes.
 func (c Cause) Remedy() string {
