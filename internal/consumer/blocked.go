@@ -90,5 +90,5 @@ func (t *term) atMaxParked(c *parking.Changes) bool {
 // maxParkedError stops the consumer at a failure that would exceed Config.MaxParked.
 func (t *term) maxParkedError(f parking.Failure, remedy string) error {
 	return Stop(fmt.Errorf("consumer: %s has %d blocked partition keys, the limit of Config.MaxParked; %s: %w",
-		t.Ref(), t.Config.MaxParked, remedy, t.w.handlerError(f.Message, 1, f.Err)))
+		t.Ref(), t.Config.MaxParked, remedy, blameHandler(t.w.handlerError(f.Message, 1, f.Err))))
 }

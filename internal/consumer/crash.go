@@ -25,7 +25,7 @@ func (l *batchLoop) note(events []eventstore.RecordedEvent) (end func(), err err
 		l.singles = len(events)
 		return nil, &failedError{index: -1, err: err}
 	case errors.Is(err, crash.ErrKilled) && l.onFailure == StopConsumer:
-		return nil, Stop(l.w.handlerError(events[0], 1, err))
+		return nil, Stop(blameHandler(l.w.handlerError(events[0], 1, err)))
 	case errors.Is(err, crash.ErrKilled):
 		return nil, &failedError{kind: eventstore.Permanent, err: err}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -275,6 +277,12 @@ func TestHungHandlerStopsConsumer(t *testing.T) {
 	if s := worker.Status(); !strings.Contains(s.Reason, "failed 2 times") || !strings.Contains(s.Reason, "handler still runs") {
 		t.Errorf("got reason %q, want two failures of a hung handler", s.Reason)
 	}
+	w.eventually("its report blames the handler", func() bool {
+		all, err := report.Read(t.Context(), w.pool, "daybook")
+		return err == nil && len(all) == 1 && slices.ContainsFunc(all[0].Workers, func(r report.Worker) bool {
+			return r.State == string(lease.Stopped) && r.Failing() && r.LastError.Cause == report.HandlerError
+		})
+	})
 	if n := len(w.appliedValues()); n != 20 {
 		t.Errorf("got %d applied events, want 20", n)
 	}

@@ -143,7 +143,7 @@ func (l *batchLoop) apply(batch Batch) error {
 			return err
 		}
 		if s := l.suspect; len(batch.Events) > 0 && s.is(batch.Events[0]) && s.attempts >= l.Config.Attempts {
-			return Stop(l.w.handlerError(batch.Events[0], s.attempts, s.err))
+			return Stop(blameHandler(l.w.handlerError(batch.Events[0], s.attempts, s.err)))
 		}
 		n = l.batchSize(batch.Events, n)
 		began := time.Now()
@@ -209,7 +209,11 @@ func (l *batchLoop) dependencyError(e eventstore.RecordedEvent, failed *failedEr
 	if lease.IsOutdated(failed.err) {
 		return fmt.Errorf("consumer: %s at position %s: %w", l.Ref(), e.Position, failed.err)
 	}
-	err := fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", l.Ref(), e.Type, e.Position, failed.err)
+	return blameHandler(fmt.Errorf("consumer: %s is waiting for an unavailable dependency to process %q at position %s: %w", l.Ref(), e.Type, e.Position, failed.err))
+}
+
+// blameHandler makes the handler the reported cause of err, unless err has a more specific one.
+func blameHandler(err error) error {
 	cause, object := report.Classify(err, report.HandlerError)
 	return report.Mark(err, cause, object)
 }
