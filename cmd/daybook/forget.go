@@ -120,7 +120,7 @@ func printForgotten(w io.Writer, s erasure.Status, _ time.Time) error {
 		printf(w, "Not erased: %s, stored without encryption. Their personal values remain in the log, and may remain in read models.\n",
 			pluralize(int(s.Unencrypted), "event"))
 	} else if s.Events == 0 {
-		printLine(w, "No event has personal fields of this subject: check its spelling.")
+		printLine(w, "No event has personal fields of this subject. Its key may have served other data, such as commands.")
 	}
 	for _, place := range s.Unchecked {
 		printf(w, "Not checked: %s.\n", sanitize(place, 500))

@@ -47,7 +47,9 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 		t.Errorf("control character in %q", out)
 	}
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET leases_end = now()")
-	expect(0, "check its spelling", "forget", "7", "--reason=again", "--yes")
+	if out := expect(0, "such as commands", "forget", "7", "--reason=again", "--yes"); strings.Contains(out, "spelling") {
+		t.Errorf("got %q, want no doubt about a subject that had a key", out)
+	}
 	wantContains(t, expect(0, `"completed_at"`, "erasure", "list", "--json"), `"actor": "support"`, `"reason": "ticket`)
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2")
 	expect(exitNotErased, "without encryption (rows: 2)", "forget", "7", "--reason=again", "--yes")
