@@ -72,6 +72,12 @@ type Consumer struct {
 	reported  bool // a live process reports on it
 	restoring bool // it is retired and incomplete, but its code is deployed again and may read it
 
+	// otherVersion is set for an active projection if another of its versions is deployed. After a rollback, that one may
+	// be unable to read the log.
+	otherVersion  int
+	otherOutdated bool
+
+	stopCause   string                             // why it has stopped, if a worker reports that
 	failing     string                             // the cause for which its workers fail, or ""
 	failure     struct{ messageType, text string } // of the first blocked key
 	retryingFor time.Duration                      // the age of the oldest blocked key
@@ -248,6 +254,11 @@ func (r *reader) readConsumers(ctx context.Context) error {
 // markDeployments finds the active versions that another version is replacing. After a rollback, that is a retired one.
 func (r *reader) markDeployments() {
 	for i, c := range r.Consumers {
+		for _, o := range r.Consumers {
+			if c.Role == versions.Active && o.Name == c.Name && o.Version != c.Version && o.deployed {
+				r.Consumers[i].otherVersion, r.Consumers[i].otherOutdated = o.Version, o.needsNewerCode()
+			}
+		}
 		if c.State != NoWorker || c.deployed {
 			continue
 		}

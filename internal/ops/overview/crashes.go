@@ -25,21 +25,26 @@ type restarting struct {
 
 // readCrashes reads the segments, because a dying process writes no report.
 func (r *reader) readCrashes(ctx context.Context) error {
-	read := func(deaths string) (err error) {
-		rows, _ := r.pool.Query(ctx, pgsql.Expand(fmt.Sprintf(crashesSQL, deaths), r.Schema))
+	read := func(deaths, isolated string) (err error) {
+		rows, _ := r.pool.Query(ctx, pgsql.Expand(fmt.Sprintf(crashesSQL, deaths, isolated), r.Schema))
 		r.crashes, err = bulk.Collect(rows, func(c *restarting) []any { return []any{&c.name, &c.version, &c.restarts, &c.deaths} })
 		return err
 	}
-	err := read(registry.SuspectedSQL)
+	err := read(registry.SuspectedSQL, isolatedSQL)
 	if r.tolerate(err, "suspects") == nil && pgsql.Is(err, pgsql.InsufficientPrivilege) {
-		err = read("0")
+		err = read("0", "false")
 	}
 	return r.tolerate(err, "segments")
 }
 
 const crashesSQL = `
-SELECT consumer, version, max(` + registry.RestartsSQL + `), max(%s) FROM {schema}.segments s
- WHERE ` + registry.RestartsSQL + ` > 0 GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
+SELECT consumer, version, max(` + registry.RestartsSQL + `), max(%[1]s) FROM {schema}.segments s
+ WHERE ` + registry.RestartsSQL + ` > 0 AND (NOT %[2]s OR %[1]s > 1) GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
+
+// isolatedSQL is true if the message that killed the process has failed for good since the latest restart of segment s.
+// The restarts are then history, although an idle segment keeps its count for a while. The segments of a process are not
+// taken over at the same instant.
+const isolatedSQL = `EXISTS (SELECT FROM {schema}.suspects i WHERE i.owner = '' AND i.noted_at > s.restarted_at - interval '3 seconds')`
 
 // checkCrashes reports one problem, because all consumers of a process restart together. It names every consumer that
 // was handling a message at the most deaths.
@@ -56,20 +61,22 @@ func (r *Reading) checkCrashes() {
 			c.failing = "its process keeps dying"
 			c.Reason = cmp.Or(c.Reason, c.failing)
 		}
-		if deaths = max(deaths, crash.deaths); crash.deaths == deaths && (deaths > 0 || crash.restarts >= crashLoop) {
+		if deaths = max(deaths, crash.deaths); crash.deaths == deaths && deaths > 0 {
 			suspects, about.Subject = append(suspects, c.title()), c.problem(0).Subject
 		}
 	}
 	if restarts < crashLoop {
 		return
 	}
-	subject := safetext.Shorten(strings.Join(suspects, " or "), 300) + " is in a crash loop"
-	if n := len(suspects); n > 1 {
-		if about = (Problem{}); deaths == 0 {
-			subject = fmt.Sprintf("%s and %s are in a crash loop", suspects[0], count(n-1, "other consumer"))
-		}
+	summary := fmt.Sprintf("A process keeps dying: it is in a crash loop, and has restarted %d times without progress.", restarts)
+	if len(suspects) > 0 {
+		summary = fmt.Sprintf("%s is in a crash loop: the process has died and restarted %d times without progress.",
+			safetext.Shorten(strings.Join(suspects, " or "), 300), restarts)
 	}
-	r.report(about, Critical, CrashLoop, fmt.Sprintf("%s: the process has died and restarted %d times without progress.", subject, restarts),
+	if len(suspects) > 1 {
+		about = Problem{}
+	}
+	r.report(about, Critical, CrashLoop, summary,
 		"Read the last output of the process for an exit, a panic or a lack of memory. If one message is the cause, it becomes a dead letter after five deaths.")
 }
 

@@ -35,6 +35,8 @@ type Reading struct {
 
 	unread         []unreadPart
 	denied         []string // the optional tables that the role may not read
+	deniedRoles    []string // connected, but without access to the store; read only if a process is lost
+	everErased     bool
 	diskFull       bool
 	readOnly       bool
 	failedCommands commandadmin.Failures

@@ -36,6 +36,11 @@ var causes = map[report.Cause]cause{
 	report.Locked:              {"another transaction holds a lock", "Find it in pg_stat_activity with pg_blocking_pids, and end it.", retryGrace, true},
 	report.BrokerUnreachable:   {"the broker is unreachable or failing", "Start the broker, or check its address and the network.", retryGrace, true},
 	report.BrokerDenied:        {"the broker denies access", "Correct the password, or the user's rights (ACL) on the broker.", faultGrace, true},
+	report.TableMissing:        {"%s does not exist", report.RestoreTable + ".", faultGrace, true},
+	report.TableLocked: {"another transaction blocks %s", "End that transaction, if necessary with pg_terminate_backend. Work then continues by itself.",
+		3 * faultGrace, true}, // the first failure can take the 30 s of Config.Timeout
+	report.KeysUnavailable: {"the keys of personal data have changed or cannot be opened",
+		"After an import or a restore, restart the application. Otherwise check the master key in Config.Privacy, and its KMS.", retryGrace, true},
 	report.Gap: {"its topic has a gap: a message is missing",
 		"Have the publisher send the message again, or accept the loss with inbox.AcceptGap.", retryGrace, false},
 	report.NewerCode:    {"it needs newer code", deployNewer, workerGrace, true},
@@ -54,7 +59,26 @@ func causeOf(f *report.Failure) cause {
 func (r *reader) readProcesses(ctx context.Context) error {
 	all, err := report.Read(ctx, r.pool, r.Schema)
 	r.Processes = pgsql.NotNull(all)
+	if slices.ContainsFunc(all, func(p report.Process) bool { return p.State == report.Lost }) {
+		_ = r.pool.QueryRow(ctx, deniedRolesSQL, r.Schema).Scan(&r.deniedRoles) // only a hint
+	}
 	return r.tolerate(err, "processes")
+}
+
+// deniedRolesSQL looks for a process that has lost all its grants, and so cannot report that. It can also find the roles
+// of unrelated programs.
+const deniedRolesSQL = `
+SELECT ARRAY(SELECT DISTINCT a.usename::text FROM pg_stat_activity a, pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid
+              WHERE n.nspname = $1 AND c.relname = 'segments' AND a.datname = current_database()
+                AND NOT (has_schema_privilege(a.usesysid, n.oid, 'USAGE') AND has_table_privilege(a.usesysid, c.oid, 'SELECT')) ORDER BY 1 LIMIT 3)`
+
+// missingWorkerRemedy names the roles that may explain why workers are missing.
+func (r *Reading) missingWorkerRemedy() string {
+	if len(r.deniedRoles) == 0 {
+		return startWorkers
+	}
+	return fmt.Sprintf("Role %s is connected, but has no permission to use the store. If the application uses that role, apply the output of "+
+		"`daybook grants --role ROLE`. %s", strings.Join(r.deniedRoles, " or "), startWorkers)
 }
 
 // tolerate drops the error of a query on tables that the schema or the role's grants predate.
@@ -131,6 +155,9 @@ func (r *Reading) examine(w report.Worker) (in incident, ok bool) {
 			return in, false
 		}
 		c.reported = true
+		if c.State == Stopped && w.Failing() && causeOf(w.LastError) != causes[report.Other] {
+			c.stopCause = causeOf(w.LastError).text
+		}
 	}
 	if !w.Failing() || !c.expectsWorker() || c.needsNewerCode() {
 		return in, false

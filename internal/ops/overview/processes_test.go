@@ -79,3 +79,18 @@ func TestCrashLoopNamesEverySuspect(t *testing.T) {
 		t.Errorf("got %q and consumers %+v, want a and b as the suspects, and c failing", got, r.Consumers)
 	}
 }
+
+func TestStoppedConsumerNamesItsCause(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[report.Cause]string{
+		report.HandlerError: "Consumer a has stopped, because its handler fails.",
+		report.Other:        "Consumer a has stopped after an error.",
+	} {
+		w := report.Worker{Kind: report.Consumer, Name: "a", FailingSince: time.Unix(1, 0), LastError: &report.Failure{Cause: cause}}
+		r := Reading{Consumers: []Consumer{{Name: "a", State: Stopped}}, Processes: []report.Process{{State: report.Alive, Workers: []report.Worker{w}}}}
+		r.diagnose()
+		if _, got := r.Headline(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -187,10 +187,11 @@ func (r *Reading) checkUnread() {
 
 func (r *reader) readErasures(ctx context.Context) error {
 	var oldest time.Time
-	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest)
+	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest, &r.everErased)
 	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
 	return err
 }
 
 const erasuresSQL = `
-SELECT count(*), min(requested_at) FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`
+SELECT count(*), min(requested_at), EXISTS (SELECT FROM {schema}.erasures)
+  FROM (SELECT requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e`

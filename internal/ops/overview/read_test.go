@@ -120,6 +120,9 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 	restarted := func(times string) string {
 		return `UPDATE segments SET restarted_at = now() - interval '1 second', settles_at = 'infinity', restarts = ` + times
 	}
+	suspect := func(owner, ago string) string {
+		return `INSERT INTO suspects (consumer, version, messages, deaths, owner, noted_at) VALUES ('orders', 1, '{1}', 3, '` + owner + `', now() - interval '` + ago + `')`
+	}
 	type sql = []string
 	for _, c := range []struct {
 		name            string
@@ -147,7 +150,11 @@ SELECT id, 'charge', 'secret', now() - interval '` + sentAgo + `', now() - inter
 		{"blocked build", sql{build(2, "building", "auto"), `UPDATE projection_versions SET problem = 'secret'`, active}, "warning rebuild", ""},
 		{"killed once", sql{active, relay, restarted("1")}, "", ""},
 		{"crash loop", sql{active, relay, restarted("3"), behind + " WHERE consumer = 'orders'"}, "critical crash_loop, critical lag",
-			"Projection orders v1 and 1 other consumer are in a crash loop: the process has died and restarted 3 times without progress."},
+			"A process keeps dying: it is in a crash loop, and has restarted 3 times without progress."},
+		{"crash loop with a suspect", sql{active, relay, restarted("3"), suspect("worker", "0")}, "critical crash_loop",
+			"Projection orders v1 is in a crash loop: the process has died and restarted 3 times without progress."},
+		{"isolated message", sql{active, relay, restarted("5"), suspect("", "0"), parked}, "warning dead_letters", ""},
+		{"death after an isolation", sql{active, relay, restarted("6"), suspect("", "10 seconds"), parked}, "critical crash_loop, warning dead_letters", ""},
 		{"crash loop that was given up", sql{active, restarted("3"), died("true")}, "critical crash_loop, critical no_worker", ""},
 		{"progress after a crash loop", sql{active, restarted("3"), advanced}, "", ""},
 		{"lag", sql{active, behind}, "critical lag", "Projection orders v1 is 1h behind (6 events)."},
@@ -213,7 +220,7 @@ VALUES ('saga:checkout', '1:7:1:remind', now() - interval '1 hour', now() + inte
 			"warning schedule_late, warning schedule_failed", "Schedule report is 1h late."},
 	} {
 		s.exec(append(sql{`DELETE FROM consumers; DELETE FROM outbox; DELETE FROM sagas; DELETE FROM timers; DELETE FROM erasures; DELETE FROM schedules; DELETE FROM operations;
-DELETE FROM failed_commands`}, c.setup...)...)
+DELETE FROM failed_commands; DELETE FROM suspects`}, c.setup...)...)
 		r := s.read()
 		var found []string
 		for _, p := range r.Attention() {
@@ -225,6 +232,47 @@ DELETE FROM failed_commands`}, c.setup...)...)
 		if _, first := r.Headline(); strings.Join(found, ", ") != c.problems || c.first != "" && first != c.first {
 			t.Errorf("%s: got %+v, want %q, %q", c.name, r.Problems, c.problems, c.first)
 		}
+	}
+}
+
+func TestRollbackToCodeThatCannotReadTheLog(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	s.exec(events(10))
+	s.exec(build(2, "active", "auto"), build(1, "retired", "auto"), died("true"), `UPDATE segments SET floor = 4`,
+		`UPDATE projection_versions SET seen_until = now() + interval '1 hour' WHERE version = 1`,
+		`UPDATE segments SET owner = 'waiting for a process with newer code' WHERE version = 1`)
+	for _, change := range []string{"target = 0", "target = 10", "intent = 'requested'"} {
+		s.exec(`UPDATE projection_versions SET ` + change + ` WHERE version = 1`)
+		p := s.read().Problems
+		if all := fmt.Sprint(p); !strings.HasPrefix(p[0].Summary, "Projection orders v1 is waiting for newer code") || !strings.Contains(p[0].Remedy, "has v2 again") ||
+			strings.Contains(all, "drop") || strings.Contains(all, "erasure") || strings.Contains(all, "Start the") {
+			t.Errorf("%s: got %s, want only the advice to deploy v2 again", change, all)
+		}
+	}
+	s.exec(`UPDATE segments SET owner = ''`, `UPDATE projection_versions SET intent = 'auto'`)
+	if all := fmt.Sprint(s.read().Problems); strings.Contains(all, "drop") || strings.Contains(all, "erasure") {
+		t.Errorf("got %s, want no mention of dropping or of an erasure", all)
+	}
+	s.exec(`INSERT INTO erasures (subject, number, actor, reason, requested_at) VALUES ('ann', 1, '', '', now())`)
+	if all := fmt.Sprint(s.read().Problems); !strings.Contains(all, "An erasure empties") {
+		t.Errorf("got %s, want the erasure as a cause", all)
+	}
+}
+
+func TestMissingWorkersNameARoleWithoutGrants(t *testing.T) {
+	t.Parallel()
+	s := newSystem(t)
+	s.exec(build(1, "active", "auto"), died("true"), `INSERT INTO processes VALUES ('p', '', 1, '', '', '{}', now(), now(), now(), false, '[]', '0')`)
+	if got := s.read().Problems[0].Remedy; strings.Contains(got, "Role") || !strings.Contains(got, "lost access") {
+		t.Errorf("got remedy %q, want lost access as a possible cause, and no role", got)
+	}
+	var role string
+	livetest.Check(t, s.reader.QueryRow(t.Context(), "SELECT current_user").Scan(&role))
+	s.exec(fmt.Sprintf("REVOKE ALL ON ALL TABLES IN SCHEMA daybook FROM %q", role))
+	s.reader = s.owner
+	if got := s.read().Problems[0].Remedy; !strings.HasPrefix(got, "Role "+role+" is connected, but has no permission") {
+		t.Errorf("got remedy %q, want role %s", got, role)
 	}
 }
 

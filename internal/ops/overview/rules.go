@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -21,7 +22,7 @@ const (
 )
 
 const (
-	startWorkers = "Start the application's workers, or check their logs if they are running."
+	startWorkers = "Start the application's workers. If they are running, check their logs: they may have lost access to the database."
 	deployNewer  = "Deploy the code that wrote its next event. The worker's log names the event."
 )
 
@@ -101,7 +102,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 		if c.isProjection() {
 			remedy = "Fix the cause, then run " + c.command("resume") + "."
 		}
-		r.report(about, escalate(c.serving(), Warning, Critical), ConsumerStopped, title+" has stopped after an error.", remedy)
+		summary := title + " has stopped after an error."
+		if c.stopCause != "" {
+			summary = fmt.Sprintf("%s has stopped, because %s.", title, c.stopCause)
+		}
+		r.report(about, escalate(c.serving(), Warning, Critical), ConsumerStopped, summary, remedy)
 	case Paused:
 		remedy := "Resume it when the reason for the pause has passed."
 		if c.isProjection() {
@@ -116,26 +121,42 @@ func (r *Reading) checkConsumer(c Consumer) {
 		if c.needsNewerCode() { // checkWorkers reports the others
 			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= workerGrace, Info, Critical), WorkerMissing,
 				fmt.Sprintf("%s has been waiting for newer code for %s.", title, Span(c.NoWorkerFor)), deployNewer)
+		} else if c.otherOutdated {
+			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= workerGrace, Info, Critical), WorkerMissing,
+				fmt.Sprintf("Projection %s v%d is waiting for newer code, and the active v%d has had no worker for %s.", c.Name, c.otherVersion, c.Version, Span(c.NoWorkerFor)),
+				c.lagRemedy())
 		}
 	case Blocked:
 		stage, _, _ := strings.Cut(c.Reason, ": ")
 		r.report(about, Warning, Rebuild, title+" cannot finish building.", buildFailures[stage]+"See the cause with "+c.command("show")+".")
 	case Waiting:
+		if c.needsNewerCode() {
+			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" needs newer code to finish building.", deployNewer)
+			break
+		}
 		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
 			"Deploy this version, or abandon the build with "+suggest("daybook projection rebuild %s --cancel", c.Name)+".")
 	case Ready:
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:
 		if c.restoring && c.Lag.Age >= stallLimit {
+			remedy := "Deploy the newer release again, or follow the replay with " + c.command("show") + "."
+			if c.needsNewerCode() {
+				remedy = "It is waiting for newer code. Deploy the newer release again."
+			} else if r.everErased {
+				remedy = "An erasure empties retired versions. " + remedy
+			}
 			r.report(c.problem(c.Lag.Age), Warning, Rebuild,
-				fmt.Sprintf("%s is retired but deployed again, and its rows are incomplete: it has replayed %d%% of the log.", title, int(c.Progress*100)),
-				"An erasure empties retired versions. Deploy the newer release again, or follow the replay with "+c.command("show")+".")
+				fmt.Sprintf("%s is retired but deployed again, and its rows are incomplete: it has replayed %d%% of the log.", title, int(c.Progress*100)), remedy)
 			return
 		}
 		r.report(about, Info, Rebuild, fmt.Sprintf("%s has replayed %d%% of the log.", title, int(c.Progress*100)), "Follow it with "+c.command("show")+".")
 	}
 	r.checkProgress(c)
 }
+
+// timedOut finds the duration of a call in the errors of package consumer for a handler that was too slow or hangs.
+var timedOut = regexp.MustCompile(`after (\S+) \(Config\.Timeout\)`)
 
 func (r *Reading) checkDeadLetters(c Consumer) {
 	about, cause := c.problem(c.DeadLetters.Age), ""
@@ -146,6 +167,10 @@ func (r *Reading) checkDeadLetters(c Consumer) {
 		r.report(about, Warning, DeadLetters, fmt.Sprintf("%s has %s.", c.title(), d.describe("dead letter")),
 			cause+"Find the cause with `daybook deadletter groups`, fix it, then redrive or discard.")
 	} else if about.Age = c.retryingFor; c.Retrying > 0 {
+		if match := timedOut.FindStringSubmatch(c.failure.text); match != nil { // the age counts from the start of the call
+			took, _ := time.ParseDuration(match[1])
+			about.Age, cause = about.Age+took, cause+"Its handler hangs or is too slow. "
+		}
 		r.report(about, escalate(about.Age >= retryGrace, Info, Warning), DeadLetters,
 			fmt.Sprintf("%s is retrying %s.", c.title(), count(int(c.Retrying), "failed message")), cause+"See the errors with `daybook deadletter groups`.")
 	}
@@ -186,6 +211,8 @@ func (c Consumer) lagRemedy() string {
 		return "It catches up once this cause is fixed: " + c.failing + "."
 	case c.needsNewerCode():
 		return deployNewer
+	case c.otherOutdated && c.State == NoWorker:
+		return fmt.Sprintf("Deploy the release that has v%d again. The older code cannot read the events that it wrote.", c.Version)
 	case c.NoWorkerFor >= workerGrace:
 		return startWorkers
 	case c.reported:
@@ -200,7 +227,8 @@ func (r *Reading) checkWorkers() {
 		var names []string
 		var latest Consumer
 		for _, c := range r.Consumers {
-			if c.State == NoWorker && !c.needsNewerCode() && (c.failing == "" || !c.reported) && escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
+			if c.State == NoWorker && !c.needsNewerCode() && !c.otherOutdated && (c.failing == "" || !c.reported) &&
+				escalate(c.NoWorkerFor >= workerGrace, Info, Critical) == severity {
 				if names = append(names, c.Name); len(names) == 1 || c.NoWorkerFor < latest.NoWorkerFor {
 					latest = c
 				}
@@ -214,9 +242,9 @@ func (r *Reading) checkWorkers() {
 		case len(names) > 1:
 			r.report(Problem{Age: age}, severity, WorkerMissing,
 				fmt.Sprintf("%d consumers have had no worker for %s (%s).", len(names), duration, safetext.Shorten(strings.Join(names, ", "), 80)),
-				startWorkers+" If you removed one from the application, see `daybook retire --help`.")
+				r.missingWorkerRemedy()+" If you removed one from the application, see `daybook retire --help`.")
 		case len(names) == 1:
-			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), startWorkers+latest.ifRemoved())
+			r.report(latest.problem(age), severity, WorkerMissing, fmt.Sprintf("%s has had no worker for %s.", latest.title(), duration), r.missingWorkerRemedy()+latest.ifRemoved())
 		}
 	}
 }
@@ -226,6 +254,8 @@ func (c Consumer) ifRemoved() string {
 	const run = " If you removed it from the application, run "
 	drop := suggest("daybook projection drop %s %d", c.Name, c.Version) + " to delete it with its tables."
 	switch {
+	case c.otherVersion != 0: // dropping c could delete the only complete version
+		return fmt.Sprintf(" Version %d is deployed, but is not active: see %s.", c.otherVersion, c.command("show"))
 	case c.Kind == "projection" && c.State == Paused:
 		return run + drop
 	case c.Kind == "projection":

@@ -68,3 +68,20 @@ func TestWorkersMissingForLessThanASecond(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestAgeOfAHungHandlerIncludesItsCall(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]Severity{
+		"handler still runs: it ignores the end of its context, which came after 30s (Config.Timeout)": Warning,
+		"handler was not done after 1m0s (Config.Timeout): context deadline exceeded":                  Warning,
+		"handler was not done after 1s (Config.Timeout): context deadline exceeded":                    OK,
+		"connection refused": OK,
+	} {
+		r := Reading{Consumers: []Consumer{{State: Running, Retrying: 1, retryingFor: time.Second}}}
+		r.Consumers[0].failure.text = text
+		r.diagnose()
+		if got, _ := r.Headline(); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
+}
