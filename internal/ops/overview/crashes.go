@@ -30,7 +30,7 @@ func (r *reader) readCrashes(ctx context.Context) error {
 		r.crashes, err = bulk.Collect(rows, func(c *restarting) []any { return []any{&c.name, &c.version, &c.restarts, &c.deaths} })
 		return err
 	}
-	err := read(registry.SuspectedSQL, isolatedSQL)
+	err := read(registry.SuspectedSQL, registry.IsolatedSQL)
 	if r.tolerate(err, "suspects") == nil && pgsql.Is(err, pgsql.InsufficientPrivilege) {
 		err = read("0", "false")
 	}
@@ -40,11 +40,6 @@ func (r *reader) readCrashes(ctx context.Context) error {
 const crashesSQL = `
 SELECT consumer, version, max(` + registry.RestartsSQL + `), max(%[1]s) FROM {schema}.segments s
  WHERE ` + registry.RestartsSQL + ` > 0 AND (NOT %[2]s OR %[1]s > 1) GROUP BY consumer, version ORDER BY 4 DESC, 3 DESC, consumer`
-
-// isolatedSQL is true if the message that killed the process has failed for good since the latest restart of segment s.
-// The restarts are then history, although an idle segment keeps its count for a while. The segments of a process are not
-// taken over at the same instant.
-const isolatedSQL = `EXISTS (SELECT FROM {schema}.suspects i WHERE i.owner = '' AND i.noted_at > s.restarted_at - interval '3 seconds')`
 
 // checkCrashes reports one problem, because all consumers of a process restart together. It names every consumer that
 // was handling a message at the most deaths.

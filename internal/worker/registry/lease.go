@@ -46,6 +46,11 @@ const (
 	SuspectedSQL = `(SELECT coalesce(max(x.deaths), 0) FROM {schema}.suspects x
   WHERE x.consumer = s.consumer AND x.version = s.version AND x.owner <> '' AND x.noted_at > clock_timestamp() - interval '10 minutes')`
 
+	// IsolatedSQL is true if the message that killed the process has failed for good since the latest restart of segment s.
+	// The restarts are then history, although an idle segment keeps its count for a while. The segments of a process are not
+	// taken over at the same instant.
+	IsolatedSQL = `EXISTS (SELECT FROM {schema}.suspects i WHERE i.owner = '' AND i.noted_at > s.restarted_at - interval '3 seconds')`
+
 	// crashedSQL is true in Take if another worker has left its name in the lease. Names that operators and outdated
 	// workers leave there lack the process ID.
 	crashedSQL = `(NOT $6 AND s.owner <> $4 AND s.owner ~ '^[^ ]*/[0-9]+/')`
