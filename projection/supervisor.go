@@ -227,6 +227,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
 		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
+		Diagnose: func(ctx context.Context, err error) error { return b.Diagnose(ctx, s.conns.Background, err) },
 		StandbyReason: func(ctx context.Context, db pgsql.Conn) (string, error) {
 			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {
 				return "", err

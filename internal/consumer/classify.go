@@ -128,6 +128,11 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 	if class == classFailure && !conn.interrupted && conn.rejected == nil && t.Pool.OwnOutage(err) {
 		class = classOutage
 	}
+	if diagnose := t.w.spec.Diagnose; diagnose != nil && (class == classOutage || pgsql.IsMissing(err)) {
+		if fault := diagnose(t.work, err); fault != nil {
+			return fault
+		}
+	}
 	switch class {
 	case classFenced:
 		return fmt.Errorf("%w: %v", lease.ErrLost, err)

@@ -44,6 +44,9 @@ type Spec struct {
 	Ordered bool
 	// Rebuild is set for a projection that is being built from old events.
 	Rebuild Rebuild
+	// Diagnose, if set, is asked about an outage or a missing table. If it returns an error, no event is at fault, and
+	// the worker waits with that error.
+	Diagnose func(ctx context.Context, err error) error
 
 	// See [lease.Spec] for these fields.
 	OwnerSuffix       string

@@ -6,6 +6,9 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
 // Pending returns the build of a projection that is next in line to become active. It prefers a build that an operator
@@ -64,7 +67,11 @@ func addShadow(ctx context.Context, tx pgx.Tx, active Build) error {
 	if err := insert(ctx, tx, shadow); err != nil || !shadow.Prepared {
 		return err
 	}
-	return shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
+	err := shadow.ddl(ctx, tx, active.Version, "shadow", "grants")
+	if pgsql.IsMissing(err) {
+		return refuse("a table of version %d is missing: %v. %s", active.Version, err, report.RestoreTable)
+	}
+	return err
 }
 
 // HasShadowSchema reports whether the PostgreSQL schema of a handler projection's shadow exists. If the schema is

@@ -84,7 +84,8 @@ func isFault(err error) bool {
 		return server.Routine != "ExecWithCheckOptions"
 	}
 	cause, _ := Classify(err, HandlerError)
-	return cause != HandlerError && cause != Locked || errors.Is(err, sentinel.ErrNoRange)
+	// The probe uses no keys, so it could not tell when they are available again.
+	return cause != HandlerError && cause != Locked && cause != KeysUnavailable || errors.Is(err, sentinel.ErrNoRange)
 }
 
 // mayBePartial reports whether cause can fail some appends while others succeed.

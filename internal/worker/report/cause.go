@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Cause classifies a failure. The values are stored, and a newer release may store others.
@@ -88,6 +89,8 @@ func Classify(err error, fallback Cause) (cause Cause, object string) {
 		return ReadOnly, ""
 	case errors.Is(err, eventstore.ErrNewerVersion), pgsql.Is(err, "DB006"):
 		return NewerCode, ""
+	case errors.Is(err, personal.ErrUnavailable):
+		return KeysUnavailable, ""
 	case fallback == BrokerUnreachable: // a network error then comes from the broker
 	case pgsql.IsContention(err):
 		return Locked, ""

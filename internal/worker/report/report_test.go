@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -118,7 +119,7 @@ func TestAppendsIgnoreErrorsOfTheRequest(t *testing.T) {
 	for _, err := range []error{
 		&eventstore.ConflictError{}, &eventstore.InvalidError{}, eventstore.ErrBusy, context.Canceled, context.DeadlineExceeded,
 		errors.New("refused by an inline view"), &net.OpError{Err: errors.New("another service is down")},
-		&pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
+		personal.ErrNoKeys, &pgconn.PgError{Code: "23505"}, &pgconn.PgError{Code: "42501", Routine: "ExecWithCheckOptions"},
 	} {
 		var appends report.Appends
 		if appends.Record(1, err); appends.Report().LastError != nil {
@@ -141,6 +142,7 @@ func TestClassify(t *testing.T) {
 		{&pgconn.PgError{Code: "25006"}, report.Other, report.ReadOnly, ""},
 		{&pgconn.PgError{Code: "55P03"}, report.Other, report.Locked, ""},
 		{eventstore.ErrNewerVersion, report.Other, report.NewerCode, ""},
+		{personal.ErrNoKeys, report.HandlerError, report.KeysUnavailable, ""},
 		{network, report.Other, report.DatabaseUnavailable, ""},
 		{network, report.HandlerError, report.HandlerError, ""},
 		{network, report.BrokerUnreachable, report.BrokerUnreachable, ""},
