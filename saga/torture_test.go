@@ -280,10 +280,16 @@ func TestTorture(t *testing.T) {
 	}
 }
 
-// describeUnfinished describes some unfinished instances, for failure messages.
+// describeUnfinished describes some unfinished instances with their open commands, the leases and the crash notes, for
+// failure messages.
 func (w *tortureFixture) describeUnfinished() string {
-	rows, err := w.pool.Query(context.Background(), `SELECT key || ' is ' || state || ' ' || stuck || ' and waits for ' || awaits
- FROM daybook.sagas WHERE ended_at IS NULL ORDER BY changed_at LIMIT 10`)
+	rows, err := w.pool.Query(context.Background(), `
+(SELECT format('%s is %s %s and waits for %s since %s: %s', key, state, stuck, awaits, now() - changed_at, ARRAY(
+          SELECT (c.command, c.step, c.state, o.state, o.code, o.reason) FROM daybook.saga_commands c LEFT JOIN daybook.operations o ON o.id = c.command
+           WHERE (c.saga, c.key, c.run) = (s.saga, s.key, s.run) AND c.replied_at IS NULL))
+   FROM daybook.sagas s WHERE ended_at IS NULL ORDER BY changed_at LIMIT 10)
+UNION ALL SELECT format('%s is at %s since %s, after %s restarts', consumer, floor, now() - committed_at, restarts) FROM daybook.segments
+UNION ALL (SELECT format('%s has a note with %s deaths', consumer, deaths) FROM daybook.suspects ORDER BY deaths DESC LIMIT 10)`)
 	if err != nil {
 		return err.Error()
 	}
