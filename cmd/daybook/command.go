@@ -129,7 +129,7 @@ func (s *settings) commandActionCommand(verb, short, long string, request func(c
 		if err == nil && w.waits() {
 			waiting, cancel := context.WithTimeout(ctx, 30*time.Second)
 			defer cancel()
-			advice := fmt.Sprintf("the request stays stored: see `daybook command show %s`", id)
+			advice := fmt.Sprintf("the request stays stored: see `%s`", safetext.Command("daybook command show %s", id))
 			if action, err = a.Wait(waiting, action); ctx.Err() != nil {
 				return &exitError{exitInterrupted, errors.New("no longer waiting; " + advice)}
 			} else if err != nil && waiting.Err() != nil {

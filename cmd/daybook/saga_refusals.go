@@ -79,7 +79,7 @@ func (s *settings) awaitVerdict(ctx context.Context, db *pgxpool.Pool, plan admi
 		printLine(s.out, sagaProgress(plan))
 	}
 	if plan.Running() {
-		printf(s.out, "not applied yet, and an instance may still refuse: follow it with `daybook saga plans %s --wait`\n", plan.ID)
+		printf(s.out, "not applied yet, and an instance may still refuse: follow it with `%s`\n", safetext.Command("daybook saga plans %s --wait", plan.ID))
 		if plan.Refused == 0 {
 			return nil
 		}
