@@ -169,9 +169,10 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 			w.start(r)
 			w.send(1, "t", 5)
 			w.waitPublished()
-			if h := r.Health(t.Context()); !h.Ready || h.State != "running" || h.Reason != "" {
-				t.Errorf("got health %+v, want running", h)
-			}
+			livetest.Eventually(t, "the relay is running without a reason", func() bool {
+				h := r.Health(t.Context())
+				return h.Ready && h.State == "running" && h.Reason == ""
+			})
 			down.Store(true)
 			w.exec(`WITH n AS (SELECT nextval('daybook.log_position') AS p)
 				INSERT INTO daybook.outbox (first_position, last_position, partition, topic, key, id, type, content_type, data)

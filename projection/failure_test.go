@@ -88,9 +88,7 @@ func TestStopsJustBeforeTheFailingEvent(t *testing.T) {
 	if diff := cmp.Diff([]int64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}, loggedValues(w, "failing")); diff != "" {
 		t.Error(diff)
 	}
-	if !r.Health(t.Context()).Ready {
-		t.Errorf("got health %+v, want ready", r.Health(t.Context()))
-	}
+	livetest.Eventually(t, "both projections are ready", func() bool { return r.Health(t.Context()).Ready })
 }
 
 // A handler that fails temporarily is retried, and no event is applied twice.

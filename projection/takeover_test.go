@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -31,7 +32,6 @@ func TestReplacedWorkerDoesNotStopProjection(t *testing.T) {
 	r := w.runner(Config{OnFailure: Stop, Attempts: 1}, p)
 	w.start(r)
 	w.wait(token, p)
-	if h := r.Health(t.Context()); !h.Ready {
-		t.Errorf("got health %+v, want ready", h)
-	}
+	// The waiter can see the commit in the database before the worker has its reply.
+	livetest.Eventually(t, "the projection is ready", func() bool { return r.Health(t.Context()).Ready })
 }

@@ -225,15 +225,17 @@ func TestRejectedMessageFromRelayToInbox(t *testing.T) {
 	if l := s.waitForDeadLetter(); l.Sequence != "bad" || l.Topic != topic || l.Attempts != 1 {
 		t.Errorf("got dead letter %+v, want key bad after 1 attempt", l)
 	}
-	if h := relay.Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 partition keys are blocked") || !strings.Contains(h.Reason, "1 parked") {
-		t.Errorf("relay Health = %+v, want degraded with 1 parked key", h)
-	}
+	s.eventually("the relay is degraded with 1 parked key", func() bool {
+		h := relay.Health(t.Context())
+		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, "1 partition keys are blocked") && strings.Contains(h.Reason, "1 parked")
+	})
 	s.publish(4, 4, "bad", good)
 	s.wantApplied(good, 1, 2, 3, 4)
 	s.eventually("the inbox has three placeholders", func() bool { return fx.countPlaceholders() == 3 })
-	if h := inboxes[0].Health(t.Context()); !h.Ready || h.State != "degraded" || !strings.Contains(h.Reason, "1 drain") {
-		t.Errorf("inbox Health = %+v, want degraded with 1 draining key", h)
-	}
+	s.eventually("the inbox is degraded with 1 draining key", func() bool {
+		h := inboxes[0].Health(t.Context())
+		return h.Ready && h.State == "degraded" && strings.Contains(h.Reason, "1 drain")
+	})
 
 	s.redrive(s.waitForDeadLetter()) // still rejected, so it is parked again after one attempt
 	if l := s.waitForDeadLetter(); s.broker.attempts("bad 2") != 2 || l.Sequence != "bad" {

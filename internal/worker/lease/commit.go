@@ -93,12 +93,12 @@ func (t *Term) ChangesCommitted(c *parking.Changes) {
 // SetApplied records the progress of a commit.
 func (t *Term) SetApplied(to Progress) {
 	t.applied = to
-	if t.OnCommit != nil {
-		t.OnCommit()
-	}
 	t.w.setApplied(to)
 	t.w.failures.Succeed()
 	t.resetBackoff()
+	if t.OnCommit != nil { // last, so that a waiter that it wakes finds the status current
+		t.OnCommit()
+	}
 }
 
 // SetIdle records that the worker has read its source and has nothing to do, which ends a failure. Any goroutine may
