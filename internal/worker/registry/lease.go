@@ -71,7 +71,7 @@ u AS (
      SET owner = $4, epoch = s.epoch + 1, expires_at = clock_timestamp() + make_interval(secs => $5),
          restarts = `+RestartsSQL+` + `+crashedSQL+`::int,
          restarted_at = CASE WHEN `+crashedSQL+` THEN statement_timestamp() ELSE s.restarted_at END,
-         settles_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5 + greatest(2 * $5, 5)) ELSE s.settles_at END
+         settles_at = CASE WHEN `+crashedSQL+` THEN clock_timestamp() + make_interval(secs => $5::float8 + greatest(2 * $5::float8, 5)) ELSE s.settles_at END
     FROM c
    WHERE s.consumer = $1 AND s.version = $2 AND s.segment = $3 AND c.state <> 'paused' AND (`+leaseEnded+` OR s.owner = $4)
   RETURNING s.epoch, s.parked_rev, s.floor, s.first_partition, s.last_partition, s.restarts, s.restarted_at = statement_timestamp()),
