@@ -38,7 +38,7 @@ var consolePages = []struct{ name, path, want string }{
 	{"events", "events", "trip.moved"},
 	{"events of a type", "events?type=trip.moved", "trip-t"},
 	{"events of a category and time", "events?category=booking&since=24h", "booking-t"},
-	{"events without a match", "events?type=unknown", "were searched"},
+	{"events without a match", "events?type=unknown", `class="empty"`},
 	{"event types", "event-types", "trip.moved"},
 	{"workers", "workers", "Workers"},
 	{"activity", "activity", "Activity"},
