@@ -337,7 +337,7 @@ func checkStart(s *site) {
 	livetest.Check(s.t, err)
 	defer closeAll()
 	defer livetest.Start(s.t, func(ctx context.Context) error { return app.Run(ctx) })()
-	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Microsecond) {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Microsecond) { // polls quickly, because a false state at startup is brief
 		switch h := app.Health(s.t.Context()); {
 		case h.State == "running":
 			return
@@ -357,7 +357,7 @@ func checkLoad(s *site) {
 					if err := s.front.post("place", fmt.Sprint("load", client, "x", i)); err != nil {
 						return err
 					}
-					time.Sleep(400 * time.Millisecond)
+					time.Sleep(400 * time.Millisecond) // paces the load
 				}
 				return nil
 			})

@@ -146,7 +146,7 @@ func (s shop) newApp(pool *pgxpool.Pool, cfg daybook.Config) (_ *daybook.App, cl
 		Name: "customers", Version: s.Customers, Events: customerEvents,
 		Folds: []projection.Fold[string, Customer]{projection.On(projection.ByStream, func(c Customer, e projection.Event[Registered]) Customer {
 			if s.has(foldIsSlow) {
-				time.Sleep(2 * time.Second)
+				time.Sleep(2 * time.Second) // the fault itself
 			}
 			return c.Evolve(e.Payload)
 		})},

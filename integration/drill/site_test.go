@@ -318,7 +318,7 @@ func (s *site) retry(limit time.Duration, try func() error) error {
 		if s.onPoll != nil {
 			s.onPoll()
 		}
-		time.Sleep(pause)
+		time.Sleep(pause) // the poll interval
 	}
 }
 
