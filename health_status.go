@@ -36,11 +36,13 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 	if time.Now().Before(c.expires) {
 		return c.problem.Load()
 	}
-	ctx, cancel := a.latency.WithTimeout(ctx, statusTimeout)
+	bounded, cancel := a.latency.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	// After an error, the previous result stays. The store's health shows an outage.
-	if reading, err := overview.Read(ctx, a.healthDB(r), a.cfg.Schema); err == nil {
+	if reading, err := overview.Read(bounded, a.healthDB(r), a.cfg.Schema); err == nil {
 		c.problem.Store(firstBlockingProblem(reading))
+	} else if ctx.Err() != nil { // only this caller gave up, so the next one reads again
+		return c.problem.Load()
 	}
 	problem, keep := c.problem.Load(), statusQuietFor
 	if problem != nil {
