@@ -100,6 +100,11 @@ type group struct {
 }
 
 var groups = []group{
+	{"app/append", withApp(false, appAppends(rateTarget{1, 0.5}, rateTarget{32, 1}, rateTarget{128, 1.5}))},
+	{"app/command", withApp(false, appCommands("", rateTarget{1, 0.4}, rateTarget{32, 0.8}, rateTarget{128, 1.2}))},
+	{"app/proxy", withApp(true, appCommands(", through the proxy", rateTarget{1, 0.75}, rateTarget{128, 1.3}))},
+	{"app/disk", withApp(false, appDiskFigure)},
+	{"app/read", withApp(false, appReadFigure)},
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},
 	{"peers/load", withPeers(peerLoadFigures)},

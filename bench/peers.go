@@ -43,7 +43,7 @@ type contestants struct{ pgx, goes, daybook, cached *contestant }
 // withPeers opens the contestants for one entry, and verifies their row counts after it.
 func withPeers(measure func(context.Context, *env, contestants) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
 	return func(ctx context.Context, e *env) ([]figure, error) {
-		flat, err := openPgxPeer(ctx, e)
+		flat, err := openPgxPeer(ctx, e.pool)
 		if err != nil {
 			return nil, err
 		}
@@ -143,10 +143,7 @@ func peerCommandFigures(ctx context.Context, e *env, c contestants) ([]figure, e
 		if err != nil {
 			return nil, err
 		}
-		pass := func() (float64, error) {
-			one.written.Add(int64(len(ids)))
-			return forEachStream(ctx, ids, one.store.command)
-		}
+		pass := func() (float64, error) { return one.commandRate(ctx, peerConns, ids) }
 		if _, err := pass(); err != nil { // warm connections, plans and the cache
 			return nil, err
 		}
@@ -158,6 +155,12 @@ func peerCommandFigures(ctx context.Context, e *env, c contestants) ([]figure, e
 		return nil, err
 	}
 	return append(peerFigures(name, 0.7, rates), newFigure("peers", "cached "+name, "", againstPgx, 1, true, divide(rates[3], rates[1]))), nil
+}
+
+// commandRate sends one command to every stream, and returns commands per second.
+func (c *contestant) commandRate(ctx context.Context, callers int, ids []uuid.UUID) (float64, error) {
+	c.written.Add(int64(len(ids)))
+	return forEachStream(ctx, callers, ids, c.store.command)
 }
 
 // peerLoadFigures compares one caller's loads of streams of 1,000 events.
@@ -186,7 +189,7 @@ func peerLoadFigures(ctx context.Context, e *env, c contestants) ([]figure, erro
 	if err != nil {
 		return nil, err
 	}
-	return peerFigures(name, 0.75, rates), nil
+	return peerFigures(name, 0.85, rates), nil
 }
 
 // fill creates streams of a length and updates the table's statistics.
@@ -196,7 +199,7 @@ func (c *contestant) fill(ctx context.Context, e *env, streams, length int) ([]u
 		ids[i] = uuid.New()
 	}
 	c.written.Add(int64(streams * length))
-	_, err := forEachStream(ctx, ids, func(ctx context.Context, id uuid.UUID) error { return c.store.append(ctx, id, 0, length) })
+	_, err := forEachStream(ctx, peerConns, ids, func(ctx context.Context, id uuid.UUID) error { return c.store.append(ctx, id, 0, length) })
 	if err != nil {
 		return nil, fmt.Errorf("fill %s: %w", c.name, err)
 	}
@@ -204,12 +207,12 @@ func (c *contestant) fill(ctx context.Context, e *env, streams, length int) ([]u
 	return ids, err
 }
 
-// forEachStream lets peerConns callers share the streams, and returns calls per second.
-func forEachStream(ctx context.Context, ids []uuid.UUID, call func(context.Context, uuid.UUID) error) (float64, error) {
+// forEachStream lets several callers share the streams, and returns calls per second.
+func forEachStream(ctx context.Context, callers int, ids []uuid.UUID, call func(context.Context, uuid.UUID) error) (float64, error) {
 	var next atomic.Int64
 	running, ctx := errgroup.WithContext(ctx)
 	start := time.Now()
-	for range peerConns {
+	for range callers {
 		running.Go(func() error {
 			for i := next.Add(1); i <= int64(len(ids)); i = next.Add(1) {
 				if err := call(ctx, ids[i-1]); err != nil {

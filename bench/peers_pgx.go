@@ -19,22 +19,23 @@ const notedType = "notebook.noted"
 // detects conflicts. A load selects only the columns that the fold needs.
 type pgxPeer struct {
 	pool    *pgxpool.Pool
-	data    []byte
+	data    []byte         // for appends
+	text    []byte         // for commands
 	inserts map[int]string // the measured statements, by number of events
 }
 
-func openPgxPeer(ctx context.Context, e *env) (*pgxPeer, error) {
+func openPgxPeer(ctx context.Context, pool *pgxpool.Pool) (*pgxPeer, error) {
 	data, err := eventstore.Msgpack.Marshal(noted{payload})
 	if err != nil {
 		return nil, err
 	}
-	if _, err := e.pool.Exec(ctx, pgxTableSQL); err != nil {
+	if _, err := pool.Exec(ctx, pgxTableSQL); err != nil {
 		return nil, err
 	}
-	cfg := e.pool.Config()
+	cfg := pool.Config()
 	cfg.MaxConns = peerConns
-	pool, err := pgxpool.NewWithConfig(ctx, cfg)
-	return &pgxPeer{pool, data, map[int]string{1: pgxInsertSQL(1), eventsPerAppend: pgxInsertSQL(eventsPerAppend)}}, err
+	own, err := pgxpool.NewWithConfig(ctx, cfg)
+	return &pgxPeer{own, data, payload, map[int]string{1: pgxInsertSQL(1), eventsPerAppend: pgxInsertSQL(eventsPerAppend)}}, err
 }
 
 func (p *pgxPeer) append(ctx context.Context, id uuid.UUID, version, n int) error {
@@ -46,16 +47,17 @@ func (p *pgxPeer) insert(ctx context.Context, id uuid.UUID, version, n int, data
 	if !ok {
 		sql = pgxInsertSQL(n)
 	}
+	_, err := p.pool.Exec(ctx, sql, pgxInsertArgs(id, version, n, data)...)
+	return err
+}
+
+func pgxInsertArgs(id uuid.UUID, version, n int, data []byte) []any {
 	args := append(make([]any, 0, 5+4*n), "notebook-"+id.String(), sample.Tenant, sample.CorrelationID, sample.CausationID, sample.Actor)
 	for i := range n {
-		eventID, err := uuid.NewV7()
-		if err != nil {
-			return err
-		}
+		eventID := uuid.Must(uuid.NewV7())
 		args = append(args, int64(version+i+1), pgtype.UUID{Bytes: eventID, Valid: true}, notedType, data)
 	}
-	_, err := p.pool.Exec(ctx, sql, args...)
-	return err
+	return args
 }
 
 func (p *pgxPeer) fold(ctx context.Context, id uuid.UUID) (state, version int, err error) {
@@ -88,11 +90,35 @@ func (p *pgxPeer) command(ctx context.Context, id uuid.UUID) error {
 	if err != nil {
 		return err
 	}
-	data, err := eventstore.Msgpack.Marshal(noted{payload})
+	data, err := eventstore.Msgpack.Marshal(noted{p.text})
 	if err != nil {
 		return err
 	}
 	return p.insert(ctx, id, version, 1, data)
+}
+
+// commandThenRead upserts a count in the round trip and transaction of the command's insert, and then reads it.
+func (p *pgxPeer) commandThenRead(ctx context.Context, id uuid.UUID) error {
+	state, version, err := p.fold(ctx, id)
+	if err != nil {
+		return err
+	}
+	data, err := eventstore.Msgpack.Marshal(noted{p.text})
+	if err != nil {
+		return err
+	}
+	var batch pgx.Batch
+	batch.Queue(p.inserts[1], pgxInsertArgs(id, version, 1, data)...)
+	batch.Queue("INSERT INTO flat_counts VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET count = excluded.count", id.String(), state+1)
+	if err := p.pool.SendBatch(ctx, &batch).Close(); err != nil {
+		return err
+	}
+	var count int
+	err = p.pool.QueryRow(ctx, "SELECT count FROM flat_counts WHERE id = $1", id.String()).Scan(&count)
+	if err == nil && count != version+1 {
+		err = fmt.Errorf("flat_counts has %d, want %d", count, version+1)
+	}
+	return err
 }
 
 func pgxInsertSQL(events int) string {
@@ -110,4 +136,5 @@ const pgxTableSQL = `
 CREATE TABLE flat_events (
   position bigserial PRIMARY KEY, version bigint NOT NULL, recorded_at timestamptz NOT NULL DEFAULT now(), id uuid NOT NULL,
   stream_id text COLLATE "C" NOT NULL, type text NOT NULL, tenant text NOT NULL, correlation_id text NOT NULL,
-  causation_id text NOT NULL, actor text NOT NULL, data bytea NOT NULL, UNIQUE (stream_id, version))`
+  causation_id text NOT NULL, actor text NOT NULL, data bytea NOT NULL, UNIQUE (stream_id, version));
+CREATE TABLE flat_counts (id text COLLATE "C" PRIMARY KEY, count bigint NOT NULL)`
