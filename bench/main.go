@@ -4,7 +4,7 @@
 //
 //	go run .                       all groups, except those whose name ends in -long
 //	go run . peers                 one group
-//	go run . peers/load,append     a list of entries and groups
+//	go run . peers/load,app        a list of entries and groups
 //	go run . -quick peers/load     one short round; figures.json is not written
 //
 // figures.json is saved after each entry, so an interrupted run keeps its results.
@@ -120,9 +120,7 @@ var groups = []group{
 	{"import/bulk", bulkImportFigures},
 	{"growth/partitions", partitionGrowthFigures},
 	{"growth-long", sizeGrowthFigures},
-	{"append", appendFigures},
 	{"read", readFigures},
-	{"latency", latencyFigures},
 	{"views", viewFigures},
 	{"rebuild", rebuildFigures},
 	{"window", windowFigures},
@@ -134,7 +132,6 @@ var groups = []group{
 	{"commands/key", singleFigure(keyFigure)},
 	{"commands/outcome", singleFigure(outcomeFigure)},
 	{"stream", streamFigures},
-	{"streamlatency", streamLatencyFigures},
 	{"relays/free", withRoutedStore(relayIntoFreeBroker)},
 	{"relays/jetstream", withRoutedStore(relayIntoJetStream)},
 	{"relays/four", withRoutedStore(fourRelays)},

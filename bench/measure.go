@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -75,4 +76,9 @@ func checkRowCount(ctx context.Context, pool *pgxpool.Pool, table string, want i
 		return fmt.Errorf("%s has %d rows, want %d", table, got, want)
 	}
 	return nil
+}
+
+// middle returns the median of list, rounded for printing.
+func middle(list []time.Duration) time.Duration {
+	return slices.Sorted(slices.Values(list))[len(list)/2].Round(time.Microsecond)
 }

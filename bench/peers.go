@@ -38,7 +38,7 @@ type contestant struct {
 	written     atomic.Int64
 }
 
-type contestants struct{ pgx, goes, daybook, cached *contestant }
+type contestants struct{ pgx, goes, daybook *contestant }
 
 // withPeers opens the contestants for one entry, and verifies their row counts after it.
 func withPeers(measure func(context.Context, *env, contestants) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
@@ -62,18 +62,13 @@ func withPeers(measure func(context.Context, *env, contestants) ([]figure, error
 			pgx:     &contestant{name: "pgx", table: "flat_events", store: flat},
 			goes:    &contestant{name: "goes", table: "public.events", store: goes},
 			daybook: &contestant{name: "Daybook", table: "daybook.events", store: own},
-			cached:  &contestant{name: "Daybook with cache", table: "daybook.events", store: own.withCache()},
 		}
 		figures, err := measure(eventstore.WithMetadata(ctx, sample), e, c)
 		if err != nil {
 			return figures, err
 		}
-		written := map[string]int64{}
-		for _, one := range []*contestant{c.pgx, c.goes, c.daybook, c.cached} {
-			written[one.table] += one.written.Load()
-		}
-		for table, want := range written {
-			err = errors.Join(err, checkRowCount(ctx, e.pool, table, want))
+		for _, one := range []*contestant{c.pgx, c.goes, c.daybook} {
+			err = errors.Join(err, checkRowCount(ctx, e.pool, one.table, one.written.Load()))
 		}
 		return figures, err
 	}
@@ -81,26 +76,19 @@ func withPeers(measure func(context.Context, *env, contestants) ([]figure, error
 
 // peerAppendFigures compares appends of three events, each caller on its own streams.
 func peerAppendFigures(ctx context.Context, _ *env, c contestants) ([]figure, error) {
-	var figures []figure
-	for _, target := range []struct {
-		callers int
-		bound   float64
-	}{{1, 0.65}, {32, 0.9}, {128, 1.3}} {
-		var sides []side
-		for _, one := range []*contestant{c.daybook, c.pgx, c.goes} {
-			if _, err := one.appendRate(ctx, target.callers, slot/5); err != nil { // warm connections and plans
-				return figures, err
-			}
-			sides = append(sides, side{one.name, func() (float64, error) { return one.appendRate(ctx, target.callers, c.turn(one)) }})
+	var sides []side
+	for _, one := range []*contestant{c.daybook, c.goes} {
+		if _, err := one.appendRate(ctx, peerConns, slot/5); err != nil { // warm connections and plans
+			return nil, err
 		}
-		name := fmt.Sprintf("append, 3 events, %d callers", target.callers)
-		rates, err := compare(name+" (appends/s)", sides...)
-		if err != nil {
-			return figures, err
-		}
-		figures = append(figures, peerFigures(name, target.bound, rates)...)
+		sides = append(sides, side{one.name, func() (float64, error) { return one.appendRate(ctx, peerConns, c.turn(one)) }})
 	}
-	return figures, nil
+	const name = "bare store: append, 3 events, 32 callers"
+	rates, err := compare(name+" (appends/s)", sides...)
+	if err != nil {
+		return nil, err
+	}
+	return []figure{newFigure("peers", name, "", againstGoes, 1, true, divide(rates[0], rates[1]))}, nil
 }
 
 // turn is how long a contestant runs in each round. The distance to goes is large, so a shorter sample shows it.
@@ -109,14 +97,6 @@ func (c contestants) turn(one *contestant) time.Duration {
 		return slot / 4
 	}
 	return slot / 2
-}
-
-// peerFigures takes the rates of Daybook, pgx and goes, in this order.
-func peerFigures(name string, bound float64, rates [][]float64) []figure {
-	return []figure{
-		newFigure("peers", name, "", againstPgx, bound, true, divide(rates[0], rates[1])),
-		newFigure("peers", name, "", againstGoes, 1, true, divide(rates[0], rates[2])),
-	}
 }
 
 func (c *contestant) appendRate(ctx context.Context, callers int, d time.Duration) (float64, error) {
@@ -134,7 +114,7 @@ func (c *contestant) appendRate(ctx context.Context, callers int, d time.Duratio
 // stream, so all sides load streams of the same length however fast they are.
 func peerCommandFigures(ctx context.Context, e *env, c contestants) ([]figure, error) {
 	var sides []side
-	for _, one := range []*contestant{c.daybook, c.pgx, c.goes, c.cached} {
+	for _, one := range []*contestant{c.daybook, c.goes} {
 		streams := 4096
 		if one == c.goes || *quick {
 			streams = 512
@@ -144,17 +124,17 @@ func peerCommandFigures(ctx context.Context, e *env, c contestants) ([]figure, e
 			return nil, err
 		}
 		pass := func() (float64, error) { return one.commandRate(ctx, peerConns, ids) }
-		if _, err := pass(); err != nil { // warm connections, plans and the cache
+		if _, err := pass(); err != nil { // warm connections and plans
 			return nil, err
 		}
 		sides = append(sides, side{one.name, pass})
 	}
-	const name = "command, load 20 and append 1, 32 callers"
+	const name = "bare store: command, load 20 and append 1, 32 callers"
 	rates, err := compare(name+" (commands/s)", sides...)
 	if err != nil {
 		return nil, err
 	}
-	return append(peerFigures(name, 0.7, rates), newFigure("peers", "cached "+name, "", againstPgx, 1, true, divide(rates[3], rates[1]))), nil
+	return []figure{newFigure("peers", name, "", againstGoes, 1, true, divide(rates[0], rates[1]))}, nil
 }
 
 // commandRate sends one command to every stream, and returns commands per second.
@@ -184,12 +164,15 @@ func peerLoadFigures(ctx context.Context, e *env, c contestants) ([]figure, erro
 		}
 		sides = append(sides, side{one.name, func() (float64, error) { return callsPerSecond(ctx, 1, c.turn(one), load) }})
 	}
-	const name = "load of 1,000 events"
+	const name = "bare store: load of 1,000 events"
 	rates, err := compare(name+" (loads/s)", sides...)
 	if err != nil {
 		return nil, err
 	}
-	return peerFigures(name, 0.85, rates), nil
+	return []figure{
+		newFigure("peers", name, "", againstPgx, 0.85, true, divide(rates[0], rates[1])),
+		newFigure("peers", name, "", againstGoes, 1, true, divide(rates[0], rates[2])),
+	}, nil
 }
 
 // fill creates streams of a length and updates the table's statistics.

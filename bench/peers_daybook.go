@@ -11,7 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 )
 
-// daybookPeer is Daybook with its defaults and the peers' pool size.
+// daybookPeer is a store and a repository without App, bus or view. It has the peers' pool size.
 type daybookPeer struct {
 	store     *postgres.Store
 	notebooks *aggregate.Repository[int, noted]
@@ -29,10 +29,6 @@ func openDaybookPeer(ctx context.Context, e *env) (*daybookPeer, error) {
 		return nil, err
 	}
 	return &daybookPeer{store, aggregate.NewRepository(store, notebook), event}, nil
-}
-
-func (p *daybookPeer) withCache() *daybookPeer {
-	return &daybookPeer{p.store, aggregate.NewRepository(p.store, notebook, aggregate.WithCache(64<<20)), p.event}
 }
 
 func (p *daybookPeer) append(ctx context.Context, id uuid.UUID, version, n int) error {
