@@ -83,8 +83,9 @@ func (w *Waiter) observedWait(ctx context.Context, q *tokenWait, projections []N
 // Polling intervals of a wait.
 const (
 	firstPoll = 200 * time.Microsecond // shorter than the time an idle projection needs to apply a write
-	localPoll = 5 * time.Millisecond   // the shortest interval if a worker in this process signals its progress
+	localPoll = 20 * time.Millisecond  // the shortest interval if a worker in this process signals its progress
 	maxPoll   = 50 * time.Millisecond  // the longest interval
+	longWait  = 10 * time.Millisecond  // after this time and two polls, a wait checks that the token's position exists
 )
 
 func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named) error {
@@ -101,7 +102,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 	timer := time.NewTimer(firstPoll)
 	defer timer.Stop()
 	behind := &laggard{name: q.refs[0].Name, version: q.refs[0].Version}
-	polls, announced := 0, false
+	began, polls, announced, checkedHead := time.Now(), 0, false, false
 	// next is the time of the next query. Progress of a worker in this process does not postpone the query, because
 	// that worker may never reach the token.
 	var next time.Time
@@ -113,11 +114,12 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 		if seen != nil && polls == 0 { // prefer the database's answer, which covers all projections
 			behind = seen
 		}
+		interval := delay
 		if moves != nil {
-			delay = max(delay, localPoll)
+			interval = max(delay, localPoll)
 		}
 		if progress == progressBehind && next.IsZero() {
-			next = time.Now().Add(delay)
+			next = time.Now().Add(interval)
 		} else if progress == progressUnknown || !time.Now().Before(next) {
 			pollCtx, cancel := ctx, func() {}
 			if polls == 0 {
@@ -134,12 +136,13 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			if behind = now; behind == nil {
 				return nil
 			}
-			if polls++; polls == 2 { // the wait is unusually long: check that the token's position exists
+			if polls++; polls >= 2 && !checkedHead && time.Since(began) >= longWait {
+				checkedHead = true
 				if err := q.checkHead(ctx, w.db); err != nil && ctx.Err() == nil {
 					return err
 				}
 			}
-			next, delay = time.Now().Add(delay), min(delay*3/2, maxPoll)
+			next, delay = time.Now().Add(interval), min(interval*3/2, maxPoll)
 		}
 		if !announced {
 			announced = true
@@ -207,8 +210,8 @@ const (
 )
 
 // checkLocal checks the progress of the workers in this process. No query is needed if a worker is still behind the
-// token, or reaches it during the wait. If a worker is behind, seen is its progress, and moves is closed when it
-// advances.
+// token, or reaches it during the wait. It hurries all workers that are behind. seen is the progress of the first one,
+// and moves is closed when that one advances.
 func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress localProgress, seen *laggard) {
 	progress = progressReached
 	for i, ref := range q.refs {
@@ -218,7 +221,9 @@ func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress loca
 			progress = progressUnknown
 		case !q.reached(reached.Applied):
 			q.seenBehind[i] = true
-			return moved, progressBehind, &laggard{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
+			if reached.Hurry(); seen == nil {
+				moves, seen = moved, &laggard{name: ref.Name, version: ref.Version, have: q.lowest(reached.Applied)}
+			}
 		case !q.seenBehind[i]: // it reached the token before this wait, and a crash or failover may have undone that commit
 			progress = progressUnknown
 		case slices.Min(q.positions) <= reached.TimelineStart: // the write precedes a failover, and only the database knows whether it survived
@@ -227,7 +232,10 @@ func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress loca
 			progress = progressUnknown
 		}
 	}
-	return nil, progress, nil
+	if seen != nil {
+		progress = progressBehind
+	}
+	return moves, progress, seen
 }
 
 // hasBlockedPartition reports whether one of the token's partitions has blocked keys. Only the database lists them.

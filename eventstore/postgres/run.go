@@ -162,6 +162,11 @@ var closedChan = func() chan struct{} {
 // processes by a notification. [Store.Append] calls it automatically. Call it after committing a transaction that used
 // [Store.WithTx] or outbox.Enqueue.
 func (s *Store) Wake() {
+	s.tail.AnnounceCommit()
+	s.wakeReaders()
+}
+
+func (s *Store) wakeReaders() {
 	s.wake.broadcast()
 	select {
 	case s.notify <- struct{}{}:
@@ -170,9 +175,16 @@ func (s *Store) Wake() {
 }
 
 // announceAppend wakes readers after a commit, and adds table partitions if the last position written is near their
-// end.
-func (s *Store) announceAppend(last int64) {
-	s.Wake()
+// end. If plans lists the commit's appends, consumers that select none of their events may sleep on.
+func (s *Store) announceAppend(last int64, plans ...*plan) {
+	if len(plans) == 0 || len(s.cfg.Routes)+len(s.cfg.Hooks) > 0 { // routes and hooks may add messages
+		s.tail.AnnounceCommit()
+	} else {
+		for _, p := range plans {
+			s.tail.AnnounceEvents(p.last, p.writes)
+		}
+	}
+	s.wakeReaders()
 	if s.ranges.low(last) {
 		s.ensureRangesSoon()
 	}
@@ -245,6 +257,7 @@ func (s *Store) listenOnce(ctx context.Context, onListening func()) error {
 		c.OnNotification = func(conn *pgconn.PgConn, note *pgconn.Notification) {
 			switch {
 			case note.Channel == channel && note.Payload != s.id: // This Store has already woken readers for its own appends.
+				s.tail.AnnounceRemote()
 				s.wake.broadcast()
 			case note.Channel != channel && appHandler != nil:
 				appHandler(conn, note)

@@ -41,6 +41,8 @@ type Reached struct {
 	BlockedPartitions map[int]struct{}
 	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
 	TimelineStart int64
+	// Hurry ends the worker's pause between reads. A waiter calls it when the worker is behind.
+	Hurry func()
 }
 
 // ReachedBy returns the progress of a consumer with one segment, and a channel that is closed at its next commit or at

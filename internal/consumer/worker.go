@@ -77,11 +77,15 @@ type term struct {
 	w       *Worker
 	work    context.Context // Term.Work, marked for Inside
 	filter  eventstore.Filter
+	pace    *logtail.Pace
 	ceiling registry.Cut // the last result of Rebuild.Ceiling
 }
 
 func (w *Worker) newTerm(lt *lease.Term) *term {
 	t := &term{Term: lt, w: w, work: markInside(lt.Work, w.spec.Ref), filter: w.spec.Filter}
+	// Only views wait for larger batches, because other consumers may start further work. Waiters cannot hurry a partial
+	// worker.
+	t.pace = logtail.NewPace(w.spec.Applier.Relaxed() && !w.spec.partial())
 	if w.spec.Select != nil {
 		t.filter = w.spec.Select()
 	}
@@ -96,7 +100,9 @@ func (w *Worker) runTerm(lt *lease.Term) error {
 		key.segment = -1 // waiters do not find this entry, and query the database
 	}
 	reached := func() Reached {
-		return Reached{Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart}
+		return Reached{
+			Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart, Hurry: t.pace.Hurry,
+		}
 	}
 	awaited := signals.enter(key, reached())
 	defer signals.leave(key)
@@ -166,6 +172,6 @@ func (t *term) openFeed(ctx context.Context, from Progress) (context.Context, Fe
 		feed, err := stream.Follow(ctx, t.follower(from))
 		return ctx, feed, err
 	}
-	ctx = logtail.Follow(ctx)
+	ctx = logtail.FollowAt(ctx, t.pace)
 	return ctx, FollowLog(ctx, t.w.source, t.follower(from)), nil
 }

@@ -40,6 +40,7 @@ type Tail struct {
 	buffer    *buffer    // nil before the first follower
 	throttled map[*follower]chan struct{}
 	scout     sync.Mutex // see Throttle
+	announcements
 }
 
 // buffer holds all events in (from, through] that filter selects.
@@ -133,6 +134,7 @@ func (t *Tail) cover(ctx context.Context, r *follower, after int64, f eventstore
 		return nil, nil
 	}
 	r.fetches = b.fetches
+	r.countCommits(t.commits)
 	return b, nil
 }
 
@@ -186,12 +188,7 @@ func (t *Tail) fetch(ctx context.Context, b *buffer, limit int) error {
 	if b.through > after {
 		b.rows.add(rows, b.through)
 	}
-	for r, wake := range t.throttled {
-		if r.hasNews(b, after) {
-			close(wake)
-			delete(t.throttled, r)
-		}
-	}
+	t.wakeAfterFetch(b, after)
 	return nil
 }
 
