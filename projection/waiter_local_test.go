@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -92,4 +93,24 @@ func TestWaiterDoesNotTrustProgressThatTheDatabaseLost(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	mustBe[*StaleError](t, NewWaiter(w.pool, WaiterConfig{}).WaitFor(ctx, token, v))
+}
+
+// Planning the query of a wait takes several times as long as running it.
+func TestWaitReusesItsPlan(t *testing.T) {
+	t.Parallel()
+	v := counts("replanned")
+	w := newFixture(t, v)
+	w.start(w.runner(Config{}, v))
+	token := w.append("s", added{1})
+	w.wait(token, v)
+	conn, err := w.pool.Acquire(t.Context())
+	livetest.Check(t, err)
+	defer conn.Release()
+	for range 20 {
+		livetest.Check(t, NewWaiter(conn, WaiterConfig{}).WaitFor(t.Context(), token, v))
+	}
+	const plansSQL = "SELECT custom_plans FROM pg_prepared_statements WHERE statement = $1"
+	if n := livetest.QueryValue[int](t, conn, plansSQL, pgsql.Expand(progressSQL, "daybook")); n > 5 {
+		t.Errorf("got %d custom plans, want only the first 5", n)
+	}
 }
