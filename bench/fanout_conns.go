@@ -15,14 +15,15 @@ import (
 	"github.com/daybook-go/daybook/saga"
 )
 
-// connectionFigures samples the connections of an App under load, and of a standby from its start.
+// connectionFigures samples the connections of an App under load, and of a standby from its start. The standby's load has
+// no sagas: it would help with a backlog of their commands, and so be a worker.
 func connectionFigures(ctx context.Context, e *env) ([]figure, error) {
 	active, stop, err := startLargeApp(ctx, e, "active")
 	if err != nil {
 		return nil, err
 	}
 	defer stop()
-	if err := loadLargeApp(ctx, active); err != nil { // it now owns every lease
+	if err := loadLargeApp(ctx, active, true); err != nil { // it now owns every lease
 		return nil, err
 	}
 	_, stopStandby, err := startLargeApp(ctx, e, "standby")
@@ -30,27 +31,38 @@ func connectionFigures(ctx context.Context, e *env) ([]figure, error) {
 		return nil, err
 	}
 	defer stopStandby()
-	activePeaks, standbyPeaks := make([]float64, rounds), make([]float64, rounds)
-	for i := range rounds {
+	standbyPeaks, err := peakConnections(ctx, e, "standby", func() error { return loadLargeApp(ctx, active, false) })
+	if err != nil {
+		return nil, err
+	}
+	activePeaks, err := peakConnections(ctx, e, "active", func() error { return loadLargeApp(ctx, active, true) })
+	if err != nil {
+		return nil, err
+	}
+	return []figure{
+		newFigure("fanout", "peak connections, 120 views and 3 sagas", "", "the default MaxConns", 16, false, activePeaks),
+		newFigure("fanout", "peak connections of a standby, no command backlog", "", "a fixed limit", 4, false, standbyPeaks),
+	}, nil
+}
+
+// peakConnections runs load once per round, and returns the most connections of an application in each round.
+func peakConnections(ctx context.Context, e *env, application string, load func() error) ([]float64, error) {
+	peaks := make([]float64, rounds)
+	for i := range peaks {
 		loaded := make(chan error, 1)
-		go func() { loaded <- loadLargeApp(ctx, active) }()
+		go func() { loaded <- load() }()
 		for len(loaded) == 0 && backoff.Sleep(ctx, 10*time.Millisecond) {
-			var a, s float64
-			err := e.pool.QueryRow(ctx, `SELECT count(*) FILTER (WHERE application_name = 'active'),
-				count(*) FILTER (WHERE application_name = 'standby') FROM pg_stat_activity`).Scan(&a, &s)
-			if err != nil {
+			var n float64
+			if err := e.pool.QueryRow(ctx, "SELECT count(*) FROM pg_stat_activity WHERE application_name = $1", application).Scan(&n); err != nil {
 				return nil, err
 			}
-			activePeaks[i], standbyPeaks[i] = max(activePeaks[i], a), max(standbyPeaks[i], s)
+			peaks[i] = max(peaks[i], n)
 		}
 		if err := <-loaded; err != nil {
 			return nil, err
 		}
 	}
-	return []figure{
-		newFigure("fanout", "peak connections, 120 views and 3 sagas", "", "the default MaxConns", 16, false, activePeaks),
-		newFigure("fanout", "peak connections of a standby", "", "a fixed limit", 4, false, standbyPeaks),
-	}, nil
+	return peaks, nil
 }
 
 // startLargeApp runs 120 views and 3 sagas. All its connections have name as their application_name.
@@ -80,8 +92,8 @@ func startLargeApp(ctx context.Context, e *env, name string) (app *daybook.App, 
 	return app, func() { stopApp(); app.Close(); pool.Close() }, nil
 }
 
-// loadLargeApp gives every view and saga work from 32 callers, and waits until it is done.
-func loadLargeApp(ctx context.Context, app *daybook.App) error {
+// loadLargeApp gives work to every view, and optionally to every saga, from 32 callers. It waits until the work is done.
+func loadLargeApp(ctx context.Context, app *daybook.App, sagas bool) error {
 	count, err := counter.Catalog().Encode(counted{Cents: 1})
 	if err != nil {
 		return err
@@ -95,8 +107,11 @@ func loadLargeApp(ctx context.Context, app *daybook.App) error {
 	for range trips {
 		g.Go(func() error {
 			id := fmt.Sprint(benchRun.Add(1))
-			_, err := app.Store().Append(ctx, eventstore.To(counter.Stream(id), eventstore.NoStream, count),
-				eventstore.To(eventstore.NewStreamID("booking", id), eventstore.NoStream, booking))
+			writes := []eventstore.Write{eventstore.To(counter.Stream(id), eventstore.NoStream, count)}
+			if sagas {
+				writes = append(writes, eventstore.To(eventstore.NewStreamID("booking", id), eventstore.NoStream, booking))
+			}
+			_, err := app.Store().Append(ctx, writes...)
 			return err
 		})
 	}
