@@ -25,7 +25,7 @@ const busyRetries = 5
 const noRangeRetries = 50
 
 // Append stores the events of all writes in one transaction; see [eventstore.Appender]. It takes one round trip, or
-// three with hooks. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
+// three with hooks. A conflict may take one more. Concurrent appends may share a transaction; see [Config.DisableGroupCommit].
 //
 // After a deadlock or lock timeout, Append retries a few times and then returns [eventstore.ErrBusy].
 func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ eventstore.AppendResult, err error) {
@@ -92,6 +92,14 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 	defer conn.Release()
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
 		b := s.newAppendBatch()
+		if p.queueAlone(b) {
+			if err := conn.SendBatch(ctx, b).Close(); err != nil {
+				return appendError(err)
+			} else if p.states[0].accepted {
+				return nil
+			}
+			b = s.newAppendBatch()
+		}
 		if p.prefersGenericPlan() {
 			b.Queue(genericAppendSQL)
 		}

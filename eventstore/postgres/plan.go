@@ -162,19 +162,35 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 	if p.queueIDSearch(b) {
 		defer b.Queue(endIDSearchSQL)
 	}
-	if sql, args, ok := p.sql.appends.Small(&p.rows, p.at, expected); ok {
-		b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
-			_, err := pgx.ForEachRow(rows, []any{&o.last, &o.partition, &p.recorded}, func() error {
-				o.accepted, o.actual, o.version = true, expected, expected+eventstore.Version(p.events)
-				p.first, p.last, p.recorded = cmp.Or(p.first, o.last), o.last, p.recorded.UTC()
-				return nil
-			})
-			return err
-		})
-		return
+	if !p.queueSmall(b, expected) {
+		sql, args := p.sql.appends.One(&p.rows, p.at, expected, o.partition, o.partitionKey)
+		b.Queue(sql, args...).QueryRow(scan)
 	}
-	sql, args := p.sql.appends.One(&p.rows, p.at, expected, o.partition, o.partitionKey)
-	b.Queue(sql, args...).QueryRow(scan)
+}
+
+// queueAlone queues the append as a single statement if that is possible, and reports whether it did. The statement
+// cannot explain a rejection, so a rejected append must be sent again with queue.
+func (p *plan) queueAlone(b *pgx.Batch) bool {
+	expected, single := p.single()
+	return single && p.once == nil && !(p.ownIDs && mayRepeatIDs(p.writes[0])) && p.queueSmall(b, expected)
+}
+
+// queueSmall queues the statement for a few events of one stream, and reports whether it applies to p.
+func (p *plan) queueSmall(b *pgx.Batch, expected eventstore.Version) bool {
+	sql, args, ok := p.sql.appends.Small(&p.rows, p.at, expected)
+	if !ok {
+		return false
+	}
+	o := &p.states[0]
+	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
+		_, err := pgx.ForEachRow(rows, []any{&o.last, &o.partition, &p.recorded}, func() error {
+			o.accepted, o.actual, o.version = true, expected, expected+eventstore.Version(p.events)
+			p.first, p.last, p.recorded = cmp.Or(p.first, o.last), o.last, p.recorded.UTC()
+			return nil
+		})
+		return err
+	})
+	return true
 }
 
 // scanHead reads the locked stream's row, which explains a rejection. A locking read returns the latest row version.

@@ -125,6 +125,7 @@ func (x *torture) appendExact(
 	ctx context.Context, r *rand.Rand, id eventstore.StreamID, version eventstore.Version,
 ) (eventstore.StreamID, eventstore.Version, error) {
 	w := eventstore.To(id, eventstore.Exactly(version), randomEvents(r, 1+r.IntN(3))...)
+	w.NewIDs = r.IntN(2) == 0 // without the search for IDs, the append is a single statement
 	var err error
 	for range 20 { // The retry's connection may be killed too.
 		var result eventstore.AppendResult

@@ -17,8 +17,8 @@ import (
 
 // Statements holds all append statements for one schema.
 type Statements struct {
-	existing, create, small, many variants
-	group                         groupStatements
+	existing, create, small, oneEvent, many variants
+	group                                   groupStatements
 }
 
 // variants holds four versions of a statement, which differ in the outbox rows that they write: none (plain), one run
@@ -32,6 +32,7 @@ func New(schema string) Statements {
 		existing: variants{x(appendExistingSQL), x(appendExistingWholeSQL), x(appendExistingRunsSQL), x(appendExistingMappedSQL)},
 		create:   variants{x(appendNewSQL), x(appendNewWholeSQL), x(appendNewRunsSQL), x(appendNewMappedSQL)},
 		small:    variants{plain: x(appendSmallSQL), whole: x(appendSmallWholeSQL)},
+		oneEvent: variants{plain: x(forOneEvent(appendSmallSQL)), whole: x(forOneEvent(appendSmallWholeSQL))},
 		many:     variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
 		group:    newGroupStatements(schema),
 	}

@@ -1,6 +1,7 @@
 package appendsql
 
 import (
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -26,31 +27,46 @@ WITH h AS (
     FROM h
   RETURNING position, partition, recorded_at`
 
-	appendSmallSQL      = headSmallSQL + insertSmallSQL
-	appendSmallWholeSQL = headSmallSQL + `,
-ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + `
-SELECT position, partition, recorded_at FROM ins`
+	// The condition is evaluated once, before ins starts and its trigger registers the transaction as a writer. The
+	// statement therefore does not hold back the safe head while it waits for the stream's lock.
+	resultSmallSQL = `
+SELECT position, partition, recorded_at FROM ins WHERE EXISTS (SELECT FROM h)`
+
+	appendSmallSQL      = headSmallSQL + `, ins AS (` + insertSmallSQL + `)` + resultSmallSQL
+	appendSmallWholeSQL = headSmallSQL + `, ins AS (` + insertSmallSQL + `, version)` + wholeOneSQL + resultSmallSQL
 )
+
+// forOneEvent replaces the arrays of a small statement with scalars, which need no plan node to unnest them.
+func forOneEvent(sql string) string {
+	return strings.NewReplacer(
+		"($2::bigint[])[cardinality($2::bigint[])]", "$2::bigint", "($2::bigint[])[1]", "$2::bigint", "unnest($2::bigint[])", "$2::bigint",
+		"unnest($4::uuid[])", "$4::uuid", "unnest($5::text[])", "$5::text", "unnest($6::bytea[])", "$6::bytea",
+	).Replace(sql)
+}
 
 // Small is a faster [Statements.One] for the usual append: a few events with equal metadata, to an existing stream,
 // published on one topic or not at all. The statement returns the position, partition and time of each stored event.
+// It needs no earlier lock on the stream, but does not tell why it stored nothing.
 func (s *Statements) Small(r *Rows, at *time.Time, expected eventstore.Version) (sql string, args []any, ok bool) {
 	c := &r.events
 	if expected == 0 || len(c.ids) > maxSmallEvents || r.Mapped() > 0 || len(r.runs.topics) > 0 && !r.isSingleRun() || !c.equalMetadata() {
 		return "", nil, false
 	}
-	versions := make([]int64, len(c.ids))
-	for i := range versions {
-		versions[i] = int64(expected) + int64(i) + 1
+	v, args := &s.small, make([]any, 0, 15)
+	if len(c.ids) == 1 {
+		v, args = &s.oneEvent, append(args, c.streams[0], int64(expected)+1, at, c.ids[0], c.types[0], c.data[0])
+	} else {
+		versions := make([]int64, len(c.ids))
+		for i := range versions {
+			versions[i] = int64(expected) + int64(i) + 1
+		}
+		args = append(args, c.streams[0], versions, at, c.ids, c.types, c.data)
 	}
-	args = []any{
-		c.streams[0], versions, at, c.ids, c.types, c.data,
-		c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0],
-	}
+	args = append(args, c.contentTypes[0], c.schemaVersions[0], c.flags[0], c.tenants[0], c.correlations[0], c.causations[0], c.actors[0], c.headers[0])
 	if r.isSingleRun() {
-		return s.small.whole, append(args, r.runs.topics[0]), true
+		return v.whole, append(args, r.runs.topics[0]), true
 	}
-	return s.small.plain, args, true
+	return v.plain, args, true
 }
 
 // isSingleRun reports whether a single outbox row publishes all events.
