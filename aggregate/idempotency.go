@@ -122,6 +122,10 @@ type commandKey struct {
 	likelyDuplicate bool
 	stored          bool // an outcome is known to be stored
 	unchecked       bool // a duplicate cannot be verified: there is no ForRequest and no bus command
+	// private is set if no other call can use the key. Only a refusal is then stored: an erasure needs its text to find
+	// the copies of that text.
+	private bool
+	resends int // the limit for resending an unconfirmed append
 }
 
 func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
@@ -141,6 +145,10 @@ func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, op
 		usage.used.Store(true)
 	}
 	k := &commandKey{store: once, claim: claim, option: option, refusals: refusals, unchecked: option.request == nil && keydetail.From(ctx) == nil}
+	k.resends = maxResend
+	if private := keydetail.PrivateFrom(ctx); private.Key == option.key {
+		k.private, k.resends = true, maxResend+private.Retries*(1+maxResend)
+	}
 	k.aliases = [][]byte{encodeRequest(expireOperation, option.request)} // Expire does not know the operation
 	if detail := option.detail(ctx); detail != nil && operation != expireOperation {
 		k.aliases = append(k.aliases, claim.Request) // as stored by earlier releases
@@ -159,6 +167,9 @@ func (o *IdempotencyOption) detail(ctx context.Context) []byte {
 }
 
 func (k *commandKey) lookUp(ctx context.Context) (eventstore.Outcome, bool, error) {
+	if k.private {
+		return eventstore.Outcome{}, false, nil
+	}
 	outcome, found, err := k.store.FirstOutcome(ctx, k.claim)
 	if errors.Is(err, eventstore.ErrReusedKey) {
 		return k.lookUpAliases(ctx, err)
@@ -183,7 +194,7 @@ func (k *commandKey) storeOutcome(ctx context.Context, retry Retry, outcome even
 	send := func() (eventstore.Outcome, error) { return k.store.AppendOnce(ctx, k.claim, outcome) }
 	stored, err := send()
 	if errors.Is(err, eventstore.ErrUnconfirmed) {
-		return resend(ctx, retry, err, send)
+		return resend(ctx, retry, k.resends, err, send)
 	}
 	return stored, err
 }

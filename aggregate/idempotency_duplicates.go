@@ -24,6 +24,9 @@ type keyLockID struct {
 // lock waits for other calls with the same key. With [TellIfRunning] it returns an [*eventstore.InProgressError]
 // instead, even if the other call runs in another process. If an outcome is stored, unlock wakes all waiters.
 func (k *commandKey) lock(ctx context.Context) (unlock func(repeated bool), err error) {
+	if k.private {
+		return func(bool) {}, nil
+	}
 	id, history := keyLockID{k, k.claim.Scope, k.claim.Key}, (*keyHistory)(nil)
 	if reflect.ValueOf(k.store).Comparable() { // otherwise the store has no identity, and the call shares no lock or history
 		id.store, history = k.store, historyOf(k.store)

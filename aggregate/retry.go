@@ -168,7 +168,11 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 		outcome, err = c.append(ctx, c.store)
 	}
 	if c.sent && errors.Is(err, eventstore.ErrUnconfirmed) {
-		outcome, err = resend(ctx, c.config.retry, err, func() (eventstore.Outcome, error) { return c.append(ctx, c.store) })
+		limit := maxResend
+		if c.key != nil {
+			limit = c.key.resends
+		}
+		outcome, err = resend(ctx, c.config.retry, limit, err, func() (eventstore.Outcome, error) { return c.append(ctx, c.store) })
 	}
 	switch {
 	case refusal != nil:
@@ -195,7 +199,7 @@ func (c *command) decide(ctx context.Context) error {
 // decideLocked decides and appends while the command's streams are locked.
 func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLocker) (outcome eventstore.Outcome, refusal, err error) {
 	var claim *eventstore.Claim
-	if c.key != nil {
+	if c.storesOutcome() {
 		claim = &c.key.claim
 	}
 	decided := false
@@ -212,16 +216,19 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 	return outcome, refusal, err
 }
 
-// append sends the decided events and, if the command has a key, its outcome. It does not retry.
+// storesOutcome reports whether the command's success is stored under a key.
+func (c *command) storesOutcome() bool { return c.key != nil && !c.key.private }
+
+// append sends the decided events and, if the command stores one, its outcome. It does not retry.
 func (c *command) append(ctx context.Context, appender eventstore.Appender) (eventstore.Outcome, error) {
 	writes, streams, events := c.work.writes()
 	outcome := eventstore.Outcome{Kind: eventstore.OutcomeDone, Result: c.work.result}
 	if events == 0 { // the outcome records the versions that were read, but the store does not check them
 		writes, outcome.Streams = nil, streams
 	}
-	c.sent = c.key != nil || events > 0
+	c.sent = c.storesOutcome() || events > 0
 	var err error
-	if c.key != nil {
+	if c.storesOutcome() {
 		// newCommandKey has checked that the store also implements AppendOnce.
 		outcome, err = appender.(eventstore.LockedStreams).AppendOnce(ctx, c.key.claim, outcome, writes...)
 	} else if events > 0 {
@@ -235,16 +242,17 @@ func (c *command) append(ctx context.Context, appender eventstore.Appender) (eve
 	return outcome, err
 }
 
-// maxResend limits how often an unconfirmed append is sent again.
+// maxResend is the default limit for resending an unconfirmed append. Under a higher limit, the backoff restarts after
+// that many resends.
 const maxResend = 5
 
 // resend resolves an unconfirmed append by sending it again. send must use the same event IDs and call ID each time.
 // The store then finds the earlier append, stores the new one, or rejects it because nothing was stored.
-func resend(ctx context.Context, retry Retry, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
+func resend(ctx context.Context, retry Retry, limit int, unconfirmed error, send func() (eventstore.Outcome, error)) (eventstore.Outcome, error) {
 	var result eventstore.Outcome
 	var err error
-	for i := 1; i <= maxResend; i++ {
-		if err = retry.Wait(ctx, i); err != nil {
+	for i := range limit {
+		if err = retry.Wait(ctx, 1+i%maxResend); err != nil {
 			break
 		}
 		result, err = send()

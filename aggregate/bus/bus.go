@@ -15,6 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
 
@@ -42,6 +43,8 @@ type Bus struct {
 	strict bool
 
 	retryableTimeouts bool
+	// sharesKeys is set if a middleware might send a command again under its generated key.
+	sharesKeys bool
 
 	mu     sync.Mutex // serializes registration
 	routes atomic.Pointer[routes]
@@ -71,6 +74,7 @@ func New(config Config, middleware ...Middleware) *Bus {
 			panic(fmt.Sprintf("bus: new: middleware %d returned a nil handler: return a function that calls next", i+1))
 		}
 		b.chain = b.withRecovery(b.chain)
+		b.sharesKeys = b.sharesKeys || !keydetail.IsPassive(wrap)
 	}
 	return b
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
@@ -32,6 +33,8 @@ type dispatchState struct {
 	attempts int
 	// keyed is set by Idempotent. It makes a retry after an unconfirmed append safe.
 	keyed bool
+	// private holds the command's key if Send generated it and no other call can use it.
+	private keydetail.Private
 	// late is set if the last run skipped the handler because the deadline had passed.
 	late bool
 	// settled is set if the key already has an outcome. The handler then runs despite the deadline, to return that
@@ -52,7 +55,7 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 	if b.retryableTimeouts {
 		inherited = context.WithoutCancel(ctx)
 	}
-	built, route, err := b.newCommand(inherited, payload, opts)
+	built, route, generated, err := b.newCommand(inherited, payload, opts)
 	if err != nil {
 		return Reply{}, err
 	}
@@ -60,7 +63,7 @@ func (b *Bus) Send(ctx context.Context, payload any, opts ...SendOption) (reply 
 	if route.info.Limit != nil {
 		return Reply{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: errors.New("its type has a limit, which only a dispatcher enforces: enqueue the command instead")}
 	}
-	return b.runChain(ctx, &c, route)
+	return b.runChain(ctx, &c, route, generated && route.info.Pure && !b.sharesKeys)
 }
 
 // Dispatch executes a command in this process and returns its result. If the command has no Payload, Data is decoded.
@@ -84,7 +87,7 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 	if err := c.fillDefaults(route); err != nil {
 		return Reply{}, err
 	}
-	return b.runChain(ctx, &c, route)
+	return b.runChain(ctx, &c, route, false)
 }
 
 // Prepare encodes a payload as a command that can be stored and later passed to [Bus.Dispatch], in any process. The
@@ -94,7 +97,7 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 // [*InvalidCommandError] if the payload cannot be encoded or the address is invalid.
 func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (command Command, err error) {
 	defer b.recoverPanic(ctx, &command, &err)
-	c, route, err := b.newCommand(ctx, payload, opts)
+	c, route, _, err := b.newCommand(ctx, payload, opts)
 	if err != nil {
 		return Command{}, err
 	}
@@ -110,10 +113,11 @@ func (b *Bus) Encode(payload any, opts ...SendOption) (Command, error) {
 	return b.Prepare(context.Background(), payload, opts...)
 }
 
-func (b *Bus) newCommand(ctx context.Context, payload any, opts []SendOption) (Command, *route, error) {
+// newCommand builds a complete command. generated reports that the sender gave neither an ID nor a key.
+func (b *Bus) newCommand(ctx context.Context, payload any, opts []SendOption) (_ Command, _ *route, generated bool, _ error) {
 	route, err := b.routeOf(reflect.TypeOf(payload))
 	if err != nil {
-		return Command{}, nil, err
+		return Command{}, nil, false, err
 	}
 	c := Command{Metadata: eventstore.MetadataFrom(ctx)}
 	for _, opt := range opts {
@@ -124,10 +128,11 @@ func (b *Bus) newCommand(ctx context.Context, payload any, opts []SendOption) (C
 	if deadline, ok := ctx.Deadline(); ok && (c.Deadline.IsZero() || deadline.Before(c.Deadline)) {
 		c.Deadline = deadline
 	}
+	generated = c.ID == uuid.Nil && c.Key == ""
 	if err := c.fillDefaults(route); err != nil {
-		return Command{}, nil, err
+		return Command{}, nil, false, err
 	}
-	return c, route, nil
+	return c, route, generated, nil
 }
 
 // fillDefaults sets the ID, key, scope and target if they are missing.
@@ -180,12 +185,15 @@ func (r *route) encodePayload(c *Command) error {
 }
 
 // runChain passes a complete command through the middleware to its handler.
-func (b *Bus) runChain(ctx context.Context, c *Command, r *route) (Reply, error) {
+func (b *Bus) runChain(ctx context.Context, c *Command, r *route, privateKey bool) (Reply, error) {
 	if replay.Active(ctx) { // a projection that replays the log must not send its commands again
 		return Reply{Repeated: true}, nil
 	}
 	c.To = "" // the address is in Target from here on
 	c.state = &dispatchState{bus: b, route: r, base: ctx, stage: stage.Offered(ctx, c.ID)}
+	if privateKey {
+		c.state.private.Key = c.Key
+	}
 	ctx = c.withMetadata(ctx)
 	// An expired command gets no timeout, because its expiry must still be stored.
 	if left := c.Deadline.Sub(b.clock()); !c.Deadline.IsZero() && left > 0 {

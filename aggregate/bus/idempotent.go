@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 )
 
 // storeTimeout limits the write that stores an expiry. The command's own deadline has passed by then.
@@ -31,6 +32,10 @@ type idempotent struct {
 // Repository.Handle or [aggregate.Transact], with the context that it received. A handler that succeeds without such a
 // call causes a [*KeyUnusedError], unless its type is declared [WithoutKey].
 //
+// The success of an aggregate's command is not stored if [Bus.Send] generated its ID and key, because the sender cannot
+// repeat it. This does not apply to handlers registered with [Handle], or to a bus with middleware from outside Daybook.
+// Such code may pass the key on.
+//
 // Reusing a key for a different request causes an [*eventstore.ReusedKeyError]. Requests are compared by type, encoded
 // data and address. The same payload in another codec, or encoded by a release with other fields, is a different
 // request, so resend the stored bytes. A command that expired under the key is reported as expired, whatever its
@@ -46,9 +51,9 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 	for _, opt := range opts {
 		opt(&i)
 	}
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) { return i.handle(ctx, c, next) }
-	}
+	})
 }
 
 func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Reply, error) {
@@ -64,6 +69,9 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 		options = append(options, aggregate.TellIfRunning())
 	}
 	state.keyed = true
+	if c.Key != state.private.Key { // middleware has replaced the generated key
+		state.private.Key = ""
+	}
 	ctx = aggregate.ContextWithIdempotencyKey(ctx, c.Key, options...)
 	state.late = false
 	reply, err := next(ctx, c)

@@ -10,6 +10,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -29,7 +30,7 @@ func Log(logger *slog.Logger, refusals ...error) Middleware {
 	for _, err := range refusals {
 		requireArg(err != nil, "log", "one of the refusals is nil: pass the domain's sentinel errors")
 	}
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			start := c.now()
 			reply, err := next(ctx, c)
@@ -42,7 +43,7 @@ func Log(logger *slog.Logger, refusals ...error) Middleware {
 			logOutcome(context.WithoutCancel(ctx), logger, c, c.now().Sub(start), reply, err)
 			return reply, err
 		}
-	}
+	})
 }
 
 func logOutcome(ctx context.Context, logger *slog.Logger, c *Command, took time.Duration, reply Reply, err error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
@@ -21,7 +22,7 @@ import (
 // Events that the command appends inherit these headers.
 func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(error))) Middleware {
 	requireArg(begin != nil, "trace", "begin is nil: pass the function that begins a span")
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
 			// Copy the headers, so that begin cannot change the sender's map.
 			headers := make(map[string]string, len(c.Metadata.Headers)+2)
@@ -36,7 +37,7 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 			}
 			return next(eventstore.WithMetadata(traced, eventstore.Metadata{Headers: c.Metadata.Headers}), c)
 		}
-	}
+	})
 }
 
 // Authorize returns middleware that rejects a command if check returns an error. The error is wrapped in a
@@ -46,7 +47,7 @@ func Trace(begin func(ctx context.Context, c *Command) (context.Context, func(er
 // marked with [aggregate.Transient]. check must be safe for concurrent use. It is not called for [Bus.End].
 func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 	requireArg(check != nil, "authorize", "check is nil: pass a function that authorizes a command")
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.isEnding() {
 				return next(ctx, c)
@@ -60,14 +61,14 @@ func Authorize(check func(ctx context.Context, c *Command) error) Middleware {
 			}
 			return Reply{}, &ForbiddenError{Type: c.Type, ID: c.ID, Actor: c.Metadata.Actor, Tenant: c.Metadata.Tenant, Err: err}
 		}
-	}
+	})
 }
 
 // Validate returns middleware that calls the payload's method Validate() error, if it has one. The receiver may be a
 // value or a pointer. An error is wrapped in an [*InvalidCommandError]. The command is then not executed, and its
 // idempotency key stays unused.
 func Validate() Middleware {
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
 			if c.state == nil || c.state.ending {
 				return next(ctx, c)
@@ -77,7 +78,7 @@ func Validate() Middleware {
 			}
 			return next(ctx, c)
 		}
-	}
+	})
 }
 
 func requireArg(ok bool, middleware, problem string) {
@@ -103,7 +104,7 @@ func Admitted(ctx context.Context) context.Context {
 // gate is rejected.
 func Admit(gate *admission.Gate) Middleware {
 	requireArg(gate != nil, "admit", "the gate is nil: pass the result of admission.New")
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (reply Reply, err error) {
 			if ctx.Value(admittedKey{}) != nil || c.PastDeadline(c.now()) {
 				return next(ctx, c)
@@ -118,19 +119,23 @@ func Admit(gate *admission.Gate) Middleware {
 			defer func() { pass.Done(err) }()
 			return next(Admitted(ctx), c)
 		}
-	}
+	})
 }
 
 // Retry returns middleware that retries a command after a conflict or a busy database; see [eventstore.IsRetryable]. It
 // also retries after [eventstore.ErrUnconfirmed], but only if [Idempotent] follows it in the chain. Without an
-// idempotency key, the command might take effect twice.
+// idempotency key, the command might take effect twice. If Idempotent stores no outcome for the command, these
+// retries resend the append instead of running the handler.
 //
 // Repositories have their own, faster retries. Retry is for handlers that use no repository, and for contention that
 // outlasts the repository's retries. The limits multiply: each run gets all of the repository's attempts.
 func Retry(policy aggregate.Retry) Middleware {
 	policy = policy.WithDefaults()
-	return func(next Handler) Handler {
+	return keydetail.Passive(func(next Handler) Handler {
 		return func(ctx context.Context, c *Command) (Reply, error) {
+			if c.state != nil {
+				c.state.private.Retries = max(policy.Retries, 0)
+			}
 			for attempt := 1; ; attempt++ {
 				reply, err := next(ctx, c)
 				if err == nil || reply.Refused || !shouldRetry(c, err) || attempt > policy.Retries {
@@ -141,7 +146,7 @@ func Retry(policy aggregate.Retry) Middleware {
 				}
 			}
 		}
-	}
+	})
 }
 
 func shouldRetry(c *Command, err error) bool {
@@ -149,7 +154,7 @@ func shouldRetry(c *Command, err error) bool {
 		return false
 	}
 	if errors.Is(err, eventstore.ErrUnconfirmed) {
-		return c.state != nil && c.state.keyed
+		return c.state != nil && c.state.keyed && c.state.private.Key == ""
 	}
 	return eventstore.IsRetryable(err)
 }

@@ -23,13 +23,14 @@ type Func func(Key) []byte
 type contextKey struct{}
 
 type command struct {
-	detail Func
-	target string
+	detail  Func
+	target  string
+	private Private
 }
 
 // With returns the context for the handler of a command that is addressed to target.
-func With(ctx context.Context, f Func, target string) context.Context {
-	return context.WithValue(ctx, contextKey{}, command{f, target})
+func With(ctx context.Context, f Func, target string, private Private) context.Context {
+	return context.WithValue(ctx, contextKey{}, command{f, target, private})
 }
 
 // From returns the Func that was passed to [With], or nil outside a handler.
@@ -42,6 +43,12 @@ func From(ctx context.Context) Func {
 func TargetFrom(ctx context.Context) string {
 	c, _ := ctx.Value(contextKey{}).(command)
 	return c.target
+}
+
+// PrivateFrom returns the private key of the handler's command, or the zero value.
+func PrivateFrom(ctx context.Context) Private {
+	c, _ := ctx.Value(contextKey{}).(command)
+	return c.private
 }
 
 // Reporter is implemented by a store that reports duplicates whose requests could not be compared.
