@@ -110,26 +110,9 @@ func (o *keyedCommand) needsLock() bool { return o != nil && !o.locked }
 // has an outcome, the statement aborts the transaction. It checks both conditions itself, because the client sees no
 // results until the pipeline ends.
 func (p *plan) queueOutcome(b *pgx.Batch) {
-	n := len(p.writes)
-	streams, versions, events := make([]string, n), make([]int64, n), make([]int32, n)
-	for i, w := range p.writes {
-		expected, _ := w.Expected.Exact()
-		streams[i], events[i] = w.Stream.String(), int32(len(w.Events))
-		versions[i] = int64(expected) + int64(len(w.Events))
-	}
-	o, sql := p.once, p.sql.storeOutcomeMany
-	switch n {
-	case 0:
-		sql = p.sql.storeOutcomeAlone
-		for _, s := range o.outcome.Streams {
-			streams, versions, events = append(streams, s.Stream.String()), append(versions, int64(s.Version)), append(events, 0)
-		}
-	case 1:
-		sql = p.sql.storeOutcomeOne
-	}
-	b.Queue(sql, o.claim.Scope, o.claim.Key, pgtype.UUID{Bytes: o.claim.Call, Valid: true}, o.request, int16(o.outcome.Kind), o.outcome.Code,
-		o.outcome.Text, o.outcome.ContentType, pgsql.NotNull(o.outcome.Result), streams, versions, events, p.at,
-	).Query(func(rows pgx.Rows) error {
+	o := p.once
+	sql, args := p.sql.appends.Outcome(o.claim, o.request, o.outcome, p.writes, p.at)
+	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&o.stored}, func() error { return nil })
 		return err
 	})
@@ -268,37 +251,6 @@ SELECT s.version, s.closed FROM (SELECT pg_advisory_xact_lock($2::bigint) OFFSET
 	firstOutcomeSQL = `
 SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.streams, o.versions, o.events, o.stored_at
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`
-
-	// storeOutcomeSQL is the common part of the statements that store an outcome. They run after the key is locked, so
-	// they see the outcome of any transaction that held the lock before. Such an outcome aborts the transaction,
-	// including its append. A lookup in a separate statement or inside the function would cost more. The table rejects
-	// an unknown value of part.
-	storeOutcomeSQL = `
-INSERT INTO {schema}.outcomes (part, scope, key, call, request, kind, code, reason, content_type, result, streams, versions, events, stored_at)
-SELECT (SELECT t.turn % 2 FROM {schema}.outcome_turn t WHERE t.singleton), $1::text, $2::text, $3::uuid, $4::bytea, $5::smallint, $6::text, $7::text,
-       $8::text, $9::bytea, $10::text[], $11::bigint[], $12::int[], coalesce($13::timestamptz, clock_timestamp())
- WHERE (SELECT {schema}.refuse_known_key() FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1) IS NULL`
-
-	// storeOutcomeAloneSQL stores the outcome of a command without writes.
-	storeOutcomeAloneSQL = storeOutcomeSQL + `
-RETURNING stored_at`
-
-	// These statements store the outcome only if the preceding append was accepted. $10 to $12 are the streams, their
-	// versions after the append, and their event counts. Each stream is locked, so it has a row. The row must have that
-	// version and, if events were appended, must have been written by this transaction. The variant for several streams
-	// is planned on every call unless a generic plan is forced.
-	storeOutcomeOneSQL = storeOutcomeSQL + `
-   AND EXISTS (
-  SELECT FROM {schema}.streams s
-   WHERE s.stream_id = ($10::text[])[1] AND s.version = ($11::bigint[])[1] AND (($12::int[])[1] = 0 OR s.xmin = pg_current_xact_id()::xid))
-RETURNING stored_at`
-
-	storeOutcomeManySQL = storeOutcomeSQL + `
-   AND NOT EXISTS (
-  SELECT FROM unnest($10::text[], $11::bigint[], $12::int[]) AS u(stream_id, version, n)
-    LEFT JOIN LATERAL (SELECT x.version, x.xmin FROM {schema}.streams x WHERE x.stream_id = u.stream_id LIMIT 1) s ON true
-   WHERE coalesce(s.version <> u.version OR u.n > 0 AND s.xmin <> pg_current_xact_id()::xid, true))
-RETURNING stored_at`
 
 	// A rotation removes the keys stored before the previous rotation. An unfinished asynchronous command from that
 	// time may have taken effect just before its dispatcher died, and only its key prevents a second effect. In that

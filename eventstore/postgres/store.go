@@ -231,7 +231,6 @@ type statements struct {
 	outbox, outboxPartition, outboxTopic, outboxPartitionTopic                        string
 	outboxSettings, news, beforeNews, afterNews                                       string
 	secret, lockKey, lockKeyOne, holdKey, firstOutcome, turnOutcomes                  string
-	storeOutcomeAlone, storeOutcomeOne, storeOutcomeMany                              string
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
 
 	imports importer.Statements
@@ -256,8 +255,7 @@ func newStatements(schema string) statements {
 		outboxPartitionTopic: x(outboxsql.PartitionTopic), outboxCleaned: x(outboxCleanedSQL), outboxCleanedTopic: x(outboxCleanedTopicSQL), outboxSettings: x(outboxSettingsSQL), epochs: x(epochsSQL),
 		news: x(newsSQL), beforeNews: x(beforeNewsSQL), afterNews: x(afterNewsSQL),
 		secret: x(secretSQL), lockKey: x(lockKeySQL), lockKeyOne: x(lockKeyOneSQL), holdKey: x(holdKeySQL),
-		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL), storeOutcomeAlone: x(storeOutcomeAloneSQL),
-		storeOutcomeOne: x(storeOutcomeOneSQL), storeOutcomeMany: x(storeOutcomeManySQL),
+		firstOutcome: x(firstOutcomeSQL), turnOutcomes: x(turnOutcomesSQL),
 		declareLost: x(declareLostSQL), raiseCleaned: x(raiseCleanedSQL), dropCleaned: x(dropCleanedSQL),
 		imports: importer.NewStatements(schema, applySettingsSQL, restoreSettingsSQL, lockAllSQL),
 	}

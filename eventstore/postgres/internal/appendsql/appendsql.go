@@ -19,6 +19,7 @@ import (
 type Statements struct {
 	existing, create, small, oneEvent, many variants
 	group                                   groupStatements
+	outcome                                 outcomeStatements
 }
 
 // variants holds four versions of a statement, which differ in the outbox rows that they write: none (plain), one run
@@ -35,6 +36,7 @@ func New(schema string) Statements {
 		oneEvent: variants{plain: x(forOneEvent(appendSmallSQL)), whole: x(forOneEvent(appendSmallWholeSQL))},
 		many:     variants{plain: x(appendManySQL), runs: x(appendManyRunsSQL), mapped: x(appendManyMappedSQL)},
 		group:    newGroupStatements(schema),
+		outcome:  outcomeStatements{x(storeOutcomeAloneSQL), x(storeOutcomeOneSQL), x(storeOutcomeManySQL)},
 	}
 }
 
