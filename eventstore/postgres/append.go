@@ -51,7 +51,7 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ event
 // afterCommit wakes readers and starts any maintenance that is due.
 func (s *Store) afterCommit(p *plan) {
 	if p.events > 0 {
-		s.announceAppend(p.last)
+		s.announceAppend(p.last, p)
 	}
 	if p.once != nil {
 		s.rotateSoon()

@@ -111,7 +111,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 		}
 		results = results[len(p.writes):]
 	}
-	s.announceAppend(last)
+	s.announceAppend(last, plans...)
 	if slices.ContainsFunc(plans, func(p *plan) bool { return p.once != nil }) {
 		s.rotateSoon()
 	}
