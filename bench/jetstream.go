@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"net"
 	"os"
@@ -78,6 +79,51 @@ func (b *jetStream) publisher() (message.Publisher, error) {
 // direct returns a publisher without the delay.
 func (b *jetStream) direct() (message.Publisher, error) {
 	return wnats.NewPublisher(wnats.PublisherConfig{URL: b.server.ClientURL(), Marshaler: &wnats.NATSMarshaler{}}, nil)
+}
+
+// last returns the newest message of the stream.
+func (b *jetStream) last() (*nats.RawStreamMsg, error) {
+	conn, err := nats.Connect(b.server.ClientURL())
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	js, err := conn.JetStream()
+	if err != nil {
+		return nil, err
+	}
+	return js.GetLastMsg(topic, topic)
+}
+
+// limit returns the rate that no relay can exceed: n copies of msg, sent without a database by a bare client that only
+// counts the acknowledgements.
+func (b *jetStream) limit(ctx context.Context, msg *nats.RawStreamMsg, n, inFlight int) (float64, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	conn, err := nats.Connect(b.server.ClientURL())
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	out := &nats.Msg{Subject: topic, Reply: conn.NewInbox(), Header: msg.Header, Data: msg.Data}
+	pending := make(chan struct{}, inFlight)
+	if _, err := conn.Subscribe(out.Reply, func(*nats.Msg) { <-pending }); err != nil {
+		return 0, err
+	}
+	start := time.Now()
+	for i := range n + inFlight { // the last turns wait for the outstanding acknowledgements
+		select {
+		case pending <- struct{}{}:
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		if i < n {
+			if err := conn.PublishMsg(out); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return float64(n) / time.Since(start).Seconds(), nil
 }
 
 func (b *jetStream) accept() {

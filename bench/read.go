@@ -127,25 +127,29 @@ func peakMemory(ctx context.Context, store *postgres.Store, catalog *eventstore.
 	return float64(peak) / (1 << 20), err
 }
 
-// fillLog writes n events and their streams in one statement, with 20 events per stream.
-func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog, n int) error {
+// fillLog writes n events and their streams in one statement, with 20 events per stream. The events take the given
+// type names in turn, or else that of posted.
+func fillLog(ctx context.Context, e *env, catalog *eventstore.Catalog, n int, types ...string) error {
 	data, err := catalog.Encode(samplePosted())
 	if err != nil {
 		return err
+	}
+	if len(types) == 0 {
+		types = []string{data.Type}
 	}
 	for _, sql := range []string{
 		`INSERT INTO daybook.streams (stream_id, version, partition) SELECT 'account-' || s, 20, s % 64 FROM generate_series(1, $1::int / 20) s`,
 		`INSERT INTO daybook.events (position, version, id, partition, stream_id, type, content_type, tenant, correlation_id, causation_id, actor, data)
 		 SELECT nextval('daybook.log_position'), (g - 1) % 20 + 1, gen_random_uuid(), ((g - 1) / 20 + 1) % 64, 'account-' || (g - 1) / 20 + 1,
-		        $2, $3, $4, $5, $6, $7, $8 FROM generate_series(1, $1::int) g`,
+		        ($2::text[])[g % $9::int + 1], $3, $4, $5, $6, $7, $8 FROM generate_series(1, $1::int) g`,
 		`VACUUM ANALYZE daybook.events`,
 	} {
 		args := []any{}
 		switch strings.Count(sql, "$") {
 		case 1:
 			args = []any{n}
-		case 8:
-			args = []any{n, data.Type, data.ContentType, sample.Tenant, sample.CorrelationID, sample.CausationID, sample.Actor, data.Data}
+		case 9:
+			args = []any{n, types, data.ContentType, sample.Tenant, sample.CorrelationID, sample.CausationID, sample.Actor, data.Data, len(types)}
 		}
 		if _, err := e.pool.Exec(ctx, sql, args...); err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 	"github.com/daybook-go/daybook/projection"
 )
 
-var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of the group rebuild, a multiple of 200")
+var rebuildEvents = flag.Int("rebuild-events", logEvents, "log size of rebuild/view and rebuild/handler, a multiple of 200")
 
 // rebuilds measures replays of one log.
 type rebuilds struct {
@@ -23,26 +23,41 @@ type rebuilds struct {
 	catalog *eventstore.Catalog
 }
 
-// rebuildFigures compares replays with a plain decoded read of the same log.
-func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
-	n, r := *rebuildEvents, rebuilds{env: e, catalog: eventstore.NewCatalog(postedType)}
-	if n < 200 || n%200 != 0 {
-		return nil, fmt.Errorf("-rebuild-events %d: use a positive multiple of 200", n)
-	}
-	if err := fillLog(ctx, e, r.catalog, n); err != nil {
-		return nil, err
-	}
-	if r.store, err = postgres.New(ctx, e.pool, postgres.Config{}); err != nil {
-		return nil, err
-	}
-	defer r.store.Close()
-	var handlers, views, growth []float64
-	for version := 1; version <= rounds; version++ {
-		start := time.Now()
-		if _, err := readDecoded(ctx, r.store, r.catalog, 0, nil); err != nil {
+// againstRead is the baseline of a replay.
+const againstRead = "the decoded read of the same log"
+
+// withRebuildLog gives a measurement a log of n events.
+func withRebuildLog(measure func(ctx context.Context, r rebuilds, n int) ([]figure, error)) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) (_ []figure, err error) {
+		n, r := *rebuildEvents, rebuilds{env: e, catalog: eventstore.NewCatalog(postedType)}
+		if n < 200 || n%200 != 0 {
+			return nil, fmt.Errorf("-rebuild-events %d: use a positive multiple of 200", n)
+		}
+		if err := fillLog(ctx, e, r.catalog, n); err != nil {
 			return nil, err
 		}
-		read := float64(n) / time.Since(start).Seconds()
+		if r.store, err = postgres.New(ctx, e.pool, postgres.Config{}); err != nil {
+			return nil, err
+		}
+		defer r.store.Close()
+		return measure(ctx, r, n)
+	}
+}
+
+// readRate reads and decodes the whole log.
+func (r rebuilds) readRate(ctx context.Context) (float64, error) {
+	start := time.Now()
+	n, err := readDecoded(ctx, r.store, r.catalog, 0, nil)
+	return float64(n) / time.Since(start).Seconds(), err
+}
+
+func viewRebuildFigures(ctx context.Context, r rebuilds, n int) (_ []figure, err error) {
+	var views, growth []float64
+	for version := 1; version <= rounds; version++ {
+		read, err := r.readRate(ctx)
+		if err != nil {
+			return nil, err
+		}
 		whole, err := r.rate(ctx, r.view("balances", version, n/20), n, n/20)
 		if err != nil {
 			return nil, err
@@ -51,12 +66,8 @@ func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
 		if err != nil {
 			return nil, err
 		}
-		handler, err := r.rate(ctx, r.handler(fmt.Sprint("revenue", version), n/20), n, n/20)
-		if err != nil {
-			return nil, err
-		}
-		fmt.Printf("  read %.0f/s, view %.0f/s, view of a tenth of the log %.0f/s, handler %.0f/s\n", read, whole, tenth, handler)
-		handlers, views, growth = append(handlers, handler/read), append(views, whole/read), append(growth, tenth/whole)
+		fmt.Printf("  read %.0f/s, view %.0f/s, view of a tenth of the log %.0f/s\n", read, whole, tenth)
+		views, growth = append(views, whole/read), append(growth, tenth/whole)
 	}
 	var wide float64
 	heap := peakHeap(func() { wide, err = r.rate(ctx, r.view("entries", 1, n), n, n) })
@@ -64,32 +75,51 @@ func rebuildFigures(ctx context.Context, e *env) (figures []figure, err error) {
 		return nil, err
 	}
 	fmt.Printf("  view with a key per event %.0f/s\n", wide)
-	const against = "the decoded read of the same log"
 	return []figure{
-		newFigure("rebuild", fmt.Sprintf("view, %d events, %d keys", n, n/20), "", against, 0.7, true, views),
+		newFigure("rebuild", fmt.Sprintf("view, %d events, %d keys", n, n/20), "", againstRead, 0.7, true, views),
 		newFigure("rebuild", fmt.Sprintf("peak heap of a view with %d keys", n), " MiB", "a fixed limit", 256, false, []float64{heap}),
-		newFigure("rebuild", "handler that queues one upsert per event", "", against, 0.15, true, handlers),
 		newFigure("rebuild", fmt.Sprintf("time per event at %d events", n), "×", "a tenth of the events and keys", 1.25, false, growth),
 	}, nil
 }
 
+func handlerReplayFigures(ctx context.Context, r rebuilds, n int) ([]figure, error) {
+	var ratios []float64
+	for round := range rounds {
+		read, err := r.readRate(ctx)
+		if err != nil {
+			return nil, err
+		}
+		handler, err := r.rate(ctx, r.handler(fmt.Sprint("revenue", round), n/20), n, n/20)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Printf("  read %.0f/s, handler %.0f/s\n", read, handler)
+		ratios = append(ratios, handler/read)
+	}
+	return []figure{newFigure("rebuild", "handler that queues one upsert per event", "", againstRead, 0.15, true, ratios)}, nil
+}
+
 // accountOf spreads events over keys in turn, so that no batch has two events of one key.
-func accountOf(e projection.Event[posted], keys int) string {
+func accountOf[E any](e projection.Event[E], keys int) string {
 	return strconv.FormatInt(e.Position.Ordinal()%int64(keys), 10)
 }
 
+// ownerBalance is a row of the rebuilt views.
+type ownerBalance struct {
+	Owner          string
+	Cents, Entries int64
+}
+
+func (b ownerBalance) add(p posted) ownerBalance {
+	return ownerBalance{p.Owner, b.Cents + p.Cents, b.Entries + 1}
+}
+
 func (r rebuilds) view(name string, version, keys int) projection.Definition {
-	type balance struct {
-		Owner          string
-		Cents, Entries int64
-	}
-	return projection.View[string, balance]{
+	return projection.View[string, ownerBalance]{
 		Name: name, Version: version, Events: r.catalog,
-		Folds: []projection.Fold[string, balance]{projection.On(
+		Folds: []projection.Fold[string, ownerBalance]{projection.On(
 			func(e projection.Event[posted]) string { return accountOf(e, keys) },
-			func(b balance, e projection.Event[posted]) balance {
-				return balance{e.Payload.Owner, b.Cents + e.Payload.Cents, b.Entries + 1}
-			})},
+			func(b ownerBalance, e projection.Event[posted]) ownerBalance { return b.add(e.Payload) })},
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/jetstream"
 )
 
 const (
@@ -49,7 +50,6 @@ type counting struct {
 	want int64
 	got  atomic.Int64
 	all  chan struct{}
-	last *message.Message // set before all is closed
 }
 
 func newCounting(want int64) *counting { return &counting{want: want, all: make(chan struct{})} }
@@ -59,12 +59,25 @@ func (c *counting) Publish(_ string, messages ...*message.Message) error {
 		if kind := m.Metadata[outbox.HeaderKind]; kind != "" && kind != "event" {
 			continue
 		}
-		if c.got.Add(1) == c.want {
-			c.last = m
-			close(c.all)
-		}
+		c.add(1)
 	}
 	return nil
+}
+
+func (c *counting) add(n int64) {
+	if got := c.got.Add(n); got >= c.want && got-n < c.want {
+		close(c.all)
+	}
+}
+
+// confirmations counts the messages that a relay reports as confirmed.
+type confirmations struct {
+	eventstore.NopObserver
+	count *counting
+}
+
+func (c confirmations) ObservePublish(o eventstore.PublishObservation) {
+	c.count.add(int64(o.Messages))
 }
 
 func (*counting) Close() error { return nil }
@@ -89,84 +102,118 @@ func until(ctx context.Context, all <-chan struct{}, run func(context.Context) e
 }
 
 func relayIntoFreeBroker(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
-	return forwarderRatio(ctx, e, store, "a broker that costs nothing", nil, forwarded)
+	ratios := make([]float64, 0, rounds)
+	for range rounds {
+		to := newCounting(forwarded)
+		theirs, err := forwarderRate(ctx, e, to, to)
+		if err != nil {
+			return nil, err
+		}
+		to = newCounting(forwarded)
+		ours, err := outboxRate(ctx, e, store, to, outbox.Config{}, to)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Printf("  %d messages: forwarder %.0f/s, relay %.0f/s\n", forwarded, theirs, ours)
+		ratios = append(ratios, ours/theirs)
+	}
+	return forwarderFigure("a broker that costs nothing", ratios), nil
 }
 
-// relayIntoJetStream uses a JetStream in this process, which confirms each message.
+// relayIntoJetStream uses a JetStream in this process, which confirms each message. Each side uses its own library's
+// adapter.
 func relayIntoJetStream(ctx context.Context, e *env, store *postgres.Store) ([]figure, error) {
-	broker, err := startJetStream(0)
+	const n = forwardedToJetStream
+	server, err := startJetStream(0)
 	if err != nil {
 		return nil, err
 	}
-	defer broker.close()
-	publisher, err := broker.direct()
+	defer server.close()
+	publisher, err := server.direct()
 	if err != nil {
 		return nil, err
 	}
 	defer publisher.Close()
-	return forwarderRatio(ctx, e, store, "JetStream", publisher, forwardedToJetStream)
-}
-
-// printBrokerLimit shows the rate that no relay can exceed: copies of one of its messages, sent without a database.
-func printBrokerLimit(ctx context.Context, broker message.Publisher, msg *message.Message) error {
-	for _, callers := range []int{8, 64} { // the default of Config.Lanes, and one per partition
-		rate, err := callsPerSecond(ctx, callers, slot/4, func(context.Context, int, int) error { return broker.Publish(topic, msg) })
+	broker, err := jetstream.New(server.server.ClientURL(), jetstream.Config{})
+	if err != nil {
+		return nil, err
+	}
+	defer broker.Close()
+	open := make(chan struct{})
+	close(open)
+	ratios := make([]float64, 0, rounds)
+	for range rounds {
+		to := newCounting(n)
+		theirs, err := forwarderRate(ctx, e, then{publisher, to, open}, to)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		fmt.Printf("    broker alone, %d in flight: %.0f/s\n", callers, rate)
+		before, err := server.last()
+		if err != nil {
+			return nil, err
+		}
+		to = newCounting(n)
+		ours, err := outboxRate(ctx, e, store, broker, outbox.Config{Observer: confirmations{count: to}}, to)
+		if err != nil {
+			return nil, err
+		}
+		last, err := server.last()
+		if err != nil {
+			return nil, err
+		}
+		if stored := last.Sequence - before.Sequence; stored != n {
+			return nil, fmt.Errorf("the relay stored %d messages, want %d", stored, n)
+		}
+		fmt.Printf("  %d messages: forwarder %.0f/s, relay %.0f/s\n", n, theirs, ours)
+		for _, inFlight := range []int{64, 1000} { // one per partition, and without regard to order
+			limit, err := server.limit(ctx, last, n, inFlight)
+			if err != nil {
+				return nil, err
+			}
+			fmt.Printf("    broker alone, %d in flight: %.0f/s, %.2f times the forwarder\n", inFlight, limit, limit/theirs)
+		}
+		ratios = append(ratios, ours/theirs)
 	}
-	return nil
+	return forwarderFigure("JetStream", ratios), nil
 }
 
-// forwarderRatio publishes n messages from the outbox, and as many from the tables of watermill-sql.
-func forwarderRatio(ctx context.Context, e *env, store *postgres.Store, name string, broker message.Publisher, n int) ([]figure, error) {
-	into := func(count *counting) message.Publisher {
-		if broker == nil {
-			return count
-		}
-		open := make(chan struct{})
-		close(open)
-		return then{broker, count, open}
-	}
+func forwarderFigure(broker string, ratios []float64) []figure {
+	return []figure{newFigure("relays", "relay into "+broker, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios)}
+}
+
+// forwarderRate publishes the messages that count expects from the tables of watermill-sql.
+func forwarderRate(ctx context.Context, e *env, to message.Publisher, count *counting) (float64, error) {
 	queue := wsql.SubscriberConfig{
 		SchemaAdapter:    wsql.DefaultPostgreSQLSchema{GeneratePayloadType: func(string) string { return "BYTEA" }, SubscribeBatchSize: 500},
 		OffsetsAdapter:   wsql.DefaultPostgreSQLOffsetsAdapter{},
 		InitializeSchema: true, PollInterval: 10 * time.Millisecond,
 	}
-	ratios := make([]float64, 0, rounds)
-	for range rounds {
-		if err := fillQueue(ctx, e.pool, queue, n); err != nil {
-			return nil, err
-		}
-		to := newCounting(int64(n))
-		theirs, err := until(ctx, to.all, func(ctx context.Context) error { return forward(ctx, e.pool, queue, into(to)) })
-		if err != nil {
-			return nil, fmt.Errorf("forwarder: %w", err)
-		}
-		if err := appendEvents(ctx, store, n); err != nil {
-			return nil, err
-		}
-		to = newCounting(int64(n))
-		ours, err := until(ctx, to.all, func(ctx context.Context) error {
-			relay, err := outbox.NewRelay(e.pool, store.Outbox(), into(to), outbox.Config{})
-			if err != nil {
-				return err
-			}
-			return relay.Run(ctx)
-		})
-		if err != nil {
-			return nil, fmt.Errorf("relay: %w", err)
-		}
-		fmt.Printf("  %d messages: forwarder %.0f/s, relay %.0f/s\n", n, float64(n)/theirs.Seconds(), float64(n)/ours.Seconds())
-		if broker != nil {
-			if err := printBrokerLimit(ctx, broker, to.last.Copy()); err != nil {
-				return nil, err
-			}
-		}
-		ratios = append(ratios, theirs.Seconds()/ours.Seconds())
+	if err := fillQueue(ctx, e.pool, queue, int(count.want)); err != nil {
+		return 0, err
 	}
-	return []figure{newFigure("relays", "relay into "+name, "", "watermill-sql 4.1 and Watermill's forwarder", 5, true, ratios)}, nil
+	took, err := until(ctx, count.all, func(ctx context.Context) error { return forward(ctx, e.pool, queue, to) })
+	if err != nil {
+		return 0, fmt.Errorf("forwarder: %w", err)
+	}
+	return float64(count.want) / took.Seconds(), nil
+}
+
+// outboxRate publishes the messages that count expects from the outbox.
+func outboxRate(ctx context.Context, e *env, store *postgres.Store, to message.Publisher, cfg outbox.Config, count *counting) (float64, error) {
+	if err := appendEvents(ctx, store, int(count.want)); err != nil {
+		return 0, err
+	}
+	took, err := until(ctx, count.all, func(ctx context.Context) error {
+		relay, err := outbox.NewRelay(e.pool, store.Outbox(), to, cfg)
+		if err != nil {
+			return err
+		}
+		return relay.Run(ctx)
+	})
+	if err != nil {
+		return 0, fmt.Errorf("relay: %w", err)
+	}
+	return float64(count.want) / took.Seconds(), nil
 }
 
 // forwarderTopic is the topic that the forwarder reads.
