@@ -64,6 +64,9 @@ func (r *reader) readLog(ctx context.Context) (err error) {
 	if err := r.row(ctx, storeSQL, []any{l.Head}, &r.At, &l.end, &l.skipped); err != nil {
 		return err
 	}
+	if err := r.readOldestTransaction(ctx); err != nil {
+		return err
+	}
 	l.Slots, err = pgx.CollectRows(r.query(ctx, statussql.Slots, statussql.SlotLimit), pgx.RowToStructByPos[Slot])
 	if err != nil || l.SafeHead == l.Head {
 		return err

@@ -39,6 +39,7 @@ type Reading struct {
 	everErased     bool
 	diskFull       bool
 	readOnly       bool
+	oldest         openTransaction
 	failedCommands commandadmin.Failures
 	crashes        []restarting // the likely cause first
 	failing        []failingWork

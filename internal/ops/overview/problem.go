@@ -48,6 +48,7 @@ const (
 	ScheduleFailed   Kind = "schedule_failed"
 	ErasurePending   Kind = "erasure_pending"
 	SlotLagging      Kind = "replication_slot"
+	LongTransaction  Kind = "long_transaction"
 	WorkPaused       Kind = "paused"
 	DiskFull         Kind = "disk_full"
 	WritesFailing    Kind = "writes_failing"
@@ -63,7 +64,7 @@ const (
 func Kinds() []Kind {
 	return []Kind{DiskFull, HistoryMissing, CheckpointAhead, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped, WorkerFailing, WorkerMissing,
 		OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed, LateEvents, Findings, Lagging, Rebuild,
-		ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, WorkPaused, Unreadable}
+		ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, LongTransaction, WorkPaused, Unreadable}
 }
 
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
@@ -111,6 +112,7 @@ func (r *Reading) diagnose() {
 	r.checkReports()
 	r.checkCrashes()
 	r.checkStore()
+	r.checkVacuum()
 	for i, c := range r.Consumers {
 		r.checkConsumer(c)
 		if c.State == Running && c.failing != "" {
