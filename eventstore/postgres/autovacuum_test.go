@@ -22,10 +22,11 @@ func TestTablesHaveAutovacuumOptions(t *testing.T) {
 		t.Fatalf("got %d table partitions, want more than %d", ranges, before)
 	}
 	churn := []string{"autovacuum_vacuum_scale_factor=0", "autovacuum_vacuum_threshold=1000", "fillfactor=70"}
+	sparse := []string{churn[0], churn[1], "fillfactor=10"}
 	want := map[string][]string{
-		"streams":     {"autovacuum_vacuum_scale_factor=0.05", "fillfactor=70"},
-		"segments":    churn,
-		"checkpoints": churn, "outbox_tails": churn, "parked": churn, "members": churn,
+		"streams":  {"autovacuum_vacuum_scale_factor=0.05", "fillfactor=70"},
+		"segments": sparse, "outbox_tails": sparse,
+		"checkpoints": churn, "parked": churn, "members": churn,
 		"held":           {"autovacuum_vacuum_scale_factor=0.05"},
 		"inbox_versions": {"autovacuum_vacuum_scale_factor=0.05", "fillfactor=70"},
 		"redrive_items":  {"fillfactor=70"},

@@ -236,7 +236,7 @@ SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONF
 
 	withdrawAllSQL = `
 DELETE FROM {schema}.command_offers o
- WHERE ` + unclaimedCondition + ` AND $1 = (SELECT g.epoch FROM {schema}.segments g WHERE ` + segmentCondition + `)`
+ WHERE ` + unclaimedCondition + ` AND $1 = (SELECT g.epoch FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0)`
 	withdrawSQL = withdrawAllSQL + ` AND o.position = $2 RETURNING o.position`
 
 	offerStatesSQL = `

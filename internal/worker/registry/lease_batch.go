@@ -48,14 +48,23 @@ RETURNING r.n, CASE WHEN ` + consumerPaused + ` THEN 'paused' ELSE 'ok' END`
 	// Release ends the lease. It records the time, so that operators can see how long a segment has had no worker.
 	Release LeaseOp = updateLeased + `owner = '', expires_at = clock_timestamp()` + whereLeased + ` RETURNING r.n, 'ok'`
 
-	// Advance moves the checkpoint past events that the consumer does not select, with the checks of commit_batch.
-	Advance LeaseOp = updateLeased + `floor = r.new_floor, committed_at = clock_timestamp()` + whereLeased + `
-   AND s.parked_rev = r.parked_rev AND s.floor = r.old_floor AND r.new_floor >= r.old_floor
+	// Advance moves the checkpoint past events that the consumer does not select, with the checks of commit_batch. Like
+	// commit_batch, it reads the index backward to pass over old row versions. It also skips a segment that was updated
+	// after the statement began.
+	Advance LeaseOp = `
+WITH r AS MATERIALIZED (
+  SELECT r.*, s.live FROM ` + requestRows + ` CROSS JOIN LATERAL (
+    SELECT s.ctid AS live FROM {schema}.segments s
+     WHERE s.consumer = r.consumer AND s.version = r.version AND s.segment BETWEEN r.segment AND r.segment AND s.epoch = r.epoch
+     ORDER BY s.segment DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) s)
+UPDATE {schema}.segments s SET floor = r.new_floor, committed_at = clock_timestamp() FROM r
+ WHERE s.ctid = r.live AND s.parked_rev = r.parked_rev AND s.floor = r.old_floor AND r.new_floor >= r.old_floor
 RETURNING r.n, 'ok'`
 
-	requestedSegments = `
+	requestRows = `
 unnest($1::text[], $2::int[], $3::int[], $4::text[], $5::float8[], $6::bigint[], $7::bigint[], $8::bigint[], $9::bigint[])
-  WITH ORDINALITY AS r(consumer, version, segment, owner, seconds, epoch, parked_rev, old_floor, new_floor, n)
+  WITH ORDINALITY AS r(consumer, version, segment, owner, seconds, epoch, parked_rev, old_floor, new_floor, n)`
+	requestedSegments = requestRows + `
   JOIN {schema}.segments s ON ` + sameSegment
 	updateLeased = `
 WITH r AS MATERIALIZED (SELECT r.* FROM ` + requestedSegments + ` AND s.epoch = r.epoch FOR NO KEY UPDATE OF s SKIP LOCKED)
@@ -103,7 +112,7 @@ func (op LeaseOp) RunWith(ctx context.Context, db pgsql.DB, extra *Extra, reques
 		// An advance need not be durable: after a crash the same events are skipped again. The statement runs often, so
 		// it keeps one plan, which must use the index even if the table was small when it was analysed.
 		b.Queue(`SELECT set_config('synchronous_commit', 'off', true), set_config('plan_cache_mode', 'force_generic_plan', true),
-       set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`)
+       set_config('enable_seqscan', 'off', true), set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`)
 	}
 	results := make([]LeaseResult, len(requests))
 	var n int

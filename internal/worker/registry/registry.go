@@ -3,6 +3,9 @@
 // A consumer has segments, each with a range of partitions, a lease and a checkpoint (the column floor). The table
 // checkpoints holds the partitions that are ahead of their segment.
 //
+// Every batch updates its segment, and an open transaction retains all those row versions. A statement that runs for each
+// batch or command should therefore read the SQL function segments_of, which passes over them, instead of the table.
+//
 // Operations run on the caller's pool, transaction or batch. Callers lock a consumer's segments before its row in
 // consumers, its checkpoints and its dead letters.
 package registry

@@ -41,13 +41,13 @@ func (s Store) ReadBacklog(b *pgx.Batch, targets, types []string, after int64, i
 }
 
 const (
-	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments g WHERE g.consumer = $1 AND g.version = 1 AND g.segment = 0))`
+	checkpointSQL = `greatest($2::bigint, (SELECT g.floor FROM {schema}.segments_of($1, 1) g WHERE g.segment = 0))`
 
 	// In backlogSQL, "IS TRUE" makes the planner hash the targets instead of joining them.
 	backlogSQL = `
 WITH queued AS MATERIALIZED (
   SELECT o.id, o.topic, o.key FROM {schema}.outbox o
-   WHERE o.first_position > coalesce((SELECT g.floor FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1 AND g.segment = 0), 0)
+   WHERE o.first_position > coalesce((SELECT g.floor FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0), 0)
    ORDER BY o.first_position LIMIT ` + maxBacklogMessages + `)
 SELECT (SELECT count(*) FROM queued) = ` + maxBacklogMessages + `
        OR coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) > ` + checkpointSQL + ` + ` + maxBacklogPositions + `
