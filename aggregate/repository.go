@@ -97,7 +97,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		if err != nil {
 			panic(fmt.Sprintf("aggregate: new repository %q: cache: %v", typ.category, err))
 		}
-		r.cache = newCache[S](config.cacheBytes)
+		r.cache, r.copier.maxFrozen = newCache[S](config.cacheBytes), config.cacheBytes/4
 	}
 	if config.snapshotStore != nil {
 		if r.snapshots, err = newSnapshots[S](config.snapshotStore, config.policy, typ.catalog, typ.evolve, r.storeSnapshot); err != nil {

@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"fmt"
+	"math"
 	"reflect"
 	"time"
 	"unsafe"
@@ -13,11 +14,13 @@ import (
 // stateCopier makes private copies of aggregate state. Neither a caller nor an Evolve that modifies maps in place can
 // change a copy. It is safe for concurrent use.
 //
-// A plain state, which has no maps, slices or pointers, is copied by assignment. Any other state is encoded, and the
-// copy is verified to decode exactly.
+// A plain state, which has no maps, slices or pointers, is copied by assignment. Other states are frozen if
+// that gives the same result as the codec. The rest are encoded, and the copy is verified to decode exactly.
 type stateCopier[S any] struct {
 	plain      bool
-	hasStrings bool // the state is plain and contains strings, so its size depends on the value
+	hasStrings bool               // the state is plain and contains strings, so its size depends on the value
+	freezer    *roundtrip.Freezer // nil if states must be encoded
+	maxFrozen  int                // the size above which a state is encoded, which usually takes less memory
 	codec      eventstore.Codec
 	verifier   roundtrip.Verifier
 }
@@ -34,13 +37,16 @@ func newStateCopier[S any]() (*stateCopier[S], error) {
 	if err := checkState[S](eventstore.Msgpack); err != nil {
 		return nil, err
 	}
-	return newEncodingCopier[S](eventstore.Msgpack), nil
+	c := newEncodingCopier[S](eventstore.Msgpack)
+	c.freezer, c.maxFrozen = roundtrip.NewFreezer(reflect.TypeFor[S](), c.verifier), math.MaxInt
+	return c, nil
 }
 
 // stateCopy is an immutable copy of a state. It is safe for concurrent use.
 type stateCopy[S any] struct {
 	copier *stateCopier[S]
 	plain  S
+	frozen *roundtrip.Frozen
 	data   []byte
 }
 
@@ -48,6 +54,9 @@ type stateCopy[S any] struct {
 func (c *stateCopier[S]) copy(state S) (copied stateCopy[S], err error) {
 	if c.plain {
 		return stateCopy[S]{copier: c, plain: state}, nil
+	}
+	if frozen := c.freezer.Freeze(&state); frozen != nil && frozen.Size() <= c.maxFrozen {
+		return stateCopy[S]{copier: c, frozen: frozen}, nil
 	}
 	defer recoverAs(&err, "encode the state")
 	data, err := c.codec.Marshal(&state)
@@ -66,6 +75,10 @@ func (c stateCopy[S]) restore() (state S, err error) {
 	if c.copier.plain {
 		return c.plain, nil
 	}
+	if c.frozen != nil {
+		c.frozen.Thaw(&state)
+		return state, nil
+	}
 	defer recoverAs(&err, "decode the state")
 	err = c.copier.codec.Unmarshal(c.data, &state)
 	return state, err
@@ -74,6 +87,9 @@ func (c stateCopy[S]) restore() (state S, err error) {
 // size estimates the memory that the copy uses, in bytes.
 func (c stateCopy[S]) size() int {
 	n := int(unsafe.Sizeof(c)) + cap(c.data)
+	if c.frozen != nil {
+		n += c.frozen.Size()
+	}
 	if c.copier.hasStrings {
 		n += stringBytes(reflect.ValueOf(&c.plain).Elem())
 	}

@@ -1,8 +1,10 @@
 package aggregate
 
 import (
+	"maps"
 	"math/big"
 	"reflect"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -220,5 +222,27 @@ func TestPanicsOfMarshallersAreErrors(t *testing.T) {
 	}
 	if _, err := (stateCopy[panickingState]{copier: v, data: []byte{0xc1}}).restore(); err == nil {
 		t.Error("restore accepted invalid data")
+	}
+}
+
+func TestLargeStateIsCopiedWithFewAllocations(t *testing.T) {
+	state := map[string]int{}
+	for i := range 10_000 {
+		state[strconv.Itoa(i)] = i
+	}
+	c, err := newStateCopier[map[string]int]()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, test := range []struct{ maxFrozen, min, max int }{{1 << 20, 1, 100}, {100_000, 10_000, 100_000}} {
+		c.maxFrozen = test.maxFrozen
+		var restored map[string]int
+		allocations := int(testing.AllocsPerRun(2, func() {
+			copied, _ := c.copy(state)
+			restored, err = copied.restore()
+		}))
+		if err != nil || !maps.Equal(restored, state) || allocations < test.min || allocations > test.max {
+			t.Errorf("%+v: %d allocations, %d entries, error %v", test, allocations, len(restored), err)
+		}
 	}
 }

@@ -48,19 +48,23 @@ func (v Verifier) Shape() string { return v.shape }
 // Verify returns an error if *value differs observably from its encoded copy. decode returns a pointer to the copy. It
 // is called only if inspecting the value does not prove that the copy is exact.
 func (v Verifier) Verify(value any, decode func() (any, error)) error {
-	if v.Exact() {
+	if v.provesExact(value) {
 		return nil
-	}
-	if !v.needsDecoding {
-		if s := surveyOf(value, v.mayShareMemory); !s.hasTimeZone && len(s.overlaps()) == 0 {
-			return nil
-		}
 	}
 	back, err := decode()
 	if err != nil {
 		return err
 	}
 	return v.Compare(value, back)
+}
+
+// provesExact reports whether inspecting *value proves that its encoded copy is exact.
+func (v Verifier) provesExact(value any) bool {
+	if v.Exact() || v.needsDecoding {
+		return v.Exact()
+	}
+	s := surveyOf(value, v.mayShareMemory)
+	return !s.hasTimeZone && len(s.overlaps()) == 0
 }
 
 // Compare returns an error if *value and *back differ in more than addresses and slice capacities.
