@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -40,7 +41,7 @@ func (l lazyStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r
 	if err != nil {
 		return failedRead(err)
 	}
-	return s.ReadStream(ctx, stream, r)
+	return s.ReadStream(prefetch.Forward(ctx, l, s), stream, r)
 }
 
 func (l lazyStore) ReadAll(ctx context.Context, after eventstore.Position, f eventstore.Filter) eventSeq {
@@ -89,7 +90,8 @@ func (l lazyStore) Load(ctx context.Context, stream eventstore.StreamID, fingerp
 	if err != nil {
 		return snapshot.Snapshot{}, nil, err
 	}
-	return s.Snapshots().Load(ctx, stream, fingerprint, before)
+	snapshots := s.Snapshots()
+	return snapshots.Load(prefetch.Forward(ctx, l, snapshots), stream, fingerprint, before)
 }
 
 func (l lazyStore) Save(ctx context.Context, snap snapshot.Snapshot, keep int) error {

@@ -23,10 +23,11 @@ import (
 // decides on a state that is stale, was not committed, or was lost in a database restore. The caller owns the returned
 // state, as without a cache.
 //
-// A state that contains maps, slices or pointers is cached in encoded form, so that callers cannot modify it.
-// [NewRepository] panics and names the field if the codec cannot encode the state's type. A value that would not decode
-// exactly, such as a time that is not in UTC, is not cached. The first such value is logged to the snapshot policy's
-// logger, or to [slog.Default].
+// A state that contains maps, slices or pointers is copied into the cache and out of it, so that callers cannot modify
+// the cached state. A command therefore takes time in proportion to the size of the state. [NewRepository] panics and
+// names the field if the codec cannot encode the state's type. A value that would not decode exactly, such as a time
+// that is not in UTC, is not cached. The first such value is logged to the snapshot policy's logger, or to
+// [slog.Default].
 func WithCache(maxBytes int) Option {
 	return optionFunc(func(c *repositoryConfig) { c.cacheBytes = maxBytes })
 }
@@ -186,7 +187,7 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 		return state, false, nil
 	}
 	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true}
-	valid, err = r.foldAfter(&state, stream, r.store.ReadStream(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
+	valid, err = r.foldAfter(&state, stream, r.readForFold(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
 	if !valid {
 		return loaded[S]{}, false, err
 	}
@@ -213,7 +214,7 @@ func (r *Repository[S, E]) cacheLoaded(stream eventstore.StreamID, l *loaded[S])
 
 // cacheCommitted caches the state that a command has committed. Without WithCache it does nothing.
 //
-// It skips states that are cached in encoded form, because the decision may have modified their maps. For those, the
+// It skips states with maps, slices or pointers, because the decision may have modified those. For such a state, the
 // cache keeps the state from before the command, and the next load folds the command's events.
 func (r *Repository[S, E]) cacheCommitted(stream eventstore.StreamID, base loaded[S], pending []eventstore.EventData, state S) {
 	if r.cache == nil || !r.copier.plain {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
@@ -243,8 +244,14 @@ func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamI
 		return loaded[S]{}, err
 	}
 	var state loaded[S]
-	err := r.fold(&state, stream, r.store.ReadStream(ctx, stream, within))
+	err := r.fold(&state, stream, r.readForFold(ctx, stream, within))
 	return state, err
+}
+
+// readForFold reads events for foldOne. They may have only their stream, ID, version, position and the fields needed to
+// decode them. The first event of a stream also has RecordedAt.
+func (r *Repository[S, E]) readForFold(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	return r.store.ReadStream(prefetch.ForFold(ctx, r.store), stream, within)
 }
 
 // fold folds events into state. The first event must directly follow the version of state.

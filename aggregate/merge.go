@@ -106,7 +106,7 @@ func (m *typedMember[S, E]) merge(ctx context.Context) bool {
 		next = loaded[S]{state: state, stateInfo: m.resumePoint.stateInfo}
 	}
 	valid := true
-	found, err := r.foldAfter(&next, m.id, r.store.ReadStream(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {
+	found, err := r.foldAfter(&next, m.id, r.readForFold(ctx, m.id, eventstore.Range{From: from}), m.base.endsWith, func(by string) {
 		valid = valid && r.typ.mergeRules.allows(m.pending, by)
 	})
 	if err != nil || !found {

@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -83,7 +84,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
 	for range s.policy.Keep {
-		stored, events, err := s.store.Load(ctx, stream, fingerprint, before)
+		stored, events, err := s.store.Load(prefetch.ForFold(ctx, s.store), stream, fingerprint, before)
 		if err != nil {
 			if !isCanceled(ctx) {
 				s.failures.recordFailure(ctx, cannotRead, stream, 0, err)

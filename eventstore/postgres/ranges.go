@@ -28,6 +28,7 @@ type ranges struct {
 	lowAt   atomic.Int64 // the position from which more partitions are needed
 	working atomic.Bool
 	layout  atomic.Pointer[streamread.Layout]
+	hints   streamread.Hints
 }
 
 func (r *ranges) many() bool { return r.count.Load() > manyRanges }
@@ -63,7 +64,7 @@ func (s *Store) readRanges(ctx context.Context) error {
 	if err := s.pool.QueryRow(ctx, s.sql.rangesTop).Scan(&starts, &top, &size); err != nil {
 		return fmt.Errorf("postgres: list table partitions: %w", markOutage(err))
 	}
-	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts))
+	s.ranges.layout.Store(streamread.NewLayout(s.cfg.Schema, s.sql.streams, starts, &s.ranges.hints))
 	s.ranges.count.Store(int64(len(starts)))
 	s.ranges.size.Store(size)
 	s.ranges.lowAt.Store(top - size)

@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"sync"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
@@ -25,7 +26,7 @@ func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r ev
 	if fetched.Events != nil {
 		return fetched.Events
 	}
-	return s.readStream(ctx, s.pool, stream, r)
+	return s.readFrom(ctx, s.source(ctx), stream, r, prefetch.IsForFold(ctx, s))
 }
 
 // ReadStream reads one stream in the transaction, including its uncommitted appends.
@@ -33,48 +34,48 @@ func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r 
 	if err := t.abortCause(); err != nil {
 		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
 	}
-	return t.store.readStream(ctx, t.tx, stream, r)
+	return t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, prefetch.IsForFold(ctx, t))
 }
 
 func (s *Store) readStream(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	if q == s.pool {
+		return s.readFrom(ctx, s.source(ctx), stream, r, false)
+	}
+	return s.readFrom(ctx, streamread.Source{DB: q}, stream, r, false)
+}
+
+func (s *Store) readFrom(ctx context.Context, src streamread.Source, stream eventstore.StreamID, r eventstore.Range, fold bool) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := cmp.Or(stream.Validate(), r.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
-		s.yieldEvents(ctx, q, stream, s.ranges.layout.Load().Open(stream, r), yield)
+		yieldEvents(ctx, src, stream, s.ranges.layout.Load().Open(stream, r, fold), yield)
 	}
 }
 
-// pageBuffers are reused between reads, which yield copies of the events.
-var pageBuffers = sync.Pool{New: func() any { return new([]eventstore.RecordedEvent) }}
+// newSharing returns nil if loads cannot share round trips. A hook of the application's pool expects the context of a
+// single caller.
+func (s *Store) newSharing(pool *pgxpool.Pool) *streamread.Sharing {
+	if s.cfg.DisableGroupCommit || pgsql.PrepareHook(pool.Config()) != nil {
+		return nil
+	}
+	return streamread.NewSharing(int(s.cfg.MaxConns))
+}
 
-// yieldEvents yields the cursor's page and the events after it. It holds no connection while it yields.
-func (s *Store) yieldEvents(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
-	buffer := pageBuffers.Get().(*[]eventstore.RecordedEvent)
-	c.Page = append(*buffer, c.Page...)
-	defer func() {
-		clear(c.Page)
-		*buffer = c.Page[:0]
-		pageBuffers.Put(buffer)
-	}()
-	for {
-		for i := range c.Page {
-			if !yield(c.Page[i], nil) {
-				return
-			}
-		}
-		if c.Done() {
-			return
-		}
-		err := c.Next(ctx, q)
-		if q == s.pool && s.resetOnStalePlan(err) {
-			err = c.Next(ctx, q)
-		}
-		if err != nil {
-			yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(err)))
-			return
-		}
+// source returns the store's pool as a source of pages.
+func (s *Store) source(ctx context.Context) streamread.Source {
+	src := streamread.Source{DB: s.pool, Pooled: true, Retry: s.resetOnStalePlan}
+	if s.pool.held(ctx) == nil {
+		src.Sharing = s.sharing
+	}
+	return src
+}
+
+// yieldEvents yields the cursor's page and the events after it.
+func yieldEvents(ctx context.Context, src streamread.Source, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
+	if err := c.Each(ctx, src, yield); err != nil {
+		yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(err)))
 	}
 }
 
@@ -88,13 +89,13 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 		result := &results[i]
 		if read.Fingerprint != "" {
 			result.Snapshot = snapshot.Snapshot{Stream: read.Stream, Fingerprint: read.Fingerprint}
-			result.Events = snapshots.queueLoad(ctx, b, &result.Snapshot, math.MaxInt64)
+			result.Events = snapshots.queueLoad(ctx, b, &result.Snapshot, math.MaxInt64, false)
 			continue
 		}
-		c := s.ranges.layout.Load().Open(read.Stream, read.Range)
+		c := s.ranges.layout.Load().Open(read.Stream, read.Range, false)
 		c.Queue(b)
 		result.Events = func(yield func(eventstore.RecordedEvent, error) bool) {
-			s.yieldEvents(ctx, s.pool, read.Stream, c, yield)
+			yieldEvents(ctx, s.source(ctx), read.Stream, c, yield)
 		}
 	}
 	if b.Len() == settings {

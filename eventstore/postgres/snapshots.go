@@ -43,7 +43,7 @@ func (s *Snapshots) Load(
 	fetch := func() error {
 		b := s.batch()
 		snap = snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
-		events = s.queueLoad(ctx, b, &snap, before)
+		events = s.queueLoad(ctx, b, &snap, before, prefetch.IsForFold(ctx, s))
 		return s.store.pool.SendBatch(ctx, b).Close()
 	}
 	err := fetch()
@@ -67,9 +67,9 @@ func (s *Snapshots) batch() *pgx.Batch {
 
 // queueLoad queues the read of the snapshot for snap's stream and fingerprint. After b has run, snap holds that
 // snapshot or is zero, and the returned iterator yields the events from its version on.
-func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version) iter.Seq2[eventstore.RecordedEvent, error] {
+func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version, fold bool) iter.Seq2[eventstore.RecordedEvent, error] {
 	store, stream := s.store, snap.Stream
-	c := store.ranges.layout.Load().Open(stream, eventstore.Range{})
+	c := store.ranges.layout.Load().Open(stream, eventstore.Range{}, fold)
 	b.Queue(store.sql.snapshotLoad, stream.String(), snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error {
 		err := scanSnapshot(row, snap)
 		if snap.Version == 0 {
@@ -80,7 +80,7 @@ func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.
 	})
 	c.QueueFromSnapshot(b, snap.Fingerprint, before)
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		store.yieldEvents(ctx, store.pool, stream, c, yield)
+		yieldEvents(ctx, store.source(ctx), stream, c, yield)
 	}
 }
 

@@ -72,6 +72,9 @@ type Config struct {
 	// once, they share transactions, and each caller still gets its own result. A pgx tracer does not see the callers'
 	// contexts in a shared transaction. Group commit is also off with Hooks, and if the pool passed to [New] has
 	// PrepareConn or BeforeAcquire.
+	//
+	// Loads of aggregates that wait for a connection share a round trip, also without their callers' contexts. This
+	// setting, PrepareConn and BeforeAcquire turn that off too.
 	DisableGroupCommit bool
 }
 
@@ -104,7 +107,8 @@ func (c Config) withDefaults(pool *pgxpool.Pool) (_ Config, err error) {
 type Store struct {
 	pool         *ownPool
 	cfg          Config
-	group        *groupQueue // nil without group commit
+	group        *groupQueue         // nil without group commit
+	sharing      *streamread.Sharing // nil if loads cannot share round trips
 	sql          statements
 	epoch        uuid.UUID
 	secret       []byte // the key for hashing requests
@@ -148,7 +152,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, sql: newStatements(cfg.Schema), notify: make(chan struct{}, 1), id: uuid.NewString()}
-	s.group = s.newGroupQueue(pool)
+	s.group, s.sharing = s.newGroupQueue(pool), s.newSharing(pool)
 	pool, err = pgsql.NewPool(ctx, ownConfig(pool, cfg))
 	if err != nil {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)

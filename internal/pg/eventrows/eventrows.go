@@ -75,7 +75,8 @@ var binaryTypes = [columnCount]uint32{
 
 // Decoder decodes the rows of one result. Events share the strings that repeat from row to row.
 type Decoder struct {
-	Bytes int // the size of all payloads and headers that were read
+	Bytes    int  // the size of all payloads and headers that were read
+	Personal bool // [Decoder.FoldEvent] has read a payload with personal fields
 
 	checked, binary bool
 	targets         []any

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
@@ -26,10 +27,14 @@ type Cursor struct {
 	Page []eventstore.RecordedEvent
 
 	layout       *Layout
+	id           eventstore.StreamID
 	stream       string
+	fold         bool // read only [eventrows.FoldColumns]
 	from, to     int64
 	remaining    int
-	positionHint int64 // the expected position of the first event, or 0
+	positionHint int64  // the expected position of the first event, or 0
+	hints        []hint // shared, so never modified
+	useHints     bool
 
 	queries     Queries          // zero until the table partitions are chosen
 	later       []func() Queries // the queries for later table partitions, in order
@@ -40,14 +45,18 @@ type Cursor struct {
 	missing     bool // the event with version from should exist, but was not found
 }
 
-// Open returns a cursor for a range of a stream. The caller must have validated both.
-func (l *Layout) Open(stream eventstore.StreamID, r eventstore.Range) Cursor {
+// Open returns a cursor for a range of a stream. The caller must have validated both. If fold is set, the
+// events may lack the fields that a repository does not need for a fold.
+func (l *Layout) Open(stream eventstore.StreamID, r eventstore.Range, fold bool) Cursor {
 	c := Cursor{
-		layout: l, stream: stream.String(),
+		layout: l, id: stream, stream: stream.String(), fold: fold,
 		from: int64(max(r.From, 1)), to: cmp.Or(int64(r.To), math.MaxInt64), remaining: cmp.Or(r.Limit, math.MaxInt),
 	}
 	if l.HasFewPartitions() {
 		c.queries = l.sql.Queries
+	} else {
+		c.hints = l.hints.get(c.stream)
+		c.useHints = len(c.hints) > 0
 	}
 	return c
 }
@@ -55,44 +64,32 @@ func (l *Layout) Open(stream eventstore.StreamID, r eventstore.Range) Cursor {
 // Done reports whether no events follow Page.
 func (c *Cursor) Done() bool { return c.remaining == 0 || c.from > c.to }
 
-// Next fetches the next Page. The page may be empty even though more events follow; see [Cursor.Done]. Next can be
-// called again after an error.
-func (c *Cursor) Next(ctx context.Context, db pgsql.DB) error {
-	c.clearPage()
-	if c.missing {
-		return c.explainMissing(ctx, db)
+// choose returns the query for the next page.
+func (c *Cursor) choose(q Queries) string {
+	switch {
+	case c.large:
+		return q.Summed
+	case c.fold:
+		return q.Fold
 	}
-	if c.queries.Capped == "" {
-		if err := c.locate(ctx, db); err != nil || c.Done() {
-			return err
-		}
-	}
-	sql := c.queries.Capped
-	if c.large {
-		sql = c.queries.Summed
-	}
-	rows, err := db.Query(ctx, sql, c.stream, c.from, c.to, c.limit())
-	if err != nil {
-		return err
-	}
-	return c.collect(rows)
+	return q.Capped
 }
 
 // Queue adds the query for the first Page to b. It does nothing if the table has too many partitions for a single
-// query; [Cursor.Next] then reads the page.
+// query; [Cursor.Each] then reads the page.
 func (c *Cursor) Queue(b *pgx.Batch) {
 	if c.layout.HasFewPartitions() {
-		b.Queue(c.queries.Capped, c.stream, c.from, c.to, c.limit()).Query(c.collect)
+		b.Queue(c.choose(c.queries), c.stream, c.from, c.to, c.limit()).Query(c.collect)
 	}
 }
 
 // QueueFromSnapshot is like [Cursor.Queue], but the page starts at the stream's latest snapshot whose version is less
 // than before. An earlier query of b must read that snapshot and call [Cursor.StartAt]. If the snapshot changes between
-// the two queries, Page stays empty and Next reads the events.
+// the two queries, Page stays empty and Each reads the events.
 func (c *Cursor) QueueFromSnapshot(b *pgx.Batch, fingerprint string, before eventstore.Version) {
 	if c.layout.HasFewPartitions() {
 		c.verifyStart = true
-		b.Queue(c.layout.sql.FromSnapshot, c.stream, fingerprint, int64(before), c.limit()).Query(c.collect)
+		b.Queue(c.choose(c.layout.sql.FromSnapshot), c.stream, fingerprint, int64(before), c.limit()).Query(c.collect)
 	}
 }
 
@@ -149,57 +146,97 @@ func headVersion(rows pgx.Rows) (int64, error) {
 	return strconv.ParseInt(string(raw), 10, 64)
 }
 
+// page is the progress of reading one page, which may consist of several results.
+type page struct {
+	from  int64 // the expected first version
+	limit int
+
+	decoder     eventrows.Decoder
+	first, head int64 // the first version that was returned, and the stream's current version
+	capped      int64 // the position of the event whose headers or payload were too large, or 0
+	gap         bool
+	hints       []hint
+}
+
+func (c *Cursor) newPage() *page { return &page{from: c.from, limit: c.limit()} }
+
 // collect reads a result into Page and advances the cursor.
-func (c *Cursor) collect(rows pgx.Rows) (err error) {
-	defer rows.Close()
-	var d eventrows.Decoder
-	var first eventstore.Version
-	var head int64
-	capped, gap := false, false
-	for !capped && !gap && rows.Next() {
-		raw := rows.RawValues()
-		if raw[0] == nil {
-			if head, err = headVersion(rows); err != nil {
-				return err
-			}
-			continue
+func (c *Cursor) collect(rows pgx.Rows) error {
+	p := c.newPage()
+	_, err := c.scan(p, rows, math.MaxInt)
+	if err == nil {
+		c.advance(p)
+	}
+	return err
+}
+
+// scan appends events to Page until it has n, or else closes rows and reports that they have ended. It ignores n after
+// an event with personal fields, so that the keys of a whole page are fetched together.
+func (c *Cursor) scan(p *page, rows pgx.Rows, n int) (ended bool, err error) {
+	for p.capped == 0 && !p.gap && err == nil {
+		if len(c.Page) >= n && !p.decoder.Personal {
+			return false, nil
 		}
-		capped = raw[len(raw)-2] == nil || raw[len(raw)-1] == nil // headers or payload were too large
-		e, err := d.Event(rows)
-		if err != nil {
-			return err
+		if !rows.Next() {
+			break
 		}
-		c.found, gap = true, int64(e.Version) != c.from+int64(len(c.Page))
-		if first = cmp.Or(first, e.Version); !capped && !gap {
-			c.Page = append(c.Page, e)
+		if rows.RawValues()[0] == nil {
+			p.head, err = headVersion(rows)
+		} else {
+			err = c.scanEvent(p, rows)
 		}
 	}
-	if rows.Close(); rows.Err() != nil {
-		return rows.Err()
+	rows.Close()
+	return true, cmp.Or(err, rows.Err())
+}
+
+// scanEvent appends the current row to Page if it is the next event and complete.
+func (c *Cursor) scanEvent(p *page, rows pgx.Rows) (err error) {
+	raw, last := rows.RawValues(), len(c.Page)
+	c.Page = append(c.Page, eventstore.RecordedEvent{})
+	e := &c.Page[last]
+	if len(raw) == eventrows.FoldColumnCount {
+		e.Stream, err = c.id, p.decoder.FoldEvent(rows, e)
+	} else {
+		*e, err = p.decoder.Event(rows)
 	}
-	absent := first == 0 && c.from == 1 && c.positionHint == 0
-	if c.verifyStart && int64(first) != c.from && !absent {
-		c.clearPage()
+	version, position := int64(e.Version), e.Position.Ordinal()
+	c.found, p.first, p.gap = true, cmp.Or(p.first, version), version != c.from
+	if raw[len(raw)-2] == nil || raw[len(raw)-1] == nil {
+		p.capped = position
+	}
+	if err != nil || p.gap || p.capped != 0 {
+		c.Page = slices.Delete(c.Page, last, last+1)
+		return err
+	}
+	c.from, c.remaining = c.from+1, c.remaining-1
+	if l := c.layout; !l.HasFewPartitions() && (len(p.hints) == 0 || l.indexOf(position) != l.indexOf(p.hints[len(p.hints)-1].position)) {
+		p.hints = append(p.hints, hint{version, position})
+	}
+	return nil
+}
+
+// advance chooses the next step after a page.
+func (c *Cursor) advance(p *page) {
+	absent := p.first == 0 && p.from == 1 && c.positionHint == 0
+	if c.verifyStart && p.first != p.from && !absent {
 		c.queries, c.later, c.positionHint, c.verifyStart = Queries{}, nil, 0, false
-		return nil
+		return
 	}
-	more := capped || len(c.Page) == c.limit() || d.Bytes >= pagesize.Bytes
-	c.large, c.verifyStart = c.large || capped, false
-	if n := len(c.Page); n > 0 {
-		c.from, c.remaining = int64(c.Page[n-1].Version)+1, c.remaining-n
-	}
+	c.remember(p)
+	more := p.capped != 0 || c.from-p.from == int64(p.limit) || p.decoder.Bytes >= pagesize.Bytes
+	c.large, c.verifyStart = c.large || p.capped != 0, false
 	switch {
-	case gap:
+	case p.gap:
 		c.missing = true
 	case more || c.Done():
 	case len(c.later) > 0:
 		c.queries, c.later = c.later[0](), c.later[1:]
-	case c.from <= head:
+	case c.from <= p.head:
 		c.missing = true
 	default:
 		c.remaining = 0
 	}
-	return nil
 }
 
 func (c *Cursor) limit() int { return min(c.remaining, pageEvents) }

@@ -3,7 +3,7 @@
 // A cached plan locks and probes every table partition that the SQL text does not rule out. Planning each query with
 // its parameter values would avoid that, but costs more than the read. If the table has many partitions, the queries
 // therefore have their position bounds as literals in the text. They select from the parent table, because only the
-// parent has the grants.
+// parent has the grants. A stream that spans many partitions is searched once; see [Hints].
 package streamread
 
 import (
@@ -33,6 +33,7 @@ const (
 // results, because the last partition's queries have no upper bound.
 type Layout struct {
 	sql           Statements
+	hints         *Hints
 	starts        []int64
 	single, block []func() Queries
 	recent        func() Queries
@@ -40,7 +41,7 @@ type Layout struct {
 
 // NewLayout returns the layout for a list of table partitions. starts holds the first position of each, in ascending
 // order.
-func NewLayout(schema string, sql Statements, starts []int64) *Layout {
+func NewLayout(schema string, sql Statements, starts []int64, hints *Hints) *Layout {
 	span := func(first, count int) func() Queries {
 		return sync.OnceValue(func() Queries {
 			var bounds string
@@ -53,7 +54,7 @@ func NewLayout(schema string, sql Statements, starts []int64) *Layout {
 			return newQueries(schema, bounds, first+count >= len(starts))
 		})
 	}
-	l := &Layout{sql: sql, starts: starts, recent: span(len(starts)-recentPartitions, recentPartitions)}
+	l := &Layout{sql: sql, hints: hints, starts: starts, recent: span(len(starts)-recentPartitions, recentPartitions)}
 	for i := range starts {
 		l.single = append(l.single, span(i, 1))
 		if i%blockPartitions == 0 {
@@ -81,12 +82,14 @@ const (
 	laterBytes    = (pagesize.Bytes - pageEvents*headerBytes - leadingEvents*leadingBytes) / (pageEvents - leadingEvents)
 )
 
-// Queries holds two queries that read one page of a stream. Their arguments are the stream, the first and last version,
+// Queries holds the queries that read one page of a stream. Their arguments are the stream, the first and last version,
 // and the row limit. A query that covers the last table partition returns an extra row, which has no position and holds
 // the stream's current version.
 type Queries struct {
 	// Capped is the usual query. It returns NULL in place of a large payload or large headers.
 	Capped string
+	// Fold is Capped with only the columns for a fold.
+	Fold string
 	// Summed is the query for streams with large events. It ends the page when the sum of the event sizes reaches the
 	// byte limit. Computing that sum doubles the server's work.
 	Summed string
@@ -95,40 +98,53 @@ type Queries struct {
 // Statements are the statements for the whole events table.
 type Statements struct {
 	Queries
-	Head, FromSnapshot, Missing string
+	FromSnapshot  Queries // without Summed
+	Head, Missing string
 }
 
 func NewStatements(schema string) Statements {
 	const from = "(SELECT version FROM start)"
+	fromSnapshot := func(columns string) string {
+		return pgsql.Expand(`
+WITH start AS MATERIALIZED (
+  SELECT coalesce((SELECT s.version FROM {schema}.stream_snapshots s
+                    WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
+			withHead(columns, pageSQL(cappedColumns(columns, from), "e.version >= "+from)), schema)
+	}
 	return Statements{
 		Queries: newQueries(schema, "", true),
 		Head:    pgsql.Expand(`SELECT version, floor_position FROM {schema}.streams WHERE stream_id = $1`, schema),
 		Missing: pgsql.Expand(`
 SELECT row_security_active('{schema}.events'::regclass) FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
-		FromSnapshot: pgsql.Expand(`
-WITH start AS MATERIALIZED (
-  SELECT coalesce((SELECT s.version FROM {schema}.stream_snapshots s
-                    WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
-			withHead(pageSQL(cappedColumns(from), "e.version >= "+from)), schema),
+		FromSnapshot: Queries{Capped: fromSnapshot(eventrows.Columns), Fold: fromSnapshot(eventrows.FoldColumns)},
 	}
 }
 
 func newQueries(schema, bounds string, last bool) Queries {
 	where := "e.version BETWEEN $2::bigint AND $3::bigint" + bounds
-	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
-	capped := pageSQL(cappedColumns("$2::bigint"), where)
-	if last {
-		capped, summed = withHead(capped), withHead(summed)
+	finish := func(columns, page string) string {
+		if last {
+			page = withHead(columns, page)
+		}
+		return pgsql.Expand(page, schema)
 	}
-	return Queries{Capped: pgsql.Expand(capped, schema), Summed: pgsql.Expand(summed, schema)}
+	capped := func(columns string) string {
+		return finish(columns, pageSQL(cappedColumns(columns, "$2::bigint"), where))
+	}
+	summed := pagesize.SQL(eventrows.Columns, pageSQL(eventrows.Columns, where), "version", pagesize.EventSize, pagesize.Bytes)
+	return Queries{Capped: capped(eventrows.Columns), Fold: capped(eventrows.FoldColumns), Summed: finish(eventrows.Columns, summed)}
 }
 
 // withHead adds a row with the stream's current version to a page query. Both are read in the same database snapshot,
 // so the cursor can tell the end of a stream from missing events.
-func withHead(page string) string {
+func withHead(columns, page string) string {
+	count := eventrows.FoldColumnCount
+	if columns != eventrows.FoldColumns {
+		count = strings.Count(columns, ",") + 1
+	}
 	return "(" + page + `)
 UNION ALL
-SELECT NULL, h.version` + strings.Repeat(", NULL", strings.Count(eventrows.Columns, ",")-1) + ` FROM {schema}.streams h WHERE h.stream_id = $1`
+SELECT NULL, h.version` + strings.Repeat(", NULL", count-2) + ` FROM {schema}.streams h WHERE h.stream_id = $1`
 }
 
 func pageSQL(columns, where string) string {
@@ -141,10 +157,10 @@ SELECT ` + columns + `
 
 // cappedColumns returns the select list of [Queries.Capped]. from is an SQL expression for the first version of the
 // page. Keep the SQL short, because the server initializes each operator for every execution and table partition.
-func cappedColumns(from string) string {
+func cappedColumns(columns, from string) string {
 	return strings.NewReplacer(
 		"e.headers", fmt.Sprintf("CASE WHEN octet_length(e.headers) <= %d THEN e.headers END", headerBytes),
 		"e.data", fmt.Sprintf("CASE WHEN octet_length(e.data) <= CASE WHEN e.version - %s < %d THEN %d ELSE %d END THEN e.data END",
 			from, leadingEvents, leadingBytes, laterBytes),
-	).Replace(eventrows.Columns)
+	).Replace(columns)
 }
