@@ -19,12 +19,15 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
-const grownStreamEvents = 20
+const (
+	grownStreamEvents = 20
+	spreadStreams     = 64
+)
 
 var grownAccount = aggregate.Define("account", func(cents int64, p posted) int64 { return cents + p.Cents }, eventstore.NewCatalog(postedType))
 
-// grownLog is a store with the streams "account-0" and up, each written at one time, and "account-spread", whose
-// events lie evenly over the log.
+// grownLog is a store with the streams "account-0" and up, each written at one time, and "account-spread0" and up,
+// whose events lie evenly over the log.
 type grownLog struct {
 	*postgres.Store
 	accounts *aggregate.Repository[int64, posted]
@@ -34,31 +37,74 @@ type grownLog struct {
 
 // partitionGrowthFigures loads the same events from tables of 3, 19 and 101 partitions.
 func partitionGrowthFigures(ctx context.Context, e *env) ([]figure, error) {
-	const events = 100_000
-	var old, spread []side
+	var old []side
 	for _, partitions := range []int{3, 19, 101} {
-		schema, name := fmt.Sprint("partitions_", partitions), fmt.Sprintf("(%d partitions)", partitions)
-		log, err := newGrownLog(ctx, e, schema, events, int64((events+grownStreamEvents)/(partitions-2)+2)) // two stay empty
+		log, name, err := newPartitionedLog(ctx, e, partitions)
 		if err != nil {
 			return nil, err
 		}
 		defer log.Close()
-		if err := checkRowCount(ctx, e.pool, schema+".ranges", int64(partitions)); err != nil {
-			return nil, err
-		}
 		old = append(old, warmedSide(ctx, name, 1, slot/2, func() error { return log.load(ctx, strconv.Itoa(rand.N(log.streams/10))) }))
-		spread = append(spread, warmedSide(ctx, name, 1, slot/10, func() error { return log.load(ctx, "spread") }))
 	}
 	rates, err := compare("loads/s of streams in the oldest tenth", old...)
 	if err != nil {
 		return nil, err
 	}
-	_, err = compare("loads/s of a stream spread over the whole log", spread...)
 	const against = "the same events in 3 table partitions"
 	return []figure{
 		newFigure("growth", "load of an old stream, 19 table partitions", "", against, 0.7, true, divide(rates[1], rates[0])),
 		newFigure("growth", "load of an old stream, 101 table partitions", "", against, 0.5, true, divide(rates[2], rates[0])),
-	}, err
+	}, nil
+}
+
+// spreadFigure loads streams whose events lie evenly over 3 and over 200 table partitions. A store remembers the
+// partitions of a stream that it has read, so the rate of first loads is printed separately.
+func spreadFigure(ctx context.Context, e *env) (figure, error) {
+	const firstLoads = 10 // per round
+	var repeated, first []side
+	for _, partitions := range []int{3, 200} {
+		log, name, err := newPartitionedLog(ctx, e, partitions)
+		if err != nil {
+			return figure{}, err
+		}
+		defer log.Close()
+		known := spreadStreams - rounds*firstLoads
+		repeated = append(repeated, warmedSide(ctx, name, 1, slot/2, func() error { return log.load(ctx, spreadID(rand.N(known))) }))
+		next := known
+		first = append(first, side{name, func() (float64, error) {
+			start := time.Now()
+			for range firstLoads {
+				if err := log.load(ctx, spreadID(next)); err != nil {
+					return 0, err
+				}
+				next++
+			}
+			return firstLoads / time.Since(start).Seconds(), nil
+		}})
+	}
+	rates, err := compare("loads/s of streams spread over the whole log", repeated...)
+	if err != nil {
+		return figure{}, err
+	}
+	_, err = compare("first loads/s of such streams", first...)
+	return newFigure("growth", "load of a stream spread over 200 table partitions", "", "the same events in 3 table partitions", 0.25, true, divide(rates[1], rates[0])), err
+}
+
+func spreadID(n int) string { return "spread" + strconv.Itoa(n) }
+
+// newPartitionedLog stores 100,000 events in a number of table partitions, of which the last two stay empty.
+func newPartitionedLog(ctx context.Context, e *env, partitions int) (_ *grownLog, name string, _ error) {
+	const events = 100_000
+	schema := fmt.Sprint("partitions_", partitions)
+	log, err := newGrownLog(ctx, e, schema, events, int64((events+spreadStreams*grownStreamEvents)/(partitions-2)+2))
+	if err != nil {
+		return nil, "", err
+	}
+	if err := checkRowCount(ctx, e.pool, schema+".ranges", int64(partitions)); err != nil {
+		log.Close()
+		return nil, "", err
+	}
+	return log, fmt.Sprintf("(%d partitions)", partitions), nil
 }
 
 // sizeGrowthFigures compares logs of 1 and 10 million events, a tenth of that with -quick. Loads and appends pick
@@ -144,19 +190,30 @@ func newGrownLog(ctx context.Context, e *env, schema string, events int, rangeSi
 	return l, nil
 }
 
-// fill reserves a run of positions before each event of the spread stream. The server then fills the runs in parallel.
+// fill reserves a run of positions before each event of the spread streams. The server then fills the runs in
+// parallel.
 func (l *grownLog) fill(ctx context.Context, e *env, schema string) error {
 	exec := func(sql string, args ...any) error {
 		_, err := e.pool.Exec(ctx, pgsql.Expand(sql, schema), args...)
 		return err
 	}
 	perRun := l.streams / grownStreamEvents
-	stride := perRun*grownStreamEvents + 1
+	stride := perRun*grownStreamEvents + spreadStreams
+	spread := make([]eventstore.Write, spreadStreams)
+	for i := range spread {
+		spread[i] = eventstore.To(grownAccount.Stream(spreadID(i)), eventstore.AnyVersion, l.event)
+	}
 	for run := range grownStreamEvents {
 		reserve := `SELECT setval('{schema}.log_position', $1)`
-		if err := errors.Join(exec(reserve, (run+1)*stride-1), l.EnsureRanges(ctx), l.append(ctx, "spread", 1)); err != nil {
+		if err := errors.Join(exec(reserve, (run+1)*stride-spreadStreams), l.EnsureRanges(ctx)); err != nil {
 			return err
 		}
+		if _, err := l.Append(eventstore.WithMetadata(ctx, sample), spread...); err != nil {
+			return err
+		}
+	}
+	if err := l.EnsureRanges(ctx); err != nil {
+		return err
 	}
 	var runs errgroup.Group
 	runs.SetLimit(min(runtime.GOMAXPROCS(0)+1, 8))

@@ -120,6 +120,8 @@ var groups = []group{
 	{"import/bulk", bulkImportFigures},
 	{"growth/partitions", partitionGrowthFigures},
 	{"growth/transaction", openTransactionFigures},
+	{"growth/spread", singleFigure(spreadFigure)},
+	{"growth/state", singleFigure(largeStateFigure)},
 	{"growth-long", sizeGrowthFigures},
 	{"soak-long", soakFigures},
 	{"read", readFigures},
