@@ -57,8 +57,8 @@ func (m Metadata) validate(field string) error {
 	for _, f := range [...]struct{ name, text string }{
 		{"Tenant", m.Tenant}, {"CorrelationID", m.CorrelationID}, {"CausationID", m.CausationID}, {"Actor", m.Actor},
 	} {
-		if err := checkEventText(field+".Metadata."+f.name, f.text, maxMetadataText); err != nil {
-			return err
+		if checkEventText("", f.text, maxMetadataText) != nil { // building the field's name allocates
+			return checkEventText(field+".Metadata."+f.name, f.text, maxMetadataText)
 		}
 	}
 	for name, value := range m.Headers {

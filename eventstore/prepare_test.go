@@ -231,3 +231,21 @@ func TestPrepareLimitsTotalSize(t *testing.T) {
 		t.Errorf("one byte more: %v, want ErrInvalid", err)
 	}
 }
+
+func TestPrepareAllocatesNothingPerEvent(t *testing.T) {
+	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{Tenant: "t", Actor: "a"})
+	allocations := func(events int) float64 {
+		w := eventstore.To(firstStream, eventstore.NoStream)
+		for range events {
+			w.Events = append(w.Events, eventstore.EventData{ID: uuid.New(), Type: "account.deposited"})
+		}
+		return testing.AllocsPerRun(10, func() {
+			if _, _, err := eventstore.Prepare(ctx, []eventstore.Write{w}); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+	if one, four := allocations(1), allocations(4); four > one {
+		t.Errorf("got %v allocations for four events, want at most the %v of one", four, one)
+	}
+}
