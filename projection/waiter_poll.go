@@ -225,8 +225,7 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
     SELECT bool_and(greatest(s.floor, k.applied, 0) >= m.position) AS reached, min(greatest(s.floor, k.applied, 0)) AS have,
            bool_and(s.expires_at > clock_timestamp()) AS owned
       FROM unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
-      LEFT JOIN {schema}.segments s ON s.consumer = r.consumer AND s.version = r.version
-           AND m.partition BETWEEN s.first_partition AND s.last_partition
+      LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
 // headSQL reports whether the log reaches position $1. It checks both events and outbox, because both tables use log
