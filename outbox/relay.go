@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
@@ -123,9 +124,14 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	}); ok && cfg.Classify == nil {
 		cfg.Classify = p.Classify
 	}
+	maxWeight := 1
+	if p, ok := publisher.(interface{ SmallMessageLanes() int }); ok && cfg.Lanes == 0 {
+		cfg.Lanes = max(p.SmallMessageLanes(), defaultLanes)
+		maxWeight = cfg.Lanes / defaultLanes
+	}
 	cfg = cfg.withDefaults()
 	r := &Relay{
-		pool: pool, rows: rows, cfg: cfg, publisher: limitedPublisher{publisher, make(chan struct{}, cfg.Lanes)},
+		pool: pool, rows: rows, cfg: cfg, publisher: limitedPublisher{publisher, semaphore.NewWeighted(int64(cfg.Lanes)), maxWeight},
 		ref: registry.Ref{Store: rows.Schema(), Name: relayName, Version: relayVersion},
 	}
 	r.log = r.cfg.Logger.With("schema", rows.Schema())
@@ -139,21 +145,24 @@ func NewRelay(pool *pgxpool.Pool, rows Rows, publisher message.Publisher, cfg Co
 	return r, nil
 }
 
-// limitedPublisher limits the number of concurrent calls of Publish across all segments.
+// laneBytes is the payload size for which a message takes one more slot of a limitedPublisher.
+const laneBytes = 16 << 10
+
+// limitedPublisher limits the number of concurrent calls of Publish across all segments. A large message takes up to
+// maxWeight slots. Otherwise many of them would share a slow connection, and all would time out.
 type limitedPublisher struct {
 	message.Publisher
-	slots chan struct{}
+	slots     *semaphore.Weighted
+	maxWeight int
 }
 
-// Publish waits for a free slot, or until the message's context ends.
+// Publish waits for free slots, or until the message's context ends.
 func (p limitedPublisher) Publish(topic string, messages ...*message.Message) error {
-	ctx := messages[0].Context()
-	select {
-	case p.slots <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
+	weight := int64(min(1+len(messages[0].Payload)/laneBytes, p.maxWeight))
+	if err := p.slots.Acquire(messages[0].Context(), weight); err != nil {
+		return err
 	}
-	defer func() { <-p.slots }()
+	defer p.slots.Release(weight)
 	return p.Publisher.Publish(topic, messages...)
 }
 

@@ -41,7 +41,8 @@ type Config struct {
 	// 500.
 	BatchSize int
 	// Lanes is the maximum number of messages that this process publishes concurrently. Two messages of one partition
-	// are never published concurrently. Default 8.
+	// are never published concurrently. Default 8. With the [Broker] of package jetstream the default is 64, and falls
+	// towards 8 for payloads of 16 KiB or more.
 	Lanes int
 	// HeadTopics lists additional topics that get head messages ([KindHead]). List the topics that inboxes consume.
 	// Topics with a [Subscription] of this store always get them, even if they are no longer written.

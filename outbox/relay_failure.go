@@ -25,6 +25,7 @@ type failureState struct {
 
 // handleFailures handles the error of each stopped queue. It returns nil when all queues can continue.
 func (l *publishLoop) handleFailures(ctx context.Context, through eventstore.Position) error {
+	recovered := false
 	for _, q := range l.queues.all {
 		for q.err != nil {
 			cause, kind := l.diagnose(q)
@@ -32,9 +33,12 @@ func (l *publishLoop) handleFailures(ctx context.Context, through eventstore.Pos
 			case faultNone:
 				q.err = nil
 			case faultBroker:
-				if err := l.awaitBroker(ctx, q, through); err != nil {
+				if recovered { // the next round retries the remaining queues together, without a delay for each
+					q.err = nil
+				} else if err := l.awaitBroker(ctx, q, through); err != nil {
 					return err
 				}
+				recovered = q.err == nil
 			default:
 				l.outage.Reset()
 				l.blockKey(q, cause, kind)

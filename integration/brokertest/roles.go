@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/integration"
+	"github.com/daybook-go/daybook/internal/broker"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -70,12 +71,25 @@ func runRole(ctx context.Context, c Clients, r role, out io.Writer) error {
 func runRelay(ctx context.Context, c Clients, r role, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {
 	publisher := integration.Publisher(func() (message.Publisher, error) { return c.Publisher(r.Broker) })
 	relay, err := outbox.NewRelay(pool, store.Outbox(), errorLoggingPublisher{publisher, c.Classify, out}, outbox.Config{
-		Lease: lease, Logger: log, Classify: c.Classify,
+		Lease: lease, Logger: log, Classify: c.Classify, Lanes: defaultLanes(c, r.Broker),
 	})
 	if err != nil {
 		return err
 	}
 	return errors.Join(relay.Run(ctx), publisher.Close())
+}
+
+// defaultLanes returns the Config.Lanes that a relay would choose if no wrapper hid the publisher.
+func defaultLanes(c Clients, address string) int {
+	p, err := c.Publisher(address)
+	if err != nil { // an outbox.Broker connects later, so this is another publisher
+		return 0
+	}
+	defer p.Close()
+	if b, ok := p.(*broker.Client); ok {
+		return b.Lanes
+	}
+	return 0
 }
 
 func runConsumer(ctx context.Context, c Clients, r role, m model, pool *pgxpool.Pool, store *postgres.Store, log *slog.Logger, out io.Writer) error {

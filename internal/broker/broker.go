@@ -51,6 +51,9 @@ type Client struct {
 	kind     string
 	classify eventstore.Classifier
 	driver   Lazy[Driver]
+
+	// Lanes is set before first use by a driver that shares one connection among many concurrent publishes.
+	Lanes int
 }
 
 // Dial returns a client that calls open on first use. open must return when its context ends, and the driver must
@@ -100,6 +103,10 @@ func (c *Client) Durable(name string) message.Subscriber {
 
 // Classify implements outbox.Broker.
 func (c *Client) Classify(err error) eventstore.FailureKind { return c.classify(err) }
+
+// SmallMessageLanes returns how many small messages a relay publishes concurrently by default. Zero leaves that to the
+// relay.
+func (c *Client) SmallMessageLanes() int { return c.Lanes }
 
 // Close cancels all publishes and subscriptions, waits for them, and disconnects.
 func (c *Client) Close() error {

@@ -12,9 +12,11 @@
 package jetstream
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -67,7 +69,7 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 		options = append(options, nats.Secure(cfg.TLS))
 	}
 	options = append(options, cfg.Options...)
-	return broker.Dial("jetstream", Classify, func(ctx context.Context) (broker.Driver, error) {
+	client := broker.Dial("jetstream", Classify, func(ctx context.Context) (broker.Driver, error) {
 		d := &driver{cfg: cfg}
 		conn, err := connect(ctx, url, append(slices.Clip(options), d.dialer.install))
 		if errors.Is(err, nats.ErrNoServers) && d.dialer.lastError() != nil {
@@ -89,8 +91,14 @@ func New(url string, cfg Config) (outbox.Broker, error) {
 			return nil, err
 		}
 		return d, nil
-	}), nil
+	})
+	client.Lanes = lanes
+	return client, nil
 }
+
+// lanes lets a relay keep one message in flight for each partition of a default store. Two messages of a partition
+// cannot be in flight together, because the server may refuse the first and store the second.
+const lanes = 64
 
 // requestTimeout is short because a request to a lost leader is never answered.
 const requestTimeout = 3 * time.Second
@@ -140,13 +148,44 @@ func (d *driver) Publish(ctx context.Context, topic string, messages []*message.
 func (d *driver) send(ctx context.Context, topic string, msg *message.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	header := make(nats.Header, 1+len(msg.Metadata))
-	header.Set(broker.UUIDHeader, msg.UUID)
-	for name, value := range msg.Metadata {
-		header.Set(name, value)
+	out := &nats.Msg{Subject: broker.NATSSubject(topic), Header: headerOf(msg), Data: msg.Payload}
+	reply, err := d.js.Conn().RequestMsgWithContext(ctx, out)
+	switch {
+	case errors.Is(err, nats.ErrNoResponders): // no stream has the message; the client's retries outlast a short election
+		_, err = d.publisher.PublishMsg(out, nats.Context(ctx))
+	case err == nil:
+		err = refusalIn(reply.Data)
 	}
-	_, err := d.publisher.PublishMsg(&nats.Msg{Subject: broker.NATSSubject(topic), Header: header, Data: msg.Payload}, nats.Context(ctx))
 	return err
+}
+
+// headerOf returns the header of msg. Its values share one allocation.
+func headerOf(msg *message.Message) nats.Header {
+	header, values := make(nats.Header, 1+len(msg.Metadata)), make([]string, 1, 1+len(msg.Metadata))
+	values[0], header[broker.UUIDHeader] = msg.UUID, values[:1:1]
+	for name, value := range msg.Metadata {
+		values = append(values, value)
+		header[name] = slices.Clip(values[len(values)-1:])
+	}
+	return header
+}
+
+// refusalIn returns the error in the reply to a publish, as [nats.JetStream.PublishMsg] would.
+func refusalIn(reply []byte) error {
+	if bytes.HasPrefix(reply, []byte(`{"stream":"`)) && bytes.Contains(reply, []byte(`"seq":`)) && !bytes.Contains(reply, []byte(`"error"`)) {
+		return nil // the usual acknowledgement needs no decoding
+	}
+	var ack struct {
+		Error  *nats.APIError
+		Stream string
+	}
+	switch err := json.Unmarshal(reply, &ack); {
+	case err == nil && ack.Error != nil:
+		return ack.Error
+	case err != nil, ack.Stream == "":
+		return nats.ErrInvalidJSAck
+	}
+	return nil
 }
 
 // ensureStream returns the name of the stream that covers a topic, and creates the stream if there is none.
