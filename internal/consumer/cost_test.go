@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,6 +85,44 @@ func TestBlockedKeysAddNoStatements(t *testing.T) {
 	}
 	if n := queryValue[int](w, "SELECT sum(queued)::int FROM daybook.parked"); n != 4 {
 		t.Errorf("got %d queued events, want 4", n)
+	}
+}
+
+// pageWatcher is a [Source] and an [Applier] that counts the batches that are copies of their page.
+type pageWatcher struct {
+	Source
+	noopApplier
+	pages           sync.Map // the keys are the addresses of the pages' first events
+	batches, copies atomic.Int64
+}
+
+func (p *pageWatcher) ReadPage(ctx context.Context, after eventstore.Position, f eventstore.Filter, limit int) (eventstore.Page, error) {
+	page, err := p.Source.ReadPage(ctx, after, f, limit)
+	if len(page.Events) > 0 {
+		p.pages.Store(&page.Events[0], true)
+	}
+	return page, err
+}
+
+func (p *pageWatcher) Plan(_ context.Context, events []eventstore.RecordedEvent) (Plan, error) {
+	p.batches.Add(1)
+	if _, ok := p.pages.Load(&events[0]); !ok {
+		p.copies.Add(1)
+	}
+	return p.noopApplier, nil
+}
+
+func TestBlockedKeysCauseNoCopyOfOtherEvents(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.append("x", "v")
+	w.append("y", "v")
+	w.parkKeys(1)
+	p := &pageWatcher{Source: w.store.Log()}
+	w.run(New(Spec{Ref: testRef, Applier: p}, p, Config{}))
+	w.waitForCheckpoint(eventstore.PositionAt(2))
+	if batches, copies := p.batches.Load(), p.copies.Load(); batches == 0 || copies > 0 {
+		t.Errorf("got %d copies in %d batches, want none", copies, batches)
 	}
 }
 

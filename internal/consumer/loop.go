@@ -242,12 +242,12 @@ func (l *batchLoop) applyAsBatch(batch Batch, n int) outcome {
 type selection struct {
 	n       int                        // number of events covered
 	events  []eventstore.RecordedEvent // the events to apply
-	indexes []int                      // their indexes in the batch; nil if no event can be skipped
+	indexes []int                      // their indexes in the batch; nil if no event was skipped
 	changes *parking.Changes           // records the skipped events
 }
 
 // selectEvents chooses which of the first n events of a batch to apply. While the worker recovers from an outage, it
-// chooses only one. It does no work per event unless a key is blocked.
+// chooses only one. It does no work per event unless a key is blocked, and copies no event unless it skips one.
 func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 	if l.Blocked.Len() == 0 && len(l.ceiling.Parked) == 0 && len(batch.Held) == 0 && batch.Queue == nil {
 		if l.Recovering() {
@@ -255,14 +255,24 @@ func (l *batchLoop) selectEvents(batch Batch, n int) selection {
 		}
 		return selection{n: n, events: batch.Events[:n]}
 	}
-	s := selection{changes: l.Blocked.Change(), indexes: make([]int, 0, n)}
+	s := selection{changes: l.Blocked.Change()}
 	blockedFrom := l.hold(s.changes, batch.Held)
 	for i, e := range batch.Events[:n] {
 		s.n = i + 1
 		if l.skip(s.changes, blockedFrom, e) {
+			if s.indexes == nil {
+				s.indexes, s.events = make([]int, i, n), append(make([]eventstore.RecordedEvent, 0, n), s.events...)
+				for j := range s.indexes {
+					s.indexes[j] = j
+				}
+			}
 			continue
 		}
-		s.indexes, s.events = append(s.indexes, i), append(s.events, e)
+		if s.indexes == nil {
+			s.events = batch.Events[:i+1]
+		} else {
+			s.indexes, s.events = append(s.indexes, i), append(s.events, e)
+		}
 		if l.Recovering() {
 			break
 		}
