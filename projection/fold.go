@@ -145,7 +145,7 @@ type decoded struct {
 func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int) (_ []decoded, err error) {
 	defer recovered("decoding the event", &err)
 	e := &events[i]
-	if !slices.Contains(d.names, e.Type) {
+	if _, ok := slices.BinarySearch(d.names, e.Type); !ok {
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 	}
 	parts, err := d.catalog.DecodeAll(*e)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
@@ -214,7 +215,11 @@ func (s *Store) queuePage(p *pipeline, after, upTo int64, f eventstore.Filter, l
 		p.addRead(s.sql.requireHistory, after, upTo, s.sql.page, collect, after, upTo, limit, byteLimit(f.PageBytes))
 		return
 	}
-	p.addRead(s.sql.requireHistory, after, upTo, s.sql.pageFiltered, collect, after, upTo, limit, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories), byteLimit(f.PageBytes))
+	sql := s.sql.pageFiltered
+	if len(f.Types) > eventindex.FewTypes && sizeHint > 0 && !p.replan { // catching up without an index
+		sql = pgsql.Expand(pageManyTypesSQL, s.cfg.Schema)
+	}
+	p.addRead(s.sql.requireHistory, after, upTo, sql, collect, after, upTo, limit, pgsql.NotNull(f.Types), pgsql.NotNull(f.Categories), byteLimit(f.PageBytes))
 }
 
 // setSafeSQL stores a known safe head for the following statements.
@@ -230,16 +235,7 @@ SELECT `+eventrows.Columns+`
    AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
  ORDER BY e.position LIMIT $3`)
 
-// pageFilteredSQL compares the category as an expression on purpose. With the index on streams, the planner would fetch
-// and sort a whole category for each page.
-var pageFilteredSQL = limitBytes("position", "$6::bigint", `
-SELECT `+eventrows.Columns+`
-  FROM {schema}.events e
- WHERE e.position > $1::bigint AND e.position <= $2::bigint
-   AND e.position <= coalesce(nullif(current_setting('daybook.safe', true), ''), '0')::bigint
-   AND `+upcast.SelectsSQL("$4::text[]")+`
-   AND (cardinality($5::text[]) = 0 OR split_part(e.stream_id, '-', 1) = ANY ($5::text[]))
- ORDER BY e.position LIMIT $3`)
+var pageFilteredSQL, pageManyTypesSQL = eventindex.PageSQL(upcast.SelectsSQL), eventindex.PageSQL(upcast.SelectsHashedSQL)
 
 type eventPage struct {
 	events []eventstore.RecordedEvent

@@ -57,10 +57,16 @@ func Selects(types []string, name string, headers map[string]string) bool {
 }
 
 // SelectsSQL is [Selects] for a row e of the events table. types is an expression of type text[].
-func SelectsSQL(types string) string {
-	return fmt.Sprintf(`(cardinality(%[1]s) = 0 OR e.type = ANY (%[1]s) OR %[2]s
+func SelectsSQL(types string) string { return selectsSQL(types, types) }
+
+// SelectsHashedSQL is [SelectsSQL] for a scan with many types. It looks each event up in a hash table, whereas a cached
+// plan of SelectsSQL compares the event with every type. It cannot use an index on the type.
+func SelectsHashedSQL(types string) string { return selectsSQL(types, "SELECT unnest("+types+")") }
+
+func selectsSQL(types, candidates string) string {
+	return fmt.Sprintf(`(cardinality(%[1]s) = 0 OR e.type = ANY (%[3]s) OR %[2]s
         AND string_to_array(split_part(split_part(encode(e.headers, 'escape'), '(' || e.type || '<', 2), ')', 1), ',') && %[1]s)`,
-		types, HasReplacesSQL("e.headers"))
+		types, HasReplacesSQL("e.headers"), candidates)
 }
 
 // HasReplacesSQL returns an SQL condition that tests a column of encoded headers for [ReplacesHeader]. Do not change
