@@ -142,28 +142,6 @@ func keyFigure(ctx context.Context, e *env) (figure, error) {
 	return newFigure("commands", "with an idempotency key, 3 events, 32 callers", "×", "the same commands without", 0.8, true, ratios), err
 }
 
-// outcomeFigure compares the appends alone: with an outcome that is stored under a key, and without.
-func outcomeFigure(ctx context.Context, e *env) (figure, error) {
-	const callers = 32
-	store, err := postgres.New(ctx, e.pool, postgres.Config{MaxConns: callers})
-	if err != nil {
-		return figure{}, err
-	}
-	defer store.Close()
-	ratios, err := alternately("32 callers, 3 events of 300 bytes, without and with an outcome (appends/s)",
-		func() (float64, error) { return appendFor(ctx, store, callers, slot) },
-		func() (float64, error) { return appendFor(ctx, keyed{store}, callers, slot) })
-	return newFigure("commands", "append with an outcome, 3 events, 32 callers", "×", "the same appends without", 0.8, true, ratios), err
-}
-
-// keyed uses a new idempotency key for each append.
-type keyed struct{ *postgres.Store }
-
-func (k keyed) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
-	_, err := k.AppendOnce(ctx, eventstore.Claim{Key: uuid.NewString(), Call: uuid.New()}, eventstore.Outcome{}, writes...)
-	return eventstore.AppendResult{}, err
-}
-
 // noted is an event with as many bytes as those of the append figures.
 type noted struct{ Text []byte }
 

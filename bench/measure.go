@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -81,4 +82,39 @@ func checkRowCount(ctx context.Context, pool *pgxpool.Pool, table string, want i
 // middle returns the median of list, rounded for printing.
 func middle(list []time.Duration) time.Duration {
 	return slices.Sorted(slices.Values(list))[len(list)/2].Round(time.Microsecond)
+}
+
+// meanwhile starts runs in the background. stop cancels them and waits.
+func meanwhile(ctx context.Context, runs ...func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	for _, run := range runs {
+		all.Go(func() {
+			if err := run(ctx); err != nil {
+				fmt.Println("  ended:", err)
+			}
+		})
+	}
+	return func() { cancel(); all.Wait() }
+}
+
+// reaches polls a count query until it reaches want.
+func reaches(ctx context.Context, e *env, what, sql string, want int) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for n := 0; ; {
+		if err := e.pool.QueryRow(ctx, sql).Scan(&n); err != nil {
+			return fmt.Errorf("%s: %d of %d: %w", what, n, want, err)
+		}
+		if n >= want {
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return fmt.Errorf("%s: %d of %d: %w", what, n, want, ctx.Err())
+		}
+	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
@@ -41,4 +42,30 @@ func followTotals(ctx context.Context, e *env, store *postgres.Store) (stop func
 		cancel()
 		return errors.Join(<-ended, <-ended)
 	}, nil
+}
+
+// applyEvents is the number of events that seedCounters appends.
+const applyEvents = 20_000
+
+func seedCounters(ctx context.Context, store *postgres.Store, round int) (token eventstore.Token, err error) {
+	const perStream = 100
+	for n := range applyEvents / perStream {
+		events := make([]eventstore.EventData, perStream)
+		for i := range events {
+			data, err := counter.Catalog().Encode(counted{Cents: int64(i)})
+			if err != nil {
+				return token, err
+			}
+			events[i] = data
+		}
+		stream := eventstore.NewStreamID("counter", fmt.Sprintf("%d-%d", round, n))
+		result, err := store.Append(ctx, eventstore.To(stream, eventstore.NoStream, events...))
+		if err != nil {
+			return token, err
+		}
+		if token, err = token.Merge(result.Token); err != nil {
+			return token, err
+		}
+	}
+	return token, nil
 }
