@@ -146,6 +146,9 @@ func (r *Repository[S, E]) newResumePoint(l loaded[S]) (resumePoint[S], bool) {
 	if l.resumePoint != nil {
 		return *l.resumePoint, true
 	}
+	if l.extended != nil {
+		return resumePoint[S]{state: *l.extended, stateInfo: l.stateInfo}, true
+	}
 	if r.copier == nil || l.version == 0 {
 		return resumePoint[S]{}, false
 	}
@@ -187,13 +190,16 @@ func (r *Repository[S, E]) resume(ctx context.Context, stream eventstore.StreamI
 		return state, false, nil
 	}
 	state = loaded[S]{state: restored, stateInfo: from.stateInfo, cached: true}
-	valid, err = r.foldAfter(&state, stream, r.readForFold(ctx, stream, eventstore.Range{From: from.version}), from.endsWith, nil)
+	events, extended := r.recordTail(&from, r.readForFold(ctx, stream, eventstore.Range{From: from.version}))
+	valid, err = r.foldAfter(&state, stream, events, from.endsWith, nil)
 	if !valid {
 		return loaded[S]{}, false, err
 	}
 	state.replayed = max(state.replayed, state.folded)
 	if state.folded == 0 {
 		state.resumePoint = &from
+	} else {
+		state.extended = extended()
 	}
 	return state, valid, nil
 }

@@ -2,6 +2,7 @@ package aggregate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"log/slog"
@@ -97,8 +98,9 @@ type loaded[S any] struct {
 	stateInfo
 	// resumePoint is a copy of state, if the load already has one. See newResumePoint.
 	resumePoint *resumePoint[S]
-	folded      int  // the number of events that this load folded
-	cached      bool // the load started from a resume point
+	extended    *stateCopy[S] // a copy of state that is not cached yet, or nil; see recordTail
+	folded      int           // the number of events that this load folded
+	cached      bool          // the load started from a resume point
 }
 
 // stateInfo describes how a state was loaded. The cache and the snapshot policy use it.
@@ -179,7 +181,9 @@ func (r *Repository[S, E]) observeLoad(ctx context.Context, stream eventstore.St
 	ctx, span := instrument.Of(r.observer).StartLoad(ctx, stream)
 	defer span.End(&err)
 	start := time.Now()
-	state, err = load(ctx)
+	if state, err = load(ctx); err != nil {
+		err = r.explainUnknownType(ctx, stream, err)
+	}
 	if span.Recording() {
 		span.Set(slog.Int64("daybook.stream.version", int64(state.version)), slog.Int("daybook.load.events", state.folded),
 			slog.Int64("daybook.snapshot.version", int64(state.snapshot)), slog.Bool("daybook.load.cached", state.cached))
@@ -252,6 +256,24 @@ func (r *Repository[S, E]) replay(ctx context.Context, stream eventstore.StreamI
 // decode them. The first event of a stream also has RecordedAt.
 func (r *Repository[S, E]) readForFold(ctx context.Context, stream eventstore.StreamID, within eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	return r.store.ReadStream(prefetch.ForFold(ctx, r.store), stream, within)
+}
+
+// explainUnknownType returns err, unless that reports an unknown event type. It then decodes the event again with its
+// headers, which may show that a newer release has renamed or split a known type.
+func (r *Repository[S, E]) explainUnknownType(ctx context.Context, stream eventstore.StreamID, err error) error {
+	unknown, ok := errors.AsType[*eventstore.UnknownTypeError](err)
+	if !ok {
+		return err
+	}
+	for recorded, again := range r.store.ReadStream(ctx, stream, eventstore.Range{From: unknown.Version, To: unknown.Version}) {
+		if again != nil {
+			return again
+		}
+		if _, again = r.typ.catalog.DecodeAll(recorded); errors.Is(again, eventstore.ErrNewerVersion) {
+			return again
+		}
+	}
+	return err
 }
 
 // fold folds events into state. The first event must directly follow the version of state.

@@ -82,7 +82,7 @@ func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error
 		}
 		state, err := r.replay(ctx, stream, eventstore.Range{})
 		if err != nil || state.version == 0 {
-			return err
+			return r.explainUnknownType(ctx, stream, err)
 		}
 		job := snapshotJob{stream: stream, version: state.version, lastID: state.lastID, erasures: erasures, takenAt: r.snapshots.policy.Clock()}
 		if job.data, err = r.snapshots.encode(state.state); err != nil {

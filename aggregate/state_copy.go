@@ -48,6 +48,7 @@ type stateCopy[S any] struct {
 	plain  S
 	frozen *roundtrip.Frozen
 	data   []byte
+	tail   *tail[S] // the events after frozen or data, or nil
 }
 
 // copy returns a copy of state. It fails if the copy would not be exact.
@@ -75,13 +76,16 @@ func (c stateCopy[S]) restore() (state S, err error) {
 	if c.copier.plain {
 		return c.plain, nil
 	}
+	defer recoverAs(&err, "decode the state")
 	if c.frozen != nil {
 		c.frozen.Thaw(&state)
-		return state, nil
+	} else {
+		err = c.copier.codec.Unmarshal(c.data, &state)
 	}
-	defer recoverAs(&err, "decode the state")
-	err = c.copier.codec.Unmarshal(c.data, &state)
-	return state, err
+	if err != nil || c.tail == nil {
+		return state, err
+	}
+	return c.tail.fold(state, c.tail.events)
 }
 
 // size estimates the memory that the copy uses, in bytes.
@@ -89,6 +93,9 @@ func (c stateCopy[S]) size() int {
 	n := int(unsafe.Sizeof(c)) + cap(c.data)
 	if c.frozen != nil {
 		n += c.frozen.Size()
+	}
+	if c.tail != nil {
+		n += c.tail.bytes
 	}
 	if c.copier.hasStrings {
 		n += stringBytes(reflect.ValueOf(&c.plain).Elem())

@@ -18,7 +18,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
@@ -35,9 +34,6 @@ func foldFields(events []eventstore.RecordedEvent) (reduced []eventstore.Recorde
 		r.Metadata, r.Flags = eventstore.Metadata{}, 0
 		if e.Version == 1 {
 			r.RecordedAt = e.RecordedAt
-		}
-		if e.Metadata.Headers[upcast.ReplacesHeader] != "" {
-			r.Metadata.Headers = e.Metadata.Headers
 		}
 		reduced = append(reduced, r)
 	}
@@ -96,7 +92,6 @@ func TestFoldReadsAgreeInEveryQueryMode(t *testing.T) {
 	events := manyEvents(1100)
 	events[1] = eventstore.EventData{Type: "other", SchemaVersion: 3, ContentType: "application/msgpack"}
 	events[2].Metadata.Headers = map[string]string{"note": "n"}
-	events[3].Metadata.Headers = map[string]string{upcast.ReplacesHeader: "old"}
 	_, err := writer.Append(ctx, eventstore.To(id, eventstore.NoStream, events...))
 	livetest.Check(t, err)
 	all := plainStream(t, pool, id)

@@ -4,21 +4,19 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // FoldColumns selects the part of an event that a repository needs for a fold. Like [Columns], it starts with the
-// position and version, and ends with the headers and payload. Usual values become NULL, which is cheaper to send. Only
+// position and version, and ends with the payload. Usual values become NULL, which is cheaper to send. Only
 // the first event has its time, from which a snapshot policy counts.
 const FoldColumns = `e.position, e.version, CASE WHEN e.version = 1 THEN e.recorded_at END, e.id, nullif(e.schema_version, 1), e.type,
-       nullif(e.content_type, '` + usualContentType + `'), e.headers, e.data`
+       nullif(e.content_type, '` + usualContentType + `'), e.data`
 
 const usualContentType = "application/msgpack"
 
@@ -27,13 +25,11 @@ const (
 	foldSchemaVersion = colID + 1 + iota
 	foldType
 	foldContentType
-	foldHeaders
 	foldData
 	FoldColumnCount
 )
 
-// FoldEvent decodes the current row of [FoldColumns] into e, which must be zero. It sets headers only if they mark the
-// event as a replacement of another type.
+// FoldEvent decodes the current row of [FoldColumns] into e, which must be zero.
 func (d *Decoder) FoldEvent(rows pgx.Rows, e *eventstore.RecordedEvent) (err error) {
 	raw := rows.RawValues()
 	if !d.checked {
@@ -42,7 +38,6 @@ func (d *Decoder) FoldEvent(rows pgx.Rows, e *eventstore.RecordedEvent) (err err
 			d.binary = d.binary && (field.Format == pgtype.BinaryFormatCode || i == foldType || i == foldContentType)
 		}
 	}
-	headers := raw[foldHeaders]
 	if d.binary && raw[colRecordedAt] == nil {
 		e.Position = eventstore.PositionAt(int64(binary.BigEndian.Uint64(raw[colPosition])))
 		e.Version = eventstore.Version(binary.BigEndian.Uint64(raw[colVersion]))
@@ -50,36 +45,31 @@ func (d *Decoder) FoldEvent(rows pgx.Rows, e *eventstore.RecordedEvent) (err err
 		if raw[foldSchemaVersion] != nil {
 			e.SchemaVersion = int(int32(binary.BigEndian.Uint32(raw[foldSchemaVersion])))
 		}
-	} else if headers, err = scanForFold(rows, e); err != nil {
+	} else if err = scanForFold(rows, e); err != nil {
 		return err
 	}
 	if personal.IsEnvelope(e.Data) {
 		d.Personal = true
 		personal.Expect(e.Data)
 	}
-	d.Bytes += len(e.Data) + len(headers)
+	d.Bytes += len(e.Data)
 	e.Type, e.ContentType = d.internedText(raw, foldType), usualContentType
 	if raw[foldContentType] != nil {
 		e.ContentType = d.internedText(raw, foldContentType)
-	}
-	if bytes.Contains(headers, []byte(upcast.ReplacesHeader)) {
-		if e.Metadata.Headers, err = eventstore.DecodeHeaders(headers); err != nil {
-			return fmt.Errorf("position %d: %w", e.Position.Ordinal(), err)
-		}
 	}
 	return nil
 }
 
 // scanForFold is [scan] for [FoldColumns].
-func scanForFold(rows pgx.Rows, e *eventstore.RecordedEvent) (headers []byte, err error) {
+func scanForFold(rows pgx.Rows, e *eventstore.RecordedEvent) error {
 	var (
 		position, version int64
 		at                pgtype.Timestamptz
 		id                pgtype.UUID
 		schemaVersion     pgtype.Int4
 	)
-	err = rows.Scan(&position, &version, &at, &id, &schemaVersion, nil, nil, &headers, &e.Data)
+	err := rows.Scan(&position, &version, &at, &id, &schemaVersion, nil, nil, &e.Data)
 	e.Position, e.Version, e.RecordedAt, e.ID = eventstore.PositionAt(position), eventstore.Version(version), at.Time.UTC(), id.Bytes
 	e.SchemaVersion = cmp.Or(int(schemaVersion.Int32), 1)
-	return headers, err
+	return err
 }

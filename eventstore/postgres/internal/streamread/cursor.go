@@ -195,14 +195,15 @@ func (c *Cursor) scanEvent(p *page, rows pgx.Rows) (err error) {
 	raw, last := rows.RawValues(), len(c.Page)
 	c.Page = append(c.Page, eventstore.RecordedEvent{})
 	e := &c.Page[last]
-	if len(raw) == eventrows.FoldColumnCount {
+	fold := len(raw) == eventrows.FoldColumnCount
+	if fold {
 		e.Stream, err = c.id, p.decoder.FoldEvent(rows, e)
 	} else {
 		*e, err = p.decoder.Event(rows)
 	}
 	version, position := int64(e.Version), e.Position.Ordinal()
 	c.found, p.first, p.gap = true, cmp.Or(p.first, version), version != c.from
-	if raw[len(raw)-2] == nil || raw[len(raw)-1] == nil {
+	if raw[len(raw)-1] == nil || !fold && raw[len(raw)-2] == nil {
 		p.capped = position
 	}
 	if err != nil || p.gap || p.capped != 0 {

@@ -160,7 +160,7 @@ SELECT ` + columns + `
 func cappedColumns(columns, from string) string {
 	return strings.NewReplacer(
 		"e.headers", fmt.Sprintf("CASE WHEN octet_length(e.headers) <= %d THEN e.headers END", headerBytes),
-		"e.data", fmt.Sprintf("CASE WHEN octet_length(e.data) <= CASE WHEN e.version - %s < %d THEN %d ELSE %d END THEN e.data END",
-			from, leadingEvents, leadingBytes, laterBytes),
+		"e.data", fmt.Sprintf("CASE WHEN octet_length(e.data) <= %d OR e.version - %s < %d AND octet_length(e.data) <= %d THEN e.data END",
+			laterBytes, from, leadingEvents, leadingBytes),
 	).Replace(columns)
 }
