@@ -180,22 +180,19 @@ func (x *extended) define() (*definition, error) {
 	return d, nil
 }
 
-// Read applies the options and calls read with the schema of the version to read.
-func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(schema string) error) error {
+// Read applies the options and calls read with the schema of the version to read. read must end the FROM clause of its
+// query with guard, and report whether the query had a row. It may be called again if it had none.
+func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(schema, guard string) (bool, error)) error {
 	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}}
 	if err := x.Err(); err != nil {
 		return fmt.Errorf("projection: define %s: %w", r.ref, err)
 	}
-	if err := r.wait(ctx, x, opts); err != nil {
-		return err
-	}
-	if r.from == nil {
-		if err := r.choose(resolve(ctx, db, r.ref, nil, x.spec.Shape...)); err != nil {
-			return r.wrapError(err)
+	return r.run(ctx, x, opts, func() (bool, error) {
+		if r.from == nil {
+			if err := r.choose(resolve(ctx, db, r.ref, nil, x.spec.Shape...)); err != nil {
+				return false, err
+			}
 		}
-	}
-	if err := read(mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version))); err != nil {
-		return r.wrapError(err)
-	}
-	return nil
+		return read(mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version)), r.guard())
+	})
 }

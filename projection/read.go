@@ -53,9 +53,6 @@ func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
 	var state S
 	r, err := v.reader(db)
-	if err == nil {
-		err = r.wait(ctx, v, opts)
-	}
 	if err != nil {
 		return state, err
 	}
@@ -78,18 +75,21 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		_, err := pgx.ForEachRow(rows, append(targets, new(int)), func() error { found = true; return nil })
 		return err
 	}
-	done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, db, scan, t.GetSQL, args...) })
-	if err == nil && !done {
-		err = queryByIndex(ctx, db, scan, r.from.GetSQL, args...)
-	}
-	if err == nil && found {
-		err = r.explainDecodeError(t.Values.Restore(cells, reflect.ValueOf(&state).Elem()))
-	}
+	err = r.run(ctx, v, opts, func() (bool, error) {
+		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, db, scan, t.GetSQL, args...) })
+		if err == nil && !done {
+			err = queryByIndex(ctx, db, scan, r.from.GetSQL, args...)
+		}
+		return false, err
+	})
 	if err != nil {
-		return state, r.wrapError(err)
+		return state, err
 	}
 	if !found {
 		return state, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
+	}
+	if err := t.Values.Restore(cells, reflect.ValueOf(&state).Elem()); err != nil {
+		return state, r.wrapError(r.explainDecodeError(err))
 	}
 	return state, nil
 }
@@ -106,14 +106,13 @@ type Row[K comparable, S any] struct {
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
 	return func(yield func(Row[K, S], error) bool) {
 		r, err := v.reader(db)
-		if err == nil {
-			err = r.wait(ctx, v, opts)
-		}
 		more := true
 		if err == nil {
-			err = scanRows(ctx, r, r.own.KeyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
-				more = yield(row, nil)
-				return more
+			err = r.run(ctx, v, opts, func() (bool, error) {
+				return scanRows(ctx, r, r.own.KeyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
+					more = yield(row, nil)
+					return more
+				})
 			})
 		}
 		if err != nil && more {
@@ -122,15 +121,17 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 	}
 }
 
-// scanRows calls each for every row that the SQL clauses select, until each returns false.
-func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []wire.Cell) bool) error {
+// scanRows calls each for every row that the SQL clauses select, until each returns false. It reports whether there
+// was a row.
+func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []wire.Cell) bool) (found bool, err error) {
 	if _, err := r.locate(ctx, nil); err != nil {
-		return r.wrapError(err)
+		return false, err
 	}
 	t := r.from
 	cells, targets := t.Columns().Cells()
-	err := query(ctx, r.db, func(rows pgx.Rows) error {
+	err = query(ctx, r.db, func(rows pgx.Rows) error {
 		for rows.Next() {
+			found = true
 			if err := rows.Scan(targets...); err != nil {
 				return err
 			}
@@ -144,11 +145,8 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses strin
 			}
 		}
 		return nil
-	}, t.ScanSQL+clauses, args...)
-	if err != nil {
-		return r.wrapError(err)
-	}
-	return nil
+	}, t.ScanSQL+r.guard()+clauses, args...)
+	return found, err
 }
 
 func (v View[K, S]) reader(db Querier) (*reader, error) {
@@ -231,20 +229,17 @@ func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadO
 	if err != nil {
 		return Page[K, S]{}, r.wrapError(err)
 	}
-	if err := r.wait(ctx, v, opts); err != nil {
-		return Page[K, S]{}, err
-	}
 	page := Page[K, S]{Rows: []Row[K, S]{}}
 	var next string
-	err = scanRows(ctx, r, s.Clauses, s.Args, func(row Row[K, S], cells []wire.Cell) bool {
+	collect := func(row Row[K, S], cells []wire.Cell) bool {
 		if len(page.Rows) == s.Limit {
 			page.Next = next
 		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.Limit {
 			next = s.Cursor(cells)
 		}
 		return true
-	})
-	if err != nil {
+	}
+	if err := r.run(ctx, v, opts, func() (bool, error) { return scanRows(ctx, r, s.Clauses, s.Args, collect) }); err != nil {
 		return Page[K, S]{}, err
 	}
 	return page, nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -78,12 +79,46 @@ type reader struct {
 	from     *mapping.Table
 	fallback int
 	lenient  bool
+	// unchanged is the [versions.SameGenerationSQL] of the chosen version, or empty if that version is active.
+	unchanged string
 }
 
 func (r *reader) use(b versions.Build) {
 	if r.from = r.own; b.Version != r.ref.Version {
 		r.from, r.fallback = r.own.At(b.Home, mapping.TableName(r.ref.Name, b.Version)), b.Version
 	}
+	if b.Role != versions.Active && b.Generation != uuid.Nil {
+		r.unchanged = versions.SameGenerationSQL(r.ref.Store, b)
+	}
+}
+
+// run waits for the token of opts and calls read. An erasure can empty an inactive version after it was chosen. run then
+// starts again, unless read reports that a query with [reader.guard] has returned rows.
+func (r *reader) run(ctx context.Context, view Named, opts []ReadOption, read func() (confirmed bool, _ error)) error {
+	for {
+		if err := r.wait(ctx, view, opts); err != nil {
+			return err
+		}
+		confirmed, err := read()
+		if err == nil && !confirmed && r.unchanged != "" {
+			err = query(ctx, r.db, func(rows pgx.Rows) error { confirmed = rows.Next(); return nil }, r.unchanged)
+		}
+		if err != nil {
+			return r.wrapError(err)
+		}
+		if confirmed || r.unchanged == "" {
+			return nil
+		}
+		*r = reader{db: r.db, ref: r.ref, own: r.own}
+	}
+}
+
+// guard returns the end of a FROM clause that removes all rows if the chosen version has been emptied.
+func (r *reader) guard() string {
+	if r.unchanged == "" {
+		return ""
+	}
+	return ", (" + r.unchanged + ") AS unchanged"
 }
 
 // inaccessible holds the names of the view tables for which a lookup has failed on a missing table or privilege. Later

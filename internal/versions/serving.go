@@ -5,9 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
@@ -74,7 +76,8 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
        coalesce(v.target, 0), coalesce(s.floor, v.backfilled, 0), v.tracked IS TRUE, s.owners,
        (v.seen_until > clock_timestamp()) IS TRUE OR s.owners IS NOT NULL,
        coalesce(v.problem, ''), v.tracked IS TRUE AND v.role = 'retired'
-       AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = c.consumer AND p.version = c.version) IS NOT NULL
+       AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = c.consumer AND p.version = c.version) IS NOT NULL,
+       v.generation::text
   FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor,
                        array_agg(g.owner) FILTER (WHERE g.owner NOT IN ('', 'hold', 'operator') AND g.expires_at > clock_timestamp()) AS owners
@@ -84,11 +87,18 @@ SELECT c.version, c.kind, c.fingerprint, c.state, coalesce(v.role, 'active'), co
 // CollectServing reads the result of [ServingSQL].
 func CollectServing(rows pgx.Rows) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
+		var generation uuid.NullUUID
 		err = row.Scan(&b.Version, &b.Kind, &b.Fingerprint, &b.State, &b.Role, &b.Intent, &b.Home, &b.Tables, &b.Fields, &b.Target, &b.Checkpoint,
-			&b.UsesQueue, &b.Owners, &b.Live, &b.Problem, &b.HasPending)
+			&b.UsesQueue, &b.Owners, &b.Live, &b.Problem, &b.HasPending, &generation)
+		b.Generation = generation.UUID
 		b.Complete = b.Checkpoint >= b.Target
 		return b, err
 	})
+}
+
+// SameGenerationSQL returns a query without columns that has a row unless b was restarted or dropped after it was read.
+func SameGenerationSQL(store string, b Build) string {
+	return pgsql.Expand("SELECT WHERE EXISTS (SELECT FROM {schema}.projection_versions WHERE generation = '"+b.Generation.String()+"')", store)
 }
 
 // Rebuilding is the health state of a projection whose build is under way.

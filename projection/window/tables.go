@@ -26,7 +26,8 @@ var endOfTime = time.Date(20000, 1, 1, 0, 0, 0, 0, time.UTC)
 const (
 	indexSQL = `CREATE INDEX ON {table} (window_end, key, window_start) WHERE window_status = 'open'`
 	clockSQL = `CREATE TABLE %s (one boolean PRIMARY KEY DEFAULT true, state jsonb NOT NULL)`
-	rangeSQL = `SELECT {columns} FROM {table} x WHERE x.key = $1 AND x.window_start >= $2 AND x.window_start < $3 ORDER BY x.window_start`
+
+	rangeClauses = ` WHERE x.key = $1 AND x.window_start >= $2 AND x.window_start < $3 ORDER BY x.window_start`
 
 	// A plan that was cached while a table was small would keep scanning it.
 	useIndexesSQL = `SELECT set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)`
@@ -166,18 +167,18 @@ func (t table[R]) write(b *pgx.Batch, to *mapping.Table, put, removed []R) (err 
 // find returns one page of rows, and the cursor of the next page.
 func (t table[R]) find(ctx context.Context, r versionReader, db projection.Querier, q projection.Query, opts []projection.ReadOption) (page []R, next string, err error) {
 	page = []R{}
-	err = r.Read(ctx, db, opts, func(schema string) error {
+	err = r.Read(ctx, db, opts, func(schema, guard string) (bool, error) {
 		s, err := mapping.NewSearch(t.Table, mapping.Query(q))
 		if err != nil {
-			return err
+			return false, err
 		}
-		rows, err := db.Query(ctx, t.in(schema).ScanSQL+s.Clauses, s.Args...)
+		rows, err := db.Query(ctx, t.in(schema).ScanSQL+guard+s.Clauses, s.Args...)
 		if err != nil {
-			return err
+			return false, err
 		}
 		defer rows.Close()
 		var cursor string
-		return t.scan(rows, func(row R, cells []wire.Cell) bool {
+		err = t.scan(rows, func(row R, cells []wire.Cell) bool {
 			if len(page) == s.Limit {
 				next = cursor
 			} else if page = append(page, row); len(page) == s.Limit {
@@ -185,6 +186,7 @@ func (t table[R]) find(ctx context.Context, r versionReader, db projection.Queri
 			}
 			return true
 		})
+		return len(page) > 0, err
 	})
 	if err != nil {
 		return nil, "", err

@@ -1,0 +1,78 @@
+package projection
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// beforeTableRead is a Querier that calls the function then before each query of a table.
+type beforeTableRead struct {
+	Querier
+	table string
+	then  func()
+}
+
+func (q beforeTableRead) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	if strings.Contains(sql, q.table) {
+		q.then()
+	}
+	return q.Querier.Query(ctx, sql, args...)
+}
+
+// An erasure empties a retired version, which then replays the log. A read that has just chosen that version must
+// return neither its empty table nor its half-built rows.
+func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
+	t.Parallel()
+	v1, v2 := sameColumns(1), sameColumns(2)
+	reads := map[string]func(Querier, ...ReadOption) (sumOnly, error){
+		"Get": func(db Querier, opts ...ReadOption) (sumOnly, error) { return v1.Get(t.Context(), db, "a", opts...) },
+		"Find": func(db Querier, opts ...ReadOption) (state sumOnly, _ error) {
+			page, err := v1.Find(t.Context(), db, Query{}, opts...)
+			for _, row := range page.Rows {
+				state.Sum += row.State.Sum
+			}
+			return state, err
+		},
+		"All": func(db Querier, opts ...ReadOption) (sumOnly, error) {
+			for row, err := range v1.All(t.Context(), db, opts...) {
+				return row.State, err
+			}
+			return sumOnly{}, nil
+		},
+	}
+	w := newFixture(t, v1)
+	token := w.append("a", added{1}, added{2})
+	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+	w.install(v2)
+	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+	empty := func(replay string) {
+		livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
+			builds, err := versions.List(t.Context(), tx, "daybook")
+			livetest.Check(t, err)
+			retired, _ := versions.Find(builds, 1)
+			_, err = tx.Exec(t.Context(), "DELETE FROM readmodels.read_v1;"+replay)
+			livetest.Check(t, err)
+			return versions.Restart(t.Context(), tx, retired, retired.Types)
+		}))
+	}
+	for name, read := range reads {
+		for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {
+			for _, opts := range [][]ReadOption{nil, {AtLeast(token)}} {
+				// The retired version has caught up, so it serves the read.
+				w.exec("UPDATE daybook.segments SET floor = (SELECT max(floor) FROM daybook.segments) WHERE version = 1")
+				emptied := false
+				got, err := read(beforeTableRead{w.pool, `"read_v1"`, sync.OnceFunc(func() { empty(replay); emptied = true })}, opts...)
+				if want := (sumOnly{200}); err != nil || got != want || !emptied {
+					t.Errorf("%s with %d options after %q: got %+v, %v, emptied %t; want %+v after emptying", name, len(opts), replay, got, err, emptied, want)
+				}
+			}
+		}
+	}
+}
