@@ -139,14 +139,14 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 	}, pgsql.Expand(parkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	case found == nil:
 		return draining, nil
 	}
 	// There is no row if the dead letter was closed meanwhile.
 	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
-		return nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	return nil, found
 }

@@ -31,7 +31,7 @@ type laggard struct {
 func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
 	rows, err := db.Query(ctx, pgsql.Expand(progressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
-		return nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	defer rows.Close()
 	var farthest *laggard
@@ -48,7 +48,7 @@ func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
 		farthest = farther(farthest, behind)
 	}
 	if err := rows.Err(); err != nil {
-		return nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	for _, ref := range blocked { // check after reading the progress: if a key is not blocked now, its events up to that progress are applied
 		behind, err := q.checkBlockedKeys(ctx, db, ref)
@@ -88,7 +88,7 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 		have                             int64
 	)
 	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending); err != nil {
-		return nil, nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	switch {
 	case epoch != q.token.Epoch().String():
@@ -129,7 +129,7 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	var exists bool
 	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want); err != nil {
-		return fmt.Errorf("projection: wait: %w", err)
+		return fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	if !exists {
 		return &eventstore.HistoryError{
@@ -160,7 +160,7 @@ func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*lag
 	}
 	found, err := resolve(ctx, db, ref, t, shape...)
 	if err != nil {
-		return nil, fmt.Errorf("projection: wait: %w", err)
+		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	behind, err := q.pollVersion(ctx, db, ref, found.serving.Version)
 	awaitsSwitch := &laggard{name: ref.Name, version: ref.Version, have: q.want}

@@ -191,3 +191,17 @@ func TestObserver(t *testing.T) {
 		t.Errorf("observed %d events and the waits %+v, want 2 events and one successful wait", o.n, o.all)
 	}
 }
+
+func TestWaitOnALostConnectionIsUnavailable(t *testing.T) {
+	t.Parallel()
+	v := counts("lost")
+	w := newFixture(t, v)
+	token := w.append("a", added{1})
+	conn, err := pgx.ConnectConfig(t.Context(), w.pool.Config().ConnConfig)
+	livetest.Check(t, err)
+	defer conn.Close(t.Context())
+	w.exec("SELECT pg_terminate_backend($1, 60000)", conn.PgConn().PID())
+	if _, err := v.Get(t.Context(), conn, "a", AtLeast(token)); !errors.Is(err, eventstore.ErrUnavailable) {
+		t.Errorf("got %v, want ErrUnavailable", err)
+	}
+}
