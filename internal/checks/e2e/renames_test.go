@@ -256,8 +256,9 @@ func TestRenamedCommandIsDetected(t *testing.T) {
 	f, ctx := newDeployFixture(t), t.Context()
 	old := f.newApp(daybook.Config{}, withOrders, withCommand[paidAmount]("fine.pay"))
 	livetest.Check(t, old.Migrate(ctx))
-	apptest.PlaceOrder(t, old, "1") // stores an idempotency key
-	_, err := old.Enqueue(ctx, "1", paidAmount{500})
+	_, err := old.Send(ctx, "1", apptest.Place{Cents: 500}, bus.WithKey("first"))
+	livetest.Check(t, err)
+	_, err = old.Enqueue(ctx, "1", paidAmount{500})
 	livetest.Check(t, err)
 	f.wantMigrateRefused("`daybook.Command(app, \"fine.pay\", ...)`", withOrders, withCommand[settle]("fine.settle"))
 	apptest.WantError(t, f.newApp(daybook.Config{Strict: true}, withOrders, withCommand[paidSum]("fine.settle")).Migrate(ctx), "renamed-command:fine.pay")
