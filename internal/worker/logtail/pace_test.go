@@ -74,6 +74,14 @@ func (l *fakeLog) end() int64 {
 	return int64(len(l.types))
 }
 
+// takeReads returns the number of reads since its previous call.
+func (l *fakeLog) takeReads() (reads int) {
+	l.lock.Lock()
+	defer l.lock.Unlock()
+	reads, l.reads = l.reads, 0
+	return reads
+}
+
 func (l *fakeLog) announce(typ string) {
 	l.AnnounceEvents(l.end(), []eventstore.Write{{Events: []eventstore.EventData{{Type: typ}}}})
 }
@@ -117,10 +125,11 @@ func TestStreamOfCommitsIsReadOncePerTick(t *testing.T) {
 		view, saga := l.run(t, true, "busy"), l.run(t, false, "rare")
 		l.stream("busy")
 		_, before := view.seen()
-		l.reads = 0
+		l.takeReads()
 		commits := l.stream("busy")
-		if _, pages := view.seen(); pages-before > 6 || l.reads > 12 {
-			t.Errorf("%d commits took %d batches and %d reads, want at most 6 and 12", commits, pages-before, l.reads)
+		_, pages := view.seen()
+		if reads := l.takeReads(); pages-before > 6 || reads > 12 {
+			t.Errorf("%d commits took %d batches and %d reads, want at most 6 and 12", commits, pages-before, reads)
 		}
 		time.Sleep(2 * IdleTick)
 		view.want(2*commits, "after the stream")
