@@ -3,6 +3,7 @@ package sagatest
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -219,10 +220,13 @@ func (r *crashRun) hasDeadline(step string) bool {
 	return r.deadlineSteps[step]
 }
 
-// expireDeadline waits until the step's deadline is set, and advances the manager's clock past it.
+// expireDeadline waits until the step has started, and advances the manager's clock past its deadline. The deadline may
+// be gone by then, because the refusal of a parallel step cancels it.
 func (r *crashRun) expireDeadline(ctx context.Context, step string) {
-	r.poll(ctx, runTimeout, func() bool { return r.queryInt(deadlineSQL, step) > 0 })
-	r.clockOffset.Store(r.queryInt(deadlineSQL, step) * int64(time.Millisecond))
+	r.poll(ctx, runTimeout, func() bool { return slices.Contains(r.startedSteps(), step) })
+	if ms := r.queryInt(deadlineSQL, step); ms > 0 {
+		r.clockOffset.Store(ms * int64(time.Millisecond))
+	}
 }
 
 // deadlineSQL returns the milliseconds until one second after a step's deadline, by the database's clock. It returns 0

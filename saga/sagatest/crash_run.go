@@ -216,7 +216,7 @@ func (r *crashRun) now() time.Time { return time.Now().Add(time.Duration(r.clock
 func (r *crashRun) awaitIdle(ctx context.Context) {
 	r.t.Helper()
 	idle := r.poll(ctx, runTimeout, func() bool { return r.t.Failed() || r.queryInt(unsettledSQL, r.safeHead(ctx)) == 0 })
-	if r.t.Failed() || !idle {
+	if r.t.Failed() || !idle || ctx.Err() != nil { // after the timeout, the safe head reads as 0
 		r.t.Fatalf("sagatest: the saga did not finish:\n%s", r.report())
 	}
 }

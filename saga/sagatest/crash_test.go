@@ -150,3 +150,19 @@ func TestCrashEverywhereCompensated(t *testing.T) {
 	testscale.Long(t)
 	sagatest.CrashEverywhere(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: plan("car"), Check: checkBookings})
 }
+
+// The refusal of the car cancels the room's deadline. Here that happens before the run looks for the deadline.
+func TestLateStepWhoseDeadlineIsCancelled(t *testing.T) {
+	t.Parallel()
+	planAndAwaitEnd := func(ctx context.Context, w sagatest.World) error {
+		err := plan("car")(ctx, w)
+		for ended := false; err == nil && !ended; {
+			err = w.Pool.QueryRow(ctx, "SELECT EXISTS (SELECT FROM daybook.sagas WHERE ended_at IS NOT NULL)").Scan(&ended)
+		}
+		return err
+	}
+	got := sagatest.RunWithholding(t, journeys, sagatest.Crashes{Bus: journeyBus, Start: planAndAwaitEnd, Check: checkBookings}, "room")
+	if got != "compensated" {
+		t.Errorf("got a %s journey, want it compensated", got)
+	}
+}
