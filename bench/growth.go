@@ -57,15 +57,15 @@ func partitionGrowthFigures(ctx context.Context, e *env) ([]figure, error) {
 	}, nil
 }
 
-// spreadFigure loads streams whose events lie evenly over 3 and over 200 table partitions. A store remembers the
-// partitions of a stream that it has read, so the rate of first loads is printed separately.
-func spreadFigure(ctx context.Context, e *env) (figure, error) {
+// spreadFigures loads streams whose events lie evenly over 3 and over 200 table partitions. A store remembers the
+// partitions of a stream that it has read, so first loads have a figure of their own.
+func spreadFigures(ctx context.Context, e *env) ([]figure, error) {
 	const firstLoads = 10 // per round
 	var repeated, first []side
 	for _, partitions := range []int{3, 200} {
 		log, name, err := newPartitionedLog(ctx, e, partitions)
 		if err != nil {
-			return figure{}, err
+			return nil, err
 		}
 		defer log.Close()
 		known := spreadStreams - rounds*firstLoads
@@ -84,10 +84,17 @@ func spreadFigure(ctx context.Context, e *env) (figure, error) {
 	}
 	rates, err := compare("loads/s of streams spread over the whole log", repeated...)
 	if err != nil {
-		return figure{}, err
+		return nil, err
 	}
-	_, err = compare("first loads/s of such streams", first...)
-	return newFigure("growth", "load of a stream spread over 200 table partitions", "", "the same events in 3 table partitions", 0.25, true, divide(rates[1], rates[0])), err
+	firstRates, err := compare("first loads/s of such streams", first...)
+	if err != nil {
+		return nil, err
+	}
+	const against = "the same events in 3 table partitions"
+	return []figure{
+		newFigure("growth", "repeated load of a stream spread over 200 table partitions", "", against, 0.25, true, divide(rates[1], rates[0])),
+		newFigure("growth", "first load of such a stream in a process", "", against, 0.25, true, divide(firstRates[1], firstRates[0])),
+	}, nil
 }
 
 func spreadID(n int) string { return "spread" + strconv.Itoa(n) }

@@ -119,7 +119,7 @@ var groups = []group{
 	{"import/bulk", bulkImportFigures},
 	{"growth/partitions", partitionGrowthFigures},
 	{"growth/transaction", openTransactionFigures},
-	{"growth/spread", singleFigure(spreadFigure)},
+	{"growth/spread", spreadFigures},
 	{"growth/state", singleFigure(largeStateFigure)},
 	{"growth-long", sizeGrowthFigures},
 	{"soak-long", soakFigures},
