@@ -20,9 +20,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/commandhttp"
 	"github.com/daybook-go/daybook/daybooktest"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands"
@@ -57,7 +57,7 @@ func TestPipelineOnFewestConnectionsInAnotherSchema(t *testing.T) {
 
 func TestCommandsAreValidatedAndKeysCheckTheRequest(t *testing.T) {
 	t.Parallel()
-	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
+	app := apptest.New(t, pgtest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
 	ctx, key := t.Context(), bus.WithKey("request-1")
 	if _, err := app.Send(ctx, "1", apptest.Place{Cents: -1}, key); !errors.Is(err, bus.ErrInvalidCommand) {
 		t.Fatalf("got %v, want ErrInvalidCommand", err)

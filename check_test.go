@@ -13,9 +13,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/inbox"
@@ -26,7 +26,7 @@ import (
 
 func TestWiringMistakesAreReportedTogether(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	app := daybook.New(pool, daybook.Config{
 		MaxConns: 3, Roles: []daybook.Role{"wroker", daybook.Messaging}, Projections: projection.Config{BatchSize: -1},
 		Store: postgres.Config{Routes: []eventstore.Route{{Topic: "unsent"}}},
@@ -68,7 +68,7 @@ func TestWiringMistakesAreReportedTogether(t *testing.T) {
 func TestEveryRoleNeedsMigrate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	empty, storeOnly := postgrestest.Empty(t), postgrestest.New(t)
+	empty, storeOnly := pgtest.Empty(t), pgtest.New(t)
 	for _, role := range []daybook.Role{daybook.API, daybook.Workers} {
 		apptest.WantError(t, apptest.New(t, empty, apptest.RegisterShop, role).Run(t.Context()), "App.Migrate")
 		apptest.WantError(t, apptest.New(t, storeOnly, apptest.RegisterShop, role).Run(t.Context()), "App.Migrate", "order_status", "checkout")
@@ -84,7 +84,7 @@ func TestEveryRoleNeedsMigrate(t *testing.T) {
 
 func TestLateRegistrationPanics(t *testing.T) {
 	t.Parallel()
-	app := apptest.New(t, postgrestest.New(t), apptest.RegisterShop)
+	app := apptest.New(t, pgtest.New(t), apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
 	defer func() { apptest.WantError(t, fmt.Errorf("%v", recover()), "register everything before") }()
 	app.Project(apptest.StatusView("late"))
@@ -95,7 +95,7 @@ func TestNewReactorOnOldLogNeedsAStartPosition(t *testing.T) {
 	t.Parallel()
 	reactor := saga.NewReactor("charge", apptest.Events, saga.When(func(e saga.Event[apptest.Placed]) (string, apptest.Pay) { return e.Stream.ID, apptest.Pay{} }))
 	for oldOrder, chosen := range map[string]saga.Definition{"placed": saga.FromNow(reactor), "paid": saga.FromBeginning(reactor)} {
-		pool := postgrestest.New(t)
+		pool := pgtest.New(t)
 		apptest.PlaceOrder(t, apptest.Start(t, apptest.New(t, pool, apptest.WithSagas(), daybook.API)), "old")
 		apptest.WantError(t, apptest.New(t, pool, apptest.WithSagas(reactor, apptest.Checkout)).Migrate(t.Context()), "charge", "checkout", "saga.FromNow", "saga.FromBeginning")
 
@@ -111,7 +111,7 @@ func TestNewReactorOnOldLogNeedsAStartPosition(t *testing.T) {
 func TestRefusedMigrateLeavesTheOldVersionRunning(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	old := apptest.Start(t, apptest.New(t, pool, apptest.RegisterShop))
 	apptest.PlaceOrder(t, old, "1")
 	reshaped := projection.View[string, int]{Name: apptest.OrderStatus.Name, Version: 1, Events: apptest.Events, Folds: []projection.Fold[string, int]{
@@ -135,7 +135,7 @@ func TestMisspelledEventNamesAreReported(t *testing.T) {
 	t.Parallel()
 	view, broker := apptest.StatusView("typo"), apptest.NewRecorder()
 	view.Events, view.Folds = eventstore.NewCatalog(eventstore.TypeOf[apptest.Placed]("order.place")), view.Folds[:1]
-	app := apptest.New(t, postgrestest.Empty(t), apptest.RegisterShop)
+	app := apptest.New(t, pgtest.Empty(t), apptest.RegisterShop)
 	app.Project(view)
 	app.Sagas(saga.Define(saga.Process[apptest.Order]{
 		Name: "typo", Version: 1, Events: view.Events, Start: saga.StartOn(func(saga.Event[apptest.Placed]) apptest.Order { return apptest.Order{} }),
@@ -151,7 +151,7 @@ func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type Imported struct{}
-	pool, view := postgrestest.New(t), apptest.StatusView("mixed")
+	pool, view := pgtest.New(t), apptest.StatusView("mixed")
 	view.Events = eventstore.Join(apptest.Events, eventstore.NewCatalog(eventstore.TypeOf[Imported]("file.imported")))
 	livetest.Check(t, apptest.New(t, pool, func(app *daybook.App) {
 		app.PublishRoute(eventstore.Route{Topic: "files", Categories: []string{"file"}}, apptest.NewRecorder())
@@ -167,7 +167,7 @@ func TestEventsWithoutAnAggregateAreAllowed(t *testing.T) {
 func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, view := postgrestest.New(t), apptest.StatusView("instant")
+	pool, view := pgtest.New(t), apptest.StatusView("instant")
 	view.Inline = true
 	register := func(app *daybook.App) {
 		app.Project(view)
@@ -188,7 +188,7 @@ func TestUnregisteredRelayAndInlineViewAreLogged(t *testing.T) {
 func TestRelayPublishesOnlyEnqueuedMessages(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, broker := postgrestest.New(t), apptest.NewRecorder()
+	pool, broker := pgtest.New(t), apptest.NewRecorder()
 	app := apptest.New(t, pool, apptest.RegisterShop)
 	app.Relay(broker)
 	apptest.PlaceOrder(t, apptest.Start(t, app), "1")
@@ -201,7 +201,7 @@ func TestRelayPublishesOnlyEnqueuedMessages(t *testing.T) {
 
 func TestMissingPrivilegesNameTheGrantsCommand(t *testing.T) {
 	t.Parallel()
-	cfg := postgrestest.New(t).Config()
+	cfg := pgtest.New(t).Config()
 	cfg.ConnConfig.RuntimeParams["role"] = "pg_monitor" // predefined, and without access to the schema
 	app := apptest.New(t, livetest.Connect(t, cfg), apptest.RegisterShop)
 	apptest.WantError(t, app.Migrate(t.Context()), "permission denied", "daybook grants")

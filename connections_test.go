@@ -8,16 +8,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
 
 func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 	testscale.Long(t)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	register := func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		for i := range 120 {
@@ -64,7 +64,7 @@ func TestConnectionsOf120ViewsAnd3Sagas(t *testing.T) {
 
 func TestLockedSchedulesDoNotBlockTheSharedConnection(t *testing.T) {
 	testscale.Long(t)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	tx, err := pool.Begin(t.Context())
 	livetest.Check(t, err)
 	defer func() { _ = tx.Rollback(t.Context()) }() // fails after the commit

@@ -8,21 +8,21 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // newDatabase returns a pool on a new database without events, and a function that drops the database. An application
 // calls pgxpool.New instead.
 func newDatabase() (pool *pgxpool.Pool, drop func()) {
 	t := new(exampleTB)
-	return postgrestest.New(t), func() {
+	return pgtest.New(t), func() {
 		for _, cleanup := range slices.Backward(t.cleanups) {
 			cleanup()
 		}
 	}
 }
 
-// exampleTB implements the methods of testing.TB that postgrestest calls, because an example has no *testing.T.
+// exampleTB implements the methods of testing.TB that pgtest calls, because an example has no *testing.T.
 type exampleTB struct {
 	testing.TB
 	cleanups []func()

@@ -13,12 +13,12 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -31,7 +31,7 @@ func withKeys(t *testing.T) daybook.Config {
 func TestCatalogueFollowsReleases(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, cfg := postgrestest.New(t), withKeys(t)
+	pool, cfg := pgtest.New(t), withKeys(t)
 	catalogue := func(withView bool) string {
 		app := daybook.New(pool, cfg)
 		defer app.Close()
@@ -65,7 +65,7 @@ func TestFailedCommandIsSubjectToForget(t *testing.T) {
 		Customer string `privacy:"subject"`
 		Email    string `privacy:"personal"`
 	}
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app, admin := daybook.New(pool, withKeys(t)), commandadmin.Admin{DB: pool}
 	var lastEmail atomic.Value
 	daybook.Handle(app, "mail.welcome", func(_ context.Context, _ string, c welcome) (bus.Reply, error) {
@@ -105,7 +105,7 @@ func TestFailedCommandIsSubjectToForget(t *testing.T) {
 func TestSagaCommandIsListedButNotChanged(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.Start(t, apptest.New(t, pool, func(app *daybook.App) {
 		orders := daybook.Aggregate(app, apptest.OrderType)
 		daybook.Command(app, "order.place", orders, apptest.Place.Decide)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestCancelledHealthCallDoesNotPostponeTheStatus(t *testing.T) {
-	app := New(postgrestest.New(t), Config{})
+	app := New(pgtest.New(t), Config{})
 	defer app.Close()
 	livetest.Check(t, app.Migrate(t.Context()))
 	r, err := app.open(t.Context())

@@ -8,10 +8,10 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // actorRecorder is a store wrapper that looks at metadata.
@@ -36,7 +36,7 @@ func TestAppLoadsMetadataOnlyForWrappers(t *testing.T) {
 	t.Parallel()
 	type tallied struct{}
 	tally := aggregate.Define("tally", func(n int, _ tallied) int { return n + 1 }, eventstore.NewCatalog(eventstore.TypeOf[tallied]("tally.tallied")))
-	store := apptest.New(t, postgrestest.New(t), func(*daybook.App) {}).Store()
+	store := apptest.New(t, pgtest.New(t), func(*daybook.App) {}).Store()
 	wrapper, ctx := &actorRecorder{Store: store}, eventstore.WithMetadata(t.Context(), eventstore.Metadata{Actor: "clerk"})
 	tallies := aggregate.NewRepository(wrapper, tally)
 	for range 2 {

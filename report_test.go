@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -37,7 +37,7 @@ func registerStatusView(app *daybook.App) {
 func newReportedStore(t *testing.T) *reportedStore {
 	testscale.Long(t)
 	t.Parallel()
-	s := &reportedStore{t: t, owner: postgrestest.New(t)}
+	s := &reportedStore{t: t, owner: pgtest.New(t)}
 	livetest.Check(t, apptest.New(t, s.owner, registerStatusView).Migrate(t.Context()))
 	s.pool = livetest.RuntimeRole(t, s.owner, pgsql.DefaultSchema, "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA readmodels")
 	return s
@@ -207,7 +207,7 @@ func TestUnwritableReportCostsNoLease(t *testing.T) {
 
 func TestHealthIsStartingUntilWorkersRun(t *testing.T) {
 	testscale.Long(t)
-	app := apptest.New(t, postgrestest.New(t), apptest.RegisterShop, daybook.Workers)
+	app := apptest.New(t, pgtest.New(t), apptest.RegisterShop, daybook.Workers)
 	livetest.Check(t, app.Migrate(t.Context()))
 	livetest.Check(t, app.Run(t.Context(), func(ctx context.Context) error {
 		h := app.Health(ctx)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 	"github.com/daybook-go/daybook/saga/admin"
@@ -30,7 +30,7 @@ type deployment struct {
 
 func newDeployment(t *testing.T, lease time.Duration) *deployment {
 	d := &deployment{t: t, cfg: configWithKeyset(t)}
-	d.pool = postgrestest.New(t)
+	d.pool = pgtest.New(t)
 	d.cfg.Logger = d.log.Logger()
 	d.cfg.Sagas.Lease, d.cfg.Sagas.Poll, d.cfg.Commands.Lease = lease, 50*time.Millisecond, lease
 	return d

@@ -16,9 +16,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -46,7 +46,7 @@ func publishingTo(broker message.Publisher) func(*daybook.App) {
 func TestRolesSplitTheWork(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, broker := postgrestest.New(t), apptest.NewRecorder()
+	pool, broker := pgtest.New(t), apptest.NewRecorder()
 	api := apptest.Start(t, apptest.New(t, pool, publishingTo(nil), daybook.API))
 	if h := api.Health(t.Context()); len(h.Parts) != 1 || !h.Ready {
 		t.Fatalf("got health %+v, want a ready store as the only part", h)
@@ -66,7 +66,7 @@ func TestRolesSplitTheWork(t *testing.T) {
 func TestShutdownFinishesRequestsBeforeWorkersStop(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.New(t, pool, apptest.RegisterShop)
 	livetest.Check(t, app.Migrate(t.Context()))
 	wantProbes(t, app, 200, 503)
@@ -113,7 +113,7 @@ func TestFailedTaskStopsTheApp(t *testing.T) {
 	t.Parallel()
 	taken := httptest.NewServer(nil)
 	defer taken.Close()
-	app := apptest.New(t, postgrestest.New(t), func(*daybook.App) {})
+	app := apptest.New(t, pgtest.New(t), func(*daybook.App) {})
 	address := taken.Listener.Addr().String()
 	err := app.Run(t.Context(), daybook.Serve(&http.Server{Addr: address}), func(ctx context.Context) error {
 		<-ctx.Done()
@@ -125,7 +125,7 @@ func TestFailedTaskStopsTheApp(t *testing.T) {
 func TestCloseStoresSnapshotsAndStopsRun(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	register := func(app *daybook.App) { apptest.RegisterOrders(app) }
 	for i, app := range []*daybook.App{apptest.New(t, pool, register), apptest.Start(t, apptest.New(t, pool, register))} {
 		apptest.PlaceOrder(t, app, strconv.Itoa(i))
@@ -143,7 +143,7 @@ func TestBrokerOutageFailsReadinessOfWorkersOnly(t *testing.T) {
 	for state, roles := range map[string][]daybook.Role{"degraded": nil, "unavailable": {daybook.Workers}} {
 		broker := apptest.NewRecorder()
 		broker.Down.Store(true)
-		app := apptest.Start(t, apptest.New(t, postgrestest.New(t), publishingTo(broker), roles...))
+		app := apptest.Start(t, apptest.New(t, pgtest.New(t), publishingTo(broker), roles...))
 		apptest.PlaceOrder(t, app, "1")
 		var h eventstore.Health
 		livetest.Eventually(t, "health names the outage", func() bool {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -57,7 +57,7 @@ func TestOutboxStatementsOfASagaAmong20Definitions(t *testing.T) {
 	testscale.Long(t)
 	const definitions, sagas, steps = 20, 20, 3
 	type work struct{}
-	c, cfg := new(outboxTracer), postgrestest.New(t).Config()
+	c, cfg := new(outboxTracer), pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = c
 	app := apptest.Start(t, apptest.New(t, livetest.Connect(t, cfg), func(app *daybook.App) {
 		daybook.Command(app, "order.place", daybook.Aggregate(app, OrderType), Place.Decide)

@@ -15,9 +15,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // appendCutConn loses the confirmations of the next appends of a payment, after the server has committed them.
@@ -43,7 +43,7 @@ func (c *appendCutConn) Read(p []byte) (int, error) {
 func TestSendWithoutKeyTakesEffectOnceWithoutAnOutcome(t *testing.T) {
 	t.Parallel()
 	var cuts atomic.Int32
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &appendCutConn{Conn: conn, cuts: &cuts}, nil
 		}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -21,7 +21,7 @@ func TestCommandFromAHandlerNeedsAKey(t *testing.T) {
 		Unkeyed struct{}
 		Keyed   struct{}
 	)
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.New(t, pool, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		daybook.Handle(app, "unkeyed", func(ctx context.Context, id string, _ Unkeyed) (bus.Reply, error) {
@@ -45,7 +45,7 @@ func TestCommandFromAHandlerNeedsAKey(t *testing.T) {
 
 func TestCommandsAreValidatedAsValuesAndPointers(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) })
 	for command, want := range map[any]error{
 		apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{}: bus.ErrInvalidCommand, &apptest.Place{Cents: 1}: nil,
@@ -63,7 +63,7 @@ func TestCommandsAreValidatedAsValuesAndPointers(t *testing.T) {
 func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	_, err := apptest.New(t, pool, func(app *daybook.App) { apptest.RegisterOrders(app) }).Enqueue(t.Context(), "1", apptest.Pay{})
 	livetest.Check(t, err)
 	old, warnings := apptest.NewLogged(t, pool)
@@ -85,7 +85,7 @@ func TestCommandWithoutAHandlerIsNamed(t *testing.T) {
 
 func TestSendCanBeRetriedAfterATimeout(t *testing.T) {
 	t.Parallel()
-	app := apptest.New(t, postgrestest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
+	app := apptest.New(t, pgtest.New(t), func(app *daybook.App) { apptest.RegisterOrders(app) })
 	past := time.Unix(1, 0)
 	if _, err := app.Send(t.Context(), "1", apptest.Pay{}, bus.WithDeadline(past)); !errors.Is(err, bus.ErrExpired) {
 		t.Errorf("with the command's own deadline: got %v, want it expired", err)

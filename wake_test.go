@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
@@ -36,7 +36,7 @@ func (c *logReadTracer) TraceBatchQuery(_ context.Context, _ *pgx.Conn, d pgx.Tr
 func TestStreamOfCommandsIsReadInBatches(t *testing.T) {
 	testscale.Long(t)
 	const callers, commands = 4, 500
-	c, cfg := new(logReadTracer), postgrestest.New(t).Config()
+	c, cfg := new(logReadTracer), pgtest.New(t).Config()
 	cfg.ConnConfig.Tracer = c
 	pool, view, frozen := livetest.Connect(t, cfg), apptest.StatusView("status"), time.Now()
 	app := daybook.New(pool, daybook.Config{Clock: func() time.Time { return frozen }})

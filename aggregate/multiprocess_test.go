@@ -16,8 +16,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -34,7 +34,7 @@ func onEngines(t *testing.T, test func(t *testing.T, stores [2]aggregate.Store))
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()
-		pool := postgrestest.New(t, postgrestest.WithMaxConns(24))
+		pool := pgtest.New(t, pgtest.WithMaxConns(24))
 		var stores [2]aggregate.Store
 		for i := range stores {
 			store := livetest.Store(t, pool, postgres.Config{MaxConns: 12})

@@ -16,7 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -96,7 +96,7 @@ func newPreloadStore(t *testing.T, db *pgxpool.Pool, cfg postgres.Config) *prelo
 
 func TestPreloadSharesRoundTrips(t *testing.T) {
 	t.Parallel()
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	for _, pooler := range []bool{false, true} {
 		s := newPreloadStore(t, db, postgres.Config{TransactionPooler: pooler})
 		snapshots := aggregate.WithSnapshots(s.Snapshots(), snapshot.Every(10))
@@ -127,7 +127,7 @@ func TestPreloadSharesRoundTrips(t *testing.T) {
 
 func TestPreloadConflictsOnlyOnUsedAggregates(t *testing.T) {
 	t.Parallel()
-	for _, s := range []aggregate.Store{memory.New(memory.Config{}), newPreloadStore(t, postgrestest.New(t), postgres.Config{})} {
+	for _, s := range []aggregate.Store{memory.New(memory.Config{}), newPreloadStore(t, pgtest.New(t), postgres.Config{})} {
 		r, runs := aggregate.NewRepository(s, pileType), 0
 		growPile(t, r, "used", 600)
 		growPile(t, r, "used", 600) // more than a page
@@ -171,7 +171,7 @@ func TestPreloadMisuse(t *testing.T) {
 
 func TestPreloadDiscardsResultsAfterADrop(t *testing.T) {
 	t.Parallel()
-	s := newPreloadStore(t, postgrestest.New(t), postgres.Config{})
+	s := newPreloadStore(t, pgtest.New(t), postgres.Config{})
 	r := aggregate.NewRepository(s, pileType, aggregate.WithSnapshots(s.Snapshots(), snapshot.Every(100)), aggregate.WithCache(1<<20))
 	growPile(t, r, "a", 1)
 	growPile(t, r, "b", 1)

@@ -5,15 +5,15 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
 // Snapshots and the cache work on PostgreSQL, even after snapshot rows are corrupted.
 func TestSnapshotsAndCacheOnPostgreSQL(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	w := &spyObserver{}
 	open := func(opts ...aggregate.Option) *aggregate.Repository[count, event] {

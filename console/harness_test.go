@@ -17,8 +17,8 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,7 +30,7 @@ var (
 
 // emptyApp returns an App on a migrated store. It has nothing registered and does not run.
 func emptyApp(t *testing.T) (*daybook.App, *pgxpool.Pool) {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	return appOn(t, pool), pool
 }
 

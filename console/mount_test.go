@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -59,7 +59,7 @@ func TestMountsUnderAnyPrefix(t *testing.T) {
 func TestServesBeforeRegistrationAndMigration(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	app := daybook.New(pool, daybook.Config{Schema: "Shop Events", Roles: []daybook.Role{daybook.API}})
 	defer app.Close()
 	b := visit(t, app, viewer)
@@ -77,7 +77,7 @@ func TestServesBeforeRegistrationAndMigration(t *testing.T) {
 func TestExplainsDatabaseFailuresAndRecovers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	owner := postgrestest.New(t)
+	owner := pgtest.New(t)
 	pool := livetest.RuntimeRole(t, owner, pgsql.DefaultSchema)
 	login := pool.Config().ConnConfig
 	role := pgsql.Quote(login.User)

@@ -15,9 +15,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -56,7 +56,7 @@ func stored(t *testing.T, q pgsql.DB, schema string) []string {
 
 func TestEnqueueStoresEveryField(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	ctx := eventstore.WithMetadata(t.Context(), eventstore.Metadata{
 		Tenant: "acme", Actor: "nobody", Headers: map[string]string{"a": "ctx", "b": "ctx"},
 	})
@@ -117,7 +117,7 @@ func TestEnqueueStoresEveryField(t *testing.T) {
 
 func TestEnqueueKeepsOrderAndFollowsTheTransaction(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	ctx := t.Context()
 	tx := begin(t, pool, pgx.TxOptions{})
 	var want []string
@@ -171,7 +171,7 @@ func TestEnqueueKeepsOrderAndFollowsTheTransaction(t *testing.T) {
 // skip its position.
 func TestEnqueueRegistersAgainAfterSavepointRollback(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	ctx := t.Context()
 	locks := func(tx pgx.Tx) int {
 		return queryValue[int](t, tx, `SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()`)
@@ -205,7 +205,7 @@ func TestEnqueueRegistersAgainAfterSavepointRollback(t *testing.T) {
 
 func TestEnqueueRejectsInvalidInput(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	good := mail("key", 1)
 	with := func(change func(*Message)) Message {
 		m := good
@@ -265,7 +265,7 @@ func TestEnqueueRejectsInvalidInput(t *testing.T) {
 func TestEnqueueIntoAnotherSchema(t *testing.T) {
 	t.Parallel()
 	const schema = "Other-Store"
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, Partitions: 3}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, Partitions: 3}))
 	tx := begin(t, pool, pgx.TxOptions{})
 	if err := Schema(schema).Enqueue(t.Context(), tx, mail("key", 1)); err != nil {
 		t.Fatal(err)
@@ -286,7 +286,7 @@ func TestEnqueueIntoAnotherSchema(t *testing.T) {
 // At every isolation level, Enqueue changes no setting except to make the commit synchronous.
 func TestEnqueuePreservesSettings(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	const settings = `SELECT string_agg(name || '=' || setting, ' ' ORDER BY name) FROM pg_settings
 		WHERE name NOT LIKE 'daybook%' AND name <> 'synchronous_commit'`
 	for _, opts := range []pgx.TxOptions{{}, {IsoLevel: pgx.RepeatableRead}, {IsoLevel: pgx.Serializable}} {
@@ -318,7 +318,7 @@ func TestEnqueuePreservesSettings(t *testing.T) {
 // Text and bytes are stored unchanged in every query mode, including those used behind a pooler.
 func TestEnqueueInEveryQueryMode(t *testing.T) {
 	t.Parallel()
-	shared := postgrestest.New(t)
+	shared := pgtest.New(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		cfg := shared.Config()
 		cfg.ConnConfig.DefaultQueryExecMode = mode
@@ -339,7 +339,7 @@ func TestEnqueueInEveryQueryMode(t *testing.T) {
 func TestEnqueueExplainsDatabaseErrors(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	livetest.Exec(t, pool, `SELECT setval('daybook.log_position', (SELECT max(next_position) FROM daybook.ranges))`)
 	err := Enqueue(t.Context(), begin(t, pool, pgx.TxOptions{}), mail("key", 1))
 	if err == nil || !strings.Contains(err.Error(), "no range for the next position: keep Run of a store running") {

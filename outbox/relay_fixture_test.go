@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // relayTimeout limits every wait in the relay tests. No wait should come close to it.
@@ -29,9 +29,9 @@ type relayFixture struct {
 	store *postgres.Store
 }
 
-func newRelayFixture(t testing.TB, opts ...postgrestest.Option) *relayFixture {
+func newRelayFixture(t testing.TB, opts ...pgtest.Option) *relayFixture {
 	t.Helper()
-	return openRelayFixture(t, postgrestest.New(t, opts...))
+	return openRelayFixture(t, pgtest.New(t, opts...))
 }
 
 // openRelayFixture opens a store that publishes the events of category "routed" on topic "events".

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/goleak"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -211,7 +211,7 @@ func TestRelayWaitsForTheBroker(t *testing.T) {
 func TestRelayHoldsNoTransaction(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := newRelayFixture(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	w := newRelayFixture(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["application_name"] = "relay"
 	}))
 	entered, release := make(chan struct{}, 100), make(chan struct{})

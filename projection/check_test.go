@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -31,7 +31,7 @@ func TestManyViewsTakeFewStatements(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	var statements statementCounter
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &statements }))
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &statements }))
 	views := make([]Definition, 120)
 	for i := range views {
 		v := counts(fmt.Sprint("view", i))

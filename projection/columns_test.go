@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
@@ -46,7 +46,7 @@ func TestWideKeys(t *testing.T) {
 		Hash  uint64 `db:"it's\\"`
 	}
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
-		w := &fixture{t: t, pool: postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))}
+		w := &fixture{t: t, pool: pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode }))}
 		for _, state := range []uuid.NullUUID{{}, {Valid: true}} {
 			if err := putRow(w, "wide", key{orderID{1}, math.MaxUint64}, state); err != nil {
 				t.Errorf("%s: %v", mode, err)

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -57,7 +57,7 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 	for next, extra := range map[string]string{"009": "", "010": "GRANT SELECT ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"} {
 		t.Run("granted before "+next, func(t *testing.T) {
 			t.Parallel()
-			owner := postgrestest.Empty(t)
+			owner := pgtest.Empty(t)
 			livetest.Exec(t, owner, script[:strings.Index(script, "\n-- "+next+"_")]+"CREATE SCHEMA IF NOT EXISTS readmodels")
 			runtime, reader := viewRole(t, owner, "SELECT, INSERT, UPDATE, DELETE", string(grants)+extra), viewRole(t, owner, "SELECT", "")
 			livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))

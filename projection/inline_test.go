@@ -11,13 +11,13 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func newInlineFixture(t *testing.T, defs ...Definition) *fixture {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if err := Install(t.Context(), pool, defs...); err != nil {
 		t.Fatal(err)
 	}

@@ -13,14 +13,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestConcurrentInstall(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	v, p := counts("many"), loggingProjection("many_log")
 	var all sync.WaitGroup
 	for range 8 {
@@ -55,7 +55,7 @@ func TestNotInstalled(t *testing.T) {
 	}
 	_, err := v.Get(t.Context(), w.pool, "x")
 	mustBe[*NotInstalledError](t, err)
-	empty := postgrestest.Empty(t)
+	empty := pgtest.Empty(t)
 	if e := mustBe[*NotInstalledError](t, Install(t.Context(), empty, v)); !strings.Contains(e.Error(), "call postgres.Migrate or run `daybook migrate` first") ||
 		strings.Contains(e.Error(), "projection.Install") {
 		t.Errorf("without a store: got %v, want only the advice to migrate", e)
@@ -119,7 +119,7 @@ func TestNamesThatNeedQuoting(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "My Store-1"
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err != nil {
 		t.Fatal(err)
 	}

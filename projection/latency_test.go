@@ -9,8 +9,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -59,7 +59,7 @@ func median(d []time.Duration) time.Duration {
 func TestLockedStreamDoesNotDelayOthers(t *testing.T) {
 	testscale.Long(t)
 	v := counts("quiet_beside_hot")
-	w := openFixture(t, postgrestest.New(t), v)
+	w := openFixture(t, pgtest.New(t), v)
 	writers := max(testscale.N(64), 16)
 	busy := livetest.Store(t, w.pool, postgres.Config{MaxConns: int32(writers + 2)})
 	w.start(w.runner(Config{}, v))

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -82,7 +82,7 @@ type fixture struct {
 
 func newFixture(t testing.TB, defs ...Definition) *fixture {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	return openFixture(t, pool, defs...)
 }
 

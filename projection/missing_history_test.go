@@ -7,8 +7,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -16,7 +16,7 @@ import (
 func TestBuildStopsAtDetachedPartition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	w := openFixture(t, postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100})), tallyView(1))
+	w := openFixture(t, pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100})), tallyView(1))
 	d := deployment{fixture: w, owner: w}
 	w.append("a", added{70})
 	w.exec("SELECT setval('daybook.log_position', 100)")

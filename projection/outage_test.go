@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -59,7 +59,7 @@ func TestRunnerSurvivesDatabaseOutage(t *testing.T) {
 // Projections keep running when the application has leaked all connections of its pool.
 func TestRunnerWorksWithExhaustedPool(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMaxConns(4))
+	pool := pgtest.New(t, pgtest.WithMaxConns(4))
 	v := counts("exhausted")
 	w := openFixture(t, pool, v)
 	other := livetest.Connect(t, pool.Config())

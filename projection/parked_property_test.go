@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -81,7 +81,7 @@ func newTrial(t *testing.T, seed uint64, route eventstore.Route) *trial {
 		return c.apply(e.Payload.N, placeOf(e).version)
 	})}
 	tr.p, tr.v = strictly, v
-	tr.topicFixture = openRoutedFixture(t, postgrestest.New(t), []eventstore.Route{route}, strictly, v)
+	tr.topicFixture = openRoutedFixture(t, pgtest.New(t), []eventstore.Route{route}, strictly, v)
 	return tr
 }
 

@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -36,7 +36,7 @@ func TestQueriesUseIndexes(t *testing.T) {
 			}{}
 		}, func(s everything, _ Event[added]) everything { return s })},
 	}
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	w := openFixture(t, pool, v)
 	d, err := v.define()
 	if err != nil {

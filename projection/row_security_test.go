@@ -9,9 +9,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -259,7 +259,7 @@ func TestMigrationSecuresExistingSQLViews(t *testing.T) {
 	t.Parallel()
 	script, err := postgres.MigrationScript(postgres.MigrateConfig{})
 	livetest.Check(t, err)
-	w := &fixture{t: t, pool: postgrestest.Empty(t)}
+	w := &fixture{t: t, pool: pgtest.Empty(t)}
 	w.exec(script[:strings.Index(script, "\n-- 016_")])
 	a := newAnalyst(w)
 	a.exec(`INSERT INTO daybook.consumers (consumer, version, kind, fingerprint) VALUES ('tally', 1, 'projection', 'handlers'), ('plain', 1, 'projection', '');

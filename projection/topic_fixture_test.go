@@ -16,8 +16,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -39,7 +39,7 @@ type topicFixture struct {
 
 func newTopicFixture(t testing.TB, defs ...Definition) *topicFixture {
 	t.Helper()
-	return openTopicFixture(t, postgrestest.New(t), defs...)
+	return openTopicFixture(t, pgtest.New(t), defs...)
 }
 
 func openTopicFixture(t testing.TB, pool *pgxpool.Pool, defs ...Definition) *topicFixture {

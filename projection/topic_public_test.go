@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -67,7 +67,7 @@ func TestTopicOfPublicMessages(t *testing.T) {
 			return publicEvents.Encode(announced{fmt.Sprintf("%s %d", s.ID, payload.(added).N)})
 		},
 	}
-	w := openRoutedFixture(t, postgrestest.New(t), []eventstore.Route{route}, p)
+	w := openRoutedFixture(t, pgtest.New(t), []eventstore.Route{route}, p)
 	want := map[string][]string{}
 	expect := func(key string, n int64) { want[key] = append(want[key], fmt.Sprintf("%s %d", key, n)) }
 	enqueue := func(key string, commit bool, numbers ...int64) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -18,7 +18,7 @@ func TestLockUsesCachedPlan(t *testing.T) {
 	var plans [2]int
 	b.Queue("SELECT generic_plans, custom_plans FROM pg_prepared_statements WHERE statement = $1", b.QueuedQueries[1].SQL).
 		QueryRow(func(row pgx.Row) error { return row.Scan(&plans[0], &plans[1]) })
-	if err := postgrestest.New(t).SendBatch(t.Context(), &b).Close(); err != nil {
+	if err := pgtest.New(t).SendBatch(t.Context(), &b).Close(); err != nil {
 		t.Fatal(err)
 	}
 	mustEqual(t, plans, [2]int{10, 0})

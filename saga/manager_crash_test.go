@@ -13,9 +13,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -54,7 +54,7 @@ func (e *fakeDispatcher) dispatch() {
 // namedPool returns a pool whose connections terminate can find by name.
 func (w *scriptFixture) namedPool(name string) *pgxpool.Pool {
 	w.t.Helper()
-	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
+	cfg, err := pgxpool.ParseConfig(pgtest.URL(w.pool))
 	if err != nil {
 		w.t.Fatal(err)
 	}

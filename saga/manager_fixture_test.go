@@ -19,9 +19,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // The events of the manager tests. Ops lists the operations that a [scripted] machine performs on receiving the event,
@@ -299,7 +299,7 @@ type scriptFixture struct {
 
 func newScriptFixture(t testing.TB, definitions ...Definition) *scriptFixture {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	w := &scriptFixture{t, pool, store, newFakeSender()}
 	w.exec("CREATE TABLE sent (n bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, saga text, id text, step text, data bytea, actor text, cause text)")

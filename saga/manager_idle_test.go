@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -92,7 +92,7 @@ func TestMillionIdleSagas(t *testing.T) {
 	}
 	w.insertIdle(n)
 	// The test's own queries must not add sequential scans.
-	testConfig, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
+	testConfig, err := pgxpool.ParseConfig(pgtest.URL(w.pool))
 	if err != nil {
 		t.Fatal(err)
 	}

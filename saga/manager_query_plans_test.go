@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -61,7 +61,7 @@ func TestStatementsUseIndexes(t *testing.T) {
 	w := newScriptFixture(t, machine, testReactor{})
 	w.exec("ANALYZE daybook.sagas, daybook.saga_commands, daybook.saga_history, daybook.timers, daybook.saga_inputs, daybook.saga_plans, daybook.saga_plan_items")
 	w.insertIdle(500)
-	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
+	cfg, err := pgxpool.ParseConfig(pgtest.URL(w.pool))
 	if err != nil {
 		t.Fatal(err)
 	}

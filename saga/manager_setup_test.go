@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -73,7 +73,7 @@ func TestInstall(t *testing.T) {
 	if got := w.queryText("SELECT string_agg(consumer || ' ' || version || ' ' || kind, ', ' ORDER BY consumer) FROM daybook.consumers"); got != "saga-script 1 saga, saga-script-replies 1 saga" {
 		t.Errorf("got consumers %s, want one for events and one for replies", got)
 	}
-	empty := postgrestest.Empty(t)
+	empty := pgtest.Empty(t)
 	wantNotInstalled(Install(t.Context(), empty, script(1)), "daybook migrate")
 	w.exec("UPDATE daybook.consumers SET kind = 'projection'")
 	if err := w.manager(fastConfig(), script(1)).Run(t.Context()); err == nil || !strings.Contains(err.Error(), "another name") {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -23,7 +23,7 @@ import (
 // runInProcess runs a worker in this process until all n orders have ended.
 func (w *tortureFixture) runInProcess(n int, name worker) {
 	w.t.Helper()
-	name.url, name.logs = postgrestest.URL(w.pool), &w.logs
+	name.url, name.logs = pgtest.URL(w.pool), &w.logs
 	if name.reached == nil {
 		name.reached = func(string) {}
 	}

@@ -16,8 +16,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -56,7 +56,7 @@ type workerProcess struct {
 
 func newTortureFixture(t testing.TB) *tortureFixture {
 	t.Helper()
-	w := &tortureFixture{t: t, pool: postgrestest.New(t), rand: rand.New(rand.NewPCG(1, 2))}
+	w := &tortureFixture{t: t, pool: pgtest.New(t), rand: rand.New(rand.NewPCG(1, 2))}
 	store := livetest.Store(t, w.pool, postgres.Config{})
 	w.store = store
 	if err := saga.Install(t.Context(), w.pool, orderSaga); err != nil {

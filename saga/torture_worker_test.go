@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
 )
@@ -33,7 +33,7 @@ func tortureChild(ctx context.Context, c livetest.Worker) error {
 		end()
 	}()
 	return worker{
-		url: postgrestest.URL(c.Pool), logs: os.Stdout, reached: livetest.SignalAt(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
+		url: pgtest.URL(c.Pool), logs: os.Stdout, reached: livetest.SignalAt(os.Getenv(tortureAt)), forgetful: os.Getenv(tortureForgetful) != "",
 		managers: 1, dispatchers: 1,
 	}.run(ctx)
 }

@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -14,7 +14,7 @@ func TestCheckNotesUncheckedPayloads(t *testing.T) {
 	t.Parallel()
 	var out, notes strings.Builder
 	cmd := rootCommand(&settings{out: &out, errOut: &notes})
-	cmd.SetArgs([]string{"check", "--database", postgrestest.New(t).Config().ConnString()})
+	cmd.SetArgs([]string{"check", "--database", pgtest.New(t).Config().ConnString()})
 	if err := cmd.ExecuteContext(t.Context()); err != nil || !strings.Contains(notes.String(), "payloads was not checked") {
 		t.Errorf("got %q, %v; want a note that payloads were not checked", notes.String(), err)
 	}
@@ -23,7 +23,7 @@ func TestCheckNotesUncheckedPayloads(t *testing.T) {
 func TestCheckListsFindings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	check := func(args ...string) (string, string, error) {
 		var out, notes strings.Builder
 		cmd := rootCommand(&settings{out: &out, errOut: &notes})

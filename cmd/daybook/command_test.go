@@ -14,10 +14,10 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/daybooktest"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
@@ -50,7 +50,7 @@ func TestCommandsAreListedRetriedAndCancelled(t *testing.T) {
 			return bus.Reply{}, nil
 		}, bus.WithoutKey())
 	})
-	url := postgrestest.URL(app.Pool)
+	url := pgtest.URL(app.Pool)
 	expect := commandChecker(t, url)
 	failed, err := app.Enqueue(t.Context(), "ann", notify{})
 	livetest.Check(t, err)
@@ -93,7 +93,7 @@ func TestEventsAndWorkersOfAnApp(t *testing.T) {
 		daybook.Command(app, "parcel.ship", repository, shipParcel.Decide)
 		app.Sagas(deliveries())
 	})
-	url := postgrestest.URL(app.Pool)
+	url := pgtest.URL(app.Pool)
 	expect := commandChecker(t, url)
 	expect(0, "no events", "event", "list", "--category=parcel", "--type=parcel.shipped")
 	expect(0, "no streams", "stream", "list", "--category=parcel")

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/console"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestConsoleAddressNeedsAuthentication(t *testing.T) {
@@ -73,10 +73,10 @@ func TestConsoleAccess(t *testing.T) {
 
 func TestConsoleServesUntilInterrupted(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var out livetest.LogBuffer
 	cmd := rootCommand(&settings{out: &out, errOut: &out})
-	cmd.SetArgs([]string{"console", "--listen", "127.0.0.1:0", "--database", postgrestest.URL(pool)})
+	cmd.SetArgs([]string{"console", "--listen", "127.0.0.1:0", "--database", pgtest.URL(pool)})
 	stop := livetest.Start(t, func(ctx context.Context) error { return cmd.ExecuteContext(ctx) })
 	address := regexp.MustCompile(`http://\S+/`)
 	livetest.Eventually(t, "the URL is printed", func() bool { return address.MatchString(out.String()) }, out.String)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -81,12 +81,12 @@ type shop struct {
 }
 
 func newShop(t *testing.T) *shop {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if err := projection.Install(t.Context(), pool, ordersProjection()); err != nil {
 		t.Fatal(err)
 	}
 	store := livetest.Store(t, pool, postgres.Config{})
-	s := &shop{deadLetterFixture: &deadLetterFixture{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
+	s := &shop{deadLetterFixture: &deadLetterFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
 	t.Cleanup(s.kill)
 	return s
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -310,7 +310,7 @@ func TestExitCodes(t *testing.T) {
 			t.Errorf("%v: got exit code %d, want %d", c.err, got, c.want)
 		}
 	}
-	_, err := run(t, "deadletter", "list", "--database", postgrestest.URL(postgrestest.Empty(t)))
+	_, err := run(t, "deadletter", "list", "--database", pgtest.URL(pgtest.Empty(t)))
 	if err == nil || !strings.Contains(err.Error(), "daybook migrate") {
 		t.Errorf("without a store: got %v, want advice to migrate", err)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -106,8 +106,8 @@ type deadLetterFixture struct {
 // newDeadLetterFixture parks one message for each payload, with the keys order-1, order-2 and so on.
 func newDeadLetterFixture(t *testing.T, payloads ...string) *deadLetterFixture {
 	t.Helper()
-	pool := postgrestest.New(t)
-	f := &deadLetterFixture{t: t, pool: pool, url: postgrestest.URL(pool), owner: parking.Owner{Schema: "daybook", Consumer: "orders", Version: 1}}
+	pool := pgtest.New(t)
+	f := &deadLetterFixture{t: t, pool: pool, url: pgtest.URL(pool), owner: parking.Owner{Schema: "daybook", Consumer: "orders", Version: 1}}
 	f.exec(`INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('orders', 1, 'projection')`)
 	f.exec(`INSERT INTO daybook.segments (consumer, version, segment, first_partition, last_partition) VALUES ('orders', 1, 0, 0, 63)`)
 	f.load()

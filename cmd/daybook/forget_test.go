@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -32,8 +32,8 @@ func commandChecker(t *testing.T, url string) func(code int, want string, args .
 func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
-	expect := commandChecker(t, postgrestest.URL(pool))
+	pool := pgtest.New(t)
+	expect := commandChecker(t, pgtest.URL(pool))
 	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('7', 'key')")
 	expect(1, "--reason is required", "forget", "7", "--yes")
 	expect(1, "SUBJECT is empty", "forget", "", "--reason=r", "--yes")
@@ -59,12 +59,12 @@ func TestForgetIsConfirmedAuditedAndResumed(t *testing.T) {
 func TestForgetListsUncheckedPlaces(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	forget := func(code int, flags ...string) string {
 		t.Helper()
 		var out strings.Builder
 		cmd := rootCommand(&settings{out: &out, errOut: &out})
-		cmd.SetArgs(append([]string{"forget", "ann", "--reason=r", "--yes", "--database", postgrestest.URL(pool)}, flags...))
+		cmd.SetArgs(append([]string{"forget", "ann", "--reason=r", "--yes", "--database", pgtest.URL(pool)}, flags...))
 		if err := cmd.ExecuteContext(t.Context()); (err == nil) != (code == 0) || err != nil && exitCode(err) != code {
 			t.Errorf("%v: %v, want exit code %d", flags, err, code)
 		}
@@ -78,19 +78,19 @@ func TestForgetListsUncheckedPlaces(t *testing.T) {
 	livetest.Exec(t, pool, "UPDATE daybook.erasures SET unencrypted = 2, not_erased = '{field Phone}'")
 	wantContains(t, forget(exitNotErased), "Not erased: 2 events")
 	wantContains(t, forget(exitNotErased, "--json"), `"not_erased": [`, `"field Phone"`, `"unchecked": [`)
-	expect := commandChecker(t, postgrestest.URL(pool))
+	expect := commandChecker(t, pgtest.URL(pool))
 	expect(0, "field Phone; not checked: crm", "erasure", "list")
 	wantContains(t, expect(0, "no defects", "check"), "finding erasure-incomplete", "finding erasure-unchecked:crm")
 }
 
 func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('ann', 'key')")
 	for subject, warned := range map[string]bool{"ann": false, "Ann": true} {
 		var out strings.Builder
 		cmd := rootCommand(&settings{out: &out, errOut: &out})
-		cmd.SetArgs([]string{"forget", subject, "--reason=r", "--database", postgrestest.URL(pool)})
+		cmd.SetArgs([]string{"forget", subject, "--reason=r", "--database", pgtest.URL(pool)})
 		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitRefused || strings.Contains(out.String(), "check its spelling") != warned {
 			t.Errorf("%s: got %v and %q, want a refusal that warns only of an unknown subject", subject, err, &out)
 		}
@@ -100,7 +100,7 @@ func TestForgetWarnsOfAnUnknownSubjectBeforeConfirmation(t *testing.T) {
 func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	expect, path := commandChecker(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
+	expect, path := commandChecker(t, pgtest.URL(pgtest.New(t))), filepath.Join(t.TempDir(), "erasures.jsonl")
 	const line = `{"subject":"Zoë","actor":"a","reason":"r","requested_at":"2025-01-02T03:04:05Z"}` + "\n"
 	wide, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(line)
 	livetest.Check(t, err)
@@ -126,7 +126,7 @@ func TestErasureImportIsAtomicAndRepeatable(t *testing.T) {
 
 func TestKeysRotateToTheAddedKey(t *testing.T) {
 	t.Parallel()
-	expect, path := commandChecker(t, postgrestest.URL(postgrestest.New(t))), filepath.Join(t.TempDir(), "keyset.json")
+	expect, path := commandChecker(t, pgtest.URL(pgtest.New(t))), filepath.Join(t.TempDir(), "keyset.json")
 	expect(0, "Added a key", "keys", "add", path)
 	expect(0, "rewrapped", "keys", "rotate", path)
 	old, err := os.ReadFile(path)
@@ -140,8 +140,8 @@ func TestKeysRotateToTheAddedKey(t *testing.T) {
 func TestForgetOfAnUnknownSubjectFailsButBlocksIt(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
-	expect := commandChecker(t, postgrestest.URL(pool))
+	pool := pgtest.New(t)
+	expect := commandChecker(t, pgtest.URL(pool))
 	livetest.Exec(t, pool, "INSERT INTO daybook.subject_keys (subject, wrapped) VALUES ('customer-42', 'key')")
 	expect(exitUnknownSubject, "known subjects: customer-42", "forget", "custmer-42", "--reason=r", "--yes", "--no-wait")
 	expect(0, "is destroyed", "forget", "customer-42", "--reason=r", "--yes", "--no-wait")

@@ -13,9 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -32,7 +32,7 @@ func newestVersion(t *testing.T) string {
 func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 	testscale.Long(t)
 	t.Setenv(pgserver.RunVariable, "")
-	cfg := postgrestest.Empty(t).Config().ConnConfig
+	cfg := pgtest.Empty(t).Config().ConnConfig
 	url := fmt.Sprintf("postgres://%s:%s@%s:%d/%s", cfg.User, cfg.Password, cfg.Host, cfg.Port, cfg.Database)
 	in := fmt.Sprintf(", in %s:%d/%s", cfg.Host, cfg.Port, cfg.Database)
 	inDevServer := in + " (the local development server)"
@@ -68,8 +68,8 @@ func TestMigrateReportsDatabaseAndResult(t *testing.T) {
 // A fallback would change the epoch of the development database, and leave the moved database unchanged.
 func TestEpochChangesRequireExplicitDatabase(t *testing.T) {
 	t.Setenv(pgserver.RunVariable, "")
-	pool := postgrestest.New(t)
-	url := postgrestest.URL(pool)
+	pool := pgtest.New(t)
+	url := pgtest.URL(pool)
 	before, err := postgres.ReadEpoch(t.Context(), pool, "")
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestCommandsWaitForAServerThatIsStarting(t *testing.T) {
 
 func TestCommandsReportMissingStore(t *testing.T) {
 	t.Parallel()
-	url := postgrestest.URL(postgrestest.Empty(t))
+	url := pgtest.URL(pgtest.Empty(t))
 	for _, args := range [][]string{{"status"}, {"check"}, {"epoch"}, {"epoch", "keep"}, {"epoch", "new"}} {
 		_, err := run(t, append(args, "--database", url)...)
 		if err == nil || !strings.Contains(err.Error(), `no Daybook store in schema "daybook"`) {
@@ -146,7 +146,7 @@ func TestCommandsReportMissingStore(t *testing.T) {
 func TestStatusNamesOpenAppend(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
 	store := livetest.Store(t, pool, postgres.Config{})
 	event := eventstore.EventData{Type: "account.opened", Data: []byte("x")}
@@ -184,7 +184,7 @@ func TestStatusNamesOpenAppend(t *testing.T) {
 func TestMigrateIsForwardOnly(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	url := postgrestest.Empty(t).Config().ConnString()
+	url := pgtest.Empty(t).Config().ConnString()
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "run `daybook migrate`") {
 		t.Errorf("status before migrate: got %v, want advice to migrate", err)
 	}
@@ -204,7 +204,7 @@ func TestMigrateIsForwardOnly(t *testing.T) {
 func TestEpochConfirmsMovedStore(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
 	livetest.Exec(t, pool, `UPDATE daybook.store SET system_identifier = system_identifier + 1`)
 	if _, err := run(t, "status", "--database", url); err == nil || !strings.Contains(err.Error(), "epoch new") {
@@ -224,7 +224,7 @@ func TestEpochConfirmsMovedStore(t *testing.T) {
 
 func TestCheckFindsManuallyInsertedEvent(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	const insert = `INSERT INTO daybook.events (version, id, partition, stream_id, type, data)
 		VALUES (1, gen_random_uuid(), daybook.partition_of('account-9', 64), 'account-9', 'account.opened', '')`
 	livetest.Exec(t, pool, insert)

@@ -4,13 +4,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestMigrateIndexesEventsOnRequest(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for _, want := range []string{"false", "true", "true"} {
 		out, err := run(t, "migrate", "--database", pool.Config().ConnString(), "--index-events="+want)
 		if got := livetest.QueryValue[string](t, pool, `SELECT (to_regclass('daybook.events_by_type') IS NOT NULL)::text`); err != nil || got != want {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -32,7 +32,7 @@ type tillFixture struct {
 }
 
 func newTillFixture(t *testing.T) tillFixture {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	w := tillFixture{t, pool, livetest.Store(t, pool, postgres.Config{})}
 	for range 20 {
 		event, err := creditEvents.Encode(credited{1})

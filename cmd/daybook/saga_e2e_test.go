@@ -11,8 +11,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -89,12 +89,12 @@ type parcelFixture struct {
 
 func newParcelFixture(t *testing.T) *parcelFixture {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	if err := saga.Install(t.Context(), pool, deliveries()); err != nil {
 		t.Fatal(err)
 	}
-	return &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
+	return &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
 }
 
 func (d *parcelFixture) bus() *bus.Bus {

@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -111,9 +111,9 @@ func (b *faults) bus(store *postgres.Store) *bus.Bus {
 func TestRemediesAreAccepted(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
-	d := &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}, store: store}
+	d := &parcelFixture{sagaFixture: &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}, store: store}
 	b := &faults{}
 	b.Store(true)
 	definitions := b.definitions()

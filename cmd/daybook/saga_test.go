@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -29,8 +29,8 @@ type sagaFixture struct {
 
 func newSagaFixture(t *testing.T) *sagaFixture {
 	t.Helper()
-	pool := postgrestest.New(t)
-	d := &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}
+	pool := pgtest.New(t)
+	d := &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}
 	d.exec(`INSERT INTO daybook.sagas (saga, key, run, version, kind, state, stuck, stuck_step, stuck_text, stuck_since, awaits, progress, content_type, data, started_by, entries, started_at, changed_at, ended_at) VALUES
 		('checkout', '1', 1, 1, 'process', 'running', '', '', '', NULL, 'an answer to pay', '{"steps":[{"name":"stock","state":"done"},{"name":"pay","state":"waiting","intent":1}],"plan":["stock","pay","ship"]}', '', '', gen_random_uuid(), 2, now() - interval '2 hours', now() - interval '2 minutes', NULL),
 		('checkout', '2', 1, 1, 'process', 'running', 'dead_letter', 'ship', E'evil \x1b[31mred\n', now() - interval '3 hours', '', '{"steps":[{"name":"ship","state":"waiting"}]}', '', '', gen_random_uuid(), 0, now(), now(), NULL),

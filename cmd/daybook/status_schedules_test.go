@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/saga/schedule"
 )
@@ -15,8 +15,8 @@ import (
 func TestStatusShowsSchedules(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
-	d := &sagaFixture{t: t, pool: pool, url: postgrestest.URL(pool)}
+	pool := pgtest.New(t)
+	d := &sagaFixture{t: t, pool: pool, url: pgtest.URL(pool)}
 	status := func() string {
 		t.Helper()
 		out, err := run(t, "status", "--database", d.url)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -73,7 +73,7 @@ func TestStatusShowsConsumers(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	ctx := context.Background()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
 	followed, inline := balances("balances", false), balances("limits", true)
 	if err := projection.Install(ctx, pool, followed, inline); err != nil {
@@ -165,7 +165,7 @@ func TestStatusEstimatesTheTimeLeft(t *testing.T) {
 		livetest.Check(t, printConsumers(&out, r, false))
 		wantContains(t, out.String(), "LAG     OLDEST  CATCH-UP", "~36000  1m      3m")
 	})
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	url := pool.Config().ConnString()
 	if text, err := run(t, "status", "--database", url, "--over", "1ms"); err != nil || !strings.Contains(text, "consumers   none") {
 		t.Errorf("got %q, %v; want a status without consumers", text, err)

@@ -10,16 +10,16 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // storeWithEvents appends three events to a stream and returns the database flag.
 func storeWithEvents(t *testing.T, id, text string) string {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	data, err := eventstore.Msgpack.Marshal(map[string]string{"Note": text})
 	livetest.Check(t, err)
 	e := eventstore.EventData{Type: "order.noted", ContentType: "application/msgpack", Data: data, Metadata: eventstore.Metadata{
@@ -27,7 +27,7 @@ func storeWithEvents(t *testing.T, id, text string) string {
 	}}
 	_, err = livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", id), eventstore.NoStream, e, e, e))
 	livetest.Check(t, err)
-	return "--database=" + postgrestest.URL(pool)
+	return "--database=" + pgtest.URL(pool)
 }
 
 func TestBrowseCommands(t *testing.T) {
@@ -68,14 +68,14 @@ func TestBrowseCommands(t *testing.T) {
 
 func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	old := eventstore.EventData{Type: "order.paid", Data: []byte("{}"), Metadata: eventstore.Metadata{CorrelationID: "request"}}
 	current := old
 	current.SchemaVersion = 2
 	_, err := livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, old, current))
 	livetest.Check(t, err)
 	for _, args := range []string{"stream show order-1", "tail --follow=false --after 0", "trace request"} {
-		out, err := run(t, append(strings.Fields(args), "--database="+postgrestest.URL(pool))...)
+		out, err := run(t, append(strings.Fields(args), "--database="+pgtest.URL(pool))...)
 		if err != nil || strings.Count(out, "order.paid") != 2 || strings.Count(out, "schema") != 1 || !strings.Contains(out, "order.paid (schema 2)") {
 			t.Errorf("%s: got %v, want only the second event marked with its schema version:\n%s", args, err, out)
 		}

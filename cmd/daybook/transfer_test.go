@@ -19,8 +19,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -30,14 +30,14 @@ type transferStore struct {
 	pool *pgxpool.Pool
 }
 
-func newTransferStore(t *testing.T, opts ...postgrestest.Option) transferStore {
-	return transferStore{t, postgrestest.New(t, opts...)}
+func newTransferStore(t *testing.T, opts ...pgtest.Option) transferStore {
+	return transferStore{t, pgtest.New(t, opts...)}
 }
 
 func (s transferStore) execute(ctx context.Context, in io.Reader, errOut io.Writer, args ...string) (string, error) {
 	var out strings.Builder
 	cmd := rootCommand(&settings{in: in, out: &out, errOut: errOut})
-	cmd.SetArgs(append(args, "--database", postgrestest.URL(s.pool)))
+	cmd.SetArgs(append(args, "--database", pgtest.URL(s.pool)))
 	err := cmd.ExecuteContext(ctx)
 	return out.String(), err
 }
@@ -301,7 +301,7 @@ func TestImportIsInterruptedWhileItWaitsForInput(t *testing.T) {
 func TestExportRefusesMissingHistory(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	s := newTransferStore(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
+	s := newTransferStore(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 	s.run(numberedEvents(250), "import", "-")
 	bounds := livetest.QueryValue[string](t, s.pool, `SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE oid = 'daybook.events_101'::regclass`)
 	livetest.Exec(t, s.pool, `ALTER TABLE daybook.events DETACH PARTITION daybook.events_101`)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // statementCountKey is the context key of the counter that statementCounter increments.
@@ -32,7 +32,7 @@ func (*statementCounter) TraceBatchQuery(ctx context.Context, _ *pgx.Conn, _ pgx
 // that has one event.
 func forEachLoneAppend(t *testing.T, test func(t *testing.T, store *postgres.Store, pool *pgxpool.Pool, next func(eventstore.Version) eventstore.Write)) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &statementCounter{} }))
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &statementCounter{} }))
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "t", Categories: []string{"published"}}}})
 	for _, category := range []string{"plain", "published"} {
 		for _, events := range []int{1, 3} {

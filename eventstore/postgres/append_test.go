@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // concurrently runs f n times at once and returns the errors.
@@ -161,7 +161,7 @@ func TestClosedStreamRefusesEventsOnly(t *testing.T) {
 // A constraint rejects one row in the middle of the append.
 func TestRejectedRowRollsBackAppend(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `ALTER TABLE daybook.events ADD CONSTRAINT no_forbidden CHECK (type <> 'forbidden')`)
 	store := openStore(t, pool, postgres.Config{MaxConns: 1})
 	id := newStream("partly")
@@ -203,7 +203,7 @@ func TestLargeAppends(t *testing.T) {
 // The time is truncated to microseconds, so it is never rounded up into the next day.
 func TestAppendReturnsStoredTime(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	late := time.Date(2024, 12, 31, 23, 59, 59, 999_999_900, time.UTC)
 	for name, cfg := range map[string]postgres.Config{
 		"database": {},

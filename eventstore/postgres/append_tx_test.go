@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -123,7 +123,7 @@ func TestAppendPreservesCallerTxSettings(t *testing.T) {
 // A lost race is a conflict. A reused event ID and a unique violation in the caller's own table are not.
 func TestConflictIsDistinctFromOtherViolations(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE TABLE mine (k int PRIMARY KEY)`)
 	mustExec(t, pool, `INSERT INTO mine VALUES (1)`)
 	store := openStore(t, pool, postgres.Config{})
@@ -256,7 +256,7 @@ func TestLockFailureInCallerTxIsErrBusy(t *testing.T) {
 func TestAppendRetriesDeadlock(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	// PostgreSQL aborts the transaction whose deadlock_timeout expires first, which is the store's.
 	poolCfg := pool.Config()
 	poolCfg.ConnConfig.RuntimeParams["deadlock_timeout"] = "20ms"
@@ -293,7 +293,7 @@ func TestAppendRetriesDeadlock(t *testing.T) {
 func TestAbortedTxReturnsItsFirstError(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	stream := eventstore.NewStreamID("account", "1")
 	event := eventstore.EventData{Type: "account.opened"}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -43,7 +43,7 @@ func TestUnrelatedTransactionDoesNotBlockReaders(t *testing.T) {
 // Blocker identifies the transaction that holds back the safe head, so that an operator can terminate it.
 func TestBlockerReportsOpenTransaction(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["application_name"] = "nightly job"
 	}))
 	store := openStore(t, pool, postgres.Config{})
@@ -109,7 +109,7 @@ func TestBlockerReportsPreparedTransaction(t *testing.T) {
 func TestBlockerOfAnotherRoleIsNotReportedAsPrepared(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	owner := postgrestest.New(t)
+	owner := pgtest.New(t)
 	pool := livetest.RuntimeRole(t, owner, "")
 	store := livetest.Store(t, pool, postgres.Config{})
 
@@ -150,7 +150,7 @@ func TestWaitingWritersDoNotHoldSafeHead(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const writers = 64
-	pool := postgrestest.New(t, postgrestest.WithMaxConns(writers+4))
+	pool := pgtest.New(t, pgtest.WithMaxConns(writers+4))
 	store, other := openStore(t, pool, postgres.Config{MaxConns: writers + 4}), openStore(t, pool, postgres.Config{})
 	hot, quiet := newStream("hot"), newStream("quiet")
 	mustAppend(t, store, eventstore.To(hot, eventstore.NoStream, newEvent("0")))

@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -55,7 +55,7 @@ func (w *lockWaits) seen() []string {
 func TestCleanDoesNotBlockAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	var waits lockWaits
 	store := openStore(t, waits.pool(t, pool), postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	cleaning := openStore(t, namedPool(t, pool, "cleaner"), postgres.Config{})
@@ -119,7 +119,7 @@ func TestAppendLatencyDuringClean(t *testing.T) {
 	if !full {
 		messages, length = 40_000, time.Second
 	}
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	insertRelay(t, pool, 0)
 	subscribeCaughtUpReader(t, pool)

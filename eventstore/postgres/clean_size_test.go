@@ -7,7 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -44,7 +44,7 @@ func TestCleanBoundsOutboxSize(t *testing.T) {
 	total := step * rounds
 	for name, size := range map[string]int64{"one table partition": 10 * int64(total), "many table partitions": int64(2 * step)} {
 		t.Run(name, func(t *testing.T) {
-			pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
+			pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
 			store := openStore(t, pool, postgres.Config{})
 			insertRelay(t, pool, 0)
 			subscribe(t, pool, "view", "all", 0)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -20,7 +20,7 @@ func TestSubscribersAreDeclaredLost(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	clock := &now
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 1000}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 1000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes(), Clock: func() time.Time { return *clock }})
 	appendAt := func(at time.Time, data string) {
 		now = at
@@ -76,7 +76,7 @@ func TestSubscribersAreDeclaredLost(t *testing.T) {
 // relay finds them.
 func TestCleanRetainsTopicWithoutSubscribers(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var later atomic.Int64
 	store := openStore(t, pool, postgres.Config{
 		Routes: []eventstore.Route{{Topic: "all"}, {Topic: "some"}},
@@ -169,7 +169,7 @@ func TestLostSubscriberRecovers(t *testing.T) {
 // A subscriber that registers while Clean is running still finds the retained messages.
 func TestCleanRetainsMessagesForNewSubscriber(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	for range 10 {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, newEvent("x")))

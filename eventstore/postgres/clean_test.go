@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -63,7 +63,7 @@ func countOutboxRows(t testing.TB, pool *pgxpool.Pool, below int64) (all, low in
 func TestCleanStopsAtLowestCheckpoint(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})
 	for range 120 {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(100)...))
@@ -161,7 +161,7 @@ func TestDropCleanedNeedsItsOwnTransaction(t *testing.T) {
 func TestCleanDoesNotWaitForReaders(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 5000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})
 	for range 60 {
 		mustAppend(t, store, eventstore.To(newStream("order"), eventstore.NoStream, manyEvents(200)...))
@@ -215,7 +215,7 @@ func TestCleanDoesNotWaitForReaders(t *testing.T) {
 func TestOutboxPageReportsCleanedPosition(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 500}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 500}))
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "all"}}})
 	const appends, size = 120, 50
 	for range appends {
@@ -283,7 +283,7 @@ func TestRuntimeRoleCleansOutbox(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
-	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+	owner := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 	pool := rolePool(t, owner, schema)
 	store := openStore(t, pool, postgres.Config{Schema: schema, Routes: routes()})
 	// An append that finds no table partition leaves a gap. Without gaps, the 28th append ends at position 8400.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // prepareSegment registers a consumer with one segment. Its fencing token is 1, and partition 3 has its own checkpoint
@@ -31,7 +31,7 @@ const commitBatchSQL = `SELECT daybook.commit_batch('view', 1, 0, $1, $2, $3, $4
 // commit_batch rejects the batch of a replaced worker, even when the COMMIT is already in the same pipeline.
 func TestCommitBatch(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE TABLE effects (i int)`)
 	none := []any{[]string{}, []int32{}, []int64{}, []int64{}}
 	one := func(from, to int64) []any { return []any{[]string{""}, []int32{3}, []int64{from}, []int64{to}} }
@@ -141,7 +141,7 @@ func TestCommitBatch(t *testing.T) {
 // SQL and Go must compute the same partition for a key, or a reader would search the wrong partition.
 func TestPartitionOfInSQLAndGo(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMaxConns(1))
+	pool := pgtest.New(t, pgtest.WithMaxConns(1))
 	in := func(key string, n int) int {
 		return queryValue[int](t, pool, `SELECT daybook.partition_of($1, $2)`, key, n)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -21,7 +21,7 @@ var features = eventstoretest.Features{
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
-		return openStore(t, postgrestest.New(t), postgres.Config{})
+		return openStore(t, pgtest.New(t), postgres.Config{})
 	}, features)
 }
 
@@ -29,7 +29,7 @@ func TestConformanceOfARoleWithoutDDLRights(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
-		return openStore(t, rolePool(t, postgrestest.New(t), "daybook"), postgres.Config{})
+		return openStore(t, rolePool(t, pgtest.New(t), "daybook"), postgres.Config{})
 	}, features)
 }
 
@@ -37,7 +37,7 @@ func TestConformanceBehindATransactionPooler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
-		pool := poolBehindPooler(t, postgrestest.New(t), 4, func(c *pgxpool.Config) {
+		pool := poolBehindPooler(t, pgtest.New(t), 4, func(c *pgxpool.Config) {
 			c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 		})
 		return openStore(t, pool, postgres.Config{TransactionPooler: true})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // countdownCutConn closes the connection instead of delivering the nth idle ReadyForQuery message after left is set to
@@ -36,7 +36,7 @@ func (c *countdownCutConn) Read(p []byte) (int, error) {
 func countdownCutPool(t *testing.T) (pool *pgxpool.Pool, left *atomic.Int64) {
 	t.Helper()
 	left = new(atomic.Int64)
-	return postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	return pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &countdownCutConn{Conn: conn, left: left}, nil
 		}

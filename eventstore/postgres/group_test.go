@@ -22,8 +22,8 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -106,7 +106,7 @@ func wantPayloads(t *testing.T, pool *pgxpool.Pool, want string) {
 
 func TestGroupMembersGetTheirOwnResults(t *testing.T) {
 	t.Parallel()
-	pool, ctx := postgrestest.New(t), t.Context()
+	pool, ctx := pgtest.New(t), t.Context()
 	g := openGated(t, pool, postgres.Config{MaxConns: 1})
 	taken, closed, known, twice := firstWrite("old"), firstWrite("old"), newKey(), newKey()
 	mustAppendOnce(t, g, known, eventstore.Outcome{}, taken, closed)
@@ -144,7 +144,7 @@ func TestGroupMembersGetTheirOwnResults(t *testing.T) {
 
 func TestGroupMemberWithARejectedRowFailsAlone(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `ALTER TABLE daybook.events ADD CONSTRAINT no_bad CHECK (data <> 'bad')`)
 	g := openGated(t, pool, postgres.Config{})
 	a, bad, b := g.joinAppend(t.Context(), firstWrite("a")), g.joinAppend(t.Context(), firstWrite("bad")), g.joinAppend(t.Context(), firstWrite("b"))
@@ -158,7 +158,7 @@ func TestGroupMemberWithARejectedRowFailsAlone(t *testing.T) {
 
 func TestGroupDoesNotWaitForOtherTransactions(t *testing.T) {
 	t.Parallel()
-	pool, ctx := postgrestest.New(t), t.Context()
+	pool, ctx := pgtest.New(t), t.Context()
 	g := openGated(t, pool, postgres.Config{MaxConns: 5})
 	existing, created, key := newStream("s"), firstWrite("tx"), newKey()
 	mustAppend(t, g, eventstore.To(existing, eventstore.NoStream, newEvent("1")))
@@ -186,7 +186,7 @@ func TestGroupDoesNotWaitForOtherTransactions(t *testing.T) {
 func TestGroupOutlivesACancelledMember(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$ BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END $$`)
 	mustExec(t, pool, `CREATE TRIGGER hold AFTER INSERT ON daybook.events FOR EACH ROW WHEN (NEW.data = 'held') EXECUTE FUNCTION hold()`)
 	g := openGated(t, pool, postgres.Config{MaxConns: 2})
@@ -212,7 +212,7 @@ func TestGroupOutlivesACancelledMember(t *testing.T) {
 func TestUnconfirmedGroupIsNotRetried(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) {
 			return &commitCutConn{Conn: conn, armed: &armed}, nil
@@ -257,7 +257,7 @@ func TestGroupStoresTheSameRowsAsDirectAppends(t *testing.T) {
 			t.Parallel()
 			var now atomic.Int64
 			cfg := postgres.Config{Routes: routes, Clock: func() time.Time { return time.Unix(now.Load(), 0) }}
-			pool, directPool, mapped := postgrestest.New(t), postgrestest.New(t), len(routes) > 2
+			pool, directPool, mapped := pgtest.New(t), pgtest.New(t), len(routes) > 2
 			for _, p := range []*pgxpool.Pool{pool, directPool} {
 				mustExec(t, p, `SELECT setval('daybook.log_position', 4085)`) // just before a block boundary
 			}
@@ -320,7 +320,7 @@ func TestGroupStoresTheSameRowsAsDirectAppends(t *testing.T) {
 
 func TestGroupTokensCoverMappedMessages(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	g := openGated(t, pool, postgres.Config{Routes: tortureRoutes()})
 	writes := []eventstore.Write{firstWrite("12345"), firstWrite("12345"), firstWrite("12345")}
 	mustAppend(t, g, writes[1])
@@ -341,7 +341,7 @@ func TestGroupTokensCoverMappedMessages(t *testing.T) {
 func TestGroupsBeyondCapacityAndTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 300}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 300}))
 	g := openGated(t, pool, postgres.Config{MaxConns: 2})
 	var results []<-chan error
 	for range 9 {
@@ -406,7 +406,7 @@ func TestConformanceWithGroupCommit(t *testing.T) {
 		}
 	})
 	eventstoretest.Run(t, func(t testing.TB) eventstore.Store {
-		store := openStore(t, rolePool(t, postgrestest.New(t), "daybook"), postgres.Config{})
+		store := openStore(t, rolePool(t, pgtest.New(t), "daybook"), postgres.Config{})
 		store.GroupAlways()
 		store.WatchGroups(func() {}, func(n int) { grouped.Add(int64(n)) })
 		return store

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -125,7 +125,7 @@ func TestRolledBackAppendDoesNotDelayReaders(t *testing.T) {
 func TestCommitsBetweenHeadAndPageReads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMaxConns(40))
+	pool := pgtest.New(t, pgtest.WithMaxConns(40))
 	store := openStore(t, pool, postgres.Config{})
 	rounds := testscale.N(10_000)
 	if testscale.Factor() < 1 {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // testTimeout bounds every wait for something that must happen.
@@ -32,7 +32,7 @@ func openStore(t testing.TB, pool *pgxpool.Pool, cfg postgres.Config) *postgres.
 // freshStore opens a store on a new database.
 func freshStore(t testing.TB, cfg postgres.Config) (*postgres.Store, *pgxpool.Pool) {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	return openStore(t, pool, cfg), pool
 }
 

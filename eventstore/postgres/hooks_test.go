@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // runWithHook runs test twice: with Store.Append, and with appends in a caller's transaction.
@@ -131,7 +131,7 @@ func TestHookDoesNotSeeStoreSettings(t *testing.T) {
 
 func TestHookSeesPoolSettings(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["enable_seqscan"], c.ConnConfig.RuntimeParams["jit"] = "off", "off"
 	}))
 	var seen string

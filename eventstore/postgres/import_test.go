@@ -19,8 +19,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -88,7 +88,7 @@ func TestImportStoresEveryField(t *testing.T) {
 	t.Parallel()
 	for _, pooler := range []bool{false, true} {
 		const schema = "Day-Book"
-		pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+		pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 		if pooler {
 			pool = poolBehindPooler(t, pool, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 		} else {
@@ -250,7 +250,7 @@ func TestImportPublishesTheSameMessagesAsAppend(t *testing.T) {
 
 func TestImportRoutesBeforeItsTransaction(t *testing.T) {
 	t.Parallel()
-	pool, locks := postgrestest.New(t), -1
+	pool, locks := pgtest.New(t), -1
 	store := openStore(t, pool, postgres.Config{Routes: []eventstore.Route{{Topic: "t", Where: func(eventstore.StreamID, eventstore.EventData) bool {
 		locks = queryValue[int](t, pool, `SELECT count(*) FROM pg_locks l JOIN pg_database d ON d.oid = l.database
 			WHERE d.datname = current_database() AND l.relation = 'daybook.streams'::regclass AND l.mode = 'RowExclusiveLock'`)

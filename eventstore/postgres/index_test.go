@@ -16,10 +16,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -126,7 +126,7 @@ func TestIndexEventsResumesWithoutBlockingAppends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 	store := openStore(t, pool, postgres.Config{Schema: schema})
 	snapshot := beginTx(t, pool) // a concurrent build waits for it
 	mustExec(t, snapshot, `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1`)
@@ -156,7 +156,7 @@ SELECT count(*) FILTER (WHERE i.indisvalid) FROM pg_partition_tree('"Day-Book".e
 
 func TestIndexEventsExplainsRefusals(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if _, ok := errors.AsType[*postgres.SchemaError](postgres.IndexEvents(context.Background(), pool, "missing")); !ok {
 		t.Error("missing schema: want a SchemaError")
 	}

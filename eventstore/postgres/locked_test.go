@@ -13,8 +13,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -22,7 +22,7 @@ import (
 // wait.
 func TestLockedStreamsNeedOneConnection(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var store *postgres.Store
 	read := 0
 	store = openStore(t, pool, postgres.Config{MaxConns: 1, Hooks: []postgres.Hook{
@@ -175,7 +175,7 @@ func TestLockedStreamsReturnErrBusy(t *testing.T) {
 // If the append finds no table partition, the whole call can be retried immediately.
 func TestLockedStreamsRetryAfterMissingPartition(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 	store := openStore(t, pool, postgres.Config{})
 	mustExec(t, pool, `SELECT setval('daybook.log_position', 299)`)
 	id := newStream("s")
@@ -200,7 +200,7 @@ func TestLockedStreamsRetryAfterMissingPartition(t *testing.T) {
 // HoldKey uses at most half of the connections. Further keys are held only within the process.
 func TestHoldKeyLeavesConnectionsForAppends(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for _, conns := range []int32{1, 4} {
 		store := openStore(t, pool, postgres.Config{MaxConns: conns})
 		var releases []func()
@@ -235,7 +235,7 @@ func TestHoldKeyLeavesConnectionsForAppends(t *testing.T) {
 // Commands that are cancelled at any point leak no connection, lock or goroutine. The test counts goroutines, so it
 // cannot run in parallel.
 func TestCancelledCommandsLeakNothing(t *testing.T) { //nolint:paralleltest
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := openStore(t, pool, postgres.Config{MaxConns: 4, KeepKeys: 1000 * time.Hour})
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -308,7 +308,7 @@ func TestCancelledCommandsLeakNothing(t *testing.T) { //nolint:paralleltest
 // Hooks do not see the store's planner settings, even after a read in the same transaction.
 func TestLockedStreamsHookDoesNotSeeStoreSettings(t *testing.T) {
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	for name, pool := range map[string]*pgxpool.Pool{
 		"direct": direct,
 		"pooler": poolBehindPooler(t, direct, 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec }),

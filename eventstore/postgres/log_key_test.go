@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -47,7 +47,7 @@ func TestReadSequenceAgreesWithTheLog(t *testing.T) {
 	for name, size := range map[string]int64{"one table partition": 10_000_000, "many table partitions": 100} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
+			pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
 			store := openStore(t, pool, postgres.Config{})
 			rng := rand.New(rand.NewPCG(7, uint64(size)))
 			// The streams order-1 and order-2 use their own IDs as keys. The bill streams share the key order-1, and 70
@@ -183,7 +183,7 @@ func TestReadSequenceCostIsIndependentOfLogSize(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	touched := func(rows int, mode string) int {
-		pool := postgrestest.New(t)
+		pool := pgtest.New(t)
 		store := openStore(t, pool, postgres.Config{})
 		long := eventstore.NewStreamID("order", "1")
 		mustAppend(t, store, eventstore.To(long, eventstore.NoStream, manyEvents(rows)...))

@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // logLines records a store's log output.
@@ -28,7 +28,7 @@ func (l *logLines) config() postgres.Config {
 // The store logs once when a transaction has held the safe head for too long, and once when the head is released.
 func TestHeldHeadIsLogged(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["application_name"] = "nightly job"
 	}))
 	var lines logLines
@@ -57,7 +57,7 @@ func TestHeldHeadIsLogged(t *testing.T) {
 // Appends are not logged. Losing and restoring the listener connection are logged once each.
 func TestStoreLogsOnlyStateChanges(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var lines logLines
 	store := openStore(t, pool, lines.config())
 	stop := runStore(t, store)

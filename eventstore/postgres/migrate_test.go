@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -37,12 +37,12 @@ func TestMigrateFromEightProcesses(t *testing.T) {
 		return
 	}
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	migrate := func() {
 		t.Helper()
 		for _, err := range concurrently(8, func(int) error {
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMigrateFromEightProcesses$")
-			cmd.Env = append(os.Environ(), migrateVariable+"="+postgrestest.URL(pool))
+			cmd.Env = append(os.Environ(), migrateVariable+"="+pgtest.URL(pool))
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				return errors.New(err.Error() + "\n" + string(out))
@@ -92,8 +92,8 @@ func TestMigrationScriptMatchesMigrate(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book", Partitions: 16, RangeSize: 500}
-	migrated := postgrestest.New(t, postgrestest.WithMigrate(cfg))
-	scripted := postgrestest.Empty(t)
+	migrated := pgtest.New(t, pgtest.WithMigrate(cfg))
+	scripted := pgtest.Empty(t)
 	script, err := postgres.MigrationScript(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestTwoStoresInOneDatabase(t *testing.T) {
 	for name, path := range map[string]string{"default": `"$user", public`, "empty": ``, "first": `a, "B-x y"`, "second": `"B-x y", a, public`} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.Empty(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+			pool := pgtest.Empty(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 				c.ConnConfig.RuntimeParams["search_path"] = path
 			}))
 			stores := map[string]*postgres.Store{}
@@ -191,7 +191,7 @@ func TestSchemaError(t *testing.T) {
 			t.Errorf("got %v, want a SchemaError with %d that says %q", err, have, remedy)
 		}
 	}
-	empty := postgrestest.Empty(t)
+	empty := pgtest.Empty(t)
 	want(empty, 0, "run `daybook migrate`")
 	want(empty, 0, "check the URL")
 	var none *postgres.SchemaError
@@ -207,7 +207,7 @@ func TestSchemaError(t *testing.T) {
 	if n := queryValue[int](t, empty, `SELECT count(*) FROM pg_namespace WHERE nspname = 'daybook'`); n != 0 {
 		t.Error("New created a schema")
 	}
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	if n, err := postgres.SchemaVersion(t.Context(), pool, ""); n != postgres.Latest() || err != nil {
 		t.Errorf("version %d, %v, want %d", n, err, postgres.Latest())
 	}
@@ -238,7 +238,7 @@ func TestSchemaError(t *testing.T) {
 
 func TestBadConfigurationIsRefused(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	for _, schema := range []string{"a'b", `a"b`, `a\b`, "a\x00b", "{schema}", "a$b", "pg_mine", "50%", "a\nb", "a\xff", "information_schema", strings.Repeat("x", 64)} {
 		if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{Schema: schema}); err == nil || !strings.Contains(err.Error(), "schema name") {
 			t.Errorf("Migrate into %q: got %v, want an invalid schema name", schema, err)

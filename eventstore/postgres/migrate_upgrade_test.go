@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -27,7 +27,7 @@ func TestUpgradeFromTheFirstVersion(t *testing.T) {
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book", RangeSize: 500}
 	expanded := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", `"Day-Book"`) }
-	want := describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema)
+	want := describeSchema(t, pgtest.New(t, pgtest.WithMigrate(cfg)), cfg.Schema)
 	for name, upgrade := range map[string]func(t *testing.T, pool *pgxpool.Pool){
 		"eight at once": func(t *testing.T, pool *pgxpool.Pool) {
 			for _, err := range concurrently(8, func(int) error {
@@ -52,7 +52,7 @@ func TestUpgradeFromTheFirstVersion(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.Empty(t)
+			pool := pgtest.Empty(t)
 			if err := postgres.MigrateTo(t.Context(), pool, cfg, 1); err != nil {
 				t.Fatal(err)
 			}
@@ -101,7 +101,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 	t.Parallel()
 	cfg := postgres.MigrateConfig{Schema: "Day-Book"}
 	expanded := func(sql string) string { return strings.ReplaceAll(sql, "{schema}", `"Day-Book"`) }
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, cfg, 2); err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestUpgradeFromVersionTwo(t *testing.T) {
 			t.Errorf("a program of version %d: %v", version, err)
 		}
 	}
-	if diff := cmp.Diff(describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
+	if diff := cmp.Diff(describeSchema(t, pgtest.New(t, pgtest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
 		t.Errorf("the schema differs from a new installation:\n%s", diff)
 	}
 	if n := queryValue[int](t, pool, expanded(`SELECT length(secret) FROM {schema}.store`)); n != 32 {
@@ -192,7 +192,7 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 			t.Parallel()
 			cfg := postgres.MigrateConfig{Schema: "Day-Book", Partitions: c.partitions}
 			x := func(sql string) string { return postgres.Expand(sql, cfg.Schema) }
-			pool := postgrestest.Empty(t)
+			pool := pgtest.Empty(t)
 			if err := postgres.MigrateTo(t.Context(), pool, cfg, 3); err != nil {
 				t.Fatal(err)
 			}
@@ -234,7 +234,7 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 					t.Errorf("program of version %d: got %v, want a SchemaError", version, err)
 				}
 			}
-			if diff := cmp.Diff(describeSchema(t, postgrestest.New(t, postgrestest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
+			if diff := cmp.Diff(describeSchema(t, pgtest.New(t, pgtest.WithMigrate(cfg)), cfg.Schema), describeSchema(t, pool, cfg.Schema)); diff != "" {
 				t.Errorf("the schema differs from a new installation:\n%s", diff)
 			}
 
@@ -284,7 +284,7 @@ func TestUpgradeFromVersionThree(t *testing.T) {
 func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -301,7 +301,7 @@ func TestUpgradeFromVersionThreeWithoutARelay(t *testing.T) {
 func TestUpgradeWaitsForOldRelayBatch(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -340,7 +340,7 @@ func TestMigrationDoesNotDeadlockWithErasure(t *testing.T) {
 	for _, tables := range [][2]string{{"erasures", "projection_versions"}, {"projection_versions", "erasures"}} {
 		t.Run(tables[0], func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.Empty(t)
+			pool := pgtest.Empty(t)
 			livetest.Check(t, postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 17))
 			scan := beginTx(t, pool)
 			mustExec(t, scan, "TABLE daybook."+tables[0])

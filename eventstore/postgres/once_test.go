@@ -20,8 +20,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -76,7 +76,7 @@ func TestIdempotencyKeyHoldsAcrossStores(t *testing.T) {
 func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
@@ -111,7 +111,7 @@ func TestUnconfirmedAppendOnceFindsItsOutcome(t *testing.T) {
 func TestAppendOnceSurvivesKilledBackends(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	victim := openStore(t, namedPool(t, pool, "victim"), postgres.Config{MaxConns: 2})
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -243,7 +243,7 @@ func TestKeyLookupCostStaysConstant(t *testing.T) {
 // A lost race, a reused key and a unique violation in a hook return different errors. Only the first is retryable.
 func TestAppendOnceDistinguishesViolations(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	mustExec(t, pool, `CREATE TABLE users_own (name text PRIMARY KEY)`)
 	store := openStore(t, pool, postgres.Config{Hooks: []postgres.Hook{func(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
 		_, err := tx.Exec(ctx, `INSERT INTO users_own VALUES ($1)`, string(events[0].Data))

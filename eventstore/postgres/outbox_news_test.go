@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 )
 
@@ -58,7 +58,7 @@ func (f *topicFollower) want(n int) {
 }
 
 func newsStore(t *testing.T, cfg postgres.Config) (*pgxpool.Pool, *postgres.Store) {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store, err := postgres.New(t.Context(), pool, cfg)
 	livetest.Check(t, err)
 	t.Cleanup(store.Close)

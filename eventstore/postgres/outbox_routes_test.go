@@ -13,7 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // routes returns three routes: "all" takes every event, "some" takes payloads that contain "x", and "public" maps order
@@ -153,7 +153,7 @@ func TestRefusedAndRepeatedAppendsPublishNothing(t *testing.T) {
 
 func TestBadRoutesAreRefused(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	for name, list := range map[string][]eventstore.Route{"no topic": {{}}, "one topic twice": {{Topic: "a"}, {Topic: "a", Types: []string{"x"}}}} {
 		_, err := postgres.New(t.Context(), pool, postgres.Config{Routes: list})
 		var invalid *eventstore.InvalidError

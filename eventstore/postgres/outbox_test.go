@@ -16,8 +16,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -102,7 +102,7 @@ SELECT n, n, daybook.partition_of($2, 64), $1, $2, gen_random_uuid(), 'test.comm
 func TestOutboxRowsSplitAtBlockBoundaries(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100_000}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100_000}))
 	store := openStore(t, pool, postgres.Config{Routes: routes()})
 	a, b := eventstore.NewStreamID("order", "a"), eventstore.NewStreamID("order", "b")
 	mustExec(t, pool, `SELECT setval('daybook.log_position', 4090)`)

@@ -13,16 +13,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 func TestPageBytes(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	store := livetest.Store(t, postgrestest.New(t), postgres.Config{Routes: []eventstore.Route{{Topic: "t"}, {Topic: "u"}}})
+	store := livetest.Store(t, pgtest.New(t), postgres.Config{Routes: []eventstore.Route{{Topic: "t"}, {Topic: "u"}}})
 	inMemory := memory.New(memory.Config{})
 	stream := eventstore.StreamID{Category: "file", ID: "1"}
 	var events []eventstore.EventData
@@ -112,7 +112,7 @@ func (c meteredConn) Read(p []byte) (int, error) {
 func TestIteratorsFetchOnePageOfBytesAtATime(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	ctx, cfg := t.Context(), postgrestest.New(t).Config()
+	ctx, cfg := t.Context(), pgtest.New(t).Config()
 	var received atomic.Int64
 	dial := cfg.ConnConfig.DialFunc
 	cfg.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -126,7 +126,7 @@ func TestNoFunctionScansATable(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var plans []string
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
@@ -30,7 +30,7 @@ func TestProjectionsBehindATransactionPooler(t *testing.T) {
 			projection.On(projection.ByStream, func(sum int64, e projection.Event[poolerDeposited]) int64 { return sum + e.Payload.Cents }),
 		},
 	}
-	pool := poolBehindPooler(t, postgrestest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
+	pool := poolBehindPooler(t, pgtest.New(t), 6, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	store := livetest.Store(t, pool, postgres.Config{TransactionPooler: true})
 	if err := projection.Install(t.Context(), pool, view); err != nil {
 		t.Fatal(err)

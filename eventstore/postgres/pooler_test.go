@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -24,7 +24,7 @@ import (
 func TestNewRejectsUndeclaredPooler(t *testing.T) {
 	t.Parallel()
 	for name, mode := range map[string]pgx.QueryExecMode{"cache statement": pgx.QueryExecModeCacheStatement, "exec": pgx.QueryExecModeExec} {
-		pool := poolBehindPooler(t, postgrestest.New(t), 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode })
+		pool := poolBehindPooler(t, pgtest.New(t), 2, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode })
 		_, err := postgres.New(t.Context(), pool, postgres.Config{Logger: slog.New(slog.DiscardHandler)})
 		if !errors.Is(err, postgres.ErrPooler) {
 			t.Errorf("%s: got %v, want ErrPooler", name, err)
@@ -36,7 +36,7 @@ func TestNewRejectsUndeclaredPooler(t *testing.T) {
 func TestCacheDescribeBehindATransactionPooler(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := poolBehindPooler(t, postgrestest.New(t), 2, func(c *pgxpool.Config) {
+	pool := poolBehindPooler(t, pgtest.New(t), 2, func(c *pgxpool.Config) {
 		c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	})
 	store := openStore(t, pool, postgres.Config{TransactionPooler: true})
@@ -60,7 +60,7 @@ func TestCacheDescribeBehindATransactionPooler(t *testing.T) {
 // The store leaves no settings on a backend that other clients use next.
 func TestSettingsBehindATransactionPooler(t *testing.T) {
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	pool := poolBehindPooler(t, direct, 1, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec })
 	var inside string
 	store := openStore(t, pool, postgres.Config{TransactionPooler: true, Hooks: []postgres.Hook{
@@ -133,7 +133,7 @@ func (c *pidRewritingConn) Read(p []byte) (int, error) {
 
 func TestSessionPoolerListensLikeADirectConnection(t *testing.T) {
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	cfg := direct.Config()
 	dial := cfg.ConnConfig.DialFunc
 	cfg.ConnConfig.TLSConfig, cfg.ConnConfig.Fallbacks = nil, nil

@@ -12,9 +12,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // laggingStore returns a running store whose log ends at 110 and whose next position is the gap at 11.
@@ -149,7 +149,7 @@ SELECT ARRAY(SELECT table_name::text FROM information_schema.columns WHERE table
 
 func TestSetEpochAndMigrateOnSchema8(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	if err := postgres.MigrateTo(t.Context(), pool, postgres.MigrateConfig{}, 8); err != nil {
 		t.Fatal(err)
 	}

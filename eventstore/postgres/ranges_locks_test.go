@@ -8,7 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -18,7 +18,7 @@ func TestReadsNearHeadLockFewTablePartitions(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const size, ranges, most = 1000, 200, 40
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: size}))
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(100)`)
 	mustExec(t, pool, `SELECT setval('daybook.log_position', $1)`, size*(ranges-100))
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(100)`)

@@ -13,14 +13,14 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
 // smallRanges returns a database whose table partitions hold 100 positions each.
-func smallRanges(t testing.TB, opts ...postgrestest.Option) *pgxpool.Pool {
+func smallRanges(t testing.TB, opts ...pgtest.Option) *pgxpool.Pool {
 	t.Helper()
-	return postgrestest.New(t, append(opts, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))...)
+	return pgtest.New(t, append(opts, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))...)
 }
 
 func rangeCount(t testing.TB, pool *pgxpool.Pool) int {

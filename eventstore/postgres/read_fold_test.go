@@ -16,9 +16,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -163,7 +163,7 @@ func TestWaitingFoldsShareRoundTrips(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const reads = 48
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	writer := openStore(t, pool, postgres.Config{})
 	ids := make([]eventstore.StreamID, reads)
 	for i := range ids {

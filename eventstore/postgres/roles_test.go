@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -21,7 +21,7 @@ var rolePool = livetest.RuntimeRole
 func TestRoleWithoutDDLRights(t *testing.T) {
 	t.Parallel()
 	const schema = "Day-Book"
-	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+	owner := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 	pool := rolePool(t, owner, schema)
 	store := openStore(t, pool, postgres.Config{Schema: schema})
 	id := newStream("s")
@@ -85,7 +85,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	const schema = "Day-Book"
-	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema}))
+	owner := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema}))
 	pool := rolePool(t, owner, schema)
 	x := func(sql string) string { return postgres.Expand(sql, schema) }
 	store := openStore(t, pool, postgres.Config{Schema: schema, Routes: []eventstore.Route{{Topic: "all"}}})
@@ -184,7 +184,7 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 // The grants must cover every table, including those of later migrations.
 func TestEveryTableIsGranted(t *testing.T) {
 	t.Parallel()
-	owner := postgrestest.New(t)
+	owner := pgtest.New(t)
 	pool := rolePool(t, owner, "daybook")
 	role := queryValue[string](t, pool, `SELECT current_user::text`)
 	var missing []string

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // maintenanceTracer records which maintenance functions have been called.
@@ -28,7 +28,7 @@ func (*maintenanceTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQue
 func TestIdleRunUsesOnePoolConnection(t *testing.T) {
 	t.Parallel()
 	var called maintenanceTracer
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &called }))
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = &called }))
 	store := openStore(t, pool, postgres.Config{})
 	livetest.Start(t, store.Run)
 	livetest.Eventually(t, "both tasks have run", func() bool { return called.ranges.Load() && called.outcomes.Load() })

@@ -12,8 +12,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 const sessionSettingsSQL = `SELECT concat_ws(', ', current_setting('enable_seqscan'), current_setting('transaction_isolation'))`
@@ -27,7 +27,7 @@ func alterDatabase(t *testing.T, pool *pgxpool.Pool, change string) {
 func TestListenerWithOnNotification(t *testing.T) {
 	t.Parallel()
 	var own, leaked atomic.Int32
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error {
 			_, err := conn.Exec(ctx, "LISTEN application")
 			return err
@@ -56,7 +56,7 @@ func TestListenerWithOnNotification(t *testing.T) {
 func TestEveryConnectionRunsThePoolHooks(t *testing.T) {
 	t.Parallel()
 	var opened, closed atomic.Int32
-	cfg := postgrestest.New(t).Config()
+	cfg := pgtest.New(t).Config()
 	user, password := cfg.ConnConfig.User, cfg.ConnConfig.Password
 	cfg.ConnConfig.User, cfg.ConnConfig.Password = "unset", ""
 	cfg.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
@@ -91,7 +91,7 @@ func TestSettingsSurviveAHookThatResetsTheSession(t *testing.T) {
 			c.AfterRelease = func(conn *pgx.Conn) bool { ok, _ := reset(context.Background(), conn); return ok }
 		},
 	} {
-		pool := postgrestest.New(t, postgrestest.WithPoolConfig(hook))
+		pool := pgtest.New(t, pgtest.WithPoolConfig(hook))
 		alterDatabase(t, pool, "SET default_transaction_isolation = serializable")
 		store := openStore(t, pool, postgres.Config{MaxConns: 1})
 		if got := queryValue[string](t, store.Pool(), sessionSettingsSQL); got != "off, read committed" {
@@ -126,7 +126,7 @@ func TestAppendsRecoverFromReadOnlyConnections(t *testing.T) {
 
 func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
 	pool := poolBehindPooler(t, direct, 1, nil)
 	if _, err := postgres.New(t.Context(), pool, postgres.Config{}); !errors.Is(err, postgres.ErrPooler) {
@@ -139,7 +139,7 @@ func TestRefusedPoolerKeepsItsSettings(t *testing.T) {
 
 func TestReadCommittedBehindAPoolerWithAnotherDefault(t *testing.T) {
 	t.Parallel()
-	direct := postgrestest.New(t)
+	direct := pgtest.New(t)
 	mustExec(t, direct, `ALTER TABLE daybook.streams ADD CHECK (current_setting('transaction_isolation') = 'read committed')`)
 	alterDatabase(t, direct, "SET default_transaction_isolation = serializable")
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -21,7 +21,7 @@ import (
 func TestConcurrentMigrateUnderSerializableDefault(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.Empty(t, postgrestest.WithMaxConns(8), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.Empty(t, pgtest.WithMaxConns(8), pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["default_transaction_isolation"] = "serializable"
 	}))
 	for _, err := range concurrently(8, func(int) error { return postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}) }) {
@@ -34,8 +34,8 @@ func TestConcurrentMigrateUnderSerializableDefault(t *testing.T) {
 // With another encoding, stored text would not match the text of other clients and would hash to different partitions.
 func TestOtherEncodingsAreRefused(t *testing.T) {
 	t.Parallel()
-	latinClient := postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["client_encoding"] = "LATIN1" })
-	pool := postgrestest.Empty(t, latinClient)
+	latinClient := pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["client_encoding"] = "LATIN1" })
+	pool := pgtest.Empty(t, latinClient)
 	if err := postgres.Migrate(t.Context(), pool, postgres.MigrateConfig{}); err == nil || !strings.Contains(err.Error(), "client_encoding is LATIN1") {
 		t.Errorf("Migrate: got %v, want an error that names client_encoding", err)
 	}
@@ -43,7 +43,7 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 		t.Errorf("New: got %v, want an error that names client_encoding", err)
 	}
 	for _, encoding := range []string{"LATIN1", "SQL_ASCII"} {
-		admin := postgrestest.Empty(t)
+		admin := pgtest.Empty(t)
 		cfg := admin.Config()
 		name := "other_" + strings.ToLower(encoding) + fmt.Sprint(time.Now().UnixNano())
 		mustExec(t, admin, "CREATE DATABASE "+name+" ENCODING '"+encoding+"' LOCALE_PROVIDER libc LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0")
@@ -86,7 +86,7 @@ func TestNilPool(t *testing.T) {
 func TestReadsIgnoreOutputFormatSettings(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}), postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}), pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["bytea_output"] = "escape"
 		c.ConnConfig.RuntimeParams["DateStyle"] = "German"
 		c.ConnConfig.RuntimeParams["timezone"] = "Asia/Kathmandu"
@@ -121,7 +121,7 @@ func TestReadsIgnoreOutputFormatSettings(t *testing.T) {
 // must therefore not inherit the default isolation level of the role or database.
 func TestStoreIgnoresDefaultIsolation(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.RuntimeParams["default_transaction_isolation"] = "repeatable read"
 	}))
 	store := openStore(t, pool, postgres.Config{})

@@ -9,7 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/snapshot"
 	"github.com/daybook-go/daybook/snapshot/snapshottest"
@@ -36,7 +36,7 @@ func loadSnapshot(t testing.TB, s *postgres.Snapshots, id eventstore.StreamID, f
 func TestSnapshots(t *testing.T) {
 	t.Parallel()
 	trips := &roundTrips{}
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = trips }))
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) { c.ConnConfig.Tracer = trips }))
 	store := openStore(t, pool, postgres.Config{})
 	snapshots := store.Snapshots()
 	id := newStream("s")

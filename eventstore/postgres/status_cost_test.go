@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 )
@@ -98,7 +98,7 @@ func TestStatusCostsTheSameOnALargeStore(t *testing.T) {
 	full := testscale.N(300_000) // events and messages; a tenth of that at the default scale
 	pagesByCall := map[string][2]int{}
 	for i, n := range []int{full / 10, full} {
-		pool := postgrestest.New(t)
+		pool := pgtest.New(t)
 		fillStore(t, pool, n)
 		var c planRecorder
 		traced := c.pool(t, pool)

@@ -7,13 +7,13 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestHeadTokenCoversAllCommits(t *testing.T) {
 	t.Parallel()
-	store := livetest.Store(t, postgrestest.New(t), postgres.Config{})
+	store := livetest.Store(t, pgtest.New(t), postgres.Config{})
 	token, err := store.HeadToken(t.Context())
 	if err != nil || !token.IsZero() {
 		t.Errorf("token of an empty log: %v (%v), want the zero token", token, err)

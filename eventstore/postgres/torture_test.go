@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/eventstoretest"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -127,8 +127,8 @@ func openTorturePool(t *testing.T, url, application string, conns int32) *pgxpoo
 func TestTorture(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	main := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: tortureRange}))
-	url := postgrestest.URL(main)
+	main := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: tortureRange}))
+	url := pgtest.URL(main)
 	writers, readers := openTorturePool(t, url, tortureWriter, 32), openTorturePool(t, url, tortureReader, 12)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

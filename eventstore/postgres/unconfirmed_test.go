@@ -17,8 +17,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -40,7 +40,7 @@ func (c *commitCutConn) Read(p []byte) (int, error) {
 func TestUnconfirmedAppendCanBeResent(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
-	pool := postgrestest.New(t, postgrestest.WithPoolConfig(func(c *pgxpool.Config) {
+	pool := pgtest.New(t, pgtest.WithPoolConfig(func(c *pgxpool.Config) {
 		c.ConnConfig.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { // above TLS
 			return &commitCutConn{Conn: conn, armed: &armed}, nil
 		}
@@ -78,7 +78,7 @@ func TestBackendKilledAtCommit(t *testing.T) {
 	for _, hooks := range []bool{false, true} {
 		t.Run(map[bool]string{false: "pipeline", true: "with hooks"}[hooks], func(t *testing.T) {
 			t.Parallel()
-			pool := postgrestest.New(t)
+			pool := pgtest.New(t)
 			mustExec(t, pool, `CREATE FUNCTION die() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); PERFORM pg_sleep(60); RETURN NULL; END $$`)
 			mustExec(t, pool, `CREATE CONSTRAINT TRIGGER die AFTER INSERT ON daybook.events_1 DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.type = 'deadly') EXECUTE FUNCTION die()`)
 			cfg := postgres.Config{}
@@ -130,7 +130,7 @@ func TestBackendKilledInsideAHook(t *testing.T) {
 // Appends that are cancelled at any point leak no connection, lock or goroutine. The test counts goroutines, so it
 // cannot run in parallel.
 func TestCancelledAppendsLeakNothing(t *testing.T) { //nolint:paralleltest
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	plain := openStore(t, pool, postgres.Config{MaxConns: 4})
 	hooked := openStore(t, pool, postgres.Config{MaxConns: 4, Hooks: []postgres.Hook{
 		func(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {

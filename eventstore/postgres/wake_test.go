@@ -10,7 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -230,7 +230,7 @@ func TestWaitBacksOffAndEndsWithItsContext(t *testing.T) {
 
 // The test inspects every goroutine of the process, so it cannot run in parallel.
 func TestRunStopsPromptlyWithoutLeaks(t *testing.T) { //nolint:paralleltest
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	_ = queryValue[int](t, pool, `SELECT 1`)
 	existing := goleak.IgnoreCurrent()
 	store, err := postgres.New(t.Context(), pool, postgres.Config{})

@@ -11,10 +11,10 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -58,7 +58,7 @@ type fixture struct {
 }
 
 func newFixture(t testing.TB) *fixture {
-	f := &fixture{TB: t, pool: postgrestest.New(t), cfg: privacy.Config{KMS: newKeyset(t)}}
+	f := &fixture{TB: t, pool: pgtest.New(t), cfg: privacy.Config{KMS: newKeyset(t)}}
 	f.store, f.keys = livetest.Store(t, f.pool, postgres.Config{}), f.open(f.cfg)
 	return f
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -58,7 +58,7 @@ type world struct {
 
 func newWorld(t testing.TB) *world {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	w := &world{t: t, pool: pool, store: store}
 	w.exec("CREATE TABLE seen (n bigint GENERATED ALWAYS AS IDENTITY, position bigint, key text, value text)")

@@ -17,8 +17,8 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // waitTimeout limits every wait in these tests. No wait should come close to it.
@@ -87,9 +87,9 @@ type fixture struct {
 	hook   func(ctx context.Context, point string, c put) // called at atDeciding and atAppended
 }
 
-func newFixture(t testing.TB, opts ...postgrestest.Option) *fixture {
+func newFixture(t testing.TB, opts ...pgtest.Option) *fixture {
 	t.Helper()
-	f, err := openFixture(t.Context(), postgrestest.New(t, opts...))
+	f, err := openFixture(t.Context(), pgtest.New(t, opts...))
 	if err != nil {
 		t.Fatal(err)
 	}

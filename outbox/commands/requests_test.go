@@ -13,9 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -281,7 +281,7 @@ SELECT gen_random_uuid(), n, '', n, false, 1, now(), now(), n, 'test.unknown', '
 func TestRuntimeRoleKeepsFailedCommandsOnlyWithGrants(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	owner := postgrestest.New(t)
+	owner := pgtest.New(t)
 	f, err := openFixture(t.Context(), livetest.RuntimeRole(t, owner, "daybook"))
 	livetest.Check(t, err)
 	t.Cleanup(f.store.Close)

@@ -16,10 +16,10 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -277,7 +277,7 @@ func TestWaitingCommandsCostNoStatements(t *testing.T) {
 	t.Parallel()
 	var idle, waiting statementCounter
 	start := func(c *statementCounter) *fixture {
-		f := newFixture(t, postgrestest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = c }))
+		f := newFixture(t, pgtest.WithPoolConfig(func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = c }))
 		f.failWith(bus.RetryAfter(time.Hour, errDown))
 		f.handleProvider(func(context.Context, int) error { return nil }, bus.WithLimit(&bus.Limit{PerSecond: 0.001}))
 		f.run(Config{RetryClock: new(testClock).now})

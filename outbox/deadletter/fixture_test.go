@@ -16,8 +16,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -38,7 +38,7 @@ type fixture struct {
 
 func newFixture(t testing.TB, cfg Config) *fixture {
 	t.Helper()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store := livetest.Store(t, pool, postgres.Config{})
 	letters, err := New(pool, cfg)
 	if err != nil {

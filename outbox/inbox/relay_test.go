@@ -16,8 +16,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -85,7 +85,7 @@ type shop struct {
 
 func newShop(t *testing.T, fx *fixture, publisher message.Publisher) *shop {
 	t.Helper()
-	pool := livetest.RuntimeRole(t, postgrestest.New(t), "")
+	pool := livetest.RuntimeRole(t, pgtest.New(t), "")
 	store := livetest.Store(t, pool, postgres.Config{})
 	letters, err := deadletter.New(pool, deadletter.Config{})
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
 
@@ -34,7 +34,7 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	return &fixture{t: t, pool: postgrestest.New(t)}
+	return &fixture{t: t, pool: pgtest.New(t)}
 }
 
 func (w *fixture) exec(sql string, args ...any) {
@@ -239,7 +239,7 @@ func rowsRead(t testing.TB, plan string) (read int) {
 // tracedPool returns another pool on the same database, and the tracer that records its statements.
 func (w *fixture) tracedPool() (*pgxpool.Pool, *tracer) {
 	w.t.Helper()
-	cfg, err := pgxpool.ParseConfig(postgrestest.URL(w.pool))
+	cfg, err := pgxpool.ParseConfig(pgtest.URL(w.pool))
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/goleak"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // testTimeout bounds every wait. A passing test stays far below it.
@@ -62,7 +62,7 @@ func at(d time.Duration) time.Time { return epoch.Add(d) }
 
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	return &fixture{t, postgrestest.New(t, postgrestest.WithMaxConns(24)), &fakeClock{now: epoch}}
+	return &fixture{t, pgtest.New(t, pgtest.WithMaxConns(24)), &fakeClock{now: epoch}}
 }
 
 // config returns a Config that polls often. Its lease is long, so that clock steps do not expire it.

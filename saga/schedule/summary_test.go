@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // text formats a Trouble for comparison.
@@ -40,7 +40,7 @@ func summary(t *testing.T, db DB, options ...Option) Summary {
 // A schedule is late if a due slot has not started. It is failed if its last completed firing failed.
 func TestSummarize(t *testing.T) {
 	t.Parallel()
-	w := &fixture{t, postgrestest.New(t), &fakeClock{now: epoch}}
+	w := &fixture{t, pgtest.New(t), &fakeClock{now: epoch}}
 	if s := summary(t, w.pool); s.Schedules != 0 || s.Late != 0 || s.Failed != 0 || s.More != 0 || s.Troubled != nil {
 		t.Errorf("without schedules: got %+v, want an empty summary", s)
 	}

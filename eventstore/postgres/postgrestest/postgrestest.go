@@ -1,119 +1,54 @@
 package postgrestest
 
 import (
-	"context"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-)
-
-const (
-	// setupTimeout limits finding or starting a server and creating the database, including any wait for another
-	// process to create the template.
-	setupTimeout = 5 * time.Minute
-	// cleanupTimeout limits dropping the database.
-	cleanupTimeout = time.Minute
-	// releaseTimeout is how long connections may remain acquired after the test.
-	releaseTimeout = 10 * time.Second
-
-	defaultMaxConns = 16
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // Option configures [New] and [Empty].
 type Option func(*config)
 
-type config struct {
-	migrate    postgres.MigrateConfig
-	maxConns   int32
-	changePool func(*pgxpool.Config)
-}
+type config struct{ options []pgtest.Option }
+
+func wrap(o pgtest.Option) Option { return func(c *config) { c.options = append(c.options, o) } }
 
 // WithMigrate sets the migration configuration, for example to use another schema. The default is the zero value.
 // [Empty] ignores this option.
-func WithMigrate(m postgres.MigrateConfig) Option { return func(c *config) { c.migrate = m } }
+func WithMigrate(m postgres.MigrateConfig) Option { return wrap(pgtest.WithMigrate(m)) }
 
 // WithMaxConns sets the size of the pool. The default is 16. A server that this package starts accepts 300 connections
 // in total.
-func WithMaxConns(n int) Option { return func(c *config) { c.maxConns = int32(n) } }
+func WithMaxConns(n int) Option { return wrap(pgtest.WithMaxConns(n)) }
 
 // WithPoolConfig calls change on the pool's configuration, after all other options have been applied.
-func WithPoolConfig(change func(*pgxpool.Config)) Option {
-	return func(c *config) { c.changePool = change }
-}
+func WithPoolConfig(change func(*pgxpool.Config)) Option { return wrap(pgtest.WithPoolConfig(change)) }
 
 // New returns a pool on a new database with all migrations applied. The pool is closed and the database dropped when
 // the test ends. If setup fails, New calls t.Fatalf.
 func New(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return sharedServer.open(t, true, opts)
+	return open(t, true, opts)
 }
 
 // Empty is like [New], but applies no migrations. Use it to test migrations.
 func Empty(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return sharedServer.open(t, false, opts)
+	return open(t, false, opts)
 }
 
 // URL returns the connection URL of a pool's database, including the password. Use it to start programs or open other
 // pools, and stop or close them before the test ends.
-func URL(pool *pgxpool.Pool) string { return pool.Config().ConnString() }
+func URL(pool *pgxpool.Pool) string { return pgtest.URL(pool) }
 
-func (s *server) open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool {
+func open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool {
 	t.Helper()
-	cfg := config{maxConns: defaultMaxConns}
+	var cfg config
 	for _, o := range opts {
 		o(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), setupTimeout)
-	defer cancel()
-	adminURL, description, err := s.url(ctx)
-	if err != nil {
-		t.Fatalf("postgrestest: %v", err)
-	}
-	if description != "" {
-		t.Log(description) // once per process
-	}
-	db, err := createDatabase(ctx, adminURL, migrated, cfg.migrate)
-	if err != nil {
-		t.Fatalf("postgrestest: %v", err)
-	}
-	pool, err := db.connect(ctx, cfg)
-	if err == nil && migrated {
-		// The copy has the template's epoch, and a store refuses to open a copied database until it has a new one.
-		_, err = postgres.SetEpoch(ctx, pool, cfg.migrate.Schema, postgres.EpochNew)
-	}
-	t.Cleanup(func() {
-		if pool != nil && !closeWithin(pool, releaseTimeout) {
-			t.Errorf("postgrestest: %d connections of the pool were not released within %s after the test", pool.Stat().AcquiredConns(), releaseTimeout)
-		}
-		// t.Context is already cancelled during cleanup.
-		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
-		defer cancel()
-		if err := db.drop(ctx); err != nil {
-			t.Errorf("postgrestest: drop database %s: %v", db.name, err)
-		}
-	})
-	if err != nil {
-		t.Fatalf("postgrestest: open database %s: %v", db.name, err)
-	}
-	return pool
-}
-
-// closeWithin closes pool and reports whether that finished within timeout. Pool.Close waits for acquired connections,
-// so a leaked one would otherwise hang the test.
-func closeWithin(pool *pgxpool.Pool, timeout time.Duration) bool {
-	done := make(chan struct{})
-	go func() {
-		pool.Close()
-		close(done)
-	}()
-	select {
-	case <-done:
-		return true
-	case <-time.After(timeout):
-		return false
-	}
+	return pgtest.Open(t, runContainer, migrated, cfg.options)
 }

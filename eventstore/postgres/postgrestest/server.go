@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
-	"sync"
 	"time"
 
 	docker "github.com/moby/moby/api/types/container"
@@ -23,40 +22,6 @@ const (
 	// engineTimeout is how long a container engine may take to respond.
 	engineTimeout = 3 * time.Second
 )
-
-// sharedServer is the server of this process. It is never closed, because a library has no hook for the end of a test
-// binary. A watcher process removes a temporary server when this process exits.
-var sharedServer = server{sources: sources}
-
-type server struct {
-	sources func() []pgserver.Source
-
-	once  sync.Once
-	found *pgserver.Found
-	err   error
-}
-
-// url returns the server's URL, finding the server on the first call. Only that call returns a description to log.
-func (s *server) url(ctx context.Context) (url, description string, err error) {
-	s.once.Do(func() {
-		s.found, s.err = pgserver.Find(ctx, s.sources()...)
-		if s.err == nil {
-			description = s.found.String()
-		}
-	})
-	if s.err != nil {
-		return "", "", s.err
-	}
-	return s.found.URL(), description, nil
-}
-
-func sources() []pgserver.Source {
-	return []pgserver.Source{
-		pgserver.FromEnv(pgserver.TestVariable),
-		pgserver.Temporary(pgserver.Options{}),
-		{Name: "container engine", Open: runContainer},
-	}
-}
 
 func runContainer(ctx context.Context) (pgserver.Handle, error) {
 	host, err := engineHost(ctx)

@@ -88,7 +88,7 @@ var rules = []rule{
 	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
 	{
 		pkg:      "eventstore/postgres/postgrestest",
-		local:    []string{"eventstore/postgres", "internal/testkit/pgserver"},
+		local:    []string{"eventstore/postgres", "internal/testkit/pgserver", "internal/testkit/pgtest"},
 		external: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}},
 	},
 	{
@@ -348,10 +348,11 @@ var rules = []rule{
 	{pkg: "internal/testkit/cmptest", external: [][]string{testTools}},
 	{
 		pkg:      "internal/testkit/livetest",
-		local:    []string{"eventstore/...", "internal/testkit/pgserver", "internal/testkit/testscale"},
+		local:    []string{"eventstore/...", "internal/testkit/pgserver", "internal/testkit/pgtest", "internal/testkit/testscale"},
 		external: [][]string{pgx, testTools},
 	},
 	{pkg: "internal/testkit/pgserver", external: [][]string{pgx}},
+	{pkg: "internal/testkit/pgtest", local: []string{"eventstore/postgres", "internal/testkit/pgserver"}, external: [][]string{pgx}},
 	{pkg: "internal/testkit/shapetest"},
 	{pkg: "internal/testkit/testscale"},
 

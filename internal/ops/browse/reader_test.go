@@ -14,8 +14,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -23,7 +23,7 @@ import (
 func newStore(t *testing.T) (Reader, *postgres.Store, *pgxpool.Pool) {
 	t.Parallel()
 	const schema = "Day-Book"
-	pool := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
+	pool := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{Schema: schema, RangeSize: 100}))
 	return Reader{DB: pool, Schema: schema}, livetest.Store(t, pool, postgres.Config{Schema: schema}), pool
 }
 
@@ -211,7 +211,7 @@ func (e explained) Query(ctx context.Context, sql string, args ...any) (pgx.Rows
 func TestReadsVisitFewRows(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	pool, ctx := postgrestest.New(t), t.Context()
+	pool, ctx := pgtest.New(t), t.Context()
 	livetest.Exec(t, pool, `
 CREATE TEMP VIEW n AS SELECT i FROM generate_series(1, 20000) i;
 INSERT INTO daybook.streams (stream_id, version, partition) SELECT 'order-' || i, 1, 0 FROM n;

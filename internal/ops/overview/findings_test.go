@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestFindingsAreOneProblem(t *testing.T) {
@@ -37,7 +37,7 @@ func TestFindingsAreOneProblem(t *testing.T) {
 
 func TestMissingHistoryIsCheckedLive(t *testing.T) {
 	t.Parallel()
-	owner := postgrestest.New(t, postgrestest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
+	owner := pgtest.New(t, pgtest.WithMigrate(postgres.MigrateConfig{RangeSize: 100}))
 	s := system{t, owner, livetest.RuntimeRole(t, owner, "daybook")}
 	s.exec(events(101), "SELECT setval('log_position', 101)")
 	s.exec("ALTER TABLE events DETACH PARTITION events_1")

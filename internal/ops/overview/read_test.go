@@ -11,9 +11,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -24,7 +24,7 @@ type system struct {
 }
 
 func newSystem(t *testing.T) system {
-	owner := postgrestest.New(t)
+	owner := pgtest.New(t)
 	cfg := livetest.RuntimeRole(t, owner, "daybook").Config()
 	cfg.MaxConns, cfg.MinConns = 1, 0
 	return system{t, owner, livetest.Connect(t, cfg)}

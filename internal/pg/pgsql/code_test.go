@@ -7,12 +7,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestNULIsADataErrorInEveryQueryMode(t *testing.T) {
-	pool := postgrestest.Empty(t)
+	pool := pgtest.Empty(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		_, err := pool.Exec(t.Context(), "SELECT $1::text", mode, "a\x00b")
 		if pgErr, ok := errors.AsType[*pgconn.PgError](err); !ok || pgsql.Code(pgErr) != "22021" {

@@ -6,14 +6,14 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 func TestPollingKeepsOneConnectionAfterABurst(t *testing.T) {
 	t.Parallel()
-	cfg := postgrestest.Empty(t).Config()
+	cfg := pgtest.Empty(t).Config()
 	cfg.MaxConns, cfg.HealthCheckPeriod = 2, 50*time.Millisecond
 	pgsql.CloseIdle(cfg, 300*time.Millisecond)
 	pool := livetest.Connect(t, cfg)

@@ -13,9 +13,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/projection"
@@ -45,7 +45,7 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 	view := projection.View[string, int64]{Name: "balances", Version: 1, Events: catalog, Folds: []projection.Fold[string, int64]{
 		projection.On(projection.ByStream, func(sum int64, e projection.Event[deposited]) int64 { return sum + e.Payload.Cents }),
 	}}
-	ctx, direct := t.Context(), postgrestest.New(t)
+	ctx, direct := t.Context(), pgtest.New(t)
 	check(t, projection.Install(ctx, direct, view))
 	store, err := postgres.New(ctx, direct, postgres.Config{})
 	check(t, err)
@@ -68,7 +68,7 @@ func TestViewsRecoverFromReadOnlyConnections(t *testing.T) {
 }
 
 func TestTimersRecoverOnTheSharedPool(t *testing.T) {
-	appPool, _ := demoted(t, postgrestest.New(t))
+	appPool, _ := demoted(t, pgtest.New(t))
 	pool, err := pgsql.NewPool(t.Context(), appPool.Config())
 	check(t, err)
 	defer pool.Close()
@@ -82,7 +82,7 @@ func TestTimersRecoverOnTheSharedPool(t *testing.T) {
 
 func TestReadOnlyConnectionIsReplacedWithoutAWrite(t *testing.T) {
 	testscale.Long(t)
-	appPool, promoted := demoted(t, postgrestest.Empty(t))
+	appPool, promoted := demoted(t, pgtest.Empty(t))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	pool, err := pgsql.NewPool(ctx, appPool.Config())
@@ -98,7 +98,7 @@ func TestReadOnlyConnectionIsReplacedWithoutAWrite(t *testing.T) {
 }
 
 func TestAcquireHooksStayInEffect(t *testing.T) {
-	cfg, calls := postgrestest.Empty(t).Config(), 0
+	cfg, calls := pgtest.Empty(t).Config(), 0
 	ping := func() error {
 		pool, err := pgsql.NewPool(t.Context(), cfg)
 		check(t, err)

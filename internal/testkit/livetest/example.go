@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // Example runs the body of a testable example with a store on a new PostgreSQL database. It prints any error.
@@ -31,7 +31,7 @@ func Example(f func(ctx context.Context, pool *pgxpool.Pool, store *postgres.Sto
 }
 
 func runExample(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.Store) error) error {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	store, err := postgres.New(t.ctx, pool, postgres.Config{})
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func runExample(t *exampleTB, f func(context.Context, *pgxpool.Pool, *postgres.S
 	return f(t.ctx, pool, store)
 }
 
-// exampleTB implements the part of testing.TB that postgrestest uses. It prints failures, which makes the example's
+// exampleTB implements the part of testing.TB that pgtest uses. It prints failures, which makes the example's
 // output differ from the expected one.
 type exampleTB struct {
 	testing.TB

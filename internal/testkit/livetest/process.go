@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // Process is a child process that runs the current test binary. Its output is read line by line.
@@ -50,7 +50,7 @@ func Spawn(t testing.TB, c Child) *Process {
 	p := &Process{t: t, cmd: exec.Command(exe, "-test.run=^$"), lines: make(chan string, 1000), exited: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), c.Env...)
 	if c.DB != nil {
-		p.cmd.Env = append(p.cmd.Env, envURL+"="+postgrestest.URL(c.DB), envRole+"="+c.Role, envAt+"="+c.At, envOptions+"="+c.Options)
+		p.cmd.Env = append(p.cmd.Env, envURL+"="+pgtest.URL(c.DB), envRole+"="+c.Role, envAt+"="+c.At, envOptions+"="+c.Options)
 	}
 	p.cmd.Stderr = os.Stderr
 	out, err := p.cmd.StdoutPipe()

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -34,7 +34,7 @@ func begin(t *testing.T, n Notes, want error, messages ...ID) (end func()) {
 }
 
 func TestCompletedCallsClearTheirBatch(t *testing.T) {
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	begin(t, newProcess(t, db), nil, 1, 2, 3)
 	n := newProcess(t, db)
 	begin(t, n, ErrSplit, 3, 4)
@@ -47,7 +47,7 @@ func TestCompletedCallsClearTheirBatch(t *testing.T) {
 }
 
 func TestOwnNotesAreNoDeaths(t *testing.T) {
-	n := newProcess(t, postgrestest.New(t))
+	n := newProcess(t, pgtest.New(t))
 	for range 2 * killed { // as if an outage prevented each deletion
 		begin(t, n, nil, 1, 2)
 	}
@@ -55,7 +55,7 @@ func TestOwnNotesAreNoDeaths(t *testing.T) {
 
 func TestDeathBeforeTheLastCallResetsTheCount(t *testing.T) {
 	testscale.Long(t)
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	for range delayed {
 		begin(t, newProcess(t, db), nil, 1)
 	}
@@ -71,7 +71,7 @@ func TestDeathBeforeTheLastCallResetsTheCount(t *testing.T) {
 }
 
 func TestMissingGrantStopsNothing(t *testing.T) {
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	role := livetest.RuntimeRole(t, db, "daybook")
 	livetest.Exec(t, db, "REVOKE ALL ON daybook.suspects FROM "+livetest.QueryValue[string](t, role, "SELECT quote_ident(current_user)"))
 	var log livetest.LogBuffer

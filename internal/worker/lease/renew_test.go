@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
@@ -14,7 +14,7 @@ import (
 // A batched renewal skips a locked row. That must not be mistaken for a lost lease.
 func TestRenewWaitsForLockedRow(t *testing.T) {
 	t.Parallel()
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	claim := registry.Lease{Ref: registry.Ref{Store: "daybook", Name: "locked", Version: 1}, Owner: "test", Duration: time.Minute}
 	livetest.Check(t, registry.Register(t.Context(), db, claim.Ref, registry.Spec{Kind: "projection", Segments: 1}))
 	_, err := claim.Take(t.Context(), db)

@@ -4,15 +4,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 func TestTakeCountsRestartsWithoutProgress(t *testing.T) {
 	t.Parallel()
-	db := postgrestest.New(t)
+	db := pgtest.New(t)
 	claim := registry.Lease{Ref: registry.Ref{Store: "daybook", Name: "ledger", Version: 1}, Duration: time.Minute}
 	livetest.Check(t, registry.Register(t.Context(), db, claim.Ref, registry.Spec{Kind: "projection", Segments: 1}))
 	const expire = "expires_at = clock_timestamp()"

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -34,7 +34,7 @@ func wantSegments(t *testing.T, pool *pgxpool.Pool, ref registry.Ref, columns, w
 }
 
 func TestRegisterDividesPartitionsOnce(t *testing.T) {
-	pool, ctx := postgrestest.New(t), t.Context()
+	pool, ctx := pgtest.New(t), t.Context()
 	for segments, want := range map[int]string{0: "", 1: "(0,2,7)", 2: "(0,0,7) (1,2,7)", 9: "(0,0,7) (1,1,7) (2,2,7)"} {
 		ref := registry.Ref{Name: fmt.Sprint(segments), Version: 1}
 		spec := registry.Spec{Kind: "view", Segments: segments, Partitions: 3, Start: eventstore.PositionAt(7)}
@@ -51,7 +51,7 @@ func TestRegisterDividesPartitionsOnce(t *testing.T) {
 }
 
 func TestConcurrentRegistrationsAgree(t *testing.T) {
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	found, errs := make([]registry.Consumer, 4), make([]error, 4)
 	var group sync.WaitGroup
 	for i := range found {
@@ -70,7 +70,7 @@ func TestConcurrentRegistrationsAgree(t *testing.T) {
 }
 
 func TestOperationsReachEverySegmentOfOneConsumer(t *testing.T) {
-	pool, ctx := postgrestest.New(t), t.Context()
+	pool, ctx := pgtest.New(t), t.Context()
 	ref, other := registry.Ref{Name: "a", Version: 1}, registry.Ref{Name: "a", Version: 2}
 	spec := registry.Spec{Kind: "view", Segments: 2, Partitions: 4, Start: eventstore.PositionAt(5)}
 	must(t, registry.Register(ctx, pool, ref, spec), registry.Register(ctx, pool, other, spec))

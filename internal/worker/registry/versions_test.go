@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
@@ -53,7 +53,7 @@ func TestOldRowVersionsAreNotRead(t *testing.T) {
 	for _, segments := range []int{1, 2} {
 		t.Run(fmt.Sprint(segments, " segments"), func(t *testing.T) {
 			t.Parallel()
-			pool, ctx := postgrestest.New(t), t.Context()
+			pool, ctx := pgtest.New(t), t.Context()
 			livetest.Exec(t, pool, "ALTER TABLE daybook.segments SET (autovacuum_enabled = false)") // its reads would be counted
 			requests := takeSegments(t, pool, segments)
 			livetest.Exec(t, pool, "ANALYZE daybook.segments") // the table has one page, which favours sequential scans
@@ -124,7 +124,7 @@ func TestOldRowVersionsAreNotRead(t *testing.T) {
 func TestCommitAfterWaitingForLock(t *testing.T) {
 	t.Parallel()
 	for change, want := range map[string]string{"expires_at = 'infinity'": "(1)", "epoch = epoch + 1": "(0)", "parked_rev = 1": "(0)", "floor = 7": "(7)"} {
-		pool, ctx := postgrestest.New(t), t.Context()
+		pool, ctx := pgtest.New(t), t.Context()
 		r := takeSegments(t, pool, 1)[0]
 		other, err := pool.Begin(ctx)
 		must(t, err)

@@ -13,10 +13,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -54,7 +54,7 @@ func await(t *testing.T, pool *pgxpool.Pool, id string, ok func(report.Process) 
 
 func TestReportFollowsWorker(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	var tracker report.Tracker
 	tracker.Fail(errors.New("no account for alice@example.com\x00"+strings.Repeat("x", 5000)), report.HandlerError)
 	stop := start(t, pool, "a", func() report.Worker { return tracker.Fill(report.Worker{Kind: report.Append, State: "running"}) })
@@ -86,7 +86,7 @@ func TestReportFollowsWorker(t *testing.T) {
 
 func TestReportsAreBounded(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	livetest.Exec(t, pool, `
 INSERT INTO daybook.processes (id, host, pid, build, version, roles, started_at, seen_at, expires_at, workers, skew)
 SELECT n, '', n, '', '', '{}', now(), now(), now() - n * interval '1 minute', '[]', '0' FROM generate_series(1, 2000) n`)

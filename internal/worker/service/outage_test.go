@@ -10,15 +10,15 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
 func TestConfirmOutage(t *testing.T) {
 	t.Parallel()
-	ctx, user := t.Context(), postgrestest.Empty(t)
+	ctx, user := t.Context(), pgtest.Empty(t)
 	refusedBy := func(database string) error {
 		cfg := user.Config().ConnConfig
 		cfg.Database = database

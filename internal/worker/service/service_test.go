@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/goleak"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/service"
 )
 
@@ -41,7 +41,7 @@ func poolOf(ctx context.Context, t *testing.T, user *pgxpool.Pool) (got *service
 
 func TestComponentsShareOnePoolUntilTheLastEnds(t *testing.T) {
 	t.Parallel()
-	ctx, user := t.Context(), postgrestest.New(t)
+	ctx, user := t.Context(), pgtest.New(t)
 	app, otherUser := open(t, user, 4), livetest.Connect(t, user.Config())
 	var life service.Lifecycle
 	var shared *service.Pool
@@ -63,7 +63,7 @@ func TestComponentsShareOnePoolUntilTheLastEnds(t *testing.T) {
 
 func TestSetupIsRetriedOnlyDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	user := postgrestest.New(t)
+	user := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		outage, missing, worked := &pgconn.PgError{Code: "57P03"}, errors.New("not installed"), errors.New("worked")
 		for last, want := range map[error]error{nil: worked, missing: missing, outage: nil} {
@@ -85,7 +85,7 @@ func TestSetupIsRetriedOnlyDuringAnOutage(t *testing.T) {
 
 func TestWaitingForAConnectionDoesNotUseTheTimeout(t *testing.T) {
 	t.Parallel()
-	user := postgrestest.New(t)
+	user := pgtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		pool := open(t, user, service.MinConns)
 		held, err := pool.Acquire(t.Context())
@@ -118,7 +118,7 @@ func TestWaitingForAConnectionDoesNotUseTheTimeout(t *testing.T) {
 
 func TestAbandonedCallLosesItsConnectionAndLocks(t *testing.T) {
 	t.Parallel()
-	pool := open(t, postgrestest.New(t), service.MinConns)
+	pool := open(t, pgtest.New(t), service.MinConns)
 	guard := service.Guard[string]{Linger: time.Millisecond}
 	finish := make(chan struct{})
 	for range 3 {

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
@@ -58,7 +58,7 @@ func TestTimersFireOnceDespiteBrokenConnections(t *testing.T) {
 		settings = append(settings, timers.Setting{Name: fmt.Sprint(i), Spread: 2 * time.Second})
 	}
 	set(t, pool, nil, settings...)
-	runnerPool, err := pgxpool.New(t.Context(), postgrestest.URL(pool))
+	runnerPool, err := pgxpool.New(t.Context(), pgtest.URL(pool))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 )
 
@@ -112,5 +112,5 @@ func describe(list []timers.Timer) []string {
 
 func newPool(t testing.TB) *pgxpool.Pool {
 	t.Helper()
-	return postgrestest.New(t)
+	return pgtest.New(t)
 }

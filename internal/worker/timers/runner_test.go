@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 	"github.com/daybook-go/daybook/internal/worker/timers"
@@ -313,7 +313,7 @@ func TestShutdownReleasesTimers(t *testing.T) {
 // Many timers are due at the same moment. Each fires once, and a timer of another queue stays on time.
 func TestHerdDoesNotStarveOtherQueue(t *testing.T) {
 	t.Parallel()
-	pool := postgrestest.New(t, postgrestest.WithMaxConns(8))
+	pool := pgtest.New(t, pgtest.WithMaxConns(8))
 	execute(t, pool, createFiredSQL)
 	n := max(testscale.N(100_000)/2, 5000)
 	if testscale.Factor() >= 1 {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/timers"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -21,7 +21,7 @@ import (
 func TestOldMarkDoesNotDelayTimers(t *testing.T) {
 	t.Parallel()
 	for _, old := range []bool{false, true} {
-		pool := postgrestest.New(t)
+		pool := pgtest.New(t)
 		must := func(err error) {
 			t.Helper()
 			if err != nil {

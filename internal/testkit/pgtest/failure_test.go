@@ -1,4 +1,4 @@
-package postgrestest
+package pgtest
 
 import (
 	"context"
@@ -56,11 +56,10 @@ func TestMissingServerFailsWithRemedies(t *testing.T) {
 			return pgserver.Handle{}, &pgserver.UnavailableError{Reason: reason}
 		}}
 	}
-	s := &server{sources: func() []pgserver.Source {
-		return []pgserver.Source{unavailable(pgserver.TestVariable, "not set"), unavailable("temporary server", "no binaries"), unavailable("container engine", "none")}
-	}}
+	var s server
+	sources := []pgserver.Source{unavailable(pgserver.TestVariable, "not set"), unavailable("temporary server", "no binaries"), unavailable("container engine", "none")}
 	for range 2 { // later tests of the process get the same error
-		r := runRecorded(t, func(r *recorder) { s.open(r, true, nil) })
+		r := runRecorded(t, func(r *recorder) { s.open(r, sources, true, nil) })
 		if !r.fatal {
 			t.Fatal("the test did not fail without a server")
 		}
@@ -75,7 +74,7 @@ func TestMissingServerFailsWithRemedies(t *testing.T) {
 func TestSourcesInOrder(t *testing.T) {
 	t.Parallel()
 	var names []string
-	for _, s := range sources() {
+	for _, s := range sources(nil) {
 		names = append(names, s.Name)
 	}
 	if got := strings.Join(names, ", "); got != "DAYBOOK_TEST_DATABASE_URL, temporary server, container engine" {
