@@ -54,6 +54,7 @@
 //
 //   - [App.Send]: idempotency keys and refusals.
 //   - [App.Project]: reading your own write from a view, rebuilding a view as a new version, and redriving a dead letter.
+//   - [App.EventTable]: querying all events with SQL.
 //   - [App.Sagas]: a process with compensation, and a delayed command.
 //   - [App.Publish]: publishing events to a broker.
 //   - [App.Bus]: serving commands over HTTP.

@@ -52,6 +52,7 @@ var (
 	// Msgpack is the default codec. Its content type is application/msgpack.
 	Msgpack Codec = codec.NewMsgpack(invalidArgument)
 	// JSON suits payloads that people or other systems read in the database. Its content type is application/json.
+	// A payload with personal values has that content type too, but is an encrypted envelope and not JSON.
 	JSON Codec = codec.NewJSON(invalidArgument)
 )
 

@@ -31,7 +31,13 @@ func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) e
 	if err != nil || len(defined) == 0 {
 		return err
 	}
-	return check(ctx, pool, defined)
+	err = check(ctx, pool, defined)
+	for _, d := range defined {
+		if changed := d.checkEventTable(ctx, pool); changed != nil {
+			err = errors.Join(err, changed)
+		}
+	}
+	return err
 }
 
 func check(ctx context.Context, db pgsql.DB, defined []*definition) error {

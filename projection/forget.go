@@ -20,6 +20,9 @@ func erasureOf(d *definition, catalog *eventstore.Catalog) string {
 	if d.onForget != nil {
 		return versions.EraseByCallback
 	}
+	if d.eventTable() != nil {
+		return versions.EraseNothing
+	}
 	for _, name := range d.types {
 		switch t, ok := catalog.GoType(name); {
 		case !ok || !personal.Has(t):

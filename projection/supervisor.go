@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -224,7 +223,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		return now
 	}
 	spec := consumer.Spec{
-		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
+		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: d.filter(), Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
 		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Diagnose: func(ctx context.Context, err error) error { return b.Diagnose(ctx, s.conns.Background, err) },

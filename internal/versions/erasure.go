@@ -28,6 +28,8 @@ const (
 	// EraseExceptEffects is for a window with an OnFire callback. The window is rebuilt, but data that the callback
 	// wrote elsewhere is not erased.
 	EraseExceptEffects = "rebuild except effects"
+	// EraseNothing is for an event table, which leaves out personal fields.
+	EraseNothing = "nothing"
 )
 
 // DeclareErasure stores the method by which a version removes personal data, such as [EraseByRebuild]. An empty method
@@ -64,15 +66,20 @@ UPDATE {schema}.projection_versions SET sources = ARRAY(SELECT DISTINCT unnest(s
 // MarkErasure marks the builds that have an OnForget callback or read an event type in which a subject occurs. The
 // messages of a topic may have been deleted, so a build that reads a topic is marked if it has any personal field and
 // the subject had a key.
-func MarkErasure(ctx context.Context, tx pgx.Tx, store string, typesBySubject map[string][]string) error {
+//
+// A build with [EraseNothing] is marked only for the subjects in unencrypted, whose values were stored before their
+// fields were tagged, and only if it has a successor. It may then be older than the tags.
+func MarkErasure(ctx context.Context, tx pgx.Tx, store string, typesBySubject map[string][]string, unencrypted []string) error {
 	types, err := json.Marshal(typesBySubject)
 	if err != nil {
 		return err
 	}
 	return insertMarks(ctx, tx, store, `
 SELECT v.consumer, v.version, s.key FROM jsonb_each($1::text::jsonb) s JOIN {schema}.subject_keys k ON k.subject = s.key, `+buildsWithDefinitionSQL+`
- WHERE v.prepared AND (s.value ?| v.types OR v.types IS NULL AND s.value ->> 0 IS NOT NULL OR d.on_erasure = 'callback'
-    OR d.on_erasure <> '' AND c.source <> '' AND k.had_key)`, string(types))
+ WHERE v.prepared AND CASE WHEN d.on_erasure = '`+EraseNothing+`'
+       THEN s.key = ANY ($2::text[]) AND EXISTS (SELECT FROM {schema}.projection_versions n WHERE n.consumer = d.consumer AND n.version > d.version)
+       ELSE s.value ?| v.types OR v.types IS NULL AND s.value ->> 0 IS NOT NULL OR d.on_erasure = 'callback'
+         OR d.on_erasure <> '' AND c.source <> '' AND k.had_key END`, string(types), pgsql.NotNull(unencrypted))
 }
 
 // MarkReaders marks the builds of the named projections, if their handlers read other projections. It skips a build
@@ -106,7 +113,7 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
      UNION ALL
     -- Handlers that were not cleaned or write outside their tables, and the callbacks of a window that was rebuilt.
     SELECT v.consumer, v.version FROM `+buildsWithDefinitionSQL+`
-     WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND CASE
+     WHERE v.prepared AND c.fingerprint = '`+Handlers+`' AND d.on_erasure <> '`+EraseNothing+`' AND CASE
            WHEN v.fields <> '{}' THEN d.on_erasure = '`+EraseExceptEffects+`' AND v.consumer = ANY (e.projections)
            ELSE d.on_erasure <> 'callback' AND (d.writes_outside OR v.consumer <> ALL (e.projections || e.readers) OR v.consumer IN (
              -- It has read from a reader that was left out.

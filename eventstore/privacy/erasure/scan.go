@@ -225,10 +225,13 @@ func (f *occurrences) notErased() (texts []string) {
 // locks, and a repeated Start must not be blocked by the updated rows meanwhile.
 func (e *Erasures) saveScan(ctx context.Context, tx pgx.Tx, found map[string]*occurrences, tagsDigest string) error {
 	types := map[string][]string{}
+	var unencrypted []string
 	for subject, f := range found {
-		types[subject] = slices.Collect(maps.Keys(f.types))
+		if types[subject] = slices.Collect(maps.Keys(f.types)); f.unencrypted > 0 {
+			unencrypted = append(unencrypted, subject)
+		}
 	}
-	if err := versions.MarkErasure(ctx, tx, e.schema, types); err != nil {
+	if err := versions.MarkErasure(ctx, tx, e.schema, types, unencrypted); err != nil {
 		return err
 	}
 	granted, err := e.hasCurrentGrants(ctx, tx)

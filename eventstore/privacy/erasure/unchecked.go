@@ -143,7 +143,8 @@ models AS NOT MATERIALIZED (
   SELECT c.oid, n.nspname, c.relname, v.consumer, v.tables IS NOT NULL AND v.on_erasure <> 'callback' AS swapped
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     JOIN {schema}.projection_versions v ON v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
-      OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed)),
+      OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed)
+   WHERE v.on_erasure <> '` + versions.EraseNothing + `'),
 views AS (SELECT DISTINCT s.view FROM selected s JOIN models m ON m.oid = s.relation),
 outside(id, name, consumer, missed) AS MATERIALIZED (
     SELECT concat('view ', pg_relation_filenode(view)) COLLATE "default", view::regclass::text COLLATE "default", NULL, true FROM views

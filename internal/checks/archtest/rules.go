@@ -125,7 +125,7 @@ var rules = []rule{
 	// Projections.
 	{
 		pkg:      "projection",
-		local:    withConsumerRuntime("internal/worker/handlertx", "internal/versions", "internal/ops/viewcheck", "projection/internal/..."),
+		local:    withConsumerRuntime("internal/worker/handlertx", "internal/versions", "internal/ops/eventtable", "internal/ops/viewcheck", "projection/internal/..."),
 		external: [][]string{ids, pgx, syncTools, codecs},
 	},
 	{
@@ -275,6 +275,7 @@ var rules = []rule{
 	},
 	{pkg: "internal/ops/bulk", local: []string{"eventstore", "internal/worker/retry"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/ops/commandadmin", local: []string{"eventstore", "internal/ops/bulk", "outbox"}, external: [][]string{ids, pgx}},
+	{pkg: "internal/ops/eventtable", local: []string{"eventstore", "internal/consumer"}, external: [][]string{pgx, codecs}},
 	{pkg: "internal/ops/finding"},
 	{
 		pkg:      "internal/ops/findingstore",

@@ -193,16 +193,16 @@ func (c *Chain) Read(codec Codec, stored int, data []byte, report bool) (any, []
 	v := c.at(stored)
 	value, dropped, err := v.read.Read(codec, data, v.renames, report)
 	if err == nil && len(v.converts) > 0 {
-		value, err = v.convert(value)
+		value, err = v.convert(value, nil)
 	}
 	return value, dropped, err
 }
 
-// convert turns a value of v.goType into the current type.
-func (v *version) convert(value any) (_ any, err error) {
+// convert turns a value of v.goType into the current type. See [Type.ReadParts] for prepare, which may be nil.
+func (v *version) convert(value any, prepare func(any) any) (_ any, err error) {
 	for i := range v.converts {
 		s := &v.converts[i]
-		if value, err = callRecovering(s.convert, value); err == nil && isNilPointer(value) {
+		if value, err = callRecovering(s.convert, value, prepare); err == nil && isNilPointer(value) {
 			err = errNilResult
 		}
 		if err != nil {
@@ -213,12 +213,15 @@ func (v *version) convert(value any) (_ any, err error) {
 }
 
 // callRecovering runs a user's function. A panic becomes an error, so that one old payload cannot crash every reader.
-func callRecovering[T any](fn func(any) (T, error), value any) (_ T, err error) {
+func callRecovering[T any](fn func(any) (T, error), value any, prepare func(any) any) (_ T, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
+	if prepare != nil {
+		value = prepare(value)
+	}
 	return fn(value)
 }
 

@@ -88,10 +88,24 @@ func (t *Type) reaches(other *Type) bool {
 // "/2/1", and omits trailing "/0" elements. The key of a part therefore stays the same when another part is split or
 // retired later.
 func (t *Type) Expand(value any, emit func(name, key string, payload any)) error {
-	return t.expand(value, "", emit)
+	return t.expand(value, "", nil, emit)
 }
 
-func (t *Type) expand(value any, key string, emit func(name, key string, payload any)) error {
+// ReadParts decodes and upcasts a stored payload, and then calls [Type.Expand]. Every upcaster and split receives the
+// result of prepare instead of its input. t must not be retired, and stored must have passed [Chain.CheckVersion].
+func (t *Type) ReadParts(codec Codec, stored int, data []byte, prepare func(any) any, emit func(name, key string, payload any)) error {
+	v := t.Chain.at(stored)
+	value, _, err := v.read.Read(codec, data, v.renames, false)
+	if err == nil {
+		value, err = v.convert(value, prepare)
+	}
+	if err != nil {
+		return err
+	}
+	return t.expand(value, "", prepare, emit)
+}
+
+func (t *Type) expand(value any, key string, prepare func(any) any, emit func(name, key string, payload any)) error {
 	if t.Split == nil {
 		for strings.HasSuffix(key, "/0") {
 			key = strings.TrimSuffix(key, "/0")
@@ -99,7 +113,7 @@ func (t *Type) expand(value any, key string, emit func(name, key string, payload
 		emit(t.Name, key, value)
 		return nil
 	}
-	values, err := callRecovering(t.Split, value)
+	values, err := callRecovering(t.Split, value, prepare)
 	if err != nil {
 		return fmt.Errorf("split: %w", err)
 	}
@@ -111,8 +125,8 @@ func (t *Type) expand(value any, key string, emit func(name, key string, payload
 		if e.version == nil {
 			continue
 		}
-		if value, err = e.version.convert(value); err == nil {
-			err = e.part.expand(value, key+"/"+strconv.Itoa(i), emit)
+		if value, err = e.version.convert(value, prepare); err == nil {
+			err = e.part.expand(value, key+"/"+strconv.Itoa(i), prepare, emit)
 		}
 		if err != nil {
 			return fmt.Errorf("part %q: %w", e.part.Name, err)

@@ -1,0 +1,62 @@
+package projection
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ops/eventtable"
+	"github.com/daybook-go/daybook/internal/versions"
+)
+
+// eventTable is installed, rebuilt and switched like a [Projection] with Tables, but receives events of every type.
+type eventTable struct{ table *eventtable.Table }
+
+// NewEventTable returns the [Definition] of an event table. It exists for App.EventTable, which applications call instead.
+func NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
+
+func (x eventTable) ConsumerRef() consumer.Ref    { return x.table.Ref }
+func (x eventTable) IsInline() bool               { return false }
+func (x eventTable) Catalog() *eventstore.Catalog { return nil }
+
+func (x eventTable) define() (*definition, error) {
+	t := x.table
+	types, err := t.Types()
+	if err := errors.Join(checkName(t.Name, t.Version), err); err != nil {
+		return nil, err
+	}
+	return &definition{
+		ref: t.Ref, types: types, fingerprint: versions.Handlers, setup: t.Setup, tables: []string{t.Name}, applier: t.Writer(""),
+		bind: func(b versions.Build, _ *pgxpool.Pool) consumer.Applier { return t.Writer(b.Storage()) },
+	}, nil
+}
+
+// eventTable returns nil unless d defines an event table.
+func (d *definition) eventTable() *eventtable.Table {
+	w, _ := d.applier.(eventtable.Writer)
+	return w.Table
+}
+
+// filter selects the events that d receives. An event table also lists the events whose type it does not know.
+func (d *definition) filter() eventstore.Filter {
+	if d.eventTable() != nil {
+		return eventstore.Filter{}
+	}
+	return eventstore.Filter{Types: d.types}
+}
+
+// checkEventTable returns a [*ShapeError] if d is an event table that would write an event type in a second form.
+func (d *definition) checkEventTable(ctx context.Context, pool *pgxpool.Pool) error {
+	if d.eventTable() == nil {
+		return nil
+	}
+	changed, err := d.eventTable().Changed(ctx, pool, d.declared().Storage())
+	if len(changed) > 0 {
+		return &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("a table of the events %q", changed), "other fields, privacy tags or upcasters for them"}
+	}
+	return err
+}
