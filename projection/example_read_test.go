@@ -84,3 +84,24 @@ func ExampleWaiter_databaseSQL() {
 	})
 	// Output: 15
 }
+
+func ExampleRange() {
+	withDemand(func(ctx context.Context, s shop, token eventstore.Token) error {
+		for _, where := range []map[string]any{
+			{"pieces": projection.Range{Min: 3, Below: 7}},
+			{"key": projection.In("apple", "pear", "quince")},
+			{"key": projection.Prefix("p")},
+		} {
+			page, err := demand.Find(ctx, s.pool, projection.Query{Where: where, OrderBy: []string{"-pieces"}}, projection.AtLeast(token))
+			if err != nil {
+				return err
+			}
+			fmt.Println(page.Rows)
+		}
+		return nil
+	})
+	// Output:
+	// [{plum {5}} {apple {3}}]
+	// [{pear {7}} {apple {3}}]
+	// [{pear {7}} {plum {5}}]
+}

@@ -163,7 +163,7 @@ func TestFindSortsByGoValues(t *testing.T) {
 		s, err := mapping.NewSearch(table, mapping.Query{OrderBy: []string{column}})
 		livetest.Check(t, err)
 		var plan string
-		livetest.Check(t, tx.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+table.ScanSQL+s.Clauses, s.Args...).Scan(&plan))
+		livetest.Check(t, tx.QueryRow(t.Context(), "EXPLAIN (FORMAT JSON) "+s.SQL(table, ""), s.Args...).Scan(&plan))
 		if strings.Contains(plan, "Sort") {
 			t.Errorf("no index serves %s: %s", column, plan)
 		}

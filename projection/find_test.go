@@ -136,7 +136,7 @@ func TestDeclaredIndexServesPaging(t *testing.T) {
 	q.After = page.Next
 	s, err := mapping.NewSearch(table, mapping.Query(q))
 	livetest.Check(t, err)
-	plan := strings.Join(livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+table.ScanSQL+s.Clauses, s.Args...), "\n")
+	plan := strings.Join(livetest.QueryColumn[string](t, w.pool, "EXPLAIN "+s.SQL(table, ""), s.Args...), "\n")
 	if !strings.Contains(plan, "Index Cond") || strings.Contains(plan, "Sort") || strings.Contains(plan, "Filter") {
 		t.Error(plan)
 	}

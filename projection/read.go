@@ -109,7 +109,7 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 		more := true
 		if err == nil {
 			err = r.run(ctx, v, opts, func() (bool, error) {
-				return scanRows(ctx, r, r.own.KeyOrder(), nil, func(row Row[K, S], _ []wire.Cell) bool {
+				return scanRows(ctx, r, r.own.Scan(), func(row Row[K, S], _ []wire.Cell) bool {
 					more = yield(row, nil)
 					return more
 				})
@@ -121,9 +121,9 @@ func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) ite
 	}
 }
 
-// scanRows calls each for every row that the SQL clauses select, until each returns false. It reports whether there
+// scanRows calls each for every row that s selects, until each returns false. It reports whether there
 // was a row.
-func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses string, args []any, each func(Row[K, S], []wire.Cell) bool) (found bool, err error) {
+func scanRows[K comparable, S any](ctx context.Context, r *reader, s *mapping.Search, each func(Row[K, S], []wire.Cell) bool) (found bool, err error) {
 	if _, err := r.locate(ctx, nil); err != nil {
 		return false, err
 	}
@@ -145,7 +145,7 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, clauses strin
 			}
 		}
 		return nil
-	}, t.ScanSQL+r.guard()+clauses, args...)
+	}, s.SQL(t, r.guard()), s.Args...)
 	return found, err
 }
 
@@ -187,62 +187,6 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		return err
 	}
 	return nil
-}
-
-// Query selects rows for [View.Find]. Columns are named as in SQL. The zero value selects the first 100 rows by key.
-type Query struct {
-	// Where maps columns to the values they must equal. Nil matches NULL. A value must have the field's type, be a
-	// number that fits the field, or be a string if the field has UnmarshalText. A type like sql.Null also accepts its
-	// inner value.
-	Where map[string]any
-	// OrderBy lists the columns to sort by; the key breaks ties. Columns sort like their Go values, and NULL sorts
-	// last. Find rejects a column if SQL cannot derive that order from the stored form.
-	OrderBy []string
-	// Descending reverses the whole order.
-	Descending bool
-	// After is the [Page.Next] cursor of the previous page. Both queries must have the same order.
-	After string
-	// Limit is the page size. Default 100, at most 10,000.
-	Limit int
-}
-
-// Page is a result of [View.Find].
-type Page[K comparable, S any] struct {
-	Rows []Row[K, S]
-	// Next is the cursor for Query.After, or empty on the last page. It is safe in a URL and stays valid across
-	// versions. It contains the last row's key and sort values, unencrypted.
-	Next string
-}
-
-// Find returns one page of the rows that q selects. For a large view, declare an index in [View.Indexes] on the Where
-// columns followed by the OrderBy columns. Each page is a separate read, so a row whose sort values change between
-// pages may be missed or repeated.
-//
-// Find returns a [*eventstore.InvalidError] for an invalid query. During a rebuild it chooses a version as [View.Get]
-// does.
-func (v View[K, S]) Find(ctx context.Context, db Querier, q Query, opts ...ReadOption) (Page[K, S], error) {
-	r, err := v.reader(db)
-	if err != nil {
-		return Page[K, S]{}, err
-	}
-	s, err := mapping.NewSearch(r.own, mapping.Query(q))
-	if err != nil {
-		return Page[K, S]{}, r.wrapError(err)
-	}
-	page := Page[K, S]{Rows: []Row[K, S]{}}
-	var next string
-	collect := func(row Row[K, S], cells []wire.Cell) bool {
-		if len(page.Rows) == s.Limit {
-			page.Next = next
-		} else if page.Rows = append(page.Rows, row); len(page.Rows) == s.Limit {
-			next = s.Cursor(cells)
-		}
-		return true
-	}
-	if err := r.run(ctx, v, opts, func() (bool, error) { return scanRows(ctx, r, s.Clauses, s.Args, collect) }); err != nil {
-		return Page[K, S]{}, err
-	}
-	return page, nil
 }
 
 // batcher is a Querier that can send several statements in one round trip, such as a pool, connection or transaction.

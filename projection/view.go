@@ -80,9 +80,9 @@ type View[K comparable, S any] struct {
 	Gone func(S) bool
 	// Inline makes the view run in the transaction of each append, through the [Inline] hook, instead of in a [Runner].
 	Inline bool
-	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index.
-	// [Install] adds missing indexes without a new Version, and blocks writes to the view meanwhile. An index entry is
-	// limited to about 2,700 bytes.
+	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index. For
+	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. [Install] adds missing indexes
+	// without a new Version, and blocks writes to the view meanwhile. An index entry is limited to about 2,700 bytes.
 	Indexes [][]string
 	// Segments is the number of workers that share the view, across all processes. [Install] changes it without a
 	// rebuild. Zero keeps the stored number, which starts at 1. A view whose rows receive events from several
@@ -161,7 +161,7 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 	c.decoder, err = newDecoder(v.Events, c.folds, "Folds")
 	errs = append(errs, err)
 	if c.table, err = v.table(); err == nil {
-		_, _, err = c.table.IndexColumns(v.Indexes)
+		_, err = c.table.Indexes(v.Indexes)
 	}
 	return c, errors.Join(append(errs, err)...)
 }

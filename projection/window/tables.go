@@ -172,7 +172,7 @@ func (t table[R]) find(ctx context.Context, r versionReader, db projection.Queri
 		if err != nil {
 			return false, err
 		}
-		rows, err := db.Query(ctx, t.in(schema).ScanSQL+guard+s.Clauses, s.Args...)
+		rows, err := db.Query(ctx, s.SQL(t.in(schema), guard), s.Args...)
 		if err != nil {
 			return false, err
 		}

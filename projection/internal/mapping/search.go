@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -27,8 +29,12 @@ type Query struct {
 // Search is a Query translated to SQL. It selects one row more than Limit to detect whether there is another page.
 type Search struct {
 	wire.Paging
-	Limit   int
-	Clauses string
+	Limit int
+	// branches holds WHERE clauses that select disjoint rows; see [wire.Paging.After].
+	branches []string
+	limit    string
+	// replan is true if the best plan depends on the values, so that a cached plan must not be used.
+	replan bool
 }
 
 // NewSearch validates q and translates it for t.
@@ -36,43 +42,60 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 	if q.Limit < 0 || q.Limit > MaxLimit {
 		return nil, &eventstore.InvalidError{Field: "Limit", Value: strconv.Itoa(q.Limit), Reason: "is out of range", Remedy: "use 1 to 10000, or 0 for 100"}
 	}
-	s = &Search{Paging: wire.Paging{Descending: q.Descending}, Limit: cmp.Or(q.Limit, DefaultLimit)}
+	s = &Search{Limit: cmp.Or(q.Limit, DefaultLimit)}
 	if s.Terms, err = t.Ordering("OrderBy", q.OrderBy, true); err != nil {
 		return nil, err
 	}
-	conditions := []string{"true"}
+	reversed := s.Terms[0].Reversed
+	s.Descending = q.Descending != reversed
+	for i := range s.Terms {
+		s.Terms[i].Reversed = s.Terms[i].Reversed != reversed
+	}
+	where := " WHERE true"
 	for _, name := range slices.Sorted(maps.Keys(q.Where)) {
-		i, err := t.column("Where", name)
+		condition, err := s.condition(t, name, q.Where[name])
 		if err != nil {
 			return nil, err
 		}
-		p := &t.Columns()[i]
-		switch value, err := p.Literal(p.typ, q.Where[name]); {
-		case err != nil:
-			return nil, &eventstore.InvalidError{Field: "Where", Value: name, Reason: "has an unusable value", Remedy: err.Error()}
-		case value == nil:
-			conditions = append(conditions, p.IsNull(p.typ, "x."+p.quoted()))
-		default:
-			order, _ := p.Order(p.typ) // if the column cannot be sorted, its stored values are compared
-			if !order.NeededForEquality {
-				order = wire.Order{}
-			}
-			conditions = append(conditions, s.Equals(p.term(i, order), *value))
-		}
+		where += " AND " + condition
 	}
+	after, ok := []string{"true"}, true
 	if q.After != "" {
-		after, ok := s.After(q.After)
-		if !ok {
-			return nil, &eventstore.InvalidError{
-				Field: "After", Value: q.After, Reason: "is not a cursor of this order",
-				Remedy: "pass Page.Next with the same OrderBy and Descending, or start again without After",
-			}
-		}
-		conditions = append(conditions, after)
+		after, ok = s.After(q.After)
 	}
-	s.Args = append(s.Args, s.Limit+1)
-	s.Clauses = fmt.Sprintf(" WHERE %s%s LIMIT $%d", strings.Join(conditions, " AND "), s.OrderBy(), len(s.Args))
+	if !ok {
+		return nil, &eventstore.InvalidError{
+			Field: "After", Value: q.After, Reason: "is not a cursor of this order",
+			Remedy: "pass Page.Next with the same OrderBy and Descending, or start again without After",
+		}
+	}
+	for _, condition := range after {
+		s.branches = append(s.branches, where+" AND "+condition)
+	}
+	s.limit = " LIMIT " + s.Bind(s.Limit+1)
+	if s.replan {
+		s.Args = slices.Insert(s.Args, 0, any(pgx.QueryExecModeExec))
+	}
 	return s, nil
+}
+
+// Scan returns the search for all rows of t in key order.
+func (t *Table) Scan() *Search {
+	terms, _ := t.Ordering("", nil, false) // only a named column can fail
+	return &Search{Paging: wire.Paging{Terms: terms}, branches: []string{""}}
+}
+
+// SQL returns the query on t, which must have the columns that s was made for. guard ends its FROM clause.
+func (s *Search) SQL(t *Table, guard string) string {
+	end := s.OrderBy() + s.limit
+	if len(s.branches) == 1 {
+		return t.ScanSQL + guard + s.branches[0] + end
+	}
+	var selects []string
+	for _, where := range s.branches {
+		selects = append(selects, "(SELECT x.* FROM "+t.Quoted+" x"+where+end+")")
+	}
+	return "SELECT " + t.SelectList + " FROM (" + strings.Join(selects, " UNION ALL ") + ") x" + guard + end
 }
 
 // Columns returns the key's columns, then the state's.
@@ -88,15 +111,19 @@ func (t *Table) column(field, name string) (int, error) {
 		}
 		names = append(names, p.Name)
 	}
-	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: "use one of " + strings.Join(names, ", ")}
+	remedy := "use one of " + strings.Join(names, ", ")
+	if field != "Where" {
+		remedy += `; put "-" before a name to sort in descending order`
+	}
+	return 0, &eventstore.InvalidError{Field: field, Value: name, Reason: "is not a column of the view", Remedy: remedy}
 }
 
-func (c *Column) term(index int, order wire.Order) wire.Term {
-	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable}
+func (c *Column) term(index int, order wire.Order, reversed bool) wire.Term {
+	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable, Reversed: reversed}
 }
 
-// Ordering returns the ORDER BY terms for the named columns. It appends the remaining key columns, so that no two rows
-// tie.
+// Ordering returns the ORDER BY terms for the named columns. A name that starts with "-" gives a reversed term. Ordering
+// appends the remaining key columns in the direction of the last named column, so that no two rows tie.
 //
 // Some columns need an SQL expression to sort like their Go values, such as a number that is stored as text. If exact
 // is true, the named columns always use that expression, and a column that cannot be sorted is an error. All other
@@ -107,7 +134,13 @@ func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire
 	for _, p := range t.Keys {
 		names = append(names, p.Name)
 	}
+	reversed := false
 	for n, name := range names {
+		if n < named {
+			if reversed = false; !slices.ContainsFunc(columns, func(c Column) bool { return c.Name == name }) {
+				name, reversed = strings.CutPrefix(name, "-")
+			}
+		}
 		i, err := t.column(field, name)
 		if err != nil {
 			return nil, err
@@ -121,46 +154,62 @@ func (t *Table) Ordering(field string, names []string, exact bool) (terms []wire
 		} else if !required && !order.Indexable || order.OnlyCollates && i < len(t.Keys) {
 			order = wire.Order{}
 		}
-		terms = append(terms, columns[i].term(i, order))
+		terms = append(terms, columns[i].term(i, order, reversed))
 	}
 	for _, o := range terms {
 		if o.HasTies && o.Index < len(t.Keys) {
-			terms = append(terms, columns[o.Index].term(o.Index, wire.Order{}))
+			terms = append(terms, columns[o.Index].term(o.Index, wire.Order{}, reversed))
 		}
 	}
 	return terms, nil
 }
 
-// KeyOrder returns the ORDER BY clause of a query without Query.OrderBy.
-func (t *Table) KeyOrder() string {
-	terms, _ := t.Ordering("", nil, false) // only a named column can fail
-	return (&wire.Paging{Terms: terms}).OrderBy()
+// Index is an index on a view's table.
+type Index struct {
+	Columns string // as in CREATE INDEX
+	// Declared is true for an index in View.Indexes. Any other index serves an expression or a prefix for the declared
+	// index before it, or for the primary key if there is none.
+	Declared bool
+	// ForPrefixes is true if the index is needed only where text does not sort by its bytes.
+	ForPrefixes bool
 }
 
-// IndexColumns returns the SQL column lists of the view's declared indexes. If a declared index or the primary key has
-// a column that sorts by an expression, extra holds an additional index on that expression.
-func (t *Table) IndexColumns(indexes [][]string) (lists, extra []string, err error) {
-	for n, names := range append(slices.Clip(indexes), nil) {
-		field, declared := fmt.Sprintf("Indexes[%d]", n), n < len(indexes)
-		if declared && len(names) == 0 {
-			return nil, nil, fmt.Errorf("field %s: is empty: name at least one column", field)
+// Indexes returns the indexes for the declared column lists. A list or key with a column that sorts by an expression gets
+// an additional index on that expression. A list with a text column gets one for prefixes.
+func (t *Table) Indexes(declared [][]string) (indexes []Index, err error) {
+	for n, names := range slices.Concat([][]string{nil}, declared) {
+		field := fmt.Sprintf("Indexes[%d]", n-1)
+		if n > 0 && len(names) == 0 {
+			return nil, fmt.Errorf("field %s: is empty: name at least one column", field)
 		}
 		terms, err := t.Ordering(field, names, false)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
-		var stored, sorted []string
-		for _, term := range terms {
-			if sorted = append(sorted, term.Of(term.Quoted)); !slices.Contains(stored, term.Quoted) {
-				stored = append(stored, term.Quoted)
+		var stored, sorted, bytewise []string
+		lastText := -1
+		for i, term := range terms {
+			direction := ""
+			if term.Reversed {
+				direction = " DESC"
+			}
+			if sorted = append(sorted, term.Of(term.Quoted)+direction); !slices.Contains(stored, term.Quoted+direction) {
+				stored = append(stored, term.Quoted+direction)
+			}
+			// Key columns already sort by their bytes.
+			if bytewise = append(bytewise, term.Quoted); term.SQL == "text" && term.Index >= len(t.Keys) {
+				bytewise[i], lastText = term.Quoted+" text_pattern_ops", i
 			}
 		}
-		if declared {
-			lists = append(lists, strings.Join(stored, ", "))
+		if n > 0 {
+			indexes = append(indexes, Index{Columns: strings.Join(stored, ", "), Declared: true})
 		}
 		if !slices.Equal(stored, sorted) {
-			extra = append(extra, strings.Join(sorted, ", "))
+			indexes = append(indexes, Index{Columns: strings.Join(sorted, ", ")})
+		}
+		if lastText >= 0 {
+			indexes = append(indexes, Index{Columns: strings.Join(bytewise[:lastText+1], ", "), ForPrefixes: true})
 		}
 	}
-	return lists, extra, nil
+	return indexes, nil
 }

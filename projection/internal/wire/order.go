@@ -67,6 +67,15 @@ func (w *Codec) IsNull(t reflect.Type, column string) string {
 	return column + " IS NULL"
 }
 
+// TextOf returns an SQL expression for the text in a column of type t. ok is false if the column holds no text.
+func (w *Codec) TextOf(t reflect.Type, column string) (expression string, ok bool) {
+	if !w.IsDocument() {
+		return column, w.SQL == "text"
+	}
+	_, err := documentOrder(t)
+	return documentText(t, column), err == nil && hasValidField(t) && t.Field(0).Type.Kind() == reflect.String
+}
+
 // documentOrder returns the order of a jsonb document that holds a single value.
 func documentOrder(t reflect.Type) (Order, error) {
 	refusal := fmt.Errorf("%s is stored as jsonb: sort by another field that holds a number, a time or a string", t)

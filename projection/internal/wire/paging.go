@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -17,6 +16,9 @@ type Term struct {
 	Name, Quoted string
 	SQL          string
 	Null         bool
+	// Reversed is true if the term sorts against [Paging.Descending]. It is false for the first term of a query, so that
+	// an order has only one form.
+	Reversed bool
 }
 
 func (t Term) column() string { return t.Of("x." + t.Quoted) }
@@ -30,68 +32,87 @@ type Paging struct {
 	Args []any
 }
 
+func (p *Paging) descends(t Term) bool { return p.Descending != t.Reversed }
+
 // OrderBy returns the ORDER BY clause.
 func (p *Paging) OrderBy() string {
 	terms := make([]string, len(p.Terms))
 	for i, t := range p.Terms {
-		if terms[i] = t.column(); p.Descending {
+		if terms[i] = t.column(); p.descends(t) {
 			terms[i] += " DESC"
 		}
 	}
 	return " ORDER BY " + strings.Join(terms, ", ")
 }
 
-// Equals returns the condition that a term equals a value, which is given as PostgreSQL input text.
-func (p *Paging) Equals(t Term, text string) string { return t.column() + " = " + p.bind(t, text) }
-
-func (p *Paging) bind(t Term, text string) string {
-	p.Args = append(p.Args, text)
-	return t.Of(fmt.Sprintf("$%d::text::%s", len(p.Args), t.SQL))
+// Bind adds a parameter and returns its placeholder.
+func (p *Paging) Bind(value any) string {
+	p.Args = append(p.Args, value)
+	return "$" + strconv.Itoa(len(p.Args))
 }
 
-// After returns the condition for the rows that follow a cursor. ok is false if the cursor does not belong to this
-// order.
-func (p *Paging) After(cursor string) (condition string, ok bool) {
+func (p *Paging) bind(t Term, text string) string { return t.Of(p.Bind(text) + "::text::" + t.SQL) }
+
+// Compare returns the condition that compares a term with a value, which is given as PostgreSQL input text.
+func (p *Paging) Compare(t Term, operator, text string) string {
+	return t.column() + " " + operator + " " + p.bind(t, text)
+}
+
+// In returns the condition that a term equals one of the values.
+func (p *Paging) In(t Term, texts []string) string {
+	switch {
+	case len(texts) == 0:
+		return "false"
+	case len(texts) == 1: // unlike ANY, = lets an index on this column sort by its next column
+		return p.Compare(t, "=", texts[0])
+	case t.expression == nil:
+		return t.column() + " = ANY (" + p.Bind(texts) + "::text[]::" + t.SQL + "[])"
+	}
+	return t.column() + " IN (SELECT " + t.Of("v::"+t.SQL) + " FROM unnest(" + p.Bind(texts) + "::text[]) v)"
+}
+
+// After returns the conditions for the rows that follow a cursor. Each such row meets exactly one of them. Each condition
+// is one range of an index on the terms, which their disjunction would not be. ok is false if the cursor does not belong
+// to this order.
+func (p *Paging) After(cursor string) (conditions []string, ok bool) {
 	var values []*string
 	encoded, sum, _ := strings.Cut(cursor, ".")
 	data, err := base64.RawURLEncoding.DecodeString(encoded)
 	if err != nil || sum != p.checksum(data) || json.Unmarshal(data, &values) != nil || len(values) != len(p.Terms) {
-		return "", false
+		return nil, false
 	}
-	return p.after(p.Terms, values), true
-}
-
-func (p *Paging) after(terms []Term, values []*string) string {
-	if len(terms) == 0 {
-		return "false"
-	}
-	beyond := " > "
-	if p.Descending {
-		beyond = " < "
-	}
-	// Prefer a row comparison such as (a, b) > ($1, $2), because it can use an index. It never matches NULL, so it is
-	// correct only if no NULL can follow the cursor.
-	nullsFollow := func(t Term) bool { return !p.Descending && t.Null }
-	if !slices.Contains(values, nil) && !slices.ContainsFunc(terms, nullsFollow) {
-		var columns, bounds []string
-		for i, t := range terms {
-			columns, bounds = append(columns, t.column()), append(bounds, p.bind(t, *values[i]))
+	nullsFollow := func(t Term) bool { return t.Null && !p.descends(t) }
+	tie := "" // the condition that a row equals the cursor in the terms before i
+	for i := 0; i < len(values); {
+		first := p.Terms[i]
+		if values[i] == nil {
+			if p.descends(first) {
+				conditions = append(conditions, tie+first.column()+" IS NOT NULL")
+			}
+			tie += first.column() + " IS NULL AND "
+			i++
+			continue
 		}
-		return "(" + strings.Join(columns, ", ") + ")" + beyond + "(" + strings.Join(bounds, ", ") + ")"
+		if nullsFollow(first) {
+			conditions = append(conditions, tie+first.column()+" IS NULL")
+		}
+		// A row comparison such as (a, b) > ($1, $2) covers several terms. It has one direction and never matches NULL.
+		var columns, bounds []string
+		before, beyond := tie, " > "
+		for ; i < len(values); i++ {
+			t := p.Terms[i]
+			if columns != nil && (values[i] == nil || t.Reversed != first.Reversed || nullsFollow(t)) {
+				break
+			}
+			bound := p.bind(t, *values[i])
+			columns, bounds, tie = append(columns, t.column()), append(bounds, bound), tie+t.column()+" = "+bound+" AND "
+		}
+		if p.descends(first) {
+			beyond = " < "
+		}
+		conditions = append(conditions, before+"("+strings.Join(columns, ", ")+")"+beyond+"("+strings.Join(bounds, ", ")+")")
 	}
-	column, tie := terms[0].column(), p.after(terms[1:], values[1:])
-	switch {
-	case values[0] == nil && p.Descending:
-		return "(" + column + " IS NOT NULL OR " + tie + ")"
-	case values[0] == nil:
-		return "(" + column + " IS NULL AND " + tie + ")"
-	}
-	bound := p.bind(terms[0], *values[0])
-	condition := column + beyond + bound + " OR " + column + " = " + bound + " AND " + tie
-	if nullsFollow(terms[0]) {
-		condition += " OR " + column + " IS NULL"
-	}
-	return "(" + condition + ")"
+	return conditions, len(conditions) > 0
 }
 
 // Cursor encodes the sort values of a row.
@@ -108,7 +129,9 @@ func (p *Paging) Cursor(cells []Cell) string {
 func (p *Paging) checksum(data []byte) string {
 	text := fmt.Appendf(nil, "%s %t", data, p.Descending)
 	for _, t := range p.Terms {
-		text = fmt.Appendf(text, ",%s %s", t.Of(t.Name), t.SQL)
+		if text = fmt.Appendf(text, ",%s %s", t.Of(t.Name), t.SQL); t.Reversed {
+			text = append(text, " reversed"...)
+		}
 	}
 	return strconv.FormatUint(uint64(crc32.ChecksumIEEE(text)), 36)
 }

@@ -84,6 +84,21 @@ func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	return nil, nil
 }
 
+// Truncates reports whether value, which [Codec.Literal] has accepted, is a time between two microseconds. Its literal
+// is then the earlier one.
+func (w *Codec) Truncates(t reflect.Type, value any) bool {
+	to := reflect.New(t).Elem()
+	if w.SQL != "timestamptz" || w.convert(reflect.Indirect(reflect.ValueOf(value)), to) != nil {
+		return false
+	}
+	stored := to.Interface()
+	if valuer, ok := to.Addr().Interface().(sqlValue); ok {
+		stored, _ = valuer.Value()
+	}
+	at, _ := stored.(time.Time)
+	return at.Nanosecond()%1000 != 0
+}
+
 func (w *Codec) convert(from, to reflect.Value) error {
 	parser, parses := to.Addr().Interface().(encoding.TextUnmarshaler)
 	number := func(v reflect.Value) bool { return v.CanInt() || v.CanUint() || v.CanFloat() }
@@ -105,6 +120,8 @@ func (w *Codec) convert(from, to reflect.Value) error {
 			return parser.UnmarshalText(strconv.AppendFloat(nil, from.Float(), 'f', -1, from.Type().Bits()))
 		}
 		return parser.UnmarshalText(fmt.Appendf(nil, "%d", from.Interface()))
+	case from.Kind() == reflect.Slice:
+		return fmt.Errorf("got %s; to match any of its values, pass projection.In(values...)", from.Type())
 	default:
 		return fmt.Errorf("got %s", from.Type())
 	}
