@@ -5,7 +5,9 @@
 //	app.Settle(t)
 //	row, err := OrderStatus.Get(t.Context(), app.Pool, "42")
 //
-// The database comes from package postgrestest.
+// The server is found as in package postgrestest, but this package links no container library. If it needs a container,
+// it builds a helper with `go run`, which downloads testcontainers on first use. If that build fails, it uses the docker
+// or podman command.
 package daybooktest
 
 import (
@@ -19,9 +21,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 const (
@@ -67,7 +69,7 @@ func Start(t testing.TB, cfg daybook.Config, register func(*daybook.App)) *App {
 		}
 	}
 
-	pool := postgrestest.New(t)
+	pool := pgtest.New(t)
 	app := daybook.New(pool, cfg)
 	t.Cleanup(app.Close)
 	register(app)

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/daybook-go/daybook/eventstore"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/projectiontest"
 )
@@ -42,7 +42,7 @@ func TestFold(t *testing.T) {
 
 func TestScenario(t *testing.T) {
 	t.Parallel()
-	projectiontest.For(t, postgrestest.New(t), sums).
+	projectiontest.For(t, pgtest.New(t), sums).
 		Then(map[string]sum{}).
 		Given("till-1", paid{3}, paid{4}).Given("till-2", paid{5}).
 		Then(map[string]sum{"1": {7}, "2": {5}}).
@@ -68,7 +68,7 @@ func (r *recorder) Fatal(args ...any) {
 func TestScenarioFails(t *testing.T) {
 	t.Parallel()
 	r := &recorder{TB: t}
-	s := projectiontest.For(r, postgrestest.New(t), sums).Given("till-1", paid{3}).Given("till-2", paid{4})
+	s := projectiontest.For(r, pgtest.New(t), sums).Given("till-1", paid{3}).Given("till-2", paid{4})
 	s.Then(map[string]sum{"1": {8}, "3": {1}})
 	want := []string{"row 1 is {Cents:3}, want {Cents:8}", "row 2 is {Cents:4}, want none", "row 3 is missing, want {Cents:1}"}
 	if !reflect.DeepEqual(r.lines, want) {

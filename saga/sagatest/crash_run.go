@@ -18,9 +18,9 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/internal/worker/routeinfo"
 	"github.com/daybook-go/daybook/outbox/commands"
 	"github.com/daybook-go/daybook/saga"
@@ -67,7 +67,7 @@ func (r *crashRun) run() result {
 	r.t.Helper()
 	ctx, stop := context.WithTimeout(context.Background(), runTimeout)
 	defer stop()
-	r.world.Pool = postgrestest.New(r.t)
+	r.world.Pool = pgtest.New(r.t)
 	opened, err := postgres.New(ctx, r.world.Pool, postgres.Config{})
 	r.must("open the store", err)
 	r.t.Cleanup(opened.Close)

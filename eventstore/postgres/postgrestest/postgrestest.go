@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/testkit/pgcontainer"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
@@ -50,5 +51,5 @@ func open(t testing.TB, migrated bool, opts []Option) *pgxpool.Pool {
 	for _, o := range opts {
 		o(&cfg)
 	}
-	return pgtest.Open(t, runContainer, migrated, cfg.options)
+	return pgtest.Open(t, pgcontainer.Run, migrated, cfg.options)
 }

@@ -136,7 +136,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		"depends on testing":                      {ImportPath: module + "projection", Deps: []string{"testing"}},
 		"only the root package and daybooktest and outbox and examples and bench and integration and internal/broker and internal/checks/release and internal/checks/e2e and internal/testkit/apptest may": {ImportPath: module + "projection", Imports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
 		"only projection and": {ImportPath: module + "aggregate", XTestImports: []string{"github.com/ThreeDotsLabs/watermill/message"}},
-		"postgrestest may":    {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
+		"pgcontainer may":     {ImportPath: module + "cmd/dev", Imports: []string{testcontainers + "/wait"}},
 	} {
 		if got := strings.Join(checkImports(p), "\n"); !strings.Contains(got, text) {
 			t.Errorf("%s: got %q, want %q", p.ImportPath, got, text)

@@ -51,4 +51,6 @@ func isStandard(path string) bool {
 }
 
 // isTestKit reports whether a package's name marks it as a helper for tests.
-func isTestKit(pkg string) bool { return strings.HasSuffix(pkg, "test") }
+func isTestKit(pkg string) bool {
+	return strings.HasSuffix(pkg, "test") || within(pkg, "internal/testkit/pgcontainer") // testcontainers imports testing
+}

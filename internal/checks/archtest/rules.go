@@ -88,8 +88,8 @@ var rules = []rule{
 	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
 	{
 		pkg:      "eventstore/postgres/postgrestest",
-		local:    []string{"eventstore/postgres", "internal/testkit/pgserver", "internal/testkit/pgtest"},
-		external: [][]string{pgx, {testcontainers, "github.com/moby/moby/api"}},
+		local:    []string{"eventstore/postgres", "internal/testkit/pgcontainer", "internal/testkit/pgtest"},
+		external: [][]string{pgx},
 	},
 	{
 		pkg: "eventstore/privacy/erasure",
@@ -172,8 +172,8 @@ var rules = []rule{
 	{
 		pkg: "saga/sagatest",
 		local: []string{
-			"aggregate", "aggregate/bus", "eventstore", "eventstore/postgres", "eventstore/postgres/postgrestest",
-			"eventstore/privacy", "internal/flow", "internal/testkit/cmptest", "internal/testkit/testscale",
+			"aggregate", "aggregate/bus", "eventstore", "eventstore/postgres", "eventstore/privacy", "internal/flow",
+			"internal/testkit/cmptest", "internal/testkit/pgtest", "internal/testkit/testscale",
 			"internal/worker/registry", "internal/worker/timers", "outbox", "outbox/commands", "outbox/deadletter", "saga",
 			"saga/admin", "saga/internal/...",
 		},
@@ -352,6 +352,11 @@ var rules = []rule{
 		local:    []string{"eventstore/...", "internal/testkit/pgserver", "internal/testkit/pgtest", "internal/testkit/testscale"},
 		external: [][]string{pgx, testTools},
 	},
+	{
+		pkg:      "internal/testkit/pgcontainer/...",
+		local:    []string{"internal/testkit/pgserver"},
+		external: [][]string{{testcontainers, "github.com/moby/moby/api"}},
+	},
 	{pkg: "internal/testkit/pgserver", external: [][]string{pgx}},
 	{pkg: "internal/testkit/pgtest", local: []string{"eventstore/postgres", "internal/testkit/pgserver"}, external: [][]string{pgx}},
 	{pkg: "internal/testkit/shapetest"},
@@ -361,6 +366,7 @@ var rules = []rule{
 	{pkg: "internal/checks/archtest"},
 	{pkg: "internal/checks/docs"},
 	{pkg: "internal/checks/e2e"},
+	{pkg: "internal/checks/linearizability"},
 	{pkg: "internal/checks/release"},
 	{pkg: "internal/checks/release/...", local: []string{"..."}, external: [][]string{pgx, syncTools, watermill}},
 	{pkg: "internal/checks/valuetest"},
@@ -398,7 +404,7 @@ var restrictedModules = []struct {
 	pkgs   []string
 	tests  []string // further packages that may import the module in their tests
 }{
-	{testcontainers, []string{"eventstore/postgres/postgrestest"}, nil},
+	{testcontainers, []string{"internal/testkit/pgcontainer"}, nil},
 	// Only App, the outbox packages, programs and test helpers use a message broker.
 	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/checks/release", "internal/checks/e2e", "internal/testkit/apptest"}, []string{"projection", "saga"}},
 }

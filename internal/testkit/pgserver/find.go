@@ -27,6 +27,13 @@ type Handle struct {
 	Close func() error
 }
 
+// HelperResult is the result of a [Source] that was opened in a helper process.
+type HelperResult struct {
+	URL, Detail string // as in Handle
+	Error       string
+	Unavailable bool // the error was an [*UnavailableError]
+}
+
 // UnavailableError reports that a source cannot provide a server.
 type UnavailableError struct{ Reason string }
 

@@ -51,13 +51,13 @@ func WithPoolConfig(change func(*pgxpool.Config)) Option {
 // the test ends. If setup fails, New calls t.Fatalf.
 func New(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return Open(t, pgserver.Container().Open, true, opts)
+	return Open(t, startContainer, true, opts)
 }
 
 // Empty is like [New], but applies no migrations. Use it to test migrations.
 func Empty(t testing.TB, opts ...Option) *pgxpool.Pool {
 	t.Helper()
-	return Open(t, pgserver.Container().Open, false, opts)
+	return Open(t, startContainer, false, opts)
 }
 
 // URL returns the connection URL of a pool's database, including the password. Use it to start programs or open other

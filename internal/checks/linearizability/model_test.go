@@ -1,4 +1,4 @@
-package aggregate_test
+package linearizability
 
 import (
 	"context"
@@ -17,9 +17,6 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/memory"
 )
-
-// This file checks linearizability. The results of concurrent commands must match those of a sequential model, in some
-// order that keeps each command after all commands that ended before it began.
 
 // order is a command that withdraws take and deposits put. It is refused if take exceeds the balance.
 type order struct {

@@ -1,4 +1,6 @@
-package postgrestest
+// Package pgcontainer starts PostgreSQL with testcontainers. Only postgrestest and the helper program may import it: the
+// library needs some fifty modules, which every importer passes on to users.
+package pgcontainer
 
 import (
 	"context"
@@ -23,7 +25,9 @@ const (
 	engineTimeout = 3 * time.Second
 )
 
-func runContainer(ctx context.Context) (pgserver.Handle, error) {
+// Run starts a container, which testcontainers removes after this process exits. Without a container engine, it returns
+// a [*pgserver.UnavailableError].
+func Run(ctx context.Context) (pgserver.Handle, error) {
 	host, err := engineHost(ctx)
 	if err != nil {
 		return pgserver.Handle{}, &pgserver.UnavailableError{Reason: err.Error()}

@@ -1,4 +1,4 @@
-package postgrestest
+package pgcontainer
 
 import (
 	"testing"

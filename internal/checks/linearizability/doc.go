@@ -1,0 +1,5 @@
+// Package linearizability tests package aggregate against a sequential model. The results of concurrent commands must
+// match those of the model, in some order that keeps each command after all commands that ended before it began.
+//
+// The tests are not in package aggregate, because every user's `go mod tidy` would then download the checker.
+package linearizability
