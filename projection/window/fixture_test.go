@@ -15,8 +15,8 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
-	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/window"
@@ -101,7 +101,7 @@ type fixture struct {
 
 func newFixture(t *testing.T, views ...projection.Definition) *fixture {
 	t.Helper()
-	w := openFixture(t, postgrestest.New(t))
+	w := openFixture(t, pgtest.New(t))
 	livetest.Check(t, projection.Install(w.ctx, w.pool, views...))
 	return w
 }
