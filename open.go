@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -137,7 +138,7 @@ func (a *App) open(ctx context.Context) (*runtime, error) {
 		return nil, errStopped
 	}
 	r := new(runtime)
-	if err := a.assemble(ctx, r); err != nil {
+	if err := a.assemble(joined.With(ctx, nil), r); err != nil {
 		r.close()
 		return nil, explainDenied(err)
 	}
@@ -231,9 +232,11 @@ func (a *App) release() {
 	a.setPhase(stopped)
 	a.identity.Unregister()
 	<-a.opening
-	if a.opened.Load() == nil {
+	opened := a.opened.Load()
+	if opened == nil {
 		return
 	}
+	opened.store.CallerTx().Close() // queues the snapshots of the transactions that have just committed
 	ctx, cancel := a.latency.WithTimeout(context.Background(), snapshotDrainTime)
 	defer cancel()
 	for _, r := range a.wiring.aggregates {

@@ -6,8 +6,10 @@ import (
 	"reflect"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // Send executes a registered command on the aggregate with the given id, in this process. The command may be a value or
@@ -39,7 +41,15 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 	if err := validate(payload); err != nil {
 		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
-	return a.queue.Enqueue(ctx, prepared)
+	if !joined.Active(ctx) {
+		return a.queue.Enqueue(ctx, prepared)
+	}
+	var operation uuid.UUID
+	err = a.writeInTx(ctx, func(ctx context.Context, _ pgx.Tx) (err error) {
+		operation, err = a.queue.Enqueue(ctx, prepared)
+		return err
+	})
+	return operation, err
 }
 
 // checkSend opens the App. It rejects a nested command without a key, which a retry of the outer handler would repeat.

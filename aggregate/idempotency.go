@@ -34,8 +34,8 @@ import (
 // Store errors, context errors, [Transient] errors, a [*VersionError] and panics are not stored as outcomes, so the
 // command can be retried with the same key.
 //
-// The store must be an [eventstore.OnceAppender], and determines how long keys are retained. A store that is bound to a
-// caller's transaction does not support keys.
+// The store must be an [eventstore.OnceAppender], and determines how long keys are retained. Keys work in a
+// daybook.Tx, but not with the store that postgres.Store.WithTx returns.
 func WithIdempotencyKey(key string, opts ...KeyOption) IdempotencyOption {
 	option := IdempotencyOption{key: key}
 	for _, opt := range opts {

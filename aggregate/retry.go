@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 )
@@ -102,16 +103,20 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 		defer func() { unlock(receipt.Repeated) }()
 	}
 	defer c.leaveQueues()
+	inTx := joined.Active(ctx) // a retry then locks at once, because every wait prolongs the caller's transaction
 	retry, skippedWait := c.config.retry.WithDefaults(), false
 	for n := 1; ; n++ {
-		receipt, err = c.attempt(ctx, n > 1 && n > retry.Retries)
+		receipt, err = c.attempt(ctx, n > 1 && (n > retry.Retries || inTx))
 		receipt.Attempts, receipt.Merged = c.attempts, c.merged
 		cause, retryable := errors.AsType[*retryableError](err)
 		switch {
 		case !retryable:
 			return receipt, err
+		case joined.NeedsNewTx(ctx, cause.err):
+			return receipt, fmt.Errorf("aggregate: %s: %w: retry the whole transaction", c.operation, cause.err)
 		case n > retry.Retries:
 			return receipt, fmt.Errorf("aggregate: %s: gave up after %d attempts: %w", c.operation, n, cause.err)
+		case inTx:
 		case !skippedWait && c.conflicting != nil && c.conflicting.mergeable():
 			skippedWait = true // the first merge needs no backoff
 		default:

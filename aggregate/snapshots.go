@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/snapshot"
@@ -20,7 +21,10 @@ import (
 // saveTimeout limits storing one snapshot in the background. It allows for several round trips to a slow database.
 const saveTimeout = 15 * time.Second
 
-var errNewerSnapshot = errors.New("the snapshot is newer than the stream")
+var (
+	errNewerSnapshot = errors.New("the snapshot is newer than the stream")
+	errEventMissing  = errors.New("the snapshot's last event is not in the stream")
+)
 
 type snapshots[S any] struct {
 	store       snapshot.Store
@@ -187,11 +191,20 @@ func (r *Repository[S, E]) takeSnapshot(ctx context.Context, stream eventstore.S
 		ctx: context.WithoutCancel(ctx), stream: stream, version: version, lastID: pending[len(pending)-1].ID,
 		unusable: base.unusable, erasures: base.erasures, data: data, takenAt: facts.Now, start: start,
 	}
-	// The state of a new stream depends on no snapshot, so a drop cannot invalidate it.
-	if !s.queue.offer(job, func() bool { return base.version == 0 || r.generations.isCurrent(base.generation) }) {
-		r.observer.ObserveSnapshot(eventstore.SnapshotObservation{
-			Category: stream.Category, Bytes: len(data), Dropped: true, Duration: time.Since(start),
-		})
+	isNew, generation := base.version == 0, base.generation
+	offer := func() {
+		// The state of a new stream depends on no snapshot, so a drop cannot invalidate it.
+		if !s.queue.offer(job, func() bool { return isNew || r.generations.isCurrent(generation) }) {
+			r.observer.ObserveSnapshot(eventstore.SnapshotObservation{
+				Category: stream.Category, Bytes: len(data), Dropped: true, Duration: time.Since(start),
+			})
+		}
+	}
+	if tx := joined.From(ctx); tx != nil {
+		job.ctx, job.mayRollBack = joined.With(job.ctx, nil), true
+		tx.AfterEnd(offer)
+	} else {
+		offer()
 	}
 }
 
@@ -219,7 +232,9 @@ func (r *Repository[S, E]) storeSnapshot(job snapshotJob) (ok bool) {
 	ctx, cancel := context.WithTimeout(job.ctx, saveTimeout)
 	defer cancel()
 	defer func() { _ = recover() }() // a panicking logger or observer must not end the process
-	if observation.Err = r.saveSnapshot(ctx, job); observation.Err != nil {
+	if observation.Err = r.saveSnapshot(ctx, job); job.mayRollBack && errors.Is(observation.Err, errEventMissing) {
+		return false
+	} else if observation.Err != nil {
 		r.snapshots.failures.recordFailure(ctx, cannotSave, job.stream, job.version, observation.Err)
 	} else {
 		r.snapshots.failures.recordSuccess(ctx, cannotSave, job.stream)
@@ -242,7 +257,7 @@ func (r *Repository[S, E]) saveSnapshot(ctx context.Context, job snapshotJob) (e
 		}
 	}
 	if last.Version != job.version || last.ID != job.lastID {
-		return errors.New("the snapshot's last event is not in the stream")
+		return errEventMissing
 	}
 	s := r.snapshots
 	if job.unusable {

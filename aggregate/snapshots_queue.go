@@ -24,6 +24,8 @@ type snapshotJob struct {
 	data     []byte
 	takenAt  time.Time
 	start    time.Time
+	// mayRollBack is set if the events were appended in the caller's transaction, so their absence is no failure.
+	mayRollBack bool
 }
 
 // snapshotQueue stores snapshots in the background, one at a time. Its goroutine runs only while there are jobs, so a
@@ -67,7 +69,7 @@ func (q *snapshotQueue) offer(job snapshotJob, valid func() bool) bool {
 		return true
 	}
 	if existing := q.waiting[job.stream]; existing != nil {
-		if job.version > existing.version {
+		if job.version > existing.version || existing.mayRollBack {
 			job.unusable = job.unusable || existing.unusable
 			*existing = job
 		}
@@ -94,7 +96,7 @@ func (q *snapshotQueue) latest(stream eventstore.StreamID, countAtLoad uint64) (
 		v, takenAt = done.version, done.takenAt
 	}
 	for _, job := range [...]*snapshotJob{q.running, q.waiting[stream]} {
-		if job != nil && job.stream == stream && job.version > v {
+		if job != nil && job.stream == stream && job.version > v && !job.mayRollBack {
 			v, takenAt = job.version, job.takenAt
 		}
 	}

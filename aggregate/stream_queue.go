@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
 // WithoutLanes turns off the per-stream queue for a repository. Its commands on one aggregate then run concurrently, as
@@ -47,9 +48,10 @@ func lockQueues(ctx context.Context, mutex *keyedMutex[queueKey], keys []queueKe
 	return unlock, nil
 }
 
-// enterQueues enters the queues that the command is known to need, unless it already holds them.
+// enterQueues enters the queues that the command is known to need, unless it already holds them. A command in the
+// caller's transaction enters none: the commands ahead of it could be waiting for that transaction's locks.
 func (c *command) enterQueues(ctx context.Context) error {
-	if slices.Equal(c.queues, c.heldQueues) {
+	if slices.Equal(c.queues, c.heldQueues) || joined.Active(ctx) {
 		return nil
 	}
 	c.leaveQueues()

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/sentinel"
@@ -138,7 +139,7 @@ func Retry(policy aggregate.Retry) Middleware {
 			}
 			for attempt := 1; ; attempt++ {
 				reply, err := next(ctx, c)
-				if err == nil || reply.Refused || !shouldRetry(c, err) || attempt > policy.Retries {
+				if err == nil || reply.Refused || !shouldRetry(c, err) || joined.NeedsNewTx(ctx, err) || attempt > policy.Retries {
 					return reply, err
 				}
 				if waitErr := policy.Wait(ctx, attempt); waitErr != nil {

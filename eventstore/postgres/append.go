@@ -36,12 +36,13 @@ func (s *Store) Append(ctx context.Context, writes ...eventstore.Write) (_ event
 	defer span.End(&err)
 	start := time.Now()
 	var result eventstore.AppendResult
-	p, err := s.plan(ctx, s.pool, writes)
+	db := s.db(ctx)
+	p, err := s.plan(ctx, db, writes)
 	if err == nil && len(p.writes) > 0 {
 		if err = s.commit(ctx, p); err == nil {
 			result = p.result(s.epoch)
 		} else {
-			result, err = s.resolveDuplicate(ctx, s.pool, p, err)
+			result, err = s.resolveDuplicate(ctx, db, p, err)
 		}
 	}
 	s.observe(start, writes, false, err)
@@ -113,7 +114,7 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 	begun := false
 	err = pgx.BeginTxFunc(ctx, conn, s.idleTimeoutTxOptions(), func(tx pgx.Tx) error {
 		begun = true
-		txErr = s.appendInTx(ctx, tx, p)
+		txErr = s.appendInTx(ctx, tx, p, s.batchInTx(p))
 		return txErr
 	})
 	switch {
@@ -137,16 +138,25 @@ func (s *Store) newAppendBatch() *pgx.Batch {
 	return b
 }
 
-// appendInTx runs p and the hooks in tx, without committing. The store's planner settings apply to its own statements,
-// but not to the hooks.
-func (s *Store) appendInTx(ctx context.Context, tx pgx.Tx, p *plan) error {
+// batchInTx returns the statements of p for an open transaction. The store's planner settings apply only to them.
+func (s *Store) batchInTx(p *plan) *pgx.Batch {
 	b := &pgx.Batch{}
 	b.Queue(s.sql.applySettings)
 	p.queue(b)
 	b.Queue(s.sql.restoreSettings)
+	return b
+}
+
+// appendInTx sends b, which holds the statements of p, and runs the hooks. It does not commit tx.
+func (s *Store) appendInTx(ctx context.Context, tx pgx.Tx, p *plan, b *pgx.Batch) error {
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return wrapAppend(err)
 	}
+	return s.runHooks(ctx, tx, p)
+}
+
+// runHooks passes the events of p to the hooks. If the database rejected p, it returns the reason.
+func (s *Store) runHooks(ctx context.Context, tx pgx.Tx, p *plan) error {
 	if err := p.rejection(); err != nil || len(s.cfg.Hooks) == 0 || p.events == 0 {
 		return err
 	}

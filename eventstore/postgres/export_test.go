@@ -188,7 +188,7 @@ func (s *Store) HasGroupCommit() bool { return s.group != nil }
 var KeyLock = (*Store).keyLock
 
 // WakeUps returns how often readers have been woken.
-func (s *Store) WakeUps() uint64 { return s.wake.generation() }
+func (s *Store) WakeUps() uint64 { return s.wake.Generation() }
 
 // QueryEachWay returns the value of sql through QueryRow, Query, a batch and a pipeline.
 func (s *Store) QueryEachWay(ctx context.Context, sql string) (got [4]string, err error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/groupcommit"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -42,6 +43,9 @@ func (s *Store) newGroupQueue(pool *pgxpool.Pool) *groupQueue {
 // commit stores p, in a group if possible. A group only handles appends that succeed. Conflicts, duplicates, lock waits
 // and retries take the direct path. After ErrUnconfirmed, a group may still write its results to p.
 func (s *Store) commit(ctx context.Context, p *plan) error {
+	if joined.Active(ctx) {
+		return s.appendInCallerTx(ctx, p)
+	}
 	direct := func() error {
 		err := s.retryTx(ctx, p.positions(), func() error { return s.appendInOwnTx(ctx, p) })
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
 )
 
 // head tracks the safe head, the position at or below which no more events can appear.
@@ -34,7 +35,7 @@ type head struct {
 	// reading.
 	wakeUps atomic.Int64
 	// risen is broadcast when safe rises, so that one reader's poll serves all.
-	risen signal
+	risen backoff.Signal
 }
 
 func raise(v *atomic.Int64, to int64) {
@@ -50,7 +51,7 @@ func raise(v *atomic.Int64, to int64) {
 // snapshot. That statement gets the safe head from a transaction-local setting. The query searches only from the known
 // position on, so that a custom plan locks only the newest table partitions.
 func (s *Store) queueHead(p *pipeline, known int64, got *headReading) {
-	got.wakeUps = int64(s.wake.generation())
+	got.wakeUps = int64(s.wake.Generation())
 	p.add(s.sql.safeHead, func(rows pgx.Rows) error {
 		if !rows.Next() {
 			return rows.Err()
@@ -91,7 +92,7 @@ func (s *Store) recordHead(got headReading, known int64) (safe int64, ok bool) {
 	raise(&s.head.highest, *got.highest)
 	if got.safe != nil && *got.safe > s.head.safe.Load() {
 		raise(&s.head.safe, *got.safe)
-		s.head.risen.broadcast()
+		s.head.risen.Broadcast()
 	}
 	return s.head.safe.Load(), true
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // rollbackTimeout bounds a rollback, which must run even if the caller's context has ended.
@@ -46,6 +48,9 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 		return nil, err
 	}
 	lock := s.keyLock("running", claim)
+	if joined.Active(ctx) { // the key stays in progress until the caller's transaction ends
+		return func() {}, s.tryLockKey(ctx, s.db(ctx), lock, claim)
+	}
 	alreadyHeld, useConn := s.keys.hold(lock, s.cfg.MaxConns/2)
 	if alreadyHeld {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
@@ -70,16 +75,22 @@ func (s *Store) lockKeyInDatabase(ctx context.Context, lock int64, claim eventst
 	if err != nil {
 		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
 	}
-	var free bool
-	if err := tx.QueryRow(ctx, s.sql.holdKey, lock).Scan(&free); err != nil {
+	if err := s.tryLockKey(ctx, tx, lock, claim); err != nil {
 		rollback(ctx, tx)
-		return nil, fmt.Errorf("postgres: hold key: %w", markOutage(err))
-	}
-	if !free {
-		rollback(ctx, tx)
-		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
+		return nil, err
 	}
 	return tx, nil
+}
+
+func (s *Store) tryLockKey(ctx context.Context, tx pgsql.DB, lock int64, claim eventstore.Claim) error {
+	var free bool
+	if err := tx.QueryRow(ctx, s.sql.holdKey, lock).Scan(&free); err != nil {
+		return fmt.Errorf("postgres: hold key: %w", markOutage(err))
+	}
+	if !free {
+		return &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
+	}
+	return nil
 }
 
 // rollback rolls tx back and releases its connection, even if ctx has ended.

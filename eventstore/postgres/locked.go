@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -25,6 +26,8 @@ import (
 //
 // A Store runs at most half of [Config.MaxConns] calls at a time, but at least one. Further calls wait. Keep f short:
 // after 30 seconds without a statement, the server ends the transaction and the next statement fails.
+//
+// With a context of daybook.Tx, the locks and the append belong to that transaction, even if f then returns an error.
 func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, streams []eventstore.StreamID, f func(ctx context.Context, s eventstore.LockedStreams) error) error {
 	if claim != nil {
 		if err := claim.Validate(); err != nil {
@@ -34,6 +37,12 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 	names, partitions, err := s.lockOrder(streams)
 	if err != nil {
 		return err
+	}
+	if joined.Active(ctx) {
+		if err := s.callers.Write(ctx, s.lockBatch(claim, names, partitions), nil); err != nil {
+			return fmt.Errorf("postgres: lock streams: %w", mapError(err))
+		}
+		return f(ctx, s)
 	}
 	if ctx.Value(lockedKey{s}) != nil {
 		return &eventstore.InvalidError{
@@ -58,7 +67,7 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 		return fmt.Errorf("postgres: lock streams: %w", err)
 	}
 	defer rollback(ctx, held.tx) // harmless after the commit
-	l := &lockedStreams{tx: s.WithTx(held.tx), conn: held, claim: claim}
+	l := &lockedStreams{tx: &TxStore{store: s, tx: held.tx}, conn: held, claim: claim}
 	if err := f(context.WithValue(ctx, lockedKey{s}, held), l); err != nil {
 		return l.markRetryable(ctx, err)
 	}
@@ -86,15 +95,9 @@ func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names 
 	if err != nil {
 		return nil, markOutage(err)
 	}
-	b := &pgx.Batch{}
+	b := s.lockBatch(claim, names, partitions)
 	if s.cfg.TransactionPooler {
 		b.Queue(s.sql.saveSettings)
-	}
-	if claim != nil {
-		b.Queue(s.sql.lockKey, s.keyLock("key", *claim))
-	}
-	if len(names) > 0 {
-		b.Queue(s.sql.lockAll, names, partitions)
 	}
 	b.Queue(idleSQL, strconv.FormatInt(s.idleLimit.Milliseconds(), 10))
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
@@ -102,6 +105,17 @@ func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names 
 		return nil, mapError(err)
 	}
 	return tx, nil
+}
+
+func (s *Store) lockBatch(claim *eventstore.Claim, names []string, partitions []int32) *pgx.Batch {
+	b := &pgx.Batch{}
+	if claim != nil {
+		b.Queue(s.sql.lockKey, s.keyLock("key", *claim))
+	}
+	if len(names) > 0 {
+		b.Queue(s.sql.lockAll, names, partitions)
+	}
+	return b
 }
 
 // idleLimit is how long a hook or a WithStreamsLocked callback may pause between two statements. Without it, a frozen
@@ -183,7 +197,7 @@ func (l *lockedStreams) appendOnce(ctx context.Context, claim eventstore.Claim, 
 		return first, err
 	}
 	p.once.locked = true
-	if err := s.appendInTx(ctx, l.tx.tx, p); err != nil {
+	if err := s.appendInTx(ctx, l.tx.tx, p, s.batchInTx(p)); err != nil {
 		return eventstore.Outcome{}, p.resolveCreationRace(ctx, l.tx.tx, l.tx.recordFailure(err))
 	}
 	l.appended = p

@@ -65,19 +65,19 @@ func (l *Log) Wait(ctx context.Context, after eventstore.Position) error {
 	s := l.store
 	s.tail.Throttle(ctx, after.Ordinal())
 	// Read both before the safe head, because recordHead writes them after it.
-	risen, wakeUps := s.head.risen.after(s.head.risen.generation()), s.head.wakeUps.Load()
+	risen, wakeUps := s.head.risen.After(s.head.risen.Generation()), s.head.wakeUps.Load()
 	switch safe := s.head.safe.Load(); {
 	case safe > after.Ordinal():
 		return ctx.Err()
 	case safe < after.Ordinal(): // The position did not come from this Store.
-		wakeUps = int64(s.wake.generation())
+		wakeUps = int64(s.wake.Generation())
 	}
 	timer := time.NewTimer(l.untilDue(after))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-s.wake.after(uint64(wakeUps)):
+	case <-s.wake.After(uint64(wakeUps)):
 	case <-risen:
 	case <-timer.C:
 		l.mu.Lock()

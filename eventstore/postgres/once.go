@@ -54,7 +54,7 @@ func (s *Store) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 }
 
 func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes []eventstore.Write) (eventstore.Outcome, error) {
-	p, err := s.planOnce(ctx, s.pool, claim, outcome, writes)
+	p, err := s.planOnce(ctx, s.db(ctx), claim, outcome, writes)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}
@@ -73,7 +73,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 		}
 	}
 	if err != nil {
-		return eventstore.Outcome{}, p.resolveCreationRace(ctx, s.pool, err)
+		return eventstore.Outcome{}, p.resolveCreationRace(ctx, s.db(ctx), err)
 	}
 	return p.storedOutcome(s.epoch), nil
 }
@@ -111,7 +111,7 @@ func (o *keyedCommand) needsLock() bool { return o != nil && !o.locked }
 // results until the pipeline ends.
 func (p *plan) queueOutcome(b *pgx.Batch) {
 	o := p.once
-	sql, args := p.sql.appends.Outcome(o.claim, o.request, o.outcome, p.writes, p.at)
+	sql, args := p.sql.appends.Outcome(o.claim, o.request, o.outcome, p.writes, p.at, p.inSavepoint)
 	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
 		_, err := pgx.ForEachRow(rows, []any{&o.stored}, func() error { return nil })
 		return err
@@ -140,9 +140,9 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 	if err := claim.Validate(); err != nil {
 		return eventstore.Outcome{}, false, err
 	}
-	o, found, err := s.firstOutcome(ctx, s.pool, claim)
+	o, found, err := s.firstOutcome(ctx, s.db(ctx), claim)
 	if s.resetOnStalePlan(err) {
-		o, found, err = s.firstOutcome(ctx, s.pool, claim)
+		o, found, err = s.firstOutcome(ctx, s.db(ctx), claim)
 	}
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {
 		err = fmt.Errorf("postgres: read outcome: %w", markOutage(err))

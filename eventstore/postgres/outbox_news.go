@@ -26,7 +26,7 @@ func (s *Store) readWithRows(ctx context.Context, after int64, f eventstore.Filt
 		err  error
 	)
 	queue := func(p *pipeline, upTo int64) { s.queueRows(p, after, upTo, q, &rows) }
-	if after < s.head.safe.Load() || int64(s.wake.generation()) > s.head.wakeUps.Load() {
+	if after < s.head.safe.Load() || int64(s.wake.Generation()) > s.head.wakeUps.Load() {
 		page, err = s.readPageAnd(ctx, after, f, limit, queue)
 	} else if page, err = s.readPage(ctx, after, f, limit); err != nil || page.Through.Ordinal() == after {
 		return page, rows, err

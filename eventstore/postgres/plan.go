@@ -31,6 +31,8 @@ type plan struct {
 	last     int64
 	recorded time.Time
 	once     *keyedCommand // nil without an idempotency key
+	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
+	inSavepoint bool
 }
 
 type writeState struct {

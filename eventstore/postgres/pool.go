@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // ownPool is the store's connection pool. Inside WithStreamsLocked, it sends statements to the connection that holds
@@ -61,11 +61,7 @@ func (p *ownPool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows,
 	if p.direct(ctx) {
 		return p.Pool.Query(ctx, sql, args...)
 	}
-	rows := &batchRows{results: p.sendOne(ctx, sql, args)}
-	if rows.Rows, rows.err = rows.results.Query(); rows.err != nil {
-		rows.Close()
-	}
-	return rows, rows.err
+	return pgsql.Batcher(p.SendBatch).Query(ctx, sql, args...)
 }
 
 // QueryRow runs a query. The row must be scanned before the caller does anything else with the store.
@@ -73,16 +69,14 @@ func (p *ownPool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 	if p.direct(ctx) {
 		return p.Pool.QueryRow(ctx, sql, args...)
 	}
-	return batchRow{p.sendOne(ctx, sql, args)}
+	return pgsql.Batcher(p.SendBatch).QueryRow(ctx, sql, args...)
 }
 
 func (p *ownPool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
 	if p.direct(ctx) {
 		return p.Pool.Exec(ctx, sql, args...)
 	}
-	results := p.sendOne(ctx, sql, args)
-	tag, err := results.Exec()
-	return tag, cmp.Or(err, results.Close())
+	return pgsql.Batcher(p.SendBatch).Exec(ctx, sql, args...)
 }
 
 // SendBatch sends b in the transaction of WithStreamsLocked, if ctx has one. Otherwise b is its own transaction.
@@ -90,12 +84,12 @@ func (p *ownPool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults 
 	h := p.held(ctx)
 	if h == nil {
 		if p.owner.cfg.TransactionPooler {
-			return p.sendReadCommitted(ctx, b)
+			return pgsql.SendBetween(ctx, p.Pool, readCommittedSQL, b)
 		}
 		return p.Pool.SendBatch(ctx, b)
 	}
 	h.mu.Lock()
-	return heldBatch{h.tx.SendBatch(ctx, b), sync.OnceFunc(h.mu.Unlock)}
+	return pgsql.OnClose(h.tx.SendBatch(ctx, b), h.mu.Unlock)
 }
 
 // withConn runs f on the connection of WithStreamsLocked, if ctx has one, or else on any connection.
@@ -107,56 +101,3 @@ func (p *ownPool) withConn(ctx context.Context, f func(conn *pgx.Conn) error) er
 	}
 	return p.AcquireFunc(ctx, func(conn *pgxpool.Conn) error { return f(conn.Conn()) })
 }
-
-type heldBatch struct {
-	pgx.BatchResults
-	unlock func()
-}
-
-func (b heldBatch) Close() error {
-	defer b.unlock()
-	return b.BatchResults.Close()
-}
-
-func (p *ownPool) sendOne(ctx context.Context, sql string, args []any) pgx.BatchResults {
-	if len(args) > 0 {
-		if _, ok := args[0].(pgx.QueryExecMode); ok { // a batch always uses the mode of the pool
-			args = args[1:]
-		}
-	}
-	b := &pgx.Batch{}
-	b.Queue(sql, args...)
-	return p.SendBatch(ctx, b)
-}
-
-// batchRow is the row of a batch with one statement. Scanning it closes the batch.
-type batchRow struct{ results pgx.BatchResults }
-
-func (r batchRow) Scan(dest ...any) error {
-	return cmp.Or(r.results.QueryRow().Scan(dest...), r.results.Close())
-}
-
-// batchRows are the rows of a batch with one statement. Closing or exhausting them closes the batch.
-type batchRows struct {
-	pgx.Rows
-	results pgx.BatchResults
-	err     error
-}
-
-func (r *batchRows) Close() {
-	if r.results != nil {
-		r.Rows.Close()
-		r.err, r.results = cmp.Or(r.err, r.results.Close()), nil
-	}
-}
-
-func (r *batchRows) Next() bool {
-	if r.Rows.Next() {
-		return true
-	}
-	r.Close()
-	return false
-}
-
-// Err also returns the error of a failed commit.
-func (r *batchRows) Err() error { return cmp.Or(r.Rows.Err(), r.err) }

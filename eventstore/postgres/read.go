@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/snapshot"
@@ -63,8 +64,11 @@ func (s *Store) newSharing(pool *pgxpool.Pool) *streamread.Sharing {
 	return streamread.NewSharing(int(s.cfg.MaxConns))
 }
 
-// source returns the store's pool as a source of pages.
+// source returns [Store.db] as a source of pages.
 func (s *Store) source(ctx context.Context) streamread.Source {
+	if joined.Active(ctx) {
+		return streamread.Source{DB: s.db(ctx)}
+	}
 	src := streamread.Source{DB: s.pool, Pooled: true, Retry: s.resetOnStalePlan}
 	if s.pool.held(ctx) == nil {
 		src.Sharing = s.sharing
@@ -83,7 +87,7 @@ func yieldEvents(ctx context.Context, src streamread.Source, stream eventstore.S
 // snapshots. It returns no results after a failure that single reads recover from.
 func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch.Result, error) {
 	snapshots, results := s.Snapshots(), make([]prefetch.Result, len(reads))
-	b := snapshots.batch()
+	b := snapshots.readBatch(ctx)
 	settings := b.Len()
 	for i, read := range reads {
 		result := &results[i]
@@ -101,7 +105,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 	if b.Len() == settings {
 		return results, nil
 	}
-	if err := s.pool.SendBatch(ctx, b).Close(); s.resetOnStalePlan(err) {
+	if err := s.db(ctx).SendBatch(ctx, b).Close(); s.resetOnStalePlan(err) {
 		return nil, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(err))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +30,8 @@ const keysNotRemoved = "daybook: removing expired idempotency keys failed"
 func (s *Store) Run(ctx context.Context) error {
 	reporter, leave := s.reporter(ctx)
 	defer leave()
+	s.running.Store(true)
+	defer s.running.Store(false)
 	defer s.appends.AddTo(reporter)()
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.cfg.TransactionPooler {
@@ -114,60 +115,16 @@ func (s *Store) watchHead(ctx context.Context, every, maxHold time.Duration) err
 // is sent immediately. NOTIFY takes a global lock at commit, so it is never part of an append's transaction.
 const notifyInterval = 5 * time.Millisecond
 
-// signal wakes all waiters on each broadcast. The zero value is ready to use.
-type signal struct {
-	mu    sync.Mutex
-	count uint64 // of broadcasts
-	ch    chan struct{}
-}
-
-// generation returns the number of broadcasts so far. A reader notes it before reading, so that it misses no broadcast
-// between reading and waiting.
-func (s *signal) generation() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.count
-}
-
-// after returns a channel that is closed once there have been more than count broadcasts.
-func (s *signal) after(count uint64) <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.count > count {
-		return closedChan
-	}
-	if s.ch == nil {
-		s.ch = make(chan struct{})
-	}
-	return s.ch
-}
-
-func (s *signal) broadcast() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.count++
-	if s.ch != nil {
-		close(s.ch)
-		s.ch = nil
-	}
-}
-
-var closedChan = func() chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}()
-
 // Wake tells readers that something was committed. It wakes readers in this process immediately, and those in other
-// processes by a notification. [Store.Append] calls it automatically. Call it after committing a transaction that used
-// [Store.WithTx] or outbox.Enqueue.
+// processes by a notification. Appends call it automatically. Call it after committing a transaction that only used
+// outbox.Enqueue or commands.Enqueue.
 func (s *Store) Wake() {
 	s.tail.AnnounceCommit()
 	s.wakeReaders()
 }
 
 func (s *Store) wakeReaders() {
-	s.wake.broadcast()
+	s.wake.Broadcast()
 	select {
 	case s.notify <- struct{}{}:
 	default: // one is pending already
@@ -258,7 +215,7 @@ func (s *Store) listenOnce(ctx context.Context, onListening func()) error {
 			switch {
 			case note.Channel == channel && note.Payload != s.id: // This Store has already woken readers for its own appends.
 				s.tail.AnnounceRemote()
-				s.wake.broadcast()
+				s.wake.Broadcast()
 			case note.Channel != channel && appHandler != nil:
 				appHandler(conn, note)
 			}
@@ -274,7 +231,7 @@ func (s *Store) receive(ctx context.Context, conn *pgx.Conn, onListening func())
 	}
 	onListening()
 	s.listening.Store(true)
-	s.wake.broadcast()
+	s.wake.Broadcast()
 	for {
 		// A connection can die without an error, so ping it periodically.
 		wait, cancel := context.WithTimeout(ctx, time.Minute)

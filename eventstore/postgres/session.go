@@ -157,13 +157,3 @@ func avoidPreparedStatements(c *pgx.ConnConfig) {
 // readCommittedSQL starts the store's implicit transactions behind a pooler, where the session's default cannot be set.
 // The setting ends with the transaction. Unlike SET TRANSACTION, it raises no warning outside BEGIN.
 const readCommittedSQL = `SET transaction_isolation = 'read committed'`
-
-// sendReadCommitted sends b as one READ COMMITTED transaction. The results start with the first statement of b.
-func (p *ownPool) sendReadCommitted(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	all := &pgx.Batch{}
-	all.Queue(readCommittedSQL)
-	all.QueuedQueries = append(all.QueuedQueries, b.QueuedQueries...)
-	results := p.Pool.SendBatch(ctx, all)
-	_, _ = results.Exec() // every later call returns the error again
-	return results
-}

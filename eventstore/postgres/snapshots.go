@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/snapshot"
@@ -41,10 +42,10 @@ func (s *Snapshots) Load(
 	var snap snapshot.Snapshot
 	var events iter.Seq2[eventstore.RecordedEvent, error]
 	fetch := func() error {
-		b := s.batch()
+		b := s.readBatch(ctx)
 		snap = snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
 		events = s.queueLoad(ctx, b, &snap, before, prefetch.IsForFold(ctx, s))
-		return s.store.pool.SendBatch(ctx, b).Close()
+		return s.store.db(ctx).SendBatch(ctx, b).Close()
 	}
 	err := fetch()
 	if err != nil && s.store.resetOnStalePlan(err) {
@@ -63,6 +64,14 @@ func (s *Snapshots) batch() *pgx.Batch {
 		b.Queue(s.store.sql.applySettings)
 	}
 	return b
+}
+
+// readBatch starts a batch for [Store.db]. A caller's transaction adds the settings itself.
+func (s *Snapshots) readBatch(ctx context.Context) *pgx.Batch {
+	if joined.Active(ctx) {
+		return &pgx.Batch{}
+	}
+	return s.batch()
 }
 
 // queueLoad queues the read of the snapshot for snap's stream and fingerprint. After b has run, snap holds that

@@ -19,7 +19,9 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/outboxsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
+	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -123,9 +125,11 @@ type Store struct {
 	tail         logtail.Tail
 	density      eventindex.Density
 	blockerTimer blockerTimer
-	wake         signal
+	wake         backoff.Signal
 	ranges       ranges
 	appends      report.Appends
+	callers      callertx.Store
+	running      atomic.Bool // Run is active
 	listening    atomic.Bool
 	notify       chan struct{}
 	id           string // identifies this Store's own notifications
@@ -162,6 +166,8 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)
 	s.tail.Read, s.tail.ReadWithRows, s.tail.Head = s.readPage, s.readWithRows, s.head.safe.Load
+	s.callers.ApplySettings, s.callers.RestoreSettings = s.sql.applySettings, s.sql.restoreSettings
+	s.callers.DB, s.callers.Ended = s.pool, s.wakeAll
 	if err := s.open(ctx); err != nil {
 		s.pool.Close()
 		return nil, err
@@ -190,7 +196,7 @@ func (s *Store) open(ctx context.Context) error {
 	if err := info.check(); err != nil {
 		return err
 	}
-	s.epoch, s.partitions = info.Epoch, info.Partitions
+	s.epoch, s.partitions, s.callers.Location = info.Epoch, info.Partitions, info.Found
 	if err := s.pool.QueryRow(ctx, s.sql.secret).Scan(&s.secret); err != nil {
 		return fmt.Errorf("postgres: read secret: %w", err)
 	}
@@ -202,6 +208,7 @@ func (s *Store) open(ctx context.Context) error {
 
 // Close closes the store's own connections and waits for those in use. The pool passed to [New] stays open.
 func (s *Store) Close() {
+	s.callers.Close()
 	s.appends.Close()
 	s.pool.Close()
 }

@@ -24,12 +24,13 @@ type TxStore struct {
 	store  *Store
 	tx     pgx.Tx
 	failed error // the error that may have aborted the transaction
+	watch  bool  // the application commits tx
 }
 
 // WithTx returns a view of the store inside tx, which must be a READ COMMITTED transaction on the store's database. An
-// append leaves the settings of tx unchanged, except that it turns synchronous_commit on if it is off. Call
-// [Store.Wake] after the commit, or readers find the events only by polling.
-func (s *Store) WithTx(tx pgx.Tx) *TxStore { return &TxStore{store: s, tx: tx} }
+// append leaves the settings of tx unchanged, except that it turns synchronous_commit on if it is off. The store
+// notices the commit and wakes the readers. With an App, use App.WithTx, which also supports keys and snapshots.
+func (s *Store) WithTx(tx pgx.Tx) *TxStore { return &TxStore{store: s, tx: tx, watch: true} }
 
 var (
 	_ eventstore.Appender     = (*TxStore)(nil)
@@ -61,7 +62,11 @@ func (t *TxStore) append(ctx context.Context, writes []eventstore.Write) (*plan,
 	if err != nil || len(p.writes) == 0 {
 		return p, eventstore.AppendResult{}, err
 	}
-	if err := t.store.appendInTx(ctx, t.tx, p); err != nil {
+	b := t.store.batchInTx(p)
+	if t.watch {
+		t.store.callers.QueueWatch(b)
+	}
+	if err := t.store.appendInTx(ctx, t.tx, p, b); err != nil {
 		result, err := t.store.resolveDuplicate(ctx, t.tx, p, t.recordFailure(err))
 		return p, result, err
 	}

@@ -17,7 +17,9 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -95,32 +97,46 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	if replay.Active(ctx) {
 		return c.ID, nil
 	}
-	request, err := q.request(ctx, c)
+	var db pgsql.DB = q.pool
+	callerTx := callertx.Writing(ctx)
+	if callerTx != nil {
+		db = callerTx
+	} else if joined.Active(ctx) {
+		return uuid.Nil, &eventstore.InvalidError{
+			Field: "ctx", Reason: "has a transaction, which a Queue cannot join", Remedy: "call App.Enqueue instead",
+		}
+	}
+	request, err := q.request(ctx, db, c)
 	if err != nil {
 		return uuid.Nil, err
 	}
-	fingerprint, err := q.keyring.Fingerprint(ctx, q.pool, q.schema, request)
+	fingerprint, err := q.keyring.Fingerprint(ctx, db, q.schema, request)
 	if err != nil {
 		return uuid.Nil, err
 	}
 	added := false
-	err = pgx.BeginTxFunc(ctx, q.pool, shortTxOptions(maxIdleInTx), func(tx pgx.Tx) error {
+	add := func(tx pgx.Tx) error {
 		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), c.Scope, c.Type, fingerprint, deadlineOf(c))
 		if added = tag.RowsAffected() == 1; err != nil || !added {
 			return err
 		}
 		return outbox.Schema(q.schema).Enqueue(ctx, tx, m)
-	})
-	if err != nil {
+	}
+	if callerTx != nil {
+		err = markBusy(add(callerTx))
+	} else if err = pgx.BeginTxFunc(ctx, q.pool, shortTxOptions(maxIdleInTx), add); err != nil {
 		pgsql.ResetIfReadOnly(q.pool, err)
+	} else if added {
+		q.wake()
+	}
+	if err != nil {
 		return uuid.Nil, err
 	}
 	if added {
-		q.wake()
 		return c.ID, nil
 	}
 	var same bool
-	if err = q.pool.QueryRow(ctx, q.existingSQL, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
+	if err = db.QueryRow(ctx, q.existingSQL, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
 		same, err = request.Matches(fingerprint)
 	}
 	switch {
@@ -144,11 +160,11 @@ func deadlineOf(c bus.Command) *time.Time {
 
 // request returns the command's content for hashing. The hash is keyed with the store's secret, so that readers of the
 // table cannot guess the content.
-func (q *Queue) request(ctx context.Context, c bus.Command) (personal.Request, error) {
+func (q *Queue) request(ctx context.Context, db pgsql.DB, c bus.Command) (personal.Request, error) {
 	secret := q.secret.Load()
 	if secret == nil {
 		secret = new([]byte)
-		if err := q.pool.QueryRow(ctx, q.secretSQL).Scan(secret); err != nil {
+		if err := db.QueryRow(ctx, q.secretSQL).Scan(secret); err != nil {
 			return personal.Request{}, err
 		}
 		q.secret.Store(secret)

@@ -14,7 +14,10 @@ type outcomeStatements struct{ alone, one, many string }
 
 // Outcome returns the statement and arguments that store an outcome after the append of writes. request is the
 // fingerprint of the request. The statement returns the time of the outcome, or no row if the append was rejected.
-func (s *Statements) Outcome(claim eventstore.Claim, request []byte, o eventstore.Outcome, writes []eventstore.Write, at *time.Time) (string, []any) {
+//
+// The check of the append does not work in a savepoint, whose rows have another xmin. With inSavepoint the statement
+// omits that check, and the caller must roll back after a rejection.
+func (s *Statements) Outcome(claim eventstore.Claim, request []byte, o eventstore.Outcome, writes []eventstore.Write, at *time.Time, inSavepoint bool) (string, []any) {
 	n := len(writes)
 	streams, versions, events := make([]string, n), make([]int64, n), make([]int32, n)
 	for i, w := range writes {
@@ -23,13 +26,15 @@ func (s *Statements) Outcome(claim eventstore.Claim, request []byte, o eventstor
 		versions[i] = int64(expected) + int64(len(w.Events))
 	}
 	sql := s.outcome.many
-	switch n {
-	case 0:
+	switch {
+	case n == 0:
 		sql = s.outcome.alone
 		for _, read := range o.Streams {
 			streams, versions, events = append(streams, read.Stream.String()), append(versions, int64(read.Version)), append(events, 0)
 		}
-	case 1:
+	case inSavepoint:
+		sql = s.outcome.alone
+	case n == 1:
 		sql = s.outcome.one
 	}
 	return sql, []any{

@@ -1,0 +1,59 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// CallerTx returns the store's access to the transactions of daybook.Tx. It exists for package daybook; applications do
+// not need it.
+func (s *Store) CallerTx() *callertx.Store { return &s.callers }
+
+// db returns the caller's transaction if ctx has one, and otherwise the pool. A command in such a transaction takes no
+// connection of the pool, because appends that wait for its locks may occupy them all.
+func (s *Store) db(ctx context.Context) pgsql.DB {
+	if joined.Active(ctx) {
+		return pgsql.Batcher(s.callers.SendBatch)
+	}
+	return s.pool
+}
+
+// wakeAll is Wake that also reaches other processes if Run is not active.
+func (s *Store) wakeAll(ctx context.Context) {
+	if s.Wake(); !s.running.Load() {
+		_, _ = s.pool.Exec(ctx, s.sql.notify, s.id) // readers also poll
+	}
+}
+
+// appendInCallerTx runs p and the hooks in the transaction of ctx. After an error, nothing of p remains.
+func (s *Store) appendInCallerTx(ctx context.Context, p *plan) error {
+	p.reset()
+	p.inSavepoint = true
+	var hookErr error
+	err := s.callers.Write(ctx, s.batchInTx(p), func(ctx context.Context, tx pgx.Tx) error {
+		hookErr = s.runHooks(ctx, tx, p)
+		return hookErr
+	})
+	if err != nil && hookErr == nil {
+		err = wrapAppend(err)
+	}
+	noRange := errors.Is(err, ErrNoRange)
+	if noRange || s.ranges.low(p.last) {
+		s.ensureRangesSoon()
+	}
+	if noRange {
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
+	}
+	if err == nil && p.once != nil {
+		joined.From(ctx).AfterEnd(s.rotateSoon)
+	}
+	return err
+}

@@ -1,0 +1,84 @@
+package daybook
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/callertx"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox"
+)
+
+// Tx runs commands in a transaction that the application commits or rolls back. Create it with [App.WithTx] or
+// [App.WithSQLTx]. The transaction must be READ COMMITTED and on the App's database. If it is not, the methods return
+// an [*eventstore.InvalidError] and write nothing.
+//
+// Events, idempotency keys, inline views and messages commit with the application's rows. After the commit, consumers
+// wake and snapshots are stored. Wait for a reply's token only after the commit.
+//
+// A conflict is retried inside the transaction. A refusal or any other rejected write leaves the transaction usable.
+// After [eventstore.ErrBusy], such as a deadlock, roll back and retry the whole transaction.
+//
+// Commit soon: from its first write until it ends, the transaction holds back the safe head, and all consumers wait.
+type Tx struct {
+	app *App
+	tx  *callertx.Tx
+}
+
+// WithTx returns the App inside a transaction of pgx.
+func (a *App) WithTx(tx pgx.Tx) Tx { return Tx{a, callertx.FromPgx(tx)} }
+
+// WithSQLTx returns the App inside a transaction of database/sql. tx is a *sql.Tx or a value that wraps one. Its driver
+// must be github.com/jackc/pgx/v5/stdlib, which GORM uses by default:
+//
+//	err := db.Transaction(func(tx *gorm.DB) error {
+//		_, err := app.WithSQLTx(tx.Statement.ConnPool).Send(ctx, id, command)
+//		return err
+//	})
+func (a *App) WithSQLTx(tx interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}) Tx {
+	return Tx{a, callertx.FromSQL(tx)}
+}
+
+// Context returns a context that joins the transaction. [App.Send], [App.Enqueue], [App.Store], the App's repositories
+// and aggregate.Transact read and write in the transaction when they are called with it. The handler of a command that
+// [Tx.Send] executes receives such a context. Once the transaction has ended, these calls fail.
+func (t Tx) Context(ctx context.Context) context.Context { return t.tx.Bind(ctx) }
+
+// Send is [App.Send] in the transaction.
+func (t Tx) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
+	return t.app.Send(t.Context(ctx), id, command, opts...)
+}
+
+// Enqueue is [App.Enqueue] in the transaction. The command is executed only if the transaction commits.
+func (t Tx) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (uuid.UUID, error) {
+	return t.app.Enqueue(t.Context(ctx), id, command, opts...)
+}
+
+// Append appends events in the transaction; see [eventstore.Appender].
+func (t Tx) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.AppendResult, error) {
+	return t.app.Store().Append(t.Context(ctx), writes...)
+}
+
+// Publish writes messages to the App's outbox, as [outbox.Enqueue] does. They are published only if the transaction
+// commits; see [App.Relay].
+func (t Tx) Publish(ctx context.Context, messages ...outbox.Message) error {
+	return t.app.writeInTx(t.Context(ctx), func(ctx context.Context, tx pgx.Tx) error {
+		return outbox.Schema(t.app.cfg.Schema).Enqueue(ctx, tx, messages...)
+	})
+}
+
+// writeInTx runs write within a savepoint of the transaction of ctx.
+func (a *App) writeInTx(ctx context.Context, write func(context.Context, pgx.Tx) error) error {
+	store, err := a.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return pgsql.MarkOutage(store.CallerTx().Write(ctx, nil, write))
+}
