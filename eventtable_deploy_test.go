@@ -4,18 +4,22 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/admin"
 )
@@ -39,10 +43,16 @@ func wantShapeError(t *testing.T, err error, eventType string) {
 	}
 }
 
-// waitForNewerCode waits until a worker of the table has stopped at an event.
+// waitForNewerCode waits until the status shows that the table has stopped for newer code.
 func (s *tableSite) waitForNewerCode() {
 	s.t.Helper()
-	livetest.Eventually(s.t, "the worker waits for other code", func() bool { return strings.Contains(s.log.String(), "deploy") }, s.log.String)
+	var problems string
+	livetest.Eventually(s.t, "the status names the cause", func() bool {
+		status, err := overview.Read(s.t.Context(), s.pool, "daybook")
+		livetest.Check(s.t, err)
+		problems = fmt.Sprintf("%+v", status.Problems)
+		return strings.Contains(problems, "newer code")
+	}, func() string { return problems }, s.log.String)
 }
 
 func TestEventTableRefusesChangedEvents(t *testing.T) {
@@ -89,7 +99,10 @@ func TestEventTableGainsATypeDuringARollingDeploy(t *testing.T) {
 	next := s.release(1, weighedV1, paintedType)
 	livetest.Check(t, next.Migrate(t.Context()))
 	next.add("thing-1", painted{"red"})
-	s.waitForNewerCode()
+	livetest.Eventually(t, "the old worker stops", func() bool { return strings.Contains(s.log.String(), "would skip events") }, s.log.String)
+	if strings.Contains(s.log.String(), "has no payload") {
+		t.Errorf("got a warning for a row that was not committed:\n%s", &s.log)
+	}
 	wantRows(t, s.pool, `weighed {"Kilos": 2}`)
 	next.run().settle()
 	wantRows(t, s.pool, `weighed {"Kilos": 2}`, `painted {"Colour": "red"}`)
@@ -245,4 +258,22 @@ func TestSQLGuideStatementsRun(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestEventTableFollowsASubscription(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	t.Cleanup(func() { livetest.Check(t, broker.Close()) })
+	s := newTableSite(t)
+	r := s.release(1, weighedV1)
+	r.Publish("things", broker)
+	r.Subscribe(broker, outbox.SubscriptionConfig{Topic: "things"})
+	r.start()
+	livetest.Check(t, pgx.BeginFunc(t.Context(), s.pool, func(tx pgx.Tx) error {
+		return outbox.Enqueue(t.Context(), tx, outbox.Message{Topic: "things", Key: "thing-1", Type: "mail.send", Data: []byte("hello")})
+	}))
+	r.add("thing-1", weighed{2}, eventstore.EventData{Type: "foreign", Data: []byte{1}})
+	r.settle()
+	wantRows(t, s.pool, `weighed {"Kilos": 2}`, "foreign (unknown type)")
 }

@@ -135,21 +135,13 @@ func (w Writer) Plan(_ context.Context, events []eventstore.RecordedEvent) (cons
 			return nil, &consumer.EventError{Index: i, Err: err}
 		}
 		if err != nil {
-			w.warn(e, rows[0].omitted, err)
+			p.omissions = append(p.omissions, omission{e.Type, rows[0].omitted, e.Position, err})
 		}
 		for part, row := range rows {
 			p.add(e, part, row)
 		}
 	}
 	return p, nil
-}
-
-// warn logs the first event of each type whose payload is omitted for a reason.
-func (t *Table) warn(e *eventstore.RecordedEvent, reason string, err error) {
-	if _, logged := t.warned.LoadOrStore([2]string{e.Type, reason}, true); !logged {
-		t.logger.Warn("event table: a row has no payload; the column omitted marks all such rows",
-			"consumer", t.Name, "version", t.Version, "type", e.Type, "position", e.Position.String(), "reason", reason, "error", err.Error())
-	}
 }
 
 // plan is the [consumer.Plan] of one batch. It holds the rows by column.
@@ -161,8 +153,16 @@ type plan struct {
 	times                      []time.Time
 	texts                      [9][]string
 
-	changed  []string
-	recorded bool
+	omissions []omission
+	changed   []string
+	recorded  bool
+}
+
+// omission is an event whose row unexpectedly has no payload.
+type omission struct {
+	typeName, reason string
+	position         eventstore.Position
+	err              error
 }
 
 func (p *plan) add(e *eventstore.RecordedEvent, part int, r row) {
@@ -189,4 +189,14 @@ func (p *plan) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 	t := p.texts
 	b.Queue(p.expand(insertSQL, p.schema), p.positions, p.parts, t[0], t[1], t[2], p.versions, t[3], p.times, t[4], t[5], t[6], t[7], t[8])
 	return nil
+}
+
+// Committed logs the first omission of each event type and reason.
+func (p *plan) Committed() {
+	for _, o := range p.omissions {
+		if _, logged := p.warned.LoadOrStore([2]string{o.typeName, o.reason}, true); !logged {
+			p.logger.Warn("event table: a row has no payload; the column omitted marks all such rows",
+				"consumer", p.Name, "version", p.Version, "type", o.typeName, "position", o.position.String(), "reason", o.reason, "error", o.err.Error())
+		}
+	}
 }
