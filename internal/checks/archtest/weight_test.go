@@ -123,7 +123,7 @@ func (g importGraph) weightFaults() (faults []string) {
 		faults = append(faults, fmt.Sprintf("the quickstart needs %d modules of at most %d, and this import adds more: %s; "+
 			"move the test to internal/checks, or add the module to quickstartModules", len(modules), maxModules, chain))
 	}
-	notImported := regexp.MustCompile(`/internal/|/examples/|/cmd/dev$|/postgrestest$|/projection/window$`)
+	notImported := regexp.MustCompile(`/internal/|/examples/|/cmd/dev$|/postgrestest$`)
 	for _, pkg := range slices.Sorted(maps.Keys(g)) {
 		if notImported.MatchString(pkg) {
 			continue
