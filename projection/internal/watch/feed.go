@@ -1,0 +1,276 @@
+// Package watch shares the reads of all watchers of a view. One goroutine per view polls the watched rows, and leaves
+// the latest result in the mailbox of each watcher. It never waits for a watcher.
+//
+// The goroutine polls the rows instead of following the view's checkpoint. Inline views, redrives, erasures and
+// failovers change rows without advancing a checkpoint, and standbys and transaction poolers offer no notifications.
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// The limits of one feed.
+const maxKeys, maxWatchers = 10_000, 100_000
+
+const (
+	// The pause between two polls is readFactor times the duration of the read, plus deliveryCost for each watcher that
+	// got a result. It lies between minPause and maxPause.
+	minPause, maxPause = 100 * time.Millisecond, time.Second
+	readFactor         = 10
+	deliveryCost       = 200 * time.Microsecond
+
+	joinPause   = 5 * time.Millisecond // the shortest time between two reads for new watchers
+	readTimeout = 10 * time.Second     // ends a read whose server has vanished
+	grace       = 30 * time.Second     // how long a temporary failure is retried before it is reported
+
+	// The pause between two calls of Source.Problems is checkFactor times the duration of the call, at least minCheck.
+	minCheck    = time.Second
+	checkFactor = 50
+	deniedCheck = time.Minute // the pause if the role may not read the store's tables
+)
+
+// Source reads one view. A feed calls its methods from one goroutine.
+type Source interface {
+	// Changes returns the rows whose digests differ from known, which is parallel to keys.
+	Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, error)
+	// Problems returns an error for each key whose row is not being kept up to date.
+	Problems(ctx context.Context, keys []Key) (map[Key]error, error)
+}
+
+// Result is the outcome of a read for one key. If the read failed, Row is zero. If both Row and Err are set, the row is
+// not being kept up to date.
+type Result struct {
+	Row
+	Err error
+	// Cause is equal for errors that have the same cause, and empty if Err is nil.
+	Cause string
+}
+
+// Hub holds the running feeds. The zero value is ready to use.
+type Hub struct {
+	mu    sync.Mutex // also guards the fields of all feeds that watchers change
+	feeds map[any]*feed
+}
+
+// feed polls one view for its watchers.
+type feed struct {
+	mu     *sync.Mutex
+	source Source
+	wake   chan struct{}
+	stop   func()
+
+	// Guarded by mu.
+	entries  map[Key]*entry
+	joined   map[Key]struct{} // the keys that got a watcher since the last read began
+	watchers int
+	reads    int // the number of reads that have begun
+
+	// Used only by run.
+	problems  map[Key]error
+	nextCheck time.Time
+}
+
+type entry struct {
+	row      Row // used only by run
+	watchers map[*watcher]struct{}
+}
+
+type watcher struct {
+	mailbox       chan Result
+	joinedAt      int    // the value of feed.reads; the result of that read may be older than the watcher
+	digest, cause string // of the last result in the mailbox
+}
+
+// Join adds a watcher of key to the feed with the comparable id, and starts that feed with source if necessary. results
+// holds the latest result that the watcher has not received. Each result comes from a read that began after the call.
+// The caller must call leave once.
+func (h *Hub) Join(id any, source Source, key Key) (results <-chan Result, leave func(), err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := h.feeds[id]
+	if f == nil {
+		f = h.start(id, source)
+	}
+	e := f.entries[key]
+	if f.watchers >= maxWatchers || e == nil && len(f.entries) >= maxKeys {
+		return nil, nil, fmt.Errorf("the view has %d watchers on %d keys, and the limits are %d and %d: try again later, or add processes: %w",
+			f.watchers, len(f.entries), maxWatchers, maxKeys, eventstore.ErrBusy)
+	}
+	if e == nil {
+		e = &entry{watchers: map[*watcher]struct{}{}}
+		f.entries[key] = e
+	}
+	w := &watcher{mailbox: make(chan Result, 1), joinedAt: f.reads}
+	e.watchers[w], f.joined[key] = struct{}{}, struct{}{}
+	f.watchers++
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+	return w.mailbox, func() {
+		h.mu.Lock()
+		if delete(e.watchers, w); len(e.watchers) == 0 {
+			delete(f.entries, key)
+			delete(f.joined, key)
+		}
+		f.watchers--
+		last := f.watchers == 0
+		if last {
+			delete(h.feeds, id)
+		}
+		h.mu.Unlock()
+		if last {
+			f.stop()
+		}
+	}, nil
+}
+
+func (h *Hub) start(id any, source Source) *feed {
+	// The reads serve all watchers, so they must not carry the context values of one of them.
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	f := &feed{
+		mu: &h.mu, source: source, wake: make(chan struct{}, 1), stop: func() { cancel(); running.Wait() },
+		entries: map[Key]*entry{}, joined: map[Key]struct{}{},
+	}
+	if h.feeds == nil {
+		h.feeds = map[any]*feed{}
+	}
+	h.feeds[id] = f
+	running.Go(func() { f.run(ctx) })
+	return f
+}
+
+// run polls all keys until ctx ends. Between two polls, it reads only the keys of new watchers.
+func (f *feed) run(ctx context.Context) {
+	var nextPoll, failingSince time.Time
+	var lastCause string
+	retry := backoff.Exponential{Min: minPause, Max: maxPause}
+	for ctx.Err() == nil {
+		began := time.Now()
+		all := !began.Before(nextPoll)
+		entries := f.begin(all)
+		err := f.read(ctx, entries, all)
+		if err == nil {
+			retry.Reset()
+			lastCause = ""
+			delivered := f.deliver(entries, Result{})
+			if all {
+				pause := readFactor*time.Since(began) + time.Duration(delivered)*deliveryCost
+				nextPoll = time.Now().Add(min(max(pause, minPause), maxPause))
+			}
+			backoff.Sleep(ctx, joinPause)
+			backoff.SleepOrWake(ctx, time.Until(nextPoll), f.wake)
+			continue
+		}
+		if !retry.Active() {
+			failingSince = began
+		}
+		// Even a lasting kind of failure must occur twice, because a version can be dropped during a read.
+		failure, temporary := classify(err)
+		if temporary && time.Since(failingSince) >= grace || !temporary && failure.Cause == lastCause {
+			f.deliver(entries, failure)
+		}
+		lastCause, nextPoll = failure.Cause, time.Time{}
+		retry.Sleep(ctx)
+	}
+}
+
+// classify returns the result for a failed read, and reports whether the failure usually ends without an operator.
+func classify(err error) (failure Result, temporary bool) {
+	switch {
+	case errors.Is(err, eventstore.ErrBusy): // a rebuild, whose text changes with its progress
+		return Result{Err: err, Cause: "busy"}, true
+	case pgsql.IsOutage(err), pgsql.IsContention(err), pgsql.Is(err, pgsql.QueryCanceled), errors.Is(err, context.DeadlineExceeded):
+		return Result{Err: outage.Mark(err), Cause: "unavailable"}, true
+	}
+	return Result{Err: err, Cause: err.Error()}, false
+}
+
+// begin returns the entries for the next read: all of them, or those with new watchers.
+func (f *feed) begin(all bool) map[Key]*entry {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reads++
+	defer clear(f.joined)
+	if all {
+		return maps.Clone(f.entries)
+	}
+	entries := map[Key]*entry{}
+	for key := range f.joined {
+		entries[key] = f.entries[key]
+	}
+	return entries
+}
+
+// read updates the rows of entries. If these are all entries, it also updates f.problems when that is due.
+func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	keys := slices.Collect(maps.Keys(entries))
+	known := make([]string, len(keys))
+	for i, key := range keys {
+		known[i] = entries[key].row.Digest
+	}
+	changed, err := f.source.Changes(ctx, keys, known)
+	if err != nil {
+		return err
+	}
+	for key, row := range changed {
+		if entries[key].row = row; f.problems[key] != nil {
+			f.nextCheck = time.Time{} // the problem has probably ended
+		}
+	}
+	began := time.Now()
+	if !all || began.Before(f.nextCheck) {
+		return nil
+	}
+	if f.problems, err = f.source.Problems(ctx, keys); err == nil {
+		f.nextCheck = time.Now().Add(max(checkFactor*time.Since(began), minCheck))
+	} else if pgsql.Is(err, pgsql.InsufficientPrivilege) { // a role may read views without any privilege in the store
+		f.nextCheck, err = time.Now().Add(deniedCheck), nil
+	}
+	return err
+}
+
+// deliver passes the rows of entries to their watchers, or failure if it has an error. It returns the number of watchers
+// for which the result was new.
+func (f *feed) deliver(entries map[Key]*entry, failure Result) (delivered int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for key, e := range entries {
+		result := failure
+		if failure.Err == nil {
+			if result = (Result{Row: e.row, Err: f.problems[key]}); result.Err != nil {
+				result.Cause = result.Err.Error()
+			}
+		}
+		for w := range e.watchers {
+			if w.joinedAt == f.reads || w.digest == result.Digest && w.cause == result.Cause {
+				continue
+			}
+			select {
+			case <-w.mailbox:
+			default:
+			}
+			w.mailbox <- result
+			w.digest, w.cause = result.Digest, result.Cause
+			delivered++
+		}
+	}
+	return delivered
+}

@@ -1,0 +1,37 @@
+package watch
+
+import (
+	"context"
+	"reflect"
+)
+
+// Follow yields first, unless it is zero, and then each result that differs from the previous one. A row is yielded again
+// when an error has ended. An error that still holds is repeated after each row. Follow returns nil when yield returns
+// false, and otherwise the error of ctx.
+func Follow[S any](ctx context.Context, first Row, results <-chan Result, decode func(Row) (S, error), yield func(S, error) bool) error {
+	var zero S
+	for last, next := (Result{}), (Result{Row: first}); ctx.Err() == nil; {
+		changed, recovered := !sameState(next.Row, last.Row, decode), next.Err == nil && last.Err != nil
+		if next.Digest != "" && (changed || recovered) && !yield(decode(next.Row)) {
+			return nil
+		}
+		if next.Err != nil && (changed || next.Cause != last.Cause) && !yield(zero, next.Err) {
+			return nil
+		}
+		last = next
+		select {
+		case next = <-results:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+func sameState[S any](a, b Row, decode func(Row) (S, error)) bool {
+	if a.Digest == b.Digest || a.Fallback == 0 && b.Fallback == 0 {
+		return a.Digest == b.Digest
+	}
+	x, errX := decode(a) // the documents of another version may have fields that S lacks
+	y, errY := decode(b)
+	return errX == nil && errY == nil && reflect.DeepEqual(x, y)
+}

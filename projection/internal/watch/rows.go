@@ -1,0 +1,140 @@
+package watch
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/wire"
+)
+
+// maxKeyBytes limits a key, because every read sends it.
+const maxKeyBytes = 4096
+
+// Key is the key of a row in its stored form: the text of each key column, separated by zero bytes.
+type Key string
+
+// NewKey encodes a key of t. It rejects a key that the table cannot hold, which would fail the reads of all watchers.
+func NewKey(t *mapping.Table, key reflect.Value) (Key, error) {
+	invalid := func(reason string) (Key, error) {
+		return "", &eventstore.InvalidError{Field: "key", Value: fmt.Sprint(key), Reason: reason, Remedy: "watch a key that the view can store"}
+	}
+	var columns []wire.Column
+	err := t.Keys.Normalize(key)
+	if err == nil {
+		columns, _, err = t.Keys.Encode(1, func(int) reflect.Value { return key })
+	}
+	if err != nil {
+		return invalid("is not valid (" + err.Error() + ")")
+	}
+	texts := make([]string, len(columns))
+	for i, c := range columns {
+		var ok bool
+		if texts[i], ok = c.LiteralAt(0); !ok {
+			return invalid("is null")
+		}
+	}
+	text := strings.Join(texts, "\x00")
+	if len(text) > maxKeyBytes {
+		return invalid(fmt.Sprintf("has more than %d bytes", maxKeyBytes))
+	}
+	return Key(text), nil
+}
+
+// Columns returns the text of each key column.
+func (k Key) Columns() []string { return strings.Split(string(k), "\x00") }
+
+// absent is the digest of a row that does not exist.
+const absent = "-"
+
+// Row is a stored row that has not been decoded. It is never modified, so watchers can share it.
+type Row struct {
+	// Digest identifies the row's content. It is empty if the row has not been read.
+	Digest string
+	// Fallback is the version that the row was read from, or 0 for the program's own version.
+	Fallback int
+	cells    []wire.Cell
+}
+
+// Exists reports whether the table has the row.
+func (r Row) Exists() bool { return r.Digest != "" && r.Digest != absent }
+
+// Decode stores the state of an existing row in v. The state shares no mutable memory with r.
+func (r Row) Decode(t *mapping.Table, v reflect.Value) error {
+	cells := slices.Clone(r.cells)
+	for i, cell := range cells {
+		if data, ok := cell.Target().(**[]byte); ok && !cell.IsNull() { // the only mutable type of a cell
+			cells[i] = t.Values[i].NewCell()
+			*cells[i].Target().(**[]byte) = new(bytes.Clone(**data))
+		}
+	}
+	return t.Values.Restore(cells, v)
+}
+
+// ChangesQuery returns a query for the rows of keys whose digests differ from known. It compares contents instead of
+// xmin, because a failover reuses transaction IDs and a switch rewrites unchanged rows. The subqueries hide the lengths
+// of the arrays, so that PostgreSQL plans the statement only once.
+func ChangesQuery(t *mapping.Table, keys []Key, known []string) (sql string, args []any) {
+	columns := make([][]string, len(t.Keys))
+	for _, key := range keys {
+		for i, text := range key.Columns() {
+			columns[i] = append(columns[i], text)
+		}
+	}
+	args = []any{known}
+	var arrays, aliases, sameKey string
+	for i, c := range t.Keys {
+		args = append(args, columns[i])
+		arrays += fmt.Sprintf(", (SELECT $%d::text[])", len(args))
+		aliases += fmt.Sprintf(", c%d", i)
+		sameKey += " AND x." + pgsql.Quote(c.Name) + " = " + c.KeyCast(fmt.Sprintf("u.c%d::%s", i, c.Transport), t.Quoted)
+	}
+	return `
+SELECT u.n, x.* FROM unnest((SELECT $1::text[])` + arrays + `) WITH ORDINALITY AS u(known` + aliases + `, n)
+  LEFT JOIN LATERAL (SELECT encode(sha256(record_send(ROW(` + t.SelectList + `))), 'base64') AS "row digest", ` + t.SelectList + `
+                       FROM ` + t.Quoted + ` x WHERE true` + sameKey + ` LIMIT 1) x ON true
+ WHERE coalesce(x."row digest", '` + absent + `') <> u.known`, args
+}
+
+// ScanChanges reads the result of [ChangesQuery].
+func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (map[Key]Row, error) {
+	changed, columns := map[Key]Row{}, t.Columns()
+	for rows.Next() {
+		var n int
+		var digest *string
+		cells, targets := columns.Cells()
+		if err := rows.Scan(append([]any{&n, &digest}, targets...)...); err != nil {
+			return nil, err
+		}
+		if digest == nil {
+			digest = new(absent)
+		}
+		changed[keys[n-1]] = Row{*digest, fallback, cells[len(t.Keys):]}
+	}
+	return changed, rows.Err()
+}
+
+// StoppedSQL has a row if version $2 of view $1 is stopped or paused. It ignores a retired version, whose readers move to
+// the active one as soon as it falls behind.
+const StoppedSQL = `
+SELECT c.state, c.reason, c.since FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
+ WHERE c.consumer = $1 AND c.version = $2 AND c.state <> 'running' AND v.role IS DISTINCT FROM 'retired'`
+
+// ParkedSQL selects the oldest parked key for each of the names $3. A name matches the partition key itself, and the
+// name or ID of each of its streams.
+var ParkedSQL = `
+SELECT DISTINCT ON (k.name) k.name, p.sequence, p.partition, p.first_position, p.since, l.letter
+  FROM {schema}.parked p
+  JOIN {schema}.letters l ON (l.consumer, l.version, l.topic, l.sequence) = (p.consumer, p.version, p.topic, p.sequence) AND l.state = 'parked',
+       LATERAL (SELECT p.sequence UNION SELECT s.stream_id FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') s(name),
+       LATERAL (VALUES (s.name), (substr(s.name, strpos(s.name, '-') + 1))) k(name)
+ WHERE p.consumer = $1 AND p.version = $2 AND p.state = 'parked' AND k.name = ANY ($3::text[]) AND NOT ` + versions.ResumesSQL + `
+ ORDER BY k.name, p.first_position, l.position`

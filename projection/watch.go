@@ -1,0 +1,181 @@
+package projection
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/handlertx"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/watch"
+)
+
+// Watch yields the row for key, and yields it again whenever it has changed. It yields only committed states, and may
+// skip intermediate ones. Each state is the caller's own copy. During a rebuild Watch chooses a version as [View.Get]
+// does. [AtLeast] applies to the first row.
+//
+// These errors describe the current situation. If the loop continues, the row follows when the situation has ended:
+//
+//   - [ErrNotFound]: the row does not exist yet, or was deleted.
+//   - [*StoppedError], [*ParkedError]: the preceding row is not being kept up to date. A parked key is reported for the
+//     rows whose first key column is the partition key, or the ID or name of one of its streams. Neither error is
+//     reported with [Lenient], or to a role that may not read the store's tables.
+//   - [eventstore.ErrUnavailable], [*RebuildingError]: reads have failed for 30 seconds. Shorter failures are hidden.
+//   - Any other failure of a read, such as a [*NotInstalledError] or a missing privilege.
+//
+// The iteration ends after the error of ctx, an invalid key or view, or a failed wait for the token. It also ends after
+// [eventstore.ErrBusy] if the view has 100,000 watchers or 10,000 watched keys on this pool.
+//
+// All watchers of a view on one pool share one query, which runs every 100 ms, and less often under load. The query's
+// context has none of the values of ctx. A slow loop delays no other watcher.
+func (v View[K, S]) Watch(ctx context.Context, pool *pgxpool.Pool, key K, opts ...ReadOption) iter.Seq2[S, error] {
+	return func(yield func(S, error) bool) {
+		if err := v.watch(ctx, pool, key, opts, yield); err != nil {
+			var zero S
+			yield(zero, fmt.Errorf("projection: watch %q version %d: %w", v.Name, v.Version, err))
+		}
+	}
+}
+
+// feeds is process-wide, because a watcher knows only its view and its pool. A feed ends with its last watcher.
+var feeds watch.Hub
+
+// feedID identifies the watchers that can share their reads.
+type feedID[K comparable, S any] struct {
+	pool    *pgxpool.Pool
+	ref     consumer.Ref
+	table   string
+	lenient bool
+}
+
+// watch returns nil when yield returns false, and otherwise the error that ends the iteration.
+func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts []ReadOption, yield func(S, error) bool) error {
+	if pool == nil {
+		return &eventstore.InvalidError{Field: "pool", Reason: "is nil", Remedy: "pass the pool of the view's database"}
+	}
+	t, err := v.table()
+	if err != nil {
+		return err
+	}
+	stored, err := watch.NewKey(t, reflect.ValueOf(&key).Elem())
+	if err != nil {
+		return err
+	}
+	handlertx.NoteRead(ctx, v.Name)
+	var o readOptions
+	for _, opt := range opts {
+		opt(&o)
+	}
+	source := &watchSource{view: v, pool: pool, table: t, lenient: o.lenient}
+
+	// Read a token's row as Get does. Also try a key that may not fit the narrower column of an earlier release, because
+	// that key would fail the shared read.
+	var first watch.Row
+	if !o.token.IsZero() || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
+		rows, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
+		if err != nil && (!o.token.IsZero() || pgsql.Is(err, "22")) { // class 22 is "data exception"
+			return err
+		}
+		first = rows[stored]
+	}
+	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient}, source, stored)
+	if err != nil {
+		return err
+	}
+	defer leave()
+
+	decode := func(row watch.Row) (S, error) {
+		var state, zero S
+		if !row.Exists() {
+			return zero, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)
+		}
+		if err := row.Decode(t, reflect.ValueOf(&state).Elem()); err != nil {
+			r := reader{ref: v.ConsumerRef(), fallback: row.Fallback}
+			return zero, r.wrapError(r.explainDecodeError(err))
+		}
+		return state, nil
+	}
+	return watch.Follow(ctx, first, results, decode, yield)
+}
+
+// watchSource implements [watch.Source] for a view.
+type watchSource struct {
+	view    Named
+	pool    *pgxpool.Pool
+	table   *mapping.Table
+	lenient bool
+	version int // the version of the latest read
+}
+
+func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, error) {
+	return s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
+}
+
+func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, error) {
+	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table}
+	var changed map[watch.Key]watch.Row
+	scan := func(rows pgx.Rows) (err error) {
+		changed, err = watch.ScanChanges(rows, r.own, keys, r.fallback)
+		return err
+	}
+	err := r.run(ctx, s.view, opts, func() (bool, error) {
+		sql, args := watch.ChangesQuery(r.own, keys, known)
+		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, sql, args...) })
+		if err == nil && !done {
+			sql, args := watch.ChangesQuery(r.from, keys, known)
+			err = queryByIndex(ctx, r.db, scan, sql, args...)
+		}
+		return false, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.version = cmp.Or(r.fallback, r.ref.Version)
+	return changed, nil
+}
+
+func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch.Key]error, error) {
+	if s.lenient {
+		return nil, nil
+	}
+	ref, names := s.view.ConsumerRef(), make([]string, len(keys))
+	for i, key := range keys {
+		names[i] = key.Columns()[0]
+	}
+	stopped, parked := &StoppedError{Projection: ref.Name, Version: s.version}, map[string]*ParkedError{}
+	err := query(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since), pgsql.Expand(watch.StoppedSQL, ref.Store), ref.Name, s.version)
+	if err == nil && stopped.State == "" {
+		err = queryByIndex(ctx, s.pool, func(rows pgx.Rows) error {
+			var name string
+			var first int64
+			e := ParkedError{Projection: ref.Name, Version: s.version, State: SequenceParked}
+			_, err := pgx.ForEachRow(rows, []any{&name, &e.Sequence, &e.Partition, &first, &e.Since, &e.Letter}, func() error {
+				e.Position = eventstore.PositionAt(first)
+				parked[name] = new(e)
+				return nil
+			})
+			return err
+		}, pgsql.Expand(watch.ParkedSQL, ref.Store), ref.Name, s.version, names)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("projection: check %q version %d: %w", ref.Name, s.version, err)
+	}
+	problems := map[watch.Key]error{}
+	for i, key := range keys {
+		if stopped.State != "" {
+			problems[key] = stopped
+		} else if e := parked[names[i]]; e != nil {
+			problems[key] = e
+		}
+	}
+	return problems, nil
+}
