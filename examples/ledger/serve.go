@@ -45,6 +45,8 @@ request with the same Idempotency-Key.
       {"account": "assets:cash", "amount": "-4.00", "commodity": "EUR"}]}'
   curl -i 127.0.0.1:8080/balances/assets:cash -H 'Consistency-Token: …'
 
+The page /live shows a balance while it changes.
+
 The API is described at /openapi.yaml. There is no authentication: any client
 that can reach the address can post.`,
 		Args: cobra.NoArgs,
@@ -93,7 +95,7 @@ func (p *program) serve(ctx context.Context, l *ledger, listener net.Listener) e
 		return err
 	}
 	server := &http.Server{
-		Handler:           handler,
+		Handler:           withLivePage(l, handler),
 		ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(l.logger.Handler(), slog.LevelWarn),

@@ -1,0 +1,52 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/projection"
+)
+
+// watchTotal returns a function that waits until a watcher has yielded cents. It fails on any error or repeated state.
+func watchTotal(t *testing.T, pool *pgxpool.Pool) (await func(cents int64)) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
+	next, stop := iter.Pull2(fromLog.Watch(ctx, pool, "all"))
+	t.Cleanup(func() { cancel(); stop() })
+	last := int64(-1)
+	return func(cents int64) {
+		t.Helper()
+		for last != cents {
+			row, err, _ := next()
+			if err != nil && !errors.Is(err, projection.ErrNotFound) || row.Cents == last {
+				t.Fatalf("got %d, %v after %d; want %d", row.Cents, err, last, cents)
+			}
+			last = row.Cents
+		}
+	}
+}
+
+func TestWatchFollowsFailoverWithLostCommits(t *testing.T) {
+	a := newApplication(t)
+	standby := a.standby(nil)
+	replica, err := pgxpool.New(t.Context(), standby.URL())
+	check(t, err)
+	t.Cleanup(replica.Close)
+	onPrimary, onStandby := watchTotal(t, a.pool), watchTotal(t, replica)
+	onStandby(0)
+	a.deposit(5, 1)
+	onPrimary(5)
+	onStandby(5)
+
+	a.disconnect(standby)
+	a.deposit(5, 1000)
+	onPrimary(5005)
+	a.promote(standby)
+	onPrimary(5)
+	a.deposit(5, 1)
+	onPrimary(10)
+	onStandby(10)
+}
