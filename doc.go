@@ -108,6 +108,7 @@
 //   - [github.com/daybook-go/daybook/snapshot]: snapshots of long streams.
 //   - [github.com/daybook-go/daybook/projection]: read models.
 //   - [github.com/daybook-go/daybook/projection/admin]: rebuilding, rolling back and verifying read models.
+//   - [github.com/daybook-go/daybook/projection/viewhttp]: rows of a view as server-sent events.
 //   - [github.com/daybook-go/daybook/projection/window]: read models over event-time windows.
 //   - [github.com/daybook-go/daybook/outbox]: publishing to brokers, and subscriptions. Its subpackages jetstream,
 //     kafka, rabbitmq, redisstream and sqlqueue are the brokers.

@@ -50,6 +50,8 @@
 //
 // Such a read returns a row that includes the write, or an error such as [*StaleError] or [*ParkedError].
 //
+// [View.Watch] yields a row now and after each change.
+//
 // # Change it
 //
 // Raise Version and deploy. The new version is built from the log beside the old one, and readers switch to it when it
@@ -69,6 +71,7 @@
 // # Related packages
 //
 //   - [github.com/daybook-go/daybook/projection/projectiontest] tests views.
+//   - [github.com/daybook-go/daybook/projection/viewhttp] serves changing rows as server-sent events.
 //   - [github.com/daybook-go/daybook/projection/window] aggregates events over time windows.
 //   - [github.com/daybook-go/daybook/projection/admin] rebuilds, switches and verifies projections.
 //   - [github.com/daybook-go/daybook/outbox/deadletter] redrives and discards dead letters.

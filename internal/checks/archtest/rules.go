@@ -137,6 +137,11 @@ var rules = []rule{
 		external: [][]string{ids, pgx},
 	},
 	{pkg: "projection/internal/mapping", local: []string{"eventstore", "projection/internal/wire"}, external: [][]string{pgx}},
+	{
+		pkg:      "projection/internal/watch",
+		local:    []string{"eventstore", "internal/versions", "projection/internal/mapping", "projection/internal/wire"},
+		external: [][]string{pgx},
+	},
 	{pkg: "projection/internal/wire", external: [][]string{ids}},
 	{pkg: "projection/projectiontest", local: []string{"projection", "eventstore"}, external: [][]string{ids, pgx, testTools}},
 	{

@@ -89,9 +89,10 @@ var tableRules = map[string]tableRule{
 		owns:  "inbox_versions",
 		reads: "held",
 	},
-	"projection":       {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
-	"projection/admin": {owns: "projection_actions", reads: "events projection_checks"},
-	"saga/admin":       {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
+	"projection":                {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
+	"projection/internal/watch": {reads: "consumers letters parked projection_versions streams"},
+	"projection/admin":          {owns: "projection_actions", reads: "events projection_checks"},
+	"saga/admin":                {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
 		reads: "consumers events letters operations outbox parked segments timers",
