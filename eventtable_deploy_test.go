@@ -277,3 +277,18 @@ func TestEventTableFollowsASubscription(t *testing.T) {
 	r.settle()
 	wantRows(t, s.pool, `weighed {"Kilos": 2}`, "foreign (unknown type)")
 }
+
+func TestEventTableMayReplaceAHandlerProjection(t *testing.T) {
+	t.Parallel()
+	s := newTableSite(t)
+	old := &tableRelease{App: daybook.New(s.pool, s.cfg), t: t, events: eventstore.NewCatalog(weighedV1)}
+	registerThings(old.App, "thing", old.events)
+	old.Project(projection.Projection{Name: "by_hand", Version: 1, Events: old.events, Handlers: []projection.Handler{
+		projection.Handle(func(context.Context, pgx.Tx, projection.Event[weighed]) error { return nil }),
+	}})
+	old.start().add("thing-1", weighed{2})
+	old.settle()
+	old.stop()
+	s.release(1, weighedV1).start().settle()
+	wantRows(t, s.pool, `weighed {"Kilos": 2}`)
+}

@@ -120,7 +120,11 @@ func (a *App) claims() []names.Claim {
 		claims[len(claims)-1].Types = shape.Set{Kind: shape.Command, Types: upcast.Types{name: {Name: name, Chain: commands[name]}}}
 	}
 	for _, p := range w.projections() {
-		add(names.Projection, p.ConsumerRef().Name, projection.HandlerTypes(p)...)
+		var triggers []string
+		if p.Catalog() != nil { // an event table has no catalog; it sends nothing, so it may replace another projection
+			triggers = projection.HandlerTypes(p)
+		}
+		add(names.Projection, p.ConsumerRef().Name, triggers...)
 	}
 	for _, d := range w.sagas {
 		add(names.Saga, d.Name())

@@ -31,13 +31,11 @@ func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) e
 	if err != nil || len(defined) == 0 {
 		return err
 	}
-	err = check(ctx, pool, defined)
+	_, mismatches, err := inspect(ctx, pool, defined)
 	for _, d := range defined {
-		if changed := d.checkEventTable(ctx, pool); changed != nil {
-			err = errors.Join(err, changed)
-		}
+		mismatches = append(mismatches, d.checkEventTable(ctx, pool))
 	}
-	return err
+	return errors.Join(append(mismatches, err)...)
 }
 
 func check(ctx context.Context, db pgsql.DB, defined []*definition) error {

@@ -7,24 +7,18 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ops/eventtable"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
 // eventTable is installed, rebuilt and switched like a [Projection] with Tables, but receives events of every type.
-type eventTable struct{ table *eventtable.Table }
+type eventTable struct{ *eventtable.Table }
 
 // NewEventTable returns the [Definition] of an event table. It exists for App.EventTable, which applications call instead.
 func NewEventTable(table *eventtable.Table) Definition { return eventTable{table} }
 
-func (x eventTable) ConsumerRef() consumer.Ref    { return x.table.Ref }
-func (x eventTable) IsInline() bool               { return false }
-func (x eventTable) Catalog() *eventstore.Catalog { return nil }
-
-func (x eventTable) define() (*definition, error) {
-	t := x.table
+func (t eventTable) define() (*definition, error) {
 	types, err := t.Types()
 	if err := errors.Join(checkName(t.Name, t.Version), err); err != nil {
 		return nil, err
@@ -39,14 +33,6 @@ func (x eventTable) define() (*definition, error) {
 func (d *definition) eventTable() *eventtable.Table {
 	w, _ := d.applier.(eventtable.Writer)
 	return w.Table
-}
-
-// filter selects the events that d receives. An event table also lists the events whose type it does not know.
-func (d *definition) filter() eventstore.Filter {
-	if d.eventTable() != nil {
-		return eventstore.Filter{}
-	}
-	return eventstore.Filter{Types: d.types}
 }
 
 // checkEventTable returns a [*ShapeError] if d is an event table that would write an event type in a second form.

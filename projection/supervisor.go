@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -223,7 +224,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		return now
 	}
 	spec := consumer.Spec{
-		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: d.filter(), Ordered: d.ordered,
+		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
 		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Diagnose: func(ctx context.Context, err error) error { return b.Diagnose(ctx, s.conns.Background, err) },
@@ -234,6 +235,9 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 			s.pollSoon()
 			return "the version has changed; its workers restart", nil
 		},
+	}
+	if d.eventTable() != nil { // it also lists the events of unknown types
+		spec.Filter.Types = nil
 	}
 	if d.bulk != nil {
 		spec.Rebuild.Bulk = func() consumer.Bulk {

@@ -34,6 +34,15 @@ func New(ref consumer.Ref, logger *slog.Logger, sources func() []Source) *Table 
 	return &Table{Ref: ref, logger: logger, catalog: sync.OnceValues(func() (*catalog, error) { return newCatalog(sources()) })}
 }
 
+// ConsumerRef implements projection.Named.
+func (t *Table) ConsumerRef() consumer.Ref { return t.Ref }
+
+// IsInline implements projection.Definition.
+func (t *Table) IsInline() bool { return false }
+
+// Catalog returns nil, because a table reads several catalogs.
+func (t *Table) Catalog() *eventstore.Catalog { return nil }
+
 // Types returns the sorted names of the stored event types that t knows. The other methods need it to have succeeded.
 func (t *Table) Types() ([]string, error) {
 	c, err := t.catalog()
