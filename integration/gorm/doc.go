@@ -1,0 +1,2 @@
+// Package gorm tests commands in the transactions of GORM, of a traced pgx driver and of lib/pq.
+package gorm
