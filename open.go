@@ -112,7 +112,7 @@ func (a *App) connect(ctx context.Context) (pool *pgxpool.Pool, pooler bool, err
 }
 
 // Open connects the App if necessary and returns its PostgreSQL store, which the App runs and closes. [App.Run] and the
-// first command call it, so it is needed only for methods such as HeadToken, WithTx and Status.
+// first command call it, so it is needed only for methods such as HeadToken and Status.
 func (a *App) Open(ctx context.Context) (*postgres.Store, error) {
 	r, err := a.open(ctx)
 	if err != nil {

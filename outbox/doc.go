@@ -22,8 +22,8 @@
 //
 // # Publish other messages
 //
-// [Enqueue] adds a message that is not an event to your own transaction. An App that publishes no events needs
-// app.Relay(broker) to send it.
+// [Enqueue] adds a message that is not an event to your own transaction. app.WithTx(tx).Publish does the same, and also
+// wakes the relay after the commit. An App that publishes no events needs app.Relay(broker) to send it.
 //
 //	err := outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: address, Type: "mail.invite", Data: body})
 //

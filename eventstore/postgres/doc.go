@@ -4,7 +4,7 @@
 // # Use with App
 //
 // An App installs, opens, runs and closes the store. Tune it with the Store field of daybook.Config, and call App.Open
-// for methods such as [Store.WithTx], [Store.HeadToken] and [Store.Status]. Error handling is omitted here.
+// for methods such as [Store.HeadToken] and [Store.Status]. Error handling is omitted here.
 //
 //	app := daybook.New(pool, daybook.Config{Store: postgres.Config{KeepKeys: 48 * time.Hour}})
 //	err := app.Migrate(ctx)

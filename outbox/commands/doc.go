@@ -20,8 +20,9 @@
 //
 // Tune the dispatcher with daybook.Config.Commands, which is a [Config].
 //
-// To send a command as part of your own transaction, call [Enqueue]. To receive the result as a message, name a topic
-// with [bus.ReplyTo] and read it with [DecodeReply]. A slow handler can report its progress with [Progress].
+// To send a command as part of your own transaction, call app.WithTx(tx).Enqueue, or [Enqueue] without an App. To
+// receive the result as a message, name a topic with [bus.ReplyTo] and read it with [DecodeReply]. A slow handler can
+// report its progress with [Progress].
 //
 // # Without App
 //

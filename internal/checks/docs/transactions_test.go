@@ -8,11 +8,10 @@ import (
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
-	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/outbox"
 )
 
-// These snippets are compiled but not run. The packages aggregate and outbox test the same calls.
+// These snippets are compiled but not run. The packages daybook and aggregate test the same calls.
 
 func _(ctx context.Context, app *daybook.App, resources *aggregate.Repository[string, HolderChanged], from, to, trip string) error {
 	// region transact
@@ -26,16 +25,14 @@ func _(ctx context.Context, app *daybook.App, resources *aggregate.Repository[st
 	return err
 }
 
-func _(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store, address string) {
+func _(ctx context.Context, pool *pgxpool.Pool, app *daybook.App, address string) error {
 	// region enqueue
 	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "INSERT INTO invitations (address) VALUES ($1)", address); err != nil {
 			return err
 		}
-		return outbox.Enqueue(ctx, tx, outbox.Message{Topic: "mail", Key: address, Type: "mail.invite", Data: []byte(address)})
+		return app.WithTx(tx).Publish(ctx, outbox.Message{Topic: "mail", Key: address, Type: "mail.invite", Data: []byte(address)})
 	})
-	if err == nil {
-		store.Wake() // publish before the next poll
-	}
 	// endregion
+	return err
 }
