@@ -36,10 +36,10 @@ type rule struct {
 // basics are small helpers that any package may import. Some of them import pgx; neverReach keeps those out of the
 // packages that must compile without PostgreSQL.
 var basics = []string{
-	"internal/backoff", "internal/control", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay", "internal/ctxvalue/stage",
-	"internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
+	"internal/backoff", "internal/control", "internal/ctxvalue/joined", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay",
+	"internal/ctxvalue/stage", "internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
 	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
-	"internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
+	"internal/pg/callertx", "internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
 	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/worker/report",
 	"internal/worker/routeinfo", "internal/worker/staging",
 }
@@ -251,6 +251,7 @@ var rules = []rule{
 
 	// Values carried in a context.
 	{pkg: "internal/ctxvalue/brokerstatus"},
+	{pkg: "internal/ctxvalue/joined", local: []string{"eventstore"}},
 	{pkg: "internal/ctxvalue/keydetail"},
 	{pkg: "internal/ctxvalue/prefetch", local: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/ctxvalue/replay"},
@@ -310,6 +311,7 @@ var rules = []rule{
 	},
 
 	// PostgreSQL helpers.
+	{pkg: "internal/pg/callertx", local: []string{"eventstore"}, external: [][]string{pgx}},
 	{pkg: "internal/pg/eventrows", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/pg/outage"},
 	{pkg: "internal/pg/pagesize", local: []string{"eventstore"}},
