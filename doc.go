@@ -53,6 +53,7 @@
 // Each of these symbols has a runnable example.
 //
 //   - [App.Send]: idempotency keys and refusals.
+//   - [App.WithSQLTx]: commands in your own transaction, of database/sql, GORM or pgx.
 //   - [App.Project]: reading your own write from a view, rebuilding a view as a new version, and redriving a dead letter.
 //   - [App.EventTable]: querying all events with SQL.
 //   - [App.Sagas]: a process with compensation, and a delayed command.
