@@ -180,19 +180,19 @@ func (x *extended) define() (*definition, error) {
 	return d, nil
 }
 
-// Read applies the options and calls read with the schema of the version to read. read must end the FROM clause of its
-// query with guard, and report whether the query had a row. It may be called again if it had none.
-func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(schema, guard string) (bool, error)) error {
+// Read applies the options and calls read with the connection and the schema to read. read must end the FROM clause of
+// its query with guard, and report whether the query had a row. It may be called again if it had none.
+func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(db Querier, schema, guard string) (bool, error)) error {
 	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}}
 	if err := x.Err(); err != nil {
 		return fmt.Errorf("projection: define %s: %w", r.ref, err)
 	}
 	return r.run(ctx, x, opts, func() (bool, error) {
 		if r.from == nil {
-			if err := r.choose(resolve(ctx, db, r.ref, nil, x.spec.Shape...)); err != nil {
+			if err := r.choose(resolve(ctx, r.db, r.ref, nil, x.spec.Shape...)); err != nil {
 				return false, err
 			}
 		}
-		return read(mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version)), r.guard())
+		return read(r.db, mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version)), r.guard())
 	})
 }

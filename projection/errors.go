@@ -124,10 +124,16 @@ type StaleError struct {
 	// Idle is true if no process was running the projection at the last check.
 	Idle bool
 	Err  error
+	// Standby is true if the last check ran on a standby. Its replay may be behind, or the projection itself.
+	Standby bool
 }
 
 // Error reports how far behind the projection is, and that the write is stored.
 func (e *StaleError) Error() string {
+	if e.Standby {
+		return fmt.Sprintf("projection: %q version %d has not reached position %s on this standby: the replica is behind the token: "+
+			"read again or on the primary, and check replication and `daybook status`: %v", e.Projection, e.Version, e.Want, e.Err)
+	}
 	hint := ""
 	if e.Idle {
 		hint = " (no process runs it: is Runner.Run running, or App.Run with the Projections role? If so, `daybook status` has the cause)"

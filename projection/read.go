@@ -33,7 +33,8 @@ type readOptions struct {
 // AtLeast makes a read wait until the view has applied the write that returned token. The wait fails with the errors of
 // [Waiter.WaitFor].
 //
-// Read from the primary, and not in a REPEATABLE READ transaction, whose snapshot hides the view's progress.
+// On a standby the read waits for replay. The rows come from the server that has confirmed the token, even if the
+// Querier reaches several. Do not read in a REPEATABLE READ transaction, whose snapshot hides the view's progress.
 func AtLeast(token eventstore.Token) ReadOption { return func(o *readOptions) { o.token = token } }
 
 // Within limits the wait of [AtLeast] to d, after which the read returns a [*StaleError]. By default only the context
@@ -76,9 +77,9 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		return err
 	}
 	err = r.run(ctx, v, opts, func() (bool, error) {
-		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, db, scan, t.GetSQL, args...) })
+		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, t.GetSQL, args...) })
 		if err == nil && !done {
-			err = queryByIndex(ctx, db, scan, r.from.GetSQL, args...)
+			err = queryByIndex(ctx, r.db, scan, r.from.GetSQL+" AND "+r.condition(), args...)
 		}
 		return false, err
 	})
@@ -158,7 +159,7 @@ func (v View[K, S]) reader(db Querier) (*reader, error) {
 }
 
 // wait applies the options and waits for their token. It selects the version that reached the token for the read, even
-// if another version becomes active meanwhile.
+// if another version becomes active meanwhile. It may replace r.db with a connection, which r.release returns.
 func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error {
 	handlertx.NoteRead(ctx, r.ref.Name)
 	var o readOptions
@@ -175,14 +176,17 @@ func (r *reader) wait(ctx context.Context, view Named, opts []ReadOption) error 
 		defer cancel()
 	}
 	q := newTokenWait(o.token)
-	q.reading = true
+	q.reading, q.inTx = true, r.failures > 0
 	err := NewWaiter(r.db, WaiterConfig{}).observedWait(waiting, q, []Named{view})
+	if q.pinned.db != nil {
+		r.db, r.server, r.release = q.pinned.db, q.pinned.server, q.pinned.release
+	}
 	_, stale := errors.AsType[*StaleError](err)
 	switch {
 	case err == nil && q.servingBuild != nil:
 		r.use(*q.servingBuild)
 	case err == nil:
-		r.from = r.own
+		r.from, r.active = r.own, true
 	case !o.lenient || ctx.Err() != nil || !stale && !errors.Is(err, ErrParked):
 		return err
 	}

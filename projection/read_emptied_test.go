@@ -52,27 +52,59 @@ func TestReadAvoidsAVersionThatIsEmptiedMeanwhile(t *testing.T) {
 	livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
 	w.install(v2)
 	livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
-	empty := func(replay string) {
-		livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
-			builds, err := versions.List(t.Context(), tx, "daybook")
-			livetest.Check(t, err)
-			retired, _ := versions.Find(builds, 1)
-			_, err = tx.Exec(t.Context(), "DELETE FROM readmodels.read_v1;"+replay)
-			livetest.Check(t, err)
-			return versions.Restart(t.Context(), tx, retired, retired.Types)
-		}))
-	}
 	for name, read := range reads {
 		for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {
 			for _, opts := range [][]ReadOption{nil, {AtLeast(token)}} {
 				// The retired version has caught up, so it serves the read.
 				w.exec("UPDATE daybook.segments SET floor = (SELECT max(floor) FROM daybook.segments) WHERE version = 1")
 				emptied := false
-				got, err := read(beforeTableRead{w.pool, `"read_v1"`, sync.OnceFunc(func() { empty(replay); emptied = true })}, opts...)
+				got, err := read(beforeTableRead{w.pool, `"read_v1"`, sync.OnceFunc(func() { emptyFirstVersion(w, replay); emptied = true })}, opts...)
 				if want := (sumOnly{200}); err != nil || got != want || !emptied {
 					t.Errorf("%s with %d options after %q: got %+v, %v, emptied %t; want %+v after emptying", name, len(opts), replay, got, err, emptied, want)
 				}
 			}
 		}
 	}
+}
+
+// A read has chosen the active version. Before it reads the table, a switch retires that version and an erasure empties it.
+func TestReadAvoidsAnActiveVersionThatIsEmptiedMeanwhile(t *testing.T) {
+	t.Parallel()
+	v1, v2 := sameColumns(1), sameColumns(2)
+	for _, withToken := range []bool{false, true} {
+		w := newFixture(t, v1)
+		token := w.append("a", added{1}, added{2})
+		livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+		db := beforeTableRead{w.pool, `"read_v1"`, sync.OnceFunc(func() {
+			w.install(v2)
+			livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+			emptyFirstVersion(w, "")
+		})}
+		var rows []Row[string, sumOnly]
+		if withToken {
+			state, err := v1.Get(t.Context(), db, "a", AtLeast(token))
+			livetest.Check(t, err)
+			rows = append(rows, Row[string, sumOnly]{"a", state})
+		} else {
+			page, err := v1.Find(t.Context(), db, Query{})
+			livetest.Check(t, err)
+			rows = page.Rows
+		}
+		if len(rows) != 1 || rows[0].State != (sumOnly{200}) {
+			t.Errorf("with token %t: got %+v, want the row of version 2", withToken, rows)
+		}
+	}
+}
+
+// emptyFirstVersion empties version 1 of the view "read" as an erasure does, and then runs the SQL replay.
+func emptyFirstVersion(w *fixture, replay string) {
+	t := w.t
+	livetest.Check(t, pgx.BeginFunc(t.Context(), w.pool, func(tx pgx.Tx) error {
+		builds, err := versions.List(t.Context(), tx, "daybook")
+		livetest.Check(t, err)
+		retired, _ := versions.Find(builds, 1)
+		_, err = tx.Exec(t.Context(), "DELETE FROM readmodels.read_v1;"+replay)
+		livetest.Check(t, err)
+		return versions.Restart(t.Context(), tx, retired, retired.Types)
+	}))
 }

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // resolution holds the program's own version of a projection and the version that serves its reads.
@@ -81,44 +83,76 @@ type reader struct {
 	lenient  bool
 	// unchanged is the [versions.SameGenerationSQL] of the chosen version, or empty if that version is active.
 	unchanged string
+	// active is true if the store has reported the chosen version as active.
+	active bool
+	// server identifies the server that has confirmed the token, if a query was needed for that.
+	server   string
+	release  func()
+	failures int // attempts that ended with a recovery conflict or a failed condition
 }
+
+// maxReadFailures is the number of times that a read is repeated after an error.
+const maxReadFailures = 5
 
 func (r *reader) use(b versions.Build) {
 	if r.from = r.own; b.Version != r.ref.Version {
 		r.from, r.fallback = r.own.At(b.Home, mapping.TableName(r.ref.Name, b.Version)), b.Version
 	}
-	if b.Role != versions.Active && b.Generation != uuid.Nil {
+	if r.active = b.Role == versions.Active; !r.active && b.Generation != uuid.Nil {
 		r.unchanged = versions.SameGenerationSQL(r.ref.Store, b)
 	}
 }
 
-// run waits for the token of opts and calls read. An erasure can empty an inactive version after it was chosen. run then
-// starts again, unless read reports that a query with [reader.guard] has returned rows.
+// run waits for the token of opts and calls read, which must query r.db and report whether a query with [reader.guard]
+// has returned rows. Until it has, run starts again if an erasure has emptied the chosen version, if the query has
+// reached another server than the wait, or after a recovery conflict.
 func (r *reader) run(ctx context.Context, view Named, opts []ReadOption, read func() (confirmed bool, _ error)) error {
-	for {
+	for next := *r; ; *r = next {
 		if err := r.wait(ctx, view, opts); err != nil {
 			return err
 		}
-		confirmed, err := read()
-		if err == nil && !confirmed && r.unchanged != "" {
-			err = query(ctx, r.db, func(rows pgx.Rows) error { confirmed = rows.Next(); return nil }, r.unchanged)
-		}
-		if err != nil {
+		switch confirmed, err := r.attempt(ctx, read); {
+		case !confirmed && next.failures < maxReadFailures && standby.MayRepeat(next.db, err):
+			next.failures++
+		case err != nil:
 			return r.wrapError(err)
-		}
-		if confirmed || r.unchanged == "" {
+		case confirmed || r.unchanged == "":
 			return nil
 		}
-		*r = reader{db: r.db, ref: r.ref, own: r.own}
 	}
 }
 
-// guard returns the end of a FROM clause that removes all rows if the chosen version has been emptied.
-func (r *reader) guard() string {
-	if r.unchanged == "" {
-		return ""
+func (r *reader) attempt(ctx context.Context, read func() (bool, error)) (confirmed bool, err error) {
+	if r.release != nil {
+		defer r.release()
 	}
-	return ", (" + r.unchanged + ") AS unchanged"
+	if confirmed, err = read(); err == nil && !confirmed && r.unchanged != "" {
+		err = query(ctx, r.db, func(rows pgx.Rows) error { confirmed = rows.Next(); return nil }, r.unchanged+" AND "+r.condition())
+	}
+	return confirmed, err
+}
+
+// guard returns the end of a FROM clause that applies [reader.condition], and removes all rows if the chosen version
+// was inactive and has been emptied.
+func (r *reader) guard() string {
+	guard := ", (SELECT WHERE " + r.condition() + ") AS checked"
+	if r.unchanged != "" {
+		guard += ", (" + r.unchanged + ") AS unchanged"
+	}
+	return guard
+}
+
+// condition returns an SQL condition that fails its statement on another server than the wait's, or if the chosen
+// version was active and is now neither active nor complete.
+func (r *reader) condition() string {
+	condition := "true"
+	if r.server != "" {
+		condition = standby.SameServer(r.server)
+	}
+	if r.active {
+		condition += " AND NOT " + versions.EmptiedSQL(r.ref.Store, r.ref.Name, cmp.Or(r.fallback, r.ref.Version))
+	}
+	return standby.Require(condition)
 }
 
 // inaccessible holds the names of the view tables for which a lookup has failed on a missing table or privilege. Later
@@ -176,7 +210,7 @@ func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool,
 			return false, err
 		}
 		if ready {
-			r.from = r.own
+			r.from, r.active = r.own, true
 			return early != nil, nil
 		}
 	}
@@ -218,7 +252,7 @@ func (r *reader) wrapError(err error) error {
 	case pgsql.IsMissing(err):
 		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table does not exist"}
 	}
-	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, pgsql.MarkOutage(err))
+	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, standby.MarkOutage(pgsql.MarkOutage(err)))
 }
 
 // readySQL is a cheap check for the usual case, in which the version is active and complete.

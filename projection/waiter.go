@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // WaiterConfig configures a [Waiter]. The zero value is valid.
@@ -21,8 +22,9 @@ type WaiterConfig struct {
 }
 
 // Waiter waits until projections have applied a write, which is identified by its token. It needs only the database, so
-// it can wait for projections that run in other processes. The database must be the primary, because a standby may not
-// have the latest writes.
+// it can wait for projections that run in other processes. On a streaming standby it waits until the write and its
+// effects have been replayed. The result holds for one server: if a pool reaches several, wait and query in one
+// transaction.
 //
 // A Waiter is safe for concurrent use if its Querier is.
 type Waiter struct {
@@ -50,6 +52,9 @@ func NewWaiter(db Querier, cfg WaiterConfig) *Waiter {
 //     the log. Discard the token.
 //   - [*NotInstalledError]: a projection is not installed.
 //   - [ErrInsideHandler]: a handler waits for its own projection.
+//
+// A standby returns these errors only if it is sure of them. It waits for a token beyond its log or of an unknown epoch,
+// so give ctx a deadline.
 //
 // During a rebuild, WaitFor waits for the version that the program reads; see [View.Get]. If no version is readable, it
 // waits for the switch, and a StaleError then wraps a [*RebuildingError]. It also waits for an automatic switch if no
@@ -125,7 +130,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			if polls == 0 {
 				pollCtx, cancel = backoff.Outlast(ctx)
 			}
-			now, err := q.poll(pollCtx, w.db)
+			now, err := q.pollOneServer(pollCtx, w.db, behind)
 			cancel()
 			if err != nil {
 				if ctx.Err() != nil {
@@ -136,7 +141,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			if behind = now; behind == nil {
 				return nil
 			}
-			if polls++; polls >= 2 && !checkedHead && time.Since(began) >= longWait {
+			if polls++; polls >= 2 && !checkedHead && !q.server.standby && time.Since(began) >= longWait {
 				checkedHead = true
 				if err := q.checkHead(ctx, w.db); err != nil && ctx.Err() == nil {
 					return err
@@ -175,10 +180,15 @@ type tokenWait struct {
 	reading        bool            // the wait is part of a read, which uses servingBuild
 	awaitRetries   bool            // wait for retrying keys instead of failing
 	checkedBlocked bool            // blocked keys have been checked at least once
+
+	server *polledServer // shared with copies, as is replay
+	replay *standby.Replay
+	inTx   bool // poll in a transaction; see [standby.Pin]
+	pinned pinnedRead
 }
 
 func newTokenWait(token eventstore.Token) *tokenWait {
-	q := &tokenWait{token: token}
+	q := &tokenWait{token: token, server: &polledServer{}, replay: &standby.Replay{}}
 	for _, m := range token.Marks() {
 		q.partitions = append(q.partitions, int32(m.Partition))
 		q.positions = append(q.positions, m.Position.Ordinal())
@@ -266,11 +276,11 @@ func (q *tokenWait) reached(p consumer.Progress) bool {
 }
 
 func (q *tokenWait) staleError(b *laggard, cause error) error {
-	if b.rebuilding != nil {
-		cause = fmt.Errorf("%w: %w", b.rebuilding, cause)
+	if b.cause != nil {
+		cause = fmt.Errorf("%w: %w", b.cause, cause)
 	}
 	return &StaleError{
 		Projection: b.name, Version: b.version, Want: eventstore.PositionAt(q.want), Have: eventstore.PositionAt(b.have),
-		Behind: max(q.want-b.have, 0), Idle: b.idle, Err: cause,
+		Behind: max(q.want-b.have, 0), Idle: b.idle && !b.standby, Standby: b.standby, Err: cause,
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/standby"
 )
 
 // laggard describes a projection that has not reached the token.
@@ -23,8 +24,8 @@ type laggard struct {
 	version int
 	have    int64
 	idle    bool // no process holds the lease
-
-	rebuilding *RebuildingError
+	standby bool
+	cause   error // why the projection cannot reach the token yet, if that is known
 }
 
 // poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
@@ -83,15 +84,17 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 		version                          int
 		since                            time.Time
 		reached, owned, parked, lost     bool
-		active                           bool
+		active, mayLackCommits           bool
 		pending                          *int64
 		have                             int64
 	)
-	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending); err != nil {
+	if err := rows.Scan(&epoch, &name, &version, &kind, &state, &reason, &since, &reached, &have, &owned, &parked, &lost, &active, &pending,
+		&q.server.id, &q.server.standby, &mayLackCommits); err != nil {
 		return nil, nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	switch {
 	case epoch != q.token.Epoch().String():
+		q.server.otherEpoch = true
 		return nil, nil, &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the token is of epoch %s, the store of %s", q.token.Epoch(), epoch),
 			Remedy: "discard the token and read the current state",
@@ -108,6 +111,9 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 		return nil, nil, &NotInstalledError{name, version, missingRow}
 	case pending != nil && *pending <= q.want:
 		return &laggard{name: name, version: version, have: *pending - 1}, nil, nil
+	case mayLackCommits && q.replay.Server != q.server.id:
+		q.server.needsReplay = true
+		return &laggard{name: name, version: version}, nil, nil
 	case kind == kindInline:
 		return nil, nil, nil
 	case state != "running" && !reached:
@@ -171,7 +177,7 @@ func (q *tokenWait) pollInactive(ctx context.Context, db Querier, n Named) (*lag
 			return nil, found.rebuilding
 		}
 		behind = cmp.Or(behind, awaitsSwitch)
-		behind.rebuilding = found.rebuilding
+		behind.cause = found.rebuilding
 	case err == nil && behind == nil && (q.reading || !found.takingOver()):
 		q.servingBuild = &found.serving
 	case found.takingOver(), found.replacing() && (stopped || errors.Is(err, ErrParked) || err == nil && behind.idle):
@@ -204,7 +210,8 @@ func (q *tokenWait) pollVersion(ctx context.Context, db Querier, ref consumer.Re
 // progressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The
 // subqueries hide the lengths of the arrays from the planner. With them in view, a custom plan would always seem cheaper
 // than the generic one, and PostgreSQL would plan the statement on every call. OFFSET keeps it from hashing the
-// blocked keys of all consumers.
+// blocked keys of all consumers. The last column is true for an inline projection on a standby, or on a promoted server
+// that has not yet recorded which commits it lacks.
 const progressSQL = `
 SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
        coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
@@ -217,7 +224,10 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
                                            WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
        coalesce(v.role = 'active', true),
        CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
-            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END
+            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END,
+       ` + standby.ServerSQL + `, pg_is_in_recovery(),
+       CASE WHEN c.kind = 'inline' THEN pg_is_in_recovery() OR (SELECT {schema}.wal_timeline() NOT IN (0, timeline) FROM {schema}.store)
+            ELSE false END
   FROM unnest((SELECT $1::text[]), (SELECT $2::int[])) AS r(consumer, version)
   LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
   LEFT JOIN {schema}.projection_versions v ON v.consumer = r.consumer AND v.version = r.version
@@ -228,9 +238,10 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
       LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
       LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
 
-// headSQL reports whether the log reaches position $1. It checks both events and outbox, because both tables use log
-// positions. It uses max, which reads the index from its end; with EXISTS the planner may scan a table that was never
-// analyzed.
+// headSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
+// because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
+// scan a table that was never analyzed.
 const headSQL = `
-SELECT (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
+SELECT pg_is_in_recovery()
+    OR (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
     OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`

@@ -101,6 +101,15 @@ func SameGenerationSQL(store string, b Build) string {
 	return pgsql.Expand("SELECT WHERE EXISTS (SELECT FROM {schema}.projection_versions WHERE generation = '"+b.Generation.String()+"')", store)
 }
 
+// EmptiedSQL returns the condition that a version is neither active nor complete, as after an erasure has emptied it.
+func EmptiedSQL(store, name string, version int) string {
+	return pgsql.Expand(`EXISTS (SELECT FROM {schema}.projection_versions v WHERE role <> 'active' AND target > backfilled
+   AND target > (SELECT coalesce(min(floor), 0) FROM {schema}.segments s WHERE s.consumer = v.consumer AND s.version = v.version)`, store) +
+		fmt.Sprintf(" AND consumer = E'%s' AND version = %d)", literalEscapes.Replace(name), version)
+}
+
+var literalEscapes = strings.NewReplacer(`\`, `\\`, "'", "''")
+
 // Rebuilding is the health state of a projection whose build is under way.
 const Rebuilding = "rebuilding"
 

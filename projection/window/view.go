@@ -37,7 +37,7 @@ type definition = projection.Definition
 
 // versionReader is implemented by the result of [projection.NewExtension].
 type versionReader interface {
-	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(schema, guard string) (bool, error)) error
+	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(db projection.Querier, schema, guard string) (bool, error)) error
 }
 
 // New defines a view. If cfg is invalid, installing, running and using the view return the error.
@@ -79,7 +79,7 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 	}
 	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
 	return func(yield func(Row[S], error) bool) {
-		err := v.reader.Read(ctx, db, opts, func(schema, guard string) (found bool, _ error) {
+		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string) (found bool, _ error) {
 			rows, err := db.Query(ctx, v.rows.in(schema).ScanSQL+guard+rangeClauses, key, from.Add(roundUp), to.Add(roundUp))
 			if err != nil {
 				return false, err
