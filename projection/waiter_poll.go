@@ -140,7 +140,7 @@ func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	if !exists {
 		return &eventstore.HistoryError{
 			Reason: fmt.Sprintf("the token asks for position %d, which is beyond the log", q.want),
-			Remedy: "the log has lost commits, or this is not the primary: check the database, then discard the token",
+			Remedy: "the write has not committed, or the log has lost commits: check the transaction and the database, then discard the token",
 		}
 	}
 	return nil
