@@ -328,6 +328,7 @@ func TestWatchReportsLastingFailuresAndRecovers(t *testing.T) {
 }
 
 func TestThousandWatchersUseOneConnectionAndLeaveNothing(t *testing.T) {
+	testscale.Long(t)
 	v := tallyView(1)
 	w := newFixture(t, v)
 	pool := livetest.Connect(t, w.pool.Config())

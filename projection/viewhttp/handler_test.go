@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -182,6 +183,7 @@ func TestOnlyLastingRefusalsGetAStatus(t *testing.T) {
 }
 
 func TestStreamOutlastsServerTimeoutsAndEndsAtShutdown(t *testing.T) {
+	testscale.Long(t)
 	for _, http2 := range []bool{false, true} {
 		t.Run(fmt.Sprint("HTTP/2 ", http2), func(t *testing.T) {
 			f := newFixture(t)
