@@ -80,9 +80,13 @@ func TestRebuildRestoresADamagedRow(t *testing.T) {
 
 	// region find
 	page, err := Balances.Find(ctx, pool, projection.Query{
-		Where:   map[string]any{"cents": 100},
-		OrderBy: []string{"key"}, Descending: true,
-		Limit: 20, After: cursor, // "" for the first page
+		Where: map[string]any{
+			"cents": projection.Range{Min: 100, Below: 500},
+			"key":   projection.Prefix("a"),
+		},
+		OrderBy: []string{"-cents", "key"},
+		Limit:   20,
+		After:   cursor, // "" for the first page
 	}, projection.AtLeast(token))
 	// endregion
 	if err != nil || len(page.Rows) != 1 || page.Rows[0].Key != "ada" {
