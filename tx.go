@@ -3,6 +3,7 @@ package daybook
 import (
 	"context"
 	"database/sql"
+	"fmt"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -80,5 +81,9 @@ func (a *App) writeInTx(ctx context.Context, write func(context.Context, pgx.Tx)
 	if err != nil {
 		return err
 	}
-	return pgsql.MarkOutage(store.CallerTx().Write(ctx, nil, write))
+	err = store.CallerTx().Write(ctx, nil, write)
+	if pgsql.Is(err, "23514") { // check_violation: a table partition is missing, or the sequence is behind after a failover
+		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
+	}
+	return pgsql.MarkOutage(err)
 }

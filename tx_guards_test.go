@@ -72,6 +72,7 @@ func (c opaqueConnector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func TestTxRefusesOtherValues(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := newTxShop(t, pool, beginSQL, daybook.Config{})
@@ -102,6 +103,7 @@ func TestTxRefusesOtherValues(t *testing.T) {
 }
 
 func TestTxReportsALostConnection(t *testing.T) {
+	testscale.Long(t)
 	forEachDriver(t, func(t *testing.T, pool *pgxpool.Pool, begin beginFunc) {
 		s := newTxShop(t, pool, begin, daybook.Config{})
 		tx := s.begin()
@@ -118,6 +120,7 @@ func TestTxReportsALostConnection(t *testing.T) {
 }
 
 func TestTxAsARestrictedRoleChecksTheSequence(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	owner := pgtest.New(t)
 	pool := livetest.RuntimeRole(t, owner, "daybook")
@@ -127,6 +130,11 @@ func TestTxAsARestrictedRoleChecksTheSequence(t *testing.T) {
 	apptest.PlaceOrder(t, app, "1")
 	apptest.PlaceOrder(t, app, "2")
 	livetest.Exec(t, owner, "SELECT setval('daybook.log_position', 1)") // as after a failover
+	early := beginSQL(t, app, pool)
+	if _, err := early.Enqueue(t.Context(), "1", apptest.Ship{}); !errors.Is(err, eventstore.ErrBusy) {
+		t.Errorf("Enqueue: got %v, want ErrBusy", err)
+	}
+	livetest.Check(t, early.commit())
 	attempts := 0
 	livetest.Eventually(t, "the sequence is repaired", func() bool {
 		tx := beginSQL(t, app, pool)
@@ -140,6 +148,7 @@ func TestTxAsARestrictedRoleChecksTheSequence(t *testing.T) {
 }
 
 func TestTxHoldsTheHeadAndIsNamedByStatus(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := newTxShop(t, pool, beginSQL, daybook.Config{})
@@ -258,4 +267,33 @@ func TestTxEncryptsPersonalFields(t *testing.T) {
 	_, err := s.Forget(t.Context(), "c1", "test", "request")
 	livetest.Check(t, err)
 	wantEmail(s.begin().Context(t.Context()), "[erased]")
+}
+
+func TestTxOfTwoReleasesFeedsARebuiltInlineView(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool, view := pgtest.Empty(t), inlineStatus()
+	view.Name = "rebuilt"
+	old := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Project(view) })
+	apptest.PlaceOrder(t, old.App, "0")
+	view.Version++
+	next := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Project(view) })
+	place := func(s *txShop, id string) {
+		tx := s.begin()
+		tx.must(t, "SAVEPOINT s")
+		tx.send(t, "abandoned", apptest.Place{Cents: 1})
+		tx.must(t, "ROLLBACK TO s")
+		tx.send(t, id, apptest.Place{Cents: 1})
+		livetest.Check(t, tx.commit())
+	}
+	place(old, "1")
+	place(next, "2")
+	apptest.Start(t, next.App)
+	place(old, "3")
+	place(next, "4")
+	livetest.Check(t, apptest.WaitIdle(t, next.App))
+	for _, id := range []string{"0", "1", "2", "3", "4"} {
+		apptest.WantStatus(t, pool, view, id, "placed")
+	}
+	next.wantRows(t, map[string]int{"readmodels.rebuilt": 5})
 }

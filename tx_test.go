@@ -310,6 +310,7 @@ func TestTxStaysUsableAfterRejections(t *testing.T) {
 const lockWaitSQL = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`
 
 func TestTxKeyTakesEffectOnce(t *testing.T) {
+	testscale.Long(t)
 	forEachDriver(t, func(t *testing.T, pool *pgxpool.Pool, begin beginFunc) {
 		s := newTxShop(t, pool, begin, daybook.Config{})
 		place := apptest.Place{Cents: 1}
@@ -345,6 +346,7 @@ func TestTxKeyTakesEffectOnce(t *testing.T) {
 }
 
 func TestTxLeavesSettingsAlone(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
@@ -395,6 +397,7 @@ func TestTxRollbackTokenEndsItsWait(t *testing.T) {
 }
 
 func TestTxLockFailureIsLeftToTheCaller(t *testing.T) {
+	testscale.Long(t)
 	t.Parallel()
 	pool := pgtest.Empty(t)
 	s := newTxShop(t, pool, beginSQL, daybook.Config{})
