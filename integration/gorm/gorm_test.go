@@ -10,6 +10,7 @@ import (
 
 	"github.com/XSAM/otelsql"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/lib/pq"
 	"go.opentelemetry.io/otel/codes"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
@@ -24,6 +25,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/telemetry"
 )
 
 type Invoice struct{ ID string }
@@ -217,5 +219,28 @@ func TestLibPQIsRefused(t *testing.T) {
 	apptest.WantError(t, f.sendIn(db), "pq.", `sql.Open("pgx", url)`)
 	if n := livetest.QueryValue[int](t, f.pool, "SELECT count(*) FROM daybook.streams"); n != 0 {
 		t.Errorf("got %d streams, want none", n)
+	}
+}
+
+func TestCommandInATransactionIsTraced(t *testing.T) {
+	pool, spans := postgrestest.New(t), tracetest.NewSpanRecorder()
+	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
+	defer func() { _ = provider.Shutdown(context.Background()) }()
+	app := daybook.New(pool, daybook.Config{Telemetry: telemetry.New(telemetry.Config{TracerProvider: provider})})
+	defer app.Close()
+	apptest.RegisterOrders(app)
+	livetest.Check(t, app.Migrate(t.Context()))
+	names := func() (names []string) {
+		for _, span := range spans.Ended() {
+			names = append(names, span.Name())
+		}
+		spans.Reset()
+		return names
+	}
+	apptest.PlaceOrder(t, app, "plain")
+	want := names()
+	livetest.Check(t, (&fixture{T: t, app: app}).sendIn(stdlib.OpenDBFromPool(pool)))
+	if got := names(); len(got) == 0 || !slices.Equal(got, want) {
+		t.Errorf("got the spans %q, want those of App.Send: %q", got, want)
 	}
 }
