@@ -132,7 +132,7 @@ func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string
 		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, sql, args...) })
 		if err == nil && !done {
 			sql, args := watch.ChangesQuery(r.from, keys, known)
-			err = queryByIndex(ctx, r.db, scan, sql, args...)
+			err = queryByIndex(ctx, r.db, scan, sql+" AND "+r.condition(), args...)
 		}
 		return false, err
 	})

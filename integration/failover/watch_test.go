@@ -29,6 +29,24 @@ func watchTotal(t *testing.T, pool *pgxpool.Pool) (await func(cents int64)) {
 	}
 }
 
+func TestWatchOnStandbyBeginsAtItsToken(t *testing.T) {
+	a := newApplication(t)
+	standby := a.standby(map[string]string{"recovery_min_apply_delay": "500ms"})
+	replica, err := pgxpool.New(t.Context(), standby.URL())
+	check(t, err)
+	t.Cleanup(replica.Close)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	next, stop := iter.Pull2(fromLog.Watch(ctx, replica, "all", projection.AtLeast(a.deposit(5, 1))))
+	defer stop()
+	for want := int64(5); want <= 6; want++ {
+		if row, err, _ := next(); row.Cents != want || err != nil {
+			t.Fatalf("got %d, %v; want %d", row.Cents, err, want)
+		}
+		a.deposit(1, 1)
+	}
+}
+
 func TestWatchFollowsFailoverWithLostCommits(t *testing.T) {
 	a := newApplication(t)
 	standby := a.standby(nil)

@@ -81,7 +81,7 @@ func (r Row) Decode(t *mapping.Table, v reflect.Value) error {
 
 // ChangesQuery returns a query for the rows of keys whose digests differ from known. It compares contents instead of
 // xmin, because a failover reuses transaction IDs and a switch rewrites unchanged rows. The subqueries hide the lengths
-// of the arrays, so that PostgreSQL plans the statement only once.
+// of the arrays, so that PostgreSQL plans the statement only once. The query ends with a WHERE clause.
 func ChangesQuery(t *mapping.Table, keys []Key, known []string) (sql string, args []any) {
 	columns := make([][]string, len(t.Keys))
 	for _, key := range keys {
