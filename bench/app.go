@@ -71,11 +71,7 @@ func withApp(proxied bool, measure appMeasure) func(context.Context, *env) ([]fi
 func (c *appContest) compareRates(ctx context.Context, name string, bound float64, rate func(*contestant) (float64, error)) (figure, error) {
 	sides := []side{
 		{c.own.name, func() (float64, error) {
-			start := time.Now()
-			perSecond, err := rate(c.own)
-			calls := perSecond * time.Since(start).Seconds()
-			err = errors.Join(err, c.app.awaitView(ctx))
-			return calls / time.Since(start).Seconds(), err
+			return c.app.rateUntilCurrent(ctx, func() (float64, error) { return rate(c.own) })
 		}},
 		{c.peer.name, func() (float64, error) { return rate(c.peer) }},
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -96,6 +97,15 @@ func (p *appPeer) awaitView(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	return projection.NewWaiter(p.pool, projection.WaiterConfig{}).WaitFor(ctx, token, noteCounts)
+}
+
+// rateUntilCurrent measures a rate, and extends its time until the view is current.
+func (p *appPeer) rateUntilCurrent(ctx context.Context, rate func() (float64, error)) (float64, error) {
+	start := time.Now()
+	perSecond, err := rate()
+	calls := perSecond * time.Since(start).Seconds()
+	err = errors.Join(err, p.awaitView(ctx))
+	return calls / time.Since(start).Seconds(), err
 }
 
 func (p *appPeer) checkView(ctx context.Context, want int64) error {

@@ -105,6 +105,8 @@ var groups = []group{
 	{"app/proxy", withApp(true, appCommands(", through the proxy", rateTarget{1, 0.75}, rateTarget{128, 1.3}))},
 	{"app/disk", withApp(false, appDiskFigure)},
 	{"app/read", withApp(false, appReadFigure)},
+	{"live/watch", withApp(false, watchFigures)},
+	{"live/transaction", withApp(false, transactionFigures)},
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},
 	{"peers/load", withPeers(peerLoadFigures)},
