@@ -2,12 +2,16 @@ package failover
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate"
@@ -43,12 +47,14 @@ var (
 )
 
 // busyApp is an App under a steady stream of commands without keys. Only under such a load does the view pause between
-// batches, and do loads share round trips.
+// batches, and do loads share round trips. Some callers send in their own transactions of database/sql.
 type busyApp struct {
 	*cluster
 	app                *daybook.App
+	db                 *sql.DB
 	stopCallers        func()
 	sent, acknowledged atomic.Int64
+	committed          atomic.Int64 // the acknowledged commands that ran in a caller's transaction
 }
 
 func newBusyApp(t *testing.T) *busyApp {
@@ -56,6 +62,8 @@ func newBusyApp(t *testing.T) *busyApp {
 	b := &busyApp{cluster: newCluster(t)}
 	b.app = daybook.New(b.pool, daybook.Config{Logger: slog.New(slog.DiscardHandler), Projections: projection.Config{Lease: lease}})
 	t.Cleanup(b.app.Close)
+	b.db = stdlib.OpenDB(*b.pool.Config().ConnConfig)
+	t.Cleanup(func() { check(t, b.db.Close()) })
 	daybook.Command(b.app, "walk.step", daybook.Aggregate(b.app, aggregate.Define("walk", walk.evolve, walkEvents)),
 		func(c step, w walk) ([]stepped, error) { return []stepped{{c.Number, w.Last}}, nil })
 	b.app.Project(walks)
@@ -68,10 +76,14 @@ func newBusyApp(t *testing.T) *busyApp {
 	b.stopCallers = func() { stop(); running.Wait() }
 	t.Cleanup(b.stopCallers)
 	for caller := range callers {
+		send := b.send
+		if caller%8 == 0 {
+			send = b.sendInTx
+		}
 		running.Go(func() {
 			var delay backoff.Exponential
 			for i := 0; sending.Err() == nil; i++ {
-				if _, err := b.app.Send(t.Context(), fmt.Sprint(caller, "-", i/stepsPerWalk), step{b.sent.Add(1)}); err != nil {
+				if err := send(fmt.Sprint(caller, "-", i/stepsPerWalk), step{b.sent.Add(1)}); err != nil {
 					delay.Sleep(sending)
 					continue
 				}
@@ -83,11 +95,30 @@ func newBusyApp(t *testing.T) *busyApp {
 	return b
 }
 
-// advance waits until more commands have succeeded and the view has applied more events.
+func (b *busyApp) send(id string, command step) error {
+	_, err := b.app.Send(b.t.Context(), id, command)
+	return err
+}
+
+func (b *busyApp) sendInTx(id string, command step) error {
+	tx, err := b.db.BeginTx(b.t.Context(), nil)
+	if err != nil {
+		return err
+	}
+	if _, err := b.app.WithSQLTx(tx).Send(b.t.Context(), id, command); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	if err = tx.Commit(); err == nil {
+		b.committed.Add(1)
+	}
+	return err
+}
+
+// advance waits until more commands of both kinds have succeeded and the view has applied more events.
 func (b *busyApp) advance() {
 	b.t.Helper()
-	want := b.acknowledged.Load() + 300
-	livetest.Eventually(b.t, "more commands to succeed", func() bool { return b.acknowledged.Load() >= want })
+	want, wantInTx := b.acknowledged.Load()+300, b.committed.Load()+10
+	livetest.Eventually(b.t, "more commands to succeed", func() bool { return b.acknowledged.Load() >= want && b.committed.Load() >= wantInTx })
 	head := b.exec(b.primary.Load(), "SELECT max(position) FROM daybook.events")
 	b.await(b.primary.Load(), "floor >= "+head+" FROM daybook.segments WHERE consumer = 'walks'")
 }
