@@ -21,7 +21,8 @@ import (
 
 // Watch yields the row for key, and yields it again whenever it has changed. It yields only committed states, and may
 // skip intermediate ones. Each state is the caller's own copy. During a rebuild Watch chooses a version as [View.Get]
-// does. [AtLeast] applies to the first row.
+// does. [AtLeast] makes the first row wait for a write. If pool reaches several servers, Watch ignores a standby that is
+// behind the server of the previous row.
 //
 // These errors describe the current situation. If the loop continues, the row follows when the situation has ended:
 //
@@ -29,7 +30,8 @@ import (
 //   - [*StoppedError], [*ParkedError]: the preceding row is not being kept up to date. A parked key is reported for the
 //     rows whose first key column is the partition key, or the ID or name of one of its streams. Neither error is
 //     reported with [Lenient], or to a role that may not read the store's tables.
-//   - [eventstore.ErrUnavailable], [*RebuildingError]: reads have failed for 30 seconds. Shorter failures are hidden.
+//   - [eventstore.ErrUnavailable], [*RebuildingError]: reads have failed, or reached only such a standby, for 30
+//     seconds. Shorter failures are hidden.
 //   - Any other failure of a read, such as a [*NotInstalledError] or a missing privilege.
 //
 // The iteration ends after the error of ctx, an invalid key or view, or a failed wait for the token. It also ends after
@@ -80,14 +82,15 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 	// Read a token's row as Get does. Also try a key that may not fit the narrower column of an earlier release, because
 	// that key would fail the shared read.
 	var first watch.Row
+	var seen watch.Snapshot
 	if !o.token.IsZero() || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
-		rows, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
+		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
 		if err != nil && (!o.token.IsZero() || pgsql.Is(err, "22")) { // class 22 is "data exception"
 			return err
 		}
-		first = rows[stored]
+		first, seen = rows[stored], snapshot
 	}
-	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient}, source, stored)
+	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient}, source, stored, seen)
 	if err != nil {
 		return err
 	}
@@ -116,31 +119,32 @@ type watchSource struct {
 	version int // the version of the latest read
 }
 
-func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, error) {
+func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, watch.Snapshot, error) {
 	return s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
 }
 
-func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, error) {
+func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
 	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table}
 	var changed map[watch.Key]watch.Row
+	var snapshot watch.Snapshot
 	scan := func(rows pgx.Rows) (err error) {
-		changed, err = watch.ScanChanges(rows, r.own, keys, r.fallback)
+		changed, snapshot, err = watch.ScanChanges(rows, r.own, keys, r.fallback)
 		return err
 	}
 	err := r.run(ctx, s.view, opts, func() (bool, error) {
-		sql, args := watch.ChangesQuery(r.own, keys, known)
+		sql, args := watch.ChangesQuery(r.own, keys, known, "true")
 		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, sql, args...) })
 		if err == nil && !done {
-			sql, args := watch.ChangesQuery(r.from, keys, known)
-			err = queryByIndex(ctx, r.db, scan, sql+" AND "+r.condition(), args...)
+			sql, args := watch.ChangesQuery(r.from, keys, known, r.condition())
+			err = queryByIndex(ctx, r.db, scan, sql, args...)
 		}
 		return false, err
 	})
 	if err != nil {
-		return nil, err
+		return nil, snapshot, err
 	}
 	s.version = cmp.Or(r.fallback, r.ref.Version)
-	return changed, nil
+	return changed, snapshot, nil
 }
 
 func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch.Key]error, error) {

@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
 )
 
@@ -44,6 +48,41 @@ func TestWatchOnStandbyBeginsAtItsToken(t *testing.T) {
 			t.Fatalf("got %d, %v; want %d", row.Cents, err, want)
 		}
 		a.deposit(1, 1)
+	}
+}
+
+func TestWatchIgnoresAStandbyThatIsBehind(t *testing.T) {
+	r := newReplicated(t)
+	current, lagging := r.standby(nil), r.standby(nil)
+	r.wantSums(r.connect(lagging), 1, atLeast(r.deposit(), timeout)...)
+	r.pause(lagging)
+
+	// Each connection of this pool serves one call, and the next one goes to the other standby.
+	cfg := r.connect(current, lagging).Config()
+	var calls atomic.Int64
+	cfg.MaxConns, cfg.AfterRelease = 1, func(*pgx.Conn) bool { calls.Add(1); return false }
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	rows := make(chan int64, 100)
+	var watching sync.WaitGroup
+	defer func() { cancel(); watching.Wait() }()
+	watch := r.async.Watch(ctx, livetest.Connect(t, cfg), "all", projection.AtLeast(r.deposit()))
+	watching.Go(func() {
+		defer close(rows)
+		for row, err := range watch {
+			if err != nil && ctx.Err() == nil {
+				t.Error(err)
+			}
+			rows <- row.Cents
+		}
+	})
+	for want := int64(2); want <= 4; want++ {
+		if got := <-rows; got != want {
+			t.Fatalf("got %d, want %d", got, want)
+		}
+		enough := calls.Load() + 6
+		livetest.Eventually(t, "reads on both standbys", func() bool { return calls.Load() >= enough })
+		r.deposit()
 	}
 }
 

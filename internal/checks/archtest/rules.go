@@ -139,7 +139,7 @@ var rules = []rule{
 	{pkg: "projection/internal/mapping", local: []string{"eventstore", "projection/internal/wire"}, external: [][]string{pgx}},
 	{
 		pkg:      "projection/internal/watch",
-		local:    []string{"eventstore", "internal/versions", "projection/internal/mapping", "projection/internal/wire"},
+		local:    []string{"eventstore", "internal/versions", "projection/internal/mapping", "projection/internal/standby", "projection/internal/wire"},
 		external: [][]string{pgx},
 	},
 	{pkg: "projection/internal/wire", external: [][]string{ids}},

@@ -43,7 +43,7 @@ const (
 // Source reads one view. A feed calls its methods from one goroutine.
 type Source interface {
 	// Changes returns the rows whose digests differ from known, which is parallel to keys.
-	Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, error)
+	Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, Snapshot, error)
 	// Problems returns an error for each key whose row is not being kept up to date.
 	Problems(ctx context.Context, keys []Key) (map[Key]error, error)
 }
@@ -77,6 +77,7 @@ type feed struct {
 	reads    int // the number of reads that have begun
 
 	// Used only by run.
+	snapshot  Snapshot // of the latest read
 	problems  map[Key]error
 	nextCheck time.Time
 }
@@ -88,14 +89,16 @@ type entry struct {
 
 type watcher struct {
 	mailbox       chan Result
-	joinedAt      int    // the value of feed.reads; the result of that read may be older than the watcher
-	digest, cause string // of the last result in the mailbox
+	joinedAt      int       // the value of feed.reads; the result of that read may be older than the watcher
+	digest, cause string    // of the last result in the mailbox
+	seen          Snapshot  // of the latest read that counted for this watcher
+	behindSince   time.Time // zero unless the reads since then have not covered seen
 }
 
 // Join adds a watcher of key to the feed with the comparable id, and starts that feed with source if necessary. results
-// holds the latest result that the watcher has not received. Each result comes from a read that began after the call.
-// The caller must call leave once.
-func (h *Hub) Join(id any, source Source, key Key) (results <-chan Result, leave func(), err error) {
+// holds the latest result that the watcher has not received. Each result comes from a read that began after the call,
+// and that covers seen. The caller must call leave once.
+func (h *Hub) Join(id any, source Source, key Key, seen Snapshot) (results <-chan Result, leave func(), err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feeds[id]
@@ -111,7 +114,7 @@ func (h *Hub) Join(id any, source Source, key Key) (results <-chan Result, leave
 		e = &entry{watchers: map[*watcher]struct{}{}}
 		f.entries[key] = e
 	}
-	w := &watcher{mailbox: make(chan Result, 1), joinedAt: f.reads}
+	w := &watcher{mailbox: make(chan Result, 1), joinedAt: f.reads, seen: seen}
 	e.watchers[w], f.joined[key] = struct{}{}, struct{}{}
 	f.watchers++
 	select {
@@ -226,10 +229,11 @@ func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error
 	for i, key := range keys {
 		known[i] = entries[key].row.Digest
 	}
-	changed, err := f.source.Changes(ctx, keys, known)
+	changed, snapshot, err := f.source.Changes(ctx, keys, known)
 	if err != nil {
 		return err
 	}
+	f.snapshot = snapshot
 	for key, row := range changed {
 		if entries[key].row = row; f.problems[key] != nil {
 			f.nextCheck = time.Time{} // the problem has probably ended
@@ -260,17 +264,37 @@ func (f *feed) deliver(entries map[Key]*entry, failure Result) (delivered int) {
 			}
 		}
 		for w := range e.watchers {
-			if w.joinedAt == f.reads || w.digest == result.Digest && w.cause == result.Cause {
-				continue
+			if w.joinedAt != f.reads && w.offer(result, f.snapshot) {
+				delivered++
 			}
-			select {
-			case <-w.mailbox:
-			default:
-			}
-			w.mailbox <- result
-			w.digest, w.cause = result.Digest, result.Cause
-			delivered++
 		}
 	}
 	return delivered
+}
+
+// offer puts the result of a read into the mailbox, and reports whether it did. It skips a result that the watcher has
+// already. It withholds a row from a standby that is behind, and reports that if it lasts.
+func (w *watcher) offer(result Result, read Snapshot) bool {
+	switch {
+	case result.Digest == "": // the read has failed
+	case read.covers(w.seen):
+		w.seen, w.behindSince = read, time.Time{}
+	case w.behindSince.IsZero():
+		w.behindSince = time.Now()
+		return false
+	case time.Since(w.behindSince) < grace:
+		return false
+	default:
+		result = Result{Err: errBehind, Cause: "behind"}
+	}
+	if w.digest == result.Digest && w.cause == result.Cause {
+		return false
+	}
+	select {
+	case <-w.mailbox:
+	default:
+	}
+	w.mailbox <- result
+	w.digest, w.cause = result.Digest, result.Cause
+	return true
 }

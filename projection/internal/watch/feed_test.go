@@ -20,6 +20,7 @@ import (
 type fakeSource struct {
 	mu              sync.Mutex
 	digest          string
+	snapshot        Snapshot
 	err, checkErr   error
 	delay           time.Duration
 	reads, keysRead int
@@ -33,15 +34,15 @@ func (s *fakeSource) update(f func()) {
 	f()
 }
 
-func (s *fakeSource) Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, error) {
+func (s *fakeSource) Changes(ctx context.Context, keys []Key, known []string) (map[Key]Row, Snapshot, error) {
 	s.mu.Lock()
 	s.reads, s.keysRead = s.reads+1, s.keysRead+len(keys)
-	digest, err, delay := s.digest, s.err, s.delay
+	digest, snapshot, err, delay := s.digest, s.snapshot, s.err, s.delay
 	s.mu.Unlock()
 	select {
 	case <-time.After(delay):
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, snapshot, ctx.Err()
 	}
 	changed := map[Key]Row{}
 	for i, key := range keys {
@@ -49,7 +50,7 @@ func (s *fakeSource) Changes(ctx context.Context, keys []Key, known []string) (m
 			changed[key] = Row{Digest: digest}
 		}
 	}
-	return changed, err
+	return changed, snapshot, err
 }
 
 func (s *fakeSource) Problems(context.Context, []Key) (map[Key]error, error) {
@@ -61,7 +62,7 @@ func (s *fakeSource) Problems(context.Context, []Key) (map[Key]error, error) {
 
 func join(t *testing.T, h *Hub, s Source, key Key) <-chan Result {
 	t.Helper()
-	results, leave, err := h.Join("view", s, key)
+	results, leave, err := h.Join("view", s, key, Snapshot{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +187,7 @@ func TestWatchersAndKeysAreLimited(t *testing.T) {
 		h, s := new(Hub), &fakeSource{delay: time.Hour}
 		var leaves []func()
 		add := func(key int, want error) {
-			_, leave, err := h.Join("view", s, Key(strconv.Itoa(key)))
+			_, leave, err := h.Join("view", s, Key(strconv.Itoa(key)), Snapshot{})
 			if !errors.Is(err, want) {
 				t.Fatalf("watcher %d of key %d: got %v, want %v", len(leaves)+1, key, err, want)
 			} else if err == nil {
@@ -209,6 +210,26 @@ func TestWatchersAndKeysAreLimited(t *testing.T) {
 		if len(h.feeds) != 0 {
 			t.Errorf("got %d feeds after the last watcher, want none", len(h.feeds))
 		}
+	})
+}
+
+func TestStandbyThatIsBehindIsIgnoredAndThenReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeSource{digest: "new", snapshot: Snapshot{server: "a", standby: true, xmin: 20, xmax: 20}}
+		results := join(t, new(Hub), s, "key")
+		wantDigest(t, results, "new")
+
+		s.update(func() { s.digest, s.snapshot = "old", Snapshot{server: "b", standby: true, xmin: 19, xmax: 21} })
+		wantSilence(t, results, grace)
+		if got := <-results; !errors.Is(got.Err, eventstore.ErrUnavailable) || got.Digest != "" {
+			t.Fatalf("got %+v, want ErrUnavailable without a row", got)
+		}
+		wantSilence(t, results, 2*grace)
+		s.update(func() { s.digest, s.snapshot.xmin = "new", 20 })
+		wantDigest(t, results, "new")
+
+		s.update(func() { s.digest, s.snapshot = "after a failover", Snapshot{server: "c", xmin: 10, xmax: 10} })
+		wantDigest(t, results, "after a failover")
 	})
 }
 

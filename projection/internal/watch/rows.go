@@ -79,10 +79,10 @@ func (r Row) Decode(t *mapping.Table, v reflect.Value) error {
 	return t.Values.Restore(cells, v)
 }
 
-// ChangesQuery returns a query for the rows of keys whose digests differ from known. It compares contents instead of
-// xmin, because a failover reuses transaction IDs and a switch rewrites unchanged rows. The subqueries hide the lengths
-// of the arrays, so that PostgreSQL plans the statement only once. The query ends with a WHERE clause.
-func ChangesQuery(t *mapping.Table, keys []Key, known []string) (sql string, args []any) {
+// ChangesQuery returns a query for its own [Snapshot], and for the rows of keys whose digests differ from known. It
+// compares contents instead of xmin, because a failover reuses transaction IDs and a switch rewrites unchanged rows. The
+// subqueries hide the lengths of the arrays, so that PostgreSQL plans the statement only once.
+func ChangesQuery(t *mapping.Table, keys []Key, known []string, condition string) (sql string, args []any) {
 	columns := make([][]string, len(t.Keys))
 	for _, key := range keys {
 		for i, text := range key.Columns() {
@@ -98,28 +98,33 @@ func ChangesQuery(t *mapping.Table, keys []Key, known []string) (sql string, arg
 		sameKey += " AND x." + pgsql.Quote(c.Name) + " = " + c.KeyCast(fmt.Sprintf("u.c%d::%s", i, c.Transport), t.Quoted)
 	}
 	return `
+SELECT * FROM (` + snapshotSQL + `) snapshot LEFT JOIN (
 SELECT u.n, x.* FROM unnest((SELECT $1::text[])` + arrays + `) WITH ORDINALITY AS u(known` + aliases + `, n)
   LEFT JOIN LATERAL (SELECT encode(sha256(record_send(ROW(` + t.SelectList + `))), 'base64') AS "row digest", ` + t.SelectList + `
                        FROM ` + t.Quoted + ` x WHERE true` + sameKey + ` LIMIT 1) x ON true
- WHERE coalesce(x."row digest", '` + absent + `') <> u.known`, args
+ WHERE coalesce(x."row digest", '` + absent + `') <> u.known) changes ON true
+ WHERE ` + condition, args
 }
 
 // ScanChanges reads the result of [ChangesQuery].
-func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (map[Key]Row, error) {
+func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ map[Key]Row, s Snapshot, _ error) {
 	changed, columns := map[Key]Row{}, t.Columns()
 	for rows.Next() {
-		var n int
+		var n *int
 		var digest *string
 		cells, targets := columns.Cells()
-		if err := rows.Scan(append([]any{&n, &digest}, targets...)...); err != nil {
-			return nil, err
+		if err := rows.Scan(append([]any{&s.server, &s.standby, &s.xmin, &s.xmax, &n, &digest}, targets...)...); err != nil {
+			return nil, s, err
+		}
+		if n == nil { // nothing has changed
+			continue
 		}
 		if digest == nil {
 			digest = new(absent)
 		}
-		changed[keys[n-1]] = Row{*digest, fallback, cells[len(t.Keys):]}
+		changed[keys[*n-1]] = Row{*digest, fallback, cells[len(t.Keys):]}
 	}
-	return changed, rows.Err()
+	return changed, s, rows.Err()
 }
 
 // StoppedSQL has a row if version $2 of view $1 is stopped or paused. It ignores a retired version, whose readers move to
