@@ -3,13 +3,13 @@ package outbox
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 )
 
@@ -281,7 +281,7 @@ func (l *publishLoop) diagnose(q *publishQueue) (fault, eventstore.FailureKind) 
 func (l *publishLoop) classify(err error) (kind eventstore.FailureKind) {
 	defer func() {
 		if p := recover(); p != nil {
-			l.log.Error("Config.Classify panicked: the relay waits instead", "panic", fmt.Sprint(p))
+			l.log.Error("Config.Classify panicked: the relay waits instead", "panic", safetext.DescribePanic(p), "stack", safetext.PanicStack())
 			kind = eventstore.Environment
 		}
 	}()

@@ -36,3 +36,20 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 		}
 	}
 }
+
+// The reason of a stop is logged, and reaches every watcher and waiter.
+func TestStopOmitsThePanicValue(t *testing.T) {
+	t.Parallel()
+	v := tallyView(1, func(Event[added]) { panicWithSecret() })
+	w := newFixture(t, v)
+	w.append("s", added{1})
+	var l livetest.LogBuffer
+	r := w.runner(Config{OnFailure: Stop, Attempts: 1, Logger: l.Logger()}, v)
+	w.start(r)
+	reason := awaitStopped(t, r, 0)
+	for _, text := range []string{reason, l.String(), r.Health(t.Context()).Reason} {
+		if strings.Contains(text, "hunter2") || !strings.Contains(text, "panicked: string") {
+			t.Errorf("want the panic's type without its value, got: %s", text)
+		}
+	}
+}

@@ -38,7 +38,8 @@ func (e *EventError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *EventError) Unwrap() error { return e.Err }
 
-// HandlerError reports an event that a consumer cannot apply. Its text never includes the payload.
+// HandlerError reports an event that a consumer cannot apply. Its text never includes the payload, or the value of a
+// panic, which may contain it.
 type HandlerError struct {
 	Consumer string
 	Version  int
@@ -49,8 +50,12 @@ type HandlerError struct {
 }
 
 func (e *HandlerError) Error() string {
+	var cause any = e.Err
+	if parking.PanicOf(e.Err) != nil {
+		cause = parking.ReasonOf(e.Err)
+	}
 	return fmt.Sprintf("consumer: %q version %d failed %d times at %q of stream %q version %d (position %s): %v",
-		e.Consumer, e.Version, e.Attempts, e.Event.Type, e.Event.Stream, e.Event.Version, e.Event.Position, e.Err)
+		e.Consumer, e.Version, e.Attempts, e.Event.Type, e.Event.Stream, e.Event.Version, e.Event.Position, cause)
 }
 
 // Unwrap returns the cause.
