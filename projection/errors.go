@@ -67,8 +67,9 @@ func (e *ShapeError) Error() string {
 		e.Projection, e.Version, e.Have, e.Want)
 }
 
-// RebuildingError reports that a version is not ready to be read, and that the active version cannot serve the read
-// instead. It matches [eventstore.ErrBusy], so a handler that returns it is retried without using up its attempts.
+// RebuildingError reports that a version is not ready to be read or is retired, and that the active version cannot serve
+// the read instead. It matches [eventstore.ErrBusy], so a handler that returns it is retried without using up its
+// attempts.
 type RebuildingError struct {
 	Projection string
 	// Version is the reader's version. It equals Active during the first build.
@@ -77,10 +78,17 @@ type RebuildingError struct {
 	Reason string
 }
 
-// Error names the version, the reason and where to see the progress.
+const reasonRetired = "it is retired"
+
+// Error names the version, the reason and the remedy.
 func (e *RebuildingError) Error() string {
+	show := safetext.Command("daybook projection show %s", e.Projection)
+	if e.Reason == reasonRetired {
+		return fmt.Sprintf("projection: %q version %d is retired and no longer kept up to date, and the active version lacks its columns: "+
+			"deploy version %d, or run version %d again; see `%s`", e.Projection, e.Version, e.Active, e.Version, show)
+	}
 	return fmt.Sprintf("projection: %q version %d is rebuilding (%s), and no complete version has its columns: try again later, or see `%s`",
-		e.Projection, e.Version, e.Reason, safetext.Command("daybook projection show %s", e.Projection))
+		e.Projection, e.Version, e.Reason, show)
 }
 
 // Is reports whether target is [eventstore.ErrBusy].
@@ -114,6 +122,9 @@ func (e *StoppedError) RetryAfter(time.Time) time.Duration { return 10 * time.Se
 // StaleError reports that a projection had not reached a token when the wait timed out or was canceled. It unwraps to
 // the context's error. The command that returned the token has succeeded, so do not repeat it: wait again, or read
 // without the token.
+//
+// [View.Watch] also yields it, without a context's error, for a view that makes no progress. Want is then the position
+// of a waiting event, and Standby is false.
 type StaleError struct {
 	Projection string
 	Version    int

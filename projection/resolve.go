@@ -56,7 +56,9 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 		return resolution{own: own, serving: serving}, nil
 	}
 	e := &RebuildingError{Projection: ref.Name, Version: ref.Version, Active: active.Version}
-	switch {
+	switch returning := own.Live && own.State == "running" && !own.Complete; {
+	case own.Role == versions.Retired && active.Complete && !returning:
+		e.Reason = reasonRetired
 	case own.State != "running":
 		e.Reason = "it is " + own.State
 	case !own.Live && !own.IsInline():

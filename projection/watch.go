@@ -3,10 +3,12 @@ package projection
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -27,11 +29,13 @@ import (
 // These errors describe the current situation. If the loop continues, the row follows when the situation has ended:
 //
 //   - [ErrNotFound]: the row does not exist yet, or was deleted.
-//   - [*StoppedError], [*ParkedError]: the preceding row is not being kept up to date. A parked key is reported for the
-//     rows whose first key column is the partition key, or the ID or name of one of its streams. Neither error is
-//     reported with [Lenient], or to a role that may not read the store's tables.
-//   - [eventstore.ErrUnavailable], [*RebuildingError]: reads have failed, or reached only such a standby, for 30
-//     seconds. Shorter failures are hidden.
+//   - [*StoppedError], [*ParkedError], [*StaleError]: the preceding row is not being kept up to date. A view is stale
+//     when it has made no progress on waiting events for 30 seconds. A parked key is reported for the rows whose first
+//     key column is the partition key, or the ID or name of one of its streams. These errors are not reported with
+//     [Lenient], or to a role that may not read the store's tables.
+//   - [*RebuildingError]: no version is readable. A rebuild is hidden for 30 seconds from a watcher that has had no
+//     result, and for one second from the others. A retired version is reported at once.
+//   - [eventstore.ErrUnavailable]: reads have failed, or reached only such a standby, for 30 seconds.
 //   - Any other failure of a read, such as a [*NotInstalledError] or a missing privilege.
 //
 // The iteration ends after the error of ctx, an invalid key or view, or a failed wait for the token. It also ends after
@@ -117,10 +121,19 @@ type watchSource struct {
 	table   *mapping.Table
 	lenient bool
 	version int // the version of the latest read
+
+	stall        *StaleError // as first seen, so that it is reported once; nil unless events are waiting
+	stalledSince time.Time
+	// A query that the role may not run is skipped until these times.
+	lagDenied, positionsDenied time.Time
 }
 
 func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []string) (map[watch.Key]watch.Row, watch.Snapshot, error) {
-	return s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
+	rows, snapshot, err := s.read(ctx, keys, known, []ReadOption{func(o *readOptions) { o.lenient = s.lenient }})
+	if e, ok := errors.AsType[*RebuildingError](err); ok && e.Reason == reasonRetired {
+		err = watch.Lasting{Err: err}
+	}
+	return rows, snapshot, err
 }
 
 func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
@@ -155,9 +168,9 @@ func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch
 	for i, key := range keys {
 		names[i] = key.Columns()[0]
 	}
-	stopped, parked := &StoppedError{Projection: ref.Name, Version: s.version}, map[string]*ParkedError{}
-	err := query(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since), pgsql.Expand(watch.StoppedSQL, ref.Store), ref.Name, s.version)
-	if err == nil && stopped.State == "" {
+	parked := map[string]*ParkedError{}
+	problem, err := s.viewProblem(ctx)
+	if err == nil && problem == nil {
 		err = queryByIndex(ctx, s.pool, func(rows pgx.Rows) error {
 			var name string
 			var first int64
@@ -175,11 +188,67 @@ func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch
 	}
 	problems := map[watch.Key]error{}
 	for i, key := range keys {
-		if stopped.State != "" {
-			problems[key] = stopped
+		if problem != nil {
+			problems[key] = problem
 		} else if e := parked[names[i]]; e != nil {
 			problems[key] = e
 		}
 	}
 	return problems, nil
+}
+
+// A view is stale when it has made no progress on waiting events for stallLimit. If the store's timestamps show that,
+// watching it for stallConfirm suffices. They cannot be trusted alone: an event of a long transaction is old when it
+// appears, and so is every event on a delayed standby.
+const stallLimit, stallConfirm = 30 * time.Second, 3 * time.Second
+
+var errNoProgress = fmt.Errorf("it has made no progress for %v: see `daybook status`", stallLimit)
+
+// viewProblem returns a [*StoppedError] or [*StaleError] if no row is being kept up to date. It reads the log only if
+// the view has not committed for stallLimit.
+func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
+	ref := s.view.ConsumerRef()
+	stopped := &StoppedError{Projection: ref.Name, Version: s.version}
+	var quiet bool
+	var have, want int64
+	var age float64
+	err = queryByIndex(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since, &quiet, &have, &want),
+		pgsql.Expand(watch.ProgressSQL, ref.Store), ref.Name, s.version, stallLimit.Seconds())
+	if err != nil {
+		return nil, err
+	}
+	if stopped.State != "" {
+		s.stall = nil
+		return stopped, nil
+	}
+	var owners string
+	read := func(deniedUntil *time.Time, sql string, targets ...any) (done bool) {
+		if time.Now().Before(*deniedUntil) {
+			return false
+		}
+		err = query(ctx, s.pool, scanInto(targets...), pgsql.Expand(sql, ref.Store), pgx.QueryExecModeExec, ref.Name, s.version)
+		if !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+			return true
+		}
+		*deniedUntil, err = time.Now().Add(time.Minute), nil
+		return false
+	}
+	if quiet && !read(&s.lagDenied, lagSQL, nil, nil, &owners, &have, &want, &age, nil, nil, nil, nil) {
+		read(&s.positionsDenied, watch.PositionsSQL, &owners, &have, &want)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch stalled := time.Since(s.stalledSince); {
+	case want <= have:
+		s.stall = nil
+	case s.stall == nil || s.stall.Version != s.version || s.stall.Have.Ordinal() != have:
+		s.stalledSince, s.stall = time.Now(), &StaleError{
+			Projection: ref.Name, Version: s.version, Want: eventstore.PositionAt(want), Have: eventstore.PositionAt(have),
+			Behind: want - have, Idle: quiet && owners == "", Err: errNoProgress,
+		}
+	case stalled >= stallLimit, stalled >= stallConfirm && age >= stallLimit.Seconds():
+		return s.stall, nil
+	}
+	return nil, nil
 }

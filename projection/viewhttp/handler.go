@@ -12,8 +12,8 @@
 // # Events
 //
 // A message has the row's state as JSON, or null if the row does not exist. An event named "problem" means that the last
-// message may be outdated. Its data is {"kind": K}, where K is "unavailable", "rebuilding", "busy", "stopped", "parked"
-// or "fault". The next message ends the problem.
+// message may be outdated. Its data is {"kind": K}, where K is "unavailable", "rebuilding", "busy", "stopped", "parked",
+// "stale" or "fault". The next message ends the problem.
 //
 // An event's ID is a hash of its content. A client that reconnects to any process therefore gets the current row, unless
 // it has that row already.
@@ -40,6 +40,9 @@ import (
 
 // maxAge is the longest life of a stream. The client then reconnects and is authorized again.
 const maxAge = 10 * time.Minute
+
+// drainAge is the life of a stream that begins while its server drains.
+const drainAge = time.Second
 
 // Handler is an [http.Handler] that streams one row per request, with [projection.View.Watch]. Create it once with
 // [NewHandler], and set its fields before it serves requests.
@@ -85,7 +88,11 @@ func (h *Handler[K, S]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusMethodNotAllowed)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), backoff.Jitter(maxAge))
+	age := backoff.Jitter(maxAge)
+	if w.Header().Get("Connection") == "close" { // daybook.Serve is draining, and shutdownOf may come too late for Shutdown
+		age = drainAge
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), age)
 	defer cancel()
 	defer context.AfterFunc(h.shutdownOf(r), cancel)()
 
@@ -193,6 +200,8 @@ func kindOf(err error) string {
 		return "unavailable"
 	case errors.Is(err, eventstore.ErrBusy):
 		return "busy"
+	case errors.As(err, new(*projection.StaleError)):
+		return "stale"
 	}
 	return kindFault
 }

@@ -209,6 +209,26 @@ func TestStreamOutlastsServerTimeoutsAndEndsAtShutdown(t *testing.T) {
 	}
 }
 
+// A first request that arrives after Shutdown has begun gets no notice of it.
+func TestStreamThatBeginsDuringADrainEnds(t *testing.T) {
+	testscale.Long(t)
+	f := newFixture(t)
+	h := f.handler()
+	c := f.request(f.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Connection", "close")
+		h.ServeHTTP(w, r)
+	})), "GET", "/a", "")
+	if _, err := io.ReadAll(c.Body); err != nil || c.StatusCode != http.StatusOK {
+		t.Errorf("got status %d and %v, want a stream that ends", c.StatusCode, err)
+	}
+}
+
+func TestStalledViewIsAProblem(t *testing.T) {
+	if got := kindOf(&projection.StaleError{Err: errors.New("no progress")}); got != "stale" {
+		t.Errorf("got kind %q, want stale", got)
+	}
+}
+
 type (
 	opaqueWriter    struct{ http.ResponseWriter }
 	unwrappedWriter struct{ http.ResponseWriter }

@@ -33,6 +33,7 @@ const (
 	joinPause   = 5 * time.Millisecond // the shortest time between two reads for new watchers
 	readTimeout = 10 * time.Second     // ends a read whose server has vanished
 	grace       = 30 * time.Second     // how long a temporary failure is retried before it is reported
+	switchGrace = time.Second          // the same for a rebuild, if the watcher has a row that may since have been erased
 
 	// The pause between two calls of Source.Problems is checkFactor times the duration of the call, at least minCheck.
 	minCheck    = time.Second
@@ -47,6 +48,11 @@ type Source interface {
 	// Problems returns an error for each key whose row is not being kept up to date.
 	Problems(ctx context.Context, keys []Key) (map[Key]error, error)
 }
+
+// Lasting marks an error of Source.Changes that needs an operator, although its kind is usually temporary.
+type Lasting struct{ Err error }
+
+func (e Lasting) Error() string { return e.Err.Error() }
 
 // Result is the outcome of a read for one key. If the read failed, Row is zero. If both Row and Err are set, the row is
 // not being kept up to date.
@@ -168,7 +174,7 @@ func (f *feed) run(ctx context.Context) {
 		if err == nil {
 			retry.Reset()
 			lastCause = ""
-			delivered := f.deliver(entries, Result{})
+			delivered := f.deliver(entries, Result{}, true)
 			if all {
 				pause := readFactor*time.Since(began) + time.Duration(delivered)*deliveryCost
 				nextPoll = time.Now().Add(min(max(pause, minPause), maxPause))
@@ -183,18 +189,25 @@ func (f *feed) run(ctx context.Context) {
 		// Even a lasting kind of failure must occur twice, because a version can be dropped during a read.
 		failure, temporary := classify(err)
 		if temporary && time.Since(failingSince) >= grace || !temporary && failure.Cause == lastCause {
-			f.deliver(entries, failure)
+			f.deliver(entries, failure, true)
+		} else if failure.Cause == causeBusy && time.Since(failingSince) >= switchGrace {
+			f.deliver(entries, failure, false)
 		}
 		lastCause, nextPoll = failure.Cause, time.Time{}
 		retry.Sleep(ctx)
 	}
 }
 
+const causeBusy = "busy"
+
 // classify returns the result for a failed read, and reports whether the failure usually ends without an operator.
 func classify(err error) (failure Result, temporary bool) {
+	if lasting, ok := errors.AsType[Lasting](err); ok {
+		return Result{Err: lasting.Err, Cause: err.Error()}, false
+	}
 	switch {
 	case errors.Is(err, eventstore.ErrBusy): // a rebuild, whose text changes with its progress
-		return Result{Err: err, Cause: "busy"}, true
+		return Result{Err: err, Cause: causeBusy}, true
 	case pgsql.IsOutage(err), pgsql.IsContention(err), pgsql.Is(err, pgsql.QueryCanceled), errors.Is(err, context.DeadlineExceeded):
 		return Result{Err: outage.Mark(err), Cause: "unavailable"}, true
 	}
@@ -251,9 +264,9 @@ func (f *feed) read(ctx context.Context, entries map[Key]*entry, all bool) error
 	return err
 }
 
-// deliver passes the rows of entries to their watchers, or failure if it has an error. It returns the number of watchers
-// for which the result was new.
-func (f *feed) deliver(entries map[Key]*entry, failure Result) (delivered int) {
+// deliver passes the rows of entries to their watchers, or failure if it has an error. Unless toAll is set, it skips
+// the watchers that have had no row. It returns the number of watchers for which the result was new.
+func (f *feed) deliver(entries map[Key]*entry, failure Result, toAll bool) (delivered int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for key, e := range entries {
@@ -264,7 +277,7 @@ func (f *feed) deliver(entries map[Key]*entry, failure Result) (delivered int) {
 			}
 		}
 		for w := range e.watchers {
-			if w.joinedAt != f.reads && w.offer(result, f.snapshot) {
+			if w.joinedAt != f.reads && (toAll || w.seen != Snapshot{}) && w.offer(result, f.snapshot) {
 				delivered++
 			}
 		}

@@ -139,12 +139,13 @@ func TestFailuresAreReportedOnceIfTheyLast(t *testing.T) {
 		"outage":     {err: &pgconn.PgError{Code: "57P01"}, want: eventstore.ErrUnavailable, hidden: grace - time.Second},
 		"conflict":   {err: &pgconn.PgError{Code: "40001"}, want: eventstore.ErrUnavailable, hidden: grace - time.Second},
 		"no answer":  {delay: time.Hour, want: eventstore.ErrUnavailable, hidden: grace / 2},
-		"rebuilding": {err: fmt.Errorf("rebuilding: %w", eventstore.ErrBusy), want: eventstore.ErrBusy, hidden: grace - time.Second},
+		"rebuilding": {err: fmt.Errorf("rebuilding: %w", eventstore.ErrBusy), want: eventstore.ErrBusy, hidden: switchGrace / 2},
+		"retired":    {err: Lasting{eventstore.ErrBusy}, want: eventstore.ErrBusy, hidden: minPause},
 		"other":      {err: errors.ErrUnsupported, want: errors.ErrUnsupported, hidden: minPause},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h, s := new(Hub), &fakeSource{digest: "1"}
+				h, s := new(Hub), &fakeSource{digest: "1", snapshot: Snapshot{server: "a"}}
 				results := join(t, h, s, "a")
 				wantDigest(t, results, "1")
 				s.update(func() { s.err, s.delay = c.err, c.delay })
@@ -166,6 +167,20 @@ func TestFailuresAreReportedOnceIfTheyLast(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRebuildIsHiddenOnlyFromWatchersWithoutARow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, s := new(Hub), &fakeSource{digest: "1", snapshot: Snapshot{server: "a"}}
+		old := join(t, h, s, "a")
+		wantDigest(t, old, "1")
+		s.update(func() { s.err = eventstore.ErrBusy })
+		fresh, began := join(t, h, s, "a"), time.Now()
+		if got := <-old; !errors.Is(got.Err, eventstore.ErrBusy) || time.Since(began) > switchGrace+2*maxPause {
+			t.Errorf("got %+v after %v, want ErrBusy soon", got, time.Since(began))
+		}
+		wantSilence(t, fresh, grace-time.Since(began)-time.Second)
+	})
 }
 
 func TestDeniedCheckIsRarelyRepeated(t *testing.T) {

@@ -127,11 +127,24 @@ func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ m
 	return changed, s, rows.Err()
 }
 
-// StoppedSQL has a row if version $2 of view $1 is stopped or paused. It ignores a retired version, whose readers move to
-// the active one as soon as it falls behind.
-const StoppedSQL = `
-SELECT c.state, c.reason, c.since FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
- WHERE c.consumer = $1 AND c.version = $2 AND c.state <> 'running' AND v.role IS DISTINCT FROM 'retired'`
+// ProgressSQL describes version $2 of view $1. The state is empty if the version is running, or is retired: its readers
+// then move to the active version as soon as it falls behind. The fourth column is true if the segment that is farthest
+// behind has not committed for $3 seconds. The last two are the positions before and at the end of an inline view's queue.
+const ProgressSQL = `
+SELECT CASE WHEN c.state = 'running' OR v.role = 'retired' THEN '' ELSE c.state END, c.reason, c.since,
+       c.kind <> 'inline' AND (SELECT coalesce(g.committed_at, '-infinity') FROM {schema}.segments g WHERE g.consumer = $1 AND g.version = $2
+                                ORDER BY g.floor, g.committed_at LIMIT 1) < now() - make_interval(secs => $3) IS TRUE,
+       coalesce(p.first - 1, 0), coalesce(p.last, 0)
+  FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
+       (SELECT min(position), max(position) FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) p(first, last)
+ WHERE c.consumer = $1 AND c.version = $2`
+
+// PositionsSQL selects the owner and checkpoint of the segment that is farthest behind, and the end of the log. It is for
+// a role that may read only the positions of events. It has no row for a view on a topic that carries part of the log.
+const PositionsSQL = `
+SELECT CASE WHEN g.expires_at > now() THEN g.owner ELSE '' END, g.floor, coalesce((SELECT max(position) FROM {schema}.events WHERE position > g.floor), 0)
+  FROM {schema}.segments g JOIN {schema}.consumers c USING (consumer, version)
+ WHERE consumer = $1 AND version = $2 AND (c.source LIKE 'topic %') IS NOT TRUE ORDER BY g.floor LIMIT 1`
 
 // ParkedSQL selects the oldest parked key for each of the names $3. A name matches the partition key itself, and the
 // name or ID of each of its streams.
