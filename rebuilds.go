@@ -61,14 +61,21 @@ func (a *App) rebuildWork(ctx context.Context, r *runtime) (pending string, err 
 	for _, p := range a.wiring.projections() {
 		ref := p.ConsumerRef()
 		siblings := versions.Named(builds, ref.Name)
-		switch b, unfinished := versions.Unfinished(siblings, ref.Version); {
+		b, unfinished := versions.Unfinished(siblings, ref.Version)
+		expected := unfinished && b.Automatic() || b.Role == versions.Active && b.HasPending
+		if read, ok := versions.Serving(siblings, ref.Version); ok && read.HasPending && !expected { // this App reads another inline version, or a retired one
+			b, ref.Version, expected = read, read.Version, true
+		}
+		switch {
 		case !unfinished && versions.MayReturn(siblings, b):
 			pending = cmp.Or(pending, fmt.Sprintf("projection %s is about to replace a higher version that has no worker", ref))
-		case !(unfinished && b.Automatic()) && !(b.Role == versions.Active && b.HasPending):
+		case !expected:
 		case b.State == "paused":
 			pending = cmp.Or(pending, fmt.Sprintf("the build of projection %s is paused", ref))
 		case b.Blocked() != "":
 			return "", fmt.Errorf("daybook: the build of projection %s is blocked: %s", ref, b.Blocked())
+		case b.Outdated:
+			pending = cmp.Or(pending, fmt.Sprintf("projection %s is %s", ref, versions.AwaitsNewerCode))
 		case !b.Live:
 			pending = cmp.Or(pending, fmt.Sprintf("projection %s has no worker: check Config.Roles, and that App.Run is active", ref))
 		default:

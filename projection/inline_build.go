@@ -96,9 +96,9 @@ func requireInHook(active versions.Build, defined []*definition) error {
 // batch of past or queued events. It reports whether work remains.
 func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref registry.Ref) (more bool, err error) {
 	var delay time.Duration
-	var stalled bool
+	var stall error
 	err = versions.Transact(ctx, pool, ref.Store, ref.Name, func(tx pgx.Tx, builds []versions.Build) (err error) {
-		more, delay, stalled = false, 0, false
+		more, delay, stall = false, 0, nil
 		b, found := versions.Find(builds, ref.Version)
 		if !found {
 			return nil
@@ -112,11 +112,15 @@ func (d *definition) advanceInline(ctx context.Context, pool *pgxpool.Pool, ref 
 			more = true
 			delay, err = d.foldHistory(ctx, tx, b)
 		}
-		stalled = err != nil && !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !isLocalFailure(err)
+		if needsNewerCode(err) {
+			stall = versions.ErrOutdated
+		} else if !tx.Conn().IsClosed() && !pgsql.IsTransient(err) && !isLocalFailure(err) {
+			stall = err
+		}
 		return err
 	})
-	if stalled && ctx.Err() == nil {
-		return false, errors.Join(err, recordStall(ctx, pool, ref, err))
+	if stall != nil && ctx.Err() == nil {
+		return false, errors.Join(err, recordStall(ctx, pool, ref, stall))
 	}
 	backoff.Sleep(ctx, delay)
 	return more, err

@@ -72,7 +72,11 @@ func (d *definition) checkReplaced(e eventstore.RecordedEvent) error {
 // isLocalFailure reports whether err is specific to this process. Another process may succeed, so the error is not
 // stored as a failure of the view.
 func isLocalFailure(err error) bool {
-	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, personal.ErrUnavailable)
+	return needsNewerCode(err) || errors.Is(err, personal.ErrUnavailable)
+}
+
+func needsNewerCode(err error) bool {
+	return errors.Is(err, errLacksFold) || errors.Is(err, eventstore.ErrNewerVersion)
 }
 
 var errLacksFold = errors.New("the next event needs a fold that this definition lacks: deploy the code that has it, or raise Version")

@@ -81,10 +81,11 @@ type Build struct {
 	Segments, Parked                 int
 	Checkpoint                       int64    // the lowest checkpoint of its segments; equals Backfilled for an inline build
 	Owners                           []string // the processes that hold a lease on a segment, sorted
-	Outdated                         bool     // a segment has stopped at an event that only newer code can read
+	Outdated                         bool     // a segment or an inline view has stopped at an event that only newer code can read
 	Live                             bool     // a process has sent a heartbeat or holds a lease
 	Complete                         bool     // Checkpoint has reached Target
 	HasPending                       bool     // this inline view has queued events to fold
+	FirstPending                     int64    // the position of the oldest queued event, or 0
 	HasCheck                         bool     // a requested verification has not been claimed by a worker
 }
 
@@ -183,8 +184,9 @@ func collect(rows pgx.Rows, store string) ([]Build, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b Build, err error) {
 		err = row.Scan(&b.Name, &b.Version, &b.Role, &b.Intent, &b.Target, &b.Backfilled, &b.Home, &b.Tables, &b.Claimed, &b.Types, &b.Added, &b.Fields,
 			&b.Prepared, &b.Adopted, &b.Overwritten, &b.UsesQueue, &b.KeyRule, &b.Problem, &b.Throttle, &b.Rate, &b.Generation, &b.RetiredAt,
-			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.HasPending, &b.HasCheck)
-		b.Store, b.Complete = store, b.Checkpoint >= b.Target
+			&b.Kind, &b.Fingerprint, &b.State, &b.Reason, &b.Segments, &b.Checkpoint, &b.Owners, &b.Outdated, &b.Live, &b.Parked, &b.FirstPending, &b.HasCheck)
+		b.Store, b.Complete, b.HasPending = store, b.Checkpoint >= b.Target, b.FirstPending > 0
+		b.Outdated = b.Outdated || b.Problem == outdatedProblem && (b.HasPending || !b.Complete)
 		return b, err
 	})
 }
@@ -205,7 +207,7 @@ SELECT v.consumer, v.version, v.role, v.intent, v.target, v.backfilled, v.home, 
        c.kind, c.fingerprint, c.state, c.reason, s.n, coalesce(s.floor, v.backfilled), s.owners, s.outdated IS TRUE,
        v.seen_until > clock_timestamp() OR s.owners IS NOT NULL,
        (SELECT count(*) FROM {schema}.parked p WHERE p.consumer = v.consumer AND p.version = v.version),
-       c.kind = 'inline' AND (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = v.consumer AND p.version = v.version) IS NOT NULL,
+       CASE WHEN c.kind = 'inline' THEN (SELECT coalesce(min(p.position), 0) FROM {schema}.projection_pending p WHERE p.consumer = v.consumer AND p.version = v.version) ELSE 0 END,
        EXISTS (SELECT FROM {schema}.projection_checks k
                 WHERE k.consumer = v.consumer AND k.version = v.version AND k.ended_at IS NULL AND k.expires_at < clock_timestamp())
   FROM {schema}.projection_versions v JOIN {schema}.consumers c USING (consumer, version),

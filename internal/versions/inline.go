@@ -2,6 +2,7 @@ package versions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -287,7 +288,14 @@ func readEvents(ctx context.Context, tx pgx.Tx, store, where string, args ...any
 	return eventrows.ReadPage(ctx, tx, store, "position", "SELECT e.* FROM {schema}.events e WHERE "+where, args...)
 }
 
-const stalledPrefix = "inline: "
+const (
+	stalledPrefix   = "inline: "
+	outdatedProblem = stalledPrefix + registry.NeedsNewerCode
+)
+
+// ErrOutdated is the cause for [QueueStalled] if only newer code can fold the next event. A running process may have
+// that code, so this cause does not block the build, and replaces no other problem.
+var ErrOutdated = errors.New(registry.NeedsNewerCode)
 
 // Stalled reports whether an inline view cannot fold its next event.
 func (b Build) Stalled() bool { return strings.HasPrefix(b.Problem, stalledPrefix) }
@@ -301,6 +309,6 @@ func QueueStalled(b *pgx.Batch, ref registry.Ref, cause error) {
 	}
 	b.Queue(pgsql.Expand(`
 UPDATE {schema}.projection_versions SET problem = $3
- WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR starts_with(problem, $4))`, ref.Store),
-		ref.Name, ref.Version, problem, stalledPrefix)
+ WHERE consumer = $1 AND version = $2 AND problem <> $3 AND ($3 <> '' OR starts_with(problem, $4)) AND ($3 <> $5 OR problem = '')`, ref.Store),
+		ref.Name, ref.Version, problem, stalledPrefix, outdatedProblem)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/parking"
+	"github.com/daybook-go/daybook/internal/worker/registry"
 )
 
 // Serving returns the build that a program with the given version reads. builds must belong to one projection. It
@@ -39,7 +40,8 @@ func Serving(builds []Build, version int) (Build, bool) {
 
 func (b Build) keepsUpWith(active Build) bool {
 	if b.IsInline() {
-		return b.UsesQueue && (!b.HasPending || b.Live && !b.Stalled())
+		rollout := b.Problem == outdatedProblem && active.Live // old replicas keep their own rows, as with an asynchronous view
+		return b.UsesQueue && (!b.HasPending || b.Live && (!b.Stalled() || rollout))
 	}
 	return b.Live && b.State == "running" || !active.IsInline() && b.Checkpoint >= active.Checkpoint
 }
@@ -118,8 +120,14 @@ func (b Build) Blocked() string {
 	if b.State != "running" {
 		return strings.TrimSuffix(b.State+": "+b.Reason, ": ")
 	}
+	if b.Problem == outdatedProblem {
+		return ""
+	}
 	return b.Problem
 }
+
+// AwaitsNewerCode gives the cause and the remedy for a build that is Outdated.
+const AwaitsNewerCode = registry.NeedsNewerCode + ": deploy the release that wrote its next event"
 
 // Automatic reports whether b is active, or will become active without further action by an operator.
 func (b Build) Automatic() bool { return b.Role == Active || b.Intent == Auto || b.Intent == Requested }
@@ -166,6 +174,8 @@ func Health(builds []Build, version int) eventstore.Health {
 	switch {
 	case (unfinished || b.Role == Active && b.IsInline()) && b.Blocked() != "":
 		h.Reason = "the build is blocked: " + b.Blocked()
+	case own.IsInline() && (own.Outdated || b.Outdated): // an asynchronous build has workers, which report this
+		h.Reason = AwaitsNewerCode
 	case !unfinished && readable:
 		h.State = "running"
 	case !readable && !(unfinished && b.Automatic()):

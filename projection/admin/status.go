@@ -109,10 +109,12 @@ func statusOf(b versions.Build, head int64) Status {
 	caughtUp := b.IsInline() && b.Complete && !b.HasPending && (b.UsesQueue || b.Role == versions.Active)
 	if caughtUp {
 		s.Applied = s.Head
+	} else if b.Complete && b.HasPending && b.UsesQueue {
+		s.Applied = b.FirstPending - 1
 	}
 	switch {
 	case b.State != "running":
-	case b.Problem != "":
+	case b.Blocked() != "":
 		s.State = "blocked"
 	case b.Outdated:
 		s.State, s.Reason = "no worker", registry.NeedsNewerCode

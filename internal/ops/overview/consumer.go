@@ -77,6 +77,8 @@ type Consumer struct {
 	otherVersion  int
 	otherOutdated bool
 
+	absentFor time.Duration // the time since the heartbeat of an inline projection has expired
+
 	stopCause   string                             // why it has stopped, if a worker reports that
 	failing     string                             // the cause for which its workers fail, or ""
 	failure     struct{ messageType, text string } // of the first blocked key
@@ -253,10 +255,16 @@ func (r *reader) readConsumers(ctx context.Context) error {
 
 // markDeployments finds the active versions that another version is replacing. After a rollback, that is a retired one.
 func (r *reader) markDeployments() {
-	for i, c := range r.Consumers {
+	for i := range r.Consumers {
+		c := &r.Consumers[i]
 		for _, o := range r.Consumers {
-			if c.Role == versions.Active && o.Name == c.Name && o.Version != c.Version && o.deployed {
-				r.Consumers[i].otherVersion, r.Consumers[i].otherOutdated = o.Version, o.needsNewerCode()
+			if c.Role != versions.Active || o.Name != c.Name || o.Version == c.Version || !o.deployed {
+				continue
+			}
+			c.otherVersion, c.otherOutdated = o.Version, o.needsNewerCode()
+			// An inline version with an empty queue needs no worker, unless the deployed code has a version that is behind.
+			if c.Kind == "inline" && c.State == Running && !c.deployed && o.Role == versions.Retired && (c.otherOutdated || o.queuedFor() > 0) {
+				c.State, c.NoWorkerFor, c.CatchUp = NoWorker, c.absentFor, nil
 			}
 		}
 		if c.State != NoWorker || c.deployed {
@@ -264,12 +272,24 @@ func (r *reader) markDeployments() {
 		}
 		replaces := func(o Consumer) bool { return o.Name == c.Name && (o.Version > c.Version || o.Working()) }
 		if c.Kind == "inbox" && slices.ContainsFunc(r.Consumers, replaces) { // its versions have no roles
-			r.Consumers[i].State = Retired
+			c.State = Retired
 		}
-		if next := slices.IndexFunc(r.Consumers, func(o Consumer) bool { return o.Name == c.Name && o.candidate }); next >= 0 {
-			r.Consumers[i].State, r.Consumers[next].State = Outgoing, Rebuilding
+		// An inline version records no progress, so only the age of its queue shows that it is not catching up.
+		catchesUp := func(o Consumer) bool {
+			return o.Name == c.Name && o.candidate && min(o.queuedFor(), c.NoWorkerFor) < lagLimit
+		}
+		if next := slices.IndexFunc(r.Consumers, catchesUp); next >= 0 {
+			c.State, r.Consumers[next].State = Outgoing, Rebuilding
 		}
 	}
+}
+
+// queuedFor returns the age of the oldest event that waits for a built inline view, or 0.
+func (c Consumer) queuedFor() time.Duration {
+	if c.Kind != "inline" || c.replaying {
+		return 0
+	}
+	return c.Lag.Age
 }
 
 // combineSegments builds one consumer from the rows of its segments.
@@ -307,8 +327,12 @@ func (r *reader) combineSegments(ctx context.Context, rows []segmentRow) (Consum
 	if c.Lag.Estimated { // the errors of the segments can add up
 		c.Lag.Count = min(c.Lag.Count, r.Log.distance(c.Checkpoint, r.Log.SafeHead))
 	}
-	if c.Kind == "inline" && c.State == NoWorker { // an inline projection has no lease, so its heartbeat gives the time
-		c.NoWorkerFor = r.age(first.seen)
+	if c.Kind == "inline" { // it has no lease, so its next event or its heartbeat gives the time
+		if c.absentFor = r.age(first.seen); c.needsNewerCode() {
+			c.NoWorkerFor = c.Lag.Age
+		} else if c.State == NoWorker {
+			c.NoWorkerFor = c.absentFor
+		}
 	}
 	for _, l := range r.deadLetters {
 		if l.Consumer == first.name && l.Version == first.version {
@@ -361,7 +385,7 @@ func (r *reader) describeBuild(c *Consumer, row *segmentRow) {
 		if p.ETA > 0 {
 			c.CatchUp = &CatchUp{ETA: p.ETA}
 		}
-		if c.Kind == "inline" && p.Applied < p.Head && c.State != Running {
+		if c.Kind == "inline" && p.Applied < p.Head {
 			row.Checkpoint, row.replaying = p.Applied, state == Rebuilding
 		}
 	}
