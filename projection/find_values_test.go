@@ -2,8 +2,16 @@ package projection
 
 import (
 	"database/sql"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
 	"math"
+	"math/big"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/shopspring/decimal"
@@ -37,5 +45,108 @@ func TestFindConvertsNumbersAndNullableValues(t *testing.T) {
 	for _, where := range []map[string]any{{"price": math.NaN()}, {"tax": true}, {"owner": 2}, {"stock": 2.5}} {
 		_, err := v.Find(t.Context(), w.pool, Query{Where: where})
 		mustBe[*eventstore.InvalidError](t, err)
+	}
+}
+
+// wrappedAmount is stored as text, and sorted as a number.
+type wrappedAmount struct{ decimal.Decimal }
+
+type extremeRow struct {
+	Price  decimal.Decimal
+	Tax    decimal.NullDecimal
+	Fee    sql.Null[decimal.Decimal]
+	Amount wrappedAmount
+	Parts  []decimal.Decimal
+	Big    *big.Int
+	Note   string
+	Raw    json.RawMessage `db:",jsonb"`
+	At     time.Time
+	N      int64
+	U      uint64
+	F      float64
+	OK     bool
+	ID     uuid.UUID
+	Data   []byte
+}
+
+// wantInvalid checks that err blames the reader's input in field, and returns its details.
+func wantInvalid(t *testing.T, err error, field string) *eventstore.InvalidError {
+	t.Helper()
+	e := mustBe[*eventstore.InvalidError](t, err)
+	if e.Field != field || strings.Contains(e.Error(), "fold") {
+		t.Errorf("got %v, want an error about %s without advice for a fold", err, field)
+	}
+	return e
+}
+
+func TestValuesThatPostgreSQLCannotHoldAreInvalid(t *testing.T) {
+	v := successor(1, func(int64) extremeRow { return extremeRow{} })
+	huge, long := decimal.New(1, 2_000_000_000), strings.Repeat("1", 8<<20) // encoding or parsing them would take minutes
+	for column, values := range map[string][]any{
+		"price":  {"1e2000000000", Range{Min: "1e200000"}, "1e-20000", "1e131072", huge, &huge, In(huge), long},
+		"tax":    {"1e2000000000", huge},
+		"fee":    {huge, decimal.New(1, 131072)},
+		"amount": {Range{Max: "1e2000000000"}, Range{Max: "1e200000"}},
+		"parts":  {[]decimal.Decimal{huge}},
+		"big":    {long, long[:131073], new(big.Int).Lsh(big.NewInt(1), 1<<28)},
+		"note":   {long, Prefix(long), "a\x00", "\xff", In(strings.Fields(strings.Repeat(long[:200_000]+" ", 30))...)},
+		"raw":    {json.RawMessage(`[1e200000]`), json.RawMessage(`"\ud800"`), json.RawMessage(`"\u0000"`), json.RawMessage(`{`)},
+		"at":     {time.Date(300_000, 1, 1, 0, 0, 0, 0, time.UTC)},
+	} {
+		for _, value := range values {
+			_, err := v.Find(t.Context(), noDatabase{}, Query{Where: map[string]any{column: value}})
+			if e := wantInvalid(t, err, "Where"); e.Value != column {
+				t.Errorf("got %v, want an error that names %s", err, column)
+			}
+		}
+	}
+	for _, key := range []string{long, "a\x00", "\xff"} {
+		_, err := v.Get(t.Context(), noDatabase{}, key)
+		wantInvalid(t, err, "key")
+	}
+}
+
+// A cursor's checksum is no signature, so a client can put any text in it.
+func TestCursorValuesAreChecked(t *testing.T) {
+	t.Parallel()
+	v := successor(1, func(int64) extremeRow { return extremeRow{} })
+	w := newFixture(t, v)
+	table, err := v.table()
+	livetest.Check(t, err)
+	for column, c := range map[string]struct{ valid, invalid []string }{
+		"price":  {[]string{"-0.5", "1e131071", "1e-16383", "NaN"}, []string{"1e131072", "1e-16384", "1e99999999999", "", "."}},
+		"amount": {[]string{"1.5"}, []string{"x", "1e200000"}},
+		"fee":    {[]string{`{"V": "1.5", "Valid": true}`}, []string{`{"V": "x", "Valid": true}`, `{"V": "1e200000", "Valid": true}`, `{`}},
+		"note":   {[]string{""}, []string{"\x00", strings.Repeat("x", 4<<20)}},
+		"at": {
+			[]string{"2024-02-29 01:02:03.5+00", "4713-01-01 00:00:00+00 BC", "0001-02-29 00:00:00+00 BC", "294000-12-31 23:59:59.999999+00"},
+			[]string{"2023-02-29 01:02:03+00", "300000-01-01 00:00:00+00", "0000-01-01 00:00:00+00", "soon"},
+		},
+		"n":    {[]string{"-9223372036854775808"}, []string{"9223372036854775808", "1.5"}},
+		"u":    {[]string{"18446744073709551615"}, []string{"1e30"}},
+		"f":    {[]string{"5e-324", "+Inf", "NaN", "-0"}, []string{"1e-400", "1e400", "x"}},
+		"ok":   {[]string{"true"}, []string{"maybe"}},
+		"id":   {[]string{uuid.Max.String()}, []string{"urn:uuid:" + uuid.Max.String()}},
+		"data": {[]string{`\x`, `\x0a`}, []string{`\x0`, `\`}},
+	} {
+		terms, err := table.Ordering("OrderBy", []string{column}, true)
+		livetest.Check(t, err)
+		find := func(value string) error {
+			data, _ := json.Marshal([]string{value, "k"})
+			signed := fmt.Appendf(nil, "%s false,%s %s,key text", data, terms[0].Of(column), terms[0].SQL)
+			cursor := base64.RawURLEncoding.EncodeToString(data) + "." + strconv.FormatUint(uint64(crc32.ChecksumIEEE(signed)), 36)
+			_, err := v.Find(t.Context(), w.pool, Query{OrderBy: []string{column}, After: cursor})
+			return err
+		}
+		for _, value := range c.valid {
+			if err := find(value); err != nil {
+				t.Errorf("%s after %q: %v", column, value, err)
+			}
+		}
+		for _, value := range c.invalid {
+			if e := wantInvalid(t, find(value), "After"); !strings.Contains(e.Remedy, "changes the type") {
+				t.Errorf("got %v, want a remedy that mentions a change of type", e)
+			}
+		}
 	}
 }

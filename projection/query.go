@@ -11,7 +11,7 @@ import (
 type Query struct {
 	// Where maps each column to the value it must equal, or to a [Range], [In] or [Prefix]. Nil matches NULL. A value must
 	// have the field's type, be a number that fits the field, or be a string if the field has UnmarshalText. A type like
-	// sql.Null also accepts its inner value.
+	// sql.Null also accepts its inner value. A value has at most 256 KiB, and those of an In 4 MiB together.
 	Where map[string]any
 	// OrderBy lists the columns to sort by. A "-" before a name, as in "-cost", sorts that column in descending order.
 	// The key breaks ties, in the direction of the last column. Columns sort like their Go values, and NULL sorts above
@@ -54,8 +54,9 @@ func Prefix(prefix string) any { return mapping.Prefix{Text: prefix} }
 // Page is a result of [View.Find].
 type Page[K comparable, S any] struct {
 	Rows []Row[K, S]
-	// Next is the cursor for Query.After, or empty on the last page. It is safe in a URL and stays valid across
-	// versions. It contains the last row's key and sort values, unencrypted.
+	// Next is the cursor for Query.After, or empty on the last page. It is safe in a URL. It stays valid across
+	// versions whose sort and key columns have the same types. It contains the last row's key and sort values,
+	// unencrypted.
 	Next string
 }
 

@@ -46,7 +46,8 @@ func Within(d time.Duration) ReadOption { return func(o *readOptions) { o.within
 // a first version that has not caught up, instead of returning a [*RebuildingError].
 func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 
-// Get returns the row for key. If there is none, the error matches [ErrNotFound].
+// Get returns the row for key. If there is none, the error matches [ErrNotFound]. A key that the table cannot hold
+// gives an [*eventstore.InvalidError].
 //
 // While this version is being built, Get reads the active version, provided that it has the same key and all of this
 // version's columns and jsonb fields. Otherwise Get returns a [*RebuildingError]. A version that has been replaced
@@ -59,8 +60,8 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 	}
 	t := r.own
 	at := reflect.ValueOf(&key).Elem()
-	if err := t.Keys.Normalize(at); err != nil {
-		return state, err
+	if err := t.Keys.NormalizeInput(at); err != nil {
+		return state, r.wrapError(err)
 	}
 	args, _, err := t.Keys.Args(1, func(int) reflect.Value { return at })
 	if err != nil {
@@ -84,7 +85,7 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		return false, err
 	})
 	if err != nil {
-		return state, err
+		return state, t.Keys.ExplainNarrowKey(err)
 	}
 	if !found {
 		return state, fmt.Errorf("%w: %v in %q version %d", ErrNotFound, key, v.Name, v.Version)

@@ -80,6 +80,9 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
 	return func(yield func(Row[S], error) bool) {
 		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string) (found bool, _ error) {
+			if err := v.rows.Keys[:1].NormalizeInput(reflect.ValueOf(&Row[S]{Key: key}).Elem()); err != nil {
+				return false, err
+			}
 			rows, err := db.Query(ctx, v.rows.in(schema).ScanSQL+guard+rangeClauses, key, from.Add(roundUp), to.Add(roundUp))
 			if err != nil {
 				return false, err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
@@ -269,6 +270,33 @@ func (cs Columns) Normalize(v reflect.Value) error {
 		}
 	}
 	return nil
+}
+
+// NormalizeInput is [Columns.Normalize] for a key that a reader has passed. Its error is an [*eventstore.InvalidError].
+func (cs Columns) NormalizeInput(v reflect.Value) error {
+	for i := range cs {
+		field, _ := cs[i].Field(v) // a key has no pointers
+		err := wire.CheckSize(field)
+		if err == nil && cs[i].Normalize != nil {
+			err = cs[i].Normalize(field)
+		}
+		if err != nil {
+			return cs[i].invalidKey(wire.Problem(err))
+		}
+	}
+	return nil
+}
+
+// ExplainNarrowKey blames the key if its read failed with err because an earlier release created a narrower column.
+func (cs Columns) ExplainNarrowKey(err error) error {
+	if i := slices.IndexFunc(cs, func(c Column) bool { return c.FormerSQL != "" }); i >= 0 && pgsql.Is(err, "22003") { // numeric_value_out_of_range
+		return cs[i].invalidKey(fmt.Errorf("the number does not fit this version's %s column", cs[i].FormerSQL))
+	}
+	return err
+}
+
+func (c *Column) invalidKey(err error) error {
+	return &eventstore.InvalidError{Field: "key", Value: c.Name, Reason: "has an unusable value", Remedy: fmt.Sprintf("pass a valid %s: %v", c.typ, err)}
 }
 
 // Same reports whether two values are equal or have the same stored form.

@@ -54,19 +54,23 @@ func (s *Search) in(c *Column, set Set) (string, error) {
 	if len(set) > MaxSet {
 		return "", fmt.Errorf("pass at most %d values to In, not %d", MaxSet, len(set))
 	}
+	order, _ := c.Order(c.typ) // if the column cannot be sorted, its stored values are compared
+	if !order.NeededForEquality {
+		order = wire.Order{}
+	}
 	var texts []string
+	size := 0
 	for _, value := range set {
-		text, err := c.Literal(c.typ, value)
+		text, err := c.Literal(c.typ, order, value)
 		if err != nil {
 			return "", err
 		}
 		if text != nil {
-			texts = append(texts, *text)
+			texts, size = append(texts, *text), size+len(*text)
 		}
-	}
-	order, _ := c.Order(c.typ) // if the column cannot be sorted, its stored values are compared
-	if !order.NeededForEquality {
-		order = wire.Order{}
+		if size > wire.MaxListBytes {
+			return "", fmt.Errorf("pass at most %d bytes to In", wire.MaxListBytes)
+		}
 	}
 	condition := s.In(c.term(0, order, false), texts)
 	if len(texts) < len(set) {
@@ -80,6 +84,8 @@ func (s *Search) startsWith(c *Column, prefix string) (string, error) {
 	switch {
 	case !ok:
 		return "", fmt.Errorf("%s is stored as %s: use Prefix on a text column", c.typ, c.SQL)
+	case len(prefix) > wire.MaxValueBytes:
+		return "", fmt.Errorf("pass at most %d bytes", wire.MaxValueBytes)
 	case wire.CheckText(prefix) != nil:
 		return "", errors.New("pass valid UTF-8 without a zero byte")
 	}
@@ -102,7 +108,7 @@ func (s *Search) within(c *Column, b bounds) (string, error) {
 		// No row lies between a time and its truncation to microseconds, so truncated is exact for such a time.
 		operator, truncated string
 	}{{b.Min, "Min", ">=", ">"}, {b.Above, "Above", ">", ">"}, {b.Max, "Max", "<=", "<="}, {b.Below, "Below", "<", "<="}} {
-		switch text, err := c.Literal(c.typ, bound.value); {
+		switch text, err := c.Literal(c.typ, order, bound.value); {
 		case err != nil:
 			return "", fmt.Errorf("%s: %w", bound.name, err)
 		case text == nil:

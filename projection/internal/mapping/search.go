@@ -66,7 +66,8 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 	if !ok {
 		return nil, &eventstore.InvalidError{
 			Field: "After", Value: q.After, Reason: "is not a cursor of this order",
-			Remedy: "pass Page.Next with the same OrderBy and Descending, or start again without After",
+			Remedy: "start again without After; a cursor is valid only for the same OrderBy and Descending, " +
+				"and until a new version changes the type of a sort or key column",
 		}
 	}
 	for _, condition := range after {
@@ -119,7 +120,8 @@ func (t *Table) column(field, name string) (int, error) {
 }
 
 func (c *Column) term(index int, order wire.Order, reversed bool) wire.Term {
-	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable, Reversed: reversed}
+	return wire.Term{Order: order, Index: index, Name: c.Name, Quoted: c.quoted(), SQL: c.SQL, Null: c.pointer || c.Nullable, Reversed: reversed,
+		Accepts: func(text string) bool { return c.Accepts(c.typ, order, text) }}
 }
 
 // Ordering returns the ORDER BY terms for the named columns. A name that starts with "-" gives a reversed term. Ordering

@@ -43,10 +43,10 @@ func encodeJSON(v reflect.Value, byAddress bool) ([]byte, error) {
 	}
 	data, err := json.Marshal(v.Interface())
 	if err != nil {
-		return nil, fmt.Errorf("%w: replace the value in the fold, or give it a column of its own", err)
+		return nil, &unstorable{err, "replace the value in the fold, or give it a column of its own"}
 	}
 	if hasZeroEscape(data) {
-		return nil, errors.New("a text in it contains a zero byte, which jsonb cannot store: remove it in the fold")
+		return nil, &unstorable{errors.New("a text in it contains a zero byte, which jsonb cannot store"), "remove it in the fold"}
 	}
 	return data, CheckText(string(data))
 }

@@ -71,7 +71,7 @@ func convertedCodec[T any](
 		}
 		back := reflect.New(v.Type()).Elem()
 		if err := decode(stored, back); err != nil {
-			return fmt.Errorf("%s cannot be read back: %w: set a valid value in the fold, or use a pointer", v.Type(), err)
+			return &unstorable{fmt.Errorf("%s cannot be read back: %w", v.Type(), err), "set a valid value in the fold, or use a pointer"}
 		}
 		err = roundtrip.Lost(v, back, method)
 		v.Set(back)

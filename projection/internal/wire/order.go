@@ -17,6 +17,7 @@ import (
 // Order is an SQL expression that sorts a column's values as Go would. The zero value sorts by the column itself.
 type Order struct {
 	expression func(column string) string
+	cast       string // the type to which expression casts the whole text, if it does
 	// Indexable is true if the expression is immutable and never fails, so that PostgreSQL can index it.
 	Indexable bool
 	// NeededForEquality is true if equal values can be stored differently, such as "9" and "9.0". A test for equality
@@ -277,7 +278,7 @@ func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
 	}
 	if got, ok := rewrite("2020-01-02T03:04:05.5+01:00"); ok {
 		if _, err := time.Parse(time.RFC3339, got); err == nil {
-			return Order{expression: castTo("timestamptz"), NeededForEquality: true}, true
+			return Order{expression: castTo("timestamptz"), cast: "timestamptz", NeededForEquality: true}, true
 		}
 	}
 	if slices.ContainsFunc([]string{"2020-01-02", "2020-01", "03:04:05", "2020-01-02T03:04:05", uuid.Max.String()}, unchanged) {
@@ -296,7 +297,7 @@ func (w *Codec) parsedOrder(t reflect.Type) (Order, bool) {
 			spellings[got] = true
 		}
 	}
-	return Order{expression: castTo("numeric"), NeededForEquality: len(spellings) > 1}, len(spellings) > 0
+	return Order{expression: castTo("numeric"), cast: "numeric", NeededForEquality: len(spellings) > 1}, len(spellings) > 0
 }
 
 var numberForm = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,3})?$`)

@@ -19,6 +19,8 @@ type Term struct {
 	// Reversed is true if the term sorts against [Paging.Descending]. It is false for the first term of a query, so that
 	// an order has only one form.
 	Reversed bool
+	// Accepts is [Codec.Accepts] for the column.
+	Accepts func(text string) bool
 }
 
 func (t Term) column() string { return t.Of("x." + t.Quoted) }
@@ -75,11 +77,19 @@ func (p *Paging) In(t Term, texts []string) string {
 // is one range of an index on the terms, which their disjunction would not be. ok is false if the cursor does not belong
 // to this order.
 func (p *Paging) After(cursor string) (conditions []string, ok bool) {
+	if len(cursor) > MaxListBytes {
+		return nil, false
+	}
 	var values []*string
 	encoded, sum, _ := strings.Cut(cursor, ".")
 	data, err := base64.RawURLEncoding.DecodeString(encoded)
 	if err != nil || sum != p.checksum(data) || json.Unmarshal(data, &values) != nil || len(values) != len(p.Terms) {
 		return nil, false
+	}
+	for i, value := range values {
+		if value != nil && !p.Terms[i].Accepts(*value) {
+			return nil, false
+		}
 	}
 	nullsFollow := func(t Term) bool { return t.Null && !p.descends(t) }
 	tie := "" // the condition that a row equals the cursor in the terms before i

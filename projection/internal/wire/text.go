@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"encoding"
 	"encoding/hex"
 	"errors"
@@ -62,14 +63,31 @@ func CopyText(columns []Column, rows int) (data []byte) {
 }
 
 // Literal converts a value from a query to t, the Go type of the column. It returns the value as text that PostgreSQL
-// can parse, or nil for NULL.
-func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
+// can parse, or nil for NULL. o is the order in which the value will be compared.
+func (w *Codec) Literal(t reflect.Type, o Order, value any) (*string, error) {
+	text, err := w.literal(t, value)
+	if err == nil && text != nil {
+		err = cmp.Or(checkLiteral(w.SQL, *text), o.checkCast(*text))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("pass a valid %s: %w", t, Problem(err))
+	}
+	return text, nil
+}
+
+func (w *Codec) literal(t reflect.Type, value any) (*string, error) {
 	from, to := reflect.Indirect(reflect.ValueOf(value)), reflect.New(t).Elem()
 	if !from.IsValid() {
 		return nil, nil
 	}
+	if err := CheckSize(from); err != nil { // before parsing
+		return nil, err
+	}
 	if err := w.convert(from, to); err != nil {
-		return nil, fmt.Errorf("pass a valid %s: %w", t, err)
+		return nil, err
+	}
+	if err := CheckSize(to); err != nil {
+		return nil, err
 	}
 	if w.IsDocument() && isPlainWrapper(t) && !to.Field(1).Bool() {
 		return nil, nil
@@ -78,7 +96,9 @@ func (w *Codec) Literal(t reflect.Type, value any) (*string, error) {
 	if err := data.Add(to); err != nil {
 		return nil, err
 	}
-	if text, ok := data.LiteralAt(0); ok {
+	if text, ok := data.LiteralAt(0); len(text) > MaxValueBytes {
+		return nil, errHuge
+	} else if ok {
 		return &text, nil
 	}
 	return nil, nil

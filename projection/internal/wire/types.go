@@ -166,7 +166,7 @@ func bytesCodec() Codec {
 func storedTime(t time.Time) (time.Time, error) {
 	t = t.UTC().Truncate(time.Microsecond)
 	if year := t.Year(); year < minYear || year > maxYear {
-		return t, fmt.Errorf("the year %d lies outside %d to %d, which timestamptz can hold: limit it in the fold", year, minYear, maxYear)
+		return t, &unstorable{fmt.Errorf("the year %d lies outside %d to %d, which timestamptz can hold", year, minYear, maxYear), "limit it in the fold"}
 	}
 	return t, nil
 }

@@ -40,7 +40,7 @@ type Codec struct {
 }
 
 // ErrNull is returned for the null value of a nullable type.
-var ErrNull = errors.New("the value is null, which a key cannot be: return a valid key")
+var ErrNull error = &unstorable{errors.New("the value is null, which a key cannot be"), "return a valid key"}
 
 // Column collects the values of one column for many rows, so that they can be sent as one array argument.
 type Column interface {
@@ -121,9 +121,9 @@ func (s *scanned[T]) Store(v reflect.Value) error { return s.decode(*s.value, v)
 func CheckText(s string) error {
 	switch {
 	case strings.IndexByte(s, 0) >= 0:
-		return errors.New("the text contains a zero byte, which PostgreSQL cannot store: remove it in the fold, or use []byte")
+		return &unstorable{errors.New("the text contains a zero byte, which PostgreSQL cannot store"), "remove it in the fold, or use []byte"}
 	case !utf8.ValidString(s):
-		return errors.New("the text is not valid UTF-8: convert it in the fold, or use []byte")
+		return &unstorable{errors.New("the text is not valid UTF-8"), "convert it in the fold, or use []byte"}
 	}
 	return nil
 }

@@ -1,0 +1,182 @@
+package wire
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// MaxValueBytes limits one value of a query or a key. MaxListBytes limits the values of one set or cursor together.
+const MaxValueBytes, MaxListBytes = 256 << 10, 4 << 20
+
+var (
+	errHuge   = fmt.Errorf("the value has more than %d bytes, or more digits than numeric can hold", MaxValueBytes)
+	errNumber = fmt.Errorf("the value is not a number with at most %d digits before the point and %d after it", maxWholeDigits, maxFractionDigits)
+)
+
+// unstorable is the error for a value that a column cannot hold. Its remedy is meant for the author of a fold.
+type unstorable struct {
+	problem error
+	remedy  string
+}
+
+func (e *unstorable) Error() string { return e.problem.Error() + ": " + e.remedy }
+func (e *unstorable) Unwrap() error { return e.problem }
+
+// Problem removes the advice for a fold from err, for a value that came from a reader.
+func Problem(err error) error {
+	if e, ok := errors.AsType[*unstorable](err); ok {
+		return e.problem
+	}
+	return err
+}
+
+// CheckSize fails for a value that would take long to encode. A decimal like 1e10000000 is small until then.
+func CheckSize(v reflect.Value) error {
+	if textSize(v, 0) > MaxValueBytes {
+		return errHuge
+	}
+	return nil
+}
+
+// textSize estimates the length of the strings, lists and big numbers in v as text. It skips unexported fields.
+func textSize(v reflect.Value, depth int) (n int) {
+	if v = reflect.Indirect(v); !v.IsValid() || !v.CanInterface() || depth > 8 {
+		return 0
+	}
+	digits := func(i *big.Int) int { return int(float64(i.BitLen())*0.30103) + 1 }
+	switch v.Kind() {
+	case reflect.String:
+		return v.Len()
+	case reflect.Slice, reflect.Array, reflect.Map:
+		if n = v.Len(); v.Type().Elem().Kind() > reflect.Complex128 { // not bools or plain numbers
+			for _, element := range v.Seq2() {
+				n += textSize(element, depth+1)
+			}
+		}
+	case reflect.Struct:
+		switch number := v.Interface().(type) {
+		case big.Int:
+			return digits(&number)
+		case big.Rat:
+			return digits(number.Num()) + digits(number.Denom())
+		case scaledNumber:
+			var length, exponent int
+			succeeds(func() bool { length, exponent = digits(number.Coefficient()), int(number.Exponent()); return true }) // it may embed nil
+			if length+exponent > maxWholeDigits || -exponent > maxFractionDigits {
+				return MaxValueBytes + 1
+			}
+			return length + max(exponent, -exponent)
+		}
+		for i := range v.NumField() {
+			n += textSize(v.Field(i), depth+1)
+		}
+	}
+	return n
+}
+
+// scaledNumber is a decimal like that of shopspring, whose text has no exponent.
+type scaledNumber interface {
+	Coefficient() *big.Int
+	Exponent() int32
+}
+
+var (
+	numericForm = regexp.MustCompile(`(?i)^\s*(?:nan|[-+]?inf(?:inity)?|[-+]?(?:([0-9]+)\.?([0-9]*)|\.([0-9]+))(?:e([-+]?[0-9]{1,7}))?)\s*$`)
+	byteaForm   = regexp.MustCompile(`^\\x([0-9a-f]{2})*$`)
+	// jsonEscape matches an escape in a JSON string. Its group is a surrogate without its partner.
+	jsonEscape = regexp.MustCompile(`(?i)\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f])|.)`)
+)
+
+// checkLiteral fails unless PostgreSQL can cast text to sqlType. It may reject forms that [literalOf] does not write.
+func checkLiteral(sqlType, text string) (err error) {
+	ok := true
+	switch sqlType {
+	case "bigint":
+		_, err = strconv.ParseInt(text, 10, 64)
+	case "numeric(20)":
+		_, err = strconv.ParseUint(text, 10, 64)
+	case "boolean":
+		ok = text == "true" || text == "false"
+	case "double precision":
+		f, _ := strconv.ParseFloat(text, 64)
+		ok = literalOf(&f) == text
+	case "uuid":
+		ok = len(text) == 36 && uuid.Validate(text) == nil
+	case "bytea":
+		ok = byteaForm.MatchString(text)
+	case "timestamptz":
+		digits, rest, _ := strings.Cut(text, "-")
+		year, _ := strconv.Atoi(digits)
+		if strings.HasSuffix(rest, " BC") {
+			year = 1 - year
+		}
+		at, _ := time.Parse("01-02 15:04:05+00", strings.TrimSuffix(rest, " BC")) // in the year 0, a leap year
+		at, err = storedTime(at.AddDate(year, 0, 0))
+		ok = literalOf(&at) == text
+	case "numeric":
+		m := numericForm.FindStringSubmatch(text)
+		if m == nil {
+			return errNumber
+		}
+		if exponent, _ := strconv.Atoi(m[4]); len(m[1])+exponent > maxWholeDigits || len(m[2])+len(m[3])-exponent > maxFractionDigits {
+			return errNumber
+		}
+	case "jsonb":
+		ok = json.Valid([]byte(text)) && !hasZeroEscape([]byte(text))
+		for _, m := range jsonEscape.FindAllStringSubmatch(text, -1) {
+			ok = ok && m[1] == ""
+		}
+		tokens := json.NewDecoder(strings.NewReader(text))
+		tokens.UseNumber()
+		for token, end := tokens.Token(); end == nil && err == nil; token, end = tokens.Token() {
+			if n, isNumber := token.(json.Number); isNumber {
+				err = checkLiteral("numeric", string(n))
+			}
+		}
+	default:
+		err = CheckText(text)
+	}
+	if !ok {
+		return fmt.Errorf("the value is not valid for the type %s", sqlType)
+	}
+	return err
+}
+
+// Accepts reports whether PostgreSQL can compare text, which comes from a cursor, with a column of type t in order o.
+func (w *Codec) Accepts(t reflect.Type, o Order, text string) bool {
+	if checkLiteral(w.SQL, text) != nil || o.checkCast(text) != nil {
+		return false
+	}
+	if o.expression == nil || !w.IsDocument() {
+		return true
+	}
+	if len(text) > MaxValueBytes {
+		return false
+	}
+	v, ok := w.valueOf(t, text) // the expression casts a part of the document
+	return ok && CheckSize(v) == nil
+}
+
+// checkCast fails if the expression of o would fail to cast text.
+func (o Order) checkCast(text string) (err error) {
+	switch o.cast {
+	case "numeric":
+		err = checkLiteral(o.cast, text)
+	case "timestamptz":
+		var at time.Time
+		at, err = time.Parse(time.RFC3339, text)
+		if _, offset := at.Zone(); err != nil || at.Year() < 1 || max(offset, -offset) >= 16*3600 {
+			err = errors.New("the value is not a time that timestamptz can hold")
+		}
+	}
+	return err
+}
