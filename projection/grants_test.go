@@ -2,10 +2,12 @@ package projection
 
 import (
 	"crypto/rand"
+	"errors"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
@@ -24,11 +26,13 @@ func TestViewWaitsForMissingGrantsWithoutDeadLetters(t *testing.T) {
 	livetest.Check(t, err)
 	w.start(r)
 	token := w.append("s", added{1})
+	var reason string
 	livetest.Eventually(t, "health names the table and the remedy", func() bool {
 		h := r.Health(t.Context())
+		reason = h.Reason
 		return !h.Ready && strings.Contains(h.Reason, "ungranted_v1") && strings.Contains(h.Reason, "daybook grants")
 	})
-	w.exec(`GRANT SELECT, INSERT, UPDATE, DELETE ON readmodels.ungranted_v1 TO PUBLIC`)
+	w.exec(strings.Split(reason, "`")[1])
 	w.wait(token, v)
 	if n := livetest.QueryValue[int](t, w.pool, "SELECT count(*) FROM daybook.letters"); n != 0 {
 		t.Errorf("%d dead letters, want none", n)
@@ -80,4 +84,25 @@ func TestRolesNeedNoNewGrantsAfterMigration(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestReadErrorsNameTheGrantsOrStoreSchema(t *testing.T) {
+	t.Parallel()
+	v := counts("explained")
+	w := newFixture(t, v)
+	token := w.append("s", added{1})
+	want := func(err error, remedy string) {
+		t.Helper()
+		if !errors.As(err, new(*pgconn.PgError)) || strings.Count(err.Error(), remedy) != 1 {
+			t.Errorf("got %v, want the server's error and %q", err, remedy)
+		}
+	}
+	reader := viewRole(t, w.pool, "SELECT", "") // the view exists already
+	_, err := v.Get(t.Context(), reader, "s", AtLeast(token))
+	want(err, "grants of a reader")
+	want(NewWaiter(reader, WaiterConfig{}).WaitFor(t.Context(), token, v), "grants of a reader")
+
+	v.StoreSchema = "elsewhere"
+	_, err = v.Find(t.Context(), w.pool, Query{}, AtLeast(token))
+	want(err, "StoreSchema")
 }

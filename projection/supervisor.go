@@ -223,10 +223,12 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 		now, _ := versions.Find(s.named(b.Name), b.Version)
 		return now
 	}
+	login := s.conns.Background.Config().ConnConfig
 	spec := consumer.Spec{
 		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
 		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
+		Grants:   b.GrantSQL(cmp.Or(login.RuntimeParams["role"], login.User)),
 		Diagnose: func(ctx context.Context, err error) error { return b.Diagnose(ctx, s.conns.Background, err) },
 		StandbyReason: func(ctx context.Context, db pgsql.Conn) (string, error) {
 			if current, err := versions.IsCurrent(ctx, db, b); current || err != nil {

@@ -136,7 +136,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 				if ctx.Err() != nil {
 					return q.staleError(behind, ctx.Err())
 				}
-				return err
+				return explainAccess(err, q.store)
 			}
 			if behind = now; behind == nil {
 				return nil
@@ -144,7 +144,7 @@ func (w *Waiter) waitFor(ctx context.Context, q *tokenWait, projections []Named)
 			if polls++; polls >= 2 && !checkedHead && !q.server.standby && time.Since(began) >= longWait {
 				checkedHead = true
 				if err := q.checkHead(ctx, w.db); err != nil && ctx.Err() == nil {
-					return err
+					return explainAccess(err, q.store)
 				}
 			}
 			next, delay = time.Now().Add(interval), min(interval*3/2, maxPoll)

@@ -183,8 +183,11 @@ func (l *batchLoop) handleFailure(events []eventstore.RecordedEvent, o outcome) 
 		return 0, o.err
 	}
 	if failed.index < 0 && notGranted(failed.err) {
-		return 0, fmt.Errorf("consumer: %s: %w: give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models",
-			l.Ref(), failed.err)
+		remedy := "give this role the privileges from `daybook grants`, and SELECT, INSERT, UPDATE, DELETE on its read models"
+		if l.w.spec.Grants != "" {
+			remedy = "as the tables' owner, run `" + l.w.spec.Grants + "`; `daybook grants` covers only the store"
+		}
+		return 0, fmt.Errorf("consumer: %s: %w: %s", l.Ref(), failed.err, remedy)
 	}
 	d := l.afterBatchFailure(events, failed, o)
 	switch d.action {

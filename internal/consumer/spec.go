@@ -47,6 +47,8 @@ type Spec struct {
 	// Diagnose, if set, is asked about an outage or a missing table. If it returns an error, no event is at fault, and
 	// the worker waits with that error.
 	Diagnose func(ctx context.Context, err error) error
+	// Grants, if set, is the SQL that lets the worker write the tables of its Applier.
+	Grants string
 
 	// See [lease.Spec] for these fields.
 	OwnerSuffix       string

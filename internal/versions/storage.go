@@ -17,6 +17,19 @@ import (
 // hasStorage reports whether the tables of b are known and belong to it alone.
 func (b Build) hasStorage() bool { return b.IsView() || len(b.Tables) > 0 }
 
+// GrantSQL returns the statements that let role write the tables of b, or "" if they are not known.
+func (b Build) GrantSQL(role string) string {
+	const write = "; GRANT SELECT, INSERT, UPDATE, DELETE ON "
+	switch role = pgsql.Quote(role); {
+	case !b.hasStorage():
+		return ""
+	case b.IsView():
+		return fmt.Sprintf("GRANT USAGE ON SCHEMA %[1]s TO %[2]s"+write+"%[3]s TO %[2]s", pgsql.Quote(b.Home), role, pgsql.Quote(b.Home, b.Storage()))
+	}
+	return fmt.Sprintf("GRANT USAGE ON SCHEMA %[1]s, %[3]s TO %[2]s"+write+"ALL TABLES IN SCHEMA %[3]s TO %[2]s; "+
+		"GRANT USAGE ON ALL SEQUENCES IN SCHEMA %[3]s TO %[2]s", pgsql.Quote(b.Home), role, pgsql.Quote(b.Storage()))
+}
+
 // delegate returns the quoted name of b's SECURITY DEFINER function, which runs DDL statements with the rights of the
 // role that owns b's tables.
 func (b Build) delegate() string {
