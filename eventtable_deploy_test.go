@@ -292,3 +292,34 @@ func TestEventTableMayReplaceAHandlerProjection(t *testing.T) {
 	s.release(1, weighedV1).start().settle()
 	wantRows(t, s.pool, `weighed {"Kilos": 2}`)
 }
+
+func TestEventTableNamesTheGrantsOfALateRole(t *testing.T) {
+	t.Parallel()
+	s := newTableSite(t)
+	s.cfg.Roles = []daybook.Role{daybook.API}
+	s.release(1, weighedV1).start().add("thing-1", weighed{2})
+	worker := daybook.New(livetest.RuntimeRole(t, s.pool, "daybook"), daybook.Config{Logger: s.cfg.Logger})
+	worker.EventTable("events", 1, eventstore.NewCatalog(weighedV1))
+	livetest.Start(t, func(ctx context.Context) error { return worker.Run(ctx) })
+	var statement string
+	livetest.Eventually(t, "the log names the statement", func() bool {
+		_, rest, _ := strings.Cut(s.log.String(), "run `")
+		statement, _, _ = strings.Cut(rest, "`")
+		return statement != ""
+	})
+	livetest.Exec(t, s.pool, strings.ReplaceAll(statement, `\"`, `"`))
+	livetest.Until(t, s.pool, "the row is written", "SELECT count(*) = 1 FROM events_v1.events")
+}
+
+func TestEventTableErrorsNameItsArguments(t *testing.T) {
+	t.Parallel()
+	s := newTableSite(t)
+	livetest.Check(t, s.release(1, weighedV1).Migrate(t.Context()))
+	changed := s.release(1, weighedV2).Migrate(t.Context())
+	s.cfg.Schema = "tenant"
+	for _, err := range []error{changed, s.release(1, weighedV1).Migrate(t.Context())} {
+		if text := fmt.Sprint(err); !strings.Contains(text, "App.EventTable") || strings.Contains(text, "Tables") || strings.Contains(text, "Setup") {
+			t.Errorf("got %v, want an error that names only App.EventTable", err)
+		}
+	}
+}

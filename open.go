@@ -75,7 +75,7 @@ func (a *App) migrate(ctx context.Context) error {
 		if errors.Is(shapesErr, ErrIncompatibleChange) {
 			break // until an event's rename is declared, its projections would wrongly seem to need a new version
 		}
-		if changed, ok := errors.AsType[*projection.ShapeError](projection.Check(ctx, pool, p)); ok {
+		if changed := projection.Check(ctx, pool, p); errors.As(changed, new(*projection.ShapeError)) {
 			errs = append(errs, changed)
 		}
 	}

@@ -42,7 +42,17 @@ func (d *definition) checkEventTable(ctx context.Context, pool *pgxpool.Pool) er
 	}
 	changed, err := d.eventTable().Changed(ctx, pool, d.declared().Storage())
 	if len(changed) > 0 {
-		return &ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("a table of the events %q", changed), "other fields, privacy tags or upcasters for them"}
+		return changedEventsError{&ShapeError{d.ref.Name, d.ref.Version, fmt.Sprintf("the events %q", changed), "other fields, privacy tags or upcasters"}}
 	}
 	return err
+}
+
+// changedEventsError words a [*ShapeError] for an event table, which has no field Version.
+type changedEventsError struct{ *ShapeError }
+
+func (e changedEventsError) Unwrap() error { return e.ShapeError }
+
+func (e changedEventsError) Error() string {
+	return fmt.Sprintf("projection: event table %q version %d holds %s, for which the program has %s: "+
+		"raise the version in App.EventTable, and call App.Migrate", e.Projection, e.Version, e.Have, e.Want)
 }

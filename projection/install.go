@@ -185,7 +185,9 @@ func (d *definition) createHandlers(ctx context.Context, tx pgx.Tx, others []ver
 	}
 	b := d.declared()
 	claimed, overwrites, err := d.runSetup(ctx, tx, b)
-	if err != nil {
+	if err != nil && d.eventTable() != nil {
+		return fmt.Errorf("create the event table: %w", err)
+	} else if err != nil {
 		return fmt.Errorf("run Setup: %w", err)
 	}
 	b.Claimed = claimed
@@ -331,7 +333,9 @@ func (d *definition) checkTableNames(ctx context.Context, tx pgx.Tx, others []ve
 			return err
 		}
 		inherited := slices.ContainsFunc(others, func(o versions.Build) bool { return len(o.Tables) == 0 || slices.Contains(o.Tables, name) })
-		if foreign || exists && !inherited {
+		if taken := foreign || exists && !inherited; taken && d.eventTable() != nil {
+			return fmt.Errorf("the name is taken in schema %s, which all Apps of a database share: pass another to App.EventTable", defaultSchema)
+		} else if taken {
 			return fmt.Errorf("field Tables: %q: the name is taken in schema %s: choose another", name, defaultSchema)
 		}
 	}

@@ -38,7 +38,7 @@ SELECT path, CASE WHEN NOT starts_with(path, $1) THEN set_config('search_path', 
 // CreateSchema runs setup in a new schema, checks that it created tables there, and grants them to the store's workers.
 func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables []string, setup Setup) error {
 	if _, err := tx.Exec(ctx, "CREATE SCHEMA "+pgsql.Quote(schema)); err != nil {
-		return fmt.Errorf("field Tables: needs the new schema %q: the name must be unused, and the role needs CREATE on the database: %w", schema, err)
+		return fmt.Errorf("the tables need the new schema %q: the name must be unused, and the role needs CREATE on the database: %w", schema, err)
 	}
 	restore, err := Enter(ctx, tx, schema)
 	if err != nil {
