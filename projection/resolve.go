@@ -57,6 +57,8 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 	}
 	e := &RebuildingError{Projection: ref.Name, Version: ref.Version, Active: active.Version}
 	switch returning := own.Live && own.State == "running" && !own.Complete; {
+	case own.Stalled() && own.Live:
+		e.Reason = "it cannot fold its next event, as `daybook status` explains"
 	case own.Role == versions.Retired && active.Complete && !returning:
 		e.Reason = reasonRetired
 	case own.State != "running":

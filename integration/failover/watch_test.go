@@ -86,6 +86,26 @@ func TestWatchIgnoresAStandbyThatIsBehind(t *testing.T) {
 	}
 }
 
+func TestWatchOnStandbyReportsAMissingWorker(t *testing.T) {
+	r := newReplicated(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*timeout)
+	defer cancel()
+	next, stop := iter.Pull2(r.async.Watch(ctx, r.connect(r.standby(nil)), "all", projection.AtLeast(r.deposit())))
+	defer stop()
+	if row, err, _ := next(); row.Cents != 1 || err != nil {
+		t.Fatalf("got %d, %v; want 1", row.Cents, err)
+	}
+	r.stop()
+	r.deposit()
+	if _, err, _ := next(); !errors.As(err, new(*projection.StaleError)) {
+		t.Fatalf("got %v, want a StaleError", err)
+	}
+	r.start(r.async)
+	for row, err, _ := next(); row.Cents != 2; row, err, _ = next() {
+		check(t, err)
+	}
+}
+
 func TestWatchFollowsFailoverWithLostCommits(t *testing.T) {
 	a := newApplication(t)
 	standby := a.standby(nil)
