@@ -90,7 +90,7 @@ var tableRules = map[string]tableRule{
 		reads: "held",
 	},
 	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
-	"projection/internal/watch":   {reads: "consumers letters parked projection_versions streams"},
+	"projection/internal/watch":   {reads: "consumers events letters parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {owns: "projection_actions", reads: "events projection_checks"},
 	"projection/internal/standby": {reads: "consumers epochs events outbox segments store"},
 	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
