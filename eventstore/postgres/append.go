@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -60,10 +61,15 @@ func (s *Store) afterCommit(p *plan) {
 }
 
 // retryTx calls runTx, which runs one transaction, and retries it after a stale plan, a missing table partition or a
-// lock failure. positions is the number of log positions that the transaction needs.
-func (s *Store) retryTx(ctx context.Context, positions int, runTx func() error) error {
+// lock failure. positions is the number of log positions that the transaction needs. For brief, see [lockwait.Limiter.Do].
+func (s *Store) retryTx(ctx context.Context, positions int, runTx func(brief bool) error) error {
 	for attempt, noRange := 1, 1; ; attempt++ {
-		err := runTx()
+		var err error
+		if s.pool.held(ctx) != nil { // the callers in the Limiter may be waiting for this one
+			err = runTx(false)
+		} else {
+			err = s.lockWaits.Do(ctx, runTx)
+		}
 		if s.resetOnStalePlan(err) && attempt <= busyRetries {
 			continue
 		}
@@ -84,7 +90,7 @@ func (s *Store) retryTx(ctx context.Context, positions int, runTx func() error) 
 }
 
 // appendInOwnTx runs p in a new transaction. Without hooks, it uses the implicit transaction of one pipeline.
-func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
+func (s *Store) appendInOwnTx(ctx context.Context, p *plan, brief bool) error {
 	p.reset()
 	conn, err := s.pool.Acquire(ctx)
 	if err != nil {
@@ -92,14 +98,14 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 	}
 	defer conn.Release()
 	if len(s.cfg.Hooks) == 0 || p.events == 0 {
-		b := s.newAppendBatch()
+		b := s.newAppendBatch(brief)
 		if p.queueAlone(b) {
 			if err := conn.SendBatch(ctx, b).Close(); err != nil {
 				return appendError(err)
 			} else if p.states[0].accepted {
 				return nil
 			}
-			b = s.newAppendBatch()
+			b = s.newAppendBatch(brief)
 		}
 		if p.prefersGenericPlan() {
 			b.Queue(genericAppendSQL)
@@ -111,8 +117,11 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 		return p.rejection()
 	}
 	var txErr error
-	begun := false
-	err = pgx.BeginTxFunc(ctx, conn, s.idleTimeoutTxOptions(), func(tx pgx.Tx) error {
+	begun, options := false, s.idleTimeoutTxOptions()
+	if brief {
+		options.BeginQuery += "; " + lockwait.TimeoutSQL
+	}
+	err = pgx.BeginTxFunc(ctx, conn, options, func(tx pgx.Tx) error {
 		begun = true
 		txErr = s.appendInTx(ctx, tx, p, s.batchInTx(p))
 		return txErr
@@ -129,11 +138,14 @@ func (s *Store) appendInOwnTx(ctx context.Context, p *plan) error {
 }
 
 // newAppendBatch starts a pipeline that is one transaction with the store's settings.
-func (s *Store) newAppendBatch() *pgx.Batch {
+func (s *Store) newAppendBatch(brief bool) *pgx.Batch {
 	b := &pgx.Batch{}
 	if s.cfg.TransactionPooler {
 		b.Queue(readCommittedSQL)
 		b.Queue(s.sql.applySettings)
+	}
+	if brief {
+		b.Queue(lockwait.TimeoutSQL)
 	}
 	return b
 }

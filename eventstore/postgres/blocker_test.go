@@ -151,7 +151,7 @@ func TestWaitingWritersDoNotHoldSafeHead(t *testing.T) {
 	t.Parallel()
 	const writers = 64
 	pool := pgtest.New(t, pgtest.WithMaxConns(writers+4))
-	store, other := openStore(t, pool, postgres.Config{MaxConns: writers + 4}), openStore(t, pool, postgres.Config{})
+	store, other := openStore(t, pool, postgres.Config{MaxConns: 2*writers + 2}), openStore(t, pool, postgres.Config{})
 	hot, quiet := newStream("hot"), newStream("quiet")
 	mustAppend(t, store, eventstore.To(hot, eventstore.NoStream, newEvent("0")))
 

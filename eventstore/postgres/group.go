@@ -47,7 +47,7 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 		return s.appendInCallerTx(ctx, p)
 	}
 	direct := func() error {
-		err := s.retryTx(ctx, p.positions(), func() error { return s.appendInOwnTx(ctx, p) })
+		err := s.retryTx(ctx, p.positions(), func(brief bool) error { return s.appendInOwnTx(ctx, p, brief) })
 		if err == nil {
 			s.afterCommit(p)
 		}
@@ -98,7 +98,7 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 	if len(plans) == 0 {
 		return nil, nil
 	}
-	b, g := s.newAppendBatch(), groupOf(plans)
+	b, g := s.newAppendBatch(false), groupOf(plans)
 	s.sql.appends.QueueGroup(b, g)
 	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
 	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {

@@ -63,7 +63,7 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 			batch, err = w.Prepare(ctx, s.pool, chunk)
 		}
 		if err == nil {
-			err = s.retryTx(ctx, batch.Positions(), func() (err error) {
+			err = s.retryTx(ctx, batch.Positions(), func(bool) (err error) {
 				written, err = s.importChunk(ctx, w, batch)
 				return err
 			})

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
@@ -49,23 +50,25 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 			Field: "ctx", Value: "", Reason: "belongs to another WithStreamsLocked call", Remedy: "lock all streams with one call",
 		}
 	}
-	select {
-	case s.locking <- struct{}{}:
-		defer func() { <-s.locking }()
-	case <-ctx.Done():
-		return fmt.Errorf("postgres: lock streams: %w", ctx.Err())
-	}
 	held := &heldConn{streams: names}
 	if claim != nil {
 		lock := s.keyLock("key", *claim)
 		held.key = &lock
 	}
-	if err := s.retryTx(ctx, 0, func() (err error) {
-		held.tx, err = s.lockStreams(ctx, claim, names, partitions)
+	if err := s.retryTx(ctx, 0, func(brief bool) (err error) {
+		select {
+		case s.locking <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if held.tx, err = s.lockStreams(ctx, s.lockBatch(claim, names, partitions), brief); err != nil {
+			<-s.locking
+		}
 		return err
 	}); err != nil {
 		return fmt.Errorf("postgres: lock streams: %w", err)
 	}
+	defer func() { <-s.locking }()
 	defer rollback(ctx, held.tx) // harmless after the commit
 	l := &lockedStreams{tx: &TxStore{store: s, tx: held.tx}, conn: held, claim: claim}
 	if err := f(context.WithValue(ctx, lockedKey{s}, held), l); err != nil {
@@ -90,12 +93,17 @@ func (s *Store) lockOrder(streams []eventstore.StreamID) (names []string, partit
 	return names, partitions, nil
 }
 
-func (s *Store) lockStreams(ctx context.Context, claim *eventstore.Claim, names []string, partitions []int32) (pgx.Tx, error) {
-	tx, err := s.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+// lockStreams begins a transaction and sends b. The short timeout of brief applies only to b.
+func (s *Store) lockStreams(ctx context.Context, b *pgx.Batch, brief bool) (pgx.Tx, error) {
+	options := pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED"}
+	if brief {
+		options.BeginQuery += "; " + saveLockTimeoutSQL + "; " + lockwait.TimeoutSQL
+		b.Queue(restoreLockTimeoutSQL)
+	}
+	tx, err := s.pool.BeginTx(ctx, options)
 	if err != nil {
 		return nil, markOutage(err)
 	}
-	b := s.lockBatch(claim, names, partitions)
 	if s.cfg.TransactionPooler {
 		b.Queue(s.sql.saveSettings)
 	}

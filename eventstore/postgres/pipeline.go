@@ -3,14 +3,13 @@ package postgres
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strconv"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
 // pipeline sends statements in one round trip and one implicit transaction.
@@ -80,7 +79,7 @@ func (s *Store) runOnce(ctx context.Context, p *pipeline) error {
 func (p *pipeline) sendUnnamed(ctx context.Context, conn *pgx.Conn) (err error) {
 	batch := &pgconn.Batch{}
 	for _, st := range p.statements {
-		values, oids, err := encodeArgs(conn.TypeMap(), st.args)
+		values, oids, err := pgsql.EncodeArgs(conn.TypeMap(), st.args)
 		if err != nil {
 			return err
 		}
@@ -104,28 +103,6 @@ func (p *pipeline) sendUnnamed(ctx context.Context, conn *pgx.Conn) (err error) 
 		}
 	}
 	return nil
-}
-
-func encodeArgs(types *pgtype.Map, args []any) (values [][]byte, oids []uint32, err error) {
-	values, oids = make([][]byte, len(args)), make([]uint32, len(args))
-	for i, arg := range args {
-		switch v := arg.(type) {
-		case int64:
-			values[i], oids[i] = strconv.AppendInt(nil, v, 10), pgtype.Int8OID
-		case int:
-			values[i], oids[i] = strconv.AppendInt(nil, int64(v), 10), pgtype.Int8OID
-		case string:
-			values[i], oids[i] = []byte(v), pgtype.TextOID
-		case []string:
-			if values[i], err = types.Encode(pgtype.TextArrayOID, pgtype.TextFormatCode, v, []byte{}); err != nil {
-				return nil, nil, err
-			}
-			oids[i] = pgtype.TextArrayOID
-		default:
-			return nil, nil, fmt.Errorf("postgres: pipeline: parameter of type %T", arg)
-		}
-	}
-	return values, oids, nil
 }
 
 // addRead queues a read of the positions in (after, upTo] between two runs of check, which fails if a table partition

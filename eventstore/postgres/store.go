@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/eventindex"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/lockwait"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/outboxsql"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/streamread"
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -40,7 +41,8 @@ type Config struct {
 	// Schema is the PostgreSQL schema of the store. Default "daybook".
 	Schema string
 	// MaxConns limits the store's own connection pool. At most half of the connections are used by [Store.HoldKey], and
-	// at most half by [Store.WithStreamsLocked]. The default is the MaxConns of the pool passed to [New].
+	// at most half by [Store.WithStreamsLocked] or by appends that wait for a lock. The default is the MaxConns of the
+	// pool passed to [New].
 	MaxConns int32
 	// Hooks run inside every append, in this order. With hooks an append takes two more round trips. Default none.
 	Hooks []Hook
@@ -119,6 +121,7 @@ type Store struct {
 	rotation     rotation
 	idleLimit    time.Duration
 	locking      chan struct{} // semaphore for WithStreamsLocked
+	lockWaits    *lockwait.Limiter
 	maintaining  chan struct{} // held by the maintenance task that is running
 	partitions   int
 	head         head
@@ -162,6 +165,7 @@ func New(ctx context.Context, pool *pgxpool.Pool, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("postgres: open pool: %w", err)
 	}
 	s.pool, s.locking = &ownPool{pool, s}, make(chan struct{}, max(1, cfg.MaxConns/2))
+	s.lockWaits = lockwait.New(max(1, cfg.MaxConns/2-1)) // fewer than s.locking, so that other streams can still be locked
 	s.appends = report.Appends{DB: pool, Schema: cfg.Schema, Logger: cfg.Logger, ProbeSQL: probeSQL, Join: s.reporter}
 	s.rotation.begin(s.rotationInterval())
 	s.idleLimit, s.maintaining = idleLimit, make(chan struct{}, 1)

@@ -121,6 +121,7 @@ func (fx privacyFixture) newApp(projections ...projection.Definition) cardApp {
 	app := daybook.New(fx.pool, daybook.Config{
 		Privacy: privacy.Config{KMS: privacy.LocalKeyset(fx.keyset)}, Logger: slog.New(slog.NewTextHandler(fx, nil)),
 		Projections: projection.Config{Attempts: 1},
+		MaxConns:    26, // lets four appends wait for a lock on the server
 	})
 	fx.Cleanup(app.Close)
 	cards := daybook.Aggregate(app, cardType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))
