@@ -80,7 +80,8 @@ func (s *snapshots[S]) decode(data []byte) (state S, err error) {
 }
 
 // loadWithSnapshot loads the newest snapshot and folds the events after it. If that snapshot is unusable, it tries the
-// older ones, and finally replays the whole stream. A snapshot failure causes one warning, never an error.
+// older ones, and finally replays the whole stream. A snapshot failure causes one warning. It is an error only if it
+// leaves the caller's transaction unusable.
 func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventstore.StreamID, fingerprint string) (loaded[S], error) {
 	if err := stream.Validate(); err != nil {
 		return loaded[S]{}, err
@@ -90,10 +91,15 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 	for range s.policy.Keep {
 		stored, events, err := s.store.Load(prefetch.ForFold(ctx, s.store), stream, fingerprint, before)
 		if err != nil {
+			state, replayErr := r.replay(ctx, stream, eventstore.Range{})
+			if joined.Active(ctx) && (errors.Is(replayErr, eventstore.ErrInvalid) || errors.Is(replayErr, eventstore.ErrUnavailable)) {
+				return loaded[S]{}, err // the caller's transaction is unusable, and only the first error has the cause
+			}
 			if !isCanceled(ctx) {
 				s.failures.recordFailure(ctx, cannotRead, stream, 0, err)
 			}
-			break
+			state.unusable = unusable
+			return state, replayErr
 		}
 		s.failures.recordSuccess(ctx, cannotRead, stream)
 		if s.builds.isStale(stored) {

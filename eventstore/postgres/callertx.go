@@ -26,6 +26,12 @@ func (s *Store) db(ctx context.Context) pgsql.DB {
 	return s.pool
 }
 
+// canRereadStale is resetOnStalePlan for a read through [Store.db]. In a caller's transaction, the error has aborted that
+// transaction, and a retry would only hide the cause.
+func (s *Store) canRereadStale(ctx context.Context, err error) bool {
+	return !joined.Active(ctx) && s.resetOnStalePlan(err)
+}
+
 // wakeAll is Wake that also reaches other processes if Run is not active.
 func (s *Store) wakeAll(ctx context.Context) {
 	if s.Wake(); !s.running.Load() {

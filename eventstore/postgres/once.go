@@ -141,7 +141,7 @@ func (s *Store) FirstOutcome(ctx context.Context, claim eventstore.Claim) (event
 		return eventstore.Outcome{}, false, err
 	}
 	o, found, err := s.firstOutcome(ctx, s.db(ctx), claim)
-	if s.resetOnStalePlan(err) {
+	if s.canRereadStale(ctx, err) {
 		o, found, err = s.firstOutcome(ctx, s.db(ctx), claim)
 	}
 	if err != nil && !errors.Is(err, eventstore.ErrReusedKey) {

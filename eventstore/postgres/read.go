@@ -105,7 +105,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 	if b.Len() == settings {
 		return results, nil
 	}
-	if err := s.db(ctx).SendBatch(ctx, b).Close(); s.resetOnStalePlan(err) {
+	if err := s.db(ctx).SendBatch(ctx, b).Close(); s.canRereadStale(ctx, err) {
 		return nil, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(err))

@@ -48,7 +48,7 @@ func (s *Snapshots) Load(
 		return s.store.db(ctx).SendBatch(ctx, b).Close()
 	}
 	err := fetch()
-	if err != nil && s.store.resetOnStalePlan(err) {
+	if err != nil && s.store.canRereadStale(ctx, err) {
 		err = fetch()
 	}
 	if err != nil {
