@@ -92,7 +92,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: An open transaction stalls all consumers
-          description: It has hidden new events for {{ $value | humanizeDuration }}.
+          description: It has hidden new events or blocked appends for {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/daybook-go/daybook/blob/main/docs/operations/runbooks.md#all-consumers-are-stalled
 
       - alert: DaybookCheckpointAheadOfHead

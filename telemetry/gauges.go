@@ -133,7 +133,7 @@ func newStateGauges(in *instruments) stateGauges {
 	const lag = "Age of the oldest unprocessed event, or the time without a worker if that is longer."
 	return stateGauges{
 		problems:        in.gauge("problems", "{problem}", "Problems that daybook status reports, by kind and severity."),
-		stall:           in.gauge("eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers."),
+		stall:           in.gauge("eventstore.safe_head.stall", "s", "How long an open transaction has hidden events from consumers or, if it blocks appends, has been open."),
 		ahead:           in.gauge("checkpoint.ahead", "{consumer}", "Consumers whose checkpoint is beyond the end of the log."),
 		projectionState: in.gauge("projection.state", "{projection}", "1 for the current state of a projection version."),
 		projectionLag:   in.gauge("projection.lag", "s", lag),

@@ -46,8 +46,11 @@ func (r *Reading) checkStore() {
 		if b.PID == 0 {
 			remedy = fmt.Sprintf("Commit or roll back the prepared transaction %q.", b.Prepared)
 		}
-		r.report(Problem{Age: r.Log.Stall, Detail: b.Application}, Critical, SafeHeadStalled,
-			fmt.Sprintf("An open transaction has hidden new events from all consumers for %s.", Span(r.Log.Stall)), remedy)
+		summary := fmt.Sprintf("An open transaction has hidden new events from all consumers for %s.", Span(r.Log.Stall))
+		if r.Log.blocksAppends {
+			summary = fmt.Sprintf("Appends are waiting for a transaction that has been open for %s.", Span(r.Log.Stall))
+		}
+		r.report(Problem{Age: r.Log.Stall, Detail: b.Application}, Critical, SafeHeadStalled, summary, remedy)
 	}
 	for _, s := range r.Log.Slots {
 		r.report(Problem{}, Warning, SlotLagging, fmt.Sprintf("Replication slot %q retains %.1f GB of write-ahead log.", s.Name, float64(s.Bytes)/(1<<30)),

@@ -30,7 +30,10 @@ func TestShortInterruptionsNeedNoAttention(t *testing.T) {
 			return Reading{Consumers: []Consumer{{State: NoWorker, NoWorkerFor: time.Second, Lag: Backlog{Age: d}}}}
 		}, Warning},
 		"slow append": {30 * time.Second, func(d time.Duration) Reading { return Reading{Log: Log{Blocker: &Blocker{}, Stall: d}} }, Critical},
-		"erasure":     {10 * time.Minute, func(d time.Duration) Reading { return Reading{Erasures: Backlog{Count: 1, Age: d}} }, Warning},
+		"blocked append": {30 * time.Second, func(d time.Duration) Reading {
+			return Reading{Log: Log{Blocker: &Blocker{}, Stall: d, blocksAppends: true}}
+		}, Critical},
+		"erasure": {10 * time.Minute, func(d time.Duration) Reading { return Reading{Erasures: Backlog{Count: 1, Age: d}} }, Warning},
 	} {
 		for d, want := range map[time.Duration]Severity{c.limit - 1: OK, c.limit: c.want} {
 			r := c.after(d)
