@@ -6,16 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/internal/worker/report"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/saga"
@@ -31,10 +34,10 @@ import (
 // other command that is being retried, which can take 15 minutes by default.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
-// the error names the pending work.
+// the error names the pending work, and its cause if `daybook status` knows one.
 func (a *App) WaitIdle(ctx context.Context) error {
 	poll := backoff.Exponential{Min: 4 * time.Millisecond, Max: 100 * time.Millisecond}
-	last := "the database has not answered"
+	var last string
 	if err := a.retrySwitches(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}
@@ -51,10 +54,48 @@ func (a *App) WaitIdle(ctx context.Context) error {
 			if strings.HasPrefix(last, "dispatcher ") { // only the process with the lease knows the cause without a query
 				last += a.describeRetry(ctx)
 			}
-			return fmt.Errorf("daybook: not idle: %s: %w", last, ctx.Err())
+			return fmt.Errorf("daybook: not idle: %s: %w", a.explainPending(ctx, last), ctx.Err())
 		}
 	}
 }
+
+// explainPending adds the cause that the store's status shows to a description of pending work. ctx has already ended.
+func (a *App) explainPending(ctx context.Context, pending string) string {
+	if pending == "" {
+		return "the database has not answered"
+	}
+	ctx, cancel := a.latency.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
+	defer cancel()
+	r, err := a.open(ctx)
+	if err != nil {
+		return pending
+	}
+	reading, err := overview.Read(ctx, a.healthDB(r), a.cfg.Schema)
+	if err != nil {
+		return pending
+	}
+	// A failing worker gives up its lease between attempts. It becomes a problem of the status only after a grace period.
+	for _, p := range reading.Processes {
+		for _, w := range p.Workers {
+			name, symptom, found := strings.Cut(pending, strconv.Quote(w.Name))
+			if found && p.State == report.Alive && w.Failing() && (strings.HasPrefix(symptom, noWorker) || strings.HasPrefix(symptom, behind)) {
+				return fmt.Sprintf("%s%q is failing: %s", name, w.Name, w.LastError.Error)
+			}
+		}
+	}
+	if reading.Log.Stall >= 100*time.Millisecond { // every append is a blocker for a moment
+		if blocker, held, _ := r.store.Blocker(ctx); held && !strings.Contains(pending, "holds the head") {
+			return blocker.String() + "; meanwhile " + pending
+		}
+	}
+	if problem := firstBlockingProblem(reading); problem != nil {
+		return pending + "; the status reports: " + strings.TrimSuffix(problem.Reason, ".")
+	}
+	return pending
+}
+
+// The symptoms of a consumer whose cause only the workers' reports show.
+const noWorker, behind = " has no worker", " is up to"
 
 // pendingWork describes one piece of unfinished work, or returns "".
 func (a *App) pendingWork(ctx context.Context) (string, error) {
@@ -152,12 +193,12 @@ func (a *App) consumerWork(ctx context.Context, r *runtime, c postgres.ConsumerS
 			return h.Reason, nil
 		}
 		if c.Owner == "" {
-			return name + " has no worker: check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
+			return name + noWorker + ": check Config.Roles, that App.Run is active, and the workers' logs for a command without a handler", nil
 		}
 	case c.Owner == "":
-		return name + " has no worker: check Config.Roles, and that App.Run is active", nil
+		return name + noWorker + ": check Config.Roles, and that App.Run is active", nil
 	}
-	return fmt.Sprintf("%s is up to %d events behind", name, c.Positions), nil
+	return fmt.Sprintf("%s%s %d events behind", name, behind, c.Positions), nil
 }
 
 // describeRetry returns a clause that names the oldest command that is being retried. It returns "" if
