@@ -68,9 +68,15 @@ func (t Tx) Append(ctx context.Context, writes ...eventstore.Write) (eventstore.
 }
 
 // Publish writes messages to the App's outbox, as [outbox.Enqueue] does. They are published only if the transaction
-// commits; see [App.Relay].
+// commits. The App must have called [App.Relay] or [App.Publish], with a nil broker if it lacks the [Messaging] role.
 func (t Tx) Publish(ctx context.Context, messages ...outbox.Message) error {
 	return t.app.writeInTx(t.Context(ctx), func(ctx context.Context, tx pgx.Tx) error {
+		if !t.app.wiring.publishes {
+			return &eventstore.InvalidError{
+				Field: "App", Value: t.app.cfg.Schema, Reason: "has no relay, so the messages would never be sent",
+				Remedy: "call App.Relay, with a nil broker in a process without the Messaging role; if no App relays them, use outbox.Enqueue",
+			}
+		}
 		return outbox.Schema(t.app.cfg.Schema).Enqueue(ctx, tx, messages...)
 	})
 }

@@ -177,7 +177,7 @@ func TestTxHoldsTheHeadAndIsNamedByStatus(t *testing.T) {
 func TestTxCommitWakesConsumers(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.Empty(t)
-	s := newTxShop(t, pool, beginSQL, daybook.Config{})
+	s := newTxShop(t, pool, beginSQL, daybook.Config{}, func(s *txShop) { s.Relay(apptest.NewRecorder()) })
 	store, err := s.Open(t.Context())
 	livetest.Check(t, err)
 	channel := make(chan string, 1)
