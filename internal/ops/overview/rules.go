@@ -131,7 +131,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 		}
 	case Blocked:
 		stage, _, _ := strings.Cut(c.Reason, ": ")
-		r.report(about, Warning, Rebuild, title+" cannot finish building.", buildFailures[stage]+"See the cause with "+c.command("show")+".")
+		severity, summary := Warning, " cannot finish building."
+		if stage == "inline" && c.serving() {
+			severity, summary = Critical, " is out of date."
+		}
+		r.report(about, severity, Rebuild, title+summary, buildFailures[stage]+"See the cause with "+c.command("show")+".")
 	case Waiting:
 		if c.needsNewerCode() {
 			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" needs newer code to finish building.", deployNewer)
@@ -218,6 +222,8 @@ func (c Consumer) lagRemedy() string {
 		return fmt.Sprintf("Deploy the release that has v%d again. The older code cannot read the events that it wrote.", c.Version)
 	case c.NoWorkerFor >= workerGrace:
 		return startWorkers
+	case c.Kind == "inline":
+		return "Its queued events are not folded, or too slowly. See the log of a process that has this version and the Projections role."
 	case c.reported:
 		return "Its workers report no lasting error. See whether it is catching up with `daybook status --over 10s`."
 	}
