@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/shopspring/decimal"
 
 	"github.com/daybook-go/daybook/eventstore"
@@ -103,6 +104,9 @@ func TestValuesThatPostgreSQLCannotHoldAreInvalid(t *testing.T) {
 	for _, key := range []string{long, "a\x00", "\xff"} {
 		_, err := v.Get(t.Context(), noDatabase{}, key)
 		wantInvalid(t, err, "key")
+		for _, err := range v.Watch(t.Context(), new(pgxpool.Pool), key) {
+			wantInvalid(t, err, "key")
+		}
 	}
 }
 
@@ -148,5 +152,20 @@ func TestCursorValuesAreChecked(t *testing.T) {
 				t.Errorf("got %v, want a remedy that mentions a change of type", e)
 			}
 		}
+	}
+}
+
+func TestKeyBeyondAnEarlierReleasesColumnIsInvalid(t *testing.T) {
+	t.Parallel()
+	v := View[uint64, count]{Name: "narrow", Version: 1, Events: testEvents,
+		Folds: []Fold[uint64, count]{On(func(Event[added]) uint64 { return 1 }, count.added)}}
+	w := newFixture(t, v)
+	w.exec("DROP VIEW readmodels.narrow; ALTER TABLE readmodels.narrow_v1 ALTER key TYPE bigint")
+	w.exec("INSERT INTO readmodels.narrow_v1 VALUES (1, 0, 0, 0)")
+	_, err := v.Get(t.Context(), w.pool, math.MaxUint64)
+	wantInvalid(t, err, "key")
+	for _, err := range v.Watch(t.Context(), w.pool, math.MaxUint64) {
+		wantInvalid(t, err, "key")
+		break
 	}
 }

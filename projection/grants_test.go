@@ -1,11 +1,13 @@
 package projection
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -100,9 +102,20 @@ func TestReadErrorsNameTheGrantsOrStoreSchema(t *testing.T) {
 	reader := viewRole(t, w.pool, "SELECT", "") // the view exists already
 	_, err := v.Get(t.Context(), reader, "s", AtLeast(token))
 	want(err, "grants of a reader")
+	_, err = v.Find(t.Context(), reader, Query{})
+	want(err, "grants of a reader")
 	want(NewWaiter(reader, WaiterConfig{}).WaitFor(t.Context(), token, v), "grants of a reader")
 
 	v.StoreSchema = "elsewhere"
 	_, err = v.Find(t.Context(), w.pool, Query{}, AtLeast(token))
 	want(err, "StoreSchema")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	livetest.Check(t, w.runner(Config{}, counts("explained")).CatchUp(ctx, token))
+	for _, err := range v.Watch(ctx, w.pool, "s") {
+		if err != nil {
+			want(err, "StoreSchema")
+			break
+		}
+	}
 }

@@ -256,7 +256,7 @@ func (r *reader) wrapError(err error) error {
 	case pgsql.IsMissing(err):
 		return &NotInstalledError{r.ref.Name, r.ref.Version, "its table does not exist"}
 	}
-	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, standby.MarkOutage(pgsql.MarkOutage(err)))
+	return fmt.Errorf("projection: read %q version %d: %w", r.ref.Name, r.ref.Version, explainAccess(standby.MarkOutage(pgsql.MarkOutage(err)), r.ref.Store))
 }
 
 // readySQL is a cheap check for the usual case, in which the version is active and complete.

@@ -90,7 +90,7 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 	if !o.token.IsZero() || slices.ContainsFunc(t.Keys, func(c mapping.Column) bool { return c.FormerSQL != "" }) {
 		rows, snapshot, err := source.read(ctx, []watch.Key{stored}, []string{""}, opts)
 		if err != nil && (!o.token.IsZero() || pgsql.Is(err, "22")) { // class 22 is "data exception"
-			return err
+			return t.Keys.ExplainNarrowKey(err)
 		}
 		first, seen = rows[stored], snapshot
 	}
@@ -184,7 +184,7 @@ func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch
 		}, pgsql.Expand(watch.ParkedSQL, ref.Store), ref.Name, s.version, names)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("projection: check %q version %d: %w", ref.Name, s.version, err)
+		return nil, fmt.Errorf("projection: check %q version %d: %w", ref.Name, s.version, explainAccess(err, ref.Store))
 	}
 	problems := map[watch.Key]error{}
 	for i, key := range keys {

@@ -27,13 +27,12 @@ func NewKey(t *mapping.Table, key reflect.Value) (Key, error) {
 	invalid := func(reason string) (Key, error) {
 		return "", &eventstore.InvalidError{Field: "key", Value: fmt.Sprint(key), Reason: reason, Remedy: "watch a key that the view can store"}
 	}
-	var columns []wire.Column
-	err := t.Keys.Normalize(key)
-	if err == nil {
-		columns, _, err = t.Keys.Encode(1, func(int) reflect.Value { return key })
+	if err := t.Keys.NormalizeInput(key); err != nil {
+		return "", err
 	}
+	columns, _, err := t.Keys.Encode(1, func(int) reflect.Value { return key })
 	if err != nil {
-		return invalid("is not valid (" + err.Error() + ")")
+		return invalid("is not valid (" + wire.Problem(err).Error() + ")")
 	}
 	texts := make([]string, len(columns))
 	for i, c := range columns {
