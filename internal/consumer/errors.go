@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/instrument"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/parking"
@@ -61,9 +62,17 @@ func (e *HandlerError) Error() string {
 // Unwrap returns the cause.
 func (e *HandlerError) Unwrap() error { return e.Err }
 
-func (w *Worker) handlerError(e eventstore.RecordedEvent, attempts int, err error) *HandlerError {
+// handlerError returns a [*HandlerError]. If e has personal fields, the log gets its text without the cause.
+func (w *Worker) handlerError(e eventstore.RecordedEvent, attempts int, err error) error {
+	placeholder := personal.LoggableStop(e.Data, "")
 	e.Data = nil
-	return &HandlerError{Consumer: w.spec.Name, Version: w.spec.Version, Event: e, Attempts: attempts, Err: err}
+	failure := &HandlerError{Consumer: w.spec.Name, Version: w.spec.Version, Event: e, Attempts: attempts, Err: err}
+	if placeholder == "" {
+		return failure
+	}
+	logged := *failure
+	logged.Err = errors.New(placeholder)
+	return &lease.RedactedError{Err: failure, Log: logged.Error()}
 }
 
 // ShutdownError names the consumers whose handlers did not return in time. Their goroutines still run, but cannot

@@ -269,6 +269,9 @@ func LoggableRetry(data []byte, text string) string {
 	return loggable(data, text, "`daybook status`, or `daybook saga why` for a saga's step")
 }
 
+// LoggableStop is [Loggable] for an event that holds up or stops its consumer, which has no dead letter either.
+func LoggableStop(data []byte, text string) string { return loggable(data, text, "`daybook status`") }
+
 func loggable(data []byte, text, where string) string {
 	if bytes.Contains(data, []byte(magic)) { // a reply, or the command of a saga.CallOn, has the envelope inside
 		return "(not logged, because the payload has personal fields: see " + where + ")"

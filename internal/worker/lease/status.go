@@ -2,6 +2,7 @@ package lease
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"time"
@@ -115,8 +116,28 @@ func (w *Worker) report() report.Worker {
 
 // Fail records a failed attempt, and sets the state in which the worker waits for the next one.
 func (w *Worker) Fail(state State, err error) {
-	w.SetState(state, err.Error())
+	w.setState(state, err.Error(), logText(err, err.Error()))
 	w.recordFailure(err)
+}
+
+// RedactedError is a failure whose text may quote personal data. It is stored, but Log is logged in its place.
+type RedactedError struct {
+	Err error
+	Log string
+}
+
+func (e *RedactedError) Error() string { return e.Err.Error() }
+func (e *RedactedError) Unwrap() error { return e.Err }
+
+// logText returns the text to log for err, which is reason unless err is redacted.
+func logText(err error, reason string) string {
+	if redacted, ok := errors.AsType[*RedactedError](err); ok {
+		if prefix, wrapped := strings.CutSuffix(err.Error(), redacted.Error()); wrapped {
+			return prefix + redacted.Log
+		}
+		return redacted.Log
+	}
+	return reason
 }
 
 func (w *Worker) recordFailure(err error) {
@@ -151,7 +172,9 @@ func (w *Worker) endFailure(state State) {
 }
 
 // SetState sets the worker's state and reason, and logs a change of state.
-func (w *Worker) SetState(state State, reason string) {
+func (w *Worker) SetState(state State, reason string) { w.setState(state, reason, reason) }
+
+func (w *Worker) setState(state State, reason, logged string) {
 	w.mu.Lock()
 	w.endFailure(state)
 	old := w.status.State
@@ -170,7 +193,7 @@ func (w *Worker) SetState(state State, reason string) {
 	case Stopped:
 		level = slog.LevelError
 	}
-	w.log.Log(context.Background(), level, "consumer "+string(state), "from", string(old), "reason", reason)
+	w.log.Log(context.Background(), level, "consumer "+string(state), "from", string(old), "reason", logged)
 }
 
 func (w *Worker) setApplied(p Progress) {

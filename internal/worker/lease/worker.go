@@ -189,7 +189,7 @@ func (w *Worker) standbyPoll() time.Duration { return min(w.cfg.Lease/4, time.Se
 func (w *Worker) stop(ctx context.Context, t *Term, cause error) bool {
 	reason := retry.StorableText(cause.Error())
 	w.recordFailure(cause)
-	w.SetState(Stopped, reason)
+	w.setState(Stopped, reason, logText(cause, reason))
 	var delay backoff.Exponential
 	for {
 		bounded, cancel := t.uncancellable(ctx)
