@@ -97,5 +97,5 @@ func transactionFigures(ctx context.Context, c *appContest) ([]figure, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []figure{newFigure("live", name, "", "the same in a pgx.Tx", 0.8, true, divide(rates[0], rates[1]))}, nil
+	return []figure{newFigure("live", name, "", "the same in a pgx.Tx", 0.8, true, divide(rates[0], rates[1]))}, c.app.awaitView(ctx)
 }
