@@ -316,6 +316,13 @@ func TestOutageHoldsAllKeys(t *testing.T) {
 	if diff := cmp.Diff([]string{"v0", "v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8"}, w.appliedValues()); diff != "" {
 		t.Error(diff)
 	}
+	w.eventually("the last batch is observed", func() bool { // the observer is called after the commit
+		events := 0
+		for _, n := range o.sizes() {
+			events += n
+		}
+		return events >= 9
+	})
 	if diff := cmp.Diff([]int{3, 1, 5}, o.sizes()); diff != "" {
 		t.Errorf("sizes of the committed batches (-want +got):\n%s", diff)
 	}
