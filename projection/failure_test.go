@@ -147,7 +147,7 @@ func TestHandlerTransactionMisuseStopsProjection(t *testing.T) {
 			_, _ = tx.Exec(ctx, "SELECT 1/0")
 			return nil
 		}, "a statement had failed"},
-		"panic": {func(context.Context, pgx.Tx, Event[added]) error { panic(errors.New("out of cheese")) }, "panicked: *errors.errorString"},
+		"panic": {func(context.Context, pgx.Tx, Event[added]) error { panic(errors.New("out of cheese")) }, "panicked: out of cheese"},
 		"savepoint": {func(ctx context.Context, tx pgx.Tx, _ Event[added]) error {
 			sp, err := tx.Begin(ctx)
 			if err != nil {
@@ -204,7 +204,7 @@ func TestViewFailuresNameTheEvent(t *testing.T) {
 		})},
 	}
 	for name, c := range map[string]struct{ bad, reason string }{
-		"panic": {"panic", "a fold of view texts panicked: string"},
+		"panic": {"panic", "a fold of view texts panicked: fold of glass"},
 		"nul":   {"a\x00b", `column "text": the text contains a zero byte`},
 	} {
 		t.Run(name, func(t *testing.T) {

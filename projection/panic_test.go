@@ -37,8 +37,8 @@ func TestStackOfAPanicIsLogged(t *testing.T) {
 	}
 }
 
-// The reason of a stop is logged, and reaches every watcher and waiter.
-func TestStopOmitsThePanicValue(t *testing.T) {
+// The reason of a stop keeps the value, because the event has no dead letter.
+func TestStopDoesNotLogThePanicValue(t *testing.T) {
 	t.Parallel()
 	v := tallyView(1, func(Event[added]) { panicWithSecret() })
 	w := newFixture(t, v)
@@ -46,10 +46,11 @@ func TestStopOmitsThePanicValue(t *testing.T) {
 	var l livetest.LogBuffer
 	r := w.runner(Config{OnFailure: Stop, Attempts: 1, Logger: l.Logger()}, v)
 	w.start(r)
-	reason := awaitStopped(t, r, 0)
-	for _, text := range []string{reason, l.String(), r.Health(t.Context()).Reason} {
-		if strings.Contains(text, "hunter2") || !strings.Contains(text, "panicked: string") {
-			t.Errorf("want the panic's type without its value, got: %s", text)
-		}
+	if reason := awaitStopped(t, r, 0); !strings.Contains(reason, "panicked: hunter2") {
+		t.Errorf("got the reason %q, want the panic's value", reason)
+	}
+	livetest.Eventually(t, "the stop is logged", func() bool { return strings.Contains(l.String(), "consumer stopped") })
+	if text := l.String(); strings.Contains(text, "hunter2") || !strings.Contains(text, "panicked: string") {
+		t.Errorf("want the panic's type without its value, got: %s", text)
 	}
 }

@@ -39,8 +39,7 @@ func (e *EventError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *EventError) Unwrap() error { return e.Err }
 
-// HandlerError reports an event that a consumer cannot apply. Its text never includes the payload, or the value of a
-// panic, which may contain it.
+// HandlerError reports an event that a consumer cannot apply. Its text never includes the payload.
 type HandlerError struct {
 	Consumer string
 	Version  int
@@ -51,20 +50,21 @@ type HandlerError struct {
 }
 
 func (e *HandlerError) Error() string {
-	var cause any = e.Err
-	if parking.PanicOf(e.Err) != nil {
-		cause = parking.ReasonOf(e.Err)
-	}
 	return fmt.Sprintf("consumer: %q version %d failed %d times at %q of stream %q version %d (position %s): %v",
-		e.Consumer, e.Version, e.Attempts, e.Event.Type, e.Event.Stream, e.Event.Version, e.Event.Position, cause)
+		e.Consumer, e.Version, e.Attempts, e.Event.Type, e.Event.Stream, e.Event.Version, e.Event.Position, e.Err)
 }
 
 // Unwrap returns the cause.
 func (e *HandlerError) Unwrap() error { return e.Err }
 
-// handlerError returns a [*HandlerError]. If e has personal fields, the log gets its text without the cause.
+// handlerError returns a [*HandlerError]. The log gets its text without the value of a panic, and without the cause if e
+// has personal fields.
 func (w *Worker) handlerError(e eventstore.RecordedEvent, attempts int, err error) error {
-	placeholder := personal.LoggableStop(e.Data, "")
+	var placeholder string
+	if parking.PanicOf(err) != nil {
+		placeholder = parking.ReasonOf(err)
+	}
+	placeholder = personal.LoggableStop(e.Data, placeholder)
 	e.Data = nil
 	failure := &HandlerError{Consumer: w.spec.Name, Version: w.spec.Version, Event: e, Attempts: attempts, Err: err}
 	if placeholder == "" {

@@ -163,6 +163,10 @@ func (h *Handler[K, S]) report(s *stream, err error) {
 }
 
 func (h *Handler[K, S]) log(err error) {
+	if stopped, ok := errors.AsType[*projection.StoppedError](err); ok { // its reason may quote an event
+		redacted := *stopped
+		redacted.Reason, err = "see `daybook status`", &redacted
+	}
 	if now := time.Now().Unix(); h.loggedAt.Swap(now) != now {
 		h.logger().Error("live view cannot serve a current row", "projection", h.view.Name, "error", err.Error())
 	}

@@ -182,6 +182,17 @@ func TestOnlyLastingRefusalsGetAStatus(t *testing.T) {
 	resumed.want("message null")
 }
 
+func TestReasonOfAStopIsNotLogged(t *testing.T) {
+	f := newFixture(t)
+	livetest.Exec(t, f.pool, "UPDATE daybook.consumers SET state = 'stopped', reason = 'cannot reach ada@example.com'")
+	c := f.request(f.serve(f.handler()), "GET", "/a", "")
+	c.want("message null")
+	c.want(`problem {"kind":"stopped"}`)
+	if log := f.log.String(); strings.Contains(log, "ada@") || !strings.Contains(log, "is stopped") {
+		t.Errorf("got log %q, want the stop without its reason", log)
+	}
+}
+
 func TestStreamOutlastsServerTimeoutsAndEndsAtShutdown(t *testing.T) {
 	testscale.Long(t)
 	for _, http2 := range []bool{false, true} {
