@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -92,6 +93,39 @@ func TestReadAvoidsAnActiveVersionThatIsEmptiedMeanwhile(t *testing.T) {
 		}
 		if len(rows) != 1 || rows[0].State != (sumOnly{200}) {
 			t.Errorf("with token %t: got %+v, want the row of version 2", withToken, rows)
+		}
+	}
+}
+
+// withinBatch is a pool that calls the function then after the first statement of a batch.
+type withinBatch struct {
+	*pgxpool.Pool
+	then func()
+}
+
+func (p withinBatch) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if err := p.Pool.SendBatch(ctx, &pgx.Batch{QueuedQueries: b.QueuedQueries[:1]}).Close(); err != nil {
+		return pgx.FailedBatchResults(b, err)
+	}
+	p.then()
+	return p.Pool.SendBatch(ctx, &pgx.Batch{QueuedQueries: b.QueuedQueries[1:]})
+}
+
+// Get and Watch check the version and read its table in one round trip, but each statement has its own snapshot.
+func TestReadAvoidsAVersionThatIsEmptiedWithinItsRoundTrip(t *testing.T) {
+	t.Parallel()
+	v1, v2 := sameColumns(1), sameColumns(2)
+	for _, replay := range []string{"", "INSERT INTO readmodels.read_v1 VALUES ('a', 100)"} {
+		w := newFixture(t, v1)
+		token := w.append("a", added{1}, added{2})
+		livetest.Check(t, w.runner(Config{}, v1).CatchUp(t.Context(), token))
+		db := withinBatch{w.pool, sync.OnceFunc(func() {
+			w.install(v2)
+			livetest.Check(t, w.runner(Config{}, v2).CatchUp(t.Context(), token))
+			emptyFirstVersion(w, replay)
+		})}
+		if got, err := v1.Get(t.Context(), db, "a"); err != nil || got != (sumOnly{200}) {
+			t.Errorf("after %q: got %+v, %v; want the row of version 2", replay, got, err)
 		}
 	}
 }

@@ -204,16 +204,21 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 func (r *reader) lookup(ctx context.Context, early func(*pgx.Batch)) (done bool, err error) {
 	if send, ok := r.db.(batcher); ok {
 		var ready bool
-		b := &pgx.Batch{}
-		// Check before reading: a version that is complete at the check is still complete at the read.
-		b.Queue(pgsql.Expand(readySQL, r.ref.Store), r.ref.Name, r.ref.Version).QueryRow(func(row pgx.Row) error { return row.Scan(&ready) })
+		stillReady, b, sql := true, &pgx.Batch{}, pgsql.Expand(readySQL, r.ref.Store)
+		check := func(result *bool) {
+			b.Queue(sql, r.ref.Name, r.ref.Version).QueryRow(func(row pgx.Row) error { return row.Scan(result) })
+		}
+		// Each statement has its own snapshot. The first check excludes a build that finishes after the read, and the
+		// second a switch and an erasure that empty the table before it.
+		check(&ready)
 		if early != nil {
 			early(b)
+			check(&stillReady)
 		}
 		if err := send.SendBatch(ctx, b).Close(); err != nil {
 			return false, err
 		}
-		if ready {
+		if ready && stillReady {
 			r.from, r.active = r.own, true
 			return early != nil, nil
 		}
