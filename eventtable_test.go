@@ -366,6 +366,20 @@ func TestEventTableStoresAwkwardValues(t *testing.T) {
 	}
 }
 
+func TestEventTableLogsNoPanicValue(t *testing.T) {
+	t.Parallel()
+	type measured struct{ Ratio ratio }
+	s := newTableSite(t)
+	r := s.release(1, eventstore.TypeOf[measured]("measured")).start()
+	r.add("thing-1", measured{})
+	r.settle()
+	r.stop()
+	wantRows(t, s.pool, "measured (unreadable)")
+	if log := s.log.String(); strings.Contains(log, "no ratio") || !strings.Contains(log, "panicked: string") {
+		t.Errorf("want the panic's type without its value, got:\n%s", log)
+	}
+}
+
 func TestEventTableKeepsRowsOfHugePayloads(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()

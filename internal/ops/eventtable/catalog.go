@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // Source is a catalog of events, with the category of its aggregate if it has one.
@@ -107,7 +108,7 @@ func (c *catalog) rows(e *eventstore.RecordedEvent, r *renderer) (rows []row, er
 		if cause := recover(); cause == errTooLarge {
 			rows, err = omit(tooLarge), errTooLarge
 		} else if cause != nil { // in a marshal method
-			rows, err = omit(unreadable), fmt.Errorf("panic: %v", cause)
+			rows, err = omit(unreadable), fmt.Errorf("a marshal method panicked: %s: fix it, and rebuild the table", safetext.DescribePanic(cause))
 		}
 	}()
 	var inputs, payloads []any
