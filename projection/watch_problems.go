@@ -1,0 +1,107 @@
+package projection
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/watch"
+)
+
+// Problems returns an error for each key whose row is not being kept up to date.
+func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch.Key]error, error) {
+	if s.lenient {
+		return nil, nil
+	}
+	ref, names := s.view.ConsumerRef(), make([]string, len(keys))
+	for i, key := range keys {
+		names[i] = key.Columns()[0]
+	}
+	parked := map[string]*ParkedError{}
+	problem, err := s.viewProblem(ctx)
+	if err == nil && problem == nil {
+		err = queryByIndex(ctx, s.pool, func(rows pgx.Rows) error {
+			var name string
+			var first int64
+			e := ParkedError{Projection: ref.Name, Version: s.version, State: SequenceParked}
+			_, err := pgx.ForEachRow(rows, []any{&name, &e.Sequence, &e.Partition, &first, &e.Since, &e.Letter}, func() error {
+				e.Position = eventstore.PositionAt(first)
+				parked[name] = new(e)
+				return nil
+			})
+			return err
+		}, pgsql.Expand(watch.ParkedSQL, ref.Store), ref.Name, s.version, names)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("projection: check %q version %d: %w", ref.Name, s.version, explainAccess(err, ref.Store))
+	}
+	problems := map[watch.Key]error{}
+	for i, key := range keys {
+		if problem != nil {
+			problems[key] = problem
+		} else if e := parked[names[i]]; e != nil {
+			problems[key] = e
+		}
+	}
+	return problems, nil
+}
+
+// A view is stale when it has made no progress on waiting events for stallLimit. If the store's timestamps show that,
+// watching it for stallConfirm suffices. They cannot be trusted alone: an event of a long transaction is old when it
+// appears, and so is every event on a delayed standby.
+const stallLimit, stallConfirm = 30 * time.Second, 3 * time.Second
+
+var errNoProgress = fmt.Errorf("it has made no progress for %v: see `daybook status`", stallLimit)
+
+// viewProblem returns a [*StoppedError] or [*StaleError] if no row is being kept up to date. It reads the log only if
+// the view has not committed for stallLimit.
+func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
+	ref := s.view.ConsumerRef()
+	stopped := &StoppedError{Projection: ref.Name, Version: s.version}
+	var quiet bool
+	var have, want int64
+	var age float64
+	err = queryByIndex(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since, &quiet, &have, &want),
+		pgsql.Expand(watch.ProgressSQL, ref.Store), ref.Name, s.version, stallLimit.Seconds())
+	if err != nil {
+		return nil, err
+	}
+	if stopped.State != "" {
+		s.stall = nil
+		return stopped, nil
+	}
+	var owners string
+	read := func(deniedUntil *time.Time, sql string, targets ...any) (done bool) {
+		if time.Now().Before(*deniedUntil) {
+			return false
+		}
+		err = query(ctx, s.pool, scanInto(targets...), pgsql.Expand(sql, ref.Store), pgx.QueryExecModeExec, ref.Name, s.version)
+		if !pgsql.Is(err, pgsql.InsufficientPrivilege) {
+			return true
+		}
+		*deniedUntil, err = time.Now().Add(time.Minute), nil
+		return false
+	}
+	if quiet && !read(&s.lagDenied, lagSQL, nil, nil, &owners, &have, &want, &age, nil, nil, nil, nil) {
+		read(&s.positionsDenied, watch.PositionsSQL, &owners, &have, &want)
+	}
+	if err != nil {
+		return nil, err
+	}
+	switch stalled := time.Since(s.stalledSince); {
+	case want <= have:
+		s.stall = nil
+	case s.stall == nil || s.stall.Version != s.version || s.stall.Have.Ordinal() != have:
+		s.stalledSince, s.stall = time.Now(), &StaleError{
+			Projection: ref.Name, Version: s.version, Want: eventstore.PositionAt(want), Have: eventstore.PositionAt(have),
+			Behind: want - have, Idle: quiet && owners == "", Err: errNoProgress,
+		}
+	case stalled >= stallLimit, stalled >= stallConfirm && age >= stallLimit.Seconds():
+		return s.stall, nil
+	}
+	return nil, nil
+}
