@@ -199,7 +199,7 @@ func TestStreamOutlastsServerTimeoutsAndEndsAtShutdown(t *testing.T) {
 		t.Run(fmt.Sprint("HTTP/2 ", http2), func(t *testing.T) {
 			f := newFixture(t)
 			server := httptest.NewUnstartedServer(f.handler())
-			const timeout = 500 * time.Millisecond
+			const timeout = 3 * time.Second // also limits the handshake and the request, so it must suit a slow machine
 			server.Config.WriteTimeout, server.Config.ReadTimeout = timeout, timeout
 			if server.EnableHTTP2 = http2; http2 {
 				server.StartTLS()
@@ -209,7 +209,7 @@ func TestStreamOutlastsServerTimeoutsAndEndsAtShutdown(t *testing.T) {
 			t.Cleanup(server.Close)
 			c := f.request(server, "GET", "/a", "")
 			c.want("message null")
-			time.Sleep(timeout) // let the server's deadlines pass
+			time.Sleep(timeout) // the deadlines are under test, and nothing signals that they have passed
 			f.put("late", "")
 			c.want(`message "late"`)
 			ctx, cancel := context.WithTimeout(t.Context(), livetest.Timeout)

@@ -95,7 +95,7 @@ func TestWatchersShareReadsAndIgnoreSlowOnes(t *testing.T) {
 		}
 		fast := join(t, h, s, "0")
 		wantDigest(t, fast, "0")
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // advances the fake clock past the longest pause
 		s.update(func() { s.reads, s.keysRead = 0, 0 })
 		wantSilence(t, fast, time.Second)
 		s.update(func() {
