@@ -1,0 +1,85 @@
+-- Tags and unique keys: rules that span streams.
+--
+-- Serves programs from version 4 on.
+
+-- One row for each tag of an event, and for each value that an event claims or releases. All rows can be computed again
+-- from the events.
+CREATE TABLE {schema}.event_tags (
+  position  bigint NOT NULL,
+  key       bytea  NOT NULL,                 -- a keyed hash of name and value; release_all_key for 'release all'
+  kind      text COLLATE "C" NOT NULL,       -- 'tag', 'claim', 'release' or 'release all'
+  name      text COLLATE "C" NOT NULL,
+  value     text COLLATE "C" NOT NULL,       -- for operators; '' if it is computed from a personal field
+  subject   text COLLATE "C" NOT NULL,       -- '' unless the value is computed from a personal field
+  stream_id text COLLATE "C" NOT NULL,
+  types     text[] COLLATE "C" NOT NULL,     -- the event's stored type, then the types that it replaces
+  PRIMARY KEY (key, position)
+) WITH (autovacuum_vacuum_insert_scale_factor = 0.05, autovacuum_analyze_scale_factor = 0.05);
+CREATE INDEX event_tags_position ON {schema}.event_tags (position);
+CREATE INDEX event_tags_subject ON {schema}.event_tags (subject) WHERE subject <> '';
+
+-- One row for each stored event type that has a tag or a unique key of this name.
+CREATE TABLE {schema}.tagged_types (
+  name           text COLLATE "C" NOT NULL,
+  type           text COLLATE "C" NOT NULL,
+  is_unique      boolean NOT NULL,
+  tagged_through bigint NOT NULL DEFAULT 0,  -- all events of the type at or below this position have their rows
+  -- NULL while writers may omit the rows. Otherwise all events of the type above this position have them.
+  enforced_after bigint,
+  ready          boolean NOT NULL GENERATED ALWAYS AS (coalesce(tagged_through >= enforced_after, false)) STORED,
+  PRIMARY KEY (type, name)
+);
+
+CREATE FUNCTION {schema}.release_all_key(name text, stream_id text) RETURNS bytea LANGUAGE sql STABLE AS $$
+  SELECT substr(sha256(convert_to(name || ' ' || stream_id, 'UTF8')), 1, 16)
+$$;
+
+-- The streams that have claimed a value of a unique key and not released it. Only events from before the key was enforced can
+-- give a value several holders.
+CREATE FUNCTION {schema}.key_holders(p_key bytea) RETURNS TABLE (stream_id text, claimed_at bigint) LANGUAGE sql STABLE AS $$
+  SELECT c.stream_id, c.position FROM {schema}.event_tags c
+   WHERE c.key = p_key AND c.kind = 'claim'
+     AND (SELECT true FROM {schema}.event_tags r WHERE r.key = c.key AND r.position > c.position AND r.stream_id = c.stream_id LIMIT 1) IS NULL
+     AND (SELECT true FROM {schema}.event_tags r
+           WHERE r.key = {schema}.release_all_key(c.name, c.stream_id) AND r.position > c.position LIMIT 1) IS NULL
+$$;
+GRANT EXECUTE ON FUNCTION {schema}.release_all_key(text, text), {schema}.key_holders(bytea) TO PUBLIC;
+
+-- Refuses an event whose writer does not store one of the type's enforced tags. The writer lists each "name type" that it
+-- stores in a setting, with a line break before and after each. The trigger exists only while a type is enforced.
+CREATE FUNCTION {schema}.require_tags() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  missing text;
+BEGIN
+  SELECT t.name INTO missing FROM {schema}.tagged_types t
+   WHERE t.type = NEW.type AND t.enforced_after IS NOT NULL
+     AND strpos(coalesce(current_setting('daybook.tagged', true), ''), E'\n' || t.name || ' ' || t.type || E'\n') = 0 LIMIT 1;
+  IF FOUND THEN
+    RAISE EXCEPTION 'daybook: event type "%" needs the tag or unique key "%": encode the event with a catalog that declares it, or run `daybook tags relax %` before a rollback',
+      NEW.type, missing, missing USING ERRCODE = 'DB011';
+  END IF;
+  RETURN NULL;
+END $$;
+
+-- An erasure frees the subject's values, whichever release runs it. Its later phases remove the rows of appends that
+-- were in progress.
+CREATE FUNCTION {schema}.erase_tags() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  DELETE FROM {schema}.event_tags t WHERE t.subject = NEW.subject AND t.subject <> ''
+     AND EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = NEW.subject AND k.wrapped IS NULL);
+  RETURN NULL;
+END $$;
+CREATE TRIGGER erase_tags AFTER INSERT OR UPDATE OF phase ON {schema}.erasures FOR EACH ROW EXECUTE FUNCTION {schema}.erase_tags();
+
+-- Existing roles need no new grants.
+DO $$
+DECLARE
+  g record;
+BEGIN
+  FOR g IN SELECT x.privilege_type, CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role
+             FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
+            WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type IN ('SELECT', 'INSERT') LOOP
+    EXECUTE format(CASE g.privilege_type WHEN 'SELECT' THEN 'GRANT SELECT ON {schema}.event_tags, {schema}.tagged_types TO %1$s' ELSE
+      'GRANT INSERT, DELETE ON {schema}.event_tags TO %1$s; GRANT UPDATE ON {schema}.tagged_types TO %1$s' END, g.role);
+  END LOOP;
+END $$;
