@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/overview"
 )
 
@@ -38,22 +39,10 @@ func formatDue(t, now time.Time) string {
 	return overview.Span(now.Sub(t)) + " ago"
 }
 
-// formatNumber formats n with thousands separators, or with three significant digits below 100.
-func formatNumber[N int64 | float64](n N) string {
-	if n < 100 {
-		return fmt.Sprintf("%.3g", float64(n))
-	}
-	text := fmt.Sprintf("%.0f", float64(n))
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
-
 // formatCount formats n. If counting stopped at n, it marks n as a lower bound: "10,000+".
 func formatCount(n int64, more bool) string {
 	if more {
-		return formatNumber(n) + "+"
+		return display.Number(n) + "+"
 	}
 	return fmt.Sprint(n)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -153,9 +154,9 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			}
 			printf(c.errOut, "recomputed key %q\n", key)
 		}
-		bar := newProgressBar(c.errOut)
-		report, err := c.ops.Verify(ctx, c.name, bar.update)
-		bar.finish()
+		bar := display.NewProgressBar(c.errOut)
+		report, err := c.ops.Verify(ctx, c.name, bar.Update)
+		bar.Finish()
 		if err := printResult(c.settings, report, err, printVerification); err != nil || report.Different == 0 {
 			return err
 		}
@@ -202,9 +203,9 @@ func (c *projectionCLI) awaitBuild(ctx context.Context) error {
 	if !c.waits() {
 		return nil
 	}
-	bar := newProgressBar(c.errOut)
-	defer bar.finish()
-	if err := c.ops.Wait(ctx, c.name, bar.update); err != nil {
+	bar := display.NewProgressBar(c.errOut)
+	defer bar.Finish()
+	if err := c.ops.Wait(ctx, c.name, bar.Update); err != nil {
 		return fmt.Errorf("%w\na pending request stays stored: see `%s`, or run `%s`", err,
 			safetext.Command("daybook projection show %s", c.name), safetext.Command("daybook projection rebuild %s --cancel", c.name))
 	}

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/term"
-
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/projection/admin"
 )
 
@@ -22,7 +20,7 @@ func printProjections(out io.Writer, all []admin.Status, _ time.Time) error {
 	}
 	w := newTable(out, "NAME", "VERSION", "KIND", "ROLE", "STATE", "CHECKPOINT", "RATE", "ETA", "SEGMENTS", "BLOCKED", "OWNERS", "REASON")
 	for _, s := range all {
-		rate, eta := formatRateAndETA(s)
+		rate, eta := display.RateAndETA(s)
 		if s.Throttle > 0 && s.Role != "active" {
 			rate += fmt.Sprintf(" (limit %d)", s.Throttle)
 		}
@@ -75,13 +73,6 @@ func printProjectionHistory(out io.Writer, all []admin.Action, _ time.Time) erro
 	return w.Flush()
 }
 
-func formatRateAndETA(s admin.Status) (rate, eta string) {
-	if s.Rate <= 0 {
-		return "-", "-"
-	}
-	return fmt.Sprintf("%.0f/s", s.Rate), s.ETA.Round(time.Second).String()
-}
-
 func printVerification(out io.Writer, r admin.Report, _ time.Time) error {
 	if r.Different > 0 {
 		w := newTable(out, "KEY", "DIFFERENCE", "COLUMNS")
@@ -97,41 +88,4 @@ func printVerification(out io.Writer, r admin.Report, _ time.Time) error {
 	}
 	_, err := printf(out, "%s in %s at position %d\n", pluralize(r.Different, "difference"), pluralize(r.Rows, "row"), r.Position)
 	return err
-}
-
-// progressBar redraws one line on a terminal. Elsewhere it prints a line for each state and each tenth of the work.
-type progressBar struct {
-	out     io.Writer
-	columns int // the terminal's width, or 0 if out is not a terminal
-	last    string
-}
-
-func newProgressBar(out io.Writer) *progressBar {
-	b := &progressBar{out: out}
-	if f, ok := out.(*os.File); ok {
-		b.columns, _, _ = term.GetSize(int(f.Fd())) // fails unless f is a terminal
-	}
-	return b
-}
-
-func (b *progressBar) update(s admin.Status) {
-	const cells = 20
-	percent := int(100 * min(s.Applied, s.Head) / max(s.Head, 1))
-	line := fmt.Sprintf("[%-*s] %3d%% %s", cells, strings.Repeat("=", percent*cells/100), percent, s.State)
-	if rate, eta := formatRateAndETA(s); s.Rate > 0 {
-		line += fmt.Sprintf(", %s, ETA %s", rate, eta)
-	}
-	step := fmt.Sprint(s.State, percent/10)
-	if b.columns > 0 {
-		printf(b.out, "\r%s\x1b[K", line[:min(len(line), b.columns-1)])
-	} else if step != b.last {
-		printLine(b.out, line)
-	}
-	b.last = step
-}
-
-func (b *progressBar) finish() {
-	if b.columns > 0 && b.last != "" {
-		printLine(b.out)
-	}
 }

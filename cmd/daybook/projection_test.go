@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -182,20 +181,6 @@ func TestProjectionRebuildNamesAnUndecodableEvent(t *testing.T) {
 	w.run("projection rebuild tills", 1, "position 7")
 	w.run("deadletter list --consumer tills --version -1", 0, "till-a")
 	w.wantSum(20)
-}
-
-func TestProgressBar(t *testing.T) {
-	const line = "[==========          ]  50% rebuilding, 10/s, ETA 5s"
-	for columns, want := range map[int]string{0: line + "\n", 80: strings.Repeat("\r"+line+"\x1b[K", 2) + "\n", 4: "\r[==\x1b[K\r[==\x1b[K\n"} {
-		var out bytes.Buffer
-		bar := progressBar{out: &out, columns: columns}
-		for range 2 {
-			bar.update(admin.Status{State: "rebuilding", Applied: 50, Head: 100, Rate: 10, ETA: 5 * time.Second})
-		}
-		if bar.finish(); out.String() != want {
-			t.Errorf("%d columns: got %q, want %q", columns, out.String(), want)
-		}
-	}
 }
 
 func TestRetiredVersionWithoutOwnerIsNotRunning(t *testing.T) {

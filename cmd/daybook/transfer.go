@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ops/transfer"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -29,10 +30,10 @@ func (s *settings) withTransfer(ctx context.Context, f func(transfer.Database) e
 			return err
 		}
 		defer store.Close()
-		bar := newProgressBar(s.errOut)
-		defer bar.finish()
+		bar := display.NewProgressBar(s.errOut)
+		defer bar.Finish()
 		return f(transfer.Database{Pool: pool, Store: store, Schema: s.schema, Progress: func(phase string, done, total int64) {
-			bar.update(admin.Status{State: phase, Applied: done, Head: total})
+			bar.Update(admin.Status{State: phase, Applied: done, Head: total})
 		}})
 	})
 	if err != nil && ctx.Err() != nil {

@@ -1,12 +1,13 @@
-package main
+package capacity
 
 import (
 	"fmt"
-	"io"
 	"math/big"
-	"time"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 )
 
 const workerAssumptions = `Assumes a steady rate, work spread evenly over keys, and a duration that does not
@@ -26,7 +27,7 @@ type workerEstimate struct {
 	MissingForTarget int64 `json:"missing_for_target"`
 }
 
-func planWorkersCommand(s *settings) *cobra.Command {
+func planWorkersCommand(run Runner) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "workers --rate N --duration TIME",
 		Short: "Estimate worker processes and the time to drain a backlog",
@@ -42,13 +43,9 @@ With --processes, capacity and drain time are those of the processes that you ru
 Without spare capacity the drain time is "never", or null in JSON. The exit code is still 0.
 
 ` + workerAssumptions,
-		Example: examples("plan workers --rate 2000 --duration 150ms --utilization 0.7 --slots 20 --backlog 600000",
-			"plan workers --rate 2000 --duration 150ms --slots 20 --backlog 600000 --processes 12"),
+		Example: "  daybook plan workers --rate 2000 --duration 150ms --utilization 0.7 --slots 20 --backlog 600000\n" +
+			"  daybook plan workers --rate 2000 --duration 150ms --slots 20 --backlog 600000 --processes 12",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			e, err := estimateWorkers(&quantities{cmd: cmd})
-			return printResult(s, e, err, printWorkerEstimate)
-		},
 	}
 	cmd.Flags().String("rate", "", "`N` messages arrive per second (required)")
 	cmd.Flags().String("duration", "", "mean `TIME` to handle one message, such as 150ms (required)")
@@ -56,8 +53,7 @@ Without spare capacity the drain time is "never", or null in JSON. The exit code
 	cmd.Flags().String("slots", "1", "one process handles `N` messages at once")
 	cmd.Flags().String("backlog", "0", "`N` messages are waiting")
 	cmd.Flags().String("processes", "", "`N` processes run now (default: as many as needed)")
-	s.addOutputFlag(cmd)
-	return cmd
+	return run(cmd, func() (Estimate, error) { return estimateWorkers(&quantities{cmd: cmd}) })
 }
 
 func estimateWorkers(q *quantities) (e workerEstimate, err error) {
@@ -87,28 +83,29 @@ func estimateWorkers(q *quantities) (e workerEstimate, err error) {
 	return e, nil
 }
 
-func printWorkerEstimate(out io.Writer, e workerEstimate, _ time.Time) error {
+// Text implements [Estimate].
+func (e workerEstimate) Text() string {
+	out := new(strings.Builder)
 	processes := func(n int64) string { return formatQuantity(n, "process", "processes") }
-	printf(out, "Load      %s\n", formatQuantity(e.BusySlots, "busy slot", "busy slots"))
-	printf(out, "Needed    %s in %s\n", formatQuantity(e.Slots, "slot", "slots"), processes(e.Processes))
+	fmt.Fprintf(out, "Load      %s\n", formatQuantity(e.BusySlots, "busy slot", "busy slots"))
+	fmt.Fprintf(out, "Needed    %s in %s\n", formatQuantity(e.Slots, "slot", "slots"), processes(e.Processes))
 	if e.MissingForTarget > 0 {
-		printf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), formatNumber(e.MissingForTarget))
+		fmt.Fprintf(out, "Running   %s; add %s to meet the target utilization\n", processes(*e.CurrentProcesses), display.Number(e.MissingForTarget))
 	} else if e.CurrentProcesses != nil {
-		printf(out, "Running   %s\n", processes(*e.CurrentProcesses))
+		fmt.Fprintf(out, "Running   %s\n", processes(*e.CurrentProcesses))
 	}
-	printf(out, "Capacity  %s/s\n", formatNumber(e.Capacity))
+	fmt.Fprintf(out, "Capacity  %s/s\n", display.Number(e.Capacity))
 	if e.Never {
-		printf(out, "Backlog   never drains: at least %s missing\n", formatQuantity(e.Missing, "worker process is", "worker processes are"))
+		fmt.Fprintf(out, "Backlog   never drains: at least %s missing\n", formatQuantity(e.Missing, "worker process is", "worker processes are"))
 	} else if *e.DrainSeconds > 0 {
-		printf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
+		fmt.Fprintf(out, "Backlog   drained in %s\n", formatSeconds(*e.DrainSeconds))
 	}
-	_, err := printVerbatim(out, "\n"+workerAssumptions+"\n")
-	return err
+	return out.String() + "\n" + workerAssumptions + "\n"
 }
 
 func formatQuantity[N int64 | float64](n N, singular, plural string) string {
-	if formatNumber(n) == "1" {
+	if display.Number(n) == "1" {
 		return "1 " + singular
 	}
-	return formatNumber(n) + " " + plural
+	return display.Number(n) + " " + plural
 }
