@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 )
@@ -67,7 +68,7 @@ func ReadEpoch(ctx context.Context, pool *pgxpool.Pool, schema string) (EpochInf
 
 // requireStore returns the schema version, or a SchemaError if there is no store.
 func requireStore(ctx context.Context, q pgsql.DB, schema string) (int, error) {
-	have, err := schemaVersion(ctx, q, schema)
+	have, err := migrator.Version(ctx, q, schema)
 	if err == nil && have == 0 {
 		err = &SchemaError{Schema: schema, Want: latestVersion()}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
@@ -128,7 +129,7 @@ func MigrateTo(ctx context.Context, pool *pgxpool.Pool, cfg MigrateConfig, versi
 	}
 	list := migrations()
 	for _, m := range list[:version] {
-		if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return m.apply(ctx, tx, cfg) }); err != nil {
+		if err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return m.Apply(ctx, tx, cfg.settings()) }); err != nil {
 			return err
 		}
 	}
@@ -145,7 +146,7 @@ func (s *Store) HashRequest(claim eventstore.Claim) []byte {
 
 // Serves returns an error unless the schema is compatible with a program built for the given schema version.
 func Serves(ctx context.Context, pool *pgxpool.Pool, schema string, version int) error {
-	have, err := schemaVersion(ctx, pool, schema)
+	have, err := migrator.Version(ctx, pool, schema)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -190,26 +189,8 @@ func (s *Store) Blocker(ctx context.Context) (Blocker, bool, error) {
 		return Blocker{}, false, fmt.Errorf("postgres: find the blocker of the safe head: %w", err)
 	}
 	b.Above = eventstore.PositionAt(above)
-	b.Age = max(time.Duration(age*float64(time.Second)), s.blockerTimer.since(b.PID, above))
+	b.Age = max(time.Duration(age*float64(time.Second)), s.blockerTimer.Since(b.PID, above))
 	return b, true, nil
-}
-
-// blockerTimer measures how long this process has seen the same blocker. Without pg_read_all_stats, the server does not
-// report the age of another role's transaction.
-type blockerTimer struct {
-	mu    sync.Mutex
-	pid   int
-	above int64
-	first time.Time
-}
-
-func (h *blockerTimer) since(pid int, above int64) time.Duration {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.pid != pid || h.above != above {
-		h.pid, h.above, h.first = pid, above, time.Now()
-	}
-	return time.Since(h.first)
 }
 
 // HeadToken returns a consistency token that covers every commit before the call, from any process. A read that waits

@@ -30,13 +30,6 @@ func (s *Store) keyLock(kind string, claim eventstore.Claim) int64 {
 	return int64(binary.BigEndian.Uint64(h.Sum(nil)))
 }
 
-// heldKeys tracks the idempotency keys that this process holds. The zero value is ready to use.
-type heldKeys struct {
-	mu    sync.Mutex
-	keys  map[int64]struct{}
-	conns int32 // the number of held keys that use a connection
-}
-
 // HoldKey marks an idempotency key as in progress until the returned function is called; see [eventstore.OnceAppender].
 // [Store.Close] waits for that call.
 //
@@ -51,21 +44,21 @@ func (s *Store) HoldKey(ctx context.Context, claim eventstore.Claim) (func(), er
 	if joined.Active(ctx) { // the key stays in progress until the caller's transaction ends
 		return func() {}, s.tryLockKey(ctx, s.db(ctx), lock, claim)
 	}
-	alreadyHeld, useConn := s.keys.hold(lock, s.cfg.MaxConns/2)
+	alreadyHeld, useConn := s.keys.Hold(lock, s.cfg.MaxConns/2)
 	if alreadyHeld {
 		return nil, &eventstore.InProgressError{Scope: claim.Scope, Key: claim.Key}
 	}
 	if !useConn {
-		return sync.OnceFunc(func() { s.keys.release(lock, false) }), nil
+		return sync.OnceFunc(func() { s.keys.Release(lock, false) }), nil
 	}
 	tx, err := s.lockKeyInDatabase(ctx, lock, claim)
 	if err != nil {
-		s.keys.release(lock, true)
+		s.keys.Release(lock, true)
 		return nil, err
 	}
 	return sync.OnceFunc(func() {
 		rollback(ctx, tx)
-		s.keys.release(lock, true)
+		s.keys.Release(lock, true)
 	}), nil
 }
 
@@ -98,33 +91,6 @@ func rollback(ctx context.Context, tx pgx.Tx) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	_ = tx.Rollback(ctx) // If this fails, the pool closes the connection.
-}
-
-// hold marks a key as held in this process. useConn reports whether the key may use one of the maxConns connections.
-func (h *heldKeys) hold(lock int64, maxConns int32) (alreadyHeld, useConn bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if _, alreadyHeld := h.keys[lock]; alreadyHeld {
-		return true, false
-	}
-	if h.keys == nil {
-		h.keys = make(map[int64]struct{})
-	}
-	h.keys[lock] = struct{}{}
-	if h.conns >= maxConns {
-		return false, false
-	}
-	h.conns++
-	return false, true
-}
-
-func (h *heldKeys) release(lock int64, useConn bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.keys, lock)
-	if useConn {
-		h.conns--
-	}
 }
 
 // rotation schedules the removal of expired idempotency keys. The outcomes table has two table partitions. A rotation

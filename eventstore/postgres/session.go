@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore/postgres/internal/session"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
-
-// restoreTimeout bounds restoring the session settings after an AfterRelease hook, which has no context.
-const restoreTimeout = 10 * time.Second
 
 // ownConfig derives the configuration of the store's pool from the application's pool.
 func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
@@ -22,7 +19,7 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 	own.MinConns = min(own.MinConns, own.MaxConns)
 	own.MinIdleConns = min(own.MinIdleConns, own.MaxConns)
 	pgsql.AfterConnect(own, func(ctx context.Context, conn *pgx.Conn) error {
-		standby, pooler, err := inspectConn(ctx, conn)
+		standby, pooler, err := session.Inspect(ctx, conn)
 		switch {
 		case err != nil:
 			return fmt.Errorf("postgres: prepare connection: %w", err)
@@ -33,64 +30,13 @@ func ownConfig(pool *pgxpool.Pool, cfg Config) *pgxpool.Config {
 		case pooler && !cfg.SessionPooler:
 			return ErrPooler
 		}
-		return setSession(ctx, conn)
+		return session.Set(ctx, conn)
 	})
 	if !cfg.TransactionPooler {
-		restoreSessionAfterHooks(own)
+		session.RestoreAfterHooks(own)
 	}
 	return own
 }
-
-// inspectConn reports whether conn leads to a standby or through a pooler. A pooler announces its own process ID
-// instead of the backend's. The check leaves no state on the server.
-func inspectConn(ctx context.Context, conn *pgx.Conn) (standby, pooler bool, err error) {
-	var backend uint32
-	if err := conn.QueryRow(ctx, `SELECT pg_is_in_recovery(), pg_backend_pid()`, pgx.QueryExecModeExec).Scan(&standby, &backend); err != nil {
-		return false, false, err
-	}
-	return standby, backend != conn.PgConn().PID(), nil
-}
-
-// restoreSessionAfterHooks keeps the store's settings when a hook of the application resets the session (RESET ALL).
-func restoreSessionAfterHooks(cfg *pgxpool.Config) {
-	if prepare := pgsql.PrepareHook(cfg); prepare != nil {
-		cfg.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
-			if ok, err := prepare(ctx, conn); !ok || err != nil {
-				return ok, err
-			}
-			err := setSession(ctx, conn)
-			return err == nil, err
-		}
-	} else if release := cfg.AfterRelease; release != nil {
-		cfg.AfterRelease = func(conn *pgx.Conn) bool {
-			ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
-			defer cancel()
-			return release(conn) && setSession(ctx, conn) == nil
-		}
-	}
-}
-
-// setSession applies the store's settings to a direct connection. It is idempotent.
-//
-//   - enable_seqscan: a plan cached while the tables were empty would keep its sequential scan as they grow.
-//   - jit: an unavoidable sequential scan then looks so costly that it would be compiled.
-//   - isolation: events read with the snapshot of the head would miss those committed in between.
-//   - synchronous_commit: after a crash, the positions of an acknowledged append could be assigned again.
-func setSession(ctx context.Context, conn *pgx.Conn) error {
-	if _, err := conn.Exec(ctx, connectSQL); err != nil {
-		return fmt.Errorf("postgres: prepare connection: %w", err)
-	}
-	return nil
-}
-
-const connectSQL = `
-SELECT set_config('daybook.seqscan_outside', coalesce(nullif(current_setting('daybook.seqscan_outside', true), ''), current_setting('enable_seqscan')), false),
-       set_config('enable_seqscan', 'off', false),
-       set_config('daybook.jit_outside', coalesce(nullif(current_setting('daybook.jit_outside', true), ''), current_setting('jit')), false),
-       set_config('jit', 'off', false),
-       set_config('default_transaction_isolation', 'read committed', false),
-       set_config('synchronous_commit',
-                  CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, false)`
 
 // checkPool rejects a nil pool and any encoding other than UTF-8. The driver always sends UTF-8, which the server would
 // silently misread.
@@ -130,28 +76,18 @@ func AdaptToPooler(ctx context.Context, cfg *pgxpool.Config) (pooler bool, err e
 		return false, errors.New("postgres: pool configuration is nil: pass the result of pgxpool.ParseConfig")
 	}
 	probe := cfg.Copy()
-	avoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
+	session.AvoidPreparedStatements(probe.ConnConfig) // the hooks of cfg may run queries
 	err = pgsql.WithConn(ctx, probe, func(conn *pgx.Conn) (err error) {
-		_, pooler, err = inspectConn(ctx, conn)
+		_, pooler, err = session.Inspect(ctx, conn)
 		return err
 	})
 	if err != nil {
 		return false, fmt.Errorf("postgres: connect: %w", markOutage(err))
 	}
 	if pooler {
-		avoidPreparedStatements(cfg.ConnConfig)
+		session.AvoidPreparedStatements(cfg.ConnConfig)
 	}
 	return pooler, nil
-}
-
-func avoidPreparedStatements(c *pgx.ConnConfig) {
-	if c.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement && c.DefaultQueryExecMode != pgx.QueryExecModeDescribeExec {
-		return
-	}
-	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
-	if c.DescriptionCacheCapacity == 0 {
-		c.DefaultQueryExecMode = pgx.QueryExecModeExec
-	}
 }
 
 // readCommittedSQL starts the store's implicit transactions behind a pooler, where the session's default cannot be set.

@@ -85,7 +85,7 @@ var rules = []rule{
 		},
 		external: [][]string{ids, pgx, syncTools},
 	},
-	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
+	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/ops/statussql", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
 	{
 		pkg:      "eventstore/postgres/postgrestest",
 		local:    []string{"eventstore/postgres", "internal/testkit/pgcontainer", "internal/testkit/pgtest"},

@@ -1,0 +1,41 @@
+// Package snapshotsql holds the statements that read and write snapshots.
+package snapshotsql
+
+// The statements whose names end in Old concern the table of earlier releases.
+const (
+	Load = `
+SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snapshots
+ WHERE stream_id = $1 AND fingerprint = $2 AND version < $3 ORDER BY version DESC LIMIT 1`
+
+	Save = `
+INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
+SELECT $1, $2, $3, $4, $5, $6, $7
+ WHERE NOT EXISTS (SELECT FROM {schema}.stream_snapshots s WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version >= $3)
+ON CONFLICT DO NOTHING`
+
+	Trim = `
+DELETE FROM {schema}.stream_snapshots s
+ WHERE s.stream_id = $1 AND s.fingerprint = $2
+   AND s.version < (SELECT k.version FROM {schema}.stream_snapshots k
+                     WHERE k.stream_id = $1 AND k.fingerprint = $2 ORDER BY k.version DESC OFFSET $3 LIMIT 1)`
+
+	Delete    = `DELETE FROM {schema}.stream_snapshots WHERE stream_id = $1`
+	DeleteOld = `DELETE FROM {schema}.snapshots WHERE stream_id = $1`
+
+	DeleteMany = `
+WITH step AS (
+  SELECT stream_id, fingerprint, version FROM {schema}.stream_snapshots
+   WHERE stream_id >= $1 AND stream_id < $2 ORDER BY stream_id, fingerprint, version LIMIT $3),
+gone AS (
+  DELETE FROM {schema}.stream_snapshots s USING step
+   WHERE s.stream_id = step.stream_id AND s.fingerprint = step.fingerprint AND s.version = step.version)
+SELECT count(*), coalesce(max(stream_id), '') FROM step`
+
+	DeleteManyOld = `
+WITH step AS (
+  SELECT stream_id, fingerprint FROM {schema}.snapshots
+   WHERE stream_id >= $1 AND stream_id < $2 ORDER BY stream_id, fingerprint LIMIT $3),
+gone AS (
+  DELETE FROM {schema}.snapshots s USING step WHERE s.stream_id = step.stream_id AND s.fingerprint = step.fingerprint)
+SELECT count(*), coalesce(max(stream_id), '') FROM step`
+)
