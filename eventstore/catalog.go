@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Catalog maps Go event types to their stored names, and encodes and decodes their values. Declare one catalog per
@@ -16,6 +17,7 @@ import (
 // A Catalog is immutable and safe for concurrent use.
 type Catalog struct {
 	index
+	tagIndex
 	stored map[string]*registration // every readable name: current, former, split and retired
 	byName map[string]*registration // current types only
 	byType map[reflect.Type]*registration
@@ -28,7 +30,7 @@ type index = upcast.Index
 
 func emptyCatalog() *Catalog {
 	return &Catalog{
-		index: upcast.Types{}, stored: map[string]*registration{},
+		index: upcast.Types{}, tagIndex: tagging.Types{}, stored: map[string]*registration{},
 		byName: map[string]*registration{}, byType: map[reflect.Type]*registration{},
 	}
 }
@@ -39,7 +41,8 @@ func emptyCatalog() *Catalog {
 //   - no types are given;
 //   - a type cannot be stored without loss (see [Msgpack] for the rules);
 //   - a name is malformed or used twice, or a Go type has two names;
-//   - the upcasters of a type do not end in its Go type.
+//   - the upcasters of a type do not end in its Go type;
+//   - a tag or a unique key does not fit its type.
 //
 // The panic lists every problem with its field and remedy. Catalogs are usually package variables, so a mistake stops a
 // program or test at startup.
@@ -59,13 +62,16 @@ func NewCatalog(types ...AnyEventType) *Catalog {
 	if len(errs) == 0 {
 		errs = catalog.linkParts()
 	}
+	if len(errs) == 0 {
+		errs = catalog.indexTags()
+	}
 	catalog.mustBeValid("NewCatalog", errs, "pass at least one TypeOf")
 	catalog.replaces = upcast.Of(catalog).Replaces()
 	return catalog
 }
 
 // Join returns a catalog of all the types in catalogs. The same type may appear in several of them. Join panics if the
-// catalogs disagree about a type's name, Go type, codec or upcasters.
+// catalogs disagree about a type's name, Go type, codec, upcasters or tags.
 func Join(catalogs ...*Catalog) *Catalog {
 	joined := emptyCatalog()
 	var errs []error
@@ -76,6 +82,9 @@ func Join(catalogs ...*Catalog) *Catalog {
 		}
 		for _, r := range c.registrations() {
 			if existing, ok := joined.stored[r.Name]; ok && existing.Name == r.Name && existing.goType == r.goType && contentType(existing.codec) == contentType(r.codec) {
+				if !sameTags(existing, r) {
+					errs = append(errs, fmt.Errorf("event type %q has different tags or unique keys in two catalogs: declare it once, in a variable that both use", r.Name))
+				}
 				if !existing.SameHistory(&r.Type) {
 					errs = append(errs, fmt.Errorf("event type %q has different upcasters, former names or parts in two catalogs: declare it once, in a variable that both use", r.Name))
 				}
@@ -86,7 +95,7 @@ func Join(catalogs ...*Catalog) *Catalog {
 			}
 		}
 	}
-	joined.mustBeValid("Join", errs, "pass at least one catalog")
+	joined.mustBeValid("Join", append(errs, joined.indexTags()...), "pass at least one catalog")
 	joined.replaces = upcast.Of(joined).Replaces()
 	return joined
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Encode converts event, a value of a registered Go type, to the form that a store appends. The result has the type's
@@ -28,13 +29,17 @@ func (c *Catalog) Encode(event any) (EventData, error) {
 		return EventData{}, c.unknownGoTypeError(event)
 	}
 	data, err := personal.Marshal(r.codec, event)
+	var tags *tagging.Set
+	if err == nil && len(r.tags) > 0 {
+		tags, err = tagging.Of(c)[r.Name].Compute(data)
+	}
 	if err != nil {
 		return EventData{}, &InvalidError{
 			Field: fmt.Sprintf("event %q", r.Name), Value: r.goType.String(), Reason: "cannot be stored",
 			Remedy: err.Error(),
 		}
 	}
-	e := EventData{Type: r.Name, SchemaVersion: r.Chain.Version(), ContentType: r.codec.ContentType(), Data: data}
+	e := EventData{Type: r.Name, SchemaVersion: r.Chain.Version(), ContentType: r.codec.ContentType(), Data: data, Tags: tags}
 	if value, ok := c.replaces[r.Name]; ok {
 		e.Replaces, e.Metadata.Headers = value, map[string]string{upcast.ReplacesHeader: value}
 	}

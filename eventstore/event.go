@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Flags is a bit set that describes how an event is stored. No flags are defined. The field is reserved in the stored
@@ -30,6 +32,8 @@ type EventData struct {
 	// Replaces is a copy of the "daybook-replaces" header that [Catalog.Encode] set. An append restores the header from
 	// it, so callers can overwrite Metadata. It is empty in a stored event.
 	Replaces string `json:",omitempty" msgpack:",omitempty"`
+	// Tags holds the tags and unique values that [Catalog.Encode] computed. It is opaque, and nil in a stored event.
+	Tags *tagging.Set `json:"-" msgpack:"-"`
 }
 
 // RecordedEvent is a stored event with its payload still encoded. Stored events never change.

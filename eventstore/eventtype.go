@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/internal/codec"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // EventType associates a Go type with the name under which its values are stored. Create it with [TypeOf]. It is
@@ -16,7 +17,7 @@ import (
 type EventType[E any] struct {
 	name    string
 	codec   Codec
-	changes *upcast.Declaration // nil without upcasters or former names; a pointer keeps EventType comparable
+	changes *upcast.Declaration // nil without upcasters, former names or tags; a pointer keeps EventType comparable
 }
 
 // AnyEventType is an [EventType] of any Go type, or the result of [Split] or [Retired]. No other type implements it.
@@ -27,7 +28,7 @@ type AnyEventType interface {
 }
 
 // TypeOption changes how the values of an event type are stored and read; see [EncodedAs], [Upcast], [RenameField],
-// [DropField] and [RenamedFrom].
+// [DropField], [RenamedFrom], [Tagged] and [Claims].
 type TypeOption func(*typeConfig)
 
 type typeConfig struct{ upcast.Options }
@@ -42,7 +43,7 @@ func EncodedAs(codec Codec) TypeOption { return func(c *typeConfig) { c.Codec = 
 func TypeOf[E any](name string, opts ...TypeOption) EventType[E] {
 	declared := upcast.Declared(append([]TypeOption{EncodedAs(Msgpack)}, opts...))
 	t := EventType[E]{name: name, codec: declared.Codec}
-	if len(declared.Former) > 0 || len(declared.Steps) > 0 {
+	if len(declared.Former) > 0 || len(declared.Steps) > 0 || len(declared.Tags) > 0 {
 		t.changes = &declared
 	}
 	return t
@@ -55,6 +56,7 @@ func (t EventType[E]) register() *registration {
 	r := &registration{Type: upcast.Type{Name: t.name}, goType: reflect.TypeFor[E](), codec: t.codec, reader: &upcast.ReaderOf[E]{}}
 	if t.changes != nil {
 		r.Former, r.steps = slices.Compact(slices.Sorted(slices.Values(t.changes.Former))), t.changes.Steps
+		r.tags = t.changes.Tags
 	}
 	return r
 }
@@ -66,6 +68,7 @@ type registration struct {
 	codec  Codec
 	reader upcast.Reader
 	steps  []upcast.Step
+	tags   []tagging.Rule
 	parts  []AnyEventType // nil unless split
 	warned atomic.Bool    // whether warnDropped has logged
 }

@@ -33,8 +33,8 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 	return prepare(ctx, writes, false)
 }
 
-// PreparePersonal is like [Prepare], but accepts events with personal fields. Only the stores of this module, which can
-// protect those fields, can call it.
+// PreparePersonal is like [Prepare], but accepts events with personal fields or tags. Only the stores of this module,
+// which support both, can call it.
 func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
 	return prepare(ctx, writes, true)
 }
@@ -66,6 +66,9 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 			events[k], err = completeEvent(e, shared)
 			if err == nil && personal.IsMarked(e.Data) {
 				err = checkPersonal(w, e, allowPersonal)
+			}
+			if err == nil && !allowPersonal && (e.Tags != nil || len(w.Conditions) > 0) {
+				err = &InvalidError{Field: "event", Value: e.Type, Reason: "needs tags or unique keys, which this store lacks", Remedy: "use the PostgreSQL store"}
 			}
 			if _, duplicate := ids[e.ID]; duplicate && err == nil {
 				err = &InvalidError{

@@ -6,6 +6,8 @@ import (
 	"iter"
 	"strconv"
 	"time"
+
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Write is the part of an append that concerns one stream. Create it with [To] or [Check].
@@ -21,6 +23,9 @@ type Write struct {
 	// NewIDs promises that the event IDs were generated for this write and are only ever sent with this exact
 	// expected version. The store then skips the search within [RepeatWindow]. Repositories set it.
 	NewIDs bool
+	// Conditions fail the whole append if the events that a decision read by tag have changed. Package aggregate sets
+	// them.
+	Conditions []tagging.Condition `json:"-" msgpack:"-"`
 }
 
 // RepeatWindow is the number of a stream's most recent events that an append searches for its own event IDs, to detect

@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Append stores the events of all writes atomically; see [eventstore.Appender].
@@ -43,8 +44,8 @@ func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventst
 	return prepared, ownIDs, err
 }
 
-// checkAppend returns an error if ctx is done, an expected version does not hold, or an event ID is already stored. The
-// caller must hold s.mu.
+// checkAppend returns an error if ctx is done, an expected version does not hold, an event ID is already stored, or a
+// condition or claim fails. The caller must hold s.mu.
 func (s *Store) checkAppend(ctx context.Context, writes []eventstore.Write, ownIDs bool) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: append: %w", err)
@@ -55,7 +56,7 @@ func (s *Store) checkAppend(ctx context.Context, writes []eventstore.Write, ownI
 		}
 	}
 	if !ownIDs {
-		return nil
+		return s.checkTags(writes)
 	}
 	for _, w := range writes {
 		if _, found := s.findEventIDs(w); found {
@@ -63,7 +64,7 @@ func (s *Store) checkAppend(ctx context.Context, writes []eventstore.Write, ownI
 				eventstore.ErrReusedID, w.Stream)
 		}
 	}
-	return nil
+	return s.checkTags(writes)
 }
 
 // findEventIDs searches the stream's last [eventstore.RepeatWindow] events for an event ID of w. If it finds one, base
@@ -130,15 +131,22 @@ func (s *Store) buildBatch(writes []eventstore.Write) batch {
 
 // publish makes a batch visible and wakes waiting readers. The caller must hold s.mu.
 func (s *Store) publish(b batch) {
+	var tagged tagging.Append
 	for _, e := range b.events {
 		st := s.streams[e.Stream]
 		if st == nil {
 			st = &stream{partitionKey: e.PartitionKey, partition: e.Partition}
 			s.streams[e.Stream] = st
 		}
+		if e.Tags != nil {
+			tagged.Add(e.Stream.String(), e.Tags)
+			s.tags.add(len(s.log), e.Stream.String(), e.Tags)
+			e.Tags = nil
+		}
 		st.indexes = append(st.indexes, len(s.log))
 		s.log = append(s.log, e)
 	}
+	s.tags.claim(tagged.Claims)
 	if len(b.events) > 0 {
 		close(s.grown)
 		s.grown = make(chan struct{})

@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
 
 // WithStreamsLocked runs f while other appends to the streams are blocked; see [eventstore.StreamLocker]. Callers that
@@ -29,6 +32,7 @@ func (s *Store) WithStreamsLocked(
 		}
 		names = append(names, keyLock(*claim))
 	}
+	names = append(names, tagLocks(tagging.LocksFrom(ctx))...)
 	slices.Sort(names)
 	names = slices.Compact(names)
 	if ctx.Value(lockedKey{s}) != nil {
@@ -152,17 +156,22 @@ func (l *lockedStreams) release() {
 // lockTable maps the name of each held lock to its waiters, in arrival order. Store.mu guards it.
 type lockTable map[string][]chan struct{}
 
-// Lock names sort in the lock order: idempotency keys, then streams, then the log.
+// Lock names sort in the lock order: idempotency keys, then streams, then tags, then the log.
 const (
 	keyPrefix    = "1 "
 	streamPrefix = "2 "
-	logLock      = "3"
+	tagPrefix    = "3 "
+	logLock      = "4"
 )
 
+// streamLocks returns the names of the streams and tags that writes use.
 func streamLocks(writes []eventstore.Write) []string {
 	names := make([]string, len(writes), len(writes)+2)
 	for i, w := range writes {
 		names[i] = streamPrefix + w.Stream.String()
+	}
+	if a := verdict.Of(writes); a != nil {
+		names = append(names, tagLocks(a.Locks)...)
 	}
 	return names
 }
@@ -175,8 +184,12 @@ func (s *Store) withLocks(ctx context.Context, names []string, do func()) error 
 	heldByCaller, _ := ctx.Value(lockedKey{s}).([]string)
 	for _, name := range names {
 		if slices.Contains(heldByCaller, name) {
+			value := name[len(streamPrefix):]
+			if strings.HasPrefix(name, tagPrefix) {
+				value, _, _ = strings.Cut(value, " ") // the tag's value may be personal
+			}
 			return &eventstore.InvalidError{
-				Field: "Stream or Key", Value: name[len(streamPrefix):], Reason: "is locked by the enclosing WithStreamsLocked call",
+				Field: "Stream or Key", Value: value, Reason: "is locked by the enclosing WithStreamsLocked call",
 				Remedy: "append through the callback's LockedStreams",
 			}
 		}

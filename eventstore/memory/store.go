@@ -42,6 +42,7 @@ type Store struct {
 	grown     chan struct{}
 	locks     lockTable
 	outcomes  outcomeTable
+	tags      tagIndex
 	heldKeys  map[string]bool                     // by lock name; see HoldKey
 	snapshots map[snapshotKey][]snapshot.Snapshot // oldest first
 }
@@ -70,6 +71,7 @@ func New(config Config) *Store {
 		grown:      make(chan struct{}),
 		locks:      make(lockTable),
 		outcomes:   outcomeTable{retention: cmp.Or(config.KeepKeys, 24*time.Hour), secret: secret[:], byKey: make(map[string]*storedOutcome)},
+		tags:       newTagIndex(),
 		heldKeys:   make(map[string]bool),
 		snapshots:  make(map[snapshotKey][]snapshot.Snapshot),
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/groupcommit"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tagsql"
 )
 
 const (
@@ -67,13 +68,13 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 	return s.group.Do(ctx, locks, weight, p.detach, direct)
 }
 
-// weight is the share of a group that p takes. One unit is 2 streams, 8 positions or 32 KiB.
+// weight is the share of a group that p takes. One unit is 2 streams, 8 positions, 4 tags or 32 KiB.
 func (p *plan) weight() int {
 	size := p.rows.Bytes()
 	if p.once != nil {
 		size += len(p.once.outcome.Result)
 	}
-	return 1 + max((len(p.writes)-1)/2, (p.positions()-1)/8, (size-1)/(32<<10))
+	return 1 + max((len(p.writes)-1)/2, (p.positions()-1)/8, (p.tags.Keys()-1)/4, (size-1)/(32<<10))
 }
 
 // detach copies the caller's buffers, because a group outlives a cancelled caller.
@@ -99,7 +100,11 @@ func (s *Store) commitGroup(take func() (context.Context, []*plan)) ([]bool, err
 		return nil, nil
 	}
 	b, g := s.newAppendBatch(false), groupOf(plans)
-	s.sql.appends.QueueGroup(b, g)
+	members := make([]tagsql.Member, len(plans))
+	for i, p := range plans {
+		members[i] = tagsql.Member{Writes: p.writes, Tags: p.tags}
+	}
+	s.sql.tags.QueueGroup(b, members, func() { s.sql.appends.QueueGroup(b, g) })
 	// Only the server's own error proves a rollback. A wrong guess would store AnyVersion appends twice.
 	if err := conn.SendBatch(ctx, b).Close(); rolledBack(err) {
 		return nil, nil

@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // WithStreamsLocked locks the streams, whether they exist or not, and runs f in the same transaction; see
@@ -40,7 +41,7 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 		return err
 	}
 	if joined.Active(ctx) {
-		if err := s.callers.Write(ctx, s.lockBatch(claim, names, partitions), nil); err != nil {
+		if err := s.callers.Write(ctx, s.lockBatch(ctx, claim, names, partitions), nil); err != nil {
 			return fmt.Errorf("postgres: lock streams: %w", mapError(err))
 		}
 		return f(ctx, s)
@@ -61,7 +62,7 @@ func (s *Store) WithStreamsLocked(ctx context.Context, claim *eventstore.Claim, 
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if held.tx, err = s.lockStreams(ctx, s.lockBatch(claim, names, partitions), brief); err != nil {
+		if held.tx, err = s.lockStreams(ctx, s.lockBatch(ctx, claim, names, partitions), brief); err != nil {
 			<-s.locking
 		}
 		return err
@@ -115,7 +116,7 @@ func (s *Store) lockStreams(ctx context.Context, b *pgx.Batch, brief bool) (pgx.
 	return tx, nil
 }
 
-func (s *Store) lockBatch(claim *eventstore.Claim, names []string, partitions []int32) *pgx.Batch {
+func (s *Store) lockBatch(ctx context.Context, claim *eventstore.Claim, names []string, partitions []int32) *pgx.Batch {
 	b := &pgx.Batch{}
 	if claim != nil {
 		b.Queue(s.sql.lockKey, s.keyLock("key", *claim))
@@ -123,6 +124,7 @@ func (s *Store) lockBatch(claim *eventstore.Claim, names []string, partitions []
 	if len(names) > 0 {
 		b.Queue(s.sql.lockAll, names, partitions)
 	}
+	s.sql.tags.QueueLocks(b, tagging.LocksFrom(ctx))
 	return b
 }
 

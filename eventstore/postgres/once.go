@@ -61,7 +61,7 @@ func (s *Store) appendOnce(ctx context.Context, claim eventstore.Claim, outcome 
 	for range maxOutcomeLookups {
 		err = s.commit(ctx, p)
 		known := errors.Is(err, errKnownKey)
-		if !known && !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrStreamClosed) {
+		if !known && !errors.Is(err, eventstore.ErrConflict) && !errors.Is(err, eventstore.ErrStreamClosed) && !errors.Is(err, eventstore.ErrTaken) {
 			break
 		}
 		first, found, lookupErr := s.FirstOutcome(ctx, claim)

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/appendsql"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -30,7 +31,8 @@ type plan struct {
 	first    int64        // lowest and highest position written
 	last     int64
 	recorded time.Time
-	once     *keyedCommand // nil without an idempotency key
+	once     *keyedCommand  // nil without an idempotency key
+	tags     *tagsql.Append // nil without tags and conditions
 	// inSavepoint is set if a rejection is followed by a rollback to a savepoint.
 	inSavepoint bool
 }
@@ -63,6 +65,7 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	if err := s.sealEvents(ctx, q, prepared); err != nil {
 		return nil, err
 	}
+	p.tags = s.sql.tags.Plan(prepared)
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
 		stream, key := w.Stream.String(), w.PartitionKey
@@ -114,9 +117,9 @@ func (p *plan) queue(b *pgx.Batch) {
 	}
 }
 
-// single reports whether p appends events to one stream at an exact version.
+// single reports whether p appends events without tags to one stream at an exact version.
 func (p *plan) single() (expected eventstore.Version, ok bool) {
-	if len(p.writes) != 1 || p.events == 0 {
+	if len(p.writes) != 1 || p.events == 0 || p.tags != nil {
 		return 0, false
 	}
 	return p.writes[0].Expected.Exact()
@@ -214,7 +217,7 @@ func (p *plan) queueMany(b *pgx.Batch) {
 		defer b.Queue(endIDSearchSQL)
 	}
 	sql, args := p.sql.appends.Many(&p.rows, p.at, p.writes, streams, partitions, keys)
-	b.Queue(sql, args...).Query(p.scanMany)
+	p.sql.tags.QueueAlone(b, tagsql.Member{Writes: p.writes, Tags: p.tags}, func() { b.Queue(sql, args...).Query(p.scanMany) })
 }
 
 func (p *plan) scanMany(rows pgx.Rows) error {
@@ -265,7 +268,7 @@ func (p *plan) rejection() error {
 		}
 	}
 	if !accepted {
-		return errCreationRace
+		return cmp.Or(p.tags.Rejection(), errCreationRace)
 	}
 	return nil
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -209,6 +210,7 @@ func (s *Store) open(ctx context.Context) error {
 	if err := s.pool.QueryRow(ctx, s.sql.secret).Scan(&s.secret); err != nil {
 		return fmt.Errorf("postgres: read secret: %w", err)
 	}
+	s.sql.tags = tagsql.New(s.cfg.Schema, s.secret)
 	if err := s.readRanges(ctx); err != nil {
 		return err
 	}
@@ -254,6 +256,7 @@ type statements struct {
 	outboxCleaned, outboxCleanedTopic, epochs, declareLost, raiseCleaned, dropCleaned string
 
 	imports importer.Statements
+	tags    *tagsql.Tags // set when the secret has been read
 }
 
 func newStatements(schema string) statements {

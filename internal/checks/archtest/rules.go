@@ -40,8 +40,8 @@ var basics = []string{
 	"internal/ctxvalue/stage", "internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
 	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
 	"internal/pg/callertx", "internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
-	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/worker/report",
-	"internal/worker/routeinfo", "internal/worker/staging",
+	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/tagging",
+	"internal/tagging/verdict", "internal/worker/report", "internal/worker/routeinfo", "internal/worker/staging",
 }
 
 // library lists the package trees that App wires together.
@@ -80,7 +80,7 @@ var rules = []rule{
 		pkg: "eventstore/postgres",
 		local: []string{
 			"eventstore", "eventstore/postgres/internal/...", "internal/ctxvalue/prefetch", "internal/evolution/shapecheck",
-			"internal/ops/statussql", "internal/pg/eventrows", "internal/worker/logtail", "internal/worker/registry",
+			"internal/ops/statussql", "internal/pg/eventrows", "internal/pg/tagsql", "internal/worker/logtail", "internal/worker/registry",
 			"internal/worker/service", "snapshot",
 		},
 		external: [][]string{ids, pgx, syncTools},
@@ -243,6 +243,8 @@ var rules = []rule{
 	{pkg: "internal/roundtrip"},
 	{pkg: "internal/safetext"},
 	{pkg: "internal/sentinel"},
+	{pkg: "internal/tagging"},
+	{pkg: "internal/tagging/verdict", local: []string{"eventstore"}},
 	{
 		pkg:      "internal/versions",
 		local:    []string{"eventstore", "internal/pg/eventrows", "internal/worker/parking", "internal/worker/registry"},
@@ -316,6 +318,7 @@ var rules = []rule{
 	{pkg: "internal/pg/outage"},
 	{pkg: "internal/pg/pagesize", local: []string{"eventstore"}},
 	{pkg: "internal/pg/pgsql", external: [][]string{pgx}},
+	{pkg: "internal/pg/tagsql", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{pgx}},
 
 	// Personal data.
 	{pkg: "internal/privacy/keyring", external: [][]string{ids, pgx}},

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Kind says whether a step was declared with eventstore.RenameField, DropField or Upcast.
@@ -56,11 +58,12 @@ func (s Step) String() string {
 	return fmt.Sprintf("Upcast(%d, func(%s) %s)", s.From, s.In, s.Out)
 }
 
-// Declaration holds the codec, former type names and steps that a list of eventstore.TypeOption values declares.
+// Declaration holds the codec, former type names, steps and tags that a list of eventstore.TypeOption values declares.
 type Declaration struct {
 	Codec  Codec
 	Former []string
 	Steps  []Step
+	Tags   []tagging.Rule
 }
 
 // Options is embedded in the configuration struct that an eventstore.TypeOption receives, and lets the option fill in a

@@ -74,7 +74,15 @@ func (k Keys) seal(p Payload, keys map[string]Key) error {
 
 // Reveal returns the codec's bytes of an envelope, and the subjects whose values are erased in them. Other data is
 // returned as it is.
-func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
+func Reveal(data []byte) (plain []byte, forgotten []string, err error) { return reveal(data, "") }
+
+// RevealExcept is [Reveal] as if one more subject were forgotten.
+func RevealExcept(data []byte, subject string) (plain []byte, err error) {
+	plain, _, err = reveal(data, subject)
+	return plain, err
+}
+
+func reveal(data []byte, except string) (plain []byte, forgotten []string, err error) {
 	if !IsEnvelope(data) {
 		return data, nil, nil
 	}
@@ -88,7 +96,7 @@ func Reveal(data []byte) (plain []byte, forgotten []string, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if len(secret) == 0 {
+		if len(secret) == 0 || except != "" && string(subject) == except {
 			values, forgotten = append(values, reader{}), append(forgotten, string(subject))
 		} else {
 			values = append(values, reader{rest: secret[1:]})

@@ -50,8 +50,14 @@ WITH w AS MATERIALIZED (
     LEFT JOIN LATERAL (SELECT x.stream_id, x.version, x.closed, x.partition, x.partition_key, x.floor_position
                          FROM {schema}.streams x WHERE x.ctid = u.head LIMIT 1) s ON true),`
 
+// groupFailedSQL lists the members with a write that fails its check, and those that package tagsql has vetoed.
+const groupFailedSQL = `
+  SELECT w.member FROM w WHERE w.ok IS NOT TRUE
+   UNION ALL
+  SELECT unnest(string_to_array(current_setting('daybook.vetoed', true), ',')::int[])`
+
 const groupRefusedSQL = `
-refused AS (SELECT w.member FROM w WHERE w.ok IS NOT TRUE),`
+refused AS (` + groupFailedSQL + `),`
 
 const groupRefusedKeyedSQL = `
 k AS MATERIALIZED (
@@ -59,8 +65,7 @@ k AS MATERIALIZED (
          unnest(?::uuid[]) AS call, unnest(?::bytea[]) AS request, unnest(?::int[]) AS kind, unnest(?::text[]) AS code,
          unnest(?::text[]) AS reason, unnest(?::text[]) AS content_type, unnest(?::bytea[]) AS result,
          unnest(current_setting('daybook.group_keys', true)::boolean[]) AS locked),
-refused AS (
-  SELECT w.member FROM w WHERE w.ok IS NOT TRUE
+refused AS (` + groupFailedSQL + `
    UNION ALL
   SELECT k.member FROM k WHERE k.locked IS NOT TRUE OR (SELECT true FROM {schema}.outcomes o WHERE o.scope = k.scope AND o.key = k.key LIMIT 1)),`
 
