@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/snapshot"
 )
 
@@ -50,6 +51,22 @@ func (l lazyStore) ReadAll(ctx context.Context, after eventstore.Position, f eve
 		return failedRead(err)
 	}
 	return s.ReadAll(ctx, after, f)
+}
+
+func (l lazyStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return s.ReadTagged(ctx, q, each)
+}
+
+func (l lazyStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
+	s, err := l.app.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return s.KeyHolders(ctx, key)
 }
 
 func (l lazyStore) AppendOnce(ctx context.Context, claim eventstore.Claim, outcome eventstore.Outcome, writes ...eventstore.Write) (eventstore.Outcome, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/sentinel"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // command is one call of Handle or Transact, across all its attempts. The retry loop is in retry.go. The methods in
@@ -31,6 +32,7 @@ type command struct {
 	conflicting   member                      // the aggregate on which that append conflicted, or nil
 	resumePoints  map[eventstore.StreamID]any // see [Work]
 	streams       []eventstore.StreamID       // the streams that the command is known to use
+	tags          map[tagging.Key]bool        // the tags and unique values that it is known to use
 	queues        []queueKey                  // the per-stream queues that the next attempt must enter
 	heldQueues    []queueKey                  // the queues that the command has entered
 	releaseQueues func()
@@ -136,6 +138,9 @@ func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, er
 		}
 		c.conflicting = m
 	}
+	if taken, ok := errors.AsType[*eventstore.TakenError](err); ok {
+		return c.refuse(ctx, taken)
+	}
 	if refusal := c.inlineRefusal(err); refusal != nil {
 		return c.refuse(ctx, refusal)
 	}
@@ -162,12 +167,12 @@ func (c *command) inlineRefusal(err error) error {
 	return nil
 }
 
-// recordStreams remembers the streams that the latest unit of work used, so that the next attempt can queue for them
+// recordStreams remembers the streams and tags that the latest unit of work used, so that the next attempt can queue for them
 // and lock them. Handle knows its stream in advance.
 func (c *command) recordStreams() {
 	queues, streams := c.work.touchedStreams()
 	if len(streams) > 0 {
-		c.queues, c.streams = queues, streams
+		c.queues, c.streams, c.tags = queues, streams, c.work.tagLocks()
 	}
 }
 

@@ -115,12 +115,12 @@ func Transient(err error) error {
 }
 
 // IsTransient reports whether err is marked by [Transient] or matches [eventstore.ErrNewerVersion],
-// [eventstore.ErrUnknownType], [eventstore.ErrUnavailable] or privacy.ErrUnavailable. Network failures and outages of
-// any PostgreSQL server are also transient.
+// [eventstore.ErrUnknownType], [eventstore.ErrTagsNotReady], [eventstore.ErrUnavailable] or privacy.ErrUnavailable.
+// Network failures and outages of any PostgreSQL server are also transient.
 func IsTransient(err error) bool {
 	_, marked := errors.AsType[*transientError](err)
 	return marked || errors.Is(err, eventstore.ErrNewerVersion) || errors.Is(err, eventstore.ErrUnknownType) ||
-		errors.Is(err, personal.ErrUnavailable) || outage.Suspected(err)
+		errors.Is(err, eventstore.ErrTagsNotReady) || errors.Is(err, personal.ErrUnavailable) || outage.Suspected(err)
 }
 
 // retryableError marks a store error after which the command is retried. An error that a decision returns is never

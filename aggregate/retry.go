@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Retry configures how a command is retried after a conflict or a busy database. Zero fields have their defaults. If
@@ -65,7 +66,7 @@ func (r Retry) Wait(ctx context.Context, retry int) error {
 // contended streams, and for decisions that are expensive to repeat. By default, only the last retry takes the lock.
 //
 // Handle locks its stream from the first attempt. Transact does not know its streams in advance, so each retry locks
-// the streams that the previous attempt used. A nested command on a locked stream blocks until its context ends.
+// the streams and tags that the previous attempt used. A nested command on a locked stream blocks until its context ends.
 //
 // The option needs an [eventstore.StreamLocker]. It has no effect on other stores, such as postgres.TxStore. In a
 // daybook.Tx, the lock lasts until the transaction ends.
@@ -209,7 +210,7 @@ func (c *command) decideLocked(ctx context.Context, locker eventstore.StreamLock
 		claim = &c.key.claim
 	}
 	decided := false
-	err = locker.WithStreamsLocked(ctx, claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
+	err = locker.WithStreamsLocked(tagging.WithLocks(ctx, c.tags), claim, c.streams, func(ctx context.Context, locked eventstore.LockedStreams) (err error) {
 		refusal = c.decide(ctx)
 		if decided = refusal == nil; decided {
 			outcome, err = c.append(ctx, locked)
@@ -262,7 +263,8 @@ func resend(ctx context.Context, retry Retry, limit int, unconfirmed error, send
 			break
 		}
 		result, err = send()
-		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) {
+		if err == nil || errors.Is(err, eventstore.ErrConflict) || errors.Is(err, eventstore.ErrStreamClosed) || errors.Is(err, eventstore.ErrReusedKey) ||
+			errors.Is(err, eventstore.ErrTaken) {
 			return result, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
 
 // executeStaged decides once and hands the events to a saga, which stores them in its transaction. It leaves everything
@@ -21,6 +22,9 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 		return Receipt{}, stage.ErrDeferred
 	}
 	writes, streams, _ := c.work.writes()
+	if verdict.Of(writes) != nil { // a saga's transaction takes no locks on tags
+		return Receipt{}, stage.ErrDeferred
+	}
 	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
 	defer span.End(new(error))
 	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata

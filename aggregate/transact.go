@@ -72,8 +72,9 @@ type Receipt struct {
 // append.
 //
 // run receives a new [Work] and accesses aggregates through [Repository.In]. The append checks the version of every
-// aggregate that run has read, including those without new events. Two commands that each read an aggregate that the
-// other changes therefore cannot both succeed. If run decides no events, no version is checked, and only the outcome
+// aggregate that run has read, including those without new events, and every [Boundary] that it has read. Two commands
+// that each read what the other changes therefore cannot both succeed.
+// If run decides no events, no version is checked, and only the outcome
 // for an idempotency key is stored.
 //
 // After a conflict or a busy database, Transact calls run again; see [Retry]. run must therefore have no side effects
@@ -85,6 +86,7 @@ type Receipt struct {
 //   - [*eventstore.ConflictError] or [eventstore.ErrBusy] if the retries are exhausted. Try again later.
 //   - [*eventstore.InvalidError] for an ID or event that cannot be stored. Correct the field that it names.
 //   - [eventstore.ErrStreamClosed] if an aggregate accepts no more events. Treat it as a refusal.
+//   - [*eventstore.TakenError] if another stream holds a unique value. It is a refusal.
 //   - [eventstore.ErrUnconfirmed] if it is unknown whether the append committed. An unconfirmed append is first sent
 //     again with the same event IDs, so it is never stored twice. If this error remains, retry with the same
 //     idempotency key, or read the stream before retrying.

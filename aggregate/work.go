@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/tagging"
 )
 
 // Work is a unit of work: one attempt of [Transact]. It is not safe for concurrent use. It ends when the function
@@ -22,7 +23,8 @@ type Work struct {
 	preloaded map[preloadKey]any // each value is a loaded[S] of the repository's state type
 	// resumePoints has a resumePoint[S] for each stream that an earlier attempt loaded. All attempts share the map.
 	resumePoints map[eventstore.StreamID]any
-	previous     any // a member whose staged events precede this unit of work, or nil
+	previous     any                 // a member whose staged events precede this unit of work, or nil
+	conditions   []tagging.Condition // one for each read of a [Boundary]
 	result       []byte
 	failed       error // the first store error or misuse; once it is set, the unit of work cannot succeed
 	ended        atomic.Bool
@@ -61,10 +63,14 @@ func (w *Work) writes() (writes []eventstore.Write, streams []eventstore.Outcome
 			events += len(write.Events)
 		}
 	}
+	if len(writes) > 0 {
+		writes[0].Conditions = w.conditions
+	}
 	return writes, streams, events
 }
 
-// touchedStreams returns the streams of the members that were loaded or created, and their queues in lock order.
+// touchedStreams returns the streams of the members that were loaded or created. It also returns their queues and
+// those of the boundaries, in lock order.
 func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamID) {
 	for _, m := range w.order {
 		if write, touched := m.write(); touched {
@@ -74,9 +80,12 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 			}
 		}
 	}
+	for _, c := range w.conditions { // no category has a space
+		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}})
+	}
 	// A global lock order prevents deadlocks between commands that share several queues.
 	slices.SortFunc(queues, func(a, b queueKey) int { return strings.Compare(a.stream.String(), b.stream.String()) })
-	return queues, streams
+	return slices.Compact(queues), streams
 }
 
 func (w *Work) refusals() (all []Refusal) {

@@ -1,0 +1,147 @@
+package aggregate
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/tagging"
+	"github.com/daybook-go/daybook/internal/tagging/verdict"
+)
+
+// Boundary is a dynamic consistency boundary: a state that is folded from the events with one tag, in any streams. It
+// lets a command enforce a rule that spans aggregates. Create it once with [NewBoundary], and keep it in a package
+// variable. It is safe for concurrent use.
+type Boundary[S any] struct {
+	tag     string
+	catalog *eventstore.Catalog
+	types   []string // the current types that evolve receives
+	stored  []string // types, and the types that they replace
+	evolve  func(S, any) S
+}
+
+// NewBoundary returns a boundary over the events in catalog that are [eventstore.Tagged] with the name tag. If types
+// are given, it reads only those, and other events with the tag cause no conflict. evolve is as for [Define].
+//
+// NewBoundary panics if an argument is nil, if no event has the tag, or if one of the events is not an E.
+func NewBoundary[S, E any](tag string, evolve func(S, E) S, catalog *eventstore.Catalog, types ...eventstore.AnyEventType) *Boundary[S] {
+	fail := func(format string, args ...any) {
+		panic(fmt.Sprintf("aggregate: boundary %q: ", tag) + fmt.Sprintf(format, args...))
+	}
+	if evolve == nil || catalog == nil || slices.Contains(types, nil) {
+		fail("an argument is nil: pass the function that folds an event into the state, and the catalog of the events")
+	}
+	b := &Boundary[S]{tag: tag, catalog: catalog, evolve: func(state S, event any) S { return evolve(state, event.(E)) }}
+	tagged := slices.DeleteFunc(catalog.Types(), func(name string) bool {
+		t := tagging.Of(catalog)[name]
+		return t == nil || !slices.ContainsFunc(t.Rules, func(r tagging.Rule) bool { return r.Name == tag && r.Kind == tagging.Plain })
+	})
+	for _, t := range types {
+		if b.types = append(b.types, t.Name()); !slices.Contains(tagged, t.Name()) {
+			fail("the catalog has no event type %q with this tag: declare it with eventstore.Tagged", t.Name())
+		}
+	}
+	if len(types) == 0 {
+		b.types = tagged
+	}
+	if len(b.types) == 0 {
+		fail("no event in the catalog has this tag: declare it with eventstore.Tagged")
+	}
+	for _, name := range b.types {
+		if t, _ := catalog.GoType(name); !t.AssignableTo(reflect.TypeFor[E]()) {
+			fail("event type %q (%s) is not a %s: list the types that evolve takes, or let it take any", name, t, reflect.TypeFor[E]())
+		}
+	}
+	b.stored = catalog.StoredTypes(b.types...)
+	return b
+}
+
+// taggedReader is a store that supports boundaries.
+type taggedReader interface {
+	ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error
+}
+
+// Read folds the events whose tag has the given value, in log order, followed by those that w has decided so far. It
+// returns the zero state if there are none. If another such event is stored before w commits, [Transact] runs the unit
+// of work again.
+//
+// Every call reads all matching events, so choose tags that few events share. A unit of work may call Read 32 times.
+// While the tag is being added to an existing log, Read returns [eventstore.ErrTagsNotReady]. After an error, w cannot
+// succeed.
+func (b *Boundary[S]) Read(w *Work, value string) (S, error) {
+	var none S
+	store, ok := w.store.(taggedReader)
+	switch {
+	case w.ended.Load():
+		return none, misuse("boundary %q was read after the unit of work ended: use a Work only inside the function passed to Transact", b.tag)
+	case w.failed != nil:
+		return none, w.failed
+	case !ok:
+		return none, w.fail(misuse("a store of type %T cannot read boundary %q: pass App.Store() to Transact", w.store, b.tag))
+	case len(w.conditions) == tagging.MaxConditions:
+		return none, w.fail(misuse("boundary %q exceeds the limit of %d reads in a unit of work: split the command", b.tag, tagging.MaxConditions))
+	}
+	state, err := b.read(w, store, tagging.Query{Key: tagging.Key{Name: b.tag, Value: value}, Types: b.stored})
+	if err != nil {
+		return none, w.fail(wrapStoreError(w.operation, err))
+	}
+	return state, nil
+}
+
+func (b *Boundary[S]) read(w *Work, store taggedReader, q tagging.Query) (state S, _ error) {
+	invalid := &eventstore.InvalidError{Field: "boundary", Value: b.tag, Reason: "is read with a value that no event can have"}
+	if q.Value == "" { // the result would be the zero state, whatever has been stored
+		invalid.Remedy = "pass a value that is not empty"
+		return state, invalid
+	} else if err := tagging.CheckValue(q.Value); err != nil {
+		invalid.Remedy = err.Error()
+		return state, invalid
+	}
+	condition := tagging.Condition{Query: q}
+	err := store.ReadTagged(w.ctx, q, func(e eventstore.RecordedEvent) (err error) {
+		condition.Seen.Add(e.Position.Ordinal())
+		state, err = b.fold(state, q.Key, e)
+		return err
+	})
+	w.conditions = append(w.conditions, condition)
+	writes, _, _ := w.writes()
+	for _, write := range writes {
+		for _, pending := range write.Events {
+			if err == nil && q.Matches(pending.Tags) {
+				state, err = b.fold(state, q.Key, eventstore.RecordedEvent{EventData: pending, Stream: write.Stream})
+			}
+		}
+	}
+	return state, err
+}
+
+// fold applies an event that has the tag key. Of a split event, it applies only the parts that have the tag.
+func (b *Boundary[S]) fold(state S, key tagging.Key, e eventstore.RecordedEvent) (S, error) {
+	parts, err := b.catalog.DecodeAll(e)
+	for _, part := range parts {
+		if !slices.Contains(b.types, part.Type) {
+			continue
+		}
+		if len(parts) > 1 {
+			data, err := b.catalog.Encode(part.Payload)
+			if err != nil {
+				return state, err
+			} else if !data.Tags.Has(key) {
+				continue
+			}
+		}
+		state = b.evolve(state, part.Payload)
+	}
+	return state, err
+}
+
+// tagLocks returns the tags and unique values that w has read or written, as [tagging.Append] has them.
+func (w *Work) tagLocks() map[tagging.Key]bool {
+	writes, _, _ := w.writes()
+	if a := verdict.Of(writes); a != nil {
+		return a.Locks
+	}
+	return nil
+}
