@@ -374,6 +374,7 @@ var rules = []rule{
 
 	// Checks of the whole module.
 	{pkg: "internal/checks/archtest"},
+	{pkg: "internal/checks/boundaries"},
 	{pkg: "internal/checks/docs"},
 	{pkg: "internal/checks/e2e"},
 	{pkg: "internal/checks/linearizability"},
