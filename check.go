@@ -36,7 +36,7 @@ func (a *App) seal() error {
 	inlineErr := catch(func() error { projection.Inline(w.inline...); return nil })
 	return listMistakes(a.cfg.validate(), pgsql.CheckSchema(a.cfg.Schema), errors.Join(w.mistakes...),
 		eventstore.ValidateRoutes(w.routes), w.checkRoutes(), w.checkEventTopic(), w.checkEventNames(),
-		a.checkPersonal(), inlineErr, workersErr, lettersErr)
+		a.checkPersonal(), a.tags(a.pool).Validate(), inlineErr, workersErr, lettersErr)
 }
 
 // unopenedLog and unopenedOutbox let constructors validate their arguments before there is a store. They are never read.
@@ -69,7 +69,7 @@ func (w *wiring) checkEventTopic() error {
 // checkInstalled reports the projections and sagas that Migrate has not installed. It applies to every role: a saga that
 // starts from now would miss the events appended before its installation.
 func (a *App) checkInstalled(ctx context.Context, pool *pgxpool.Pool, store *postgres.Store) error {
-	errs := []error{projection.Check(ctx, pool, a.wiring.projections()...)}
+	errs := []error{projection.Check(ctx, pool, a.wiring.projections()...), a.tags(pool).CheckInstalled(ctx)}
 	status, err := store.Status(ctx)
 	if err != nil {
 		return err

@@ -28,10 +28,10 @@ import (
 // do, in whichever process they run. It is meant for tests and batch jobs. Under steady traffic, wait for a consistency
 // token instead.
 //
-// It also waits for erasures, for rebuilds, and for the switch to a rebuilt version unless that switch is manual. It
-// does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A command that
-// waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does wait for any
-// other command that is being retried, which can take 15 minutes by default.
+// It also waits for erasures, the tagging of history, rebuilds, and the switch to a rebuilt version unless that switch
+// is manual. It does not wait for timers that are not yet due, scheduled jobs, or messages on their way to an inbox. A
+// command that waits under its saga step's Retry counts as such a timer, and so do the commands behind it. WaitIdle does
+// wait for any other command that is being retried, which can take 15 minutes by default.
 //
 // WaitIdle fails if a consumer has stopped or has a parked dead letter, or if a rebuild is blocked. If ctx ends first,
 // the error names the pending work, and its cause if `daybook status` knows one.
@@ -136,6 +136,9 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	}
 	if pending == "" && err == nil && r.keys != nil {
 		pending, err = a.finishErasures(ctx)
+	}
+	if pending == "" && err == nil {
+		pending, err = a.finishTagging(ctx)
 	}
 	if pending != "" || err != nil {
 		return pending, err

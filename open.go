@@ -44,8 +44,9 @@ type runtime struct {
 	status  statusCache
 }
 
-// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections and
-// sagas. It is idempotent, and safe from several processes at once. The database role must be allowed to create tables.
+// Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
+// tags and unique keys. It is idempotent, and safe from several processes at once. The database role must be allowed to
+// create tables.
 //
 // It installs no projection or saga if the code would lose stored data; see [CheckShapes].
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
@@ -83,6 +84,9 @@ func (a *App) migrate(ctx context.Context) error {
 		return err
 	}
 	if err := a.checkFindings(ctx, pool); err != nil {
+		return err
+	}
+	if err := listMistakes(a.tags(pool).Install(ctx)); err != nil {
 		return err
 	}
 	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {

@@ -66,6 +66,9 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 		if r.keys != nil {
 			s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
 		}
+		if a.tags(a.pool).Declares() {
+			s.start(workerCtx, a.tagHistory)
+		}
 		for _, c := range slices.Backward(r.components) {
 			s.start(workerCtx, c.Run)
 		}

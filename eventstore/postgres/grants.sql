@@ -14,8 +14,9 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
   {schema}.schedules, {schema}.schedule_firings, {schema}.projection_versions, {schema}.projection_pending, {schema}.projection_checks,
   {schema}.projection_erasures, {schema}.saga_plan_items, {schema}.shapes, {schema}.command_offers, {schema}.findings,
   {schema}.processes, {schema}.suspects, {schema}.failed_commands, {schema}.command_actions TO {role};
-GRANT SELECT, INSERT, DELETE ON {schema}.event_tags TO {role};
+GRANT SELECT, INSERT, UPDATE (contested), DELETE ON {schema}.event_tags TO {role};
 GRANT SELECT, UPDATE ON {schema}.tagged_types TO {role};
+GRANT EXECUTE ON FUNCTION {schema}.guard_tags(text[]) TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
 GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased,
   outside, scanned_tags, checked_tags, first_completed_at) ON {schema}.erasures TO {role};

@@ -13,10 +13,12 @@ CREATE TABLE {schema}.event_tags (
   subject   text COLLATE "C" NOT NULL,       -- '' unless the value is computed from a personal field
   stream_id text COLLATE "C" NOT NULL,
   types     text[] COLLATE "C" NOT NULL,     -- the event's stored type, then the types that it replaces
+  contested boolean NOT NULL DEFAULT false,  -- the backfill has found several holders of the value
   PRIMARY KEY (key, position)
 ) WITH (autovacuum_vacuum_insert_scale_factor = 0.05, autovacuum_analyze_scale_factor = 0.05);
 CREATE INDEX event_tags_position ON {schema}.event_tags (position);
 CREATE INDEX event_tags_subject ON {schema}.event_tags (subject) WHERE subject <> '';
+CREATE INDEX event_tags_contested ON {schema}.event_tags (name, key) WHERE contested;
 
 -- One row for each stored event type that has a tag or a unique key of this name.
 CREATE TABLE {schema}.tagged_types (
@@ -26,6 +28,8 @@ CREATE TABLE {schema}.tagged_types (
   tagged_through bigint NOT NULL DEFAULT 0,  -- all events of the type at or below this position have their rows
   -- NULL while writers may omit the rows. Otherwise all events of the type above this position have them.
   enforced_after bigint,
+  relaxed        boolean NOT NULL DEFAULT false, -- the backfill waits until the name is enforced again
+  failed_at      bigint NOT NULL DEFAULT 0,  -- the position of an event that stops the backfill
   ready          boolean NOT NULL GENERATED ALWAYS AS (coalesce(tagged_through >= enforced_after, false)) STORED,
   PRIMARY KEY (type, name)
 );
@@ -46,20 +50,42 @@ $$;
 GRANT EXECUTE ON FUNCTION {schema}.release_all_key(text, text), {schema}.key_holders(bytea) TO PUBLIC;
 
 -- Refuses an event whose writer does not store one of the type's enforced tags. The writer lists each "name type" that it
--- stores in a setting, with a line break before and after each. The trigger exists only while a type is enforced.
-CREATE FUNCTION {schema}.require_tags() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- stores in a setting, with a line break before and after each. The trigger's arguments are each type, followed by an
+-- array of its names. A query of tagged_types would miss them in a transaction with an older snapshot.
+CREATE FUNCTION {schema}.require_tags() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
-  missing text;
+  needed text;
 BEGIN
-  SELECT t.name INTO missing FROM {schema}.tagged_types t
-   WHERE t.type = NEW.type AND t.enforced_after IS NOT NULL
-     AND strpos(coalesce(current_setting('daybook.tagged', true), ''), E'\n' || t.name || ' ' || t.type || E'\n') = 0 LIMIT 1;
-  IF FOUND THEN
-    RAISE EXCEPTION 'daybook: event type "%" needs the tag or unique key "%": encode the event with a catalog that declares it, or run `daybook tags relax %` before a rollback',
-      NEW.type, missing, missing USING ERRCODE = 'DB011';
-  END IF;
+  FOREACH needed IN ARRAY TG_ARGV[array_position(TG_ARGV, NEW.type) + 1]::text[] LOOP
+    IF strpos(coalesce(current_setting('daybook.tagged', true), ''), E'\n' || needed || ' ' || NEW.type || E'\n') = 0 THEN
+      RAISE EXCEPTION 'daybook: event type "%" needs the tag or unique key "%": encode the event with a catalog that declares it, or run `daybook tags relax %` before a rollback',
+        NEW.type, needed, needed USING ERRCODE = 'DB011';
+    END IF;
+  END LOOP;
   RETURN NULL;
 END $$;
+
+-- Waits for the writers in flight, enforces each "name type" in more, and makes the trigger match tagged_types. A store
+-- without tags has no trigger.
+CREATE FUNCTION {schema}.guard_tags(more text[]) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM {schema}.tagged_types) THEN
+    DROP TRIGGER IF EXISTS require_tags ON {schema}.events;
+    RETURN;
+  END IF;
+  LOCK TABLE {schema}.events IN SHARE ROW EXCLUSIVE MODE;
+  UPDATE {schema}.tagged_types SET relaxed = false, enforced_after = coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)
+   WHERE name || ' ' || type = ANY (more);
+  EXECUTE (SELECT format('CREATE OR REPLACE TRIGGER require_tags AFTER INSERT ON {schema}.events FOR EACH ROW
+                            WHEN (NEW.type = ANY (%L::text[])) EXECUTE FUNCTION {schema}.require_tags(%s)',
+                         coalesce(array_agg(t.type), '{}'), string_agg(format('%L, %L', t.type, t.names), ', '))
+             FROM (SELECT type, array_agg(name) AS names FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL GROUP BY type) t);
+END $$;
+REVOKE EXECUTE ON FUNCTION {schema}.guard_tags(text[]) FROM PUBLIC;
+
+-- The advisory lock of a transaction that changes tagged_types or tags stored events.
+CREATE FUNCTION {schema}.tagging_lock() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$ SELECT hashtextextended('daybook tagging {tag}', 0) $$;
+GRANT EXECUTE ON FUNCTION {schema}.tagging_lock() TO PUBLIC;
 
 -- An erasure frees the subject's values, whichever release runs it. Its later phases remove the rows of appends that
 -- were in progress.
@@ -80,6 +106,7 @@ BEGIN
              FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
             WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type IN ('SELECT', 'INSERT') LOOP
     EXECUTE format(CASE g.privilege_type WHEN 'SELECT' THEN 'GRANT SELECT ON {schema}.event_tags, {schema}.tagged_types TO %1$s' ELSE
-      'GRANT INSERT, DELETE ON {schema}.event_tags TO %1$s; GRANT UPDATE ON {schema}.tagged_types TO %1$s' END, g.role);
+      'GRANT INSERT, UPDATE (contested), DELETE ON {schema}.event_tags TO %1$s; GRANT UPDATE ON {schema}.tagged_types TO %1$s;
+       GRANT EXECUTE ON FUNCTION {schema}.guard_tags(text[]) TO %1$s' END, g.role);
   END LOOP;
 END $$;

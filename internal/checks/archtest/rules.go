@@ -80,12 +80,12 @@ var rules = []rule{
 		pkg: "eventstore/postgres",
 		local: []string{
 			"eventstore", "eventstore/postgres/internal/...", "internal/ctxvalue/prefetch", "internal/evolution/shapecheck",
-			"internal/ops/statussql", "internal/pg/eventrows", "internal/pg/tagsql", "internal/worker/logtail", "internal/worker/registry",
-			"internal/worker/service", "snapshot",
+			"internal/ops/statussql", "internal/ops/tagadmin", "internal/pg/eventrows", "internal/pg/tagsql", "internal/worker/logtail",
+			"internal/worker/registry", "internal/worker/service", "snapshot",
 		},
 		external: [][]string{ids, pgx, syncTools},
 	},
-	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/ops/statussql", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
+	{pkg: "eventstore/postgres/internal/...", local: []string{"eventstore", "internal/ops/statussql", "internal/ops/tagadmin", "internal/pg/eventrows"}, external: [][]string{ids, pgx, caches}},
 	{
 		pkg:      "eventstore/postgres/postgrestest",
 		local:    []string{"eventstore/postgres", "internal/testkit/pgcontainer", "internal/testkit/pgtest"},
@@ -300,6 +300,11 @@ var rules = []rule{
 		external: [][]string{pgx},
 	},
 	{pkg: "internal/ops/statussql", local: []string{"internal/worker/registry"}},
+	{
+		pkg:      "internal/ops/tagadmin",
+		local:    []string{"eventstore", "internal/ops/bulk", "internal/ops/statussql", "internal/pg/eventrows", "internal/pg/tagsql"},
+		external: [][]string{pgx},
+	},
 	{pkg: "internal/ops/storenames", local: []string{"internal/ops/browse"}, external: [][]string{pgx}},
 	{
 		pkg:      "internal/ops/transfer",

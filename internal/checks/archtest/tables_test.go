@@ -45,7 +45,8 @@ var tableRules = map[string]tableRule{
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
 	"internal/pg/eventrows":     {reads: "store"},
-	"internal/pg/tagsql":        {owns: "event_tags", reads: "events tagged_types"},
+	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
+	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events"},
 	"internal/ops/findingstore": {owns: "findings"},
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys"},

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -93,12 +94,16 @@ func (w Writer) Write(ctx context.Context, tx pgx.Tx, batch Batch) ([]eventstore
 	var now time.Time
 	b := &pgx.Batch{}
 	b.Queue(w.SQL.register)
+	guarded := tagadmin.BeginImport(b, w.Schema, batch.events)
 	b.Queue(w.SQL.draw, count+len(mapped), w.Now).QueryRow(func(row pgx.Row) error { return row.Scan(&positions, &now) })
 	if err := tx.SendBatch(ctx, b).Close(); err != nil {
 		return nil, err
 	}
 	events := assignPositions(batch.events, byID, positions)
 	if err := w.copyEvents(ctx, tx, events, byID); err != nil {
+		return nil, err
+	}
+	if err := guarded.End(ctx, tx, events); err != nil {
 		return nil, err
 	}
 	if err := w.copyRuns(ctx, tx, selected, now); err != nil {

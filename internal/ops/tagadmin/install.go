@@ -1,0 +1,183 @@
+package tagadmin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/tagging"
+)
+
+// maxTail is the number of positions that Install may scan while it blocks appends.
+const maxTail = 20_000
+
+// declarations is true for the pairs of unique keys, and false for those of tags.
+type declarations map[pair]bool
+
+func (d declarations) has(p pair) bool { _, ok := d[p]; return ok }
+
+func (d declarations) sorted() []pair {
+	return slices.SortedFunc(maps.Keys(d), func(a, b pair) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Type, b.Type)) })
+}
+
+func declaredBy(writers ...Writer) declarations {
+	d := declarations{}
+	for _, w := range writers {
+		for _, t := range tagging.Of(w.Events) {
+			for _, rule := range t.Rules {
+				for _, stored := range t.Stored {
+					d[pair{rule.Name, stored}] = rule.Kind != tagging.Plain
+				}
+			}
+		}
+	}
+	return d
+}
+
+// Declares reports whether the writers have any tag or unique key.
+func (a Admin) Declares() bool {
+	return slices.ContainsFunc(a.Writers, func(w Writer) bool { return len(tagging.Of(w.Events)) > 0 })
+}
+
+// Validate reports writers that contradict each other. It does not use the database.
+func (a Admin) Validate() error {
+	var errs []error
+	all, unique := declaredBy(a.Writers...), map[string]bool{}
+	for _, w := range a.Writers {
+		own := declaredBy(w)
+		for _, p := range all.sorted() {
+			if !own.has(p) {
+				if w.Events.Contains(p.Type) {
+					errs = append(errs, fmt.Errorf("event type %q has %q in only some catalogs: declare it in all, or rename one of the types", p.Type, p.Name))
+				}
+			} else if was, seen := unique[p.Name]; seen && was != own[p] {
+				return fmt.Errorf("%q is both a tag and a unique key: give each its own name", p.Name)
+			} else {
+				unique[p.Name] = own[p]
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// missing returns the declared pairs that are not installed. It refuses a name that has changed its kind.
+func (a Admin) missing(ctx context.Context, db pgsql.DB) ([]pair, error) {
+	rows, err := a.rows(ctx, db)
+	declared := declaredBy(a.Writers...)
+	for _, r := range rows {
+		for p, unique := range declared {
+			if p.Name == r.Name && unique != r.Unique {
+				return nil, fmt.Errorf("%q is installed as a %s, but declared as a %s: use a new name", p.Name, kindOf(r.Unique), kindOf(unique))
+			}
+		}
+		delete(declared, r.pair)
+	}
+	return declared.sorted(), err
+}
+
+func kindOf(unique bool) string {
+	if unique {
+		return "unique key"
+	}
+	return "tag"
+}
+
+// CheckInstalled fails unless all declarations are installed and agree with the stored tags.
+func (a Admin) CheckInstalled(ctx context.Context) error {
+	if !a.Declares() {
+		return nil
+	}
+	missing, err := a.missing(ctx, a.DB)
+	if err != nil {
+		return err
+	} else if len(missing) > 0 {
+		return fmt.Errorf("%q of event type %q is not installed: call App.Migrate first", missing[0].Name, missing[0].Type)
+	}
+	return a.checkSample(ctx)
+}
+
+// Install adds the declarations that are missing. It enforces those whose types have no events, which makes them ready.
+func (a Admin) Install(ctx context.Context) error {
+	if !a.Declares() {
+		return nil
+	}
+	unused, err := a.missing(ctx, a.DB)
+	if err == nil {
+		err = a.checkSample(ctx)
+	}
+	if err != nil || len(unused) == 0 {
+		return err
+	}
+	var scanned int64
+	for tail := int64(maxTail + 1); tail > maxTail && len(unused) > 0; {
+		err := pgx.BeginFunc(ctx, a.DB, func(tx pgx.Tx) error {
+			head, err := a.safeHead(ctx, tx)
+			if err == nil {
+				_, err = tx.Exec(ctx, `SET LOCAL statement_timeout = 0`)
+			}
+			if err == nil {
+				unused, err = a.withoutEvents(ctx, tx, unused, scanned)
+			}
+			tail, scanned = head-scanned, head
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return a.change(ctx, func(tx pgx.Tx) error { return a.insert(ctx, tx, unused, scanned) })
+}
+
+// insert adds the missing rows. The types of unused have no events up to the position scanned.
+func (a Admin) insert(ctx context.Context, tx pgx.Tx, unused []pair, scanned int64) error {
+	missing, err := a.missing(ctx, tx) // another process may have installed some
+	if err != nil {
+		return err
+	}
+	declared, b := declaredBy(a.Writers...), &pgx.Batch{}
+	for _, p := range missing {
+		b.Queue(a.sql(`INSERT INTO {schema}.tagged_types (name, type, is_unique) VALUES ($1, $2, $3)`), p.Name, p.Type, declared[p])
+	}
+	if unused = slices.DeleteFunc(missing, func(p pair) bool { return !slices.Contains(unused, p) }); len(unused) > 0 {
+		b.Queue(a.sql(`SELECT {schema}.guard_tags('{}')`)) // waits for the writers in flight
+	}
+	if err := tx.SendBatch(ctx, b).Close(); err != nil || len(unused) == 0 {
+		return err
+	}
+	if unused, err = a.withoutEvents(ctx, tx, unused, scanned); err != nil {
+		return err
+	}
+	if err := a.guard(ctx, tx, unused); err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, a.sql(`UPDATE {schema}.tagged_types SET tagged_through = enforced_after WHERE name || ' ' || type = ANY ($1)`), keys(unused))
+	return err
+}
+
+// withoutEvents returns the pairs whose types have no events after a position.
+func (a Admin) withoutEvents(ctx context.Context, tx pgx.Tx, pairs []pair, after int64) ([]pair, error) {
+	var types []string
+	for _, p := range pairs {
+		types = append(types, p.Type)
+	}
+	var last int64
+	err := tx.QueryRow(ctx, a.sql(`
+SELECT ARRAY(SELECT DISTINCT type FROM {schema}.events WHERE position > $2 AND type = ANY ($1)), coalesce({schema}.last_drawn(), 0)`), types, after).Scan(&types, &last)
+	if err == nil {
+		err = eventrows.RequireHistory(ctx, tx, a.Schema, after, last)
+	}
+	return slices.DeleteFunc(pairs, func(p pair) bool { return slices.Contains(types, p.Type) }), err
+}
+
+func (a Admin) safeHead(ctx context.Context, db pgsql.DB) (head int64, err error) {
+	err = db.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+statussql.SafeHead+`) x`), 0).Scan(&head)
+	return head, eventrows.ExplainMissing(err)
+}
