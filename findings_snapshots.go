@@ -78,7 +78,7 @@ func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fi
 func (a *App) staleFinding(category string) []Finding {
 	found := []Finding{{
 		Code: "stale-snapshots", Subject: category,
-		Cause: fmt.Sprintf("snapshots of aggregate %q differed from a replay of their events, and were discarded", category),
+		Cause: fmt.Sprintf("snapshots or opening events of aggregate %q differed from a replay; the snapshots were discarded", category),
 		Remedy: "after a change to Evolve or an upcaster, raise Policy.Revision, so that no process keeps a cached state; " +
 			"otherwise make Evolve deterministic",
 	}}

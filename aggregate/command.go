@@ -141,6 +141,9 @@ func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, er
 	if taken, ok := errors.AsType[*eventstore.TakenError](err); ok {
 		return c.refuse(ctx, taken)
 	}
+	if closed, ok := errors.AsType[*eventstore.ClosedError](err); ok && c.work.members[closed.Stream] != nil {
+		return c.refuse(ctx, closed)
+	}
 	if refusal := c.inlineRefusal(err); refusal != nil {
 		return c.refuse(ctx, refusal)
 	}

@@ -100,6 +100,7 @@ type loaded[S any] struct {
 	resumePoint *resumePoint[S]
 	extended    *stateCopy[S] // a copy of state that is not cached yet, or nil; see recordTail
 	folded      int           // the number of events that this load folded
+	closed      bool          // the last event closes the aggregate
 	cached      bool          // the load started from a resume point
 }
 
@@ -131,7 +132,8 @@ func withType(types []string, name string) []string {
 	return append(slices.Clip(types), name)
 }
 
-// load returns the current state. It starts from the cache if possible, or else from a snapshot or the first event.
+// load returns the current state. It starts from the cache if possible, or else from a snapshot, the current
+// period or the first event.
 func (r *Repository[S, E]) load(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
 	return r.observeLoad(ctx, stream, true, func(ctx context.Context) (loaded[S], error) { return r.read(ctx, stream) })
 }
@@ -161,9 +163,12 @@ func (r *Repository[S, E]) read(ctx context.Context, stream eventstore.StreamID)
 	if r.snapshots != nil {
 		snapshotCount = r.snapshots.queue.count.Load()
 	}
-	if r.snapshots == nil || eventsOnly {
+	switch {
+	case eventsOnly:
 		state, err = r.replay(ctx, stream, eventstore.Range{})
-	} else {
+	case r.snapshots == nil:
+		state, err = r.loadPeriod(ctx, stream)
+	default:
 		state, err = r.loadWithSnapshot(ctx, stream, r.fingerprint(erasures))
 	}
 	if err != nil {
@@ -301,7 +306,7 @@ func (r *Repository[S, E]) foldAfter(
 		case !isLast(recorded):
 			return false, nil
 		default:
-			found, state.lastID = true, recorded.ID
+			found, state.lastID, state.closed = true, recorded.ID, r.typ.closedAt(recorded)
 		}
 	}
 	return found, nil
@@ -337,7 +342,7 @@ func (r *Repository[S, E]) foldOne(state *loaded[S], stream eventstore.StreamID,
 			apply(part.Type, part.Payload.(E)) // checked by Define
 		}
 	}
-	state.version, state.lastID = recorded.Version, recorded.ID
+	state.version, state.lastID, state.closed = recorded.Version, recorded.ID, r.typ.closedAt(recorded)
 	state.folded++
 	if r.snapshots != nil && state.snapshotAt.IsZero() {
 		state.snapshotAt = recorded.RecordedAt

@@ -78,7 +78,7 @@ func (allowed mergeRules) allows(decided []eventstore.EventData, by string) bool
 
 // mergeable reports whether the pending events could be merged after some concurrent events.
 func (m *typedMember[S, E]) mergeable() bool {
-	if m.creating || m.stateObserved || !m.canMerge || len(m.pending) == 0 {
+	if m.creating || m.stateObserved || !m.canMerge || len(m.pending) == 0 || m.periodStart > 0 {
 		return false
 	}
 	for i := range m.pending {
@@ -113,7 +113,7 @@ func (m *typedMember[S, E]) merge(ctx context.Context) bool {
 		return false
 	}
 	m.setBase(next)
-	if !valid || next.version == from {
+	if !valid || next.version == from || next.closed {
 		return false
 	}
 	m.state, err = m.foldPending(m.state)

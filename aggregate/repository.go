@@ -21,6 +21,7 @@ type Repository[S, E any] struct {
 	retry       Retry
 	observer    eventstore.Observer
 	snapshots   *snapshots[S]   // nil without WithSnapshots
+	periods     *periods        // nil without StartsOverAt
 	copier      *stateCopier[S] // nil if states of this type cannot be copied; retries then reload them
 	cache       *cache[S]       // nil without WithCache
 	generations cacheGenerations
@@ -91,6 +92,7 @@ func NewRepository[S, E any](store Store, typ *Type[S, E], opts ...Option) *Repo
 		panic(fmt.Sprintf("aggregate: new repository %q: a cache or snapshots would keep forgotten personal fields, because %T has no method Erasures: "+
 			"forward it to the wrapped store, or leave WithCache and WithSnapshots out", typ.category, store))
 	}
+	r.periods = newPeriods(store, typ, config.policy)
 	var err error
 	r.copier, err = newStateCopier[S]() // only a cache requires a copier
 	if config.cacheBytes > 0 {

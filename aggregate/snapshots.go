@@ -13,7 +13,6 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
-	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -88,8 +87,9 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 	}
 	s := r.snapshots
 	unusable, before := false, eventstore.Version(0)
+	reading := r.forLoad(ctx, s.store)
 	for range s.policy.Keep {
-		stored, events, err := s.store.Load(prefetch.ForFold(ctx, s.store), stream, fingerprint, before)
+		stored, events, err := s.store.Load(reading, stream, fingerprint, before)
 		if err != nil {
 			state, replayErr := r.replay(ctx, stream, eventstore.Range{})
 			if joined.Active(ctx) && (errors.Is(replayErr, eventstore.ErrInvalid) || errors.Is(replayErr, eventstore.ErrUnavailable)) {
@@ -114,7 +114,7 @@ func (r *Repository[S, E]) loadWithSnapshot(ctx context.Context, stream eventsto
 		var state loaded[S]
 		var rejection error
 		if stored.IsZero() {
-			err = r.fold(&state, stream, events)
+			state, err = r.foldPeriod(ctx, stream, events)
 		} else {
 			state, rejection, err = r.fromSnapshot(stream, stored, events)
 		}

@@ -51,7 +51,7 @@ type builds struct {
 }
 
 // newBuilds includes the name of evolve in the build, so that tests can run two releases in one executable.
-func newBuilds(store snapshot.Store, evolve any) *builds {
+func newBuilds(store, evolve any) *builds {
 	b := &builds{credit: map[string]int{}, stale: map[string]bool{}}
 	if named, ok := store.(interface{ Build() string }); ok {
 		function := runtime.FuncForPC(reflect.ValueOf(evolve).Pointer()).Name()
@@ -215,14 +215,24 @@ func (r *Repository[S, E]) discardStale(ctx context.Context, stored snapshot.Sna
 	if !r.snapshots.builds.isForeign(stored) || !r.snapshots.builds.markStale(stored) {
 		return
 	}
-	if report := r.snapshots.builds.report; report != nil {
-		defer report(ctx, r.typ.category)
+	r.snapshots.policy.Logger.WarnContext(ctx, "aggregate: snapshots of another build differ from a replay; discarding all snapshots",
+		"category", r.typ.category)
+	r.discardDerived(ctx, r.snapshots.builds)
+}
+
+// discardDerived drops the snapshots and cached states that may derive from a stale build, and reports the finding.
+func (r *Repository[S, E]) discardDerived(ctx context.Context, b *builds) {
+	if b.report != nil {
+		defer b.report(ctx, r.typ.category)
 	}
 	ctx, cancel := context.WithTimeout(ctx, discardTimeout)
 	defer cancel()
-	r.snapshots.policy.Logger.WarnContext(ctx, "aggregate: snapshots of another build differ from a replay; discarding all snapshots",
-		"category", r.typ.category)
-	_ = r.dropAllSnapshots(ctx)
+	if r.snapshots != nil {
+		_ = r.dropAllSnapshots(ctx)
+	} else if r.cache != nil {
+		r.generations.current.Add(1)
+		r.cache.clear()
+	}
 }
 
 // maxAudited limits the number of streams for which a repository remembers a successful audit.

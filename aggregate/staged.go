@@ -25,6 +25,9 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	if verdict.Of(writes) != nil { // a saga's transaction takes no locks on tags
 		return Receipt{}, stage.ErrDeferred
 	}
+	if writes[0].Closes || writes[0].PeriodStart > 0 { // the saga's statement can do neither
+		return Receipt{}, stage.ErrDeferred
+	}
 	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
 	defer span.End(new(error))
 	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata

@@ -22,15 +22,17 @@ type Type[S, E any] struct {
 	partitionKey func(id string) string
 	mergeRules   mergeRules
 	refusals     []Refusal
+	lifecycle
 }
 
-// TypeOption configures a [Type]. See [PartitionedBy], [Unaffected] and [Refuses].
+// TypeOption configures a [Type]. See [PartitionedBy], [Unaffected], [Refuses], [ClosedBy] and [StartsOverAt].
 type TypeOption interface{ applyType(*typeConfig) }
 
 type typeConfig struct {
 	partitionKey func(id string) string
 	unaffected   []unaffectedRule
 	refusals     []Refusal
+	lifecycle
 }
 
 type typeOptionFunc func(*typeConfig)
@@ -51,7 +53,7 @@ func PartitionedBy(key func(id string) string) TypeOption {
 // maps and slices in place.
 //
 // Define panics if category is not valid in a stream ID, if evolve or catalog is nil, if an event in the catalog is not
-// an E, or if [Unaffected] names an event that is not in the catalog. Call it in a package variable's initializer, so
+// an E, or if an option names an event that is not in the catalog. Call it in a package variable's initializer, so
 // that such a mistake stops the program at start-up.
 func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.Catalog, opts ...TypeOption) *Type[S, E] {
 	fail := func(format string, args ...any) {
@@ -77,9 +79,12 @@ func Define[S, E any](category string, evolve func(S, E) S, catalog *eventstore.
 	if err != nil {
 		fail("%v", err)
 	}
+	if err := config.check(catalog); err != nil {
+		fail("%v", err)
+	}
 	return &Type[S, E]{
 		category: category, evolve: evolve, catalog: catalog,
-		partitionKey: config.partitionKey, mergeRules: rules, refusals: config.refusals,
+		partitionKey: config.partitionKey, mergeRules: rules, refusals: config.refusals, lifecycle: config.lifecycle,
 	}
 }
 

@@ -184,5 +184,6 @@ func (r *Repository[S, E]) predictRead(w *Work, stream eventstore.StreamID, eras
 	} else if r.snapshots != nil && !eventsOnly {
 		read.Fingerprint = r.fingerprint(erasures)
 	}
+	read.Period = r.periods != nil && !ok && !eventsOnly
 	return read
 }

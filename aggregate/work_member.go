@@ -126,6 +126,8 @@ type typedMember[S, E any] struct {
 	base          loaded[S] // as loaded; decisions share its maps and slices
 	state         S         // includes the pending events
 	pending       []eventstore.EventData
+	closes        bool           // the last pending event closes the stream
+	periodStart   int            // see [eventstore.Write.PeriodStart]
 	resumePoint   resumePoint[S] // an immutable copy of base; valid if canMerge
 	canMerge      bool
 }
@@ -170,6 +172,10 @@ func (m *typedMember[S, E]) setBase(base loaded[S]) {
 }
 
 func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
+	if m.base.closed || m.closes {
+		m.stateObserved = true
+		return &eventstore.ClosedError{Stream: m.id}
+	}
 	events, err := decide(m.state)
 	if err != nil || len(events) == 0 {
 		m.stateObserved = true // the caller may act on this result, which depends on the state
@@ -185,7 +191,9 @@ func (m *typedMember[S, E]) decide(decide func(S) ([]E, error)) error {
 			return m.work.fail(&storeError{m.work.operation, fmt.Errorf("event %d of %s: %w", i+1, m.id, err)})
 		}
 	}
-	m.state = typ.Fold(m.state, decoded...)
+	if err := m.applyDecided(stored, decoded); err != nil {
+		return err
+	}
 	m.pending = append(m.pending, stored...)
 	return nil
 }
@@ -206,7 +214,7 @@ func (m *typedMember[S, E]) evict() { m.repository.evict(m.id) }
 
 func (m *typedMember[S, E]) write() (eventstore.Write, bool) {
 	write := eventstore.To(m.id, eventstore.Exactly(m.base.version), m.pending...)
-	write.NewIDs = true
+	write.NewIDs, write.Closes, write.PeriodStart = true, m.closes, m.periodStart
 	if key := m.repository.typ.partitionKey; key != nil {
 		write.PartitionKey = key(m.id.ID)
 	}

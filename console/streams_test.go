@@ -85,6 +85,12 @@ func TestStreamPageShowsStateWithoutPersonalData(t *testing.T) {
 	appendToTab(t, app, "1", current)
 	b.get("stream?id=tab-1").want(200, "2,001 tab.charged {", "2,002 tab.charged schema 2 {")
 
+	last := eventstore.To(tabType.Stream("1"), eventstore.AnyVersion, current)
+	last.Closes, last.PeriodStart = true, 1
+	_, err = app.Store().Append(t.Context(), last)
+	livetest.Check(t, err)
+	b.get("stream?id=tab-1&version=3").want(200, "closed", "Period starts at version 2,003", "<del>70</del> <ins>140</ins>")
+
 	appendToTab(t, app, "unopened", oldCharge)
 	b.get("stream?id=tab-unopened").want(200, "panicked at version 1", `"Amount": 70`)
 	appendToTab(t, app, "unknown", eventstore.EventData{Type: "tab.lost", Data: []byte("x")})

@@ -33,8 +33,8 @@ func Prepare(ctx context.Context, writes []Write) (prepared []Write, ownIDs bool
 	return prepare(ctx, writes, false)
 }
 
-// PreparePersonal is like [Prepare], but accepts events with personal fields or tags. Only the stores of this module,
-// which support both, can call it.
+// PreparePersonal is like [Prepare], but accepts events with personal fields or tags, and writes that close a stream.
+// Only the stores of this module, which support all three, can call it.
 func PreparePersonal(ctx context.Context, writes []Write, _ personal.Protected) (prepared []Write, ownIDs bool, err error) {
 	return prepare(ctx, writes, true)
 }
@@ -49,7 +49,7 @@ func prepare(ctx context.Context, writes []Write, allowPersonal bool) (prepared 
 	total, size := 0, 0
 	ids := make(map[uuid.UUID]struct{})
 	for i, w := range writes {
-		if err := checkWrite(w); err != nil {
+		if err := cmp.Or(checkWrite(w), checkLifecycle(w, allowPersonal)); err != nil {
 			return nil, false, err
 		}
 		if seen[w.Stream] {
@@ -113,6 +113,19 @@ func checkPersonal(w Write, e EventData, allowed bool) error {
 		return nil
 	}
 	return invalid
+}
+
+// checkLifecycle validates the fields that close a stream or start a period.
+func checkLifecycle(w Write, canClose bool) error {
+	switch {
+	case w.PeriodStart < 0 || w.PeriodStart > len(w.Events):
+		return &InvalidError{Field: "PeriodStart", Value: strconv.Itoa(w.PeriodStart), Reason: "is not an event of the write", Remedy: "count the events from 1"}
+	case w.Closes && len(w.Events) == 0:
+		return &InvalidError{Field: "Closes", Value: w.Stream.String(), Reason: "is set in a write without events", Remedy: "add the closing event"}
+	case w.Closes && !canClose:
+		return &InvalidError{Field: "Closes", Value: w.Stream.String(), Reason: "is not supported by this store", Remedy: "use the PostgreSQL store"}
+	}
+	return nil
 }
 
 func checkWrite(w Write) error {

@@ -26,6 +26,12 @@ type Write struct {
 	// Conditions fail the whole append if the events that a decision read by tag have changed. Package aggregate sets
 	// them.
 	Conditions []tagging.Condition `json:"-" msgpack:"-"`
+	// Closes closes the stream after Events. Later appends to it return a [*ClosedError]. Only the stores of this
+	// module can close a stream; [Prepare] rejects the write.
+	Closes bool
+	// PeriodStart is the number, from 1, of the event in Events that starts a new period, or 0. It lets a repository
+	// skip the earlier events. Repositories set it, and a store may ignore it.
+	PeriodStart int
 }
 
 // RepeatWindow is the number of a stream's most recent events that an append searches for its own event IDs, to detect

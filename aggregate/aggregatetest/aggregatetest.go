@@ -3,6 +3,7 @@ package aggregatetest
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,6 +21,7 @@ type Scenario[S, E any] struct {
 	typ     *aggregate.Type[S, E]
 	state   S
 	version eventstore.Version
+	closed  bool
 
 	decided   bool // When was called
 	unchecked bool // the outcome of the last When has not been checked yet
@@ -60,19 +62,25 @@ func (s *Scenario[S, E]) GivenStored(events ...eventstore.EventData) *Scenario[S
 			s.t.Fatalf("aggregatetest: GivenStored: event %d: %v", i+1, err)
 		}
 		for _, part := range parts {
-			s.state = s.typ.Fold(s.state, part.Payload.(E))
+			s.state, s.closed = s.typ.Fold(s.state, part.Payload.(E)), s.typ.Closes(part.Payload.(E))
 		}
 	}
 	return s
 }
 
-// When calls decide with the current state, and appends the resulting events to the history.
+// When calls decide with the current state, and appends the resulting events to the history. Like a command, it
+// is refused by a closed aggregate, and fails if an opening event does not carry the state.
 func (s *Scenario[S, E]) When(decide func(S) ([]E, error)) *Scenario[S, E] {
 	s.t.Helper()
 	s.requireChecked("When")
 	s.decided, s.unchecked = true, true
-	s.events, s.err = decide(s.state)
-	if s.err == nil {
+	s.events, s.err = nil, nil
+	if !s.closed {
+		s.events, s.err = decide(s.state)
+	}
+	if s.closed || s.err == nil && slices.ContainsFunc(s.events[:max(len(s.events)-1, 0)], s.typ.Closes) {
+		s.events, s.err = nil, &eventstore.ClosedError{Stream: s.typ.Stream("scenario")}
+	} else if s.err == nil {
 		s.record("When", s.events)
 	} else if len(s.events) > 0 {
 		s.t.Fatalf("aggregatetest: When: the decision returned the error %q and also %d events, which would be lost: return one or the other", s.err, len(s.events))
@@ -156,7 +164,11 @@ func (s *Scenario[S, E]) record(step string, events []E) {
 		if diff := cmp.Diff(event, readBack, everything, cmpopts.EquateEmpty(), cmpopts.EquateNaNs()); diff != "" {
 			s.t.Fatalf("aggregatetest: %s: event %d, %T, differs when read back (-stored +read):\n%s", step, i+1, event, diff)
 		}
-		s.state = s.typ.Fold(s.state, readBack)
+		if s.closed = s.typ.Closes(readBack); step == "Given" {
+			s.state = s.typ.Fold(s.state, readBack)
+		} else if s.state, s.err = s.typ.Apply(s.state, readBack); s.err != nil {
+			return
+		}
 	}
 }
 

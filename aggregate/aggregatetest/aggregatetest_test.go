@@ -75,6 +75,18 @@ func turnOn(l lamp) ([]event, error) {
 
 func idle(lamp) ([]event, error) { return nil, nil }
 
+func TestScenariosCloseAndStartPeriods(t *testing.T) {
+	t.Parallel()
+	typ := aggregate.Define("lamp", lamp.Evolve, lampType.Catalog(), aggregate.ClosedBy[measured](), aggregate.StartsOverAt[switched]())
+	decided := func(events ...event) func(lamp) ([]event, error) {
+		return func(lamp) ([]event, error) { return events, nil }
+	}
+	aggregatetest.For(t, typ).When(decided(measured{})).Then(measured{}).When(idle).ThenError(eventstore.ErrStreamClosed)
+	aggregatetest.For(t, typ).Given(measured{}).When(turnOn).ThenError(eventstore.ErrStreamClosed)
+	aggregatetest.For(t, typ).When(decided(measured{}, measured{})).ThenError(eventstore.ErrStreamClosed).ThenState(lamp{})
+	aggregatetest.For(t, typ).When(turnOn).ThenError(aggregate.ErrMisuse)
+}
+
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	aggregatetest.For(t, lampType).When(turnOn).Then(switched{On: true, At: noon.UTC()}).When(turnOn).ThenError(errAlready)

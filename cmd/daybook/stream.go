@@ -93,9 +93,9 @@ func printStreams(out io.Writer, list streamList, _ time.Time) error {
 		_, err := printLine(out, "no streams")
 		return err
 	}
-	w := newTable(out, "STREAM", "EVENTS", "LAST EVENT", "RECORDED")
+	w := newTable(out, "STREAM", "EVENTS", "LAST EVENT", "RECORDED", "STATE")
 	for _, s := range list.Streams {
-		printf(w, "%s\t%d\t%s\t%s\n", s.ID, s.Version, s.LastType, s.LastAt.Format(eventTime))
+		printf(w, "%s\t%d\t%s\t%s\t%s\n", s.ID, s.Version, s.LastType, s.LastAt.Format(eventTime), orDash(s.Lifecycle()))
 	}
 	if list.Next != "" {
 		printf(w, "more: %s\n", safetext.Command("--after %s", list.Next))
@@ -150,6 +150,9 @@ A page ends at --limit events or 4 MiB. The exit code is 2 if the stream has no 
 
 func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 	_, err := printf(out, "%s is at version %d\n", s.ID, s.Version)
+	if state := s.Lifecycle(); state != "" {
+		printf(out, "state: %s\n", state)
+	}
 	for _, e := range s.Events {
 		printf(out, "\nv%d  %s  %s  position %s\n", e.Version, typeLabel(e), e.RecordedAt.Format(eventTime), e.Position)
 		for _, f := range [][2]string{{"id", e.ID.String()}, {"correlation", e.CorrelationID}, {"causation", e.CausationID}, {"actor", e.Actor}, {"tenant", e.Tenant}} {

@@ -66,6 +66,21 @@ func TestBrowseCommands(t *testing.T) {
 	}
 }
 
+func TestStreamCommandsShowClosingAndPeriod(t *testing.T) {
+	t.Parallel()
+	pool, e := pgtest.New(t), eventstore.EventData{Type: "order.noted"}
+	write := eventstore.To(eventstore.NewStreamID("order", "1"), eventstore.NoStream, e, e, e)
+	write.Closes, write.PeriodStart = true, 2
+	_, err := livetest.Store(t, pool, postgres.Config{}).Append(t.Context(), write)
+	livetest.Check(t, err)
+	const state = "closed, period starts at version 2"
+	for args, want := range map[string]string{"list": state, "show order-1": state, "list -o json": `"period_start": 2`} {
+		if out, err := run(t, append(strings.Fields("stream "+args), "--database="+pgtest.URL(pool))...); err != nil || !strings.Contains(out, want) {
+			t.Errorf("%s: error %v, want %q in:\n%s", args, err, want, out)
+		}
+	}
+}
+
 func TestTextOutputMarksSchemaVersionsAboveOne(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)

@@ -44,13 +44,16 @@ func prepare(ctx context.Context, writes []eventstore.Write) (prepared []eventst
 	return prepared, ownIDs, err
 }
 
-// checkAppend returns an error if ctx is done, an expected version does not hold, an event ID is already stored, or a
-// condition or claim fails. The caller must hold s.mu.
+// checkAppend returns an error if ctx is done, a stream is closed, an expected version does not hold, an event ID is
+// already stored, or a condition or claim fails. The caller must hold s.mu.
 func (s *Store) checkAppend(ctx context.Context, writes []eventstore.Write, ownIDs bool) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("memory: append: %w", err)
 	}
 	for _, w := range writes {
+		if st := s.streams[w.Stream]; st != nil && st.closed && len(w.Events) > 0 {
+			return &eventstore.ClosedError{Stream: w.Stream}
+		}
 		if actual := s.version(w.Stream); !w.Expected.Holds(actual) {
 			return &eventstore.ConflictError{Stream: w.Stream, Expected: w.Expected, Actual: actual}
 		}
@@ -84,6 +87,7 @@ func (s *Store) findEventIDs(w eventstore.Write) (base eventstore.Version, found
 
 // batch is an append that has been validated, but is not yet visible to readers.
 type batch struct {
+	writes []eventstore.Write
 	events []eventstore.RecordedEvent
 	result eventstore.AppendResult
 }
@@ -91,7 +95,7 @@ type batch struct {
 // buildBatch assigns versions and positions to the events of writes. The caller must hold s.mu, and must keep other
 // appends out until the batch is published.
 func (s *Store) buildBatch(writes []eventstore.Write) batch {
-	b := batch{result: eventstore.AppendResult{Versions: make(map[eventstore.StreamID]eventstore.Version, len(writes))}}
+	b := batch{writes: writes, result: eventstore.AppendResult{Versions: make(map[eventstore.StreamID]eventstore.Version, len(writes))}}
 	now := s.now()
 	next := int64(1)
 	if n := len(s.log); n > 0 {
@@ -147,6 +151,7 @@ func (s *Store) publish(b batch) {
 		s.log = append(s.log, e)
 	}
 	s.tags.claim(tagged.Claims)
+	s.applyLifecycle(b.writes)
 	if len(b.events) > 0 {
 		close(s.grown)
 		s.grown = make(chan struct{})

@@ -23,12 +23,13 @@ func (s *Store) ReadStream(
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
+		from := max(r.From, s.periodStart(ctx, s, id))
 		log, indexes := s.streamView(id)
 		if r.To > 0 && int64(r.To) < int64(len(indexes)) {
 			indexes = indexes[:r.To]
 		}
-		if r.From > 1 {
-			indexes = indexes[min(int64(r.From-1), int64(len(indexes))):]
+		if from > 1 {
+			indexes = indexes[min(int64(from-1), int64(len(indexes))):]
 		}
 		if r.Limit > 0 && r.Limit < len(indexes) {
 			indexes = indexes[:r.Limit]

@@ -43,6 +43,9 @@ func (s *Snapshots) Load(
 		}
 	}
 	s.store.mu.Unlock()
+	if start := s.store.periodStart(ctx, s, stream); start > found.Version {
+		return snapshot.Snapshot{}, s.store.ReadStream(ctx, stream, eventstore.Range{From: start}), nil
+	}
 	found.Data = bytes.Clone(found.Data)
 	return found, s.store.ReadStream(ctx, stream, eventstore.Range{From: found.Version}), nil
 }

@@ -50,6 +50,8 @@ type Store struct {
 type stream struct {
 	partitionKey string
 	partition    int
+	closed       bool
+	period       eventstore.Version // the first version of the current period, or 0
 	// indexes holds the index in Store.log of each event, starting with version 1. It is append-only, like the log.
 	indexes []int
 }

@@ -54,6 +54,9 @@ func (s *Store) commit(ctx context.Context, p *plan) error {
 		}
 		return err
 	}
+	if p.changesLifecycle() {
+		return direct()
+	}
 	weight := p.weight()
 	if s.group == nil || p.events == 0 || weight > maxMemberWeight || s.pool.held(ctx) != nil || p.ownIDs && slices.ContainsFunc(p.writes, mayRepeatIDs) {
 		return direct()

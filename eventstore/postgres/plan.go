@@ -104,6 +104,7 @@ func (p *plan) reset() {
 // queue adds the statements of the append to b. The streams are locked by a separate statement, before any position is
 // drawn. Otherwise a writer would hold back the safe head while it waits for a lock.
 func (p *plan) queue(b *pgx.Batch) {
+	defer p.queueLifecycle(b)
 	if p.once != nil {
 		defer p.queueOutcome(b)
 	}
@@ -177,7 +178,7 @@ func (p *plan) queueOne(b *pgx.Batch, expected eventstore.Version) {
 // cannot explain a rejection, so a rejected append must be sent again with queue.
 func (p *plan) queueAlone(b *pgx.Batch) bool {
 	expected, single := p.single()
-	return single && p.once == nil && !(p.ownIDs && mayRepeatIDs(p.writes[0])) && p.queueSmall(b, expected)
+	return single && p.once == nil && !p.changesLifecycle() && !(p.ownIDs && mayRepeatIDs(p.writes[0])) && p.queueSmall(b, expected)
 }
 
 // queueSmall queues the statement for a few events of one stream, and reports whether it applies to p.

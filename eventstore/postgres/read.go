@@ -20,14 +20,14 @@ import (
 // ReadStream reads one stream; see [eventstore.StreamReader]. It fetches pages of up to 1,000 events or 4 MiB, and
 // keeps no transaction open between them. The pages are consistent because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	fetched, err := prefetch.Take(ctx, s, prefetch.Read{Stream: stream, Range: r}, (*Store).readMany)
+	fetched, err := prefetch.Take(ctx, s, prefetch.Read{Stream: stream, Range: r, Period: prefetch.IsFromPeriod(ctx, s)}, (*Store).readMany)
 	if err != nil {
 		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
 	}
 	if fetched.Events != nil {
 		return fetched.Events
 	}
-	return s.readFrom(ctx, s.source(ctx), stream, r, prefetch.IsForFold(ctx, s))
+	return s.readFrom(ctx, s.source(ctx), stream, r, s)
 }
 
 // ReadStream reads one stream in the transaction, including its uncommitted appends.
@@ -35,23 +35,28 @@ func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r 
 	if err := t.abortCause(); err != nil {
 		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
 	}
-	return t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, prefetch.IsForFold(ctx, t))
+	return t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t)
 }
 
 func (s *Store) readStream(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
 	if q == s.pool {
-		return s.readFrom(ctx, s.source(ctx), stream, r, false)
+		return s.readFrom(ctx, s.source(ctx), stream, r, nil)
 	}
-	return s.readFrom(ctx, streamread.Source{DB: q}, stream, r, false)
+	return s.readFrom(ctx, streamread.Source{DB: q}, stream, r, nil)
 }
 
-func (s *Store) readFrom(ctx context.Context, src streamread.Source, stream eventstore.StreamID, r eventstore.Range, fold bool) iter.Seq2[eventstore.RecordedEvent, error] {
+// readFrom honours the marks of package prefetch that ctx has for reader, which may be nil.
+func (s *Store) readFrom(ctx context.Context, src streamread.Source, stream eventstore.StreamID, r eventstore.Range, reader any) iter.Seq2[eventstore.RecordedEvent, error] {
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		if err := cmp.Or(stream.Validate(), r.Validate()); err != nil {
 			yield(eventstore.RecordedEvent{}, err)
 			return
 		}
-		yieldEvents(ctx, src, stream, s.ranges.layout.Load().Open(stream, r, fold), yield)
+		c := s.ranges.layout.Load().Open(stream, r, prefetch.IsForFold(ctx, reader))
+		if prefetch.IsFromPeriod(ctx, reader) {
+			c.SkipToPeriod()
+		}
+		yieldEvents(ctx, src, stream, c, yield)
 	}
 }
 
@@ -93,10 +98,13 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 		result := &results[i]
 		if read.Fingerprint != "" {
 			result.Snapshot = snapshot.Snapshot{Stream: read.Stream, Fingerprint: read.Fingerprint}
-			result.Events = snapshots.queueLoad(ctx, b, &result.Snapshot, math.MaxInt64, false)
+			result.Events = snapshots.queueLoad(ctx, b, &result.Snapshot, math.MaxInt64, false, read.Period)
 			continue
 		}
 		c := s.ranges.layout.Load().Open(read.Stream, read.Range, false)
+		if read.Period {
+			c.SkipToPeriod()
+		}
 		c.Queue(b)
 		result.Events = func(yield func(eventstore.RecordedEvent, error) bool) {
 			yieldEvents(ctx, s.source(ctx), read.Stream, c, yield)

@@ -32,8 +32,9 @@ func (s *Snapshots) Load(
 	if err := stream.Validate(); err != nil {
 		return snapshot.Snapshot{}, nil, err
 	}
+	period := prefetch.IsFromPeriod(ctx, s)
 	if before == 0 {
-		fetched, err := prefetch.Take(ctx, s.store, prefetch.Read{Stream: stream, Fingerprint: fingerprint}, (*Store).readMany)
+		fetched, err := prefetch.Take(ctx, s.store, prefetch.Read{Stream: stream, Fingerprint: fingerprint, Period: period}, (*Store).readMany)
 		if err != nil || fetched.Events != nil {
 			return fetched.Snapshot, fetched.Events, err
 		}
@@ -44,7 +45,7 @@ func (s *Snapshots) Load(
 	fetch := func() error {
 		b := s.readBatch(ctx)
 		snap = snapshot.Snapshot{Stream: stream, Fingerprint: fingerprint}
-		events = s.queueLoad(ctx, b, &snap, before, prefetch.IsForFold(ctx, s))
+		events = s.queueLoad(ctx, b, &snap, before, prefetch.IsForFold(ctx, s), period)
 		return s.store.db(ctx).SendBatch(ctx, b).Close()
 	}
 	err := fetch()
@@ -75,10 +76,16 @@ func (s *Snapshots) readBatch(ctx context.Context) *pgx.Batch {
 }
 
 // queueLoad queues the read of the snapshot for snap's stream and fingerprint. After b has run, snap holds that
-// snapshot or is zero, and the returned iterator yields the events from its version on.
-func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version, fold bool) iter.Seq2[eventstore.RecordedEvent, error] {
+// snapshot or is zero, and the returned iterator yields the events from its version on. If period is set and the
+// current period starts later, snap is zero and the events begin there.
+func (s *Snapshots) queueLoad(
+	ctx context.Context, b *pgx.Batch, snap *snapshot.Snapshot, before eventstore.Version, fold, period bool,
+) iter.Seq2[eventstore.RecordedEvent, error] {
 	store, stream := s.store, snap.Stream
 	c := store.ranges.layout.Load().Open(stream, eventstore.Range{}, fold)
+	if period {
+		c.SkipToPeriod()
+	}
 	b.Queue(store.sql.snapshotLoad, stream.String(), snap.Fingerprint, int64(before)).QueryRow(func(row pgx.Row) error {
 		err := scanSnapshot(row, snap)
 		if snap.Version == 0 {
@@ -87,7 +94,7 @@ func (s *Snapshots) queueLoad(ctx context.Context, b *pgx.Batch, snap *snapshot.
 		c.StartAt(snap.Version, snap.Position)
 		return err
 	})
-	c.QueueFromSnapshot(b, snap.Fingerprint, before)
+	c.QueueFromSnapshot(b, snap.Fingerprint, before, func() { *snap = snapshot.Snapshot{} })
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
 		yieldEvents(ctx, store.source(ctx), stream, c, yield)
 	}

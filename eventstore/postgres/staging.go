@@ -63,7 +63,7 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 // plan returns nil if the write cannot be stored, or if a function of a route panics. The write then counts as rejected.
 func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan {
 	defer func() { _ = recover() }() // the dispatcher meets the panic again, and reports it
-	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil {
+	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil && !p.changesLifecycle() {
 		return p
 	}
 	return nil

@@ -243,7 +243,7 @@ type statements struct {
 	appends                                                                           appendsql.Statements
 	streams                                                                           streamread.Statements
 	lockOne, lockAll, applySettings, restoreSettings, saveSettings                    string
-	appended, searchIDs, streamHead                                                   string
+	appended, searchIDs, streamHead, lifecycle                                        string
 	safeHead, page, pageFiltered, lastDrawn                                           string
 	sequence, sequenceScan, sequenceSettings, outboxKey, outboxRange                  string
 	blocker, ensureRanges, rangesTop, notify, consumers, relayHealth                  string
@@ -264,7 +264,7 @@ func newStatements(schema string) statements {
 	return statements{
 		appends: appendsql.New(schema), lockOne: x(lockOneSQL), lockAll: x(lockAllSQL),
 		applySettings: x(applySettingsSQL), restoreSettings: x(restoreSettingsSQL), saveSettings: x(saveSettingsSQL), searchIDs: x(searchIDsSQL),
-		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL),
+		streams: streamread.NewStatements(schema), appended: x(appendedSQL), streamHead: x(streamHeadSQL), lifecycle: x(lifecycleSQL),
 		safeHead: x(statussql.SafeHead), page: x(pageSQL), pageFiltered: x(pageFilteredSQL), lastDrawn: x(statussql.LastDrawn),
 		sequence: x(keysql.Streams), sequenceScan: x(keysql.Scan), sequenceSettings: x(keysql.Settings), outboxKey: x(outboxsql.Key), outboxRange: x(outboxsql.Range),
 		blocker: x(statussql.Blocker), ensureRanges: x(ensureRangesSQL), rangesTop: x(rangesTopSQL), notify: x(notifySQL),

@@ -73,6 +73,19 @@ func LostInJSON(value any) error {
 	return (&comparer{trusted: WriteJSON}).diffViaJSON(Copy(reflect.ValueOf(value)).Addr()).err()
 }
 
+// Difference names the first part of a state in which *a and *b differ, without any value or map key. Unless strict is
+// set, it compares as [Lost] does.
+func Difference(a, b any, strict bool) (part string, differs bool) {
+	switch found := (&comparer{strict: strict}).diff(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem()); {
+	case found == nil:
+		return "", false
+	case found.path == "":
+		return "the state", true
+	default:
+		return "field " + strings.TrimPrefix(found.path, "."), true
+	}
+}
+
 // comparer compares two addressable values of the same type, field by field.
 type comparer struct {
 	strict  bool

@@ -75,7 +75,7 @@ var rules = []rule{
 		external: [][]string{ids, testTools, syncTools},
 	},
 	{pkg: "eventstore/internal/codec", external: [][]string{ids, codecs}},
-	{pkg: "eventstore/memory", local: []string{"eventstore", "snapshot"}, external: [][]string{ids}},
+	{pkg: "eventstore/memory", local: []string{"eventstore", "internal/ctxvalue/prefetch", "snapshot"}, external: [][]string{ids}},
 	{
 		pkg: "eventstore/postgres",
 		local: []string{

@@ -18,6 +18,7 @@ type Read struct {
 	Stream      eventstore.StreamID
 	Range       eventstore.Range
 	Fingerprint string
+	Period      bool // see [FromPeriod]
 }
 
 // Result answers a Read.

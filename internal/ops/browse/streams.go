@@ -24,9 +24,22 @@ type Stream struct {
 	ID           string    `json:"stream"`
 	Version      int64     `json:"version"`
 	Closed       bool      `json:"closed"`
+	PeriodStart  int64     `json:"period_start,omitempty"` // the first version of the current period, or 0
 	PartitionKey string    `json:"partition_key,omitempty"`
 	LastType     string    `json:"last_type"`
 	LastAt       time.Time `json:"last_recorded_at"`
+}
+
+// Lifecycle describes whether the stream is closed and where its period starts. It is empty for an ordinary stream.
+func (s Stream) Lifecycle() string {
+	var states []string
+	if s.Closed {
+		states = append(states, "closed")
+	}
+	if s.PeriodStart > 0 {
+		states = append(states, fmt.Sprint("period starts at version ", s.PeriodStart))
+	}
+	return strings.Join(states, ", ")
 }
 
 // StreamFilter selects streams. With a Category, Prefix applies to the ID within it, or else to the whole ID.
@@ -75,7 +88,7 @@ func (r Reader) Stream(ctx context.Context, id string) (Stream, error) {
 // streams takes the row limit as its first argument.
 func (r Reader) streams(ctx context.Context, where string, args ...any) ([]Stream, error) {
 	streams, err := collect[Stream]("streams", r.query(ctx, `
-SELECT s.stream_id, s.version, s.closed, s.partition_key, coalesce(e.type, ''), coalesce(e.recorded_at, '0001-01-01Z')
+SELECT s.stream_id, s.version, s.closed, s.truncated_before, s.partition_key, coalesce(e.type, ''), coalesce(e.recorded_at, '0001-01-01Z')
   FROM (SELECT * FROM {schema}.streams s WHERE s.version > 0 AND `+where+` ORDER BY s.stream_id LIMIT $1) s
   LEFT JOIN LATERAL (SELECT e.type, e.recorded_at FROM {schema}.events e
                       WHERE e.stream_id = s.stream_id AND e.version = s.version LIMIT 1) e ON true

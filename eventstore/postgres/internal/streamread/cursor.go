@@ -30,6 +30,7 @@ type Cursor struct {
 	id           eventstore.StreamID
 	stream       string
 	fold         bool // read only [eventrows.FoldColumns]
+	period       bool // the start of the current period has yet to be read
 	from, to     int64
 	remaining    int
 	positionHint int64  // the expected position of the first event, or 0
@@ -78,16 +79,21 @@ func (c *Cursor) choose(q Queries) string {
 // Queue adds the query for the first Page to b. It does nothing if the table has too many partitions for a single
 // query; [Cursor.Each] then reads the page.
 func (c *Cursor) Queue(b *pgx.Batch) {
-	if c.layout.HasFewPartitions() {
+	if c.period {
+		c.queuePeriod(b, "", 0, nil)
+	} else if c.layout.HasFewPartitions() {
 		b.Queue(c.choose(c.queries), c.stream, c.from, c.to, c.limit()).Query(c.collect)
 	}
 }
 
 // QueueFromSnapshot is like [Cursor.Queue], but the page starts at the stream's latest snapshot whose version is less
 // than before. An earlier query of b must read that snapshot and call [Cursor.StartAt]. If the snapshot changes between
-// the two queries, Page stays empty and Each reads the events.
-func (c *Cursor) QueueFromSnapshot(b *pgx.Batch, fingerprint string, before eventstore.Version) {
-	if c.layout.HasFewPartitions() {
+// the two queries, Page stays empty and Each reads the events. After [Cursor.SkipToPeriod], it calls skipped if the
+// page starts after the snapshot.
+func (c *Cursor) QueueFromSnapshot(b *pgx.Batch, fingerprint string, before eventstore.Version, skipped func()) {
+	if c.period {
+		c.queuePeriod(b, fingerprint, before, skipped)
+	} else if c.layout.HasFewPartitions() {
 		c.verifyStart = true
 		b.Queue(c.choose(c.layout.sql.FromSnapshot), c.stream, fingerprint, int64(before), c.limit()).Query(c.collect)
 	}
@@ -111,9 +117,12 @@ func (c *Cursor) locate(ctx context.Context, db pgsql.DB) error {
 		c.queries, c.triedRecent, c.verifyStart = l.recent(), true, true
 		return nil
 	}
-	var version, floor int64
-	if err := db.QueryRow(ctx, l.sql.Head, c.stream).Scan(&version, &floor); err != nil && !errors.Is(err, pgx.ErrNoRows) {
+	var version, floor, period int64
+	if err := db.QueryRow(ctx, l.sql.Head, c.stream).Scan(&version, &floor, &period); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return err
+	}
+	if c.period {
+		c.startPeriod(period)
 	}
 	// Stop at the current version. A later event could be committed to a table partition that the cursor has already
 	// read, which would look like a gap.

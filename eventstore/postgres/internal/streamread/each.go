@@ -71,6 +71,10 @@ func (c *Cursor) next(ctx context.Context, src Source, emit func([]eventstore.Re
 		return nil
 	case c.missing:
 		return c.explainMissing(ctx, src.DB)
+	case c.period && c.layout.HasFewPartitions():
+		b := &pgx.Batch{}
+		c.Queue(b)
+		return src.DB.SendBatch(ctx, b).Close()
 	case c.useHints && c.hints[0].version <= c.from && c.queries.Capped == "":
 		return c.readHinted(ctx, src.DB)
 	case c.queries.Capped == "":

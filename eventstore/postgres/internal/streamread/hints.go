@@ -91,7 +91,7 @@ func (c *Cursor) readHinted(ctx context.Context, db pgsql.DB) error {
 	l, p, b := c.layout, c.newPage(), &pgx.Batch{}
 	var head int64
 	b.Queue(l.sql.Head, c.stream).QueryRow(func(row pgx.Row) error {
-		if err := row.Scan(&head, nil); !errors.Is(err, pgx.ErrNoRows) {
+		if err := row.Scan(&head, nil, nil); !errors.Is(err, pgx.ErrNoRows) {
 			return err
 		}
 		return nil

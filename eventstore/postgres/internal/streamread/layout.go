@@ -99,24 +99,27 @@ type Queries struct {
 type Statements struct {
 	Queries
 	FromSnapshot  Queries // without Summed
+	FromPeriod    string  // FromSnapshot.Capped that starts no earlier than the current period
 	Head, Missing string
 }
 
 func NewStatements(schema string) Statements {
 	const from = "(SELECT version FROM start)"
-	fromSnapshot := func(columns string) string {
+	const period = "(SELECT h.truncated_before FROM {schema}.streams h WHERE h.stream_id = $1), "
+	fromSnapshot := func(columns, floor string) string {
 		return pgsql.Expand(`
 WITH start AS MATERIALIZED (
-  SELECT coalesce((SELECT s.version FROM {schema}.stream_snapshots s
+  SELECT greatest(`+floor+`(SELECT s.version FROM {schema}.stream_snapshots s
                     WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version < $3 ORDER BY s.version DESC LIMIT 1), 1) AS version)`+
 			withHead(columns, pageSQL(cappedColumns(columns, from), "e.version >= "+from)), schema)
 	}
 	return Statements{
 		Queries: newQueries(schema, "", true),
-		Head:    pgsql.Expand(`SELECT version, floor_position FROM {schema}.streams WHERE stream_id = $1`, schema),
+		Head:    pgsql.Expand(`SELECT version, floor_position, truncated_before FROM {schema}.streams WHERE stream_id = $1`, schema),
 		Missing: pgsql.Expand(`
 SELECT row_security_active('{schema}.events'::regclass) FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
-		FromSnapshot: Queries{Capped: fromSnapshot(eventrows.Columns), Fold: fromSnapshot(eventrows.FoldColumns)},
+		FromSnapshot: Queries{Capped: fromSnapshot(eventrows.Columns, ""), Fold: fromSnapshot(eventrows.FoldColumns, "")},
+		FromPeriod:   fromSnapshot(eventrows.Columns, period),
 	}
 }
 

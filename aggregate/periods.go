@@ -1,0 +1,114 @@
+package aggregate
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"reflect"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/roundtrip"
+	"github.com/daybook-go/daybook/snapshot"
+)
+
+// periodHeader holds the fingerprint and the build of the code that has checked an opening event.
+const periodHeader = "daybook-period"
+
+// periods decides whether a load may begin at an opening event. A later release may fold the earlier events into a
+// state that the event does not carry, so it is treated like a snapshot: it needs this code's fingerprint, and those of
+// other builds are audited.
+type periods struct {
+	fingerprint string
+	stamp       eventstore.Metadata // for new opening events
+	builds      *builds
+	logger      *slog.Logger
+}
+
+// newPeriods returns nil if typ has no opening events.
+func newPeriods[S, E any](store Store, typ *Type[S, E], policy snapshot.Policy) *periods {
+	if len(typ.opening) == 0 {
+		return nil
+	}
+	policy = policy.WithDefaults()
+	state := reflect.TypeFor[S]()
+	// Unlike the fingerprint of a snapshot, the shape includes the fields that a codec skips.
+	format := roundtrip.NewVerifier(state, "").Shape() + upcast.Of(typ.catalog).Fingerprint()
+	p := &periods{fingerprint: snapshot.Fingerprint(state, format, policy.Revision), builds: newBuilds(store, typ.evolve), logger: policy.Logger}
+	p.stamp.Headers = map[string]string{periodHeader: p.fingerprint + p.builds.parameter()}
+	return p
+}
+
+// forLoad returns the context for a read of the current state from store, which may then skip earlier periods.
+func (r *Repository[S, E]) forLoad(ctx context.Context, store any) context.Context {
+	if r.periods == nil {
+		return prefetch.ForFold(ctx, store)
+	}
+	return prefetch.FromPeriod(ctx, store)
+}
+
+// loadPeriod returns the current state without using a snapshot.
+func (r *Repository[S, E]) loadPeriod(ctx context.Context, stream eventstore.StreamID) (loaded[S], error) {
+	if err := stream.Validate(); err != nil {
+		return loaded[S]{}, err
+	}
+	return r.foldPeriod(ctx, stream, r.store.ReadStream(r.forLoad(ctx, r.store), stream, eventstore.Range{}))
+}
+
+// foldPeriod folds events that begin with the stream's first event or with an opening event. If that opening event
+// cannot be trusted, it replays the whole stream instead.
+func (r *Repository[S, E]) foldPeriod(ctx context.Context, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) (state loaded[S], err error) {
+	var opening *eventstore.RecordedEvent
+	var audit bool
+	for e, err := range events {
+		if err != nil {
+			return state, err
+		}
+		if p := r.periods; p != nil && state.version == 0 && e.Version > 1 {
+			stamp := stampOf(e)
+			fingerprint, _ := splitContentType(stamp)
+			usable := fingerprint == p.fingerprint && hasType(r.typ.catalog, e.Type, r.typ.opening) && !p.builds.isStale(stamp)
+			if audit = usable && p.builds.isForeign(stamp) && p.builds.chargeAudit(stamp); audit || !usable {
+				opening = new(e)
+				break
+			}
+			state.version = e.Version - 1
+		}
+		if err := r.foldOne(&state, stream, e, nil); err != nil {
+			return state, err
+		}
+	}
+	switch {
+	case audit:
+		return r.loadAndAuditPeriod(ctx, stream, *opening)
+	case opening != nil:
+		return r.replay(ctx, stream, eventstore.Range{})
+	}
+	return state, nil
+}
+
+// stampOf describes an opening event in the form that [builds] takes.
+func stampOf(opening eventstore.RecordedEvent) snapshot.Snapshot {
+	return snapshot.Snapshot{Stream: opening.Stream, Version: opening.Version, ContentType: opening.Metadata.Headers[periodHeader]}
+}
+
+// loadAndAuditPeriod replays the stream, and compares the state at the opening event with the state that the event
+// carries. If they differ, this repository ignores all opening events of that event's build.
+func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent) (loaded[S], error) {
+	state, err := r.replay(ctx, stream, eventstore.Range{To: opening.Version})
+	if err != nil {
+		return state, err
+	}
+	carried := loaded[S]{stateInfo: stateInfo{version: opening.Version - 1}}
+	if err := r.foldOne(&carried, stream, opening, nil); err != nil {
+		return state, err
+	}
+	if field, differs := roundtrip.Difference(&state.state, &carried.state, false); differs && r.periods.builds.markStale(stampOf(opening)) {
+		r.periods.logger.WarnContext(ctx, "aggregate: opening events of another build differ from a replay; ignoring them",
+			"category", r.typ.category, "difference", field)
+		r.discardDerived(ctx, r.periods.builds)
+	}
+	err = r.fold(&state, stream, r.readForFold(ctx, stream, eventstore.Range{From: state.version + 1}))
+	return state, err
+}
