@@ -101,6 +101,10 @@ func describeEvent(event account.Event) string {
 		return "opened" + termsSuffix(e.NeverBelowZero)
 	case account.TermsChanged:
 		return "changed" + termsSuffix(e.NeverBelowZero)
+	case account.YearClosed:
+		return fmt.Sprint("closed ", e.Year)
+	case account.CarriedForward:
+		return "carried forward"
 	case account.Posted:
 		return fmt.Sprintf("posted\t%s\t%s\t%s %s\t%s", e.Date, shortKey(e.Entry), e.Amount, e.Commodity, e.Description)
 	}

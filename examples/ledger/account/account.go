@@ -19,6 +19,7 @@ var (
 	ErrBelowZero     = errors.New("rule never-below-zero: the account never goes below zero")
 	ErrTooManyDigits = fmt.Errorf("rule exact-sums: the account's amounts exceed %d digits", decimal.MaxPrec)
 	ErrOtherTerms    = errors.New("rule open-once: the account is already open with different terms")
+	ErrYearClosed    = errors.New("rule year-open: the year is closed")
 )
 
 // Refusals maps each rule's error to the code that is stored in a command's outcome.
@@ -27,6 +28,7 @@ var Refusals = []aggregate.Refusal{
 	aggregate.Refuses("never-below-zero", ErrBelowZero),
 	aggregate.Refuses("exact-sums", ErrTooManyDigits),
 	aggregate.Refuses("open-once", ErrOtherTerms),
+	aggregate.Refuses("year-open", ErrYearClosed),
 }
 
 // Event is implemented by all account events.
@@ -63,18 +65,22 @@ func (TermsChanged) accountEvent() {}
 // No event is declared with aggregate.Unaffected, although most accounts could take postings in any order. The
 // declaration would apply to every account. A posting depends on the earlier ones if the account must not go below
 // zero, or if its turnover is close to the limit of 19 digits.
-var Type = aggregate.Define("account", Account.Evolve, Events)
+var Type = aggregate.Define("account", Account.Evolve, Events, aggregate.StartsOverAt[CarriedForward]())
 
 // Events is the catalog of account events and their stored names.
 var Events = eventstore.NewCatalog(
 	eventstore.TypeOf[Opened]("account.opened"),
 	eventstore.TypeOf[Posted]("account.posted"),
-	eventstore.TypeOf[TermsChanged]("account.terms-changed"))
+	eventstore.TypeOf[TermsChanged]("account.terms-changed"),
+	eventstore.TypeOf[YearClosed]("account.year-closed"),
+	eventstore.TypeOf[CarriedForward]("account.carried-forward"))
 
 // Account is the state of the account aggregate.
 type Account struct {
 	Open           bool
 	NeverBelowZero bool
+	// ClosedYear is the last year that is closed to postings, or 0.
+	ClosedYear int
 	// Holdings is keyed by commodity.
 	Holdings map[string]Holding
 }
@@ -100,6 +106,10 @@ func (a Account) Evolve(e Event) Account {
 		a.Holdings[e.Commodity], _ = a.Holdings[e.Commodity].plus(e.Amount)
 	case TermsChanged:
 		a.NeverBelowZero = e.NeverBelowZero
+	case YearClosed:
+		a.ClosedYear = e.Year
+	case CarriedForward:
+		a = e.Account
 	}
 	return a
 }
@@ -159,6 +169,9 @@ type Post struct {
 func (c Post) Decide(a Account) ([]Event, error) {
 	if !a.Open {
 		return nil, fmt.Errorf("%w: open it first", ErrNotOpen)
+	}
+	if a.ClosedYear > 0 && c.Date.Year <= a.ClosedYear {
+		return nil, fmt.Errorf("%w: the posting is dated %s: date it after %d", ErrYearClosed, c.Date, a.ClosedYear)
 	}
 	before := a.Holdings[c.Commodity]
 	after, err := before.plus(c.Amount)

@@ -29,6 +29,7 @@ type Book struct {
 	store    aggregate.Store
 	accounts *aggregate.Repository[account.Account, account.Event]
 	entries  *aggregate.Repository[entry.Entry, entry.Event]
+	books    *aggregate.Repository[int, booksClosed]
 }
 
 // Option configures a [Book].
@@ -58,6 +59,7 @@ func New(store aggregate.Store, snapshots snapshot.Store, logger *slog.Logger, o
 		store:    store,
 		accounts: aggregate.NewRepository(store, account.Type, accounts...),
 		entries:  aggregate.NewRepository(store, entry.Type),
+		books:    aggregate.NewRepository(store, booksType),
 	}
 }
 
@@ -116,7 +118,7 @@ func (b *Book) Post(ctx context.Context, key string, e journal.Entry, opts ...Po
 		}
 	}
 	receipt, err := b.transact(ctx, func(w *aggregate.Work) error { return b.post(w, p) })
-	if errors.Is(err, journal.ErrRule) && !p.compareExisting {
+	if (errors.Is(err, journal.ErrRule) || errors.Is(err, account.ErrYearClosed)) && !p.compareExisting {
 		// An entry that breaks a rule may have been stored with AsIs, or under earlier rules. It is then a duplicate.
 		stored, loadErr := b.entries.Load(ctx, key)
 		if loadErr != nil || stored.Exists() {
@@ -172,6 +174,9 @@ func (b *Book) post(w *aggregate.Work, p postRequest) error {
 			if err := openIfNew(member); err != nil {
 				return wrapRejection(posting.Line, posting.Account, err)
 			}
+		}
+		if err := b.inheritClosedYear(w, member); err != nil {
+			return err
 		}
 		post := account.Post{
 			Entry: p.key, Date: cmp.Or(posting.Date, p.entry.Date), Description: p.entry.Description,

@@ -51,7 +51,7 @@ func wrapRejection(line int, accountName string, err error) error {
 
 var ruleErrors = []error{
 	journal.ErrRule, entry.ErrNotRecorded, entry.ErrReversed, entry.ErrKeyUsed,
-	account.ErrNotOpen, account.ErrBelowZero, account.ErrTooManyDigits, account.ErrOtherTerms,
+	account.ErrNotOpen, account.ErrBelowZero, account.ErrTooManyDigits, account.ErrOtherTerms, account.ErrYearClosed,
 }
 
 // Rejection is the parsed text of a [*RejectedError]. A stored refusal, or one from another process, is available only
