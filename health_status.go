@@ -55,7 +55,7 @@ func (a *App) statusProblem(ctx context.Context, r *runtime) *eventstore.Health 
 func firstBlockingProblem(reading overview.Reading) *eventstore.Health {
 	for _, p := range reading.Attention() {
 		switch p.Kind {
-		case overview.Findings, overview.LateEvents, overview.SlotLagging, overview.LongTransaction, overview.WorkPaused, overview.Unreadable:
+		case overview.Findings, overview.LateEvents, overview.DuplicateValues, overview.SlotLagging, overview.LongTransaction, overview.WorkPaused, overview.Unreadable:
 		default:
 			return &eventstore.Health{Component: "status", Ready: true, State: "degraded", Reason: p.Summary + " " + p.Remedy, Since: time.Now().Add(-p.Age)}
 		}

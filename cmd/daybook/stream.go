@@ -160,6 +160,9 @@ func printStream(out io.Writer, s streamEvents, _ time.Time) error {
 				printf(out, "  %-11s  %s\n", f[0], f[1])
 			}
 		}
+		for _, t := range e.Tags {
+			printf(out, "  %-11s  %s\n", t.Kind, t.Label())
+		}
 		for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
 			printf(out, "  %-11s  %s: %s\n", "header", name, e.Headers[name])
 		}

@@ -293,7 +293,7 @@ var rules = []rule{
 	{
 		pkg: "internal/ops/overview",
 		local: []string{
-			"internal/flow", "internal/ops/bulk", "internal/ops/commandadmin", "internal/ops/findingstore",
+			"internal/flow", "internal/ops/bulk", "internal/ops/commandadmin", "internal/ops/findingstore", "internal/ops/tagadmin",
 			"internal/ops/statussql", "internal/versions", "internal/worker/registry", "internal/worker/retry",
 			"outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule",
 		},

@@ -31,7 +31,7 @@ var tableRules = map[string]tableRule{
 		reads: "consumers events failed_commands held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
 		calls: "erase_all_copies erase_copies erase_reports", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {
 		owns:  "command_actions failed_commands",
 		reads: "operations outbox outcomes saga_commands segments",
@@ -51,7 +51,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures event_tags events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store tagged_types timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",

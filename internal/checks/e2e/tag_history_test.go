@@ -158,6 +158,12 @@ func TestTagsOfUnusedTypesAreReadyAtOnce(t *testing.T) {
 	livetest.Check(t, c.add("b", clubJoined{Team: "red"}))
 	c.wantTeam("red", 1)
 
+	livetest.Exec(t, pool, `ALTER TABLE daybook.events DISABLE TRIGGER require_tags`)
+	_, err = newClub(t, pool, nil, clubJoins(clubTeam), left).Open(t.Context())
+	apptest.WantError(t, err, "require_tags", "App.Migrate")
+	livetest.Check(t, c.Migrate(t.Context()))
+	apptest.WantError(t, old.add("c", clubJoined{Team: "red"}), "daybook tags relax team")
+
 	unique := eventstore.Claims(eventstore.UniqueKey{Name: "team"}, func(e clubJoined) string { return e.Team })
 	apptest.WantError(t, newClub(t, pool, nil, clubJoins(unique), left).Migrate(t.Context()), "installed as a tag, but declared as a unique key")
 

@@ -9,8 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/internal/checks/release"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
 )
 
@@ -45,6 +48,18 @@ func TestUpgrade(t *testing.T) {
 func testBankUpgrade(t *testing.T, commit string) {
 	released, current := buildBoth(t, commit, "bank")
 	t.Run("new view version while the release runs", func(t *testing.T) { testVersionRaise(t, released, current) })
+	t.Run("enforced tag", func(t *testing.T) {
+		t.Parallel()
+		pool := postgrestest.Empty(t)
+		url := postgrestest.URL(pool)
+		output(t, command(t, url, current, "migrate"))
+		type posted struct{}
+		catalog := eventstore.NewCatalog(eventstore.TypeOf[posted]("account.posted", eventstore.Tagged("branch", func(posted) string { return "main" })))
+		livetest.Check(t, livetest.Store(t, pool, postgres.Config{}).InstallTags(t.Context(), catalog))
+		if out, err := command(t, url, released, "begin").CombinedOutput(); err == nil || !strings.Contains(string(out), "daybook tags relax branch") {
+			t.Errorf("the release appended an event without its tag: %v\n%s", err, out)
+		}
+	})
 	t.Run("rollback with open offers", func(t *testing.T) {
 		t.Parallel()
 		pool := postgrestest.Empty(t)

@@ -43,6 +43,7 @@ type Event struct {
 	CorrelationID string              `json:"correlation_id,omitempty"`
 	CausationID   string              `json:"causation_id,omitempty"`
 	Headers       map[string]string   `json:"headers,omitempty"`
+	Tags          []Tag               `json:"tags,omitempty"` // only in lists, not in a tail or a trace
 	Payload       json.RawMessage     `json:"payload,omitempty"`
 }
 

@@ -146,6 +146,9 @@ func (r Reader) NewestEvents(ctx context.Context, q EventQuery) (p EventPage, er
 	for i, e := range events {
 		p.Events[i] = r.event(e)
 	}
+	if err == nil {
+		err = r.addTags(ctx, p.Events)
+	}
 	return p, err
 }
 

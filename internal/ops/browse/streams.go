@@ -128,6 +128,9 @@ func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (e
 	if next == s.Version {
 		next = 0
 	}
+	if err == nil {
+		err = r.addTags(ctx, events)
+	}
 	return events, next, err
 }
 

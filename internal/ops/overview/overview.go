@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/worker/report"
 )
 
@@ -30,6 +31,8 @@ type Reading struct {
 	OverdueTimers Backlog   `json:"overdue_timers"` // of sagas
 	Schedules     Schedules `json:"schedules"`
 	Erasures      Backlog   `json:"pending_erasures"`
+	// Tags holds the tags and unique keys.
+	Tags []tagadmin.Status `json:"tags,omitempty"`
 	// Processes are ordered by start time, live ones first. Older releases do not report themselves.
 	Processes []report.Process `json:"processes"`
 

@@ -41,6 +41,8 @@ const (
 	DeadLetters      Kind = "dead_letters"
 	CommandsRetrying Kind = "commands_retrying"
 	LateEvents       Kind = "late_events"
+	TagsNotReady     Kind = "tags_not_ready"
+	DuplicateValues  Kind = "duplicate_values"
 	Findings         Kind = "findings"
 	Lagging          Kind = "lag"
 	Rebuild          Kind = "rebuild"
@@ -63,8 +65,8 @@ const (
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
 	return []Kind{DiskFull, HistoryMissing, CheckpointAhead, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped, WorkerFailing, WorkerMissing,
-		OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed, LateEvents, Findings, Lagging, Rebuild,
-		ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, LongTransaction, WorkPaused, Unreadable}
+		OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed, LateEvents, TagsNotReady,
+		DuplicateValues, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, LongTransaction, WorkPaused, Unreadable}
 }
 
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
@@ -121,6 +123,7 @@ func (r *Reading) diagnose() {
 	}
 	r.checkWorkers()
 	r.checkWindows()
+	r.checkTags()
 	r.checkFindings()
 	for _, s := range r.Sagas {
 		r.checkSaga(s)

@@ -101,13 +101,33 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 	} else if len(missing) > 0 {
 		return fmt.Errorf("%q of event type %q is not installed: call App.Migrate first", missing[0].Name, missing[0].Type)
 	}
+	if lost, err := a.guardLost(ctx); err != nil {
+		return err
+	} else if lost {
+		return errors.New("the trigger require_tags on the events table is missing or disabled: call App.Migrate first")
+	}
 	return a.checkSample(ctx)
+}
+
+// guardLost reports enforced names without a guard, as after logical replication, which does not copy triggers.
+func (a Admin) guardLost(ctx context.Context) (lost bool, err error) {
+	err = a.DB.QueryRow(ctx, a.sql(`
+SELECT EXISTS (SELECT FROM {schema}.tagged_types WHERE enforced_after IS NOT NULL)
+   AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{schema}.events'::regclass AND tgname = 'require_tags' AND tgenabled <> 'D')`)).Scan(&lost)
+	return lost, err
 }
 
 // Install adds the declarations that are missing. It enforces those whose types have no events, which makes them ready.
 func (a Admin) Install(ctx context.Context) error {
 	if !a.Declares() {
 		return nil
+	}
+	lost, err := a.guardLost(ctx)
+	if lost {
+		err = a.change(ctx, func(tx pgx.Tx) error { return a.guard(ctx, tx, nil) })
+	}
+	if err != nil {
+		return err
 	}
 	unused, err := a.missing(ctx, a.DB)
 	if err == nil {

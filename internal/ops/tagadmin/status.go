@@ -86,7 +86,7 @@ func (r row) state() State {
 func (s Status) nextStep() string {
 	switch {
 	case s.State == Stopped:
-		return fmt.Sprintf("Deploy code that can decode and tag the event at position %d. `daybook worker` shows the error.", s.FailedAt)
+		return fmt.Sprintf("Deploy code that can decode and tag the event at position %d. `daybook worker list` shows the error.", s.FailedAt)
 	case s.State == Relaxed:
 		return fmt.Sprintf("Run `daybook tags enforce %s` when every writer declares it, or `daybook tags remove %[1]s` when none does.", s.Name)
 	case s.State == Unenforced:
