@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -9,6 +10,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	livetest.RunChild(runKillerChild)
+	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
+		if w.Role == campusRole {
+			return runCampusChild(ctx, w)
+		}
+		return runKillerChild(ctx, w)
+	})
 	goleak.VerifyTestMain(m)
 }
