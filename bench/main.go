@@ -25,6 +25,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/bench/boundary"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
@@ -107,6 +108,11 @@ var groups = []group{
 	{"app/read", withApp(false, appReadFigure)},
 	{"live/watch", withApp(false, watchFigures)},
 	{"live/transaction", withApp(false, transactionFigures)},
+	{"boundary/peers", boundaryFigures(boundary.Peers)},
+	{"boundary/command", boundaryFigures(boundary.Command)},
+	{"boundary/growth", boundaryFigures(boundary.Growth)},
+	{"boundary/untagged", boundaryFigures(boundary.Untagged)},
+	{"boundary/hot", boundaryFigures(boundary.Hot)},
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},
 	{"peers/load", withPeers(peerLoadFigures)},

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
-	"golang.org/x/sync/errgroup"
+
+	"github.com/daybook-go/daybook/bench/callers"
 )
 
 // side is one contestant of a comparison.
@@ -47,25 +47,7 @@ func divide(values, baseline []float64) []float64 {
 	return ratios
 }
 
-// callsPerSecond lets each caller repeat call for d. n counts a caller's calls from 0.
-func callsPerSecond(ctx context.Context, callers int, d time.Duration, call func(ctx context.Context, caller, n int) error) (float64, error) {
-	var total atomic.Int64
-	running, ctx := errgroup.WithContext(ctx)
-	start := time.Now()
-	for caller := range callers {
-		running.Go(func() error {
-			for n := 0; n == 0 || time.Since(start) < d; n++ {
-				if err := call(ctx, caller, n); err != nil {
-					return err
-				}
-				total.Add(1)
-			}
-			return nil
-		})
-	}
-	err := running.Wait()
-	return float64(total.Load()) / time.Since(start).Seconds(), err
-}
+var callsPerSecond = callers.PerSecond
 
 // checkRowCount verifies that a measurement stored all the rows it counted.
 func checkRowCount(ctx context.Context, pool *pgxpool.Pool, table string, want int64) error {
