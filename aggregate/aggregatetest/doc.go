@@ -1,4 +1,4 @@
-// Package aggregatetest tests an aggregate's decisions in given/when/then style, without a store.
+// Package aggregatetest tests an aggregate's decisions in given/when/then style, without a database.
 //
 //	aggregatetest.For(t, account.Type).
 //		Given(account.Opened{Owner: "ada"}, account.Deposited{Cents: 100}).
@@ -10,6 +10,8 @@
 //
 // Every event is encoded with the type's catalog and decoded again before it is folded. A scenario therefore also
 // detects events that cannot be stored, or that change when they are read back.
+//
+// [ForWork] tests a unit of work in the same style, including its boundaries and unique keys.
 //
 // A scenario does not cover versions, conflicts or metadata. Test those with a repository on
 // [github.com/daybook-go/daybook/eventstore/memory], or test a whole App with

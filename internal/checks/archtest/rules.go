@@ -117,7 +117,7 @@ var rules = []rule{
 	{pkg: "aggregate/admission", local: []string{"eventstore"}, external: [][]string{limiters}},
 	{
 		pkg:      "aggregate/aggregatetest",
-		local:    []string{"internal/testkit/cmptest", "aggregate", "eventstore", "snapshot"},
+		local:    []string{"internal/testkit/cmptest", "aggregate", "eventstore", "eventstore/memory", "snapshot"},
 		external: [][]string{ids, testTools},
 	},
 	{pkg: "aggregate/...", local: []string{"aggregate", "eventstore", "snapshot"}, external: [][]string{ids, syncTools}},
