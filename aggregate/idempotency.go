@@ -298,7 +298,7 @@ func (r Refusal) applyType(c *typeConfig)     { c.refusals = append(c.refusals, 
 func (r Refusal) applyHandle(c *handleConfig) { c.refusals = append(c.refusals, r) }
 
 // builtinRefusals are the refusals that apply to every command.
-var builtinRefusals = []Refusal{{"aggregate.exists", ErrExists}, {"eventstore.taken", eventstore.ErrTaken}, {"stream_closed", eventstore.ErrStreamClosed}}
+var builtinRefusals = []Refusal{{sentinel.CodeExists, ErrExists}, {sentinel.CodeTaken, eventstore.ErrTaken}, {"stream_closed", eventstore.ErrStreamClosed}}
 
 // expireOperation is the operation under which [Expire] stores its outcome.
 const expireOperation = "expire"

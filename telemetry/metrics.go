@@ -203,6 +203,7 @@ var errorTypes = []struct {
 	{eventstore.ErrInvalid, "invalid"},
 	{eventstore.ErrReusedKey, "reused_key"},
 	{eventstore.ErrUnknownType, "unknown_type"},
+	{eventstore.ErrTagsNotReady, "tags_not_ready"},
 	{context.DeadlineExceeded, "timeout"},
 	{context.Canceled, "canceled"},
 }

@@ -223,6 +223,13 @@ func (b *Bus) execute(ctx context.Context, c *Command) (reply Reply, err error) 
 			reply.Refused, reply.Code, err = false, "", &sentinel.Failure{Err: err}
 			return
 		}
+		if err != nil && reply.Code == "" && !isTransient(err) { // without a key, no stored outcome supplies these codes
+			if errors.Is(err, eventstore.ErrTaken) {
+				reply.Refused, reply.Code = true, sentinel.CodeTaken
+			} else if errors.Is(err, aggregate.ErrExists) {
+				reply.Refused, reply.Code = true, sentinel.CodeExists
+			}
+		}
 		if inline, ok := errors.AsType[*sentinel.InlineRefusal](err); ok {
 			reply.Refused, reply.Code = true, inline.Code
 		}

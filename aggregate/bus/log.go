@@ -109,7 +109,7 @@ func isRefusal(reply Reply, err error) bool {
 	}
 	for _, refusal := range [...]error{
 		aggregate.ErrRefused, aggregate.ErrVersion, aggregate.ErrExists, ErrForbidden, ErrInvalidCommand, eventstore.ErrReusedKey,
-		eventstore.ErrInvalid, eventstore.ErrStreamClosed, personal.ErrForgotten,
+		eventstore.ErrInvalid, eventstore.ErrTaken, eventstore.ErrStreamClosed, personal.ErrForgotten,
 	} {
 		if errors.Is(err, refusal) {
 			return true

@@ -109,23 +109,27 @@ func (a *API) explainRefusal(err error) *Problem {
 
 // registeredProblem maps an error that matches a registered type, by its sentinel or by its refusal code.
 func (p *Problems) registeredProblem(err error) *Problem {
-	code := ""
-	if stored, ok := errors.AsType[*aggregate.RefusedError](err); ok {
-		code = stored.Code
-	} else if r, ok := errors.AsType[refusal](err); ok {
-		code = r.code
-	}
-	if t, ok := p.find(err, code); ok {
+	if t, ok := p.find(err, refusalCode(err)); ok {
 		return t.newProblem(err.Error())
 	}
 	return nil
+}
+
+// refusalCode returns the code of a refusal, or "".
+func refusalCode(err error) string {
+	if stored, ok := errors.AsType[*aggregate.RefusedError](err); ok {
+		return stored.Code
+	}
+	r, _ := errors.AsType[refusal](err)
+	return r.code
 }
 
 func (t ProblemType) newProblem(detail string) *Problem {
 	return &Problem{Kind: t.Name, Detail: detail, Rule: t.Code}
 }
 
-// resourceProblem maps the errors that say that a resource is missing, is closed or already exists.
+// resourceProblem maps the errors that say that a resource is missing, is closed or already exists, or that a value is
+// taken.
 func resourceProblem(err error) *Problem {
 	switch {
 	case errors.Is(err, bus.ErrNoOperation):
@@ -137,6 +141,9 @@ func resourceProblem(err error) *Problem {
 		return &Problem{Kind: kindClosed}
 	case errors.Is(err, aggregate.ErrExists):
 		return &Problem{Kind: kindExists}
+	case errors.Is(err, eventstore.ErrTaken) && cmp.Or(refusalCode(err), sentinel.CodeTaken) == sentinel.CodeTaken:
+		// An operation has only its code, so a refusal with the application's own code is not mapped here either.
+		return &Problem{Kind: kindTaken, Detail: err.Error()}
 	}
 	return nil
 }

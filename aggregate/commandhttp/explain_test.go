@@ -90,6 +90,7 @@ func TestExplainRefusalFallsBackToRegistry(t *testing.T) {
 	}{
 		{"funds", 422, "funds", "funds|why"}, {"other", 422, "rule", "other|why"},
 		{"version", 412, "precondition", ""}, {"forbidden", 403, "forbidden", ""}, {"stream_closed", 409, "closed", ""},
+		{"aggregate.exists", 409, "exists", "aggregate.exists|why"}, {"eventstore.taken", 409, "value-taken", "eventstore.taken|why"},
 	} {
 		calls = nil
 		id := operationID(t, f.send(t, http.MethodPost, withdrawals, `{"cents":30}`, "Idempotency-Key: "+c.code, preferAsync))

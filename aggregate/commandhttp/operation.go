@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
 const eventStreamType = "text/event-stream"
@@ -100,6 +101,12 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 		}
 		if t, ok := a.cfg.Problems.find(nil, op.Code); ok {
 			return t.newProblem(op.Reason)
+		}
+		switch op.Code {
+		case sentinel.CodeExists:
+			return &Problem{Kind: kindExists}
+		case sentinel.CodeTaken:
+			return &Problem{Kind: kindTaken, Detail: op.Reason}
 		}
 		return &Problem{Kind: kindRule, Detail: op.Reason}
 	}

@@ -116,6 +116,7 @@ const (
 	kindNotAcceptable        = "not-acceptable"
 	kindInProgress           = "in-progress"
 	kindExists               = "exists"
+	kindTaken                = "value-taken"
 	kindClosed               = "closed"
 	kindBeyondLog            = "beyond-log"
 	kindOtherHistory         = "other-history"
@@ -158,6 +159,7 @@ func builtinTypes() []ProblemType {
 			Remedy: "retry shortly with the same key to get the response to that request",
 		},
 		{Name: kindExists, Status: http.StatusConflict, Title: "The resource already exists", Remedy: "read the existing resource"},
+		{Name: kindTaken, Status: http.StatusConflict, Title: "A unique value is already in use", Remedy: "send another value, with a new Idempotency-Key"},
 		{Name: kindClosed, Status: http.StatusConflict, Title: "The resource is closed to further changes", Remedy: "use another resource"},
 		{
 			Name: kindBeyondLog, Status: http.StatusConflict, Title: "The Consistency-Token refers to an unknown write",

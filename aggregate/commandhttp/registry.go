@@ -39,6 +39,7 @@ type ProblemType struct {
 //	406  not-acceptable         an operation is available only as JSON or as an event stream
 //	409  in-progress            the first request with this key is still running
 //	409  exists                 the aggregate already exists
+//	409  value-taken            another stream holds a value of a unique key; the response does not name that stream
 //	409  closed                 the stream is closed
 //	409  beyond-log             the token refers to a position that is not in the log
 //	410  other-history          the token was issued before the store was restored

@@ -151,7 +151,7 @@ func (t *term) classifyError(err error, conn connStatus, fromApplier bool) error
 // kindOf returns the kind of a failure that the database did not cause.
 func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
 	switch {
-	case errors.Is(err, eventstore.ErrNewerVersion), errors.Is(err, personal.ErrUnavailable):
+	case errors.Is(err, eventstore.ErrNewerVersion), errors.Is(err, eventstore.ErrTagsNotReady), errors.Is(err, personal.ErrUnavailable):
 		return eventstore.Environment
 	case errors.As(err, new(*eventstore.DecodeError)), errors.As(err, new(*eventstore.UnknownTypeError)):
 		return eventstore.Permanent

@@ -28,6 +28,12 @@ var (
 	ErrErasurePending = errors.New("the key is destroyed, but the erasure is not complete")
 )
 
+// The stored codes of aggregate.ErrExists and eventstore.ErrTaken.
+const (
+	CodeExists = "aggregate.exists"
+	CodeTaken  = "eventstore.taken"
+)
+
 // InlineRefusal is a declared refusal that came from an append, through an inline projection or another hook.
 type InlineRefusal struct {
 	Code string

@@ -110,6 +110,9 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 				return result{}, err
 			}
 		}
+		if errors.Is(err, eventstore.ErrTagsNotReady) && !late {
+			return result{}, d.waitForTags(e, err)
+		}
 		if d.waitIfUnavailable(ctx, err, &outages) { // the attempt does not count, and the timeout starts again
 			deadline, e.retry.spent = time.Now().Add(limit), 0
 			continue

@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/crash"
 )
 
-// These codes appear in Operation.Code and Reply.Code. The last four, and [CodeSagaOver], are refusals; the others are
+// These codes appear in Operation.Code and Reply.Code. The last five, and [CodeSagaOver], are refusals; the others are
 // failures. A refusal by the domain has the code that the domain declares.
 const (
 	// CodeUnknownType means that no handler is registered for the command.
@@ -50,6 +50,8 @@ const (
 	CodeForbidden = "forbidden"
 	// CodeClosed means that the stream is closed to new events.
 	CodeClosed = "stream_closed"
+	// CodeTaken means that another stream holds a value of an [eventstore.UniqueKey].
+	CodeTaken = sentinel.CodeTaken
 	// CodeForgotten means that the command would store personal values of a forgotten subject.
 	CodeForgotten = "subject_forgotten"
 )

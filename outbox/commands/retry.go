@@ -99,6 +99,15 @@ func (d *Dispatcher) judgeFailure(e *entry, err error, timedOut, late bool) verd
 	return retryShortly
 }
 
+// waitForTags postpones a command whose tags are not ready, and returns errWaits. Tagging a long log can take hours, so
+// the wait holds no worker and has no limit. All its attempts count as one failure, which makes it visible to operators.
+func (d *Dispatcher) waitForTags(e *entry, err error) error {
+	now, delay := d.clock.now(), min(max(time.Since(e.event.RecordedAt), minRetryDelay), maxRetryDelay)
+	e.retry = retryState{failures: max(e.retry.failures, 1), since: now, due: now.Add(backoff.Jitter(delay)), reason: safetext.Truncate(err.Error(), maxReason)}
+	d.logRetry(e)
+	return errWaits
+}
+
 // canHeal reports whether err may go away without a change of code.
 func canHeal(err error) bool {
 	return !errors.As(err, new(*eventstore.DecodeError)) && !errors.As(err, new(*stored.MisreadError)) &&
