@@ -55,8 +55,18 @@
 //		return accounts.In(w, "bob").Decide(Deposit{Cents: 40}.Decide)
 //	})
 //
+// # Enforce a rule across streams
+//
+// A [Boundary] folds the events that share a tag value, in any streams. For a value that only one stream may hold, see
+// [eventstore.UniqueKey].
+//
+//	var FreeSeats = aggregate.NewBoundary("course", Seats.Evolve, Events)
+//
+//	seats, err := FreeSeats.Read(w, "go-101") // inside Transact
+//
 // # Guarantees
 //
+//   - Events are stored only if no boundary that the command read has a new event.
 //   - Events are stored only if no aggregate that the command read has changed since, unless [Unaffected] allows the
 //     change.
 //   - A command stores all its events or none. A failed command leaves nothing behind for later commands to see.
@@ -73,5 +83,5 @@
 //   - [IfVersion] makes a command conditional on the version that the caller has seen.
 //   - [AtVersion] and [AsOf] load past states.
 //   - [Transact] lists the errors that a command can return.
-//   - [github.com/daybook-go/daybook/aggregate/aggregatetest] tests decisions without a store.
+//   - [github.com/daybook-go/daybook/aggregate/aggregatetest] tests decisions without a database.
 package aggregate

@@ -13,6 +13,9 @@
 // Stored events never change. When a struct changes, declare how to read its old events with [RenameField],
 // [DropField] or [Upcast]. [RenamedFrom], [Split] and [Retired] rename, split and remove whole event types.
 //
+// [Claims] makes a value of an event unique across streams; see [UniqueKey]. [Tagged] lets a decision read events from
+// many streams.
+//
 // # Use with App
 //
 // Pass the catalog to your aggregates, projections and sagas. A [github.com/daybook-go/daybook.App] then appends and
