@@ -87,6 +87,14 @@ REVOKE EXECUTE ON FUNCTION {schema}.guard_tags(text[]) FROM PUBLIC;
 CREATE FUNCTION {schema}.tagging_lock() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$ SELECT hashtextextended('daybook tagging {tag}', 0) $$;
 GRANT EXECUTE ON FUNCTION {schema}.tagging_lock() TO PUBLIC;
 
+-- A deletion of events waits for a batch of the backfill, so that it finds the rows that the batch stores.
+CREATE FUNCTION {schema}.await_tagging() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM pg_advisory_xact_lock({schema}.tagging_lock());
+  RETURN NULL;
+END $$;
+CREATE TRIGGER await_tagging BEFORE DELETE ON {schema}.events FOR EACH STATEMENT EXECUTE FUNCTION {schema}.await_tagging();
+
 -- An erasure frees the subject's values, whichever release runs it. Its later phases remove the rows of appends that
 -- were in progress.
 CREATE FUNCTION {schema}.erase_tags() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

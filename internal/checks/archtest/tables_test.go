@@ -29,7 +29,7 @@ var tableRules = map[string]tableRule{
 	"eventstore/privacy/erasure": {
 		owns:  "erasures",
 		reads: "consumers events failed_commands held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
-		calls: "erase_all_copies erase_copies erase_reports", // erasure redacts error texts in many tables, some of which the workers' role cannot update
+		calls: "erase_all_copies erase_copies erase_reports erase_tags", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {

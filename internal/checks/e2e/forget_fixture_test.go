@@ -203,7 +203,7 @@ func (fx privacyFixture) dumpTables() string {
 	for _, table := range livetest.QueryColumn[string](fx, fx.pool, `
 SELECT format('COPY %s.%I (%s)', relnamespace::regnamespace, relname, string_agg(quote_ident(attname), ', '))
   FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
- WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')
+ WHERE relkind = 'r' AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND relnamespace::regnamespace::text NOT IN ('pg_catalog', 'information_schema')
  GROUP BY relnamespace, relname`) {
 		dump.WriteString(table + " FROM stdin;\n")
 		livetest.Check(fx, fx.pool.AcquireFunc(fx.Context(), func(conn *pgxpool.Conn) error {

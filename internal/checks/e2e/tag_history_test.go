@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -163,6 +164,11 @@ func TestTagsOfUnusedTypesAreReadyAtOnce(t *testing.T) {
 	apptest.WantError(t, err, "require_tags", "App.Migrate")
 	livetest.Check(t, c.Migrate(t.Context()))
 	apptest.WantError(t, old.add("c", clubJoined{Team: "red"}), "daybook tags relax team")
+
+	joiner := eventstore.TypeOf[clubLeft]("club.moved", eventstore.Tagged("team", func(clubLeft) string { return "red" }))
+	next := newClub(t, pool, nil, clubJoins(clubTeam), joiner, eventstore.Retired("club.left"))
+	livetest.Check(t, next.Migrate(t.Context()))
+	next.wantTeam("red", 1)
 
 	unique := eventstore.Claims(eventstore.UniqueKey{Name: "team"}, func(e clubJoined) string { return e.Team })
 	apptest.WantError(t, newClub(t, pool, nil, clubJoins(unique), left).Migrate(t.Context()), "installed as a tag, but declared as a unique key")
@@ -348,4 +354,39 @@ func TestTaggingSkipsForgottenSubjects(t *testing.T) {
 		t.Errorf("got the duplicates %v after the erasure", got)
 	}
 	livetest.Check(t, c.Migrate(t.Context())) // the sample agrees
+}
+
+func TestTaggingLeavesNoRowsOfDeletedEvents(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	migratedClub(t, pool, clubJoins()).importJoins("m", 1)
+	livetest.Exec(t, pool, `ALTER TABLE daybook.events DISABLE TRIGGER refuse_change`)
+	deleted := make(chan error, 1)
+	deleteMeanwhile := sync.OnceFunc(func() {
+		go func() {
+			_, err := pool.Exec(t.Context(), `DO $$ BEGIN DELETE FROM daybook.events; DELETE FROM daybook.event_tags; END $$`)
+			deleted <- err
+		}()
+		livetest.Until(t, pool, "the deletion waits", `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory')`)
+	})
+	c := migratedClub(t, pool, clubJoins(eventstore.Tagged("team", func(e clubJoined) string { deleteMeanwhile(); return e.Team })))
+	livetest.Check(t, c.EnforceTag(t.Context(), "team"))
+	livetest.Check(t, <-deleted)
+	c.wantTeam("red", 0)
+}
+
+func TestTagsNoticeAFieldThatBecamePersonal(t *testing.T) {
+	t.Parallel()
+	type plain struct{ Person, Email string }
+	fx, email := newPrivacyFixture(t), eventstore.UniqueKey{Name: "email"}
+	old := migratedClub(t, fx.pool, eventstore.TypeOf[plain]("club.mailed", eventstore.Claims(email, func(e plain) string { return e.Email })))
+	livetest.Check(t, old.add("bob", plain{"bob", "bob@example.com"}))
+	c := newClub(t, fx.pool, privacy.LocalKeyset(fx.keyset),
+		eventstore.TypeOf[clubMailed]("club.mailed", eventstore.Claims(email, func(e clubMailed) string { return e.Email })))
+	apptest.WantError(t, c.Migrate(t.Context()), "differ", "daybook tags relax email")
+	livetest.Check(t, tagadmin.Admin{DB: fx.pool}.Relax(t.Context(), "email"))
+	livetest.Check(t, c.EnforceTag(t.Context(), "email"))
+	if got := livetest.QueryValue[string](t, fx.pool, `SELECT string_agg(subject || value, ' ') FROM daybook.event_tags`); got != "bob" {
+		t.Errorf("got %q, want the subject without a value", got)
+	}
 }

@@ -35,7 +35,7 @@ func (a Admin) Backfill(ctx context.Context, only string) (behind string, failed
 	if err != nil || len(rows) == 0 {
 		return "", err
 	}
-	head, err := a.safeHead(ctx, a.DB)
+	head, err := a.safeHead(ctx)
 	if err != nil {
 		return "", err
 	}

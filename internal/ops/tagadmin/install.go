@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -138,20 +139,20 @@ func (a Admin) Install(ctx context.Context) error {
 	}
 	var scanned int64
 	for tail := int64(maxTail + 1); tail > maxTail && len(unused) > 0; {
-		err := pgx.BeginFunc(ctx, a.DB, func(tx pgx.Tx) error {
-			head, err := a.safeHead(ctx, tx)
-			if err == nil {
-				_, err = tx.Exec(ctx, `SET LOCAL statement_timeout = 0`)
-			}
-			if err == nil {
+		head, err := a.safeHead(ctx)
+		if err != nil {
+			return err
+		}
+		err = pgx.BeginFunc(ctx, a.DB, func(tx pgx.Tx) (err error) {
+			if _, err = tx.Exec(ctx, `SET LOCAL statement_timeout = 0; SET LOCAL jit = off`); err == nil {
 				unused, err = a.withoutEvents(ctx, tx, unused, scanned)
 			}
-			tail, scanned = head-scanned, head
 			return err
 		})
 		if err != nil {
 			return err
 		}
+		tail, scanned = head-scanned, head
 	}
 	return a.change(ctx, func(tx pgx.Tx) error { return a.insert(ctx, tx, unused, scanned) })
 }
@@ -197,7 +198,9 @@ SELECT ARRAY(SELECT DISTINCT type FROM {schema}.events WHERE position > $2 AND t
 	return slices.DeleteFunc(pairs, func(p pair) bool { return slices.Contains(types, p.Type) }), err
 }
 
-func (a Admin) safeHead(ctx context.Context, db pgsql.DB) (head int64, err error) {
-	err = db.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+statussql.SafeHead+`) x`), 0).Scan(&head)
+func (a Admin) safeHead(ctx context.Context) (head int64, err error) {
+	err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, a.sql(`SELECT coalesce(x.safe, 0) FROM (`+statussql.SafeHead+`) x`), 0).Scan(&head)
+	})
 	return head, eventrows.ExplainMissing(err)
 }

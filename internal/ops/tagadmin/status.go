@@ -48,14 +48,17 @@ func (a Admin) List(ctx context.Context) ([]Status, error) {
 	rows, err := a.rows(ctx, a.DB)
 	var head int64
 	if err == nil && slices.ContainsFunc(rows, func(r row) bool { return !r.Ready }) {
-		head, err = a.safeHead(ctx, a.DB)
+		head, err = a.safeHead(ctx)
 	}
 	list := []Status{}
 	for i, r := range rows {
 		if i == 0 || r.Name != rows[i-1].Name {
 			list = append(list, Status{Name: r.Name, Kind: kindOf(r.Unique), State: Ready, Percent: 100})
 			if r.Unique && err == nil {
-				list[len(list)-1].Duplicates, err = tagsql.Duplicates(ctx, a.DB, a.Schema, r.Name)
+				err = bulk.Tx{ReadOnly: true}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
+					list[len(list)-1].Duplicates, err = tagsql.Duplicates(ctx, tx, a.Schema, r.Name)
+					return err
+				})
 			}
 		}
 		s := &list[len(list)-1]
