@@ -51,7 +51,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures event_tags events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store tagged_types timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
