@@ -24,12 +24,9 @@ func (a *App) lostTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Findin
 // erasureFindings reports personal data that remains after an erasure, and read models in which all forgotten subjects
 // share one key.
 func (a *App) erasureFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	if !a.wiring.needsKeys {
-		return nil, nil
-	}
 	found, err := erasure.New(pool, a.cfg.Schema).Findings(ctx)
-	if err != nil {
-		return nil, err
+	if err != nil || !a.wiring.needsKeys {
+		return found, err
 	}
 	type key struct {
 		Projection, Table, Column string

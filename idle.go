@@ -134,8 +134,8 @@ func (a *App) pendingWork(ctx context.Context) (string, error) {
 	if pending = cmp.Or(pending, rebuild); pending == "" && r.sagas != nil {
 		pending, err = r.sagas.Pending(ctx)
 	}
-	if pending == "" && err == nil && r.keys != nil {
-		pending, err = a.finishErasures(ctx)
+	if pending == "" && err == nil {
+		pending, err = a.finishErasures(ctx, r)
 	}
 	if pending == "" && err == nil {
 		pending, err = a.finishTagging(ctx)

@@ -14,8 +14,10 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -126,22 +128,57 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 	if err != nil {
 		return status, err
 	}
+	return status, a.reportRemains(status, fmt.Sprintf("subject %q is forgotten", subject))
+}
+
+// DeleteStream removes the events of a stream and their copies in the store, and records the actor and the reason. It
+// cannot be undone. Read models are rebuilt without the events, so totals across streams change. To keep the history,
+// close the stream instead.
+//
+// The stream is closed at once, and its ID is never used again. Once its consumers have processed the events, loads
+// return [eventstore.ErrStreamDeleted]. A stream that has never had an event is an [eventstore.ErrStreamNotFound].
+// After the first deletion, earlier releases of Daybook cannot open the store.
+//
+// DeleteStream waits, resumes and reports remaining copies as [App.Forget] does. Do not call it from a handler.
+func (a *App) DeleteStream(ctx context.Context, stream eventstore.StreamID, actor, reason string) (erasure.Status, error) {
+	err := stream.Validate()
+	if joined.Active(ctx) {
+		err = errors.New("a deletion cannot join a transaction: call DeleteStream after the commit")
+	}
+	if err != nil {
+		return erasure.Status{}, fmt.Errorf("daybook: delete stream %q: %w", stream, err)
+	}
+	status, err := a.Erasures().Forget(ctx, erasure.Request{Stream: stream.String(), Actor: actor, Reason: reason})
+	if err != nil {
+		return status, err
+	}
+	return status, a.reportRemains(status, fmt.Sprintf("stream %q is deleted", stream))
+}
+
+// reportRemains logs the findings of a completed erasure. With Config.Strict, it returns those that are not accepted.
+func (a *App) reportRemains(status erasure.Status, result string) (err error) {
 	found := status.Findings()
 	finding.Accept(found, a.cfg.Accept)
 	a.logFindings(found)
 	for _, f := range found {
 		if a.cfg.Strict && !f.Accepted {
-			err = errors.Join(err, fmt.Errorf("daybook: subject %q is forgotten, but %w: %s", subject, ErrFinding, f))
+			err = errors.Join(err, fmt.Errorf("daybook: %s, but %w: %s", result, ErrFinding, f))
 		}
 	}
-	return status, err
+	return err
 }
 
-// Erasures returns the API that starts, lists, exports and imports erasures. It uses the pool passed to [New].
+// Erasures returns the API that starts, lists, exports and imports erasures and deletions.
+// It uses the pool passed to [New].
 func (a *App) Erasures() *erasure.Erasures { return erasure.New(a.pool, a.cfg.Schema) }
 
 // finishErasures waits for unfinished erasures, and describes them as pending work. It returns "" if there were none.
-func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
+func (a *App) finishErasures(ctx context.Context, r *runtime) (work string, _ error) {
+	var pending bool // checked first, so that an App without erasures needs no connection for them
+	const sql = "SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL)"
+	if err := a.healthDB(r).QueryRow(ctx, pgsql.Expand(sql, a.cfg.Schema)).Scan(&pending); !pending {
+		return "", err
+	}
 	for status, err := range a.Erasures().All(ctx) {
 		if err == nil && !status.Complete() {
 			work = "an erasure is pending: see `daybook erasure list`"
@@ -160,6 +197,13 @@ func (a *App) finishErasures(ctx context.Context) (work string, _ error) {
 func (lazyStore) NotePersonalLoad(ctx context.Context) {
 	if _, inCommand := bus.CommandFrom(ctx); !inCommand {
 		handlertx.NoteRead(ctx, versions.AggregateSource)
+	}
+}
+
+// NoteLoad is like NotePersonalLoad for any aggregate, so that the deletion of a stream rebuilds the projection.
+func (lazyStore) NoteLoad(ctx context.Context, category string) {
+	if _, inCommand := bus.CommandFrom(ctx); !inCommand && handlertx.From(ctx) != nil {
+		handlertx.NoteRead(ctx, versions.StreamSource(category))
 	}
 }
 

@@ -63,9 +63,7 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 	if r.pool != nil {
 		workerCtx := service.WithPool(ctx, r.pool)
 		s.start(workerCtx, r.letters.Run)
-		if r.keys != nil {
-			s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
-		}
+		s.start(reportCtx, func(ctx context.Context) error { return a.Erasures().Run(ctx, a.cfg.Logger) })
 		if a.tags(a.pool).Declares() {
 			s.start(workerCtx, a.tagHistory)
 		}

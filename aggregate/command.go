@@ -48,7 +48,9 @@ func (c *command) refuse(ctx context.Context, err error) (Receipt, error) {
 		return Receipt{}, err
 	}
 	outcome, refused := c.key.refusalOutcome(err, c.work.refusals())
-	if c.work.failed != nil || !refused {
+	if errors.Is(c.work.failed, eventstore.ErrStreamDeleted) { // the only failure of a load that is final
+		outcome, _ = c.key.refusalOutcome(eventstore.ErrStreamDeleted, nil)
+	} else if c.work.failed != nil || !refused {
 		return c.resolveDuplicate(ctx, err)
 	}
 	_, streams, _ := c.work.writes()

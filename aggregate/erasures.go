@@ -20,6 +20,11 @@ type loadObserver interface {
 	NotePersonalLoad(ctx context.Context)
 }
 
+// categoryObserver is implemented by stores that track which callers load streams that may be deleted later.
+type categoryObserver interface {
+	NoteLoad(ctx context.Context, category string)
+}
+
 // erasureTracker prevents a state that was folded from personal fields from outliving an erasure. Cached states and
 // snapshots carry the store's erasure count from before their load, and are used only while that count is current.
 type erasureTracker struct {

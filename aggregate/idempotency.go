@@ -298,7 +298,10 @@ func (r Refusal) applyType(c *typeConfig)     { c.refusals = append(c.refusals, 
 func (r Refusal) applyHandle(c *handleConfig) { c.refusals = append(c.refusals, r) }
 
 // builtinRefusals are the refusals that apply to every command.
-var builtinRefusals = []Refusal{{sentinel.CodeExists, ErrExists}, {sentinel.CodeTaken, eventstore.ErrTaken}, {"stream_closed", eventstore.ErrStreamClosed}}
+var builtinRefusals = []Refusal{
+	{sentinel.CodeExists, ErrExists}, {sentinel.CodeTaken, eventstore.ErrTaken},
+	{"stream_deleted", eventstore.ErrStreamDeleted}, {"stream_closed", eventstore.ErrStreamClosed}, // in this order, because a deleted stream is closed too
+}
 
 // expireOperation is the operation under which [Expire] stores its outcome.
 const expireOperation = "expire"

@@ -63,6 +63,7 @@ func FromEvents() LoadOption { return func(c *loadConfig) { c.replay = true } }
 // Besides errors of the store, Load returns:
 //
 //   - [*eventstore.InvalidError] for an invalid ID.
+//   - [eventstore.ErrStreamDeleted] if the aggregate's stream was deleted.
 //   - [*eventstore.UnknownTypeError] for an event that is not in the catalog. Deploy a release that knows the event.
 //   - [eventstore.ErrNewerVersion] for an event that a newer release wrote. Send the request to a newer process.
 //   - [*eventstore.DecodeError] for an event that this release cannot decode.
@@ -75,6 +76,9 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 		r.erasures.observer.NotePersonalLoad(ctx)
 	}
 	stream := r.typ.Stream(id)
+	if observer, ok := r.store.(categoryObserver); ok {
+		observer.NoteLoad(ctx, stream.Category)
+	}
 	state, err := r.observeLoad(ctx, stream, config == loadConfig{}, func(ctx context.Context) (loaded[S], error) {
 		switch {
 		case config.asOf != nil:

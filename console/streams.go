@@ -63,6 +63,9 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 	} else if err != nil {
 		return page{}, err
 	}
+	if stream.EventsRemoved() {
+		return page{Template: "stream_deleted", Title: stream.ID, Badge: "deleted", Data: stream.Deletion}, nil
+	}
 	v := &streamView{Stream: stream}
 	if err := v.readEvents(ctx, r); err != nil {
 		return page{}, err
@@ -83,7 +86,9 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 		}
 	}
 	p := page{Template: "stream", Title: stream.ID, Subtitle: plural(stream.Version, "event"), Data: v, Static: r.param("replay") != ""}
-	if stream.Closed {
+	if stream.Deletion != nil {
+		p.Badge, p.Subtitle = "deleted", p.Subtitle+", "+stream.Deletion.String()
+	} else if stream.Closed {
 		p.Badge = "closed"
 	}
 	return p, v.readState(ctx, r)

@@ -223,3 +223,15 @@ func TestPartialTraceListsSagaCommands(t *testing.T) {
 	d.order("813")
 	d.get("stream?id=parcel-812").want(200, "may be incomplete", "delivery 812 ship refused the <carrier> is closed", "pay done its events, if any, are outside this range")
 }
+
+func TestStreamPageShowsADeletion(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	app := daybooktest.Start(t, daybook.Config{}, func(app *daybook.App) { daybook.Aggregate(app, tabType) }).App
+	openTab(t, app, "1")
+	_, err := app.DeleteStream(t.Context(), tabType.Stream("1"), "support", "ticket 7")
+	livetest.Check(t, err)
+	b := visit(t, app, operator)
+	b.get("stream?id=tab-1").want(200, "was deleted", "support", "ticket 7").lacks("by the window")
+	b.get("streams?category=tab").want(200, "tab-1 deleted").lacks("0001")
+}

@@ -22,6 +22,8 @@ var (
 	// ErrStreamClosed means that the stream accepts no more events. Treat it like a refusal by a domain rule. See
 	// [*ClosedError].
 	ErrStreamClosed = errors.New("eventstore: stream closed")
+	// ErrStreamDeleted is the error of reading a deleted stream. It also matches [ErrStreamClosed].
+	ErrStreamDeleted = fmt.Errorf("%w and deleted", ErrStreamClosed)
 	// ErrUnknownType means that the catalog does not know an event's type. Deploy code that knows it. Do not skip the
 	// event, or it is lost. See [*UnknownTypeError].
 	ErrUnknownType = errors.New("eventstore: unknown event type")

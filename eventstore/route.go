@@ -77,7 +77,7 @@ func (r Route) Validate() error {
 // Accepts reports whether the route publishes the event. The control events of package window, which no application
 // catalog decodes, are published only if Types contains "daybook.window".
 func (r Route) Accepts(stream StreamID, e EventData) bool {
-	if control.Is(stream.Category, e.Type) && !slices.Contains(r.Types, control.Type) {
+	if control.Is(stream.Category, e.Type) && !slices.Contains(r.Types, e.Type) {
 		return false
 	}
 	return (len(r.Categories) == 0 || slices.Contains(r.Categories, stream.Category)) &&

@@ -137,6 +137,8 @@ func resourceProblem(err error) *Problem {
 		return &Problem{Kind: kindNotFound, Title: "There is no such operation", Remedy: remedy}
 	case errors.Is(err, eventstore.ErrStreamNotFound):
 		return &Problem{Kind: kindNotFound}
+	case errors.Is(err, eventstore.ErrStreamDeleted):
+		return &Problem{Kind: kindDeleted}
 	case errors.Is(err, eventstore.ErrStreamClosed):
 		return &Problem{Kind: kindClosed}
 	case errors.Is(err, aggregate.ErrExists):

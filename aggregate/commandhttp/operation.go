@@ -91,6 +91,8 @@ func (a *API) operationProblem(op bus.Operation) *Problem {
 			return &Problem{Kind: kindPrecondition, Field: "If-Match"}
 		case "forbidden":
 			return &Problem{Kind: kindForbidden}
+		case "stream_deleted":
+			return &Problem{Kind: kindDeleted}
 		case "stream_closed":
 			return &Problem{Kind: kindClosed}
 		}

@@ -118,6 +118,7 @@ const (
 	kindExists               = "exists"
 	kindTaken                = "value-taken"
 	kindClosed               = "closed"
+	kindDeleted              = "deleted"
 	kindBeyondLog            = "beyond-log"
 	kindOtherHistory         = "other-history"
 	kindPrecondition         = "precondition"
@@ -161,6 +162,7 @@ func builtinTypes() []ProblemType {
 		{Name: kindExists, Status: http.StatusConflict, Title: "The resource already exists", Remedy: "read the existing resource"},
 		{Name: kindTaken, Status: http.StatusConflict, Title: "A unique value is already in use", Remedy: "send another value, with a new Idempotency-Key"},
 		{Name: kindClosed, Status: http.StatusConflict, Title: "The resource is closed to further changes", Remedy: "use another resource"},
+		{Name: kindDeleted, Status: http.StatusGone, Title: "The resource was deleted", Remedy: "use another resource"},
 		{
 			Name: kindBeyondLog, Status: http.StatusConflict, Title: "The Consistency-Token refers to an unknown write",
 			Remedy: "drop the token and contact the operator; the write may have been lost",

@@ -42,6 +42,7 @@ type ProblemType struct {
 //	409  value-taken            another stream holds a value of a unique key; the response does not name that stream
 //	409  closed                 the stream is closed
 //	409  beyond-log             the token refers to a position that is not in the log
+//	410  deleted                the stream was deleted
 //	410  other-history          the token was issued before the store was restored
 //	412  precondition           version mismatch; ETag has the current version
 //	413  too-large              the body exceeds Config.MaxBody

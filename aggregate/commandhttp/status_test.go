@@ -99,6 +99,7 @@ func TestStatuses(t *testing.T) {
 		{"in-progress", 409, fails(&eventstore.InProgressError{}), postScripted, `{}`, nil, hasRetryAfter},
 		{"exists", 409, nil, "PUT /accounts/rich", `{"owner":"bob"}`, nil, nil},
 		{"value-taken", 409, fails(&eventstore.TakenError{Key: "email"}), postScripted, `{}`, nil, nil},
+		{"deleted", 410, fails(eventstore.ErrStreamDeleted), postScripted, `{}`, nil, nil},
 		{"closed", 409, fails(&eventstore.ClosedError{}), postScripted, `{}`, nil, nil},
 		{"beyond-log", 409, waits(&eventstore.HistoryError{Reason: "beyond the log"}), get, "", []string{tokenHeader}, nil},
 		{"other-history", 410, nil, get, "", []string{"Consistency-Token: " + f.token(uuid.New())}, nil},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,18 +139,18 @@ func erasureCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "erasure",
 		Short: "List erasures, and reapply them after a restore",
-		Long: `An erasure is the record of one "daybook forget". Restoring an older backup
-brings destroyed keys back. Keep an export apart from your backups, and import
-it after a restore.`,
+		Long: `An erasure is the record of one "daybook forget" or "daybook stream delete".
+Restoring an older backup brings destroyed keys and deleted streams back. Keep
+an export apart from your backups, and import it after a restore.`,
 		Example: examples(`erasure list`),
 		Args:    rejectUnknownCommand, RunE: showHelp,
 	}
 	list := &cobra.Command{
 		Use:   "list",
 		Short: "List erasures and their progress",
-		Long: `List each erased subject with the actor, reason, time, pending work, and the
-places that were not erased or not checked. JSON output is one object per
-erasure.`,
+		Long: `List each erased subject and deleted stream with the actor, reason, time,
+pending work, and the places that were not erased or not checked. JSON output is
+one object per erasure.`,
 		Example: examples(`erasure list -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -172,9 +173,9 @@ either format.`,
 	var w waitFlags
 	importList := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Forget every subject of an export",
-		Long: `Forget every subject of an export, and redo the outdated erasures among them.
-Use - as FILE to read standard input.`,
+		Short: "Reapply the erasures and deletions of an export",
+		Long: `Forget every subject of an export, delete its streams, and redo the outdated
+erasures among them. Use - as FILE to read standard input.`,
 		Example: examples(`erasure import erasures.jsonl`),
 		Args:    namedArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -192,7 +193,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 		state := "pending: " + strings.Join(status.Pending, "; ")
 		if status.Complete() {
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
-			if status.Events == 0 && len(status.NotErased) == 0 {
+			if status.Events == 0 && len(status.NotErased) == 0 && status.Stream == "" {
 				state += "; no event had its values: check the spelling"
 			}
 		}
@@ -219,7 +220,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 			err = printJSON(s.out, status)
 		} else if err == nil {
 			_, err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
-				status.Subject, status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
+				cmp.Or(status.Subject, "stream "+status.Stream), status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
 		}
 		if err != nil {
 			return err

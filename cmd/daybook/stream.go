@@ -49,13 +49,13 @@ func streamCommand(s *settings) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "stream",
 		Aliases: []string{"streams"},
-		Short:   "List streams and show their events",
+		Short:   "List streams, show their events, and delete them",
 		Long:    "A stream holds the events of one entity. Its ID is a category, a dash and a key: order-812.",
 		Example: "  daybook stream list --category order\n  daybook stream show order-812",
 		Args:    cobra.NoArgs,
 		RunE:    showHelp,
 	}
-	cmd.AddCommand(streamListCommand(s), streamShowCommand(s))
+	cmd.AddCommand(streamListCommand(s), streamShowCommand(s), streamDeleteCommand(s))
 	return cmd
 }
 
@@ -95,7 +95,11 @@ func printStreams(out io.Writer, list streamList, _ time.Time) error {
 	}
 	w := newTable(out, "STREAM", "EVENTS", "LAST EVENT", "RECORDED", "STATE")
 	for _, s := range list.Streams {
-		printf(w, "%s\t%d\t%s\t%s\t%s\n", s.ID, s.Version, s.LastType, s.LastAt.Format(eventTime), orDash(s.Lifecycle()))
+		recorded := s.LastAt.Format(eventTime)
+		if s.EventsRemoved() {
+			s.Version, recorded = 0, "-"
+		}
+		printf(w, "%s\t%d\t%s\t%s\t%s\n", s.ID, s.Version, orDash(s.LastType), recorded, sanitize(orDash(s.Lifecycle()), 200))
 	}
 	if list.Next != "" {
 		printf(w, "more: %s\n", safetext.Command("--after %s", list.Next))

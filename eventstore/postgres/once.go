@@ -190,6 +190,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcome) error {
 	var marks []eventstore.Mark
 	mapped := false
+streams:
 	for _, part := range o.Streams {
 		if part.Events == 0 {
 			continue
@@ -200,7 +201,9 @@ func (s *Store) findEvents(ctx context.Context, q pgsql.DB, o *eventstore.Outcom
 		}
 		var last eventstore.RecordedEvent
 		for e, err := range s.readStream(ctx, q, part.Stream, eventstore.Range{From: from, To: part.Version}) {
-			if err != nil {
+			if errors.Is(err, eventstore.ErrStreamDeleted) { // no read model has to catch up with these events
+				continue streams
+			} else if err != nil {
 				return err
 			}
 			mapped, last = mapped || s.mapsEvent(e), e

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -89,7 +90,8 @@ func MarkReaders(ctx context.Context, tx pgx.Tx, store string, subjects, names [
 	return insertMarks(ctx, tx, store, `
 SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+buildsWithDefinitionSQL+`
  WHERE e.subject = ANY ($1::text[]) AND v.prepared AND d.sources <> '{}' AND v.consumer = ANY ($2::text[])
-   AND (NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections))`, subjects, names)
+   AND CASE WHEN `+control.IsDeletionSQL+` THEN `+rebuildableSQL+`
+       ELSE NOT d.writes_outside OR d.on_erasure = 'callback' OR v.consumer = ANY (e.projections) END`, subjects, names)
 }
 
 // Unmark removes the marks that [MarkUnchecked] left for a subject. It is called when that subject is erased again.
@@ -122,7 +124,8 @@ SELECT u.consumer, u.version, e.subject FROM {schema}.erasures e JOIN {schema}.s
                   WHERE r.writes_outside AND r.on_erasure <> 'callback' AND r.consumer = ANY (e.readers) AND r.consumer <> ALL (e.projections)
                UNION SELECT r.consumer FROM {schema}.projection_versions r JOIN unclean n ON n.consumer = ANY (r.sources))
              TABLE unclean)) END) u
- WHERE e.subject = ANY ($1::text[]) AND k.had_key`, subjects)
+ WHERE e.subject = ANY ($1::text[]) AND k.had_key
+ UNION ALL`+uncheckedByDeletionSQL, subjects)
 }
 
 // buildsWithDefinitionSQL is a FROM clause with three aliases: v is a build, c is its row in consumers, and d is the version that
@@ -171,7 +174,8 @@ type Unerased struct {
 // ListUnerased returns the builds that are marked for any of the subjects.
 func ListUnerased(ctx context.Context, db pgsql.DB, store string, subjects ...string) ([]Unerased, error) {
 	rows, _ := db.Query(ctx, pgsql.Expand(`
-SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback'), max(d.sources) FROM {schema}.projection_erasures e
+SELECT e.consumer, e.version, max(e.error), bool_or(d.on_erasure = 'callback' AND NOT `+control.IsDeletionSQL+`), max(d.sources)
+  FROM {schema}.projection_erasures e
   JOIN {schema}.projection_versions d ON d.consumer = e.consumer AND d.version = abs(e.version)
  WHERE e.subject = ANY ($1::text[]) GROUP BY 1, 2 ORDER BY 1, 2`, store), subjects)
 	marked, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (u Unerased, err error) {
@@ -299,7 +303,8 @@ SELECT consumer, $2::int, subject, error FROM {schema}.projection_erasures WHERE
 // with the removal of that subject's erasure mark.
 func EraseWith(ctx context.Context, pool *pgxpool.Pool, b Build, erase func(tx pgx.Tx, b Build, subject string) error) error {
 	rows, _ := pool.Query(ctx, pgsql.Expand(`
-SELECT subject FROM {schema}.projection_erasures WHERE consumer = $1 AND version = $2 ORDER BY error <> '', random() LIMIT 100`, b.Store), b.Name, b.Version)
+SELECT subject FROM {schema}.projection_erasures e WHERE consumer = $1 AND version = $2 AND NOT `+control.IsDeletionSQL+`
+ ORDER BY error <> '', random() LIMIT 100`, b.Store), b.Name, b.Version)
 	subjects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	const oneMark = " WHERE consumer = $1 AND version = $2 AND subject = $3"
 	for _, subject := range subjects {

@@ -31,9 +31,9 @@ func ListReaders(ctx context.Context, db pgsql.DB, store string, subjects []stri
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 SELECT subject, ARRAY(SELECT DISTINCT m.consumer FROM {schema}.projection_erasures m WHERE m.subject = e.subject ORDER BY 1),
-       CASE WHEN k.had_key AND has_column_privilege(e.tableoid, 'readers', 'UPDATE')
+       CASE WHEN k.had_key IS NOT FALSE AND has_column_privilege(e.tableoid, 'readers', 'UPDATE')
             THEN e.projections || ARRAY(SELECT $2::text WHERE e.events > 0) END, e.readers
-  FROM {schema}.erasures e JOIN {schema}.subject_keys k USING (subject)
+  FROM {schema}.erasures e LEFT JOIN {schema}.subject_keys k USING (subject)
  WHERE e.completed_at IS NULL AND coalesce(subject = ANY ($1::text[]), e.phase = 'projections') ORDER BY e.number`, store), subjects, AggregateSource)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (r Readers, err error) {
 		var affected, done []string

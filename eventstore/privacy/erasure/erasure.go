@@ -8,6 +8,9 @@
 // snapshots, redacts stored error texts, and rebuilds the affected projections or calls their OnForget. Erasures that
 // are pending together share one scan of the log and one rebuild.
 //
+// A request with a Stream deletes that stream instead; see App.DeleteStream. It closes the stream, waits for the
+// consumers that still need its events, removes the events and their copies, and rebuilds the affected projections.
+//
 // Every step is stored, so any process can continue after a crash: see [Erasures.Run].
 //
 // The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups,
@@ -25,20 +28,24 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
-// ErrPending means that the subject's key is destroyed, but copies of its values may still exist.
+// ErrPending means that the subject's key is destroyed or the stream is closed, but copies of the data may still exist.
 var ErrPending = sentinel.ErrErasurePending
 
 // Request is the audit record of an erasure. It is stored permanently, so it must not contain personal data.
 type Request struct {
 	// Subject is the text of the field tagged privacy:"subject".
-	Subject string `json:"subject"`
+	Subject string `json:"subject,omitempty"`
+	// Stream is the ID of a stream to delete, such as "order-812". Set either Subject or Stream.
+	Stream string `json:"stream,omitempty"`
 	// Actor is the person or program that requested the erasure, and Reason explains why. Both are required.
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
@@ -46,10 +53,27 @@ type Request struct {
 	RequestedAt time.Time `json:"requested_at"`
 }
 
+// key returns the subject under which the erasure is stored.
+func (r Request) key() string {
+	if r.Stream != "" {
+		return control.DeletionPrefix + r.Stream
+	}
+	return r.Subject
+}
+
 func (r Request) validate() error {
 	const check = bulk.Validator("request")
-	return cmp.Or(
-		check.Required("Subject", r.Subject, 2000, `pass the value of the field tagged privacy:"subject"`),
+	err := check.Required("Subject", r.Subject, 2000, `pass the value of the field tagged privacy:"subject"`)
+	if r.Stream != "" {
+		var stream eventstore.StreamID
+		if stream, err = eventstore.ParseStreamID(r.Stream); stream.Category == control.Category || stream.Category == control.TombstoneCategory {
+			err = &eventstore.InvalidError{Field: "Stream", Value: r.Stream, Reason: "belongs to Daybook", Remedy: "delete only the application's streams"}
+		}
+	}
+	if r.Stream != "" && r.Subject != "" || strings.HasPrefix(r.Subject, control.DeletionPrefix) {
+		err = &eventstore.InvalidError{Field: "Subject", Value: r.Subject, Reason: "is part of a deletion", Remedy: "set either Subject or Stream"}
+	}
+	return cmp.Or(err,
 		check.Required("Actor", strings.TrimSpace(r.Actor), 1000, "name the person or program that asks"),
 		check.Required("Reason", strings.TrimSpace(r.Reason), 10_000, "give a reference such as a ticket number"))
 }
@@ -68,18 +92,24 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 // Start destroys the subject's key and records the request. This cannot be undone: the subject never gets another key,
 // even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work.
 //
+// With Request.Stream, it closes that stream for good. The error matches [eventstore.ErrStreamNotFound] if the stream has
+// never had an event.
+//
 // A repeated request keeps the first audit record. It restarts the erasure if that is outdated, which means that an
 // earlier release completed it or that the personal tags have changed since.
 func (e *Erasures) Start(ctx context.Context, r Request) error {
 	return e.wrapError(e.transact(ctx, func(tx pgx.Tx) error {
-		_, err := e.record(ctx, tx, r)
+		_, err := e.record(ctx, tx, r, false)
 		return err
 	}))
 }
 
-func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request) (added bool, err error) {
+func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
 	if err := r.validate(); err != nil {
 		return false, err
+	}
+	if r.Stream != "" {
+		return e.recordDeletion(ctx, tx, r, reapplied)
 	}
 	number, err := keyring.Destroy(ctx, tx, e.schema, r.Subject)
 	if err != nil {
@@ -111,8 +141,8 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 	}
 	status, progressAt := Status{Request: r}, time.Now()
 	for poll := (backoff.Exponential{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}); ; poll.Sleep(ctx) {
-		err := e.advance(ctx, r.Subject)
-		now, readErr := e.status(ctx, r.Subject)
+		err := e.advance(ctx, r.key())
+		now, readErr := e.status(ctx, r.key())
 		if readErr == nil {
 			status = now
 		}
@@ -123,7 +153,11 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 			return status, nil
 		}
 		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(progressAt) > stallTimeout {
-			return status, errors.Join(fmt.Errorf("erasure: subject %q: %w: %s", r.Subject, ErrPending, strings.Join(status.Pending, "; ")), err)
+			format, name := "erasure: subject %q: %w: %s", r.Subject
+			if r.Stream != "" { // the text of ErrPending speaks of a key, so it is left out
+				format, name = "erasure: stream %q is closed, but its deletion is not complete%.0w: %s", r.Stream
+			}
+			return status, errors.Join(fmt.Errorf(format, name, ErrPending, strings.Join(status.Pending, "; ")), err)
 		}
 	}
 }
@@ -148,7 +182,7 @@ func (e *Erasures) wrapError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case pgsql.IsMissing(err), pgsql.Is(err, "42703"): // undefined column
+	case pgsql.IsMissing(err), pgsql.Is(err, "42703", "42883"): // undefined column or function
 		return fmt.Errorf("erasure: schema %q has no store, or an outdated one: run `daybook migrate`: %w", e.schema, err)
 	}
 	return fmt.Errorf("erasure: %w", err)

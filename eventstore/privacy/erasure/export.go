@@ -16,7 +16,7 @@ import (
 )
 
 // Export writes the [Request] of every erasure as one line of JSON. Store the list separately from the database's
-// backups, because a restore brings back the keys that were destroyed after the backup.
+// backups, because a restore brings back the keys and streams that were destroyed after the backup.
 func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 	lines := json.NewEncoder(w)
 	for s, err := range e.All(ctx) {
@@ -33,11 +33,12 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 // Import calls [Erasures.Start] for each line of an export, and returns the number of erasures that were new to the
 // store. If a line is invalid or the list is empty, it returns an error and changes nothing.
 //
-// Call it after a restore, before the application starts. It also repeats all outdated erasures.
+// Call it after a restore, before the application starts. It also repeats all outdated erasures. A deletion
+// of a stream that the store lacks blocks the stream's ID.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {
-			isNew, err := e.record(ctx, tx, request)
+			isNew, err := e.record(ctx, tx, request, true)
 			if isNew {
 				added++
 			}

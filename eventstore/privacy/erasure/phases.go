@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -19,6 +20,7 @@ import (
 
 // The stored phases of an unfinished erasure, in order.
 const (
+	phaseConsumers    = "consumers" // only for a deletion
 	phaseKeys         = "keys"
 	phaseTransactions = "transactions"
 	phaseCopies       = "copies"
@@ -37,15 +39,28 @@ const (
 )
 
 // Run continues unfinished erasures until ctx ends. Failures are logged to logger, by default [slog.Default], and
-// retried. Any number of processes may call Run. An App calls it if it has workers and personal fields.
+// retried. Any number of processes may call Run. An App calls it if it has workers.
 func (e *Erasures) Run(ctx context.Context, logger *slog.Logger) error {
 	if err := e.check(); err != nil {
 		return e.wrapError(err)
 	}
 	reporter, leave := service.Reporter(ctx, e.schema, e.pool)
 	defer leave()
+	env, _ := instrument.EnvFrom(ctx)
+	polled := e.pool
+	if workers, ok := env.Pool.(*service.Pool); ok { // an App without erasures then needs no connection for them
+		polled = workers.Background
+	}
+	advance := func(ctx context.Context) error {
+		var pending bool
+		err := polled.QueryRow(ctx, e.sql("SELECT EXISTS (SELECT FROM {schema}.erasures WHERE completed_at IS NULL)")).Scan(&pending)
+		if pending {
+			err = e.advance(ctx, "")
+		}
+		return e.wrapError(err)
+	}
 	service.Periodic{
-		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: func(ctx context.Context) error { return e.wrapError(e.advance(ctx, "")) },
+		Every: 2 * time.Second, Logger: cmp.Or(logger, slog.Default()), Do: advance,
 		Failed: "erasure: an erasure cannot continue", Recovered: "erasure: erasures continue", Reporter: reporter, Name: "erasure",
 	}.Run(ctx)
 	return nil
@@ -62,6 +77,7 @@ type step struct {
 // failures of other subjects.
 func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 	for _, s := range []step{
+		{phaseConsumers, "NOT EXISTS (" + awaitedConsumersSQL + ")", e.removeEvents},
 		{phaseKeys, "true", e.awaitKeys},
 		{phaseTransactions, "NOT EXISTS (" + awaitedSQL + ")", e.scan},
 		{phaseCopies, "true", e.eraseCopies},
@@ -169,17 +185,21 @@ func (e *Erasures) eraseCopies(ctx context.Context, tx pgx.Tx, subjects []string
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'projections'")
 }
 
-// eraseAndSet removes snapshots and error texts, then applies the SQL assignments to the subjects' erasures.
+// eraseAndSet removes snapshots, error texts and deleted streams, then applies the SQL assignments to the subjects' erasures.
 func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string, assignments string) error {
 	granted, err := e.hasCurrentGrants(ctx, tx)
 	if err != nil {
 		return err
 	}
 	b := &pgx.Batch{}
+	people, _, streams := splitDeletions(subjects)
 	if granted {
-		b.Queue(e.sql("SELECT {schema}.erase_all_copies($1)"), subjects)
+		b.Queue(e.sql("SELECT {schema}.erase_all_copies($1)"), people)
 	} else {
-		b.Queue(e.sql("SELECT {schema}.erase_copies(s) FROM unnest($1::text[]) s"), subjects)
+		b.Queue(e.sql("SELECT {schema}.erase_copies(s) FROM unnest($1::text[]) s"), people)
+	}
+	if len(streams) > 0 {
+		b.Queue(e.sql("SELECT {schema}.delete_streams($1)"), streams)
 	}
 	b.Queue(e.sql("UPDATE {schema}.erasures SET "+assignments+" WHERE subject = ANY ($1)"), subjects)
 	return tx.SendBatch(ctx, b).Close()
@@ -287,6 +307,9 @@ func (e *Erasures) complete(ctx context.Context, tx pgx.Tx, subjects []string) e
 		_, err = tx.Exec(ctx, e.sql(outsideSQL+`
 UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELECT o.id FROM outside o WHERE `+holdsCopiesSQL+`)
  WHERE subject = ANY ($1)`), subjects)
+	}
+	if _, deletions, _ := splitDeletions(subjects); err == nil && len(deletions) > 0 {
+		err = e.noteRemaining(ctx, tx, deletions)
 	}
 	if err != nil {
 		return err

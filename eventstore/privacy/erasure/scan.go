@@ -25,6 +25,10 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 	if err := tx.QueryRow(ctx, e.sql(gatheringSQL), subjects, gatherTime.Seconds()).Scan(&gathering); err != nil || gathering && len(subjects) < maxBatch {
 		return err
 	}
+	subjects, deletions, _ := splitDeletions(subjects)
+	if err := e.scanDeletions(ctx, tx, deletions); err != nil || len(subjects) == 0 {
+		return err
+	}
 	if err := eventrows.RequireAll(ctx, tx, e.schema); err != nil { // a detached table partition may hide the subjects
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -19,11 +20,12 @@ import (
 type Status struct {
 	Request
 	// Events is the number of events with values of the subject. If it is 0 on completion, check the subject's spelling.
+	// For a deletion, it is the number of removed events.
 	Events int64 `json:"events"`
 	// Unencrypted counts the events with personal values of the subject that were stored before their field was tagged.
 	Unencrypted int64 `json:"unencrypted,omitempty"`
 	// NotErased names the unencrypted fields of those events, and of commands and saga states. Their values remain in
-	// the store.
+	// the store. For a deletion, it names the messages that may concern the stream and remain.
 	NotErased []string `json:"not_erased,omitempty"`
 	// Unchecked names the places that may hold copies, but that the completed erasure could not inspect. Each has a
 	// remedy.
@@ -44,10 +46,16 @@ type Status struct {
 // Complete reports whether nothing is pending.
 func (s Status) Complete() bool { return !s.CompletedAt.IsZero() }
 
-// Findings returns NotErased and Unchecked as the findings "erasure-incomplete", "erasure-unchecked" and "erasure-outdated".
+// Findings returns NotErased and Unchecked as the findings "erasure-incomplete", "erasure-unchecked" and "erasure-outdated",
+// or as "deletion-incomplete" and "deletion-unchecked".
 func (s Status) Findings() []finding.Finding {
 	found := slices.Clone(s.unchecked)
-	if len(s.NotErased) > 0 {
+	if len(s.NotErased) > 0 && s.Stream != "" {
+		found = append(found, finding.Finding{
+			Code: "deletion-incomplete", Cause: "messages that may concern a deleted stream remain: " + strings.Join(s.NotErased, "; "),
+			Remedy: "dismiss the failed commands; the outbox and closed dead letters are cleaned when their retention ends",
+		})
+	} else if len(s.NotErased) > 0 {
 		found = append(found, incompleteFinding(strings.Join(s.NotErased, "; ")))
 	}
 	return found
@@ -62,7 +70,7 @@ const (
 	blocked
 )
 
-// All yields every erasure, ordered by subject. An error ends the sequence.
+// All yields every erasure, ordered by subject. Deletions are ordered by stream. An error ends the sequence.
 func (e *Erasures) All(ctx context.Context) iter.Seq2[Status, error] {
 	return func(yield func(Status, error) bool) {
 		for after, more := "", true; more; {
@@ -72,13 +80,22 @@ func (e *Erasures) All(ctx context.Context) iter.Seq2[Status, error] {
 				return
 			}
 			for _, s := range page {
-				if after = s.Subject; !yield(s, nil) {
+				if after = s.key(); !yield(s, nil) {
 					return
 				}
 			}
 			more = len(page) > 0
 		}
 	}
+}
+
+// OldestDeletion returns the unfinished deletion that was requested first. found is false if there is none.
+func (e *Erasures) OldestDeletion(ctx context.Context) (s Status, found bool, err error) {
+	page, err := e.read(ctx, "completed_at IS NULL AND starts_with(subject, $1) ORDER BY requested_at LIMIT 1", control.DeletionPrefix)
+	if err != nil || len(page) == 0 {
+		return s, false, e.wrapError(err)
+	}
+	return page[0], true, nil
 }
 
 func (e *Erasures) status(ctx context.Context, subject string) (Status, error) {
@@ -104,6 +121,9 @@ SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_era
 		var isOutdated bool
 		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &s.backends)
 		s.RequestedAt, s.CompletedAt, s.FirstCompletedAt = s.RequestedAt.UTC(), completed.Time.UTC(), first.Time.UTC()
+		if stream, ok := strings.CutPrefix(s.Subject, control.DeletionPrefix); ok {
+			s.Subject, s.Stream = "", stream
+		}
 		if isOutdated {
 			s.unchecked = []finding.Finding{outdatedFinding("the erasure")}
 		}
@@ -126,6 +146,11 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	switch {
 	case s.Complete():
 		return nil
+	case s.phase == phaseConsumers:
+		return e.describeConsumers(ctx, s)
+	case s.phase == phaseKeys && s.Stream != "":
+		s.Pending = []string{"the events are removed, and running commands have time to finish"}
+		return nil
 	case s.phase == phaseKeys:
 		s.Pending = []string{"processes may still have the key cached"}
 		return nil
@@ -133,7 +158,7 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 		s.outlook, s.Pending = stalled, []string{fmt.Sprintf("transactions that may have read the values are still open, in the backends %d", s.backends)}
 		return nil
 	}
-	progress, err := versions.ListReaders(ctx, e.pool, e.schema, []string{s.Subject})
+	progress, err := versions.ListReaders(ctx, e.pool, e.schema, []string{s.key()})
 	if err != nil {
 		return err
 	}
@@ -141,7 +166,7 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	if len(progress) > 0 { // empty if the erasure has just completed
 		readers = progress[0]
 	}
-	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.Subject)
+	marked, err := versions.ListUnerased(ctx, e.pool, e.schema, s.key())
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -73,7 +74,7 @@ const tagsDigestSQL = `(
     FROM {schema}.shapes WHERE scope LIKE 'personal %' AND NOT record ? 'renamed')`
 
 // outdatedSQL is true for a completed erasure that might find more values if it ran again.
-const outdatedSQL = "(completed_at IS NOT NULL AND checked_tags IS DISTINCT FROM " + tagsDigestSQL + ")"
+const outdatedSQL = "(completed_at IS NOT NULL AND NOT " + control.IsDeletionSQL + " AND checked_tags IS DISTINCT FROM " + tagsDigestSQL + ")"
 
 // reopen makes an outdated erasure pending again.
 func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error {
@@ -81,7 +82,7 @@ func (e *Erasures) reopen(ctx context.Context, tx pgx.Tx, subject string) error 
 		return err
 	}
 	tag, err := tx.Exec(ctx, e.sql(`
-UPDATE {schema}.erasures SET phase = 'keys', leases_end = NULL, completed_at = NULL, first_completed_at = coalesce(first_completed_at, completed_at),
+UPDATE {schema}.erasures e SET phase = 'keys', leases_end = NULL, completed_at = NULL, first_completed_at = coalesce(first_completed_at, completed_at),
        projections = '{}', readers = '{}', not_erased = '{}', outside = NULL, scanned_tags = NULL, checked_tags = NULL
  WHERE subject = $1 AND `+outdatedSQL), subject)
 	if err != nil || tag.RowsAffected() == 0 {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -16,11 +17,15 @@ import (
 const uncheckedSQL = `
   FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
   LEFT JOIN {schema}.projection_versions v USING (consumer, version),
-       LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind) k
+       LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind,
+                       ` + control.IsDeletionSQL + ` AS deletion) k
  WHERE e.completed_at IS NOT NULL`
 
-// uncheckedFinding returns the finding for a consumer that may hold copies of personal values.
-func uncheckedFinding(kind string, ref registry.Ref) finding.Finding {
+// uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
+func uncheckedFinding(kind string, ref registry.Ref, deletion bool) finding.Finding {
+	if deletion {
+		return deletionFinding(kind, ref)
+	}
 	f := finding.Finding{Code: "erasure-unchecked", Subject: ref.Name}
 	switch kind {
 	case "inbox":
@@ -45,7 +50,7 @@ func uncheckedFinding(kind string, ref registry.Ref) finding.Finding {
 func incompleteFinding(detail string) finding.Finding {
 	return finding.Finding{
 		Code: "erasure-incomplete", Cause: "personal values remain after an erasure: " + detail,
-		Remedy: "see `daybook erasure list`; events cannot be changed, so only a new store without those values removes them",
+		Remedy: "see `daybook erasure list`; events cannot be changed, so only `daybook stream delete` removes them",
 	}
 }
 
@@ -54,17 +59,18 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	bySubject, subjects := map[string]*Status{}, []string{}
 	for i, s := range page {
 		if s.Complete() {
-			bySubject[s.Subject], subjects = &page[i], append(subjects, s.Subject)
+			bySubject[s.key()], subjects = &page[i], append(subjects, s.key())
 		}
 	}
 	if len(subjects) == 0 {
 		return nil
 	}
 	var subject, kind string
+	var deletion bool
 	var ref registry.Ref
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version)"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
-	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version}, func() error {
-		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref))
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version), k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
+	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
+		bySubject[subject].unchecked = append(bySubject[subject].unchecked, uncheckedFinding(kind, ref, deletion))
 		return nil
 	}); err != nil {
 		return err
@@ -97,8 +103,8 @@ func (e *Erasures) Findings(ctx context.Context) ([]finding.Finding, error) {
 func (e *Erasures) findings(ctx context.Context) (found []finding.Finding, err error) {
 	var completed, stale, withCleartext int
 	if err := e.pool.QueryRow(ctx, e.sql(`
-SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}')
-  FROM {schema}.erasures WHERE completed_at IS NOT NULL`)).Scan(&completed, &stale, &withCleartext); err != nil || completed == 0 {
+SELECT count(*), count(*) FILTER (WHERE `+outdatedSQL+`), count(*) FILTER (WHERE unencrypted > 0 OR not_erased <> '{}' AND NOT `+control.IsDeletionSQL+`)
+  FROM {schema}.erasures e WHERE completed_at IS NOT NULL`)).Scan(&completed, &stale, &withCleartext); err != nil || completed == 0 {
 		return nil, err
 	}
 	var c outsideCopy
@@ -118,10 +124,11 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
 	var kind string
+	var deletion bool
 	var ref registry.Ref
-	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version))"+uncheckedSQL+" GROUP BY 1, 2 ORDER BY 1, 2"))
-	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version}, func() error {
-		found = append(found, uncheckedFinding(kind, ref))
+	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version)), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
+	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
+		found = append(found, uncheckedFinding(kind, ref, deletion))
 		return nil
 	})
 	return found, err
@@ -140,22 +147,23 @@ WITH RECURSIVE selected(view, relation) AS (
     SELECT s.view, d.refobjid FROM selected s JOIN pg_rewrite r ON r.ev_class = s.relation
       JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass),
 models AS NOT MATERIALIZED (
-  SELECT c.oid, n.nspname, c.relname, v.consumer, v.tables IS NOT NULL AND v.on_erasure <> 'callback' AS swapped
+  SELECT c.oid, n.nspname, c.relname, v.consumer, v.tables IS NOT NULL AND v.on_erasure <> 'callback' AS swapped,
+         v.on_erasure <> '` + versions.EraseNothing + `' AS personal
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     JOIN {schema}.projection_versions v ON v.consumer || '_v' || v.version IN (c.relname::text COLLATE "C", n.nspname::text COLLATE "C")
-      OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed)
-   WHERE v.on_erasure <> '` + versions.EraseNothing + `'),
-views AS (SELECT DISTINCT s.view FROM selected s JOIN models m ON m.oid = s.relation),
-outside(id, name, consumer, missed) AS MATERIALIZED (
-    SELECT concat('view ', pg_relation_filenode(view)) COLLATE "default", view::regclass::text COLLATE "default", NULL, true FROM views
+      OR ('"' || n.nspname || '"."' || c.relname || '"') COLLATE "C" = ANY (v.claimed)),
+views AS (SELECT s.view, bool_or(m.personal) AS personal FROM selected s JOIN models m ON m.oid = s.relation GROUP BY 1),
+outside(id, name, consumer, missed, personal) AS MATERIALIZED (
+    SELECT concat('view ', pg_relation_filenode(view)) COLLATE "default", view::regclass::text COLLATE "default", NULL, true, personal FROM views
   UNION ALL
     SELECT concat('table ', m.consumer, ' ', m.relname) COLLATE "default", min(format('%I.%I', m.nspname, m.relname)) COLLATE "default", m.consumer,
-           bool_or(m.swapped OR NOT (p.pubupdate AND p.pubdelete))
+           bool_or(m.swapped OR NOT (p.pubupdate AND p.pubdelete)), bool_or(m.personal)
       FROM pg_publication p JOIN pg_publication_tables t USING (pubname) JOIN models m ON (m.nspname, m.relname) = (t.schemaname, t.tablename)
      WHERE m.relname <> '` + versions.WindowClock + `' GROUP BY m.consumer, m.relname)`
 
 // holdsCopiesSQL is true if the copy o, a row of outsideSQL, may hold personal values when erasure e completes.
-const holdsCopiesSQL = `e.events > 0 AND o.missed AND (o.consumer IS NULL OR o.consumer = ANY (e.projections || e.readers))`
+const holdsCopiesSQL = `e.events > 0 AND o.missed AND (o.personal OR ` + control.IsDeletionSQL + `)
+   AND (o.consumer IS NULL OR o.consumer = ANY (e.projections || e.readers))`
 
 // stillHoldsCopiesSQL is like holdsCopiesSQL, for an erasure that has already completed.
 const stillHoldsCopiesSQL = `coalesce(o.id = ANY (e.outside), ` + holdsCopiesSQL + `)`

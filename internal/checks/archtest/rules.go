@@ -94,7 +94,7 @@ var rules = []rule{
 	{
 		pkg: "eventstore/privacy/erasure",
 		local: []string{
-			"internal/ops/bulk", "internal/pg/eventrows", "internal/versions", "internal/worker/registry",
+			"eventstore", "internal/ops/bulk", "internal/pg/eventrows", "internal/versions", "internal/worker/registry",
 			"internal/worker/service",
 		},
 		external: [][]string{pgx, {"golang.org/x/text"}},
@@ -293,7 +293,7 @@ var rules = []rule{
 	{
 		pkg: "internal/ops/overview",
 		local: []string{
-			"internal/flow", "internal/ops/bulk", "internal/ops/commandadmin", "internal/ops/findingstore", "internal/ops/tagadmin",
+			"eventstore/privacy/erasure", "internal/flow", "internal/ops/bulk", "internal/ops/commandadmin", "internal/ops/findingstore", "internal/ops/tagadmin",
 			"internal/ops/statussql", "internal/versions", "internal/worker/registry", "internal/worker/retry",
 			"outbox/deadletter", "projection/admin", "saga/admin", "saga/schedule",
 		},

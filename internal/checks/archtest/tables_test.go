@@ -27,11 +27,11 @@ var tableRules = map[string]tableRule{
 		calls: "declare_lost queue_inline track_inline", // declare_lost begins the outbox cleanup; track_inline creates the trigger on events that runs queue_inline
 	},
 	"eventstore/privacy/erasure": {
-		owns:  "erasures",
-		reads: "consumers events failed_commands held letters outbox projection_erasures projection_versions saga_commands sagas shapes",
-		calls: "erase_all_copies erase_copies erase_reports erase_tags", // erasure redacts error texts in many tables, some of which the workers' role cannot update
+		owns:  "deleted_events erasures",
+		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes streams subscribers",
+		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
 	"internal/ops/commandadmin": {
 		owns:  "command_actions failed_commands",
 		reads: "operations outbox outcomes saga_commands segments",
@@ -70,7 +70,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/versions": {
 		owns:  "projection_erasures projection_pending projection_versions",
-		reads: "consumers erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
+		reads: "consumers deleted_events erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
 	},
 	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes streams subject_keys"},
 	"internal/ops/viewcheck": {

@@ -77,6 +77,7 @@ func errorsByStatus() map[int]map[string]error {
 			"eventstore.TakenError":      &eventstore.TakenError{},
 			"eventstore.InProgressError": &eventstore.InProgressError{},
 		},
+		410: {"eventstore.ErrStreamDeleted": eventstore.ErrStreamDeleted},
 		412: {"aggregate.ErrVersion": aggregate.ErrVersion, "aggregate.VersionError": &aggregate.VersionError{}},
 		422: {
 			"aggregate.ErrRefused":              aggregate.ErrRefused,

@@ -11,8 +11,11 @@ import (
 
 func TestMain(m *testing.M) {
 	livetest.RunChild(func(ctx context.Context, w livetest.Worker) error {
-		if w.Role == campusRole {
+		switch w.Role {
+		case campusRole:
 			return runCampusChild(ctx, w)
+		case "deleter":
+			return runDeleter(ctx, w)
 		}
 		return runKillerChild(ctx, w)
 	})

@@ -136,15 +136,15 @@ const (
 	// as undeclared if its last message is not an event, because a route would have published an event.
 	namesSQL = `
 WITH RECURSIVE categories (name) AS (
-  (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s WHERE s.version > 0 ORDER BY s.stream_id LIMIT 1)
+  (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s WHERE ` + hasEventsSQL + ` ORDER BY s.stream_id LIMIT 1)
   UNION ALL
   SELECT (SELECT split_part(s.stream_id, '-', 1) FROM {schema}.streams s
-           WHERE s.stream_id >= c.name || '.' AND s.version > 0 ORDER BY s.stream_id LIMIT 1)
+           WHERE s.stream_id >= c.name || '.' AND ` + hasEventsSQL + ` ORDER BY s.stream_id LIMIT 1)
     FROM categories c WHERE c.name IS NOT NULL),
 leases AS (
   SELECT g.consumer, bool_or(g.owner <> '' AND g.expires_at > clock_timestamp()) AS held, bool_and(starts_with(g.owner, $2::text)) AS retired
     FROM {schema}.segments g GROUP BY g.consumer)
-(SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM categories c WHERE c.name <> $1::text LIMIT 10000)
+(SELECT 'aggregate', c.name, 'idle', NULL::text[], true FROM categories c WHERE c.name NOT IN ($1::text, '` + control.TombstoneCategory + `') LIMIT 10000)
 UNION ALL
 SELECT CASE c.kind WHEN 'inbox' THEN 'inbox' ELSE 'projection' END, c.consumer,
        CASE WHEN bool_or(l.held) THEN 'running' WHEN bool_and(l.retired) THEN 'retired'
@@ -162,7 +162,7 @@ SELECT 'job', j.job,
        ARRAY[(array_agg(j.expression || ' ' || j.zone ORDER BY j.seen_at DESC))[1]], false
   FROM {schema}.schedules j GROUP BY j.job
 UNION ALL
-SELECT 'topic', t.topic, 'idle', NULL, NOT EXISTS (SELECT FROM {schema}.events e WHERE e.position = t.position)
+SELECT 'topic', t.topic, 'idle', NULL, NOT EXISTS (SELECT FROM {schema}.events e WHERE e.position = t.position) AND NOT {schema}.position_deleted(t.position)
   FROM (SELECT topic, max(position) AS position FROM {schema}.outbox_tails GROUP BY topic) t
 UNION ALL
 SELECT 'group', s.group_name,
@@ -175,5 +175,7 @@ SELECT 'group', s.group_name,
 	sampleSQL = `
 SELECT DISTINCT e.type, e.schema_version, e.content_type FROM {schema}.events e
  WHERE e.version <= 100 AND e.stream_id = (
-   SELECT min(s.stream_id) FROM {schema}.streams s WHERE s.stream_id >= $1::text || '-' AND s.stream_id < $1::text || '.' AND s.version > 0)`
+   SELECT min(s.stream_id) FROM {schema}.streams s WHERE s.stream_id >= $1::text || '-' AND s.stream_id < $1::text || '.' AND ` + hasEventsSQL + `)`
+
+	hasEventsSQL = `s.version > 0 AND NOT (s.closed AND {schema}.is_deleted(s.stream_id))`
 )

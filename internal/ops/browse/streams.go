@@ -28,10 +28,15 @@ type Stream struct {
 	PartitionKey string    `json:"partition_key,omitempty"`
 	LastType     string    `json:"last_type"`
 	LastAt       time.Time `json:"last_recorded_at"`
+
+	Deletion *Deletion `json:"deletion,omitempty" db:"-"` // nil unless the stream is deleted
 }
 
-// Lifecycle describes whether the stream is closed and where its period starts. It is empty for an ordinary stream.
+// Lifecycle describes whether the stream is deleted or closed, and where its period starts. It is empty for an ordinary stream.
 func (s Stream) Lifecycle() string {
+	if s.Deletion != nil {
+		return s.Deletion.String()
+	}
 	var states []string
 	if s.Closed {
 		states = append(states, "closed")
@@ -96,7 +101,7 @@ SELECT s.stream_id, s.version, s.closed, s.truncated_before, s.partition_key, co
 	for i := range streams {
 		streams[i].LastAt = streams[i].LastAt.UTC()
 	}
-	return streams, err
+	return streams, cmp.Or(err, r.addDeletions(ctx, streams))
 }
 
 // Categories returns the first 500 categories, with one index lookup each.
@@ -114,6 +119,9 @@ SELECT name FROM c WHERE name IS NOT NULL LIMIT $1`, maxCategories), pgx.RowTo[s
 // Events returns up to limit events of s after a version, or fewer if they reach 4 MiB. next is the value of after for
 // the following page, or 0 at the end.
 func (r Reader) Events(ctx context.Context, s Stream, after int64, limit int) (events []Event, next int64, err error) {
+	if s.EventsRemoved() {
+		return []Event{}, 0, nil
+	}
 	page, err := r.readVersions(ctx, s.ID, after, after+min(int64(limit), s.Version-after))
 	if err == nil && len(page) == 0 && limit > 0 && after < s.Version {
 		return nil, 0, eventrows.MissingVersion(after + 1)

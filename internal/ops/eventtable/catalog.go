@@ -95,7 +95,7 @@ func (c *catalog) rows(e *eventstore.RecordedEvent, r *renderer) (rows []row, er
 		t = c.types[e.Type][""]
 	}
 	if t == nil {
-		if err = upcast.CheckReplaced(c.current, e.Type, e.Metadata.Headers); err == nil && e.Type != control.Type {
+		if err = upcast.CheckReplaced(c.current, e.Type, e.Metadata.Headers); err == nil && e.Type != control.Type && e.Type != control.TombstoneType {
 			err = errors.New("pass the event's catalog to App.EventTable, and raise the table's version")
 		}
 		return []row{{typeName: e.Type, omitted: unknownType}}, err

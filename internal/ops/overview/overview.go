@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
@@ -40,6 +41,7 @@ type Reading struct {
 	denied         []string // the optional tables that the role may not read
 	deniedRoles    []string // connected, but without access to the store; read only if a process is lost
 	everErased     bool
+	deletion       erasure.Status // the oldest unfinished deletion of a stream, or zero
 	diskFull       bool
 	readOnly       bool
 	oldest         openTransaction

@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -74,7 +76,7 @@ func isTimeout(err error) bool {
 func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
 	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
 	// These steps use the pool, because they expect errors or start transactions of their own.
-	for _, s := range []step{{PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
+	for _, s := range []step{{PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags}, {PartErasures, r.readDeletion},
 		{"commands", r.readRetrying}, {"commands", r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}
@@ -189,6 +191,16 @@ func (r *reader) readErasures(ctx context.Context) error {
 	var oldest time.Time
 	err := r.row(ctx, erasuresSQL, []any{maxCounted}, &r.Erasures.Count, &oldest, &r.everErased)
 	r.Erasures.Age, r.Erasures.Estimated = r.age(oldest), r.Erasures.Count == maxCounted
+	return err
+}
+
+// readDeletion reads the work that the oldest unfinished deletion of a stream waits for.
+func (r *reader) readDeletion(ctx context.Context) (err error) {
+	var pending bool // checked first, because the full status reads pg_locks
+	if err = r.pool.QueryRow(ctx, pgsql.Expand("SELECT EXISTS (SELECT FROM {schema}.erasures e WHERE completed_at IS NULL AND "+control.IsDeletionSQL+")", r.Schema)).
+		Scan(&pending); pending {
+		r.deletion, _, err = erasure.New(r.pool, r.Schema).OldestDeletion(ctx)
+	}
 	return err
 }
 

@@ -61,7 +61,11 @@ func (r *Reading) checkStore() {
 			"Start a process that has a broker and the Messaging role, or run outbox.Relay.")
 	}
 	if e := r.Erasures; e.Count > 0 {
-		r.report(Problem{Age: e.Age}, escalate(e.Age >= longLimit, Info, Warning), ErasurePending,
+		about := Problem{Age: e.Age}
+		if d := r.deletion; d.Stream != "" {
+			about.Detail = fmt.Sprintf("deletion of %s: %s", d.Stream, strings.Join(d.Pending, "; "))
+		}
+		r.report(about, escalate(e.Age >= longLimit, Info, Warning), ErasurePending,
 			fmt.Sprintf("The store has %s, the oldest requested %s ago.", e.describe("unfinished erasure"), Span(e.Age)), "See the cause with `daybook erasure list`.")
 	}
 }

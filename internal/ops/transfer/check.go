@@ -16,7 +16,10 @@ import (
 // planSQL compares the staged lines with the store. The view planned gives each event its number in its stream, the
 // stream's partition key, and the version at which the stored stream ends. The table needed lists the subjects whose
 // keys the new events need, each with its first line.
+//
+// The events of a stream that the file deletes are skipped. An export has them if it ran during the deletion.
 const planSQL = `
+DELETE FROM lines WHERE kind = 'event' AND stream_id IN (SELECT stream_id FROM lines WHERE kind = 'deletion');
 ANALYZE lines (position, kind, subject, stream_id, version, id);
 CREATE TEMP TABLE numbered AS
 SELECT l.position AS line, coalesce(first_value(l.version) OVER w, 1) + row_number() OVER w - 1 AS number, row_number() OVER w = 1 AS is_first,
@@ -40,6 +43,13 @@ type lineCheck struct{ message, query string }
 
 func (im *importer) lineChecks() []lineCheck {
 	checks := []lineCheck{{
+		"stream %[1]q was deleted in this store: remove its events from the file",
+		`SELECT line, stream_id, '', '' FROM planned WHERE is_first AND stored > 0 AND {schema}.is_deleted(stream_id)`,
+	}, {
+		"the file deletes stream %[1]q, which this store has: if it is the same stream, run `daybook stream delete` first; otherwise import into a new store",
+		`SELECT position, stream_id, '', '' FROM lines JOIN {schema}.streams s USING (stream_id)
+		  WHERE kind = 'deletion' AND s.version > 0 AND NOT {schema}.is_deleted(stream_id)`,
+	}, {
 		"version %s is out of sequence: stream %q needs version %s next: list each stream's events in order, numbered from 1 without gaps",
 		`SELECT line, version::text, stream_id, CASE WHEN is_first THEN stored + 1 ELSE number END::text
 		   FROM planned WHERE version <> number OR is_first AND number > stored + 1`,

@@ -159,7 +159,10 @@ func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
 	}
 	var stored, expected int64
 	err := d.Pool.QueryRow(ctx, d.sql(`
-SELECT coalesce(max(position), 0), count(*), (SELECT coalesce(sum(version), 0)::bigint FROM {schema}.streams) FROM {schema}.events`)).Scan(&end, &stored, &expected)
+SELECT coalesce(max(position), 0), count(*), (
+  SELECT coalesce(sum(version), 0)::bigint FROM {schema}.streams s
+   WHERE CASE WHEN closed AND {schema}.is_deleted(stream_id) THEN EXISTS (SELECT FROM {schema}.events WHERE stream_id = s.stream_id) ELSE true END)
+  FROM {schema}.events`)).Scan(&end, &stored, &expected)
 	if err != nil {
 		return 0, err
 	}

@@ -1,9 +1,9 @@
 package transfer
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 
@@ -113,10 +113,11 @@ func (im *importer) storeErasures(ctx context.Context) error {
 	var line int64
 	var data []byte
 	rows, _ := im.conn.Query(ctx, im.sql(`
-SELECT position, data FROM lines l WHERE kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.erasures WHERE subject = l.subject) ORDER BY 1`))
+SELECT position, data FROM lines l
+ WHERE kind = 'erasure' AND NOT EXISTS (SELECT FROM {schema}.erasures WHERE subject = l.subject)
+    OR CASE kind WHEN 'deletion' THEN NOT {schema}.is_deleted(stream_id) END ORDER BY 1`))
 	added, err := pgx.ForEachRow(rows, []any{&line, &data}, func() error {
-		var request erasure.Request
-		if err := cmp.Or(json.Unmarshal(data, &request), erasures.Start(ctx, request)); err != nil {
+		if _, err := erasures.Import(ctx, bytes.NewReader(data)); err != nil {
 			return fmt.Errorf("line %d: %w", line, err)
 		}
 		return nil

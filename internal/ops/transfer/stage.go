@@ -23,7 +23,7 @@ import (
 )
 
 // stageSQL creates the table of the input's lines. position is the line number. A key or an erasure has only the first
-// four columns. An event's version, id and recorded_at are NULL if its line omits them. encrypted and cleartext list
+// four columns, and a deletion five. An event's version, id and recorded_at are NULL if its line omits them. encrypted and cleartext list
 // the subjects of its personal values.
 const stageSQL = `
 SET statement_timeout = 0; SET jit = off;
@@ -130,6 +130,10 @@ func (in *input) add(text []byte) (row []any, _ error) {
 			return nil, missing("the erasure's actor or reason", "keep the line as it was exported")
 		}
 		request, err := json.Marshal(l.Erasure)
+		if stream := l.Erasure.Stream; stream != "" {
+			_, invalid := eventstore.ParseStreamID(stream)
+			return []any{in.line, "deletion", nil, request, stream}, cmp.Or(err, invalid)
+		}
 		return []any{in.line, "erasure", l.Erasure.Subject, request}, cmp.Or(err, personal.CheckSubject(l.Erasure.Subject))
 	default:
 		return in.addEvent(l.event)

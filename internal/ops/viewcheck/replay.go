@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
@@ -39,10 +40,9 @@ func readStamp(ctx context.Context, db pgsql.DB, s Subject) (b versions.Build, n
 	}
 	now.build = b.Generation.String()
 	var erasing bool
-	if s.Personal {
-		err = db.QueryRow(ctx, pgsql.Expand(`
-SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures`, s.Ref.Store)).Scan(&now.erasures, &erasing)
-	}
+	err = db.QueryRow(ctx, pgsql.Expand(`
+SELECT count(*), count(*) > count(completed_at) FROM {schema}.erasures e WHERE $1 OR `+control.IsDeletionSQL+` AND phase <> 'consumers'`, s.Ref.Store),
+		s.Personal).Scan(&now.erasures, &erasing)
 	now.ready = b.Complete && !b.HasPending && !lacksFold && !erasing
 	return b, now, err
 }

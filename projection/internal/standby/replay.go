@@ -71,7 +71,8 @@ const replaySQL = `
 SELECT ` + ServerSQL + `,
        (SELECT bool_and(p <= s.outbox_cleaned
                         OR (SELECT true FROM {schema}.events WHERE position = p AND position >= $2::bigint LIMIT 1) IS TRUE
-                        OR (SELECT true FROM {schema}.outbox WHERE first_position = p AND first_position >= $2::bigint LIMIT 1) IS TRUE)
+                        OR (SELECT true FROM {schema}.outbox WHERE first_position = p AND first_position >= $2::bigint LIMIT 1) IS TRUE
+                        OR {schema}.position_deleted(p))
           FROM unnest($1::bigint[]) p),
        (pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()) IS TRUE,
        NOT pg_is_in_recovery() OR $3::bigint <= s.timeline_start

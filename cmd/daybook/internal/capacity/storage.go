@@ -11,8 +11,8 @@ import (
 )
 
 const storageAssumptions = `Assumes a steady rate, no compression, and that --bytes includes row and index
-overhead. Write-ahead log, backups and read models are extra. Daybook never
-deletes events, so its log keeps growing after --days. 1 MB is 1,000,000 bytes.`
+overhead. Write-ahead log, backups and read models are extra. Events do not
+expire, so the log keeps growing after --days. 1 MB is 1,000,000 bytes.`
 
 // maxStoredBytes keeps sizes within an int64.
 const maxStoredBytes = 1e18

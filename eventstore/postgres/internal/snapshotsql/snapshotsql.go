@@ -11,6 +11,7 @@ SELECT version, position, content_type, data, taken_at FROM {schema}.stream_snap
 INSERT INTO {schema}.stream_snapshots (stream_id, fingerprint, version, position, content_type, data, taken_at)
 SELECT $1, $2, $3, $4, $5, $6, $7
  WHERE NOT EXISTS (SELECT FROM {schema}.stream_snapshots s WHERE s.stream_id = $1 AND s.fingerprint = $2 AND s.version >= $3)
+   AND NOT {schema}.is_deleted($1)
 ON CONFLICT DO NOTHING`
 
 	Trim = `

@@ -135,9 +135,12 @@ func (c *Cursor) locate(ctx context.Context, db pgsql.DB) error {
 // explainMissing returns the error for a missing version. If row-level security hides all events of the stream, it ends
 // the read without an error.
 func (c *Cursor) explainMissing(ctx context.Context, db pgsql.DB) error {
-	var filtered bool
-	if err := db.QueryRow(ctx, c.layout.sql.Missing, c.stream).Scan(&filtered); err != nil && !errors.Is(err, pgx.ErrNoRows) {
+	var filtered, deleted bool
+	if err := db.QueryRow(ctx, c.layout.sql.Missing, c.stream).Scan(&filtered, &deleted); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return eventrows.ExplainMissing(err)
+	}
+	if deleted {
+		return eventstore.ErrStreamDeleted
 	}
 	if filtered && !c.found {
 		c.remaining = 0

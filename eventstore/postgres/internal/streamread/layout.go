@@ -117,7 +117,8 @@ WITH start AS MATERIALIZED (
 		Queries: newQueries(schema, "", true),
 		Head:    pgsql.Expand(`SELECT version, floor_position, truncated_before FROM {schema}.streams WHERE stream_id = $1`, schema),
 		Missing: pgsql.Expand(`
-SELECT row_security_active('{schema}.events'::regclass) FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
+SELECT row_security_active('{schema}.events'::regclass), {schema}.is_deleted($1)
+  FROM {schema}.streams WHERE stream_id = $1 AND {schema}.require_history(floor_position)`, schema),
 		FromSnapshot: Queries{Capped: fromSnapshot(eventrows.Columns, ""), Fold: fromSnapshot(eventrows.FoldColumns, "")},
 		FromPeriod:   fromSnapshot(eventrows.Columns, period),
 	}

@@ -58,6 +58,7 @@ const streamsSQL = `
 SELECT d.stream_id, d.detail
   FROM (SELECT coalesce(e.stream_id, h.stream_id) AS stream_id,
                CASE WHEN h.stream_id IS NULL THEN 'has events but no head'
+                    WHEN e.stream_id IS NULL AND h.closed AND {schema}.is_deleted(h.stream_id) THEN NULL
                     WHEN coalesce(e.top, 0) <> h.version THEN format('head is at version %s, last event at %s', h.version, coalesce(e.top, 0))
                     WHEN e.n <> e.top - e.bottom + 1 THEN format('%s events between versions %s and %s', e.n, e.bottom, e.top)
                     WHEN e.bottom > 1 THEN format('the first event has version %s', e.bottom)

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
+)
+
+func streamDeleteCommand(s *settings) *cobra.Command {
+	var act actionFlags
+	var w waitFlags
+	cmd := withHelp(&cobra.Command{Use: "delete STREAM", Short: "Delete a stream's events for good", Args: namedArgs("STREAM")},
+		`Close a stream, remove its events and their copies, and rebuild the read models
+without them. This cannot be undone, and totals across streams change. The
+application's workers must be running. Repeat the command to resume it.
+
+Exit codes: 0 done, 1 failed, 2 not confirmed or no such stream, 3 the stream is
+closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 1093"`)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, request := cmd.Context(), erasure.Request{Stream: args[0], Actor: act.options().Actor, Reason: act.reason}
+		if _, err := eventstore.ParseStreamID(request.Stream); err != nil {
+			return err
+		} else if act.reason == "" {
+			return errors.New("--reason is required: give a reference such as a ticket number")
+		}
+		s.require(storenames.Stream, request.Stream)
+		return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
+			if !act.yes {
+				if err := s.askYesNo(ctx, fmt.Sprintf("Delete stream %q permanently", request.Stream), "a deletion cannot be undone", "confirm"); err != nil {
+					return err
+				}
+			}
+			if !w.waits() {
+				return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), printDeletion)
+			}
+			status, err := e.Forget(ctx, request)
+			if errors.Is(err, erasure.ErrPending) {
+				return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, printDeletion))}
+			}
+			return printResult(s, status, err, printDeletion)
+		})
+	}
+	act.addAuditFlags(cmd, true)
+	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
+	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
+	w.addWaitFlags(cmd, "the deletion", true)
+	s.addOutputFlag(cmd)
+	return cmd
+}
+
+func printDeletion(w io.Writer, s erasure.Status, _ time.Time) error {
+	if !s.Complete() {
+		_, err := printf(w, "Stream %q is closed. `daybook erasure list` shows the pending work.\n", s.Stream)
+		return err
+	}
+	for _, place := range slices.Concat(s.NotErased, s.Unchecked) {
+		printf(w, "Copies may remain: %s.\n", sanitize(place, 500))
+	}
+	_, err := printf(w, "Stream %q is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n", s.Stream, pluralize(s.Events, "event"))
+	return err
+}

@@ -1,0 +1,178 @@
+package erasure
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// A deletion has one more phase than the erasure of a subject. It first waits for the consumers that need the stream's
+// events, and removes the events. The later phases then work as they do after a key was destroyed.
+
+// splitDeletions returns the subjects that are people, the subjects that are deletions, and the streams of the latter.
+func splitDeletions(subjects []string) (people, deletions, streams []string) {
+	for _, subject := range subjects {
+		if stream, ok := strings.CutPrefix(subject, control.DeletionPrefix); ok {
+			deletions, streams = append(deletions, subject), append(streams, stream)
+		} else {
+			people = append(people, subject)
+		}
+	}
+	return people, deletions, streams
+}
+
+// recordDeletion closes the stream and stores the request. A deletion that is reapplied also blocks the ID of a stream
+// that the store lacks.
+func (e *Erasures) recordDeletion(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
+	var exists, isFirst bool
+	if err := tx.QueryRow(ctx, e.sql(`
+SELECT EXISTS (SELECT FROM {schema}.streams WHERE stream_id = $1 AND version > 0),
+       NOT EXISTS (SELECT FROM {schema}.migrations WHERE serves >= 26) FROM {schema}.is_deleted($1)`), r.Stream).Scan(&exists, &isFirst); err != nil {
+		return false, err
+	}
+	if !exists && !reapplied {
+		return false, fmt.Errorf("delete stream %q: %w: see `daybook stream list`", r.Stream, eventstore.ErrStreamNotFound)
+	}
+	if isFirst {
+		if err := e.refuseOlderWorkers(ctx, tx); err != nil {
+			return false, fmt.Errorf("delete stream %q: %w", r.Stream, err)
+		}
+	}
+	err = tx.QueryRow(ctx, e.sql("SELECT {schema}.start_deletion($1, $2, $3, $4)"),
+		r.Stream, r.Actor, r.Reason, pgtype.Timestamptz{Time: r.RequestedAt, Valid: !r.RequestedAt.IsZero()}).Scan(&added)
+	return added, err
+}
+
+// refuseOlderWorkers returns an error if a process holds a lease but writes no report, as earlier releases do. It gives
+// a process that has just started the time to write one.
+func (e *Erasures) refuseOlderWorkers(ctx context.Context, tx pgx.Tx) error {
+	for deadline := time.Now().Add(5 * time.Second); ; backoff.Sleep(ctx, 100*time.Millisecond) {
+		var older []string
+		if err := tx.QueryRow(ctx, e.sql(`
+SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+)/') AS process FROM {schema}.segments WHERE expires_at > clock_timestamp()) g
+ WHERE g.process <> '' AND NOT EXISTS (SELECT FROM {schema}.processes p WHERE starts_with(p.id, g.process || '/') AND p.expires_at > clock_timestamp())`)).
+			Scan(&older); err != nil || len(older) == 0 {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the processes %q run an earlier release, which would misread a deleted stream: upgrade or stop them first", older)
+		}
+	}
+}
+
+// awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
+var awaitedConsumersSQL = `
+SELECT c.consumer, c.version, c.state, p.parked
+  FROM (SELECT stream_id, coalesce(nullif(partition_key, ''), stream_id) AS key FROM {schema}.streams WHERE stream_id = ` + control.DeletedStreamSQL + `) s
+ CROSS JOIN {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
+       LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g,
+       LATERAL (SELECT bool_or(p.state = 'parked') IS TRUE AS parked, count(*) AS n FROM {schema}.parked p
+                 WHERE p.consumer = c.consumer AND p.version = c.version AND p.sequence = s.key AND p.first_position <= e.number) p
+ WHERE p.n > 0 OR g.floor < e.number AND (
+       (v.role = 'active' OR c.kind = 'saga' AND c.consumer NOT LIKE '%-replies') AND EXISTS (
+         SELECT FROM {schema}.events e WHERE e.stream_id = s.stream_id AND e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)
+    OR EXISTS (
+         SELECT FROM {schema}.outbox o WHERE o.last_position > g.floor AND o.first_position <= e.number AND o.topic <> 'commands'
+            AND (o.key = s.key OR c.kind = 'saga' AND o.type = 'daybook.command.reply')
+            AND (c.kind = 'relay' OR EXISTS (SELECT FROM {schema}.subscribers b WHERE (b.consumer, b.version, b.topic) = (c.consumer, c.version, o.topic)
+                                                AND b.state = 'following' AND b.start_position < o.last_position))))`
+
+// describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
+func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
+	var ref registry.Ref
+	var state string
+	var parked bool
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+awaitedConsumersSQL+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
+	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &state, &parked}, func() error {
+		outlook, waits := stalled, "has yet to process the stream's events: start its workers, or retire it if it is no longer deployed"
+		if parked {
+			outlook, waits = blocked, "has a dead letter at the stream's partition key: redrive or discard it; see `"+
+				safetext.Command("daybook deadletter list --consumer %s", ref.Name)+"`"
+		} else if state != "running" {
+			outlook, waits = blocked, "is "+state+" before the stream's events: resume it"
+		}
+		s.outlook, s.Pending = max(s.outlook, outlook), append(s.Pending, fmt.Sprintf("consumer %s %s", ref, waits))
+		return nil
+	})
+	if len(s.Pending) == 0 {
+		s.Pending = []string{"the events have yet to be removed"}
+	}
+	return err
+}
+
+func (e *Erasures) removeEvents(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	return e.eraseAndSet(ctx, tx, subjects, "phase = 'keys'")
+}
+
+// scanDeletions marks the projections that may have applied the removed events, and notes all consumers that may hold
+// copies of them.
+func (e *Erasures) scanDeletions(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	if len(subjects) == 0 {
+		return nil
+	}
+	if err := versions.MarkDeletion(ctx, tx, e.schema, subjects); err != nil {
+		return err
+	}
+	_, err := tx.Exec(ctx, e.sql(`
+UPDATE {schema}.erasures e SET phase = 'copies', transactions = '{}', (events, projections) = (
+  WITH gone AS (SELECT * FROM {schema}.deleted_events WHERE stream_id = `+control.DeletedStreamSQL+`)
+  SELECT count(*), ARRAY(
+      SELECT c.consumer FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
+       WHERE CASE WHEN v.consumer IS NULL THEN c.kind IN ('relay', 'inbox') AND EXISTS (TABLE gone) ELSE `+versions.SawDeletedSQL+` END
+      UNION SELECT 'saga-' || saga FROM {schema}.sagas WHERE started_by IN (SELECT id FROM gone)
+      UNION SELECT 'saga-' || saga FROM {schema}.saga_history WHERE event IN (SELECT id FROM gone)
+      UNION SELECT 'saga-' || saga FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR target = ANY (`+targetsSQL+`)
+      UNION SELECT 'saga-' || saga FROM {schema}.saga_inputs WHERE position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
+      UNION SELECT format($2, split_part(stream_id, '-', 1)) FROM gone) FROM gone)
+ WHERE e.subject = ANY ($1)`), subjects, versions.StreamSource("%s"))
+	return err
+}
+
+// targetsSQL lists the targets by which a command can address the stream that erasure e deletes.
+const targetsSQL = `ARRAY[` + control.DeletedStreamSQL + `, substring(e.subject FROM '-(.*)')]`
+
+// noteRemaining records the messages that may concern a deleted stream, but that a deletion must not remove.
+func (e *Erasures) noteRemaining(ctx context.Context, tx pgx.Tx, subjects []string) error {
+	_, err := tx.Exec(ctx, e.sql(`
+UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)', place, count(*)) FROM (
+    SELECT 'commands for its ID that are queued, or that the outbox retains' FROM {schema}.outbox o
+     WHERE o.topic = 'commands' AND o.key = ANY (`+targetsSQL+`) AND NOT EXISTS (SELECT FROM {schema}.operations p WHERE p.id = o.id AND p.stream <> '')
+    UNION ALL SELECT 'failed commands for its ID' FROM {schema}.failed_commands WHERE key = ANY (`+targetsSQL+`)
+    UNION ALL SELECT 'outbox messages with its partition key' FROM {schema}.outbox WHERE key = k.key AND data IS NOT NULL AND topic <> 'commands' AND type <> 'daybook.command.reply'
+    UNION ALL SELECT 'dead letters of messages with its partition key' FROM {schema}.letters WHERE sequence = k.key AND stream_id = ''
+  ) remaining(place) GROUP BY place ORDER BY place)
+  FROM (SELECT stream_id, coalesce(nullif(partition_key, ''), stream_id) AS key FROM {schema}.streams) k
+ WHERE e.subject = ANY ($1) AND k.stream_id = `+control.DeletedStreamSQL), subjects)
+	return err
+}
+
+// deletionFinding returns the finding for a consumer that may hold data of a deleted stream.
+func deletionFinding(kind string, ref registry.Ref) finding.Finding {
+	f := finding.Finding{Code: "deletion-unchecked", Subject: ref.Name, Remedy: "delete the stream's data there, then accept this finding"}
+	switch kind {
+	case "projection":
+		f.Cause = fmt.Sprintf("projection %s may still hold data of a deleted stream, because a rebuild cannot replace its rows", ref)
+		f.Remedy = "list all its tables in Projection.Tables, let it read the log asynchronously, raise Version and drop this version; or " + f.Remedy
+	case "saga":
+		f.Cause = fmt.Sprintf("the states, commands and history of %s may hold data of a deleted stream", ref.Name)
+		f.Remedy = "accept this finding; the copies remain until their instances and commands are deleted"
+	case "relay":
+		f.Cause = "the broker and its subscribers may hold the published events of a deleted stream"
+	default:
+		f.Cause = fmt.Sprintf("a deletion does not reach the data that %s %s has written", kind, ref)
+	}
+	return f
+}

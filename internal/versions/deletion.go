@@ -1,0 +1,42 @@
+package versions
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/control"
+)
+
+// The deletion of a stream is an erasure whose subject starts with [control.DeletionPrefix]. Only a rebuild cleans a
+// projection after it, because OnForget expects a person. A build that cannot be rebuilt does not hold up the deletion,
+// but is marked as unchecked.
+
+// StreamSource is a placeholder in the list of projections that a handler reads. It means that the handler loads
+// aggregates of the category.
+func StreamSource(category string) string { return "(" + category + " streams)" }
+
+// SawDeletedSQL is true if build v, whose row in consumers is c, may have applied an event that deletion e has removed.
+// A route may have changed the type of the messages that a build reads from a topic.
+const SawDeletedSQL = `EXISTS (SELECT FROM {schema}.deleted_events x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
+   AND (coalesce(v.types, '{}') = '{}' OR x.types && v.types OR c.source LIKE 'topic %'))`
+
+// rebuildableSQL is true if a rebuild replaces all rows of a build. A topic may no longer have the other streams'
+// messages. It uses the aliases of buildsWithDefinitionSQL.
+const rebuildableSQL = `(c.source NOT LIKE 'topic %' AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
+   OR v.tables <> '{}' AND c.kind <> '` + KindInline + `' AND NOT d.writes_outside)) IS TRUE`
+
+// MarkDeletion marks the builds that may have applied the events of deleted streams, and that can be rebuilt.
+func MarkDeletion(ctx context.Context, tx pgx.Tx, store string, subjects []string) error {
+	return insertMarks(ctx, tx, store, `
+SELECT v.consumer, v.version, e.subject FROM {schema}.erasures e, `+buildsWithDefinitionSQL+`
+ WHERE e.subject = ANY ($1::text[]) AND v.prepared AND `+rebuildableSQL+` AND `+SawDeletedSQL, subjects)
+}
+
+// uncheckedByDeletionSQL is the part of [MarkUnchecked] for deletions.
+const uncheckedByDeletionSQL = `
+SELECT c.consumer, c.version, e.subject FROM {schema}.erasures e JOIN {schema}.consumers c ON c.consumer = ANY (e.projections || e.readers)
+  LEFT JOIN {schema}.projection_versions v USING (consumer, version)
+  LEFT JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)
+ WHERE e.subject = ANY ($1::text[]) AND ` + control.IsDeletionSQL + ` AND c.version > 0
+   AND (v.consumer IS NULL OR NOT ` + rebuildableSQL + ` OR d.writes_outside OR d.on_erasure = '` + EraseExceptEffects + `')`
