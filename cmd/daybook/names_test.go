@@ -90,7 +90,9 @@ func TestNearestNamesComeFirst(t *testing.T) {
 
 func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 	t.Parallel()
-	waitByDefault := []string{"forget", "projection rebuild", "projection switch", "projection rollback", "projection verify", "command retry", "command cancel"}
+	waitByDefault := []string{
+		"forget", "stream delete", "projection rebuild", "projection switch", "projection rollback", "projection verify", "command retry", "command cancel",
+	}
 	waitOnRequest := []string{
 		"deadletter redrive", "deadletter plans", "erasure import", "saga plans",
 		"saga retry", "saga answer", "saga cancel", "saga mark", "saga skip", "saga pause", "saga resume",

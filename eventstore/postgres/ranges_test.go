@@ -175,23 +175,25 @@ func TestEveryTablePartitionHasTriggers(t *testing.T) {
 	pool := smallRanges(t)
 	mustExec(t, pool, `SELECT daybook.ensure_ranges(5)`)
 	rows, err := pool.Query(t.Context(), `
-SELECT c.relname::text, string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' ORDER BY t.tgname)
+SELECT c.relname::text, coalesce(string_agg(t.tgname || ' ' || (t.tgtype & 1)::text, ',' ORDER BY t.tgname), '')
   FROM pg_class c LEFT JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgenabled = 'O'
  WHERE c.relnamespace = 'daybook'::regnamespace AND c.relkind IN ('r', 'p') AND c.relname ~ '^(events|outbox)(_[0-9]+)?$' GROUP BY 1`)
 	if err != nil {
 		t.Fatal(err)
 	}
 	tables := 0
-	var name string
-	var triggers *string
+	var name, triggers string
 	if _, err := pgx.ForEachRow(rows, []any{&name, &triggers}, func() error {
 		tables++
 		want := "register 0"
 		if strings.HasPrefix(name, "events") {
 			want = "refuse_change 0,register 0"
 		}
-		if triggers == nil || *triggers != want {
-			t.Errorf("%s has the triggers %v, want %s", name, triggers, want)
+		if name == "events" { // a deletion names only the parent table
+			want = "await_tagging 0," + want
+		}
+		if triggers != want {
+			t.Errorf("%s has the triggers %q, want %q", name, triggers, want)
 		}
 		return nil
 	}); err != nil {

@@ -182,6 +182,26 @@ func TestRuntimeRoleManagesDeadLetters(t *testing.T) {
 }
 
 // The grants must cover every table, including those of later migrations.
+func TestReadersNeedNoGrantsForDeletions(t *testing.T) {
+	t.Parallel()
+	script, err := postgres.MigrationScript(postgres.MigrateConfig{})
+	livetest.Check(t, err)
+	owner := pgtest.Empty(t)
+	livetest.Exec(t, owner, script[:strings.Index(script, "\n-- 026_")]+"GRANT SELECT ON daybook.events TO PUBLIC")
+	livetest.Check(t, postgres.Migrate(t.Context(), owner, postgres.MigrateConfig{}))
+	livetest.Exec(t, owner, `SELECT daybook.start_deletion('s-1', 'ann', 'test', NULL); INSERT INTO daybook.deleted_events VALUES (7, gen_random_uuid(), 's-1', '{}')`)
+	reader := rolePool(t, owner, "daybook")
+	const tables = "daybook.erasures, daybook.deleted_events"
+	livetest.Exec(t, owner, "REVOKE ALL ON "+tables+" FROM "+queryValue[string](t, reader, "SELECT quote_ident(current_user)"))
+	if !queryValue[bool](t, reader, "SELECT daybook.is_deleted('s-1') AND daybook.position_deleted(7)") {
+		t.Error("a role that read events before the migration does not see the deletion")
+	}
+	livetest.Exec(t, owner, "REVOKE ALL ON "+tables+" FROM PUBLIC") // like earlier grants that were applied after the migration
+	if queryValue[bool](t, reader, "SELECT daybook.is_deleted('s-2') OR daybook.position_deleted(8) OR daybook.position_lost(8)") {
+		t.Error("a role without the grants finds a deletion that does not exist")
+	}
+}
+
 func TestEveryTableIsGranted(t *testing.T) {
 	t.Parallel()
 	owner := pgtest.New(t)

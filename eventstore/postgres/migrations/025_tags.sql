@@ -106,6 +106,7 @@ BEGIN
   RETURN NULL;
 END $$;
 CREATE TRIGGER erase_tags AFTER INSERT OR UPDATE OF phase ON {schema}.erasures FOR EACH ROW EXECUTE FUNCTION {schema}.erase_tags();
+REVOKE EXECUTE ON FUNCTION {schema}.erase_tags() FROM PUBLIC;
 
 -- Existing roles need no new grants.
 DO $$

@@ -15,13 +15,19 @@ CREATE INDEX deleted_events_stream ON {schema}.deleted_events (stream_id);
 
 CREATE FUNCTION {schema}.deletion_subject(stream text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT chr(31) || 'stream ' || stream $$;
 
--- These two run as the owner, so that a role needs no grant besides that on events.
-CREATE FUNCTION {schema}.is_deleted(stream text) RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = {schema}.deletion_subject(stream))
-$$;
-CREATE FUNCTION {schema}.position_deleted(p bigint) RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT EXISTS (SELECT FROM {schema}.deleted_events d WHERE d.position = p)
-$$;
+-- A deleted stream is closed. That is checked first, so that a role with an earlier release's grants can use open streams.
+CREATE FUNCTION {schema}.is_deleted(stream text) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM {schema}.streams s WHERE s.stream_id = stream AND s.closed) THEN RETURN false; END IF;
+  RETURN EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = {schema}.deletion_subject(stream));
+END $$;
+
+-- For a role with an earlier release's grants, the position counts as missing, as it did in that release.
+CREATE FUNCTION {schema}.position_deleted(p bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF NOT has_table_privilege('{schema}.deleted_events', 'SELECT') THEN RETURN false; END IF;
+  RETURN EXISTS (SELECT FROM {schema}.deleted_events d WHERE d.position = p);
+END $$;
 GRANT EXECUTE ON FUNCTION {schema}.deletion_subject(text), {schema}.is_deleted(text), {schema}.position_deleted(bigint) TO PUBLIC;
 
 -- As before, but a deleted event is not lost.
@@ -144,7 +150,8 @@ BEGIN
 END $$;
 REVOKE EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]), {schema}.refuse_older_programs() FROM PUBLIC;
 
--- Existing roles need no new grants: those that may forget a subject may delete a stream.
+-- Existing roles need no new grants: those that may forget a subject may delete a stream, and those that may read events
+-- may see which are deleted.
 DO $$
 DECLARE
   g record;
@@ -153,5 +160,9 @@ BEGIN
              FROM pg_proc p, aclexplode(p.proacl) x WHERE p.oid = '{schema}.erase_all_copies(text[])'::regprocedure LOOP
     EXECUTE format('GRANT SELECT ON {schema}.deleted_events TO %1$s;
       GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]) TO %1$s', g.role);
+  END LOOP;
+  FOR g IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role
+             FROM pg_class c, aclexplode(c.relacl) x WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type = 'SELECT' LOOP
+    EXECUTE format('GRANT SELECT ON {schema}.deleted_events TO %1$s; GRANT SELECT (subject) ON {schema}.erasures TO %1$s', g.role);
   END LOOP;
 END $$;
