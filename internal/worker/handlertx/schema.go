@@ -56,7 +56,7 @@ func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables [
 		return fmt.Errorf("field Tables: %q was not created in schema %q: create it in Setup, without a schema name", missing, schema)
 	}
 	var script string
-	if err := tx.QueryRow(ctx, finishSQL, pgsql.Quote(schema), pgsql.Quote(store, "consumers")).Scan(&script); err != nil {
+	if err := tx.QueryRow(ctx, finishSQL, pgsql.Quote(schema), pgsql.Quote(store, "consumers"), pgsql.LockKey("grant readmodels")).Scan(&script); err != nil {
 		return err
 	}
 	if _, err := tx.Exec(ctx, script); err != nil {
@@ -68,9 +68,14 @@ func CreateSchema(ctx context.Context, tx pgx.Tx, store, schema string, tables [
 // finishSQL builds the script that grants the new schema to the store's workers. It also grants the schema readmodels,
 // which holds the function that switches versions. It marks the indexes that Setup created, because a switch copies
 // only unmarked indexes to the next version.
+//
+// PostgreSQL fails concurrent grants on one schema, even if they change nothing. The grant on readmodels is therefore
+// skipped if the role has it, and otherwise made under a lock.
 const finishSQL = `
 SELECT array_to_string(ARRAY(
-  SELECT format('GRANT USAGE ON SCHEMA readmodels, %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;
+  SELECT CASE WHEN has_schema_privilege(x.grantee, 'readmodels', 'USAGE') THEN ''
+         ELSE format('SELECT pg_advisory_xact_lock(%s); GRANT USAGE ON SCHEMA readmodels TO %s;', $3::bigint, x.grantee::regrole) END ||
+         format('GRANT USAGE ON SCHEMA %1$s TO %2$s; GRANT USAGE ON ALL SEQUENCES IN SCHEMA %1$s TO %2$s;
                  GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA %1$s TO %2$s', $1::text, x.grantee::regrole)
     FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) x
    WHERE c.oid = $2::text::regclass AND x.privilege_type = 'UPDATE' AND x.grantee <> 0
