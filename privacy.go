@@ -137,6 +137,7 @@ func (a *App) Forget(ctx context.Context, subject, actor, reason string) (erasur
 //
 // The stream is closed at once, and its ID is never used again. Once its consumers have processed the events, loads
 // return [eventstore.ErrStreamDeleted]. A stream that has never had an event is an [eventstore.ErrStreamNotFound].
+// A stream that has started an unfinished saga instance, or has received a command from one, is refused and stays open.
 // After the first deletion, earlier releases of Daybook cannot open the store.
 //
 // DeleteStream waits, resumes and reports remaining copies as [App.Forget] does. Do not call it from a handler.

@@ -53,7 +53,39 @@ SELECT EXISTS (SELECT FROM {schema}.streams WHERE stream_id = $1 AND version > 0
 	}
 	err = tx.QueryRow(ctx, e.sql("SELECT {schema}.start_deletion($1, $2, $3, $4)"),
 		r.Stream, r.Actor, r.Reason, pgtype.Timestamptz{Time: r.RequestedAt, Valid: !r.RequestedAt.IsZero()}).Scan(&added)
+	if err == nil && added && !reapplied { // the stream is locked now, so no further command can change it
+		err = e.refuseLiveSagas(ctx, tx, r.Stream)
+	}
 	return added, err
+}
+
+// refuseLiveSagas returns an error if the stream has started an unfinished saga instance, or has received a command from
+// one. Waiting for the instance would not help, because the closed stream already refuses its compensations.
+//
+// A target has no category. It counts unless the command is known to have reached another stream.
+func (e *Erasures) refuseLiveSagas(ctx context.Context, tx pgx.Tx, stream string) error {
+	var saga, key string
+	var total int
+	var named []string
+	rows, _ := tx.Query(ctx, e.sql(`
+WITH own AS MATERIALIZED (SELECT id, causation_id FROM {schema}.events WHERE stream_id = $1)
+SELECT saga, key, count(*) OVER () FROM (
+  SELECT saga, key FROM {schema}.sagas WHERE ended_at IS NULL AND started_by IN (SELECT id FROM own)
+  UNION SELECT saga, key FROM {schema}.sagas s JOIN {schema}.saga_commands c USING (saga, key, run)
+   WHERE s.ended_at IS NULL AND (c.command::text IN (SELECT causation_id FROM own) OR c.target IN ($1, substring($1 FROM '-(.*)'))
+     AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1)))
+) live ORDER BY saga, key LIMIT 5`), stream)
+	if _, err := pgx.ForEachRow(rows, []any{&saga, &key, &total}, func() error {
+		named = append(named, fmt.Sprintf("%s %q", saga, key))
+		return nil
+	}); err != nil || total == 0 {
+		return err
+	}
+	if total > len(named) {
+		named = append(named, fmt.Sprintf("and %d more", total-len(named)))
+	}
+	return fmt.Errorf("delete stream %q: unfinished saga instances use it (%s), and it would refuse their commands and compensations: "+
+		"let them finish, or end them with `daybook saga cancel SAGA KEY --reason WHY --wait`, then delete it", stream, strings.Join(named, ", "))
 }
 
 // refuseOlderWorkers returns an error if a process holds a lease but writes no report, as earlier releases do. It gives

@@ -93,7 +93,7 @@ func New(pool *pgxpool.Pool, schema string) *Erasures {
 // even if it had none. [Erasures.Forget] or [Erasures.Run] does the remaining work.
 //
 // With Request.Stream, it closes that stream for good. The error matches [eventstore.ErrStreamNotFound] if the stream has
-// never had an event.
+// never had an event. It refuses a stream that an unfinished saga instance uses.
 //
 // A repeated request keeps the first audit record. It restarts the erasure if that is outdated, which means that an
 // earlier release completed it or that the personal tags have changed since.

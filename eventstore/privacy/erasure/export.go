@@ -34,7 +34,7 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 // store. If a line is invalid or the list is empty, it returns an error and changes nothing.
 //
 // Call it after a restore, before the application starts. It also repeats all outdated erasures. A deletion
-// of a stream that the store lacks blocks the stream's ID.
+// of a stream that the store lacks blocks the stream's ID. Unfinished saga instances do not prevent a deletion.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {

@@ -1,0 +1,63 @@
+package e2e_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/saga"
+	sagaadmin "github.com/daybook-go/daybook/saga/admin"
+)
+
+func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	type Filed struct{ For string }
+	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	app, filings := fx.newNoteApp(), eventstore.NewCatalog(eventstore.TypeOf[Filed]("case.filed"))
+	jot := func(text string) func(Filed) (string, Jot) {
+		return func(f Filed) (string, Jot) { return f.For, Jot{text + f.For} }
+	}
+	never := saga.KeyOf(func(saga.Event[Noted]) string { return "never" })
+	app.Sagas(saga.Define(saga.Process[Filed]{
+		Name: "review", Version: 1, Events: eventstore.Join(filings, noteEvents),
+		Start: saga.StartOn(func(e saga.Event[Filed]) Filed { return e.Payload }),
+		Steps: []saga.Step[Filed]{{Name: "ask", Send: saga.Send(jot("ask ")), Undo: saga.Send(jot("undo ")), Deadline: time.Hour,
+			Succeeded: []saga.Answer[Filed]{saga.OnKey(never, func(f Filed, _ saga.Event[Noted]) Filed { return f })}}},
+	}))
+	apptest.Start(t, app.App)
+	add := func(category, id string, data eventstore.EventData, err error) {
+		livetest.Check(t, err)
+		_, err = app.Store().Append(ctx, eventstore.To(eventstore.StreamID{Category: category, ID: id}, eventstore.NoStream, data))
+		livetest.Check(t, errors.Join(err, app.WaitIdle(fx.longContext())))
+	}
+	for id, person := range map[string]string{"1": "ann", "2": "bob"} {
+		data, err := filings.Encode(Filed{person})
+		add("case", id, data, err)
+	}
+	add("other", "ann", eventstore.EventData{Type: "other", Data: []byte("{}")}, nil)
+	start := func(stream string) error {
+		return app.Erasures().Start(ctx, erasure.Request{Stream: stream, Actor: "support", Reason: "ticket 7"})
+	}
+
+	apptest.WantError(t, start("case-1"), `(review "1")`, "daybook saga cancel")
+	apptest.WantError(t, start("note-ann"), `(review "1")`, "daybook saga cancel")
+	livetest.Check(t, start("other-ann")) // it only shares the target's ID
+
+	_, err := sagaadmin.Operator{DB: fx.pool, Actor: "support", Reason: "deleted"}.Cancel(ctx, sagaadmin.Of("review", "1"))
+	livetest.Check(t, err)
+	livetest.Until(t, fx.pool, "the stream accepts the compensation", "SELECT state = 'compensated' FROM daybook.sagas WHERE key = '1'")
+	livetest.Check(t, errors.Join(start("case-1"), start("note-ann")))
+
+	// A restore must repeat a deletion, and that deletion must be resumable.
+	_, err = app.Erasures().Import(ctx, strings.NewReader(`{"stream": "note-bob", "actor": "support", "reason": "ticket 7"}`))
+	livetest.Check(t, err)
+	wantFindings(t, fx.deleteNotes(app, "bob").Findings(), "deletion-unchecked:saga-review")
+}
