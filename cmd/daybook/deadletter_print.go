@@ -29,7 +29,7 @@ func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error 
 		if l.Topic != "" {
 			sequence = l.Topic + " " + sequence
 		}
-		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, sanitize(l.Consumer, 60), l.Version, sanitize(sequence, 60), l.Position,
+		printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", l.ID, sanitize(l.Consumer, 60), versionLabel(l.Version), sanitize(sequence, 60), l.Position,
 			l.State, l.Kind, l.Attempts, formatAge(l.LastFailedAt, now), sanitize(l.Type, 60), sanitize(l.Fingerprint, 16), sanitize(l.Error, 80))
 	}
 	if err := w.Flush(); err != nil || page.Next == "" {
@@ -37,6 +37,14 @@ func printDeadLetters(out io.Writer, page deadletter.Page, now time.Time) error 
 	}
 	_, err := printf(out, "more: %s\n", safetext.Command("--after %s", page.Next))
 	return err
+}
+
+// versionLabel formats a consumer's version. That of a shadow is stored negated.
+func versionLabel(version int) string {
+	if version < 0 {
+		return fmt.Sprintf("v%d (shadow)", -version)
+	}
+	return fmt.Sprintf("v%d", version)
 }
 
 func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error {
@@ -48,7 +56,7 @@ func printGroups(out io.Writer, groups []deadletter.Group, now time.Time) error 
 	more := false
 	for _, g := range groups {
 		more = more || g.More
-		printf(w, "%s\t%s v%d\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(g.Fingerprint, 16), sanitize(g.Consumer, 60), g.Version, formatCount(g.Letters, g.More),
+		printf(w, "%s\t%s %s\t%s\t%s\t%s\t%s\t%s\t%s\n", sanitize(g.Fingerprint, 16), sanitize(g.Consumer, 60), versionLabel(g.Version), formatCount(g.Letters, g.More),
 			formatAge(g.Oldest, now), formatAge(g.Newest, now), sanitize(g.Type, 60), g.Example, sanitize(g.Error, 100))
 	}
 	if err := w.Flush(); err != nil || !more {
@@ -65,7 +73,7 @@ func printBlockedKeys(out io.Writer, status []deadletter.ConsumerStatus, now tim
 	}
 	w := newTable(out, "CONSUMER", "RETRYING", "PARKED", "DRAINING", "QUEUED", "OLDEST", "PLANS")
 	for _, s := range status {
-		printf(w, "%s v%d\t%d\t%d\t%d\t%d\t%s\t%d\n", sanitize(s.Consumer, 60), s.Version, s.Retrying, s.Parked, s.Draining, s.Queued, formatAge(s.Oldest, now), s.Plans)
+		printf(w, "%s %s\t%d\t%d\t%d\t%d\t%s\t%d\n", sanitize(s.Consumer, 60), versionLabel(s.Version), s.Retrying, s.Parked, s.Draining, s.Queued, formatAge(s.Oldest, now), s.Plans)
 	}
 	return w.Flush()
 }
@@ -74,7 +82,7 @@ func printDeadLetter(out io.Writer, d deadletter.Detail, now time.Time) error {
 	w, line := newFieldList(out)
 	when := func(t time.Time) string { return formatTime(t, now) }
 	line("dead letter", "%s", d.ID)
-	line("consumer", "%s v%d", d.Consumer, d.Version)
+	line("consumer", "%s %s", d.Consumer, versionLabel(d.Version))
 	if d.Topic != "" {
 		line("topic", "%s", d.Topic)
 	}

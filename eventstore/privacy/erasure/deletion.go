@@ -107,7 +107,7 @@ SELECT array_agg(DISTINCT g.process) FROM (SELECT substring(owner FROM '^(.*/\d+
 
 // awaitedConsumersSQL lists the consumers that still need an event or message of the stream that erasure e deletes.
 var awaitedConsumersSQL = `
-SELECT c.consumer, c.version, c.state, p.parked
+SELECT c.consumer, c.version, c.kind, c.state, p.parked
   FROM (SELECT stream_id, coalesce(nullif(partition_key, ''), stream_id) AS key FROM {schema}.streams WHERE stream_id = ` + control.DeletedStreamSQL + `) s
  CROSS JOIN {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g,
@@ -125,16 +125,16 @@ SELECT c.consumer, c.version, c.state, p.parked
 // describeConsumers fills in s.Pending and s.outlook for a deletion whose events still exist.
 func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	var ref registry.Ref
-	var state string
+	var kind, state string
 	var parked bool
 	rows, _ := e.pool.Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+awaitedConsumersSQL+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
-	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &state, &parked}, func() error {
-		outlook, waits := stalled, "has yet to process the stream's events: start its workers, or retire it if it is no longer deployed"
+	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &kind, &state, &parked}, func() error {
+		outlook, waits := stalled, "has yet to process the stream's events: start its workers"+ifRemoved(kind, ref)
 		if parked {
 			outlook, waits = blocked, "has a dead letter at the stream's partition key: redrive or discard it; see `"+
 				safetext.Command("daybook deadletter list --consumer %s", ref.Name)+"`"
 		} else if state != "running" {
-			outlook, waits = blocked, "is "+state+" before the stream's events: resume it"
+			outlook, waits = blocked, "is "+state+" before the stream's events: resume it"+ifRemoved(kind, ref)
 		}
 		s.outlook, s.Pending = max(s.outlook, outlook), append(s.Pending, fmt.Sprintf("consumer %s %s", ref, waits))
 		return nil
@@ -145,8 +145,24 @@ func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	return err
 }
 
+// ifRemoved returns the remedy for a consumer that the application no longer has.
+func ifRemoved(kind string, ref registry.Ref) string {
+	const intro = "; if you removed it from the application, "
+	switch kind {
+	case "projection":
+		return intro + "run `" + safetext.Command("daybook projection pause %s", ref.Name) + "`, then `" +
+			safetext.Command("daybook projection drop %s %d", ref.Name, max(ref.Version, -ref.Version)) + "`"
+	case versions.KindInline:
+		return intro + "deploy a version that is not inline, then drop the projection"
+	case "saga":
+		return intro + "run `daybook saga retire SAGA --reason WHY`"
+	}
+	return intro + "run `" + safetext.Command("daybook retire %s --reason WHY", ref.Name) + "`"
+}
+
 func (e *Erasures) removeEvents(ctx context.Context, tx pgx.Tx, subjects []string) error {
-	return e.eraseAndSet(ctx, tx, subjects, "phase = 'keys'")
+	return e.eraseAndSet(ctx, tx, subjects,
+		"phase = 'keys', events = (SELECT count(*) FROM {schema}.deleted_events WHERE stream_id = "+control.DeletedStreamSQL+")")
 }
 
 // scanDeletions marks the projections that may have applied the removed events, and notes all consumers that may hold

@@ -201,7 +201,7 @@ func (e *Erasures) eraseAndSet(ctx context.Context, tx pgx.Tx, subjects []string
 	if len(streams) > 0 {
 		b.Queue(e.sql("SELECT {schema}.delete_streams($1)"), streams)
 	}
-	b.Queue(e.sql("UPDATE {schema}.erasures SET "+assignments+" WHERE subject = ANY ($1)"), subjects)
+	b.Queue(e.sql("UPDATE {schema}.erasures e SET "+assignments+" WHERE subject = ANY ($1)"), subjects)
 	return tx.SendBatch(ctx, b).Close()
 }
 

@@ -186,14 +186,21 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 		case !u.Callback && slices.Contains(readers.Due, u.Name):
 			u.Waits = "waits for the projections that it reads"
 		case !u.Live:
-			u.Waits += ", but has no worker: start the application (without App, list inline projections in projection.Config.Inline)"
+			u.Waits += ", but has no worker: start the application"
+			if u.IsInline() {
+				u.Waits += " (without App, list it in projection.Config.Inline)"
+			}
+			u.Waits += ifRemoved(u.Kind, u.Ref)
 			fallthrough
 		case u.Callback:
 			s.outlook = min(s.outlook, stalled)
 		default:
 			s.outlook = working
 		}
-		s.Pending = append(s.Pending, fmt.Sprintf("projection %s %s", u.Ref, u.Waits))
+		// A version and its shadow usually wait for the same thing.
+		if text := fmt.Sprintf("projection %q version %d %s", u.Name, u.Number(), u.Waits); !slices.Contains(s.Pending, text) {
+			s.Pending = append(s.Pending, text)
+		}
 	}
 	if len(readers.Next) > 0 || !slices.Equal(slices.Compact(names), readers.Marked) { // a step is due, or has just run
 		s.outlook = working

@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -9,9 +10,11 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/postgrestest"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/projection/admin"
 	"github.com/daybook-go/daybook/saga"
 	sagaadmin "github.com/daybook-go/daybook/saga/admin"
 )
@@ -20,17 +23,18 @@ func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	type Filed struct{ For string }
+	type Reviewed struct{}
 	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
-	app, filings := fx.newNoteApp(), eventstore.NewCatalog(eventstore.TypeOf[Filed]("case.filed"))
+	app, filings := fx.newNoteApp(), eventstore.NewCatalog(eventstore.TypeOf[Filed]("case.filed"), eventstore.TypeOf[Reviewed]("case.reviewed"))
 	jot := func(text string) func(Filed) (string, Jot) {
 		return func(f Filed) (string, Jot) { return f.For, Jot{text + f.For} }
 	}
-	never := saga.KeyOf(func(saga.Event[Noted]) string { return "never" })
+	never := saga.KeyOf(func(saga.Event[Reviewed]) string { return "never" })
 	app.Sagas(saga.Define(saga.Process[Filed]{
-		Name: "review", Version: 1, Events: eventstore.Join(filings, noteEvents),
+		Name: "review", Version: 1, Events: filings,
 		Start: saga.StartOn(func(e saga.Event[Filed]) Filed { return e.Payload }),
 		Steps: []saga.Step[Filed]{{Name: "ask", Send: saga.Send(jot("ask ")), Undo: saga.Send(jot("undo ")), Deadline: time.Hour,
-			Succeeded: []saga.Answer[Filed]{saga.OnKey(never, func(f Filed, _ saga.Event[Noted]) Filed { return f })}}},
+			Succeeded: []saga.Answer[Filed]{saga.OnKey(never, func(f Filed, _ saga.Event[Reviewed]) Filed { return f })}}},
 	}))
 	apptest.Start(t, app.App)
 	add := func(category, id string, data eventstore.EventData, err error) {
@@ -60,4 +64,40 @@ func TestDeleteStreamRefusesStreamOfUnfinishedSaga(t *testing.T) {
 	_, err = app.Erasures().Import(ctx, strings.NewReader(`{"stream": "note-bob", "actor": "support", "reason": "ticket 7"}`))
 	livetest.Check(t, err)
 	wantFindings(t, fx.deleteNotes(app, "bob").Findings(), "deletion-unchecked:saga-review")
+}
+
+func TestDeletionNamesRemedyForRemovedView(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	fx, ctx := privacyFixture{T: t, pool: postgrestest.New(t)}, t.Context()
+	before, views := fx.newNoteApp(noteView("removed", false, allNotes)), admin.New(fx.pool, "")
+	apptest.Start(t, before.App)
+	fx.jot(before, "ann")
+	livetest.Check(t, before.WaitIdle(fx.longContext()))
+	before.Close()
+	livetest.Exec(t, fx.pool, "UPDATE daybook.projection_versions SET seen_until = now()")
+	app := fx.newNoteApp()
+	fx.jot(app, "bob") // the view never processes this stream
+	livetest.Check(t, errors.Join(app.Erasures().Start(ctx, deletionOf("ann")), app.Erasures().Start(ctx, deletionOf("bob"))))
+	const remedy = "run `daybook projection pause removed`, then `daybook projection drop removed 1`"
+	fx.awaitPending(remedy)
+
+	apptest.Start(t, app.App)
+	var status erasure.Status
+	livetest.Eventually(t, "the rebuild waits", func() bool {
+		var err error
+		status, _, err = app.Erasures().OldestDeletion(ctx)
+		livetest.Check(t, err)
+		pending := fmt.Sprint(status.Pending)
+		if strings.Contains(pending, "events are removed") && status.Events != 1 {
+			t.Fatalf("got %+v, want 1 removed event", status)
+		}
+		return strings.Contains(pending, "is rebuilding")
+	})
+	reading, err := overview.Read(ctx, fx.pool, "")
+	if all := fmt.Sprint(reading.Problems); err != nil || strings.Contains(all, "--cancel") || !strings.Contains(status.Pending[0], remedy) {
+		t.Errorf("pending %q; status %s, %v", status.Pending, all, err)
+	}
+	livetest.Check(t, errors.Join(views.Pause(ctx, "removed", 1), views.Drop(ctx, "removed", 1)))
+	fx.awaitErasures()
 }

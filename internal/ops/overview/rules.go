@@ -145,8 +145,11 @@ func (r *Reading) checkConsumer(c Consumer) {
 			r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" needs newer code to finish building.", deployNewer)
 			break
 		}
-		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.",
-			"Deploy this version, or abandon the build with "+suggest("daybook projection rebuild %s --cancel", c.Name)+".")
+		remedy := "Deploy this version, or abandon the build with " + suggest("daybook projection rebuild %s --cancel", c.Name) + "."
+		if c.Shadow && r.Erasures.Count > 0 { // an erasure would start a cancelled rebuild again
+			remedy = "Deploy this version." + c.ifRemoved()
+		}
+		r.report(c.problem(c.NoWorkerFor), escalate(c.NoWorkerFor >= longLimit, Info, Warning), Rebuild, title+" is waiting for a worker to build it.", remedy)
 	case Ready:
 		r.report(Problem{Subject: about.Subject}, Info, Rebuild, title+" is built and waiting for a switch.", "Activate it with "+c.command("switch")+".")
 	case Rebuilding:

@@ -12,8 +12,6 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 )
 
-func TestMain(m *testing.M) { pgtest.Main(m) }
-
 func TestSchemasAreCreatedConcurrently(t *testing.T) {
 	t.Parallel()
 	owner, ctx := pgtest.New(t), t.Context()

@@ -28,7 +28,12 @@ type Ref struct {
 	Version int
 }
 
-func (r Ref) String() string { return fmt.Sprintf("%q version %d", r.Name, r.Version) }
+func (r Ref) String() string {
+	if r.Version < 0 {
+		return fmt.Sprintf("%q version %d (shadow)", r.Name, -r.Version)
+	}
+	return fmt.Sprintf("%q version %d", r.Name, r.Version)
+}
 
 // exec runs sql with the consumer's name and version as $1 and $2.
 func (r Ref) exec(ctx context.Context, db pgsql.DB, sql string, args ...any) error {
