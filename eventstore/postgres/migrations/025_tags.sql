@@ -14,7 +14,7 @@ CREATE TABLE {schema}.event_tags (
   stream_id text COLLATE "C" NOT NULL,
   types     text[] COLLATE "C" NOT NULL,     -- the event's stored type, then the types that it replaces
   contested boolean NOT NULL DEFAULT false,  -- the backfill has found several holders of the value
-  PRIMARY KEY (key, position)
+  PRIMARY KEY (key, position) INCLUDE (types)
 ) WITH (autovacuum_vacuum_insert_scale_factor = 0.05, autovacuum_analyze_scale_factor = 0.05);
 CREATE INDEX event_tags_position ON {schema}.event_tags (position);
 CREATE INDEX event_tags_subject ON {schema}.event_tags (subject) WHERE subject <> '';

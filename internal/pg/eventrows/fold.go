@@ -29,12 +29,12 @@ const (
 	FoldColumnCount
 )
 
-// FoldEvent decodes the current row of [FoldColumns] into e, which must be zero.
+// FoldEvent decodes the current row, which begins with [FoldColumns], into e, which must be zero.
 func (d *Decoder) FoldEvent(rows pgx.Rows, e *eventstore.RecordedEvent) (err error) {
 	raw := rows.RawValues()
 	if !d.checked {
 		d.checked, d.binary = true, true
-		for i, field := range rows.FieldDescriptions() {
+		for i, field := range rows.FieldDescriptions()[:FoldColumnCount] {
 			d.binary = d.binary && (field.Format == pgtype.BinaryFormatCode || i == foldType || i == foldContentType)
 		}
 	}
@@ -68,7 +68,9 @@ func scanForFold(rows pgx.Rows, e *eventstore.RecordedEvent) error {
 		id                pgtype.UUID
 		schemaVersion     pgtype.Int4
 	)
-	err := rows.Scan(&position, &version, &at, &id, &schemaVersion, nil, nil, &e.Data)
+	targets := make([]any, len(rows.RawValues()))
+	copy(targets, []any{&position, &version, &at, &id, &schemaVersion, nil, nil, &e.Data})
+	err := rows.Scan(targets...)
 	e.Position, e.Version, e.RecordedAt, e.ID = eventstore.PositionAt(position), eventstore.Version(version), at.Time.UTC(), id.Bytes
 	e.SchemaVersion = cmp.Or(int(schemaVersion.Int32), 1)
 	return err

@@ -3,6 +3,9 @@ package tagsql
 import (
 	"context"
 	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
@@ -13,8 +16,8 @@ import (
 // A read passes on its events in chunks of this size, so that the keys of their subjects are loaded together.
 const chunkEvents, chunkBytes = 256, 1 << 20
 
-// Read calls each with the events that q selects, in position order and from one snapshot. It returns the error of each
-// unchanged. each must not use db.
+// Read calls each with the events that q selects, in position order and from one snapshot. The events have only the
+// fields that a fold needs. Read returns the error of each unchanged. each must not use db.
 func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
 	var chunk []eventstore.RecordedEvent
 	var failed error
@@ -31,20 +34,13 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 	defer rows.Close()
 	var d eventrows.Decoder
 	for failed == nil && rows.Next() {
-		var ready bool
-		var position *int64
-		if err := rows.Scan(append([]any{&ready, &position}, make([]any, len(rows.RawValues())-2)...)...); err != nil {
-			return readError(q.Name, err)
-		}
-		switch {
-		case !ready:
+		switch state := rows.RawValues()[colState]; {
+		case string(state) == "not ready":
 			return notReady(q.Name)
-		case position == nil: // no event has the tag
-			continue
-		case rows.RawValues()[2] == nil:
-			return &eventstore.HistoryError{Reason: fmt.Sprintf("the tagged event at position %d is missing", *position), Remedy: "attach its table partition again"}
+		case state != nil:
+			return &eventstore.HistoryError{Reason: fmt.Sprintf("the tagged event at position %s is missing", state), Remedy: "attach its table partition again"}
 		}
-		e, err := d.Event(rows, nil, nil)
+		e, err := decode(&d, rows)
 		if err != nil {
 			return readError(q.Name, err)
 		}
@@ -60,13 +56,37 @@ func (t *Tags) Read(ctx context.Context, db pgsql.DB, q tagging.Query, each func
 	return failed
 }
 
-// readSQL returns at least one row, which says whether the tag is ready for all types.
+func decode(d *eventrows.Decoder, rows pgx.Rows) (e eventstore.RecordedEvent, err error) {
+	raw := rows.RawValues()
+	e.Stream.Category, e.Stream.ID, _ = strings.Cut(string(raw[colStream]), "-")
+	if err := d.FoldEvent(rows, &e); err != nil || raw[colHeaders] == nil {
+		return e, err
+	}
+	var headers []byte
+	targets := make([]any, len(raw))
+	targets[colHeaders] = &headers
+	if err = rows.Scan(targets...); err == nil {
+		e.Metadata.Headers, err = eventstore.DecodeHeaders(headers)
+	}
+	return e, err
+}
+
+// The columns of readSQL after [eventrows.FoldColumns].
+const (
+	colStream  = eventrows.FoldColumnCount + iota
+	colHeaders // only for a type that the reader does not know, whose error depends on them
+	colState   // "not ready", the position of a missing event, or NULL
+)
+
+// readSQL returns an extra row if the tag is not ready. Both parts thus use one snapshot, and the events need no sort.
 const readSQL = `
-SELECT y.ready, t.position, ` + eventrows.Columns + `
-  FROM (SELECT count(*) = cardinality($2::text[]) AS ready FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready) y
-  LEFT JOIN {schema}.event_tags t ON t.key = $1 AND t.types && $2
-  LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position = t.position LIMIT 1) e ON true
- ORDER BY t.position`
+SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
+  FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
+UNION ALL
+(SELECT ` + eventrows.FoldColumns + `, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
+        CASE WHEN e.position IS NULL THEN t.position::text END
+   FROM {schema}.event_tags t LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position = t.position OFFSET 0) e ON true
+  WHERE t.key = $1 AND t.types && $2 ORDER BY t.position)`
 
 // Holders returns up to two streams that hold a value of a unique key, in the order of their claims.
 func (t *Tags) Holders(ctx context.Context, db pgsql.DB, key tagging.Key) (streams []string, _ error) {
