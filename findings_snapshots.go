@@ -78,9 +78,9 @@ func (a *App) staleFindings(ctx context.Context, pool *pgxpool.Pool) (found []Fi
 func (a *App) staleFinding(category string) []Finding {
 	found := []Finding{{
 		Code: "stale-snapshots", Subject: category,
-		Cause: fmt.Sprintf("snapshots or opening events of aggregate %q differed from a replay; the snapshots were discarded", category),
+		Cause: fmt.Sprintf("snapshots or opening events of aggregate %q differed from a replay; stale snapshots were discarded", category),
 		Remedy: "after a change to Evolve or an upcaster, raise Policy.Revision, so that no process keeps a cached state; " +
-			"otherwise make Evolve deterministic",
+			"otherwise make Evolve deterministic, and let an opening event set only the fields that it carries",
 	}}
 	finding.Accept(found, a.cfg.Accept)
 	return found

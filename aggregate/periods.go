@@ -5,10 +5,12 @@ import (
 	"iter"
 	"log/slog"
 	"reflect"
+	"sync/atomic"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/prefetch"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -23,6 +25,7 @@ type periods struct {
 	fingerprint string
 	stamp       eventstore.Metadata // for new opening events
 	builds      *builds
+	overwrites  atomic.Bool // an opening event that overwrites the replayed state has been reported
 	logger      *slog.Logger
 }
 
@@ -60,7 +63,7 @@ func (r *Repository[S, E]) loadPeriod(ctx context.Context, stream eventstore.Str
 // cannot be trusted, it replays the whole stream instead.
 func (r *Repository[S, E]) foldPeriod(ctx context.Context, stream eventstore.StreamID, events iter.Seq2[eventstore.RecordedEvent, error]) (state loaded[S], err error) {
 	var opening *eventstore.RecordedEvent
-	var audit bool
+	var usable bool
 	for e, err := range events {
 		if err != nil {
 			return state, err
@@ -68,8 +71,8 @@ func (r *Repository[S, E]) foldPeriod(ctx context.Context, stream eventstore.Str
 		if p := r.periods; p != nil && state.version == 0 && e.Version > 1 {
 			stamp := stampOf(e)
 			fingerprint, _ := splitContentType(stamp)
-			usable := fingerprint == p.fingerprint && hasType(r.typ.catalog, e.Type, r.typ.opening) && !p.builds.isStale(stamp)
-			if audit = usable && p.builds.isForeign(stamp) && p.builds.chargeAudit(stamp); audit || !usable {
+			usable = fingerprint == p.fingerprint && hasType(r.typ.catalog, e.Type, r.typ.opening) && !p.builds.isStale(stamp)
+			if !usable || p.builds.isForeign(stamp) && p.builds.chargeAudit(stamp) {
 				opening = new(e)
 				break
 			}
@@ -79,11 +82,8 @@ func (r *Repository[S, E]) foldPeriod(ctx context.Context, stream eventstore.Str
 			return state, err
 		}
 	}
-	switch {
-	case audit:
-		return r.loadAndAuditPeriod(ctx, stream, *opening)
-	case opening != nil:
-		return r.replay(ctx, stream, eventstore.Range{})
+	if opening != nil {
+		return r.loadAndAuditPeriod(ctx, stream, *opening, usable)
 	}
 	return state, nil
 }
@@ -93,10 +93,14 @@ func stampOf(opening eventstore.RecordedEvent) snapshot.Snapshot {
 	return snapshot.Snapshot{Stream: opening.Stream, Version: opening.Version, ContentType: opening.Metadata.Headers[periodHeader]}
 }
 
-// loadAndAuditPeriod replays the stream, and compares the state at the opening event with the state that the event
-// carries. If they differ, this repository ignores all opening events of that event's build.
-func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent) (loaded[S], error) {
-	state, err := r.replay(ctx, stream, eventstore.Range{To: opening.Version})
+// loadAndAuditPeriod replays the stream, and compares the states before and after the opening event with the state that
+// the event carries. If a usable event lacks something, this repository ignores all opening events of its build. If the
+// event overwrites something, a replay cannot help, so that is only reported.
+func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream eventstore.StreamID, opening eventstore.RecordedEvent, usable bool) (loaded[S], error) {
+	if !hasType(r.typ.catalog, opening.Type, r.typ.opening) { // Evolve may not expect this event in the zero state
+		return r.replay(ctx, stream, eventstore.Range{})
+	}
+	state, err := r.replay(ctx, stream, eventstore.Range{To: opening.Version - 1})
 	if err != nil {
 		return state, err
 	}
@@ -104,10 +108,22 @@ func (r *Repository[S, E]) loadAndAuditPeriod(ctx context.Context, stream events
 	if err := r.foldOne(&carried, stream, opening, nil); err != nil {
 		return state, err
 	}
-	if field, differs := roundtrip.Difference(&state.state, &carried.state, false); differs && r.periods.builds.markStale(stampOf(opening)) {
-		r.periods.logger.WarnContext(ctx, "aggregate: opening events of another build differ from a replay; ignoring them",
-			"category", r.typ.category, "difference", field)
-		r.discardDerived(ctx, r.periods.builds)
+	before, differed := roundtrip.Difference(&state.state, &carried.state, false)
+	if err := r.foldOne(&state, stream, opening, nil); err != nil {
+		return state, err
+	}
+	p := r.periods
+	switch after, differs := roundtrip.Difference(&state.state, &carried.state, false); {
+	case differs && usable && p.builds.markStale(stampOf(opening)):
+		p.logger.WarnContext(ctx, "aggregate: opening events of another build differ from a replay; ignoring them",
+			"category", r.typ.category, "difference", after)
+		r.discardDerived(ctx, p.builds)
+	case differed && (!differs || after != before) && !personal.HasErased(opening.Data) && !p.overwrites.Swap(true):
+		p.logger.WarnContext(ctx, "aggregate: an opening event overwrites what this code computes from the earlier events",
+			"category", r.typ.category, "difference", before)
+		if p.builds.report != nil {
+			p.builds.report(ctx, r.typ.category)
+		}
 	}
 	err = r.fold(&state, stream, r.readForFold(ctx, stream, eventstore.Range{From: state.version + 1}))
 	return state, err

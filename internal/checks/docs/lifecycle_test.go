@@ -37,7 +37,7 @@ func (c Card) Evolve(e CardEvent) Card {
 	case MonthEnded:
 		c.Month++
 	case CarriedForward:
-		c = Card{Month: e.Month, Balance: e.Balance}
+		c.Month, c.Balance = e.Month, e.Balance
 	}
 	return c
 }

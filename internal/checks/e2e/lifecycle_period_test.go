@@ -146,6 +146,34 @@ func TestChangedCodeLoadsTheStateOfAReplay(t *testing.T) {
 	}
 }
 
+func TestOpeningEventThatOverwritesANewFieldIsReported(t *testing.T) {
+	type counted struct {
+		Till     till
+		Payments int
+	}
+	f := newDeployFixture(t)
+	mustHandleTill(t, aggregate.NewRepository(livetest.Store(t, f.pool, postgres.Config{}), tillType), "a",
+		tillEmits(tillPaid{3}, tillCarried{map[string]int{"secret": 3}}))
+	for want, overwrites := range []bool{false, true} {
+		var r *aggregate.Repository[counted, tillEvent]
+		f.newApp(daybook.Config{Roles: []daybook.Role{daybook.API}}, func(app *daybook.App) {
+			r = daybook.Aggregate(app, aggregate.Define("till", func(s counted, e tillEvent) counted {
+				if _, paid := e.(tillPaid); paid {
+					s.Payments++
+				} else if overwrites {
+					s.Payments = 0
+				}
+				return counted{s.Till.evolve(e), s.Payments}
+			}, tillEvents, aggregate.StartsOverAt[tillCarried]()))
+		})
+		_, err := r.Load(t.Context(), "a")
+		livetest.Check(t, err)
+		if stored, err := findingstore.List(t.Context(), f.pool, "daybook"); err != nil || len(stored) != want {
+			t.Errorf("overwrites %t: stored findings %v, error %v", overwrites, stored, err)
+		}
+	}
+}
+
 // tripCounter counts the queries and batches of a pool.
 type tripCounter struct{ atomic.Int64 }
 
