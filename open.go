@@ -46,7 +46,8 @@ type runtime struct {
 
 // Migrate checks the wiring, then creates or upgrades the store's schema and installs the registered projections, sagas,
 // tags and unique keys. It is idempotent, and safe from several processes at once. The database role must be allowed to
-// create tables.
+// create tables. Migrate adds a new unique key to the stored events before it returns, and needs the privacy keys for
+// events with personal fields.
 //
 // It installs no projection or saga if the code would lose stored data; see [CheckShapes].
 func (a *App) Migrate(ctx context.Context) error { return explainDenied(a.migrate(ctx)) }
@@ -88,6 +89,9 @@ func (a *App) migrate(ctx context.Context) error {
 	}
 	if err := listMistakes(a.tags(pool).Install(ctx)); err != nil {
 		return err
+	}
+	if err := a.tags(pool).CatchUpKeys(ctx); err != nil {
+		return fmt.Errorf("daybook: migrate: %w", err)
 	}
 	if err := projection.Install(ctx, pool, a.wiring.projections()...); err != nil {
 		return err

@@ -92,7 +92,7 @@ func (a *App) checkPersonal() error {
 	return errors.Join(errs...)
 }
 
-// openExistingKeys opens the privacy keys, so that Migrate can build inline views and check tags. It returns nil
+// openExistingKeys opens the privacy keys, so that Migrate can build inline views and compute tags. It returns nil
 // if no keys exist or none are configured, because most migrations decrypt nothing.
 func (a *App) openExistingKeys(ctx context.Context, pool *pgxpool.Pool) (*privacy.Keys, error) {
 	if len(a.wiring.inline) == 0 && !a.tags(pool).Declares() {

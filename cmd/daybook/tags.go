@@ -40,8 +40,8 @@ step. It shows up to 100 values of each unique key that several streams hold.`,
 	add("enforce", "Refuse events that lack a tag or unique key", `Refuse events that lack a tag or unique key. Run this once every process that
 appends declares the name. The application's workers then tag the remaining
 events, which makes the name ready. The command does not wait for them.`, tagadmin.Admin.Enforce)
-	add("relax", "Allow events without a tag or unique key", `Allow events without a tag or unique key, before a rollback or a change of its
-function. Boundaries and look-ups of the name fail until it is enforced again,
+	add("relax", "Allow events without a tag or unique key", `Allow events without a tag or unique key, before a rollback or its removal.
+Boundaries, claims and look-ups of the name fail until it is enforced again,
 which tags all events again.`, tagadmin.Admin.Relax)
 	var eventType string
 	add("remove", "Delete a tag or unique key that no code declares", `Delete a tag or unique key and its stored values. Relax it first, and deploy code

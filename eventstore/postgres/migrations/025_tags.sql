@@ -29,6 +29,9 @@ CREATE TABLE {schema}.tagged_types (
   -- NULL while writers may omit the rows. Otherwise all events of the type above this position have them.
   enforced_after bigint,
   relaxed        boolean NOT NULL DEFAULT false, -- the backfill waits until the name is enforced again
+  -- A unique key refuses claims until each of its types is tagged through this position.
+  history_end    bigint NOT NULL DEFAULT 0,
+  joining        boolean NOT NULL DEFAULT false, -- the type extends an installed key, so its history delays only its own claims
   failed_at      bigint NOT NULL DEFAULT 0,  -- the position of an event that stops the backfill
   ready          boolean NOT NULL GENERATED ALWAYS AS (coalesce(tagged_through >= enforced_after, false)) STORED,
   PRIMARY KEY (type, name)
@@ -76,7 +79,8 @@ BEGIN
     RETURN;
   END IF;
   LOCK TABLE {schema}.events IN SHARE ROW EXCLUSIVE MODE;
-  UPDATE {schema}.tagged_types SET relaxed = false, enforced_after = coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0)
+  UPDATE {schema}.tagged_types SET relaxed = false, enforced_after = drawn, history_end = CASE WHEN relaxed THEN drawn ELSE history_end END
+    FROM coalesce(pg_sequence_last_value('{schema}.log_position'::regclass), 0) drawn
    WHERE name || ' ' || type = ANY (more);
   EXECUTE (SELECT format('CREATE OR REPLACE TRIGGER require_tags AFTER INSERT ON {schema}.events FOR EACH ROW
                             WHEN (NEW.type = ANY (%L::text[])) EXECUTE FUNCTION {schema}.require_tags(%s)',

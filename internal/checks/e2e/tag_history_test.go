@@ -243,6 +243,46 @@ func TestImportMakesTagsNotReadyUntilTheyAreAdded(t *testing.T) {
 	}
 }
 
+func TestClaimsAreRefusedUntilTheHistoryIsTagged(t *testing.T) {
+	t.Parallel()
+	type renamed struct{ Handle string }
+	ctx, pool := t.Context(), pgtest.New(t)
+	left := eventstore.TypeOf[clubLeft]("club.left")
+	renames := eventstore.TypeOf[renamed]("club.renamed", eventstore.Claims(clubHandle, func(e renamed) string { return e.Handle }))
+	livetest.Check(t, migratedClub(t, pool, clubJoins(), left).add("a", clubJoined{Handle: "ann"}, clubLeft{}))
+	c := newClub(t, pool, nil, clubJoins(clubClaim), renames, left)
+	want := func(handle string, want error) {
+		t.Helper()
+		for _, e := range []any{clubJoined{Handle: handle}, renamed{handle}} {
+			if err := c.add("b", e); !errors.Is(err, want) {
+				t.Fatalf("%T of %s: got %v, want %v", e, handle, err, want)
+			}
+		}
+	}
+	admin := func(types ...eventstore.AnyEventType) tagadmin.Admin {
+		return tagadmin.Admin{DB: pool, Writers: []tagadmin.Writer{{Events: eventstore.NewCatalog(types...)}}}
+	}
+	keys := admin(clubJoins(clubClaim), renames)
+	livetest.Check(t, keys.Install(ctx)) // a Migrate that was interrupted
+	want("ann", eventstore.ErrTagsNotReady)
+	for _, prefix := range []string{"unenforced", "enforced"} {
+		livetest.Check(t, c.Migrate(ctx))
+		want("ann", eventstore.ErrTaken)
+		c.importJoins(prefix, 1)
+		want(prefix+"0", eventstore.ErrTagsNotReady)
+		livetest.Check(t, c.Migrate(ctx))
+		want(prefix+"0", eventstore.ErrTaken)
+		livetest.Check(t, keys.Enforce(ctx, "handle"))
+	}
+	livetest.Check(t, keys.Relax(ctx, "handle"))
+	want("free", eventstore.ErrTagsNotReady)
+	livetest.Check(t, keys.Enforce(ctx, "handle"))
+	want("free", eventstore.ErrTagsNotReady)
+	livetest.Check(t, c.EnforceTag(ctx, "handle"))
+	livetest.Check(t, admin(clubLeaves).Install(ctx)) // a further type does not stop the running release
+	want("free", nil)
+}
+
 func TestTagsSurviveARollbackAndAChangedFunction(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)

@@ -72,6 +72,20 @@ func (a Admin) CatchUp(ctx context.Context, only string) error {
 	}
 }
 
+// CatchUpKeys runs [Admin.CatchUp] for the unique keys that refuse claims until their history is tagged.
+func (a Admin) CatchUpKeys(ctx context.Context) error {
+	if !a.Declares() {
+		return nil
+	}
+	rows, err := a.rows(ctx, a.DB)
+	for _, r := range rows {
+		if err == nil && r.Unique && r.TaggedThrough < r.HistoryEnd {
+			err = a.CatchUp(ctx, r.Name)
+		}
+	}
+	return err
+}
+
 // target returns the position up to which the backfill must tag. No writer of an enforced type is in flight below it.
 func (r row) target(safeHead int64) int64 { return *cmp.Or(r.EnforcedAfter, &safeHead) }
 

@@ -165,7 +165,10 @@ func (a Admin) insert(ctx context.Context, tx pgx.Tx, unused []pair, scanned int
 	}
 	declared, b := declaredBy(a.Writers...), &pgx.Batch{}
 	for _, p := range missing {
-		b.Queue(a.sql(`INSERT INTO {schema}.tagged_types (name, type, is_unique) VALUES ($1, $2, $3)`), p.Name, p.Type, declared[p])
+		b.Queue(a.sql(`
+INSERT INTO {schema}.tagged_types (name, type, is_unique, history_end, joining)
+VALUES ($1, $2, $3, $4, EXISTS (SELECT FROM {schema}.tagged_types WHERE name = $1 AND name || ' ' || type <> ALL ($5)))`),
+			p.Name, p.Type, declared[p], scanned, keys(missing))
 	}
 	if unused = slices.DeleteFunc(missing, func(p pair) bool { return !slices.Contains(unused, p) }); len(unused) > 0 {
 		b.Queue(a.sql(`SELECT {schema}.guard_tags('{}')`)) // waits for the writers in flight

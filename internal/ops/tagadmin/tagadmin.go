@@ -2,7 +2,8 @@
 //
 // It owns the table tagged_types, which has a row for each name and stored event type. A trigger on the events table,
 // the guard, refuses writers that omit an enforced name. The backfill tags the events that were stored before. A row is
-// ready once the backfill has reached the position at which the guard began.
+// ready once the backfill has reached the position at which the guard began. A unique key accepts claims earlier:
+// once the backfill has passed the events that were stored before its installation, or by an import.
 package tagadmin
 
 import (
@@ -100,7 +101,7 @@ func (a Admin) Relax(ctx context.Context, name string) error {
 		}
 		b := &pgx.Batch{}
 		b.Queue(`SELECT pg_advisory_xact_lock($1)`, tagsql.StoreLock(a.Schema)) // waits for the decisions that found the name ready
-		b.Queue(a.sql(`UPDATE {schema}.tagged_types SET enforced_after = NULL, tagged_through = 0, relaxed = true, failed_at = 0 WHERE name = $1`), name)
+		b.Queue(a.sql(`UPDATE {schema}.tagged_types SET enforced_after = NULL, tagged_through = 0, relaxed = true, joining = false, failed_at = 0 WHERE name = $1`), name)
 		if err := tx.SendBatch(ctx, b).Close(); err != nil {
 			return err
 		}
@@ -161,14 +162,14 @@ func keys(pairs []pair) []string {
 // row is a row of tagged_types.
 type row struct {
 	pair
-	Unique, Relaxed, Ready  bool
-	TaggedThrough, FailedAt int64
-	EnforcedAfter           *int64
+	Unique, Relaxed, Ready              bool
+	TaggedThrough, HistoryEnd, FailedAt int64
+	EnforcedAfter                       *int64
 }
 
 func (a Admin) rows(ctx context.Context, db pgsql.DB) ([]row, error) {
 	rows, _ := db.Query(ctx, a.sql(`
-SELECT name, type, is_unique, relaxed, ready, tagged_through, failed_at, enforced_after FROM {schema}.tagged_types ORDER BY name, type`))
+SELECT name, type, is_unique, relaxed, ready, tagged_through, history_end, failed_at, enforced_after FROM {schema}.tagged_types ORDER BY name, type`))
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[row])
 }
 

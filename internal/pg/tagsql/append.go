@@ -211,8 +211,8 @@ func (t *Tags) queueChecks(b *pgx.Batch, members []Member, reject func(error)) {
 				if failed := u.all[ord-1]; ready {
 					reject(verdict.Taken(failed, holder))
 				} else {
-					reject(fmt.Errorf("%w: unique key %q of event type %q is not installed: register its aggregate, and call App.Migrate",
-						eventstore.ErrTagsNotReady, failed.Name, failed.Type))
+					reject(fmt.Errorf("%w: stored events may lack the unique key %q: run `daybook tags` for the next step; "+
+						"if it does not list the event type %q, register its aggregate, and call App.Migrate", eventstore.ErrTagsNotReady, failed.Name, failed.Type))
 				}
 				return nil
 			})

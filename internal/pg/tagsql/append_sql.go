@@ -41,16 +41,17 @@ SELECT f.ord, f.ready,` + vetoColumns + `
 // claimsSQL vetoes and returns the claims that fail. It ignores a holder that frees the value in the same append. A
 // stream that holds a value may claim it again, even if an old duplicate exists.
 const claimsSQL = `
-SELECT f.ord, f.installed, coalesce(f.holder, ''),` + vetoColumns + `
+SELECT f.ord, f.tagged, coalesce(f.holder, ''),` + vetoColumns + `
   FROM (SELECT c.ord, c.member,
-               (SELECT true FROM {schema}.tagged_types y WHERE y.type = c.type AND y.name = c.name) IS NOT NULL AS installed,
+               (SELECT bool_or(y.type = c.type) AND bool_and(NOT y.relaxed AND (y.tagged_through >= y.history_end OR y.joining AND y.type <> c.type))
+                  FROM {schema}.tagged_types y WHERE y.name = c.name) IS TRUE AS tagged,
                (SELECT min(h.stream_id) FROM {schema}.key_holders(c.key) h
                  WHERE (ARRAY[concat_ws(' ', c.member, c.name, encode(c.key, 'hex'), h.stream_id), concat_ws(' ', c.member, c.name, '', h.stream_id)]
                         && $6::text[]) IS NOT TRUE
                 HAVING NOT bool_or(h.stream_id = c.stream)) AS holder
           FROM unnest($1::int[], $2::bytea[], $3::text[], $4::text[], $5::text[]) WITH ORDINALITY AS c(member, key, name, type, stream, ord)
         OFFSET 0) f
- WHERE NOT f.installed OR f.holder IS NOT NULL`
+ WHERE NOT f.tagged OR f.holder IS NOT NULL`
 
 // The parts of a statement that inserts [Rows], which it names r.
 const (
