@@ -283,7 +283,7 @@ func TestClaimsAreRefusedUntilTheHistoryIsTagged(t *testing.T) {
 	want("free", nil)
 }
 
-func TestTagsSurviveARollbackAndAChangedFunction(t *testing.T) {
+func TestTagsSurviveARollbackAndRefuseAChangedFunction(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t)
 	admin := tagadmin.Admin{DB: pool}
@@ -295,19 +295,19 @@ func TestTagsSurviveARollbackAndAChangedFunction(t *testing.T) {
 	}
 	lower := eventstore.Tagged("team", func(e clubJoined) string { return strings.ToLower(e.Team) })
 	changed := newClub(t, pool, nil, clubJoins(lower))
-	apptest.WantError(t, changed.Migrate(t.Context()), "differ", "position 1", "daybook tags relax team")
+	apptest.WantError(t, changed.Migrate(t.Context()), "differ", "position 1", "new name")
 	_, err := changed.Open(t.Context())
 	apptest.WantError(t, err, "differ")
 	apptest.WantError(t, admin.Remove(t.Context(), "team", ""), "is enforced")
 
 	livetest.Check(t, admin.Relax(t.Context(), "team"))
 	livetest.Check(t, old.add("b", clubJoined{Team: "RED"}))
-	livetest.Check(t, apptest.WaitIdle(t, c.App)) // must not tag with the old function
-	livetest.Check(t, changed.Migrate(t.Context()))
-	changed.wantNotReady()
-	livetest.Check(t, changed.EnforceTag(t.Context(), "team"))
-	changed.wantTeam("red", 2)
-	changed.wantTeam("Red", 0)
+	apptest.WantError(t, changed.Migrate(t.Context()), "differ", "new name")
+	livetest.Check(t, c.Migrate(t.Context()))
+	c.wantNotReady()
+	livetest.Check(t, c.EnforceTag(t.Context(), "team"))
+	c.wantTeam("RED", 1)
+	c.wantTeam("Red", 1)
 
 	livetest.Check(t, admin.Relax(t.Context(), "team"))
 	livetest.Check(t, admin.Remove(t.Context(), "team", ""))
@@ -423,9 +423,13 @@ func TestTagsNoticeAFieldThatBecamePersonal(t *testing.T) {
 	livetest.Check(t, old.add("bob", plain{"bob", "bob@example.com"}))
 	c := newClub(t, fx.pool, privacy.LocalKeyset(fx.keyset),
 		eventstore.TypeOf[clubMailed]("club.mailed", eventstore.Claims(email, func(e clubMailed) string { return e.Email })))
-	apptest.WantError(t, c.Migrate(t.Context()), "differ", "daybook tags relax email")
+	apptest.WantError(t, c.Migrate(t.Context()), "differ", "new name")
+	c = newClub(t, fx.pool, privacy.LocalKeyset(fx.keyset),
+		eventstore.TypeOf[clubMailed]("club.mailed", eventstore.Claims(eventstore.UniqueKey{Name: "address"}, func(e clubMailed) string { return e.Email })))
+	livetest.Check(t, c.Migrate(t.Context()))
 	livetest.Check(t, tagadmin.Admin{DB: fx.pool}.Relax(t.Context(), "email"))
-	livetest.Check(t, c.EnforceTag(t.Context(), "email"))
+	livetest.Check(t, c.EnforceTag(t.Context(), "address"))
+	livetest.Check(t, tagadmin.Admin{DB: fx.pool}.Remove(t.Context(), "email", ""))
 	if got := livetest.QueryValue[string](t, fx.pool, `SELECT string_agg(subject || value, ' ') FROM daybook.event_tags`); got != "bob" {
 		t.Errorf("got %q, want the subject without a value", got)
 	}

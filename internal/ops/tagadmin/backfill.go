@@ -209,9 +209,9 @@ func (a Admin) checkSample(ctx context.Context) error {
 		differences, err := tagsql.Compare(ctx, tx, a.Schema, sample)
 		for _, d := range differences {
 			p := pair{d.Name, d.Type}
-			if declared.has(p) && slices.ContainsFunc(rows, func(r row) bool { return r.pair == p && r.covers(d.Position) }) {
+			if declared.has(p) && slices.ContainsFunc(rows, func(r row) bool { return r.pair == p && (d.Stored || r.covers(d.Position)) }) {
 				return fmt.Errorf("the stored values of %q differ from those that the code computes for the %q event at position %d: "+
-					"use a new name, or run `daybook tags relax %[1]s`, deploy, and run `daybook tags enforce %[1]s`", d.Name, d.Type, d.Position)
+					"declare the changed function under a new name, and later run `daybook tags remove %[1]s`", d.Name, d.Type, d.Position)
 			}
 		}
 		return err

@@ -115,6 +115,7 @@ const SampleSQL = `ARRAY(
 type Difference struct {
 	Name, Type string
 	Position   int64
+	Stored     bool // the event has rows of the name
 }
 
 // Compare compares events with their stored rows. It ignores the rows of forgotten subjects.
@@ -125,7 +126,7 @@ func Compare(ctx context.Context, db pgsql.DB, schema string, events []Event) ([
 	}
 	rows, _ := db.Query(ctx, pgsql.Expand(`
 WITH computed (position, `+rowNames+`) AS (`+computedSQL+`)
-SELECT name, min(type), position
+SELECT name, min(type), position, EXISTS (SELECT FROM {schema}.event_tags t WHERE t.position = x.position AND t.name = x.name)
   FROM (SELECT position, key, kind, name, subject, types[1] AS type FROM computed
         UNION ALL SELECT position, key, kind, name, subject, types[1] FROM {schema}.event_tags t WHERE position = ANY ($9)
            AND NOT EXISTS (SELECT FROM {schema}.subject_keys k WHERE k.subject = t.subject AND k.wrapped IS NULL)) x
