@@ -14,7 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/pgtest"
@@ -131,6 +134,39 @@ CREATE TRIGGER fail BEFORE INSERT ON daybook.events EXECUTE FUNCTION fail()`
 			if n := livetest.QueryValue[int](t, s.owner, "SELECT count(*) FROM daybook.events"); n != 0 {
 				t.Errorf("the probes left %d events", n)
 			}
+		})
+	}
+}
+
+func TestDeniedReadsAreReportedUntilRepaired(t *testing.T) {
+	t.Parallel()
+	type read func(context.Context, *postgres.Store) error
+	stream := eventstore.NewStreamID("order", "1")
+	for table, read := range map[string]read{
+		"event_tags": func(ctx context.Context, s *postgres.Store) error {
+			return s.ReadTagged(ctx, tagging.Query{Types: []string{"order.placed"}}, nil)
+		},
+		"stream_snapshots": func(ctx context.Context, s *postgres.Store) error {
+			_, _, err := s.Snapshots().Load(ctx, stream, "v1", 0)
+			return err
+		},
+		"events": func(ctx context.Context, s *postgres.Store) (err error) {
+			for _, err = range s.ReadStream(ctx, stream, eventstore.Range{}) {
+			}
+			return err
+		},
+	} {
+		t.Run(table, func(t *testing.T) {
+			s := newReportedStore(t)
+			store, err := s.start(daybook.API).Open(t.Context())
+			livetest.Check(t, err)
+			s.alter("REVOKE SELECT ON daybook." + table + " FROM")
+			apptest.WantError(t, read(t.Context(), store), "permission denied")
+			if _, w := s.await(report.Append, report.Worker.Failing); w.LastError.Object != "table "+table || !strings.Contains(s.log.String(), "appends fail") {
+				t.Errorf("got %+v and log %q, want both to report the table", w.LastError, s.log.String())
+			}
+			s.alter("GRANT SELECT ON daybook." + table + " TO")
+			s.await(report.Append, recovered)
 		})
 	}
 }

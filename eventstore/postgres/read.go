@@ -56,7 +56,7 @@ func (s *Store) readFrom(ctx context.Context, src streamread.Source, stream even
 		if prefetch.IsFromPeriod(ctx, reader) {
 			c.SkipToPeriod()
 		}
-		yieldEvents(ctx, src, stream, c, yield)
+		s.yieldEvents(ctx, src, stream, c, yield)
 	}
 }
 
@@ -82,9 +82,9 @@ func (s *Store) source(ctx context.Context) streamread.Source {
 }
 
 // yieldEvents yields the cursor's page and the events after it.
-func yieldEvents(ctx context.Context, src streamread.Source, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
+func (s *Store) yieldEvents(ctx context.Context, src streamread.Source, stream eventstore.StreamID, c streamread.Cursor, yield func(eventstore.RecordedEvent, error) bool) {
 	if err := c.Each(ctx, src, yield); err != nil {
-		yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(err)))
+		yield(eventstore.RecordedEvent{}, fmt.Errorf("postgres: read stream %q: %w", stream, markOutage(s.appends.RecordRead(err))))
 	}
 }
 
@@ -107,7 +107,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 		}
 		c.Queue(b)
 		result.Events = func(yield func(eventstore.RecordedEvent, error) bool) {
-			yieldEvents(ctx, s.source(ctx), read.Stream, c, yield)
+			s.yieldEvents(ctx, s.source(ctx), read.Stream, c, yield)
 		}
 	}
 	if b.Len() == settings {
@@ -116,7 +116,7 @@ func (s *Store) readMany(ctx context.Context, reads []prefetch.Read) ([]prefetch
 	if err := s.db(ctx).SendBatch(ctx, b).Close(); s.canRereadStale(ctx, err) {
 		return nil, nil
 	} else if err != nil {
-		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(err))
+		return nil, fmt.Errorf("postgres: read %d streams: %w", len(reads), markOutage(s.appends.RecordRead(err)))
 	}
 	return results, nil
 }

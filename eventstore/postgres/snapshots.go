@@ -53,7 +53,7 @@ func (s *Snapshots) Load(
 		err = fetch()
 	}
 	if err != nil {
-		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, markOutage(err))
+		return snapshot.Snapshot{}, nil, fmt.Errorf("postgres: load snapshot of %q: %w", stream, markOutage(s.store.appends.RecordRead(err)))
 	}
 	return snap, events, nil
 }
@@ -96,7 +96,7 @@ func (s *Snapshots) queueLoad(
 	})
 	c.QueueFromSnapshot(b, snap.Fingerprint, before, func() { *snap = snapshot.Snapshot{} })
 	return func(yield func(eventstore.RecordedEvent, error) bool) {
-		yieldEvents(ctx, store.source(ctx), stream, c, yield)
+		store.yieldEvents(ctx, store.source(ctx), stream, c, yield)
 	}
 }
 

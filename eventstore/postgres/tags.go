@@ -40,7 +40,7 @@ func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(event
 	if s.canRereadStale(ctx, err) { // such an error precedes the first row
 		err = s.sql.tags.Read(ctx, s.db(ctx), q, each)
 	}
-	return err
+	return s.appends.RecordRead(err)
 }
 
 // ReadTagged is [Store.ReadTagged] in the transaction.
@@ -48,13 +48,14 @@ func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eve
 	if err := t.abortCause(); err != nil {
 		return err
 	}
-	return t.store.sql.tags.Read(ctx, t.tx, q, each)
+	return t.store.appends.RecordRead(t.store.sql.tags.Read(ctx, t.tx, q, each))
 }
 
 // KeyHolders returns the streams that hold a value. It exists for [eventstore.UniqueKey.Owner]; applications do not
 // need it.
 func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
-	return s.sql.tags.Holders(ctx, s.db(ctx), key)
+	streams, err := s.sql.tags.Holders(ctx, s.db(ctx), key)
+	return streams, s.appends.RecordRead(err)
 }
 
 // KeyHolders is [Store.KeyHolders] in the transaction.
@@ -62,5 +63,6 @@ func (t *TxStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, er
 	if err := t.abortCause(); err != nil {
 		return nil, err
 	}
-	return t.store.sql.tags.Holders(ctx, t.tx, key)
+	streams, err := t.store.sql.tags.Holders(ctx, t.tx, key)
+	return streams, t.store.appends.RecordRead(err)
 }

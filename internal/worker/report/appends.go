@@ -42,6 +42,7 @@ type Appends struct {
 	reporters    int
 	blocked      bool               // the last probe failed, so no append can succeed
 	endWatch     context.CancelFunc // set while the watcher runs
+	reading      bool               // the latest failure is that of a read, so the role may not be meant to write
 	closed       bool
 	loggedFailed bool
 }
@@ -55,13 +56,26 @@ func (a *Appends) Record(events int, err error) {
 		}
 		return
 	}
-	if !isFault(err) {
-		return
+	if isFault(err) {
+		a.fail(err, false)
 	}
+}
+
+// RecordRead records a read of events, snapshots or tags that lacks a privilege, because commands then fail before they
+// append. It returns err.
+func (a *Appends) RecordRead(err error) error {
+	if err != nil && pgsql.Is(err, pgsql.InsufficientPrivilege) {
+		a.fail(err, true)
+	}
+	return err
+}
+
+func (a *Appends) fail(err error, reading bool) {
 	a.tracker.Fail(err, HandlerError)
 	failure := a.Report().LastError
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.reading = reading
 	if !a.loggedFailed && failure.Cause != DatabaseUnavailable { // Store.Run logs outages
 		a.loggedFailed = true
 		a.Logger.Error("daybook: appends fail", "cause", string(failure.Cause), "object", failure.Object, "remedy", failure.Cause.Remedy())
@@ -129,8 +143,10 @@ func (a *Appends) Check(ctx context.Context) (w Worker, blocked bool) {
 func (a *Appends) probe(ctx context.Context, last *Failure) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	sql := a.ProbeSQL
-	if last.Cause == DatabaseUnavailable {
+	a.mu.Lock()
+	sql, reading := a.ProbeSQL, a.reading
+	a.mu.Unlock()
+	if reading || last.Cause == DatabaseUnavailable {
 		sql = "SELECT"
 	}
 	var granted *bool // nil unless the failure is a missing privilege on a known table
@@ -140,7 +156,7 @@ func (a *Appends) probe(ctx context.Context, last *Failure) {
 			return err
 		}
 		if table, ok := strings.CutPrefix(last.Object, "table "); ok {
-			return conn.QueryRow(ctx, grantedSQL, table, a.Schema).Scan(&granted)
+			return conn.QueryRow(ctx, grantedSQL, table, a.Schema, reading).Scan(&granted)
 		}
 		return nil
 	})
@@ -162,9 +178,9 @@ func (a *Appends) probe(ctx context.Context, last *Failure) {
 }
 
 // grantedSQL checks the privileges on the table $1. The error names no schema, so the store's schema $2 is preferred.
-// Any other table is a read model.
+// Any other table is a read model. $3 is true if a read has failed.
 const grantedSQL = `
-SELECT coalesce(bool_or(reads AND (inserts OR $1::text NOT IN ('outbox', 'outcomes'))) FILTER (WHERE own),
+SELECT coalesce(bool_or(reads AND (inserts OR $3 OR $1::text NOT IN ('outbox', 'outcomes', 'event_tags'))) FILTER (WHERE own),
                 bool_or(reads AND inserts AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')))
   FROM (SELECT c.oid, n.nspname = $2::text AS own, has_table_privilege(c.oid, 'SELECT') AS reads, has_table_privilege(c.oid, 'INSERT') AS inserts
           FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = $1::text AND c.relkind IN ('r', 'p')) t`
