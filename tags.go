@@ -70,7 +70,9 @@ func (a *App) finishTagging(ctx context.Context) (work string, _ error) {
 }
 
 func (a *App) undeclaredTagFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {
-	return a.tags(pool).Undeclared(ctx)
+	admin := a.tags(pool)
+	found, err := admin.Undeclared(ctx)
+	return append(found, admin.Omitted()...), err
 }
 
 func (a *App) duplicateFindings(ctx context.Context, pool *pgxpool.Pool) ([]Finding, error) {

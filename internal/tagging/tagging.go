@@ -100,6 +100,30 @@ func (r Rule) Check(goType reflect.Type) error {
 	return nil
 }
 
+// Fields returns the top-level fields of text that the rule reads. It sets each of them in an event that is otherwise
+// zero, and looks whether the result changes.
+func (r Rule) Fields() (read []reflect.StructField) {
+	if r.Event.Kind() != reflect.Struct {
+		return nil
+	}
+	zero, _ := r.call(reflect.Zero(r.Event).Interface())
+	for i := range r.Event.NumField() {
+		event := reflect.New(r.Event).Elem()
+		text := event.Field(i)
+		if text.CanSet() && text.Kind() == reflect.Slice {
+			text.Set(reflect.MakeSlice(text.Type(), 1, 1))
+			text = text.Index(0)
+		}
+		if text.CanSet() && text.Kind() == reflect.String {
+			text.SetString("probe")
+			if values, err := r.call(event.Interface()); err == nil && !slices.Equal(values, zero) {
+				read = append(read, r.Event.Field(i))
+			}
+		}
+	}
+	return read
+}
+
 // CheckValue returns an error if value cannot be stored. The error omits the value, which may be personal.
 func CheckValue(value string) error {
 	if len(value) > MaxValue || !safetext.Valid(value) {

@@ -316,6 +316,28 @@ func TestTagsSurviveARollbackAndRefuseAChangedFunction(t *testing.T) {
 	}
 }
 
+func TestAnOmittedTagIsAFinding(t *testing.T) {
+	t.Parallel()
+	type (
+		moved  struct{ Team, Handle string }
+		scored struct{ Team int }
+	)
+	initial := eventstore.Tagged("initial", func(e clubJoined) string { return e.Handle[:1] }) // panics for a zero event
+	c := migratedClub(t, pgtest.New(t), clubJoins(clubTeam, clubClaim, initial), clubLeaves, eventstore.TypeOf[scored]("club.scored"),
+		eventstore.TypeOf[moved]("club.moved", eventstore.Releases(clubHandle, func(e moved) string { return e.Handle })))
+	found, err := c.Findings(t.Context())
+	livetest.Check(t, err)
+	var got []string
+	for _, f := range found {
+		if f.Code == "tag-omitted" {
+			got = append(got, f.Subject)
+		}
+	}
+	if want := []string{"team:club.moved", "initial:club.moved"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestTagsCoverRenamedAndSplitTypes(t *testing.T) {
 	t.Parallel()
 	type paired struct{ First, Second string }

@@ -1,0 +1,47 @@
+package tagadmin
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/tagging"
+)
+
+// Omitted reports the event types that lack a name, although they have the fields from which another type of their
+// catalog computes it. It does not use the database.
+func (a Admin) Omitted() (found []finding.Finding) {
+	for _, w := range a.Writers {
+		own, tagged := declaredBy(w), tagging.Of(w.Events)
+		for _, sibling := range slices.Sorted(maps.Keys(tagged)) {
+			for _, rule := range tagged[sibling].Rules {
+				fields := rule.Fields()
+				for _, name := range w.Events.Types() {
+					goType, _ := w.Events.GoType(name)
+					subject := rule.Name + ":" + name
+					if own.has(pair{rule.Name, name}) || !hasFields(goType, fields) ||
+						slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Subject == subject }) {
+						continue
+					}
+					found = append(found, finding.Finding{
+						Code: "tag-omitted", Subject: subject,
+						Cause: fmt.Sprintf("event type %q has the field %s, which %q uses for the %s %q, but does not declare that name, so its events escape the rule",
+							name, fields[0].Name, sibling, kindOf(rule.Kind != tagging.Plain), rule.Name),
+						Remedy: "add Tagged, Claims or Releases to its TypeOf, or accept the finding if the rule does not concern it",
+					})
+				}
+			}
+		}
+	}
+	return found
+}
+
+// hasFields reports whether there are fields, and t has all of them at its top level.
+func hasFields(t reflect.Type, fields []reflect.StructField) bool {
+	return len(fields) > 0 && t.Kind() == reflect.Struct && !slices.ContainsFunc(fields, func(want reflect.StructField) bool {
+		got, ok := t.FieldByName(want.Name)
+		return !ok || len(got.Index) > 1 || got.Type != want.Type
+	})
+}
