@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -336,6 +337,49 @@ func TestAnOmittedTagIsAFinding(t *testing.T) {
 	if want := []string{"team:club.moved", "initial:club.moved"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestAForgottenMigrateListsAllDeclarations(t *testing.T) {
+	t.Parallel()
+	_, err := newClub(t, pgtest.New(t), nil, clubJoins(clubTeam, clubClaim)).Open(t.Context())
+	apptest.WantError(t, err, `"handle" of event type`, `"team" of event type`)
+}
+
+func TestDuplicatesOfClosedStreamsCanBeKeptOrDeleted(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	ctx, pool := t.Context(), pgtest.New(t)
+	release := func(accept []string, opts ...eventstore.TypeOption) club {
+		app := daybook.New(pool, daybook.Config{Accept: accept, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		t.Cleanup(app.Close)
+		members := aggregate.Define("member", countClubEvents, eventstore.NewCatalog(clubJoins(opts...)), aggregate.ClosedBy[clubJoined]())
+		c := club{app, t, daybook.Aggregate(app, members)}
+		livetest.Check(t, c.Migrate(ctx))
+		return c
+	}
+	wantWarning := func(want bool) {
+		t.Helper()
+		r, err := overview.Read(ctx, pool, "daybook")
+		livetest.Check(t, err)
+		if slices.ContainsFunc(r.Problems, func(p overview.Problem) bool { return strings.Contains(p.Summary, `key "handle"`) }) != want {
+			t.Fatalf("got %+v, want a warning: %v", r.Problems, want)
+		}
+	}
+	old := release(nil)
+	livetest.Check(t, errors.Join(old.add("a", clubJoined{Handle: "ann"}), old.add("b", clubJoined{Handle: "ann"})))
+	keeping := release([]string{"unique-key-duplicated:handle"}, clubClaim)
+	livetest.Check(t, keeping.EnforceTag(ctx, "handle"))
+	wantWarning(true)
+	keeping.hasFinding("") // stores the findings
+	wantWarning(false)
+
+	c := release(nil, clubClaim)
+	c.hasFinding("")
+	wantWarning(true)
+	apptest.Start(t, c.App)
+	_, err := c.DeleteStream(ctx, eventstore.NewStreamID("member", "b"), "test", "duplicate")
+	livetest.Check(t, err)
+	wantWarning(false)
 }
 
 func TestTagsCoverRenamedAndSplitTypes(t *testing.T) {

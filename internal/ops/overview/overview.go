@@ -52,6 +52,7 @@ type Reading struct {
 	windows        []lateEvents
 	retrying       []retryingCommands
 	findings       []findingstore.Stored // not accepted
+	keptDuplicates []string              // the unique keys whose duplicates are accepted
 	missingHistory finding.Finding       // set even if the finding is accepted
 }
 

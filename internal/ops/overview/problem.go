@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -166,6 +167,10 @@ func (r *reader) readFindings(ctx context.Context) error {
 	for _, f := range all {
 		if f.Code == findingstore.HistoryMissing {
 			r.missingHistory = f.Finding
+		} else if f.Code == tagadmin.DuplicatedCode { // checkTags has the current duplicates
+			if f.Accepted {
+				r.keptDuplicates = append(r.keptDuplicates, f.Subject)
+			}
 		} else if !f.Accepted {
 			r.findings = append(r.findings, f)
 		}

@@ -100,7 +100,11 @@ func (a Admin) CheckInstalled(ctx context.Context) error {
 	if err != nil {
 		return err
 	} else if len(missing) > 0 {
-		return fmt.Errorf("%q of event type %q is not installed: call App.Migrate first", missing[0].Name, missing[0].Type)
+		var errs []error
+		for _, p := range missing {
+			errs = append(errs, fmt.Errorf("%q of event type %q is not installed: call App.Migrate first", p.Name, p.Type))
+		}
+		return errors.Join(errs...)
 	}
 	if lost, err := a.guardLost(ctx); err != nil {
 		return err

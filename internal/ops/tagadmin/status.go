@@ -95,11 +95,20 @@ func (s Status) nextStep() string {
 	case s.State == Unenforced:
 		return fmt.Sprintf("Run `daybook tags enforce %s` when every writer declares it.", s.Name)
 	case s.State == Tagging:
-		return "Wait for a worker that declares it for all of its types."
+		return "Wait for the workers. `daybook status` shows whether one is running."
 	case len(s.Duplicates) > 0:
-		return "Append an event that releases each duplicate in all of its streams but one. `daybook tags` lists them."
+		return "For each duplicate, " + s.DuplicateRemedy() + "."
 	}
 	return ""
+}
+
+// DuplicatedCode is the code of the findings of [Admin.Duplicated].
+const DuplicatedCode = "unique-key-duplicated"
+
+// DuplicateRemedy says how to resolve a duplicate, as part of a sentence.
+func (s Status) DuplicateRemedy() string {
+	return fmt.Sprintf("append an event that releases the value in all streams but one; if they are closed, "+
+		"delete them with `daybook stream delete`, or keep them and add %q to Config.Accept", DuplicatedCode+":"+s.Name)
 }
 
 // RequireReady returns an error that matches [eventstore.ErrTagsNotReady] unless a name is ready.
@@ -144,9 +153,9 @@ func (a Admin) Duplicated(ctx context.Context) (found []finding.Finding, _ error
 	for _, s := range list {
 		if len(s.Duplicates) > 0 {
 			found = append(found, finding.Finding{
-				Code: "unique-key-duplicated", Subject: s.Name,
+				Code: DuplicatedCode, Subject: s.Name,
 				Cause:  fmt.Sprintf("stored events give a value of the unique key %q to several streams", s.Name),
-				Remedy: "list them with `daybook tags`, and append an event that releases the value in all streams but one",
+				Remedy: "list them with `daybook tags`, and " + s.DuplicateRemedy(),
 			})
 		}
 	}
