@@ -475,7 +475,12 @@ func TestTaggingLeavesNoRowsOfDeletedEvents(t *testing.T) {
 		}()
 		livetest.Until(t, pool, "the deletion waits", `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory')`)
 	})
-	c := migratedClub(t, pool, clubJoins(eventstore.Tagged("team", func(e clubJoined) string { deleteMeanwhile(); return e.Team })))
+	c := migratedClub(t, pool, clubJoins(eventstore.Tagged("team", func(e clubJoined) string {
+		if e.Handle == "m0" { // Migrate also calls the function, with other events
+			deleteMeanwhile()
+		}
+		return e.Team
+	})))
 	livetest.Check(t, c.EnforceTag(t.Context(), "team"))
 	livetest.Check(t, <-deleted)
 	c.wantTeam("red", 0)
