@@ -19,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 
@@ -211,7 +212,8 @@ func (a Admin) checkSample(ctx context.Context) error {
 			p := pair{d.Name, d.Type}
 			if declared.has(p) && slices.ContainsFunc(rows, func(r row) bool { return r.pair == p && (d.Stored || r.covers(d.Position)) }) {
 				return fmt.Errorf("the stored values of %q differ from those that the code computes for the %q event at position %d: "+
-					"declare the changed function under a new name, and later run `daybook tags remove %[1]s`", d.Name, d.Type, d.Position)
+					"declare the changed function under a new name, and later run `%s`",
+					d.Name, d.Type, d.Position, safetext.Command("daybook tags remove %s", d.Name))
 			}
 		}
 		return err

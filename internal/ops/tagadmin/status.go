@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 // State says whether a name is ready, or why it is not.
@@ -91,9 +92,10 @@ func (s Status) nextStep() string {
 	case s.State == Stopped:
 		return fmt.Sprintf("Deploy code that can decode and tag the event at position %d. `daybook worker list` shows the error.", s.FailedAt)
 	case s.State == Relaxed:
-		return fmt.Sprintf("Run `daybook tags enforce %s` when every writer declares it, or `daybook tags remove %[1]s` when none does.", s.Name)
+		return fmt.Sprintf("Run `%s` when every writer declares it, or `%s` when none does.",
+			safetext.Command("daybook tags enforce %s", s.Name), safetext.Command("daybook tags remove %s", s.Name))
 	case s.State == Unenforced:
-		return fmt.Sprintf("Run `daybook tags enforce %s` when every writer declares it.", s.Name)
+		return fmt.Sprintf("Run `%s` when every writer declares it.", safetext.Command("daybook tags enforce %s", s.Name))
 	case s.State == Tagging:
 		return "Wait for the workers. `daybook status` shows whether one is running."
 	case len(s.Duplicates) > 0:
@@ -133,7 +135,7 @@ func (a Admin) Undeclared(ctx context.Context) (found []finding.Finding, _ error
 			found = append(found, finding.Finding{
 				Code: "tag-undeclared", Subject: r.Name + ":" + r.Type, AfterRollback: true,
 				Cause:  fmt.Sprintf("the %s %q is enforced for event type %q, but this App omits it, so its appends are refused or escape the rule", kindOf(r.Unique), r.Name, r.Type),
-				Remedy: fmt.Sprintf("declare it, or run `daybook tags relax %s`", r.Name),
+				Remedy: fmt.Sprintf("declare it, or run `%s`", safetext.Command("daybook tags relax %s", r.Name)),
 			})
 		}
 	}

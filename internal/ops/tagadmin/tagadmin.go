@@ -18,6 +18,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/safetext"
 )
 
 const (
@@ -123,7 +124,7 @@ func (a Admin) Remove(ctx context.Context, name, eventType string) error {
 				continue
 			}
 			if found = true; r.EnforcedAfter != nil {
-				return Refusal(fmt.Sprintf("%q is enforced: run `daybook tags relax %[1]s`, and deploy code that does not declare it", name))
+				return Refusal(fmt.Sprintf("%q is enforced: run `%s`, and deploy code that does not declare it", name, safetext.Command("daybook tags relax %s", name)))
 			}
 		}
 		if !found {
