@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/migrator"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
+	"github.com/daybook-go/daybook/internal/pg/tagsql"
 )
 
 // Statements returns every statement of a store, keyed by field name. It uses reflection so that tests cover new
@@ -21,15 +22,17 @@ func Statements(schema string) map[string]string {
 	all := map[string]string{}
 	var walk func(name string, v reflect.Value)
 	walk = func(name string, v reflect.Value) {
-		if v.Kind() == reflect.Struct {
+		if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
 			for i := range v.NumField() {
 				walk(name+"."+v.Type().Field(i).Name, v.Field(i))
 			}
-		} else if v.String() != "" {
+		} else if v.Kind() == reflect.String && v.String() != "" {
 			all[name[1:]] = v.String()
 		}
 	}
-	walk("", reflect.ValueOf(newStatements(schema)))
+	sql := newStatements(schema)
+	sql.tags = tagsql.New(schema, nil)
+	walk("", reflect.ValueOf(sql))
 	return all
 }
 

@@ -87,6 +87,7 @@ func TestNoStatementScansATable(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustExec(t, conn, `SET plan_cache_mode = force_generic_plan`)
+		mustExec(t, conn, `SET daybook.tags_after = 0`) // an earlier statement of the append sets it
 		for name, sql := range statements {
 			plan, err := genericPlan(t.Context(), conn.Conn(), sql)
 			if err != nil {
