@@ -99,7 +99,9 @@ func (s *WorkScenario) Then(events ...Events) *WorkScenario {
 	want, got, catalogs := map[string][]any{}, map[string][]any{}, map[string]*eventstore.Catalog{}
 	for _, e := range events {
 		catalogs[e.stream.Category] = e.catalog
-		want[e.stream.String()] = append(want[e.stream.String()], e.payloads...)
+		if len(e.payloads) > 0 {
+			want[e.stream.String()] = append(want[e.stream.String()], e.payloads...)
+		}
 	}
 	for _, e := range s.appended {
 		var payload any = e.Type // all that is known of an event in an unexpected category
