@@ -49,7 +49,8 @@ func genericPlan(ctx context.Context, conn *pgx.Conn, sql string) (string, error
 		}
 		highest = max(highest, n)
 	}
-	if _, err := conn.Exec(ctx, `PREPARE explained AS `+sql, pgx.QueryExecModeSimpleProtocol); err != nil {
+	// The insertion of tags reads a setting that an earlier statement of its append sets.
+	if _, err := conn.Exec(ctx, `SET daybook.tags_after = 0; PREPARE explained AS `+sql, pgx.QueryExecModeSimpleProtocol); err != nil {
 		return "", err
 	}
 	call := "explained"
@@ -87,7 +88,6 @@ func TestNoStatementScansATable(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustExec(t, conn, `SET plan_cache_mode = force_generic_plan`)
-		mustExec(t, conn, `SET daybook.tags_after = 0`) // an earlier statement of the append sets it
 		for name, sql := range statements {
 			plan, err := genericPlan(t.Context(), conn.Conn(), sql)
 			if err != nil {

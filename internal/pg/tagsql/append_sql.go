@@ -62,13 +62,14 @@ const (
 )
 
 // insertSQL finds the position of each event by its ID in $8, and skips the events of rejected appends. It looks them
-// up in a JSON object, because a generic plan would make a join a nested loop.
+// up in a JSON object, because a generic plan would make a join a nested loop. The order selects the primary key.
 const insertSQL = `
 WITH inserted AS (
   INSERT INTO {schema}.event_tags (position, ` + rowNames + `)
   SELECT r.position, ` + rowColumns + `
-    FROM (SELECT u.*, ((SELECT jsonb_object_agg(e.id || e.stream_id, e.position) FROM {schema}.events e
-                         WHERE e.position > current_setting('daybook.tags_after')::bigint) -> (u.id || u.stream_id))::bigint AS position
+    FROM (SELECT u.*, ((SELECT jsonb_object_agg(e.id || e.stream_id, e.position)
+                          FROM (SELECT id, stream_id, position FROM {schema}.events
+                                 WHERE position > current_setting('daybook.tags_after')::bigint ORDER BY position) e) -> (u.id || u.stream_id))::bigint AS position
             FROM unnest(` + rowArrays + `, $8::text[]) AS u(` + rowNames + `, id) OFFSET 0) r
    WHERE r.position IS NOT NULL
   ON CONFLICT DO NOTHING)

@@ -79,13 +79,15 @@ const (
 )
 
 // readSQL returns an extra row if the tag is not ready. Both parts thus use one snapshot, and the events need no sort.
+// The range and its order keep a plan that was made on a small table from using an optional index.
 const readSQL = `
 SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'not ready'
   FROM {schema}.tagged_types y WHERE y.type = ANY ($2) AND y.name = $3 AND y.ready HAVING count(*) < cardinality($2::text[])
 UNION ALL
 (SELECT ` + eventrows.FoldColumns + `, e.stream_id, CASE WHEN e.type <> ALL ($2) THEN e.headers END,
         CASE WHEN e.position IS NULL THEN t.position::text END
-   FROM {schema}.event_tags t LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position = t.position OFFSET 0) e ON true
+   FROM {schema}.event_tags t
+   LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true
   WHERE t.key = $1 AND t.types && $2 ORDER BY t.position)`
 
 // Holders returns up to two streams that hold a value of a unique key, in the order of their claims.
