@@ -83,6 +83,8 @@ type Problems struct {
 //
 // NewProblems is meant to initialize a package variable. It panics on an invalid or duplicate name, an invalid status
 // or a missing title.
+//
+// A type named value-taken or deleted that has a Title replaces the built-in one, including its status.
 func NewProblems(base string, types ...ProblemType) *Problems {
 	p := &Problems{base: cmp.Or(base, "urn:daybook:problem:"), index: make(map[string]int)}
 	given := make(map[string]bool)
@@ -96,6 +98,9 @@ func NewProblems(base string, types ...ProblemType) *Problems {
 		}
 		given[t.Name] = true
 		at := slices.IndexFunc(builtin, func(o ProblemType) bool { return o.Name == t.Name })
+		if (t.Name == kindTaken || t.Name == kindDeleted) && t.Title != "" { // programs may have defined these before they were built in
+			builtin, at = slices.Delete(builtin, at, at+1), -1
+		}
 		switch {
 		case at >= 0 && t.Status != 0 && t.Status != builtin[at].Status:
 			panic(fmt.Sprintf("commandhttp: built-in problem type %q has status %d, which cannot be changed to %d: use another name", t.Name, builtin[at].Status, t.Status))
