@@ -73,6 +73,9 @@ func New(pool *pgxpool.Pool, cfg Config) *App {
 	a.bus = bus.New(busConfig)                                                               // a fallback, in case the middleware is invalid
 	a.register(func(*wiring) (err error) {
 		builtIn := []bus.Middleware{bus.Validate(), bus.Retry(aggregate.Retry{}), bus.Idempotent(lazyStore{a}, cfg.Idempotency...)}
+		if cfg.Tenants {
+			builtIn = slices.Insert(builtIn, 0, a.requireTenant)
+		}
 		a.bus = bus.New(busConfig, slices.Concat(a.cfg.Middleware, builtIn)...)
 		a.queue, err = commands.NewQueue(pool, commands.QueueConfig{Schema: commands.Schema(cfg.Schema), Wake: a.wake})
 		return err

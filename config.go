@@ -63,6 +63,9 @@ type Config struct {
 	MaxConns int32
 	// Schema is the PostgreSQL schema of the event store. Default "daybook".
 	Schema string
+	// Tenants keeps the data of tenants apart; see [WithTenant] and [App.Tenants]. [App.Migrate] turns it on in an empty
+	// store, for good.
+	Tenants bool
 	// Logger receives state changes and failures, never payloads. Default [slog.Default].
 	Logger *slog.Logger
 	// Observer receives measurements from all components. Default none.

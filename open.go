@@ -61,6 +61,9 @@ func (a *App) migrate(ctx context.Context) error {
 	if err := postgres.Migrate(ctx, pool, postgres.MigrateConfig{Schema: a.cfg.Schema}); err != nil {
 		return err
 	}
+	if err := a.checkTenancy(ctx, pool, true); err != nil {
+		return err
+	}
 	if keys, err := a.openExistingKeys(ctx, pool); err != nil {
 		return err
 	} else if keys != nil {
@@ -171,6 +174,9 @@ func (a *App) assemble(ctx context.Context, r *runtime) error {
 		if old, ok := errors.AsType[*postgres.SchemaError](err); ok && old.Have < old.Want {
 			return fmt.Errorf("daybook: call App.Migrate first: %w", err)
 		}
+		return err
+	}
+	if err := a.checkTenancy(ctx, pool, false); err != nil {
 		return err
 	}
 	if r.keys, err = a.openKeys(ctx, pool); err != nil {

@@ -50,7 +50,7 @@ func (l lazyStore) ReadAll(ctx context.Context, after eventstore.Position, f eve
 	if err != nil {
 		return failedRead(err)
 	}
-	return s.ReadAll(ctx, after, f)
+	return l.ofTenant(ctx, s.ReadAll(ctx, after, f))
 }
 
 func (l lazyStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/sentinel"
 	"github.com/daybook-go/daybook/internal/tagging"
 )
@@ -19,6 +20,7 @@ import (
 // this file convert the result of an attempt into the caller's result.
 type command struct {
 	store     Store
+	tenant    string // empty in a store without tenants
 	operation string // includes the aggregate's ID; used in errors and to compare requests
 	name      string // omits the ID; used in metrics
 	run       func(*Work) error
@@ -91,11 +93,11 @@ func (c *command) receipt(outcome eventstore.Outcome) (Receipt, error) {
 		outcome.Streams = nil // the first refusal reports no versions either
 	}
 	receipt := Receipt{
-		Token: outcome.Token, RecordedAt: outcome.RecordedAt, Versions: outcome.Versions(), Result: outcome.Result, Repeated: outcome.Repeated,
-		events: map[eventstore.StreamID]int{},
+		Token: outcome.Token, RecordedAt: outcome.RecordedAt, Result: outcome.Result, Repeated: outcome.Repeated,
+		Versions: make(map[eventstore.StreamID]eventstore.Version, len(outcome.Streams)), events: map[eventstore.StreamID]int{},
 	}
 	for _, s := range outcome.Streams {
-		receipt.events[s.Stream] = s.Events
+		receipt.events[s.Stream], receipt.Versions[tenancy.Short(c.tenant, s.Stream)] = s.Events, s.Version
 	}
 	if c.key == nil {
 		return receipt, nil
@@ -136,11 +138,12 @@ func (c *command) handleAppendError(ctx context.Context, err error) (Receipt, er
 	if conflict, ok := errors.AsType[*eventstore.ConflictError](err); ok {
 		m := c.work.members[conflict.Stream]
 		if m != nil && m.created() && conflict.Actual > 0 {
-			return c.refuse(ctx, &ExistsError{Stream: conflict.Stream, Version: conflict.Actual})
+			return c.refuse(ctx, &ExistsError{Stream: tenancy.Short(c.tenant, conflict.Stream), Version: conflict.Actual})
 		}
 		c.conflicting = m
 	}
 	if taken, ok := errors.AsType[*eventstore.TakenError](err); ok {
+		taken.Owner = tenancy.Short(c.tenant, taken.Owner)
 		return c.refuse(ctx, taken)
 	}
 	if closed, ok := errors.AsType[*eventstore.ClosedError](err); ok && c.work.members[closed.Stream] != nil {

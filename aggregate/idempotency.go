@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
@@ -59,7 +60,8 @@ func (o IdempotencyOption) applyHandle(c *handleConfig) { c.key = &o }
 type KeyOption func(*IdempotencyOption)
 
 // InScope sets the namespace of a key, which usually identifies the caller. Equal keys in different scopes are
-// unrelated. A scope has at most 200 bytes. By default, [ScopeOf] derives it from the context's metadata.
+// unrelated. A scope has at most 200 bytes. By default, [ScopeOf] derives it from the context's metadata. In a
+// store with tenants, each tenant has its own scopes.
 func InScope(scope string) KeyOption { return func(o *IdempotencyOption) { o.scope = &scope } }
 
 // ForRequest binds a key to a request, so that reusing the key for a different request is an error. Pass any bytes that
@@ -74,9 +76,6 @@ func ForRequest(request []byte) KeyOption {
 // Detection is best effort; the command takes effect once in any case.
 func TellIfRunning() KeyOption { return func(o *IdempotencyOption) { o.failIfRunning = true } }
 
-// maxScope is the length in bytes of the longest scope that stores accept.
-const maxScope = 200
-
 // ScopeOf returns the default scope of a key, "tenant/actor". It returns a hash instead if that is longer than 200
 // bytes, and an empty string if both are empty.
 func ScopeOf(m eventstore.Metadata) string {
@@ -85,14 +84,14 @@ func ScopeOf(m eventstore.Metadata) string {
 	}
 	// Escaping distinguishes tenant "a/b" with actor "c" from tenant "a" with actor "b/c".
 	scope := url.PathEscape(m.Tenant) + "/" + url.PathEscape(m.Actor)
-	if len(scope) > maxScope {
+	if len(scope) > tenancy.MaxScope {
 		sum := sha256.Sum256([]byte(scope))
 		scope = "sha256:" + hex.EncodeToString(sum[:])
 	}
 	return scope
 }
 
-func (o *IdempotencyOption) claim(ctx context.Context, operation string) (eventstore.Claim, error) {
+func (o *IdempotencyOption) claim(ctx context.Context, tenant, operation string) (eventstore.Claim, error) {
 	scope := ScopeOf(eventstore.MetadataFrom(ctx))
 	if o.scope != nil {
 		scope = *o.scope
@@ -101,7 +100,7 @@ func (o *IdempotencyOption) claim(ctx context.Context, operation string) (events
 	if err != nil {
 		return eventstore.Claim{}, err
 	}
-	claim := eventstore.Claim{Scope: scope, Key: o.key, Request: encodeRequest(operation, o.request), Call: call}
+	claim := eventstore.Claim{Scope: tenancy.Scope(tenant, scope), Key: o.key, Request: encodeRequest(operation, o.request), Call: call}
 	return claim, claim.Validate()
 }
 
@@ -128,12 +127,12 @@ type commandKey struct {
 	resends int // the limit for resending an unconfirmed append
 }
 
-func newCommandKey(ctx context.Context, store any, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
+func newCommandKey(ctx context.Context, store any, tenant string, option *IdempotencyOption, operation string, refusals []Refusal) (*commandKey, error) {
 	once, ok := store.(eventstore.OnceAppender)
 	if !ok {
 		return nil, &storeError{operation, fmt.Errorf("a store of type %T cannot keep the outcome of a command with a key: use one that is an eventstore.OnceAppender", store)}
 	}
-	claim, err := option.claim(ctx, operation)
+	claim, err := option.claim(ctx, tenant, operation)
 	if err != nil {
 		return nil, &storeError{operation, err}
 	}
@@ -240,6 +239,7 @@ func isRefusal(err error) bool {
 	}
 	return !slices.ContainsFunc([]error{
 		context.Canceled, context.DeadlineExceeded, eventstore.ErrUnconfirmed, eventstore.ErrInProgress, ErrMisuse, ErrVersion,
+		eventstore.ErrTenantSuspended,
 	}, func(target error) bool { return errors.Is(err, target) })
 }
 
@@ -317,7 +317,11 @@ const expireOperation = "expire"
 // It is safe to call Expire while the command is running. Exactly one of the two outcomes is stored.
 func Expire(ctx context.Context, store eventstore.OnceAppender, key string, opts ...KeyOption) (eventstore.Outcome, error) {
 	option := WithIdempotencyKey(key, opts...)
-	k, err := newCommandKey(ctx, store, &option, expireOperation, nil)
+	tenant, err := tenancy.Check(ctx, store)
+	if err != nil {
+		return eventstore.Outcome{}, err
+	}
+	k, err := newCommandKey(ctx, store, tenant, &option, expireOperation, nil)
 	if err != nil {
 		return eventstore.Outcome{}, err
 	}

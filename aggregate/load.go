@@ -75,7 +75,10 @@ func (r *Repository[S, E]) Load(ctx context.Context, id string, opts ...LoadOpti
 	if r.erasures.observer != nil {
 		r.erasures.observer.NotePersonalLoad(ctx)
 	}
-	stream := r.typ.Stream(id)
+	stream, err := r.stream(ctx, id)
+	if err != nil {
+		return Loaded[S]{}, fmt.Errorf("aggregate: load %s: %w", r.typ.Stream(id), err)
+	}
 	if observer, ok := r.store.(categoryObserver); ok {
 		observer.NoteLoad(ctx, stream.Category)
 	}

@@ -7,6 +7,7 @@ import (
 	"reflect"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -116,6 +117,12 @@ type transactionBound interface{ BoundToTransaction() }
 // Type returns the type of the repository's aggregates.
 func (r *Repository[S, E]) Type() *Type[S, E] { return r.typ }
 
+// stream returns the stored ID of an aggregate of the tenant of ctx.
+func (r *Repository[S, E]) stream(ctx context.Context, id string) (eventstore.StreamID, error) {
+	tenant, err := tenancy.Check(ctx, r.store)
+	return r.typ.Stream(id).InTenant(tenant), err
+}
+
 // Result describes the outcome of [Repository.Handle].
 type Result[S any] struct {
 	// State is the state after the command, as a load at Version would return it. The caller owns it. For a duplicate
@@ -164,9 +171,14 @@ func IfVersion(v eventstore.ExpectedVersion) HandleOption { return versionOption
 // Within a process, commands on one aggregate run in arrival order; see [WithoutLanes]. Event metadata comes from ctx;
 // see [eventstore.WithMetadata].
 func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S) ([]E, error), opts ...HandleOption) (Result[S], error) {
-	stream := r.typ.Stream(id)
+	tenant, err := tenancy.Check(ctx, r.store)
+	if err != nil {
+		return Result[S]{}, wrapStoreError("handle "+r.typ.Stream(id).String(), err)
+	}
+	short := r.typ.Stream(id)
+	stream := short.InTenant(tenant)
 	c := command{
-		store: r.store, operation: "handle " + stream.String(), name: "handle " + r.typ.category,
+		store: r.store, tenant: tenant, operation: "handle " + short.String(), name: "handle " + r.typ.category,
 		config:  handleConfig{retry: r.retry, observer: r.observer, expectedVersion: versionFromContext(ctx)},
 		streams: []eventstore.StreamID{stream},
 	}
@@ -187,7 +199,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 				return err
 			}
 			if !want.Holds(have) {
-				return &VersionError{Stream: stream, Want: *want, Have: have}
+				return &VersionError{Stream: short, Want: *want, Have: have}
 			}
 		}
 		return member.Decide(decide)
@@ -198,7 +210,7 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 	switch {
 	case receipt.Repeated && err == nil:
 		result.Written = receipt.events[stream]
-		result.Version = receipt.Versions[stream]
+		result.Version = receipt.Versions[short]
 		r.loadOriginalState(ctx, stream, &result, receipt)
 	case receipt.Repeated:
 	case err == nil:
@@ -212,7 +224,8 @@ func (r *Repository[S, E]) Handle(ctx context.Context, id string, decide func(S)
 
 // loadOriginalState fills in the result of a duplicate with the state after the original call.
 func (r *Repository[S, E]) loadOriginalState(ctx context.Context, stream eventstore.StreamID, result *Result[S], receipt Receipt) {
-	version, known := receipt.Versions[stream]
+	_, known := receipt.events[stream]
+	version := result.Version
 	current, err := r.load(ctx, stream) // usually the stream has not changed since, and this load can use the cache
 	if err == nil && known && current.version != version {
 		current, err = r.loadAt(ctx, stream, version)

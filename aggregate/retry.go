@@ -95,7 +95,7 @@ func (c *command) execute(ctx context.Context) (receipt Receipt, err error) {
 		return c.executeStaged(ctx, s)
 	}
 	if option := cmp.Or(c.config.key, keyFromContext(ctx)); option != nil {
-		if c.key, err = newCommandKey(ctx, c.store, option, c.operation, c.config.refusals); err != nil {
+		if c.key, err = newCommandKey(ctx, c.store, c.tenant, option, c.operation, c.config.refusals); err != nil {
 			return Receipt{}, err
 		}
 		unlock, err := c.key.lock(ctx)
@@ -196,7 +196,7 @@ func (c *command) attempt(ctx context.Context, last bool) (receipt Receipt, err 
 // decide runs the caller's function on a new Work. An error of the store takes precedence over the function's result.
 func (c *command) decide(ctx context.Context) error {
 	c.attempts++
-	w := &Work{ctx: ctx, store: c.store, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous}
+	w := &Work{ctx: ctx, store: c.store, tenant: c.tenant, operation: c.operation, members: map[eventstore.StreamID]member{}, resumePoints: c.resumePoints, previous: c.previous}
 	c.work, c.conflicting = w, nil
 	defer w.ended.Store(true)
 	err := c.run(w)

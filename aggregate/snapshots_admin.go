@@ -57,7 +57,10 @@ func (r *Repository[S, E]) drainSnapshots(ctx context.Context) error {
 }
 
 func (r *Repository[S, E]) dropSnapshots(ctx context.Context, id string) error {
-	stream := r.typ.Stream(id)
+	stream, err := r.stream(ctx, id)
+	if err != nil {
+		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.Stream(id), err)
+	}
 	return r.withSnapshotsSuspended(ctx, &stream, "drop snapshots of "+stream.String(), func() error {
 		return r.snapshots.store.Delete(ctx, stream)
 	})
@@ -71,7 +74,10 @@ func (r *Repository[S, E]) dropAllSnapshots(ctx context.Context) error {
 }
 
 func (r *Repository[S, E]) rebuildSnapshot(ctx context.Context, id string) error {
-	stream := r.typ.Stream(id)
+	stream, err := r.stream(ctx, id)
+	if err != nil {
+		return fmt.Errorf("aggregate: snapshots of %s: %w", r.typ.Stream(id), err)
+	}
 	return r.withSnapshotsSuspended(ctx, &stream, "rebuild snapshot of "+stream.String(), func() error {
 		if err := r.snapshots.store.Delete(ctx, stream); err != nil {
 			return err

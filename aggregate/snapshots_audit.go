@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/roundtrip"
 	"github.com/daybook-go/daybook/snapshot"
 )
@@ -147,9 +148,13 @@ func (r *Repository[S, E]) auditSnapshots(ctx context.Context, ids []string) (st
 	if r.snapshots == nil {
 		return false, nil
 	}
+	tenant, err := tenancy.Check(ctx, r.store)
+	if err != nil && !errors.Is(err, eventstore.ErrNoTenant) { // without a tenant, ids are the stored ones
+		return false, fmt.Errorf("aggregate: audit the snapshots of %q: %w", r.typ.category, err)
+	}
 	var errs []error
 	for spent := 0; len(ids) > 0 && spent < auditBudget && !stale && ctx.Err() == nil; ids = ids[1:] {
-		stream := r.typ.Stream(ids[0])
+		stream := r.typ.Stream(ids[0]).InTenant(tenant)
 		if stale, err = r.auditStream(ctx, stream, &spent); err != nil && len(errs) == 0 {
 			errs = append(errs, fmt.Errorf("aggregate: audit the snapshot of %s: %w", stream, err))
 		}

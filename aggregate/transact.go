@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Store is the part of an event store that this package needs. The PostgreSQL and in-memory stores implement it.
@@ -93,7 +94,11 @@ type Receipt struct {
 //
 // See [WithIdempotencyKey] for commands that may be sent more than once, and [Exclusive] for contended streams.
 func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...HandleOption) (Receipt, error) {
-	c := command{store: store, operation: "transact", name: "transact", run: run}
+	tenant, err := tenancy.Check(ctx, store)
+	if err != nil {
+		return Receipt{}, wrapStoreError("transact", err)
+	}
+	c := command{store: store, tenant: tenant, operation: "transact", name: "transact", run: run}
 	for _, opt := range opts {
 		opt.applyHandle(&c.config)
 	}
@@ -115,6 +120,9 @@ func Transact(ctx context.Context, store Store, run func(*Work) error, opts ...H
 // checkVersion compares want with the version of the aggregate that target names, if exactly one member matches.
 func (w *Work) checkVersion(target string, want eventstore.ExpectedVersion) error {
 	_, streams, _ := w.writes()
+	for i := range streams {
+		streams[i].Stream = tenancy.Short(w.tenant, streams[i].Stream)
+	}
 	streams = slices.DeleteFunc(streams, func(s eventstore.OutcomeStream) bool { return s.Stream.ID != target && s.Stream.String() != target })
 	if len(streams) != 1 {
 		return nil

@@ -17,6 +17,7 @@ import (
 type Work struct {
 	ctx       context.Context // the context of the Transact call, which the Work never outlives
 	store     Store
+	tenant    string // empty in a store without tenants
 	operation string
 	members   map[eventstore.StreamID]member
 	order     []member           // members in order of first use
@@ -81,7 +82,7 @@ func (w *Work) touchedStreams() (queues []queueKey, streams []eventstore.StreamI
 		}
 	}
 	for _, c := range w.conditions { // no category has a space
-		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}})
+		queues = append(queues, queueKey{w.store, eventstore.StreamID{Category: "tag " + c.Name, ID: c.Value}.InTenant(w.tenant)})
 	}
 	// A global lock order prevents deadlocks between commands that share several queues.
 	slices.SortFunc(queues, func(a, b queueKey) int { return strings.Compare(a.stream.String(), b.stream.String()) })
@@ -135,7 +136,7 @@ func (r *Repository[S, E]) Preload(w *Work, ids ...string) error {
 	}
 	var streams []eventstore.StreamID
 	for _, id := range ids {
-		stream := r.typ.Stream(id)
+		stream := r.typ.Stream(id).InTenant(w.tenant)
 		_, listed := w.preloaded[preloadKey{r, stream}]
 		if m, ok := w.members[stream].(*typedMember[S, E]); listed || ok && m.hasBase || stream.Validate() != nil {
 			continue

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // Member is one aggregate in a unit of work. Get one from [Repository.In]. Like its [Work], it is not safe for
@@ -23,7 +24,7 @@ type Member[S, E any] struct {
 // The member's methods return [ErrMisuse] if w has ended or uses a different store than r. They also do if w already
 // uses the aggregate through another repository, because the two could not see each other's decisions.
 func (r *Repository[S, E]) In(w *Work, id string) Member[S, E] {
-	stream := r.typ.Stream(id)
+	stream := r.typ.Stream(id).InTenant(w.tenant)
 	if w.ended.Load() {
 		return Member[S, E]{err: misuse("%s was requested after the unit of work ended: use a Work only inside the function passed to Transact", stream)}
 	}
@@ -87,7 +88,7 @@ func (m Member[S, E]) Create(decide func(S) ([]E, error)) error {
 	}
 	if v := m.m.version(); v > 0 {
 		m.m.stateObserved = true
-		return &ExistsError{Stream: m.m.id, Version: v}
+		return &ExistsError{Stream: tenancy.Short(m.m.work.tenant, m.m.id), Version: v}
 	}
 	if !m.m.hasBase { // on error the count stays 0, and a state with a stale count is never reused
 		m.m.base.erasures, _ = m.m.repository.countErasures(m.m.work.ctx)
@@ -216,7 +217,7 @@ func (m *typedMember[S, E]) write() (eventstore.Write, bool) {
 	write := eventstore.To(m.id, eventstore.Exactly(m.base.version), m.pending...)
 	write.NewIDs, write.Closes, write.PeriodStart = true, m.closes, m.periodStart
 	if key := m.repository.typ.partitionKey; key != nil {
-		write.PartitionKey = key(m.id.ID)
+		write.PartitionKey = key(tenancy.Trim(m.work.tenant, m.id.ID))
 	}
 	return write, m.hasBase
 }

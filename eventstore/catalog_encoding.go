@@ -136,7 +136,7 @@ func (c *Catalog) appendParts(parts []Part, e *RecordedEvent) ([]Part, error) {
 // implements. It returns the errors of [Catalog.Decode], and a [*DecodeError] if the payload is not an E.
 func DecodeAs[E any](c *Catalog, e RecordedEvent) (Event[E], error) {
 	event := Event[E]{
-		ID: e.ID, Stream: e.Stream, Version: e.Version, Position: e.Position,
+		ID: e.ID, Stream: e.ShortStream(), Version: e.Version, Position: e.Position,
 		RecordedAt: e.RecordedAt, Metadata: e.Metadata,
 	}
 	r, codec, err := c.lookup(&e)

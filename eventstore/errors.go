@@ -51,9 +51,11 @@ var (
 	ErrReusedID = errors.New("eventstore: event ids used before with other content")
 )
 
-// IsRetryable reports whether err is [ErrConflict] or [ErrBusy], so that reloading, deciding and appending again may
-// succeed. It returns false for [ErrUnconfirmed], because that append may already be stored.
-func IsRetryable(err error) bool { return errors.Is(err, ErrConflict) || errors.Is(err, ErrBusy) }
+// IsRetryable reports whether err is [ErrConflict], [ErrBusy] or [ErrTenantMoved], so that reloading, deciding and
+// appending again may succeed. It returns false for [ErrUnconfirmed], because that append may already be stored.
+func IsRetryable(err error) bool {
+	return errors.Is(err, ErrConflict) || errors.Is(err, ErrBusy) || errors.Is(err, ErrTenantMoved)
+}
 
 // ConflictError reports a stream that was not at the expected version. It matches [ErrConflict].
 type ConflictError struct {

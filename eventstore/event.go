@@ -8,8 +8,8 @@ import (
 	"github.com/daybook-go/daybook/internal/tagging"
 )
 
-// Flags is a bit set that describes how an event is stored. No flags are defined. The field is reserved in the stored
-// format, so that later releases can add flags without changing the table. Preserve unknown bits.
+// Flags is a bit set that describes how an event is stored. See [FlagTenant] and [FlagMoved]. The other bits are
+// reserved, so that later releases can add flags without changing the table. Preserve unknown bits.
 type Flags int32
 
 // EventData is an event that has not been stored yet. [Catalog.Encode] creates it from a Go value. If you build it by
@@ -56,7 +56,7 @@ type RecordedEvent struct {
 type Event[E any] struct {
 	Payload    E
 	ID         uuid.UUID
-	Stream     StreamID
+	Stream     StreamID // without the tenant; see [RecordedEvent.ShortStream]
 	Version    Version
 	Position   Position
 	RecordedAt time.Time

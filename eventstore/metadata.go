@@ -24,7 +24,8 @@ const (
 // Do not put secrets in metadata. It is not encrypted, every reader of the log can see it, and it appears in logs and
 // consoles.
 type Metadata struct {
-	// Tenant is the customer or organization that the event belongs to.
+	// Tenant is the customer or organization that the event belongs to. It separates data only in a store with
+	// tenants; see daybook.Config.Tenants.
 	Tenant string
 	// CorrelationID identifies the whole business transaction. CausationID identifies the command or event that
 	// directly caused this event.

@@ -164,7 +164,7 @@ func aggregateHandler[C, S, E any](repository *aggregate.Repository[S, E], id fu
 
 // isTransient reports whether the same command may succeed after err. Such an error is never a refusal.
 func isTransient(err error) bool {
-	return eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) ||
+	return eventstore.IsRetryable(err) || errors.Is(err, eventstore.ErrUnconfirmed) || errors.Is(err, eventstore.ErrTenantSuspended) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
 		aggregate.IsTransient(err)
 }

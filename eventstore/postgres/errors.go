@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -56,6 +57,8 @@ func mapError(err error) error {
 	case !ok:
 	case pgsql.IsContention(err), pgErr.Code == pgsql.IdleInTransaction, stalePlan(err): // a retry prepares the statement again
 		return fmt.Errorf("%w: %w", eventstore.ErrBusy, markOutage(err))
+	case pgErr.Code == tenantsql.RefusedCode:
+		return tenantsql.Explain(err)
 	case pgErr.Code == "DB005": // refuse_known_key
 		return fmt.Errorf("%w: %w", errKnownKey, err)
 	case pgErr.Code == "23514" && pgErr.ConstraintName == "" && (pgErr.TableName == "events" || pgErr.TableName == "outbox"):

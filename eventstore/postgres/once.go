@@ -92,7 +92,10 @@ func (s *Store) planOnce(ctx context.Context, q pgsql.DB, claim eventstore.Claim
 			Field: "key", Value: claim.Key, Reason: "is locked by the caller itself", Remedy: "append through the callback's LockedStreams",
 		}
 	}
-	p.once.request, err = s.keyring.Fingerprint(ctx, q, s.cfg.Schema, s.requestOf(claim))
+	request, err := s.requestOf(ctx, claim)
+	if err == nil {
+		p.once.request, err = s.keyring.Fingerprint(ctx, q, s.cfg.Schema, request)
+	}
 	return p, err
 }
 
@@ -158,7 +161,11 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	var streams []string
 	var versions []int64
 	var events []int32
-	err := q.QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key).Scan(&call, &request, &kind, &o.Code, &o.Text, &o.ContentType, &o.Result,
+	asked, err := s.requestOf(ctx, claim)
+	if err != nil {
+		return eventstore.Outcome{}, false, err
+	}
+	err = q.QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key).Scan(&call, &request, &kind, &o.Code, &o.Text, &o.ContentType, &o.Result,
 		&streams, &versions, &events, &o.At)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return eventstore.Outcome{}, false, nil
@@ -166,7 +173,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	}
-	if same, err := s.requestOf(claim).Matches(request); err != nil {
+	if same, err := asked.Matches(request); err != nil {
 		return eventstore.Outcome{}, false, err
 	} else if !same {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}
@@ -240,7 +247,7 @@ func (s *Store) mapsEvent(e eventstore.RecordedEvent) bool {
 }
 
 const (
-	secretSQL = `SELECT s.secret FROM {schema}.store s WHERE s.singleton`
+	secretSQL = `SELECT s.secret, s.tenants FROM {schema}.store s WHERE s.singleton`
 
 	lockKeySQL = `SELECT pg_advisory_xact_lock($1::bigint)`
 

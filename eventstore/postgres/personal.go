@@ -23,10 +23,11 @@ func (s *Store) sealEvents(ctx context.Context, q pgsql.DB, writes []eventstore.
 	return s.seal(ctx, q, payloads...)
 }
 
-func (s *Store) requestOf(claim eventstore.Claim) personal.Request {
+func (s *Store) requestOf(ctx context.Context, claim eventstore.Claim) (personal.Request, error) {
+	secret, err := s.secretOf(ctx, claim)
 	return personal.ParseRequest(claim.Request, func(request []byte) []byte {
-		return keydetail.Hash(s.secret, claim.Scope, claim.Key, request)
-	})
+		return keydetail.Hash(secret, claim.Scope, claim.Key, request)
+	}), err
 }
 
 func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {

@@ -56,6 +56,9 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	if err != nil {
 		return nil, err
 	}
+	if err := s.assignTenant(ctx, prepared); err != nil {
+		return nil, err
+	}
 	p := &plan{sql: &s.sql, writes: prepared, ownIDs: ownIDs, events: countEvents(prepared), states: make([]writeState, len(prepared))}
 	if p.at = s.now(); p.at != nil && (p.at.Year() < minYear || p.at.Year() > maxYear) {
 		return nil, &eventstore.InvalidError{

@@ -20,9 +20,12 @@ import (
 // ReadStream reads one stream; see [eventstore.StreamReader]. It fetches pages of up to 1,000 events or 4 MiB, and
 // keeps no transaction open between them. The pages are consistent because a stream only grows.
 func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
+	if err := s.checkStream(ctx, stream); err != nil {
+		return failedRead(err)
+	}
 	fetched, err := prefetch.Take(ctx, s, prefetch.Read{Stream: stream, Range: r, Period: prefetch.IsFromPeriod(ctx, s)}, (*Store).readMany)
 	if err != nil {
-		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
+		return failedRead(err)
 	}
 	if fetched.Events != nil {
 		return fetched.Events
@@ -32,10 +35,14 @@ func (s *Store) ReadStream(ctx context.Context, stream eventstore.StreamID, r ev
 
 // ReadStream reads one stream in the transaction, including its uncommitted appends.
 func (t *TxStore) ReadStream(ctx context.Context, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {
-	if err := t.abortCause(); err != nil {
-		return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
+	if err := cmp.Or(t.abortCause(), t.store.checkStream(ctx, stream)); err != nil {
+		return failedRead(err)
 	}
 	return t.store.readFrom(ctx, streamread.Source{DB: t.tx}, stream, r, t)
+}
+
+func failedRead(err error) iter.Seq2[eventstore.RecordedEvent, error] {
+	return func(yield func(eventstore.RecordedEvent, error) bool) { yield(eventstore.RecordedEvent{}, err) }
 }
 
 func (s *Store) readStream(ctx context.Context, q pgsql.DB, stream eventstore.StreamID, r eventstore.Range) iter.Seq2[eventstore.RecordedEvent, error] {

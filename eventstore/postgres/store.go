@@ -31,6 +31,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/logtail"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -122,6 +123,8 @@ type Store struct {
 	sql          statements
 	epoch        uuid.UUID
 	secret       []byte // the key for hashing requests
+	hasTenants   bool
+	tenants      tenantsql.Gate
 	keys         heldkeys.Set
 	keyring      keyring.Finder
 	rotation     rotation
@@ -207,7 +210,7 @@ func (s *Store) open(ctx context.Context) error {
 		return err
 	}
 	s.epoch, s.partitions, s.callers.Location = info.Epoch, info.Partitions, info.Found
-	if err := s.pool.QueryRow(ctx, s.sql.secret).Scan(&s.secret); err != nil {
+	if err := s.pool.QueryRow(ctx, s.sql.secret).Scan(&s.secret, &s.hasTenants); err != nil {
 		return fmt.Errorf("postgres: read secret: %w", err)
 	}
 	s.sql.tags = tagsql.New(s.cfg.Schema, s.secret)

@@ -37,7 +37,7 @@ type rule struct {
 // packages that must compile without PostgreSQL.
 var basics = []string{
 	"internal/backoff", "internal/control", "internal/ctxvalue/joined", "internal/ctxvalue/keydetail", "internal/ctxvalue/replay",
-	"internal/ctxvalue/stage", "internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
+	"internal/ctxvalue/stage", "internal/ctxvalue/tenancy", "internal/pg/tenantsql", "internal/evolution/buildid", "internal/evolution/shape", "internal/evolution/stored",
 	"internal/evolution/upcast", "internal/evolution/wording", "internal/instrument", "internal/ops/finding",
 	"internal/pg/callertx", "internal/pg/outage", "internal/pg/pagesize", "internal/pg/pgsql", "internal/privacy/keyring",
 	"internal/privacy/personal", "internal/roundtrip", "internal/safetext", "internal/sentinel", "internal/tagging",
@@ -257,6 +257,7 @@ var rules = []rule{
 	{pkg: "internal/ctxvalue/keydetail"},
 	{pkg: "internal/ctxvalue/prefetch", local: []string{"eventstore", "snapshot"}},
 	{pkg: "internal/ctxvalue/replay"},
+	{pkg: "internal/ctxvalue/tenancy", local: []string{"eventstore"}},
 	{pkg: "internal/ctxvalue/stage", local: []string{"eventstore"}, external: [][]string{ids}},
 
 	// Evolution of stored types.
@@ -321,6 +322,7 @@ var rules = []rule{
 	{pkg: "internal/pg/callertx", local: []string{"eventstore"}, external: [][]string{pgx}},
 	{pkg: "internal/pg/eventrows", local: []string{"eventstore"}, external: [][]string{ids, pgx}},
 	{pkg: "internal/pg/outage"},
+	{pkg: "internal/pg/tenantsql", local: []string{"eventstore", "internal/ops/statussql"}, external: [][]string{pgx}},
 	{pkg: "internal/pg/pagesize", local: []string{"eventstore"}},
 	{pkg: "internal/pg/pgsql", external: [][]string{pgx}},
 	{pkg: "internal/pg/tagsql", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{pgx}},

@@ -31,6 +31,21 @@ func New(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ..
 	return app
 }
 
+// NewWithTenants is like [New], but sets Config.Tenants.
+func NewWithTenants(t *testing.T, pool *pgxpool.Pool, register func(*daybook.App), roles ...daybook.Role) *daybook.App {
+	app := daybook.New(pool, daybook.Config{Tenants: true, Roles: roles, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	t.Cleanup(app.Close)
+	register(app)
+	return app
+}
+
+// AddTenant adds a tenant to a migrated App, and returns a context for it.
+func AddTenant(t *testing.T, app *daybook.App, name string) context.Context {
+	t.Helper()
+	livetest.Check(t, app.Tenants().Add(t.Context(), name))
+	return daybook.WithTenant(t.Context(), name)
+}
+
 // NewLogged returns an empty App, and a function that closes it and returns its warnings.
 func NewLogged(t *testing.T, pool *pgxpool.Pool) (*daybook.App, func() string) {
 	var log strings.Builder

@@ -1,0 +1,5 @@
+-- Tenants: sagas.
+--
+-- Serves programs from version 4 on.
+
+SELECT 1;

@@ -1,0 +1,5 @@
+-- Tenants: commands.
+--
+-- Serves programs from version 4 on.
+
+SELECT 1;

@@ -1,0 +1,5 @@
+-- Tenants: deletion.
+--
+-- Serves programs from version 4 on.
+
+SELECT 1;

@@ -1,0 +1,85 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+)
+
+// Tenant returns the tenant of ctx. It fails if that tenant is missing, unknown, suspended or moved. A store without
+// tenants returns "". Repositories call it, so a type that wraps the store must forward it.
+func (s *Store) Tenant(ctx context.Context) (string, error) {
+	if !s.hasTenants {
+		return "", nil
+	}
+	tenant := tenancy.From(ctx)
+	_, err := s.admit(ctx, tenant)
+	return tenant, err
+}
+
+// Tenant is [Store.Tenant].
+func (t *TxStore) Tenant(ctx context.Context) (string, error) { return t.store.Tenant(ctx) }
+
+func (s *Store) admit(ctx context.Context, tenant string) (secret []byte, _ error) {
+	return s.tenants.Admit(ctx, tenantsql.Table{DB: s.pool, Schema: s.cfg.Schema}, tenant)
+}
+
+// checkStream refuses a stream outside the tenant of ctx. Without a tenant, it accepts the stored ID of any stream.
+func (s *Store) checkStream(ctx context.Context, stream eventstore.StreamID) error {
+	if !s.hasTenants || stream.Category == control.TombstoneCategory {
+		return nil
+	}
+	owner, _, named := strings.Cut(stream.ID, "/")
+	switch tenant := tenancy.From(ctx); {
+	case tenant == "" && (named || stream.Category == control.Category), stream.Validate() != nil:
+		return nil
+	case tenant == "":
+		return tenancy.ErrMissing
+	case !named || owner != tenant:
+		return &eventstore.InvalidError{
+			Field: "stream", Value: stream.String(), Reason: fmt.Sprintf("is not a stream of tenant %q", tenant),
+			Remedy: "pass the stored ID, which StreamID.InTenant returns; a type that wraps the store must forward its method Tenant",
+		}
+	}
+	_, err := s.admit(ctx, owner)
+	return err
+}
+
+// assignTenant marks prepared writes as those of the tenant of ctx, and gives their partition keys the stored form.
+func (s *Store) assignTenant(ctx context.Context, writes []eventstore.Write) error {
+	if !s.hasTenants {
+		return nil
+	}
+	tenant := tenancy.From(ctx)
+	for i := range writes {
+		w := &writes[i]
+		if tenant == "" && w.Stream.Category == control.Category {
+			continue
+		} else if tenant == "" {
+			return tenancy.ErrMissing
+		} else if err := cmp.Or(s.checkStream(ctx, w.Stream), tenancy.Assign(tenant, w)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// secretOf returns the key for hashing the request of claim. With tenants, it refuses a scope outside the tenant of ctx.
+func (s *Store) secretOf(ctx context.Context, claim eventstore.Claim) ([]byte, error) {
+	if !s.hasTenants {
+		return s.secret, nil
+	}
+	tenant := tenancy.From(ctx)
+	if tenant != "" && !strings.HasPrefix(claim.Scope, tenant+"/") {
+		return nil, &eventstore.InvalidError{
+			Field: "Claim.Scope", Value: claim.Scope, Reason: fmt.Sprintf("is not a scope of tenant %q", tenant), Remedy: fmt.Sprintf("start it with %q", tenant+"/"),
+		}
+	}
+	return s.admit(ctx, tenant)
+}

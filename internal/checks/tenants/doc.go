@@ -1,0 +1,2 @@
+// Package tenants tests stores with tenants, and shards, through App.
+package tenants
