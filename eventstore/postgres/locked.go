@@ -124,7 +124,7 @@ func (s *Store) lockBatch(ctx context.Context, claim *eventstore.Claim, names []
 	if len(names) > 0 {
 		b.Queue(s.sql.lockAll, names, partitions)
 	}
-	s.sql.tags.QueueLocks(b, tagging.LocksFrom(ctx))
+	s.sql.tags.Of(s.tenantOf(ctx)).QueueLocks(b, tagging.LocksFrom(ctx))
 	return b
 }
 

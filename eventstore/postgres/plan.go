@@ -68,7 +68,7 @@ func (s *Store) plan(ctx context.Context, q pgsql.DB, writes []eventstore.Write)
 	if err := s.sealEvents(ctx, q, prepared); err != nil {
 		return nil, err
 	}
-	p.tags = s.sql.tags.Plan(prepared)
+	p.tags = s.sql.tags.Of(s.tenantOf(ctx)).Plan(prepared)
 	p.rows.Reserve(p.events)
 	for i, w := range prepared {
 		stream, key := w.Stream.String(), w.PartitionKey

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,33 +37,44 @@ func (s *Store) InstallTags(ctx context.Context, catalogs ...*eventstore.Catalog
 
 // ReadTagged calls each with the events that q selects. It exists for aggregate.Boundary; applications do not need it.
 func (s *Store) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
-	err := s.sql.tags.Read(ctx, s.db(ctx), q, each)
+	tenant, err := s.Tenant(ctx)
+	if err != nil {
+		return err
+	}
+	tags := s.sql.tags.Of(tenant)
+	err = tags.Read(ctx, s.db(ctx), q, each)
 	if s.canRereadStale(ctx, err) { // such an error precedes the first row
-		err = s.sql.tags.Read(ctx, s.db(ctx), q, each)
+		err = tags.Read(ctx, s.db(ctx), q, each)
 	}
 	return s.appends.RecordRead(err)
 }
 
 // ReadTagged is [Store.ReadTagged] in the transaction.
 func (t *TxStore) ReadTagged(ctx context.Context, q tagging.Query, each func(eventstore.RecordedEvent) error) error {
-	if err := t.abortCause(); err != nil {
+	tenant, err := t.Tenant(ctx)
+	if err = cmp.Or(t.abortCause(), err); err != nil {
 		return err
 	}
-	return t.store.appends.RecordRead(t.store.sql.tags.Read(ctx, t.tx, q, each))
+	return t.store.appends.RecordRead(t.store.sql.tags.Of(tenant).Read(ctx, t.tx, q, each))
 }
 
 // KeyHolders returns the streams that hold a value. It exists for [eventstore.UniqueKey.Owner]; applications do not
 // need it.
 func (s *Store) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
-	streams, err := s.sql.tags.Holders(ctx, s.db(ctx), key)
+	tenant, err := s.Tenant(ctx)
+	if err != nil {
+		return nil, err
+	}
+	streams, err := s.sql.tags.Of(tenant).Holders(ctx, s.db(ctx), key)
 	return streams, s.appends.RecordRead(err)
 }
 
 // KeyHolders is [Store.KeyHolders] in the transaction.
 func (t *TxStore) KeyHolders(ctx context.Context, key tagging.Key) ([]string, error) {
-	if err := t.abortCause(); err != nil {
+	tenant, err := t.Tenant(ctx)
+	if err = cmp.Or(t.abortCause(), err); err != nil {
 		return nil, err
 	}
-	streams, err := t.store.sql.tags.Holders(ctx, t.tx, key)
+	streams, err := t.store.sql.tags.Of(tenant).Holders(ctx, t.tx, key)
 	return streams, t.store.appends.RecordRead(err)
 }

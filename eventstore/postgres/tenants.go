@@ -26,6 +26,14 @@ func (s *Store) Tenant(ctx context.Context) (string, error) {
 // Tenant is [Store.Tenant].
 func (t *TxStore) Tenant(ctx context.Context) (string, error) { return t.store.Tenant(ctx) }
 
+// tenantOf is like [Store.Tenant], but does not check the tenant.
+func (s *Store) tenantOf(ctx context.Context) string {
+	if !s.hasTenants {
+		return ""
+	}
+	return tenancy.From(ctx)
+}
+
 func (s *Store) admit(ctx context.Context, tenant string) (secret []byte, _ error) {
 	return s.tenants.Admit(ctx, tenantsql.Table{DB: s.pool, Schema: s.cfg.Schema}, tenant)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
@@ -156,7 +157,7 @@ SELECT least($2::bigint, (SELECT position FROM {schema}.events WHERE position > 
 
 // compute returns the tags that the parts of a stored event would get if they were appended now.
 func (a Admin) compute(e eventstore.RecordedEvent) (tagsql.Event, error) {
-	out := tagsql.Event{Position: e.Position.Ordinal(), Stream: e.Stream.String(), Types: []string{e.Type}}
+	out := tagsql.Event{Position: e.Position.Ordinal(), Tenant: tenancy.Of(&e.EventData), Stream: e.Stream.String(), Types: []string{e.Type}}
 	upcast.FindReplaced(e.Type, e.Metadata.Headers, func(earlier string) bool { out.Types = append(out.Types, earlier); return false })
 	var catalog *eventstore.Catalog
 	for _, w := range a.Writers {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tagsql"
 )
@@ -19,13 +20,16 @@ type Import struct {
 }
 
 // BeginImport queues a statement that lets events pass the guard. The transaction must already hold a lock on the events
-// table, so that the guard cannot change.
+// table, so that the guard cannot change. The events of a tenant that is arriving leave the other tenants' tags ready;
+// [Admin.TagTenant] must follow.
 func BeginImport(b *pgx.Batch, schema string, events []eventstore.RecordedEvent) *Import {
 	i := &Import{schema: schema}
 	b.Queue(pgsql.Expand(`
-SELECT count(*) > 0, CASE WHEN count(*) > 0 THEN pg_advisory_xact_lock($2) END,
-       set_config('daybook.tagged', string_agg(E'\n' || name || ' ' || type || E'\n', ''), true)
-  FROM {schema}.tagged_types WHERE type = ANY ($1) AND (enforced_after IS NOT NULL OR is_unique)`, schema), typesOf(events), tagsql.StoreLock(schema)).
+SELECT t.affected, CASE WHEN t.affected THEN pg_advisory_xact_lock($2) END, set_config('daybook.tagged', t.declared, true)
+  FROM (SELECT count(*) > 0 AND NOT EXISTS (SELECT FROM {schema}.tenants WHERE name = $3 AND state = 'arriving') AS affected,
+               string_agg(E'\n' || name || ' ' || type || E'\n', '') AS declared
+          FROM {schema}.tagged_types WHERE type = ANY ($1) AND (enforced_after IS NOT NULL OR is_unique)) t`, schema),
+		typesOf(events), tagsql.StoreLock(schema), movedTenant(events)).
 		QueryRow(func(row pgx.Row) error { return row.Scan(&i.affected, nil, nil) })
 	return i
 }
@@ -42,6 +46,18 @@ WITH moved AS (
    WHERE type = ANY ($1) AND (enforced_after IS NOT NULL OR is_unique))
 SELECT set_config('daybook.tagged', '', true)`, i.schema), typesOf(stored), stored[0].Position.Ordinal(), stored[len(stored)-1].Position.Ordinal())
 	return err
+}
+
+// movedTenant returns the tenant with which all events have moved, or "".
+func movedTenant(events []eventstore.RecordedEvent) (tenant string) {
+	for i := range events {
+		e := &events[i].EventData
+		if !tenancy.Moved(e) || i > 0 && tenancy.Of(e) != tenant {
+			return ""
+		}
+		tenant = tenancy.Of(e)
+	}
+	return tenant
 }
 
 func typesOf(events []eventstore.RecordedEvent) []string {

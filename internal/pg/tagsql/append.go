@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/tagging"
 	"github.com/daybook-go/daybook/internal/tagging/verdict"
 )
@@ -21,6 +22,7 @@ const maxLocks = 64
 // Append holds the tags and conditions of one append. A nil *Append has none.
 type Append struct {
 	tagging.Append
+	of     *Tags // those of the append's tenant
 	hashes map[tagging.Key][]byte
 
 	rejection error // set by the latest attempt, unless a group ran it
@@ -32,7 +34,7 @@ func (t *Tags) Plan(writes []eventstore.Write) *Append {
 	if sum == nil {
 		return nil
 	}
-	a := &Append{Append: *sum, hashes: make(map[tagging.Key][]byte, len(sum.Locks))}
+	a := &Append{Append: *sum, of: t, hashes: make(map[tagging.Key][]byte, len(sum.Locks))}
 	for key := range sum.Locks {
 		a.hashes[key] = t.Hash(key)
 	}
@@ -69,7 +71,7 @@ func (t *Tags) QueueAlone(b *pgx.Batch, m Member, insertEvents func()) {
 		return
 	}
 	members := []Member{m}
-	keys, exclusive := t.sortedLocks(m.Tags.Locks)
+	keys, exclusive := m.Tags.of.sortedLocks(m.Tags.Locks)
 	b.Queue(t.lock, keys, exclusive, declared(members))
 	m.Tags.rejection = nil
 	if second, holder, found := m.Tags.Collision(); found {
@@ -92,20 +94,21 @@ func (t *Tags) QueueGroup(b *pgx.Batch, members []Member, insertEvents func()) {
 	var owners, vetoed []int32
 	var keys []int64
 	var exclusive []bool
-	held := map[tagging.Key]bool{} // locks do not conflict within a transaction
+	held := map[int64]bool{} // locks do not conflict within a transaction
 	for number, m := range numbered(members) {
 		_, _, veto := m.Tags.Collision()
 		for key, x := range m.Tags.Locks {
-			other, used := held[key]
+			other, used := held[lockOf(m.Tags.hashes[key])]
 			veto = veto || used && (x || other)
 		}
 		if veto {
 			vetoed = append(vetoed, number)
 			continue
 		}
-		maps.Copy(held, m.Tags.Locks)
 		for key, x := range m.Tags.Locks {
-			owners, keys, exclusive = append(owners, number), append(keys, lockOf(m.Tags.hashes[key])), append(exclusive, x)
+			lock := lockOf(m.Tags.hashes[key])
+			held[lock] = x
+			owners, keys, exclusive = append(owners, number), append(keys, lock), append(exclusive, x)
 		}
 		owners, keys, exclusive = append(owners, number), append(keys, t.storeLock), append(exclusive, false)
 	}
@@ -270,7 +273,7 @@ func (t *Tags) queueInsert(b *pgx.Batch, members []Member) {
 					id := e.ID.String()
 					for _, tag := range e.Tags.Tags {
 						events = append(events, id)
-						rows.Add(stream, e.Tags.Stored, tag, m.Tags.hashes[tag.Key])
+						rows.Add(m.Tags.of.tenant, stream, e.Tags.Stored, tag, m.Tags.hashes[tag.Key])
 					}
 				}
 			}
@@ -286,9 +289,9 @@ type Rows struct {
 }
 
 // Add adds one tag of an event. hash is the result of [Tags.Hash].
-func (r *Rows) Add(stream string, types []string, tag tagging.Tag, hash []byte) {
+func (r *Rows) Add(tenant, stream string, types []string, tag tagging.Tag, hash []byte) {
 	if tag.Subject != "" {
-		tag.Value = ""
+		tag.Value, tag.Subject = "", tenancy.Prefix(tenant, tag.Subject)
 	}
 	r.keys, r.kinds, r.names = append(r.keys, hash), append(r.kinds, string(tag.Kind)), append(r.names, tag.Name)
 	r.values, r.subjects = append(r.values, tag.Value), append(r.subjects, tag.Subject)

@@ -12,6 +12,7 @@ import (
 // Event holds the tags that were computed for a stored event.
 type Event struct {
 	Position int64
+	Tenant   string
 	Stream   string
 	Types    []string // the stored type, then the types that it replaces
 	Tags     []tagging.Tag
@@ -32,7 +33,7 @@ func computed(ctx context.Context, db pgsql.DB, schema, name string, events []Ev
 		all = append(all, e.Position)
 		for _, tag := range e.Tags {
 			if name == "" || tag.Name == name {
-				rows.Add(e.Stream, e.Types, tag, t.Hash(tag.Key))
+				rows.Add(e.Tenant, e.Stream, e.Types, tag, t.Of(e.Tenant).Hash(tag.Key))
 				positions, claims = append(positions, e.Position), claims || tag.Kind == tagging.Claim
 			}
 		}

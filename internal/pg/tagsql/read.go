@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/tagging"
@@ -90,7 +91,7 @@ UNION ALL
    LEFT JOIN LATERAL (SELECT * FROM {schema}.events x WHERE x.position BETWEEN t.position AND t.position ORDER BY x.position LIMIT 1) e ON true
   WHERE t.key = $1 AND t.types && $2 ORDER BY t.position)`
 
-// Holders returns up to two streams that hold a value of a unique key, in the order of their claims.
+// Holders returns the short IDs of up to two streams that hold a value of a unique key, in the order of their claims.
 func (t *Tags) Holders(ctx context.Context, db pgsql.DB, key tagging.Key) (streams []string, _ error) {
 	var ready bool
 	if err := db.QueryRow(ctx, t.holders, t.Hash(key), key.Name).Scan(&ready, &streams); err != nil {
@@ -98,6 +99,10 @@ func (t *Tags) Holders(ctx context.Context, db pgsql.DB, key tagging.Key) (strea
 	}
 	if !ready {
 		return nil, notReady(key.Name)
+	}
+	for i, stored := range streams {
+		category, id, _ := strings.Cut(stored, "-")
+		streams[i] = category + "-" + tenancy.Trim(t.tenant, id)
 	}
 	return streams, nil
 }

@@ -26,6 +26,7 @@ import (
 // Tags gives access to the tags of one store. It is immutable.
 type Tags struct {
 	secret    []byte
+	tenant    string
 	storeLock int64
 
 	lock, tryLock, conditions, claims, insert, read, holders string
@@ -40,6 +41,16 @@ func New(schema string, secret []byte) *Tags {
 	}
 }
 
+// Of returns the tags of a tenant, whose values are unrelated to those of other tenants. Without a tenant, it returns t.
+func (t *Tags) Of(tenant string) *Tags {
+	if tenant == "" {
+		return t
+	}
+	own := *t
+	own.tenant = tenant
+	return &own
+}
+
 // StoreLock returns an advisory lock that every append with tags or conditions holds, usually in shared mode. Holding
 // it exclusively replaces the locks of all keys.
 func StoreLock(schema string) int64 { return pgsql.LockKey("daybook tags\x00" + schema) }
@@ -51,6 +62,9 @@ const hashSize = 16
 func (t *Tags) Hash(key tagging.Key) []byte {
 	h := hmac.New(sha256.New, t.secret)
 	h.Write([]byte("tag\x00" + key.Name + "\x00" + key.Value))
+	if t.tenant != "" {
+		h.Write([]byte("\x00" + t.tenant)) // no value has a zero byte
+	}
 	return h.Sum(nil)[:hashSize]
 }
 

@@ -1,0 +1,69 @@
+package tenants
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+)
+
+type seatTaken struct{ Seat, Show string }
+
+var (
+	seatKey    = eventstore.UniqueKey{Name: "seat"}
+	seatEvents = eventstore.NewCatalog(eventstore.TypeOf[seatTaken]("seat.taken",
+		eventstore.Claims(seatKey, func(e seatTaken) string { return e.Seat }),
+		eventstore.Tagged("show", func(e seatTaken) string { return e.Show })))
+	ticketType = aggregate.Define("ticket", func(n int, _ seatTaken) int { return n + 1 }, seatEvents)
+	seatsSold  = aggregate.NewBoundary("show", func(n int, _ seatTaken) int { return n + 1 }, seatEvents)
+)
+
+func TestTagsAndUniqueKeysArePerTenant(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	var tickets *aggregate.Repository[int, seatTaken]
+	app := apptest.NewWithTenants(t, pool, func(app *daybook.App) { tickets = daybook.Aggregate(app, ticketType) })
+	livetest.Check(t, app.Migrate(t.Context()))
+	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
+	sell := func(ctx context.Context, ticket, seat string) (sold int, err error) {
+		_, err = aggregate.Transact(ctx, app.Store(), func(w *aggregate.Work) error {
+			sold, err = seatsSold.Read(w, "hamlet")
+			return errors.Join(err, tickets.In(w, ticket).Decide(func(int) ([]seatTaken, error) { return []seatTaken{{seat, "hamlet"}}, nil }))
+		})
+		return sold, err
+	}
+	for ticket, ctx := range map[string]context.Context{"1": acme, "2": globex} {
+		if sold, err := sell(ctx, ticket, "A1"); sold != 0 || err != nil {
+			t.Fatalf("the first sale saw %d others, %v, want none", sold, err)
+		}
+	}
+	check := func() {
+		t.Helper()
+		for ticket, ctx := range map[string]context.Context{"1": acme, "2": globex} {
+			sold, err := sell(ctx, "3", "A1")
+			if taken, ok := errors.AsType[*eventstore.TakenError](err); !ok || taken.Owner != ticketType.Stream(ticket) || sold != 1 {
+				t.Errorf("the second sale saw %d others, %v, want 1, and the seat taken by ticket %s", sold, err, ticket)
+			}
+			if owner, _, err := seatKey.Owner(ctx, app.Store(), "A1"); err != nil || owner != ticketType.Stream(ticket) {
+				t.Errorf("the owner is %s, %v, want ticket %s", owner, err, ticket)
+			}
+		}
+	}
+	check()
+	_, _, err := seatKey.Owner(t.Context(), app.Store(), "A1")
+	wantIs(t, err, eventstore.ErrNoTenant)
+
+	admin := tagadmin.Admin{DB: pool, Schema: "daybook", Writers: []tagadmin.Writer{{Events: seatEvents}}}
+	_, err = pool.Exec(acme, `DELETE FROM daybook.event_tags WHERE stream_id = 'ticket-acme/1'`)
+	livetest.Check(t, errors.Join(err, admin.TagTenant(acme, "acme")))
+	check()
+	livetest.Check(t, errors.Join(admin.Relax(acme, "seat"), app.EnforceTag(t.Context(), "seat"), app.Migrate(t.Context())))
+	check()
+}
