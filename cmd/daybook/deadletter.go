@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/outbox/deadletter"
@@ -75,7 +76,7 @@ operator acts.`,
 					page, err := letters.List(cmd.Context(), f)
 					return page.Letters, page.Next, err
 				})
-				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, printDeadLetters)
+				return printResult(s, deadletter.Page{Letters: all, Next: next}, err, display.PrintDeadLetters)
 			})
 		},
 	}
@@ -103,7 +104,7 @@ GROUP column to --group to list, redrive or discard that group.`,
 			f.Limit, s.required = limit, sel.names()
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				groups, err := letters.Groups(cmd.Context(), f)
-				return printResult(s, groups, err, printGroups)
+				return printResult(s, groups, err, display.PrintGroups)
 			})
 		},
 	}
@@ -136,9 +137,9 @@ in base64.`,
 				case raw != "":
 					return s.writeRaw(raw, d.Message.Data)
 				case s.json:
-					return printJSON(s.out, detailJSON(d))
+					return printJSON(s.out, display.DetailJSON(d))
 				}
-				return printDeadLetter(s.out, d, time.Now())
+				return display.PrintDeadLetter(s.out, d, time.Now())
 			})
 		},
 	}
@@ -151,8 +152,8 @@ in base64.`,
 // terminal, an unprintable payload is shown as a hex dump.
 func (s *settings) writeRaw(name string, data []byte) error {
 	if name == "-" {
-		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !isPrintable(data) {
-			return printPayload(s.out, data)
+		if f, ok := s.out.(*os.File); ok && isTerminal(f) && !display.IsPrintable(data) {
+			return display.PrintPayload(s.out, data)
 		}
 		_, err := s.out.Write(data)
 		return err
@@ -177,7 +178,7 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return s.withDeadLetters(cmd.Context(), false, func(letters *deadletter.Letters) error {
 				status, err := letters.Status(cmd.Context())
-				return printResult(s, status, err, printBlockedKeys)
+				return printResult(s, status, err, display.PrintBlockedKeys)
 			})
 		},
 	}

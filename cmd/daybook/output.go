@@ -1,68 +1,25 @@
 package main
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
-	"unicode"
-	"unicode/utf16"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/daybook-go/daybook/internal/safetext"
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 )
 
-// All output goes through the functions of this file, so that stored text cannot control the terminal or forge a row.
-
-// maxTextLength is the length limit for text that should normally be printed in full.
-const maxTextLength = 10_000
-
-// sanitize replaces unprintable characters and shortens text to limit characters.
-func sanitize(text string, limit int) string {
-	return safetext.Printable(safetext.Shorten(text, limit))
-}
-
-// sanitized formats a value as usual and sanitizes the result.
-type sanitized struct{ value any }
-
-// Format implements [fmt.Formatter].
-func (s sanitized) Format(f fmt.State, verb rune) {
-	fmt.Fprint(f, safetext.Printable(fmt.Sprintf(fmt.FormatString(f, verb), s.value)))
-}
-
-// printf sanitizes every argument. Only the format can add tabs and newlines.
-func printf(w io.Writer, format string, args ...any) (int, error) {
-	safe := make([]any, len(args))
-	for i, arg := range args {
-		safe[i] = sanitized{arg}
-	}
-	return fmt.Fprintf(w, format, safe...)
-}
-
-// printLine prints one sanitized line.
-func printLine(w io.Writer, args ...any) (int, error) {
-	return fmt.Fprintln(w, safetext.Printable(fmt.Sprint(args...)))
-}
-
-// newTable starts a table with a header. The caller flushes it.
-func newTable(out io.Writer, columns ...string) *tabwriter.Writer {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, strings.Join(columns, "\t"))
-	return w
-}
-
-// newFieldList starts a list of labelled values, and returns the function that adds a line. The caller flushes the list.
-func newFieldList(out io.Writer) (*tabwriter.Writer, func(label, format string, args ...any)) {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	return w, func(label, format string, args ...any) {
-		printf(w, "%s\t%s\n", label, sanitize(fmt.Sprintf(format, args...), maxTextLength))
-	}
-}
+// All output goes through package display, so that stored text cannot control the terminal or forge a row.
+var (
+	sanitize, printf, printLine          = display.Sanitize, display.Printf, display.PrintLine
+	printVerbatim, printError, printJSON = display.PrintVerbatim, display.PrintError, display.PrintJSON
+	newTable, newFieldList, labelFirst   = display.NewTable, display.NewFieldList, display.LabelFirst
+	formatAge, formatTime, formatDue     = display.FormatAge, display.FormatTime, display.FormatDue
+	orDash, idOrDash, formatList         = display.OrDash, display.IDOrDash, display.FormatList
+)
 
 // printResult prints the result of a successful call as JSON or as text, and returns the error of a failed one.
 func printResult[T any](s *settings, result T, err error, text func(io.Writer, T, time.Time) error) error {
@@ -73,40 +30,6 @@ func printResult[T any](s *settings, result T, err error, text func(io.Writer, T
 		return printJSON(s.out, result)
 	}
 	return text(s.out, result, time.Now())
-}
-
-// printVerbatim prints text without sanitizing it. Use it only for generated SQL and for text that is known to be
-// printable.
-func printVerbatim(w io.Writer, text string) (int, error) { return io.WriteString(w, text) }
-
-// printError prints err and indents its continuation lines, so that quoted text cannot look like a separate message.
-func printError(w io.Writer, err error) {
-	prefix := "daybook: "
-	for line := range strings.SplitSeq(err.Error(), "\n") {
-		printLine(w, prefix+strings.TrimLeft(line, "\t"))
-		prefix = "  "
-	}
-}
-
-// printJSON prints v as indented JSON. It also escapes the unprintable characters that JSON permits in strings, such as
-// DEL, C1 and bidi controls. The decoded values are unchanged.
-func printJSON(w io.Writer, v any) error {
-	data, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return err
-	}
-	var b strings.Builder
-	for _, r := range string(data) {
-		if r == '\n' || unicode.IsPrint(r) {
-			b.WriteRune(r)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			fmt.Fprintf(&b, `\u%04x`, unit)
-		}
-	}
-	_, err = fmt.Fprintln(w, b.String())
-	return err
 }
 
 // addOutputFlag adds -o and its alias --json to a command. Both set s.json, which printResult reads.
@@ -136,3 +59,9 @@ func (f *outputFormat) Set(value string) error {
 	*f = value == "json"
 	return nil
 }
+
+const maxTextLength = display.MaxTextLength
+
+func pluralize[N int | int64](n N, noun string) string { return display.Pluralize(n, noun) }
+
+func mapSlice[T any](items []T, text func(T) string) []string { return display.MapSlice(items, text) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/overview"
@@ -153,4 +155,15 @@ func (f *statusFlags) failure(r overview.Reading) error {
 		}
 	}
 	return nil
+}
+
+func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
+	display.PrintProblems(out, r.Reading)
+	printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
+	printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
+	printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)
+	if r.holder != nil {
+		printf(out, "held by     %s\n", r.holder)
+	}
+	return errors.Join(display.PrintConsumers(out, r.Reading, f.segments), printSagaCounts(out, r.Sagas, r.At), display.PrintSchedules(out, r.Schedules.Summary, r.At))
 }

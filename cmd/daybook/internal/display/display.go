@@ -1,4 +1,4 @@
-// Package display formats numbers and progress for the CLI.
+// Package display formats and prints the output of the CLI.
 package display
 
 import (
