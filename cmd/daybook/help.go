@@ -22,7 +22,7 @@ migrate and most read commands use the local development server. Every read
 command takes -o json.`
 	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
 	groupCommands(root, "Inspect", "status", "console", "worker", "event", "stream", "tail", "trace", "check")
-	groupCommands(root, "Operate", "projection", "saga", "command", "deadletter", "tags", "retire")
+	groupCommands(root, "Operate", "tenant", "projection", "saga", "command", "deadletter", "tags", "retire")
 	groupCommands(root, "Protect personal data", "forget", "erasure", "keys")
 	groupCommands(root, "Move events", "export", "import")
 	groupCommands(root, "Set up", "migrate", "grants", "epoch", "plan")

@@ -84,7 +84,7 @@ func rootCommand(s *settings) *cobra.Command {
 	root.AddCommand(migrateCommand(s), grantsCommand(s), statusCommand(s), epochCommand(s), checkCommand(s), deadLetterCommand(s), sagaCommand(s),
 		projectionCommand(s), forgetCommand(s), erasureCommand(s), keysCommand(s), consoleCommand(s), retireConsumerCommand(s))
 	root.AddCommand(commandCommand(s), listingCommand(s, "event", "Find events, and list their types", eventListCommand, eventTypesCommand(s)),
-		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s))
+		listingCommand(s, "worker", "List the application's processes and their errors", workerListCommand), exportCommand(s), importCommand(s), tagsCommand(s), tenantCommand(s))
 	setUpHelp(root)
 	return root
 }
@@ -220,7 +220,7 @@ func exitCode(err error) int {
 		return exit.code
 	case errors.Is(err, deadletter.ErrRefused), errors.Is(err, deadletter.ErrNotFound), errors.Is(err, projectionadmin.ErrRefused),
 		errors.Is(err, commandadmin.ErrRefused), errors.Is(err, commandadmin.ErrNotFound),
-		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan):
+		errors.Is(err, admin.ErrOperatorRefused), errors.Is(err, admin.ErrNoInstance), errors.Is(err, admin.ErrNoPlan), refusesTenant(err):
 		return exitRefused
 	}
 	return 1

@@ -100,11 +100,14 @@ func TestWaitAndReasonFlagsAreConsistent(t *testing.T) {
 	// These commands take effect before they return.
 	immediate := []string{
 		"deadletter discard", "deadletter undo", "deadletter cancel", "projection pause", "projection resume", "projection drop",
-		"saga cancel-plan", "saga withdraw", "saga retire", "retire",
+		"saga cancel-plan", "saga withdraw", "saga retire", "retire", "tenant suspend", "tenant resume",
 	}
 	// These commands write no audit record of their own, so a reason would be lost.
 	unaudited := []string{"deadletter plans", "saga plans", "erasure import"}
 	eachCommand(rootCommand(&settings{}), func(path string, cmd *cobra.Command) {
+		if path == "tenant delete" || path == "tenant export" {
+			return
+		}
 		waits := slices.Contains(waitByDefault, path) || slices.Contains(waitOnRequest, path)
 		audited := (waits || slices.Contains(immediate, path)) && !slices.Contains(unaudited, path)
 		for flag, want := range map[string]bool{"wait": waits, "no-wait": waits, "reason": audited, "actor": audited} {

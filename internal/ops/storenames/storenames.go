@@ -30,6 +30,7 @@ var (
 	Consumer    = Kind{"consumer", "consumers", `SELECT consumer FROM {schema}.consumers`, nil}
 	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
 	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE kind IN ('projection', 'inline')`, nil}
+	Tenant      = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants`, nil}
 	Group       = Kind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
 	Redrive     = Kind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
 	SagaPlan    = Kind{"plan", "plans", `SELECT plan::text FROM {schema}.saga_plans`, nil}
