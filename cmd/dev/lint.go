@@ -49,7 +49,7 @@ func (d *dev) lint(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.execute(ctx, dir, nil, argv...))
+			check(fmt.Sprintf("%s in %s", strings.Join(argv, " "), dir), d.execute(ctx, dir, []string{"GOGC=400", "GOMEMLIMIT=6GiB"}, argv...))
 		}
 	}
 	if failed > 0 {

@@ -56,11 +56,15 @@ func (d *dev) test(ctx context.Context, args []string) error {
 func (d *dev) quickTests(ctx context.Context, env, args []string) error {
 	if os.Getenv("FULL") != "1" {
 		env = append(env, "DAYBOOK_TEST_SCALE="+cmp.Or(os.Getenv("DAYBOOK_TEST_SCALE"), "0.01"))
-		// The compiler and the linker are a quarter faster if they rarely collect garbage. The tests keep the defaults.
-		env = append(env, "GOGC=off", "GOMEMLIMIT=1GiB")
-		args = append([]string{"-exec=env -u GOGC -u GOMEMLIMIT"}, quickArgs(args)...)
+		env, args = withFastBuild(env, quickArgs(args))
 	}
 	return d.runTests(ctx, env, testArgs(false, packageTimeout(), args))
+}
+
+// withFastBuild leaves vet to lint, and lets the compiler and the linker rarely collect garbage, which makes them a
+// quarter faster. The tests keep the defaults.
+func withFastBuild(env, args []string) (_, _ []string) {
+	return append(env, "GOGC=off", "GOMEMLIMIT=1GiB"), append([]string{"-vet=off", "-exec=env -u GOGC -u GOMEMLIMIT"}, args...)
 }
 
 // longPackages take far longer to compile than to test, so they count as long tests.
@@ -82,11 +86,11 @@ func (d *dev) runTests(ctx context.Context, env, argv []string) error {
 	return d.execute(ctx, ".", env, argv...)
 }
 
-// quickArgs leaves vet to lint, and skips long tests unless the caller selects tests by name. Tests often wait, so the
+// quickArgs skips long tests unless the caller selects tests by name. Tests often wait, so the
 // parallelism exceeds two cores; it is fixed so that many cores do not exhaust the server's connections.
 // Inlining costs more time to compile than it saves, except in the standard library and in pgx.
 func quickArgs(args []string) []string {
-	flags := []string{"-vet=off", "-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
+	flags := []string{"-gcflags=all=-l -dwarf=false", "-gcflags=std=", "-gcflags=github.com/jackc/...=", "-p=3", "-parallel=3"}
 	flags = append(flags, "-gcflags=github.com/daybook-go/daybook/internal/evolution/upcast=") // a test counts the allocations of its iterators
 	if !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(strings.TrimLeft(a, "-"), "run") }) {
 		flags = append(flags, "-short")
@@ -97,6 +101,7 @@ func quickArgs(args []string) []string {
 func (d *dev) torture(ctx context.Context, args []string) error {
 	race, why := canUseRaceDetector(ctx)
 	err := d.withTestServer(ctx, func(env []string) error {
+		env, args := withFastBuild(env, args)
 		return d.runTests(ctx, env, testArgs(race, packageTimeout(), args))
 	})
 	if !race {
