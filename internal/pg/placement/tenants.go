@@ -1,0 +1,148 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/outage"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+)
+
+var errSilent = outage.Mark(errors.New("its database does not answer"))
+
+// Locate asks all shards at once, and returns the one that holds tenant, with the tenant's state there. During a move,
+// that is the source until the target serves the tenant. It waits for a silent shard only if no other has the tenant.
+func (c *Cluster) Locate(ctx context.Context, tenant string) (shard string, _ tenancy.State, _ error) {
+	if tenant == "" {
+		return "", "", tenancy.ErrMissing
+	} else if err := tenancy.CheckName(tenant); err != nil {
+		return "", "", fmt.Errorf("%w: %w", eventstore.ErrUnknownTenant, err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		answer
+		err error
+	}
+	results := make(chan result, len(c.Pools))
+	for shard := range c.Pools {
+		go func() {
+			a, err := c.ask(ctx, shard, tenant)
+			results <- result{a, err}
+		}()
+	}
+	var errs []error
+	var placed string
+	var moving bool
+	for range c.Pools {
+		var r result
+		select {
+		case r = <-results:
+		case <-ctx.Done():
+			return "", "", fmt.Errorf("find tenant %q: a shard has not answered: %w", tenant, ctx.Err())
+		}
+		if r.err != nil {
+			errs = append(errs, r.err)
+			continue
+		}
+		switch state := tenancy.State(r.state); state {
+		case tenancy.Unknown:
+		case tenancy.Leaving:
+			shard = r.name
+		case tenancy.Arriving, tenancy.Left:
+			moving = true
+		default:
+			return r.name, state, nil
+		}
+		placed += r.placed
+	}
+	switch {
+	case shard != "":
+		return shard, tenancy.Leaving, nil
+	case errs != nil:
+		return "", "", fmt.Errorf("find tenant %q: %w", tenant, errors.Join(errs...))
+	case placed != "" && c.Pools[placed] == nil:
+		return "", "", outage.Mark(fmt.Errorf("tenant %q is on shard %q, which is not one of %q: add its database", tenant, placed, c.Names()))
+	case moving:
+		return "", "", tenancy.Left.Refusal(tenant)
+	}
+	return "", "", tenancy.Unknown.Refusal(tenant)
+}
+
+// Add places tenant on shard, and makes it active there. Repeating it completes an interrupted call. It does not need
+// the directory if the tenant is already active on shard.
+func (c *Cluster) Add(ctx context.Context, tenant, shard string) error {
+	if err := tenancy.CheckName(tenant); err != nil {
+		return err
+	}
+	// The shards are asked first, because a directory that was restored from a backup lacks the newest tenants.
+	home, state, _ := c.Locate(ctx, tenant)
+	if home == shard && home != "" {
+		return state.Refusal(tenant)
+	} else if home == "" {
+		p, err := c.change(ctx, shard, `
+INSERT INTO {schema}.placements AS p (tenant, shard) VALUES ($1, $2) ON CONFLICT (tenant) DO UPDATE SET shard = p.shard`, tenant)
+		if home = p.Shard; err != nil {
+			return err
+		}
+	}
+	if home != shard {
+		return fmt.Errorf("tenant %q is placed on shard %q: add it there, or move it", tenant, home)
+	}
+	state, err := c.Admit(ctx, shard, tenant, tenantsql.Change{From: []tenancy.State{tenancy.Unknown}, To: tenancy.Active})
+	if err != nil {
+		return err
+	}
+	return state.Refusal(tenant)
+}
+
+// Admit is [tenantsql.Table.Change] for a change that can add tenant to shard. The directory must name shard as the
+// tenant's shard or target.
+func (c *Cluster) Admit(ctx context.Context, shard, tenant string, change tenantsql.Change) (state tenancy.State, err error) {
+	err = pgx.BeginTxFunc(ctx, c.Pools[shard], pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
+		if _, err = tx.Exec(ctx, `SELECT set_config('daybook.placed', $1, true)`, tenant); err == nil {
+			state, err = tenantsql.Table{DB: tx, Schema: c.Schema}.Change(ctx, tenant, change)
+		}
+		return err
+	})
+	return state, Blame(shard, pgsql.MarkOwn(err))
+}
+
+// Placement is the directory's entry for a tenant. Target is empty unless a move is unfinished.
+type Placement struct{ Shard, Target string }
+
+// BeginMove records that tenant moves to target, and returns its placement. It changes nothing if the tenant is on
+// target or is already moving, so the caller must check the result.
+func (c *Cluster) BeginMove(ctx context.Context, tenant, target string) (Placement, error) {
+	return c.change(ctx, target, `UPDATE {schema}.placements p SET target = coalesce(p.target, nullif($2, p.shard)) WHERE p.tenant = $1`, tenant)
+}
+
+// EndMove records that the move from p.Shard to p.Target has ended with the tenant on shard, which is one of the two.
+// It does nothing if that move has already ended.
+func (c *Cluster) EndMove(ctx context.Context, tenant string, p Placement, shard string) error {
+	_, err := c.change(ctx, shard, `
+UPDATE {schema}.placements p SET shard = CASE WHEN (p.shard, p.target) = ($3, $4) THEN $2 ELSE p.shard END,
+       target = CASE WHEN (p.shard, p.target) = ($3, $4) THEN NULL ELSE p.target END WHERE p.tenant = $1`, tenant, p.Shard, p.Target)
+	return err
+}
+
+// change runs a statement on the directory's row for tenant. Its parameters are tenant, shard and more.
+func (c *Cluster) change(ctx context.Context, shard, sql, tenant string, more ...any) (p Placement, _ error) {
+	directory, err := c.directory(ctx, shard)
+	if err != nil {
+		return p, err
+	}
+	err = pgx.BeginTxFunc(ctx, c.Pools[directory], pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, c.sql(sql+` RETURNING p.shard, coalesce(p.target, '')`), append([]any{tenant, shard}, more...)...).Scan(&p.Shard, &p.Target)
+	})
+	if errors.Is(err, pgx.ErrNoRows) {
+		return p, tenancy.Unknown.Refusal(tenant)
+	}
+	return p, Blame(directory, pgsql.MarkOwn(err))
+}

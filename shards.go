@@ -1,0 +1,125 @@
+package daybook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"sync"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/placement"
+)
+
+// lookupConns is the number of connections to each shard for finding tenants.
+const lookupConns = 2
+
+// Shards spreads tenants over several PostgreSQL databases. Each shard is an [App] with [Config.Tenants], and holds all
+// data of its tenants. A shard that is down affects only its tenants. Nothing is atomic or ordered across shards.
+//
+// Shards is safe for concurrent use.
+type Shards struct {
+	cfg     Config
+	apps    map[string]*App
+	cluster *placement.Cluster // has its own pools, so that the application's queries cannot starve routing
+	mistake error
+
+	mu     sync.RWMutex
+	routes map[string]string // the last known shard of each tenant
+}
+
+// NewShards returns an App for each pool, and calls register with each. It does not connect. The keys of pools are the
+// names of the shards, which are stored and cannot change. The caller closes the pools after the Shards.
+//
+// cfg applies to each shard, and Tenants is implied. Finding tenants takes up to two connections to each shard, in
+// addition to MaxConns.
+func NewShards(pools map[string]*pgxpool.Pool, cfg Config, register func(*App)) *Shards {
+	cfg.Tenants, cfg.Logger = true, cmp.Or(cfg.Logger, slog.Default())
+	s := &Shards{cfg: cfg, apps: map[string]*App{}, routes: map[string]string{}}
+	s.cfg.setDefaults()
+	s.cluster = &placement.Cluster{Pools: maps.Clone(pools), Schema: s.cfg.Schema}
+	if len(pools) == 0 || register == nil {
+		s.mistake = errors.New("daybook: NewShards: pools is empty or register is nil: pass both")
+	}
+	for _, name := range s.cluster.Names() {
+		if s.mistake = cmp.Or(s.mistake, s.addApp(name, pools[name], cfg)); s.mistake == nil {
+			register(s.apps[name])
+		}
+	}
+	return s
+}
+
+func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error) {
+	delete(s.cluster.Pools, name)
+	if tenancy.CheckName(name) != nil || pool == nil {
+		return fmt.Errorf(`daybook: NewShards: shard %q needs a pool, and a name of up to 64 ASCII letters, digits, "-", "_" and "."`, name)
+	}
+	lookups := pool.Config()
+	lookups.MaxConns, lookups.MinConns, lookups.MinIdleConns = lookupConns, 0, 0
+	lookups.ConnConfig.ConnectTimeout = cmp.Or(lookups.ConnConfig.ConnectTimeout, placement.Timeout)
+	pgsql.CloseIdle(lookups, idleConnTime)
+	own, err := pgsql.NewPool(context.Background(), lookups)
+	if err != nil {
+		return err
+	}
+	for _, logger := range []**slog.Logger{&cfg.Logger, &cfg.Store.Logger, &cfg.Projections.Logger, &cfg.Sagas.Logger,
+		&cfg.Commands.Logger, &cfg.Schedules.Logger, &cfg.Relay.Logger, &cfg.DeadLetters.Logger} {
+		if *logger != nil {
+			*logger = (*logger).With("shard", name)
+		}
+	}
+	s.cluster.Pools[name], s.apps[name] = own, New(pool, cfg)
+	return nil
+}
+
+// Apps returns the App of each shard by name.
+func (s *Shards) Apps() map[string]*App { return maps.Clone(s.apps) }
+
+// checkWiring returns the mistakes of the first shard that has any, because the others usually have the same.
+func (s *Shards) checkWiring() error {
+	if s.mistake != nil {
+		return s.mistake
+	}
+	for _, name := range s.cluster.Names() {
+		if err := s.apps[name].checkWiring(); err != nil {
+			return placement.Blame(name, err)
+		}
+	}
+	return nil
+}
+
+// Migrate calls [App.Migrate] on all shards at once, and records each new shard in the directory. If a shard fails, the
+// others are still migrated, and the error names it. The first call needs all shards, and a new shard needs the directory.
+//
+// A store that already has tenants can be a shard in the first call. Shards that are added later must be empty.
+func (s *Shards) Migrate(ctx context.Context) error {
+	if err := s.checkWiring(); err != nil {
+		return err
+	}
+	return s.cluster.Join(ctx, func(shard string) error { return s.apps[shard].Migrate(ctx) })
+}
+
+// Add adds a tenant to a shard; see [Tenants.Add]. It fails if the tenant is on another shard. After an error, call it
+// again with the same arguments.
+func (s *Shards) Add(ctx context.Context, tenant, shard string) error {
+	if s.mistake != nil {
+		return s.mistake
+	} else if err := s.cluster.Add(ctx, tenant, shard); err != nil {
+		return fmt.Errorf("daybook: add tenant: %w", err)
+	}
+	return nil
+}
+
+// Close is [App.Close] for all shards.
+func (s *Shards) Close() {
+	_ = s.cluster.Each(func(shard string) error {
+		s.apps[shard].Close()
+		s.cluster.Pools[shard].Close()
+		return nil
+	})
+}

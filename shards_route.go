@@ -1,0 +1,112 @@
+package daybook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/placement"
+)
+
+// maxRoutes limits the number of tenants whose shard a process remembers.
+const maxRoutes = 1 << 17
+
+// For returns the App and the pool of the shard that serves the tenant of ctx. It usually takes no query. Call it for
+// each request, because a tenant can move.
+//
+// It fails if the tenant is missing, unknown, suspended or moving. The error matches [eventstore.ErrUnavailable] if the
+// tenant may be on a shard that is down.
+func (s *Shards) For(ctx context.Context) (*App, *pgxpool.Pool, error) {
+	tenant := tenancy.From(ctx)
+	s.mu.RLock()
+	app := s.apps[s.routes[tenant]]
+	s.mu.RUnlock()
+	if app != nil && app.serves(ctx, tenant) {
+		return app, app.pool, nil
+	}
+	shard, state, err := s.locate(ctx, tenant)
+	if err == nil && !tenancy.IsWorker(ctx, tenant) {
+		err = state.Refusal(tenant)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	app = s.apps[shard]
+	if _, err := app.open(ctx); err != nil {
+		return nil, nil, placement.Blame(shard, err)
+	}
+	return app, app.pool, nil
+}
+
+// serves reports whether the App is open and tenant is active there.
+func (a *App) serves(ctx context.Context, tenant string) bool {
+	r := a.opened.Load()
+	if r == nil {
+		return false
+	}
+	// The new context drops the mark of a worker, which would also be admitted to a shard that its tenant has left.
+	check, cancel := context.WithTimeout(WithTenant(context.Background(), tenant), placement.Timeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	_, err := r.store.Tenant(check)
+	return err == nil
+}
+
+// Locate returns the App of the shard that holds a tenant in any state, for example to resume it with [App.Tenants].
+func (s *Shards) Locate(ctx context.Context, tenant string) (*App, error) {
+	shard, _, err := s.locate(ctx, tenant)
+	return s.apps[shard], err
+}
+
+// locate asks the shards, and updates the tenant's route.
+func (s *Shards) locate(ctx context.Context, tenant string) (string, tenancy.State, error) {
+	if s.mistake != nil {
+		return "", "", s.mistake
+	}
+	shard, state, err := s.cluster.Locate(ctx, tenant)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.routes, tenant); err != nil {
+		return "", "", fmt.Errorf("daybook: %w", err)
+	}
+	if len(s.routes) >= maxRoutes {
+		for other := range s.routes {
+			delete(s.routes, other)
+			break
+		}
+	}
+	s.routes[strings.Clone(tenant)] = shard
+	return shard, state, nil
+}
+
+// Send is [App.Send] on the shard of the tenant of ctx. It follows a tenant that has moved. During the move, it fails
+// with [eventstore.ErrTenantMoved].
+func (s *Shards) Send(ctx context.Context, id string, command any, opts ...bus.SendOption) (bus.Reply, error) {
+	return onShard(ctx, s, func(app *App) (bus.Reply, error) { return app.Send(ctx, id, command, opts...) })
+}
+
+// Enqueue is [App.Enqueue] on the shard of the tenant of ctx, which it finds as [Shards.Send] does.
+func (s *Shards) Enqueue(ctx context.Context, id string, command any, opts ...bus.SendOption) (uuid.UUID, error) {
+	return onShard(ctx, s, func(app *App) (uuid.UUID, error) { return app.Enqueue(ctx, id, command, opts...) })
+}
+
+// onShard calls f with the tenant's App, and once more if the tenant turns out to be active on another shard.
+func onShard[T any](ctx context.Context, s *Shards, f func(*App) (T, error)) (result T, _ error) {
+	app, _, err := s.For(ctx)
+	if err != nil {
+		return result, err
+	}
+	if result, err = f(app); errors.Is(err, eventstore.ErrTenantMoved) && !errors.Is(err, eventstore.ErrUnconfirmed) {
+		if shard, state, _ := s.locate(ctx, tenancy.From(ctx)); state == tenancy.Active && s.apps[shard] != app {
+			return f(s.apps[shard])
+		}
+	}
+	return result, err
+}
