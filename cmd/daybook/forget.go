@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,8 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 const (
@@ -34,6 +35,7 @@ func (s *settings) withErasures(ctx context.Context, requireExplicit bool, f fun
 func forgetCommand(s *settings) *cobra.Command {
 	var act actionFlags
 	var w waitFlags
+	var tenant string
 	cmd := &cobra.Command{
 		Use:   "forget SUBJECT",
 		Short: "Erase the personal data of a subject",
@@ -50,17 +52,21 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 		Args:    namedArgs("SUBJECT"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, request := cmd.Context(), erasure.Request{Subject: args[0], Actor: act.options().Actor, Reason: act.reason}
+		ctx, request := cmd.Context(), erasure.Request{Tenant: tenant, Subject: args[0], Actor: act.options().Actor, Reason: act.reason}
 		if act.reason == "" {
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
 		return s.withDatabase(ctx, true, func(pool *pgxpool.Pool) error {
+			if hasTenants, _, _ := (tenantsql.Table{DB: pool, Schema: s.schema}).Mode(ctx); hasTenants && tenant == "" {
+				return errors.New("--tenant is required, because the store has tenants: see `daybook tenant list`")
+			}
+			subject := tenancy.Prefix(tenant, request.Subject)
 			// An error is ignored here, because the erasure below reports it with a remedy.
-			if nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject); err == nil && nearest != "" {
-				printf(s.errOut, "Subject %q has no encrypted data: check its spelling (%s). Once forgotten, this ID can never store personal data.\n", request.Subject, nearest)
+			if nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, subject); err == nil && nearest != "" {
+				printf(s.errOut, "Subject %q has no encrypted data: check its spelling (%s). Once forgotten, this ID can never store personal data.\n", subject, nearest)
 			}
 			if !act.yes {
-				if err := s.askYesNo(ctx, fmt.Sprintf("Forget subject %q permanently", request.Subject), "forgetting cannot be undone", "confirm"); err != nil {
+				if err := s.askYesNo(ctx, fmt.Sprintf("Forget subject %q permanently", subject), "forgetting cannot be undone", "confirm"); err != nil {
 					return err
 				}
 			}
@@ -70,6 +76,7 @@ store has never had encrypted data of the subject, whose ID is now blocked.`,
 	act.addAuditFlags(cmd, true)
 	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
 	cmd.Flags().BoolVar(&act.yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().StringVar(&tenant, "tenant", "", "tenant of the subject (required if the store has tenants)")
 	w.addWaitFlags(cmd, "the removal of copies", true)
 	s.addOutputFlag(cmd)
 	return cmd
@@ -95,7 +102,7 @@ func (s *settings) forget(ctx context.Context, pool *pgxpool.Pool, request erasu
 	if status.Reason != request.Reason {
 		printf(s.errOut, "The first audit record stays: %s by %s.\n", sanitize(status.Reason, 200), sanitize(status.Actor, 200))
 	}
-	nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, request.Subject) // the subject can no longer get a key
+	nearest, err := storenames.Subject.LookUp(ctx, browse.Reader{DB: pool, Schema: s.schema}, tenancy.Prefix(request.Tenant, request.Subject)) // the subject can no longer get a key
 	switch {
 	case err != nil:
 		return fmt.Errorf("the key of subject %q is destroyed, but its spelling could not be checked: %w", request.Subject, err)
@@ -145,6 +152,7 @@ an export apart from your backups, and import it after a restore.`,
 		Example: examples(`erasure list`),
 		Args:    rejectUnknownCommand, RunE: showHelp,
 	}
+	var tenant string
 	list := &cobra.Command{
 		Use:   "list",
 		Short: "List erasures and their progress",
@@ -154,9 +162,10 @@ one object per erasure.`,
 		Example: examples(`erasure list -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e) })
+			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e, tenant) })
 		},
 	}
+	list.Flags().StringVar(&tenant, "tenant", "", "list only the erasures of this tenant")
 	s.addOutputFlag(list)
 	export := &cobra.Command{
 		Use:   "export",
@@ -187,13 +196,22 @@ erasures among them. Use - as FILE to read standard input.`,
 	return cmd
 }
 
-func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error {
+func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures, tenant string) error {
 	w := newTable(s.out, "SUBJECT", "REQUESTED", "BY", "REASON", "EVENTS", "STATE")
 	for status, err := range e.All(ctx) {
+		if err == nil && tenant != "" && status.Tenant != tenant {
+			continue
+		}
+		name := "stream " + status.Stream
+		if status.Subject != "" {
+			name = tenancy.Prefix(status.Tenant, status.Subject)
+		} else if status.Stream == "" {
+			name = "tenant " + status.Tenant
+		}
 		state := "pending: " + strings.Join(status.Pending, "; ")
 		if status.Complete() {
 			state = "completed " + status.CompletedAt.Format(time.RFC3339)
-			if status.Events == 0 && len(status.NotErased) == 0 && status.Stream == "" {
+			if status.Events == 0 && len(status.NotErased) == 0 && status.Subject != "" {
 				state += "; no event had its values: check the spelling"
 			}
 		}
@@ -220,7 +238,7 @@ func (s *settings) listErasures(ctx context.Context, e *erasure.Erasures) error 
 			err = printJSON(s.out, status)
 		} else if err == nil {
 			_, err = printf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
-				cmp.Or(status.Subject, "stream "+status.Stream), status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
+				name, status.RequestedAt.Format(time.RFC3339), sanitize(status.Actor, 60), sanitize(status.Reason, 60), status.Events, state)
 		}
 		if err != nil {
 			return err

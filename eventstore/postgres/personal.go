@@ -16,7 +16,7 @@ func (s *Store) sealEvents(ctx context.Context, q pgsql.DB, writes []eventstore.
 	for _, w := range writes {
 		for i := range w.Events {
 			if e := &w.Events[i]; personal.IsEnvelope(e.Data) {
-				payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID})
+				payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID, Tenant: e.Metadata.Tenant})
 			}
 		}
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -42,9 +43,11 @@ var ErrPending = sentinel.ErrErasurePending
 
 // Request is the audit record of an erasure. It is stored permanently, so it must not contain personal data.
 type Request struct {
+	// Tenant is the tenant of the subject or stream. A store with tenants requires it with a Subject.
+	Tenant string `json:"tenant,omitempty"`
 	// Subject is the text of the field tagged privacy:"subject".
 	Subject string `json:"subject,omitempty"`
-	// Stream is the ID of a stream to delete, such as "order-812". Set either Subject or Stream.
+	// Stream is the ID of a stream to delete, such as "order-812", or "order-acme/812" with tenants. Set either Subject or Stream.
 	Stream string `json:"stream,omitempty"`
 	// Actor is the person or program that requested the erasure, and Reason explains why. Both are required.
 	Actor  string `json:"actor"`
@@ -58,7 +61,7 @@ func (r Request) key() string {
 	if r.Stream != "" {
 		return control.DeletionPrefix + r.Stream
 	}
-	return r.Subject
+	return tenancy.Prefix(r.Tenant, r.Subject)
 }
 
 func (r Request) validate() error {
@@ -108,21 +111,24 @@ func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request, reapplied b
 	if err := r.validate(); err != nil {
 		return false, err
 	}
+	if skip, err := e.admit(ctx, tx, r, reapplied); skip || err != nil {
+		return false, err
+	}
 	if r.Stream != "" {
 		return e.recordDeletion(ctx, tx, r, reapplied)
 	}
-	number, err := keyring.Destroy(ctx, tx, e.schema, r.Subject)
+	number, err := keyring.Destroy(ctx, tx, e.schema, r.key())
 	if err != nil {
 		return false, err
 	}
 	tag, err := tx.Exec(ctx, e.sql(`
 INSERT INTO {schema}.erasures (subject, number, actor, reason, requested_at)
 VALUES ($1, $2, $3, $4, CASE WHEN $5 THEN clock_timestamp() ELSE $6 END) ON CONFLICT DO NOTHING`),
-		r.Subject, number, r.Actor, r.Reason, r.RequestedAt.IsZero(), r.RequestedAt)
+		r.key(), number, r.Actor, r.Reason, r.RequestedAt.IsZero(), r.RequestedAt)
 	if err != nil || tag.RowsAffected() > 0 {
 		return err == nil, err
 	}
-	return false, e.reopen(ctx, tx, r.Subject)
+	return false, e.reopen(ctx, tx, r.key())
 }
 
 // stallTimeout is how long Forget waits for an open transaction, a missing worker or a failing callback.
@@ -153,7 +159,7 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 			return status, nil
 		}
 		if err = cmp.Or(ctx.Err(), err, readErr); err != nil || status.outlook == blocked || time.Since(progressAt) > stallTimeout {
-			format, name := "erasure: subject %q: %w: %s", r.Subject
+			format, name := "erasure: subject %q: %w: %s", r.key()
 			if r.Stream != "" { // the text of ErrPending speaks of a key, so it is left out
 				format, name = "erasure: stream %q is closed, but its deletion is not complete%.0w: %s", r.Stream
 			}

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
 )
@@ -33,17 +36,17 @@ func (e *Erasures) scan(ctx context.Context, tx pgx.Tx, subjects []string) error
 		return err
 	}
 	s := search{found: map[string]*occurrences{}}
+	var digest string // read first, so that a tag added during the scan makes the erasure outdated
+	err := tx.QueryRow(ctx, e.sql("SELECT "+tagsDigestSQL+", "+keyring.HasTenantsSQL)).Scan(&digest, &s.hasTenants)
+	if err != nil {
+		return err
+	}
 	var traces [][]byte
 	for _, subject := range subjects {
 		s.found[subject] = &occurrences{streams: map[string]bool{}, types: map[string]bool{}, cleartext: map[clearField]int64{}}
 		if len(subjects) <= maxFiltered {
-			traces = append(traces, personal.Traces(subject)...)
+			traces = append(traces, personal.Traces(s.short(subject))...)
 		}
-	}
-	var digest string // read first, so that a tag added during the scan makes the erasure outdated
-	err := tx.QueryRow(ctx, e.sql("SELECT "+tagsDigestSQL)).Scan(&digest)
-	if err != nil {
-		return err
 	}
 	if s.tags, err = e.readTags(ctx, tx); err != nil {
 		return err
@@ -81,13 +84,14 @@ type payload struct {
 	typeName
 	stream  string // set only for an event in the log
 	version int
+	tenant  string // only metadata in a store without tenants
 	data    []byte
 }
 
 func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload), sql string, args ...any) error {
 	var p payload
 	rows, _ := tx.Query(ctx, e.sql(sql), append([]any{pgx.QueryExecModeDescribeExec}, args...)...) // planned for these arguments
-	_, err := pgx.ForEachRow(rows, []any{&p.kind, &p.name, &p.stream, &p.version, &p.data}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&p.kind, &p.name, &p.stream, &p.version, &p.tenant, &p.data}, func() error {
 		each(p)
 		return nil
 	})
@@ -98,27 +102,37 @@ func (e *Erasures) eachPayload(ctx context.Context, tx pgx.Tx, each func(payload
 // one of its byte strings.
 const payloadsSQL = `
 SELECT * FROM (
-  SELECT '` + shape.Event + `' AS kind, type, stream_id, schema_version, data FROM {schema}.events
-  UNION ALL SELECT CASE topic WHEN 'commands' THEN '` + shape.Command + `' ELSE '` + shape.Event + `' END, type, '', schema_version, data
+  SELECT '` + shape.Event + `' AS kind, type, stream_id, schema_version, tenant, data FROM {schema}.events
+  UNION ALL SELECT CASE topic WHEN 'commands' THEN '` + shape.Command + `' ELSE '` + shape.Event + `' END, type, '', schema_version, tenant, data
               FROM {schema}.outbox WHERE data IS NOT NULL
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.letters WHERE topic = 'commands'
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.held WHERE topic = 'commands'
-  UNION ALL SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.saga_commands
-  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, data FROM {schema}.sagas) p` + mayBePersonalSQL
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.letters WHERE topic = 'commands'
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.held WHERE topic = 'commands'
+  UNION ALL SELECT '` + shape.Command + `', type, '', 1, split_part(key, '/', 1), data FROM {schema}.saga_commands
+  UNION ALL SELECT '` + shape.State + `', saga || ' v' || version, '', 1, tenant, data FROM {schema}.sagas) p` + mayBePersonalSQL
 
-const failedPayloadsSQL = `SELECT '` + shape.Command + `', type, '', 1, data FROM {schema}.failed_commands` + mayBePersonalSQL
+const failedPayloadsSQL = `SELECT '` + shape.Command + `', type, '', 1, tenant, data FROM {schema}.failed_commands` + mayBePersonalSQL
 
 const mayBePersonalSQL = `
  WHERE (substr(data, 1, 7) = decode('c1', 'hex') || 'DBPRIV'::bytea OR type = ANY ($1::text[]))
    AND ($2::bytea[] IS NULL OR EXISTS (SELECT FROM unnest($2::bytea[]) t WHERE position(t IN data) > 0))`
 
 const streamsSQL = `
-SELECT '` + shape.Event + `', type, stream_id, schema_version, data FROM {schema}.events WHERE type = ANY ($1::text[]) AND stream_id = ANY ($2::text[])`
+SELECT '` + shape.Event + `', type, stream_id, schema_version, tenant, data FROM {schema}.events WHERE type = ANY ($1::text[]) AND stream_id = ANY ($2::text[])`
 
 // search collects the occurrences of each subject.
 type search struct {
 	tags  tags
-	found map[string]*occurrences
+	found map[string]*occurrences // by stored subject
+
+	hasTenants bool
+}
+
+// short returns a stored subject as payloads name it.
+func (s search) short(subject string) string {
+	if s.hasTenants {
+		_, subject, _ = strings.Cut(subject, "/")
+	}
+	return subject
 }
 
 // occurrences records where a subject's values are stored.
@@ -158,6 +172,9 @@ func (s search) add(p payload) {
 		paths[v.Subject()] = append(paths[v.Subject()], v.Path)
 	}
 	for subject, paths := range paths {
+		if s.hasTenants {
+			subject = tenancy.Prefix(p.tenant, subject)
+		}
 		if f := s.found[subject]; f != nil {
 			f.addCleartext(p, paths)
 		}
@@ -187,12 +204,12 @@ func (s search) addUnnamed(p payload, subjects []string) {
 	values, readable := personal.FindCleartext(p.data, t.fields)
 	known := readable && slices.ContainsFunc(t.fields, func(f personal.Field) bool { return f.Version == max(p.version, 1) })
 	for _, subject := range subjects {
-		if slices.ContainsFunc(values, func(v personal.Cleartext) bool { return v.Subject() == subject }) { // add has counted it
+		if slices.ContainsFunc(values, func(v personal.Cleartext) bool { return v.Subject() == s.short(subject) }) { // add has counted it
 			continue
 		}
 		var paths []string
 		for _, v := range values {
-			if v.MayBelongTo(subject) {
+			if v.MayBelongTo(s.short(subject)) {
 				paths = append(paths, v.Path)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/finding"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/versions"
 )
 
@@ -114,16 +115,15 @@ func (e *Erasures) read(ctx context.Context, where, subject string) ([]Status, e
 	}
 	rows, _ := e.pool.Query(ctx, e.sql(openSQL+`
 SELECT subject, actor, reason, requested_at, events, unencrypted, nullif(not_erased, '{}'), completed_at, first_completed_at, `+outdatedSQL+`, phase,
+       `+keyring.HasTenantsSQL+`,
        CASE phase WHEN 'transactions' THEN ARRAY(`+awaitedSQL+`) END
   FROM {schema}.erasures e WHERE `+where), subject)
 	page, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (s Status, err error) {
 		var completed, first pgtype.Timestamptz
-		var isOutdated bool
-		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &s.backends)
+		var isOutdated, hasTenants bool
+		err = row.Scan(&s.Subject, &s.Actor, &s.Reason, &s.RequestedAt, &s.Events, &s.Unencrypted, &s.NotErased, &completed, &first, &isOutdated, &s.phase, &hasTenants, &s.backends)
 		s.RequestedAt, s.CompletedAt, s.FirstCompletedAt = s.RequestedAt.UTC(), completed.Time.UTC(), first.Time.UTC()
-		if stream, ok := strings.CutPrefix(s.Subject, control.DeletionPrefix); ok {
-			s.Subject, s.Stream = "", stream
-		}
+		s.splitSubject(hasTenants)
 		if isOutdated {
 			s.unchecked = []finding.Finding{outdatedFinding("the erasure")}
 		}

@@ -4,11 +4,15 @@
 package keyring
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -38,47 +42,85 @@ UPDATE {schema}.keyring SET erasures = coalesce((SELECT erasure FROM destroyed),
 
 // Finder finds the open keyring of one store. The zero value is ready to use. It is safe for concurrent use.
 type Finder struct {
-	known atomic.Pointer[personal.Keyring]
+	known atomic.Pointer[store]
+}
+
+type store struct {
+	ring    personal.Keyring
+	tenants bool
+}
+
+func (s *store) keys() (personal.Keys, error) {
+	keys, err := s.ring.Keys()
+	keys.Tenants = s.tenants
+	return keys, err
 }
 
 // Find returns the keys of the store in schema, or [personal.ErrNoKeys]. It queries db until it has succeeded once.
 func (f *Finder) Find(ctx context.Context, db pgsql.DB, schema string) (personal.Keys, error) {
-	if ring := f.known.Load(); ring != nil {
-		return ring.Keys()
+	if s := f.known.Load(); s != nil {
+		return s.keys()
 	}
 	if !personal.AnyOpen() {
 		return personal.Keys{}, personal.ErrNoKeys
 	}
-	ring, _, err := Table{db, schema}.Root(ctx)
+	s, _, err := Table{db, schema}.describe(ctx)
 	if err != nil {
 		return personal.Keys{}, fmt.Errorf("%w: %w", personal.ErrUnavailable, err)
 	}
-	keys, err := ring.Keys()
+	keys, err := s.keys()
 	if err == nil {
-		f.known.Store(&ring)
+		f.known.Store(&s)
 	}
 	return keys, err
 }
 
-// Seal encrypts the payloads that are marked, or sealed for another owner. It does no I/O if there are none.
+// Seal encrypts the payloads that are marked, or sealed for another owner or tenant. It does no I/O if there are none.
+// A payload without a tenant gets that of ctx.
 func (f *Finder) Seal(ctx context.Context, db pgsql.DB, schema string, payloads ...personal.Payload) error {
 	var marked []personal.Payload
 	for _, p := range payloads {
-		if personal.IsMarked(*p.Data) || personal.CheckOwner(*p.Data, p.Owner) != nil {
+		p.Tenant = cmp.Or(p.Tenant, tenancy.From(ctx))
+		if personal.IsMarked(*p.Data) || personal.CheckOwner(*p.Data, p.Owner) != nil || cmp.Or(personal.TenantOf(*p.Data), p.Tenant) != p.Tenant {
 			marked = append(marked, p)
 		}
 	}
-	if len(marked) == 0 {
+	return f.seal(ctx, db, schema, marked)
+}
+
+// Reseal encrypts envelopes and fingerprints from another store for a tenant of this one. It keeps their owners, and
+// leaves other values unchanged. The keys of both stores must be open.
+func (f *Finder) Reseal(ctx context.Context, db pgsql.DB, schema, tenant string, values ...*[]byte) error {
+	var payloads []personal.Payload
+	var joins []func()
+	for _, value := range values {
+		for _, at := range [...]int{0, min(sha256.Size, len(*value))} {
+			hash, data := (*value)[:at], (*value)[at:]
+			if owner, ok := personal.OwnerOf(data); ok {
+				payloads = append(payloads, personal.Payload{Data: &data, Owner: owner, Tenant: tenant, Derived: true})
+				joins = append(joins, func() { *value = slices.Concat(hash, data) })
+			}
+		}
+	}
+	err := f.seal(ctx, db, schema, payloads)
+	for _, join := range joins {
+		join()
+	}
+	return err
+}
+
+func (f *Finder) seal(ctx context.Context, db pgsql.DB, schema string, payloads []personal.Payload) error {
+	if len(payloads) == 0 {
 		return nil
 	}
 	keys, err := f.Find(ctx, db, schema)
 	if err != nil {
 		return err
 	}
-	return keys.Seal(ctx, marked)
+	return keys.Seal(ctx, payloads)
 }
 
-// Fingerprint returns the stored form of a request, for [personal.Request.Matches].
+// Fingerprint returns the stored form of a request by the tenant of ctx, for [personal.Request.Matches].
 func (f *Finder) Fingerprint(ctx context.Context, db pgsql.DB, schema string, r personal.Request) ([]byte, error) {
 	if !personal.IsEnvelope(r.Data) {
 		return r.Hash(r.Data), nil

@@ -15,6 +15,9 @@ import (
 // durable makes the commit wait for the disk even where synchronous_commit is off.
 const durable = `set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
 
+// HasTenantsSQL is true if stored subjects begin with a tenant. It also works on a schema from before tenants.
+const HasTenantsSQL = `EXISTS (SELECT FROM {schema}.store x WHERE to_jsonb(x) @> '{"tenants": true}')`
+
 // Table reads and writes the keys of one store. For writes, DB must not be in a transaction.
 type Table struct {
 	DB     pgsql.DB
@@ -42,10 +45,16 @@ func (t Table) write(ctx context.Context, sql string, args ...any) (done bool, e
 
 // Root returns the keyring and its wrapped root keyset, which is nil before the first [Table.SetRoot].
 func (t Table) Root(ctx context.Context) (ring personal.Keyring, root []byte, err error) {
+	s, root, err := t.describe(ctx)
+	return s.ring, root, err
+}
+
+func (t Table) describe(ctx context.Context) (s store, root []byte, err error) {
 	var id pgtype.UUID
 	var database string
-	err = t.row(ctx, `SELECT id, root, current_database()::text FROM {schema}.keyring`).Scan(&id, &root, &database)
-	return personal.Keyring{ID: id.Bytes, Location: pgsql.Quote(database, cmp.Or(t.Schema, pgsql.DefaultSchema))}, root, err
+	err = t.row(ctx, `SELECT id, root, current_database()::text, `+HasTenantsSQL+` FROM {schema}.keyring`).Scan(&id, &root, &database, &s.tenants)
+	s.ring = personal.Keyring{ID: id.Bytes, Location: pgsql.Quote(database, cmp.Or(t.Schema, pgsql.DefaultSchema))}
+	return s, root, err
 }
 
 // SetRoot replaces the root keyset. It reports false if the stored keyset differs from old.

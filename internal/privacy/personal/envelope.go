@@ -25,12 +25,15 @@ import (
 //	secrets        a chunk per subject: 1 if all its values are blank, else 0, then a chunk per value
 //	checksum       CRC-32C of all the above, big-endian
 //
+// A store with tenants seals with a kind of its own, and stores each subject as "tenant/subject".
+//
 // Sealing encrypts each secret with everything before the secrets as associated data. The checksum detects damage where
 // no key can: in the keyring's ID, and after an erasure.
 const (
 	magic      = "\xc1DBPRIV"
 	kindMarked = 'm'
 	kindSealed = 's'
+	kindTenant = 't'
 
 	kindAt     = len(magic)
 	keyringAt  = kindAt + 1
@@ -109,8 +112,19 @@ type envelope struct {
 	body, slots       []byte
 }
 
-func (e *envelope) sealed() bool { return e.header[kindAt] == kindSealed }
-func (e *envelope) keys() Keys   { return Keys{uuid.UUID(e.header[keyringAt:ownerAt])} }
+func isSealed(kind byte) bool { return kind == kindSealed || kind == kindTenant }
+
+func (e *envelope) sealed() bool { return isSealed(e.header[kindAt]) }
+func (e *envelope) keys() Keys   { return Keys{id: uuid.UUID(e.header[keyringAt:ownerAt])} }
+
+// split returns the tenant of a stored subject, and the subject as the application names it.
+func (e *envelope) split(stored []byte) (tenant, subject []byte) {
+	if e.header[kindAt] != kindTenant {
+		return nil, stored
+	}
+	tenant, subject, _ = bytes.Cut(stored, []byte("/"))
+	return tenant, subject
+}
 
 // next returns the next subject and its secret. It may be called e.count times.
 func (e *envelope) next() (subject, secret []byte) {
@@ -125,7 +139,7 @@ func (e *envelope) parse(data []byte) bool {
 
 // parsePrefix returns the length of the undamaged envelope that data starts with, or 0.
 func (e *envelope) parsePrefix(data []byte) int {
-	if !IsEnvelope(data) || len(data) < subjectsAt || data[kindAt] != kindMarked && data[kindAt] != kindSealed {
+	if !IsEnvelope(data) || len(data) < subjectsAt || data[kindAt] != kindMarked && !isSealed(data[kindAt]) {
 		return 0
 	}
 	r := reader{rest: data[subjectsAt:]}
@@ -204,7 +218,7 @@ func Redacted(data []byte) []byte {
 	return e.body
 }
 
-// Subjects returns the subjects of an envelope, or nil for other data.
+// Subjects returns the subjects of an envelope as they are stored, or nil for other data.
 func Subjects(data []byte) []string {
 	var e envelope
 	if !e.parse(data) {
@@ -218,9 +232,29 @@ func Subjects(data []byte) []string {
 	return subjects
 }
 
+// TenantOf returns the tenant that data was sealed for, or "".
+func TenantOf(data []byte) string {
+	var e envelope
+	if !IsEnvelope(data) || data[kindAt] != kindTenant || !e.parse(data) {
+		return ""
+	}
+	subject, _ := e.next()
+	tenant, _ := e.split(subject)
+	return string(tenant)
+}
+
+// OwnerOf returns the owner that data was sealed for. ok is false unless data is an undamaged, sealed envelope.
+func OwnerOf(data []byte) (owner uuid.UUID, ok bool) {
+	var e envelope
+	if !e.parse(data) || !e.sealed() {
+		return uuid.Nil, false
+	}
+	return uuid.UUID(data[ownerAt:subjectsAt]), true
+}
+
 // CheckOwner returns [ErrTampered] if data was sealed for another owner.
 func CheckOwner(data []byte, owner uuid.UUID) error {
-	if !IsEnvelope(data) || len(data) < subjectsAt || data[kindAt] != kindSealed {
+	if !IsEnvelope(data) || len(data) < subjectsAt || !isSealed(data[kindAt]) {
 		return nil
 	}
 	if sealedFor := uuid.UUID(data[ownerAt:subjectsAt]); sealedFor != owner {

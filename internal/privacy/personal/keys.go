@@ -93,14 +93,18 @@ func Register(ring Keyring, source Source) (unregister func(), err error) {
 func AnyOpen() bool { return len(registered()) > 0 }
 
 // Keys refers to an open keyring.
-type Keys struct{ id uuid.UUID }
+type Keys struct {
+	id uuid.UUID
+	// Tenants means that the store has tenants, each with its own subjects.
+	Tenants bool
+}
 
 // Keys returns [ErrNoKeys] unless the keyring is open.
 func (ring Keyring) Keys() (Keys, error) {
 	if r := lookup(ring.ID); r == nil || r.Keyring != ring {
 		return Keys{}, ErrNoKeys
 	}
-	return Keys{ring.ID}, nil
+	return Keys{id: ring.ID}, nil
 }
 
 // use calls f with the source of k. If that is closed meanwhile, another registration of the keyring takes over.

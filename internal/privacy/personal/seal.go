@@ -3,6 +3,8 @@ package personal
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -15,6 +17,8 @@ type Payload struct {
 	Data *[]byte
 	// Owner is what readers pass to [CheckOwner].
 	Owner uuid.UUID
+	// Tenant is required in a store with tenants, and ignored in any other.
+	Tenant string
 	// Derived means that the values were copied from stored data. Those of a forgotten subject are then erased, where
 	// they would otherwise be refused with [ErrForgotten].
 	Derived bool
@@ -24,43 +28,77 @@ type Payload struct {
 // Its unexported field keeps other modules from writing a value of it.
 type Protected struct{ _ struct{} }
 
-// Seal encrypts envelopes. A sealed one is encrypted again for its new owner.
+// Seal encrypts envelopes. A sealed one is encrypted again for its new owner and tenant.
 func (k Keys) Seal(ctx context.Context, payloads []Payload) error {
-	var subjects []string
-	for _, p := range payloads {
-		subjects = append(subjects, Subjects(*p.Data)...)
+	stored := make([][]string, len(payloads))
+	for i, p := range payloads {
+		var err error
+		if stored[i], err = k.storedSubjects(p); err != nil {
+			return err
+		}
 	}
+	subjects := slices.Concat(stored...)
 	slices.Sort(subjects)
 	subjects = slices.Compact(subjects)
-	if slices.ContainsFunc(subjects, func(s string) bool { return CheckSubject(s) != nil }) {
-		return errMalformed
-	}
 	keys, err := use(k, func(s Source) (map[string]Key, error) { return s.WriteKeys(ctx, subjects) })
 	if err != nil {
 		return err
 	}
-	for _, p := range payloads {
-		if err := k.seal(p, keys); err != nil {
+	for i, p := range payloads {
+		if err := k.seal(p, stored[i], keys); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (k Keys) seal(p Payload, keys map[string]Key) error {
+// storedSubjects returns the subjects under which the store holds the keys of p.
+func (k Keys) storedSubjects(p Payload) (subjects []string, _ error) {
+	var e envelope
+	var prefix string
+	if k.Tenants {
+		prefix = p.Tenant + "/"
+	}
+	if !e.parse(*p.Data) {
+		return nil, errMalformed
+	} else if prefix == "/" {
+		return nil, errors.New("privacy: the store has tenants, but a payload with personal values has none: use daybook.WithTenant")
+	}
+	for range e.count {
+		stored, _ := e.next()
+		_, subject := e.split(stored)
+		if CheckSubject(string(subject)) != nil {
+			return nil, errMalformed
+		} else if err := CheckSubject(prefix + string(subject)); err != nil {
+			return nil, fmt.Errorf("privacy: %w, including the %d bytes of %q: use a shorter ID", err, len(prefix), prefix)
+		}
+		subjects = append(subjects, prefix+string(subject))
+	}
+	return subjects, nil
+}
+
+func (k Keys) seal(p Payload, subjects []string, keys map[string]Key) error {
 	var e envelope
 	if !e.parse(*p.Data) {
 		return errMalformed
 	}
-	data := slices.Concat([]byte(magic), []byte{kindSealed}, k.id[:], p.Owner[:], e.header[subjectsAt:])
-	for range e.count {
+	data := binary.AppendUvarint(slices.Concat([]byte(magic), []byte{kindSealed}, k.id[:], p.Owner[:]), uint64(e.count))
+	if k.Tenants {
+		data[kindAt] = kindTenant
+	}
+	for _, subject := range subjects {
+		data = append(data, Needle(subject)...)
+	}
+	data = appendChunk(appendChunk(data, e.body), e.slots)
+	header := len(data)
+	for _, stored := range subjects {
 		subject, secret, err := e.open()
 		if err != nil {
 			return err
 		}
 		var ciphertext []byte
-		if key := keys[string(subject)]; key != nil {
-			if ciphertext, err = key.Encrypt(secret, data[:len(e.header)]); err != nil {
+		if key := keys[stored]; key != nil {
+			if ciphertext, err = key.Encrypt(secret, data[:header]); err != nil {
 				return fmt.Errorf("privacy: encrypt: %w", err)
 			}
 		} else if blank := len(secret) == 0 || secret[0] == 1; !blank && !p.Derived {
@@ -76,7 +114,7 @@ func (k Keys) seal(p Payload, keys map[string]Key) error {
 // returned as it is.
 func Reveal(data []byte) (plain []byte, forgotten []string, err error) { return reveal(data, "") }
 
-// RevealExcept is [Reveal] as if one more subject were forgotten.
+// RevealExcept is [Reveal] as if one more of its [Subjects] were forgotten.
 func RevealExcept(data []byte, subject string) (plain []byte, err error) {
 	plain, _, err = reveal(data, subject)
 	return plain, err
@@ -92,11 +130,13 @@ func reveal(data []byte, except string) (plain []byte, forgotten []string, err e
 	}
 	values := make([]reader, 0, 2)
 	for range e.count {
+		ahead := e
+		stored, _ := ahead.next()
 		subject, secret, err := e.open()
 		if err != nil {
 			return nil, nil, err
 		}
-		if len(secret) == 0 || except != "" && string(subject) == except {
+		if len(secret) == 0 || except != "" && string(stored) == except {
 			values, forgotten = append(values, reader{}), append(forgotten, string(subject))
 		} else {
 			values = append(values, reader{rest: secret[1:]})
@@ -106,11 +146,12 @@ func reveal(data []byte, except string) (plain []byte, forgotten []string, err e
 	return plain, forgotten, err
 }
 
-// open is next with the secret decrypted. The secret of a forgotten subject is empty.
+// open is next with the secret decrypted, and without the tenant. The secret of a forgotten subject is empty.
 func (e *envelope) open() (subject, secret []byte, err error) {
 	if subject, secret = e.next(); e.sealed() {
 		secret, err = e.decrypt(subject, secret)
 	}
+	_, subject = e.split(subject)
 	return subject, secret, err
 }
 

@@ -1,0 +1,61 @@
+package erasure
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+)
+
+// splitSubject reverses [Request.key], whose result is in r.Subject.
+func (r *Request) splitSubject(hasTenants bool) {
+	if stream, ok := strings.CutPrefix(r.Subject, control.DeletionPrefix); ok {
+		if r.Subject, r.Stream = "", stream; hasTenants {
+			r.Tenant = tenancy.OfKey(stream)
+		}
+	} else if hasTenants {
+		r.Tenant, r.Subject, _ = strings.Cut(r.Subject, "/")
+	}
+}
+
+// admit checks the tenant of a request, and locks it against a move. A reapplied request is skipped if the store no
+// longer holds its tenant.
+func (e *Erasures) admit(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (skip bool, _ error) {
+	var hasTenants, known bool
+	if err := tx.QueryRow(ctx, e.sql("SELECT "+keyring.HasTenantsSQL)).Scan(&hasTenants); err != nil || !hasTenants && r.Tenant == "" {
+		return false, err
+	}
+	tenant := cmp.Or(r.Tenant, tenancy.OfKey(r.Stream))
+	switch {
+	case !hasTenants:
+		return false, fmt.Errorf("tenant %q: %w", tenant, tenantsql.ErrDisabled)
+	case tenant == "":
+		return false, fmt.Errorf(`%w: the store has tenants: name the subject's with --tenant or Request.Tenant, and a stream as "order-TENANT/812"`, eventstore.ErrNoTenant)
+	case r.Stream != "" && tenant != tenancy.OfKey(r.Stream):
+		return false, &eventstore.InvalidError{Field: "Stream", Value: r.Stream, Reason: fmt.Sprintf("is not a stream of tenant %q", tenant), Remedy: "pass its stored ID"}
+	}
+	if err := tenancy.CheckName(tenant); err != nil {
+		return false, err
+	}
+	var state tenancy.State
+	err := tx.QueryRow(ctx, e.sql(`
+SELECT coalesce((SELECT state FROM {schema}.tenants WHERE name = $1 FOR SHARE), ''), EXISTS (SELECT FROM {schema}.erasures WHERE subject = $2)`),
+		tenant, r.key()).Scan(&state, &known)
+	switch {
+	case err != nil || known || state == tenancy.Suspended:
+		return false, err
+	case reapplied && (state == tenancy.Left || state == tenancy.Deleting || state == tenancy.Deleted):
+		return true, nil
+	case reapplied && (state == tenancy.Unknown || state == tenancy.Arriving):
+		return false, nil
+	}
+	return false, state.Refusal(tenant)
+}
