@@ -54,11 +54,12 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 	}
 	var builds []versions.Build
 	var dropped []int
+	var tenants bool
 	found, err := registry.LookupAll(ctx, db, refs...)
 	if err == nil {
 		batch := &pgx.Batch{}
 		versions.QueueList(batch, &builds, refs[0].Store, definedNames(defined)...)
-		batch.Queue(droppedSQL, tables).QueryRow(func(row pgx.Row) error { return row.Scan(&dropped) })
+		batch.Queue(pgsql.Expand(droppedSQL, refs[0].Store), tables).QueryRow(func(row pgx.Row) error { return row.Scan(&dropped, &tenants) })
 		err = db.SendBatch(ctx, batch).Close()
 	}
 	switch {
@@ -74,6 +75,10 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 	}
 	for i, d := range defined {
 		stored, _ := versions.Find(versions.Named(builds, d.ref.Name), d.ref.Version)
+		d, err := d.in(tenants)
+		if err != nil {
+			return nil, nil, err
+		}
 		switch have, want := found[i], d.declared(); {
 		case have.Kind == "":
 			mismatches[i] = &NotInstalledError{d.ref.Name, d.ref.Version, missingRow}
@@ -110,8 +115,10 @@ func definedNames(defined []*definition) (names []string) {
 	return names
 }
 
-// droppedSQL returns the zero-based indexes of the tables in $1 that do not exist. It ignores empty names.
-const droppedSQL = `SELECT array_agg(nth - 1) FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
+// droppedSQL returns the zero-based indexes of the tables in $1 that do not exist. It ignores empty names. The
+// second column is true if the store has tenants.
+const droppedSQL = `SELECT array_agg(nth - 1), ` + versions.HasTenantsSQL + `
+  FROM unnest($1::text[]) WITH ORDINALITY AS t(name, nth) WHERE name <> '' AND to_regclass(nullif(name, '')) IS NULL`
 
 // ownBuilds returns the builds of d: its version and that version's shadow.
 func (d *definition) ownBuilds(builds []versions.Build) []versions.Build {

@@ -77,6 +77,18 @@ type definition struct {
 	ordered bool
 }
 
+// in returns d with the table that it has in a store with or without tenants.
+func (d definition) in(tenants bool) (*definition, error) {
+	if tenants && d.table != nil {
+		if err := d.table.CheckTenantColumn(); err != nil {
+			return nil, fmt.Errorf("projection: define %s: %w", &d, err)
+		}
+		d.table = d.table.WithTenants()
+		d.fingerprint = d.table.Fingerprint
+	}
+	return &d, nil
+}
+
 // declared returns the build that installing d creates.
 func (d *definition) declared() versions.Build {
 	b := versions.Build{
@@ -181,9 +193,10 @@ func (x *extended) define() (*definition, error) {
 }
 
 // Read applies the options and calls read with the connection and the schema to read. read must end the FROM clause of
-// its query with guard, and report whether the query had a row. It may be called again if it had none.
-func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(db Querier, schema, guard string) (bool, error)) error {
-	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}}
+// its query with guard, pass the query through scope.Restrict, and report whether it had a row. It may be called again
+// if it had none.
+func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read func(db Querier, schema, guard string, scope mapping.Scope) (bool, error)) error {
+	r := &reader{db: db, ref: x.ConsumerRef(), own: &mapping.Table{}, scope: mapping.NewScope(ctx, x.ConsumerRef().Store)}
 	if err := x.Err(); err != nil {
 		return fmt.Errorf("projection: define %s: %w", r.ref, err)
 	}
@@ -193,6 +206,6 @@ func (x *extended) Read(ctx context.Context, db Querier, opts []ReadOption, read
 				return false, err
 			}
 		}
-		return read(r.db, mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version)), r.guard())
+		return read(r.db, mapping.TableName(r.ref.Name, cmp.Or(r.fallback, r.ref.Version)), r.guard(), r.scope)
 	})
 }

@@ -117,6 +117,8 @@ type decoder struct {
 	catalog *eventstore.Catalog
 	handled []string // current type names that have a fold or handler
 	names   []string // stored type names that can decode to a handled type, sorted
+	// storedIDs leaves the tenant in the stream IDs.
+	storedIDs bool
 }
 
 func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, field string) (decoder, error) {
@@ -131,13 +133,13 @@ func newDecoder[H any](catalog *eventstore.Catalog, byType map[reflect.Type]H, f
 		f.Require(ok, "field %s: event type %s is not in Events: add it to the catalog with eventstore.TypeOf", field, t)
 		handled = append(handled, name)
 	}
-	return decoder{catalog, handled, catalog.StoredTypes(handled...)}, f.Err()
+	return decoder{catalog: catalog, handled: handled, names: catalog.StoredTypes(handled...)}, f.Err()
 }
 
 // decoded is an event, or one part of a split event.
 type decoded struct {
 	index   int                       // the index of the stored event in its batch
-	event   *eventstore.RecordedEvent // for a part of a split event, a copy with the part's ID
+	event   *eventstore.RecordedEvent // a copy, if it has the ID of a part or a short stream ID
 	payload any
 }
 
@@ -149,6 +151,10 @@ func (d *decoder) decode(dst []decoded, events []eventstore.RecordedEvent, i int
 		return dst, upcast.CheckReplaced(d.handled, e.Type, e.Metadata.Headers)
 	}
 	parts, err := d.catalog.DecodeAll(*e)
+	if short := e.ShortStream(); short != e.Stream && !d.storedIDs {
+		e = new(*e)
+		e.Stream = short
+	}
 	for _, part := range parts {
 		if part.ID != e.ID {
 			e = new(*e)

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/internal/worker/registry"
@@ -224,6 +225,9 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	for _, part := range p.parts {
 		session.Event = part.index
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
+		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); tenancy.Moved(&part.event.EventData) {
+			ctx = replay.Mark(ctx)
+		}
 		for _, handler := range p.h.byType[reflect.TypeOf(part.payload)] {
 			err := ctx.Err()
 			if err == nil {

@@ -87,9 +87,15 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 			return false, err
 		}
 	}
+	tenants, err := versions.HasTenants(ctx, tx, store)
+	if err != nil {
+		return false, err
+	}
+	defined = slices.Clone(defined)
 	var atRisk, owned []versions.Build
 	for i, d := range defined {
-		own := d.declared()
+		defined[i], _ = d.in(tenants) // inspect has returned any error
+		own := defined[i].declared()
 		owned = append(owned, own)
 		for _, b := range versions.Named(builds, d.ref.Name) {
 			if mismatches[i] != nil && d.mayClear(b) {
@@ -112,7 +118,10 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 		return false, nil
 	}
 	for i, d := range defined {
-		if err := d.install(ctx, tx, builds, mismatches[i] != nil); err != nil {
+		if err = d.install(ctx, tx, builds, mismatches[i] != nil); err == nil && tenants {
+			err = d.declared().RestrictToTenants(ctx, tx)
+		}
+		if err != nil {
 			return false, fmt.Errorf("%s: %w", d, err)
 		}
 	}

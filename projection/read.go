@@ -49,12 +49,15 @@ func Lenient() ReadOption { return func(o *readOptions) { o.lenient = true } }
 // Get returns the row for key. If there is none, the error matches [ErrNotFound]. A key that the table cannot hold
 // gives an [*eventstore.InvalidError].
 //
+// In a store with tenants, every read of a view that is not Global sees only the rows of the tenant of ctx. It fails if
+// that tenant is missing, unknown, suspended or moved, and then aborts db if that is a transaction.
+//
 // While this version is being built, Get reads the active version, provided that it has the same key and all of this
 // version's columns and jsonb fields. Otherwise Get returns a [*RebuildingError]. A version that has been replaced
 // stays readable as long as it is kept up to date.
 func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOption) (S, error) {
 	var state S
-	r, err := v.reader(db)
+	r, err := v.reader(ctx, db)
 	if err != nil {
 		return state, err
 	}
@@ -78,9 +81,13 @@ func (v View[K, S]) Get(ctx context.Context, db Querier, key K, opts ...ReadOpti
 		return err
 	}
 	err = r.run(ctx, v, opts, func() (bool, error) {
-		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, t.GetSQL, args...) })
+		done, err := r.locate(ctx, func(b *pgx.Batch) {
+			sql, args := r.scope.Restrict(t.Quoted, t.GetSQL, args)
+			queueQueryByIndex(b, r.db, scan, sql, args...)
+		})
 		if err == nil && !done {
-			err = queryByIndex(ctx, r.db, scan, r.from.GetSQL+" AND "+r.condition(), args...)
+			sql, args := r.scope.Restrict(r.from.Quoted, r.from.GetSQL+" AND "+r.condition(), args)
+			err = queryByIndex(ctx, r.db, scan, sql, args...)
 		}
 		return false, err
 	})
@@ -107,7 +114,7 @@ type Row[K comparable, S any] struct {
 // rebuild All chooses a version as [View.Get] does.
 func (v View[K, S]) All(ctx context.Context, db Querier, opts ...ReadOption) iter.Seq2[Row[K, S], error] {
 	return func(yield func(Row[K, S], error) bool) {
-		r, err := v.reader(db)
+		r, err := v.reader(ctx, db)
 		more := true
 		if err == nil {
 			err = r.run(ctx, v, opts, func() (bool, error) {
@@ -130,6 +137,7 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, s *mapping.Se
 		return false, err
 	}
 	t := r.from
+	sql, args := r.scope.Restrict(t.Quoted, s.SQL(t, r.guard()), s.Args)
 	cells, targets := t.Columns().Cells()
 	err = query(ctx, r.db, func(rows pgx.Rows) error {
 		for rows.Next() {
@@ -147,16 +155,16 @@ func scanRows[K comparable, S any](ctx context.Context, r *reader, s *mapping.Se
 			}
 		}
 		return nil
-	}, s.SQL(t, r.guard()), s.Args...)
+	}, sql, args...)
 	return found, err
 }
 
-func (v View[K, S]) reader(db Querier) (*reader, error) {
+func (v View[K, S]) reader(ctx context.Context, db Querier) (*reader, error) {
 	t, err := v.table()
 	if err != nil {
 		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
 	}
-	return &reader{db: db, ref: v.ConsumerRef(), own: t}, nil
+	return &reader{db: db, ref: v.ConsumerRef(), own: t, scope: t.Scope(ctx, v.ConsumerRef().Store)}, nil
 }
 
 // wait applies the options and waits for their token. It selects the version that reached the token for the read, even

@@ -43,7 +43,10 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 		own.Version = ref.Version
 	}
 	if t != nil {
-		own.Fingerprint, own.Fields = t.Fingerprint, t.Fields()
+		tenants := own.WithTenants() || active.WithTenants()
+		if own.Fingerprint, own.Fields = t.Fingerprint, t.Fields(); tenants {
+			own.Fingerprint = t.Mark() + t.Fingerprint
+		}
 	}
 	serving, ok := versions.Serving([]versions.Build{own, active}, ref.Version)
 	if shape != nil && serving.Version != own.Version && !slices.Equal(serving.Fields, shape) {
@@ -77,9 +80,10 @@ func resolve(ctx context.Context, db Querier, ref consumer.Ref, t *mapping.Table
 
 // reader holds the state of one read of a view.
 type reader struct {
-	db  Querier
-	ref consumer.Ref
-	own *mapping.Table
+	db    Querier
+	ref   consumer.Ref
+	own   *mapping.Table
+	scope mapping.Scope
 	// from is the table to read, or nil until it is chosen. If that table belongs to the active version instead of the
 	// reader's own, fallback is the active version's number.
 	from     *mapping.Table
@@ -182,7 +186,7 @@ func (r *reader) locate(ctx context.Context, early func(*pgx.Batch)) (done bool,
 	var published int
 	err = query(ctx, r.db, scanInto(&canReadStore, &canReadTable, &canReadView, &published),
 		accessSQL, r.ref.Store, r.own.Quoted, pgsql.Quote(r.own.Schema, r.ref.Name))
-	switch {
+	switch r.scope.Denied = !canReadStore; {
 	case err != nil:
 		return false, err
 	case canReadStore && canReadTable:
@@ -255,7 +259,7 @@ func (r *reader) wrapError(err error) error {
 	if rebuilding, ok := errors.AsType[*RebuildingError](err); ok {
 		return rebuilding
 	}
-	switch {
+	switch err = r.scope.Explain(err); {
 	case pgsql.Is(err, codeIncomplete):
 		return &RebuildingError{r.ref.Name, r.ref.Version, r.ref.Version, "it has not caught up"}
 	case pgsql.IsMissing(err):

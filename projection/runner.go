@@ -203,7 +203,7 @@ func (r *Runner) definitionOf(b versions.Build) *definition {
 		candidates = r.inline
 	}
 	for _, d := range candidates {
-		if d.ref.Name == b.Name && d.ref.Version == b.Number() && d.fingerprint == b.Fingerprint {
+		if d.ref.Name == b.Name && d.ref.Version == b.Number() && (d.fingerprint == b.Fingerprint || d.table != nil && d.table.Mark()+d.fingerprint == b.Fingerprint) {
 			return d
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"hash/maphash"
 	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -36,6 +36,7 @@ func (d *definition) runCheck(ctx context.Context, pool *service.Pool, src Sourc
 }
 
 func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Build) viewcheck.Worker {
+	c = c.bound(b, nil)
 	t := viewcheck.Table{Name: c.table.Quoted, Upsert: c.table.UpsertSQL}
 	for _, p := range c.table.Keys {
 		t.Keys = append(t.Keys, viewcheck.Column{Name: p.Name, Wire: p.Transport, Cast: func(e string) string { return p.KeyCast(e, t.Name) }})
@@ -46,7 +47,7 @@ func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Buil
 	seed := maphash.MakeSeed()
 	return viewcheck.Worker{
 		Pool: pool, Source: src, Build: b, Types: c.names, Table: t, Memory: verifyMemory,
-		NewRows: func() viewcheck.Rows { return &replayedRows[K, S]{c: c, seed: seed, rows: map[K]S{}} },
+		NewRows: func() viewcheck.Rows { return &replayedRows[K, S]{c: c, seed: seed, rows: map[mapping.Key[K]]S{}} },
 	}
 }
 
@@ -54,17 +55,17 @@ func (c *compiled[K, S]) checker(pool *service.Pool, src Source, b versions.Buil
 type replayedRows[K comparable, S any] struct {
 	c        *compiled[K, S]
 	seed     maphash.Seed
-	selected func(K) bool
-	rows     map[K]S
+	selected func(mapping.Key[K]) bool
+	rows     map[mapping.Key[K]]S
 	keySeen  bool
 }
 
 func (r *replayedRows[K, S]) SelectHashes(from, to uint64) {
-	r.selected = func(k K) bool {
+	r.selected = func(k mapping.Key[K]) bool {
 		hash := maphash.Comparable(r.seed, k) % viewcheck.Hashes
 		return from <= hash && hash < to
 	}
-	maps.DeleteFunc(r.rows, func(k K, _ S) bool { return !r.selected(k) })
+	maps.DeleteFunc(r.rows, func(k mapping.Key[K], _ S) bool { return !r.selected(k) })
 }
 
 func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
@@ -73,15 +74,15 @@ func (r *replayedRows[K, S]) SelectKey(row pgx.Row) ([]int64, error) {
 		return nil, err
 	}
 	key, err := r.c.restoreKey(cells)
-	r.selected = func(k K) bool {
+	r.selected = func(k mapping.Key[K]) bool {
 		r.keySeen = r.keySeen || k == key
 		return k == key
 	}
-	return (&viewPlan[K, S]{c: r.c, keys: []K{key}}).lockKeys(), err
+	return (&viewPlan[K, S]{c: r.c, keys: []mapping.Key[K]{key}}).lockKeys(), err
 }
 
-func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
-	v := reflect.ValueOf(&key).Elem()
+func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key mapping.Key[K], err error) {
+	v := key.For(c.table)
 	if err = c.table.Keys.Restore(cells, v); err == nil {
 		err = c.table.Keys.Normalize(v)
 	}
@@ -89,7 +90,7 @@ func (c *compiled[K, S]) restoreKey(cells []wire.Cell) (key K, err error) {
 }
 
 func (r *replayedRows[K, S]) Fold(events []eventstore.RecordedEvent) error {
-	return r.c.replay(events, r.rows, func(k K, _ *eventstore.RecordedEvent) bool { return r.selected(k) })
+	return r.c.replay(events, r.rows, func(k mapping.Key[K], _ *eventstore.RecordedEvent) bool { return r.selected(k) })
 }
 
 func (r *replayedRows[K, S]) KeySeen() bool { return r.keySeen }
@@ -149,10 +150,19 @@ func Inspect(p Definition) (s viewcheck.Subject, err error) {
 
 // subject describes the view for package viewcheck: its table, its kinds of keys and how to sample its rows.
 func (c *compiled[K, S]) subject() viewcheck.Subject {
-	s := viewcheck.Subject{Table: c.table.Quoted, Keys: viewcheck.Keys{}, NewSample: func() viewcheck.Sample {
-		same := c.table.Values.Same
-		return &viewcheck.ViewSample[K, S]{Choose: c.sampleKeys, Read: c.readRows, Replay: c.replay, Same: same}
-	}}
+	s := viewcheck.Subject{Table: c.table.Quoted, Keys: viewcheck.Keys{}}
+	s.NewSample = func() viewcheck.Sample {
+		sample := &viewcheck.ViewSample[mapping.Key[K], S]{Replay: c.replay, Same: c.table.Values.Same}
+		sample.Text = func(k mapping.Key[K]) string { return s.Keys.Stored(k.Tenant, k.Key) }
+		sample.Choose = func(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]mapping.Key[K], error) {
+			tenants, err := versions.HasTenants(ctx, tx, c.view.ConsumerRef().Store)
+			if sample.Read = c.in(tenants).readRows; err != nil {
+				return nil, err
+			}
+			return c.in(tenants).sampleKeys(ctx, tx, first)
+		}
+		return sample
+	}
 	for _, f := range c.view.Folds {
 		kind := f.key
 		if kind != viewcheck.StreamName && !viewcheck.ReturnsID(f.keyOf) {
@@ -166,7 +176,7 @@ func (c *compiled[K, S]) subject() viewcheck.Subject {
 
 // sampleKeys selects the rows to compare with a replay: those of the first events, and those with the lowest and
 // highest keys.
-func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]K, error) {
+func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) ([]mapping.Key[K], error) {
 	early, err := c.plan(first)
 	if err != nil {
 		return nil, err
@@ -188,7 +198,7 @@ func (c *compiled[K, S]) sampleKeys(ctx context.Context, tx pgx.Tx, first []even
 }
 
 // readRows adds the stored rows of keys to into.
-func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []K, into map[K]S) (err error) {
+func (c *compiled[K, S]) readRows(ctx context.Context, tx pgx.Tx, keys []mapping.Key[K], into map[mapping.Key[K]]S) (err error) {
 	p, b := &viewPlan[K, S]{c: c, keys: keys, rows: make([]row[S], len(keys))}, &pgx.Batch{}
 	if p.args, _, err = c.table.Keys.Args(len(keys), p.keyAt); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -28,6 +29,9 @@ import (
 //
 // Batches commit with synchronous_commit off. A server crash may lose the latest rows together with their checkpoint,
 // and those events are then applied again. The log itself is never affected.
+//
+// In a store with tenants, each tenant has its own rows. The table's first key column is "tenant", and reads take its
+// value from their context.
 //
 // # Columns
 //
@@ -80,6 +84,10 @@ type View[K comparable, S any] struct {
 	Gone func(S) bool
 	// Inline makes the view run in the transaction of each append, through the [Inline] hook, instead of in a [Runner].
 	Inline bool
+	// Global makes all tenants share the rows, in a store with tenants. Reads then need no tenant. The folds receive
+	// stored stream IDs, so [ByStream] gives "acme/42"; other equal keys of two tenants name the same row. Changing it
+	// needs a new Version.
+	Global bool
 	// Indexes lists the columns of each index, for [View.Find] and SQL readers. The key is appended to each index. For
 	// an order with mixed directions, mark the descending columns as in [Query.OrderBy]. [Install] adds missing indexes
 	// without a new Version, and blocks writes to the view meanwhile. An index entry is limited to about 2,700 bytes.
@@ -110,7 +118,11 @@ func (v View[K, S]) table() (*mapping.Table, error) {
 	if reflect.TypeFor[S]().Kind() == reflect.Pointer {
 		return nil, fmt.Errorf("state %s: is a pointer: use the value type", reflect.TypeFor[S]())
 	}
-	return mapping.NewTable(cmp.Or(v.Schema, defaultSchema), v.Name, v.Version, reflect.TypeFor[K](), reflect.TypeFor[S]())
+	t, err := mapping.NewTable(cmp.Or(v.Schema, defaultSchema), v.Name, v.Version, reflect.TypeFor[K](), reflect.TypeFor[S]())
+	if err == nil {
+		t.Global = v.Global
+	}
+	return t, err
 }
 
 func (v View[K, S]) define() (*definition, error) {
@@ -132,6 +144,8 @@ func (v View[K, S]) define() (*definition, error) {
 type compiled[K comparable, S any] struct {
 	view  View[K, S]
 	table *mapping.Table
+	// withTenants is the same view in a store with tenants. It is nil if table is known to be the stored one.
+	withTenants *compiled[K, S]
 	decoder
 	folds  map[reflect.Type][]Fold[K, S]
 	merges *viewcheck.MergeWatch
@@ -142,9 +156,17 @@ type compiled[K comparable, S any] struct {
 
 // bound returns a copy of c that writes to the table of b.
 func (c *compiled[K, S]) bound(b versions.Build, background *pgxpool.Pool) *compiled[K, S] {
-	other := *c
-	other.table, other.build, other.background = c.table.At(c.table.Schema, b.Storage()), b, background
+	other := *c.in(b.WithTenants())
+	other.table, other.withTenants, other.build, other.background = other.table.At(c.table.Schema, b.Storage()), nil, b, background
 	return &other
+}
+
+// in returns the view for a store with or without tenants.
+func (c *compiled[K, S]) in(tenants bool) *compiled[K, S] {
+	if tenants && c.withTenants != nil {
+		return c.withTenants
+	}
+	return c
 }
 
 func (v View[K, S]) compile() (*compiled[K, S], error) {
@@ -162,6 +184,9 @@ func (v View[K, S]) compile() (*compiled[K, S], error) {
 	errs = append(errs, err)
 	if c.table, err = v.table(); err == nil {
 		_, err = c.table.Indexes(v.Indexes)
+		c.storedIDs = v.Global
+		c.withTenants = new(*c)
+		c.withTenants.table = c.table.WithTenants()
 	}
 	return c, errors.Join(append(errs, err)...)
 }
@@ -171,7 +196,7 @@ const replayChunk = 500
 
 // Replay folds events in memory and returns the resulting rows, without using a table. Use it to compute the view at an
 // earlier point, or for selected streams. It skips events that the view has no fold for. Memory use grows with the
-// number of rows.
+// number of rows. Unless the view is Global, the events must belong to one tenant.
 //
 //	rows, err := Balances.Replay(store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}))
 func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (map[K]S, error) {
@@ -179,7 +204,7 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 	if err != nil {
 		return nil, fmt.Errorf("projection: define %q version %d: %w", v.Name, v.Version, err)
 	}
-	rows := map[K]S{}
+	rows, tenant := map[mapping.Key[K]]S{}, ""
 	chunk := make([]eventstore.RecordedEvent, 0, replayChunk)
 	for e, err := range events {
 		if err != nil {
@@ -188,6 +213,9 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 		if !upcast.Selects(c.names, e.Type, e.Metadata.Headers) {
 			continue
 		}
+		if tenant = cmp.Or(tenant, tenancy.Of(&e.EventData)); tenant != tenancy.Of(&e.EventData) && !v.Global {
+			return nil, fmt.Errorf("projection: replay %q version %d: the events belong to several tenants: read them with daybook.WithTenant", v.Name, v.Version)
+		}
 		if chunk = append(chunk, e); len(chunk) == replayChunk {
 			if err := c.replay(chunk, rows, nil); err != nil {
 				return nil, err
@@ -195,11 +223,16 @@ func (v View[K, S]) Replay(events iter.Seq2[eventstore.RecordedEvent, error]) (m
 			chunk = chunk[:0]
 		}
 	}
-	return rows, c.replay(chunk, rows, nil)
+	err = c.replay(chunk, rows, nil)
+	result := make(map[K]S, len(rows))
+	for k, state := range rows {
+		result[k.Key] = state
+	}
+	return result, err
 }
 
 // replay folds events into rows. If selected is not nil, only the keys that it accepts are folded.
-func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error {
+func (c *compiled[K, S]) replay(events []eventstore.RecordedEvent, rows map[mapping.Key[K]]S, selected func(mapping.Key[K], *eventstore.RecordedEvent) bool) error {
 	p, err := c.plan(events)
 	if err == nil {
 		for i, k := range p.keys {

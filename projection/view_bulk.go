@@ -10,6 +10,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -27,10 +28,11 @@ type bulkFold[K comparable, S any] struct {
 	sizes  []int          // estimated bytes, by row
 	size   int            // sum of sizes
 	empty  *bool          // whether the table had no rows at the start
+	noCopy bool           // row-level security applies to the role, which rules out COPY
 }
 
 func (c *compiled[K, S]) newBulk() *bulkFold[K, S] {
-	return &bulkFold[K, S]{buffer: viewPlan[K, S]{c: c, index: map[K]int{}}}
+	return &bulkFold[K, S]{buffer: viewPlan[K, S]{c: c, index: map[mapping.Key[K]]int{}}}
 }
 
 // Add folds events into the buffered rows and reports whether the buffer is full.
@@ -61,7 +63,7 @@ func (b *bulkFold[K, S]) Add(ctx context.Context, db pgsql.DB, events []eventsto
 	if err := p.fold(); err != nil {
 		return false, err
 	}
-	rowOverhead := int(3*reflect.TypeFor[K]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
+	rowOverhead := int(3*reflect.TypeFor[mapping.Key[K]]().Size() + reflect.TypeFor[row[S]]().Size() + 3*reflect.TypeFor[int]().Size())
 	for i, at := range indexes {
 		buffer.rows[at].state, buffer.rows[at].gone = p.rows[i].state, p.rows[i].gone
 		size := rowOverhead + wire.HeapSize(p.keyAt(i)) + wire.HeapSize(p.stateAt(i))
@@ -78,7 +80,7 @@ func (b *bulkFold[K, S]) part(from, to int) *viewPlan[K, S] {
 // load reads the stored rows of p, unless the table was empty at the start.
 func (b *bulkFold[K, S]) load(ctx context.Context, db pgsql.DB, p *viewPlan[K, S]) (err error) {
 	if b.empty == nil {
-		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.Quoted+")").Scan(&b.empty); err != nil {
+		if err := db.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+p.c.table.Quoted+"), row_security_active($1::text)", p.c.table.Quoted).Scan(&b.empty, &b.noCopy); err != nil {
 			return err
 		}
 	}
@@ -104,10 +106,10 @@ func (b *bulkFold[K, S]) Flush(ctx context.Context, tx pgx.Tx) (err error) {
 		}
 		p := b.part(from, to)
 		upserts, gone := p.changes()
-		inserts := slices.DeleteFunc(slices.Clone(upserts), func(i int) bool { return p.rows[i].stored })
+		inserts := slices.DeleteFunc(slices.Clone(upserts), func(i int) bool { return p.rows[i].stored || b.noCopy })
 		batch := &pgx.Batch{}
 		batch.Queue(guardSQL)
-		if err := p.write(batch, slices.DeleteFunc(upserts, func(i int) bool { return !p.rows[i].stored }), gone); err != nil {
+		if err := p.write(batch, slices.DeleteFunc(upserts, func(i int) bool { return !p.rows[i].stored && !b.noCopy }), gone); err != nil {
 			return err
 		}
 		if err := tx.SendBatch(ctx, batch).Close(); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
@@ -25,8 +26,8 @@ type viewPlan[K comparable, S any] struct {
 	c      *compiled[K, S]
 	events []eventstore.RecordedEvent
 	steps  []step[S]
-	index  map[K]int // into keys and rows
-	keys   []K
+	index  map[mapping.Key[K]]int // into keys and rows
+	keys   []mapping.Key[K]
 	rows   []row[S]
 	args   []any // the keys, encoded as SQL arguments
 }
@@ -97,8 +98,9 @@ func (c *compiled[K, S]) checkedPlan(ctx context.Context, events []eventstore.Re
 
 // plan decodes the events and collects their keys and folds, without using the database.
 func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S], error) {
-	p := &viewPlan[K, S]{c: c, events: events, index: make(map[K]int, len(events))}
-	p.steps, p.keys = make([]step[S], 0, len(events)), make([]K, 0, len(events))
+	c = c.in(len(events) > 0 && tenancy.Of(&events[0].EventData) != "") // the inline hook knows the store only by its events
+	p := &viewPlan[K, S]{c: c, events: events, index: make(map[mapping.Key[K]]int, len(events))}
+	p.steps, p.keys = make([]step[S], 0, len(events)), make([]mapping.Key[K], 0, len(events))
 	firstEvent := make([]int, 0, len(events)) // by key
 	var parts []decoded
 	var err error
@@ -124,7 +126,7 @@ func (c *compiled[K, S]) plan(events []eventstore.RecordedEvent) (*viewPlan[K, S
 	return p, nil
 }
 
-func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return reflect.ValueOf(&p.keys[i]).Elem() }
+func (p *viewPlan[K, S]) keyAt(i int) reflect.Value { return p.keys[i].For(p.c.table) }
 
 // visit calls the key functions for one part of an event and adds a step for each key.
 func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
@@ -133,9 +135,10 @@ func (p *viewPlan[K, S]) visit(d decoded, part int) (err error) {
 		if f.key == viewcheck.StreamID {
 			p.c.merges.See(d.event.Stream.Category)
 		}
-		var keyErr error
-		err := f.visit(d.payload, d.event, func(k K, fold func(S) S) {
-			if err := p.c.table.Keys.Normalize(reflect.ValueOf(&k).Elem()); err != nil && keyErr == nil {
+		tenant, keyErr := p.c.table.TenantOf(&d.event.EventData)
+		err := f.visit(d.payload, d.event, func(key K, fold func(S) S) {
+			k := mapping.Key[K]{Tenant: tenant, Key: key}
+			if err := p.c.table.Keys.Normalize(k.For(p.c.table)); err != nil && keyErr == nil {
 				keyErr = err
 			}
 			n, ok := p.index[k]
@@ -281,7 +284,7 @@ func (p *viewPlan[K, S]) foldEvent(steps []step[S]) (err error) {
 func (p *viewPlan[K, S]) lockKeys() []int64 {
 	numbers := make([]int64, len(p.keys))
 	for i, k := range p.keys {
-		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s\x00%v", p.c.table.Quoted, k))
+		numbers[i] = pgsql.LockKey(fmt.Sprintf("%s%s\x00%v", p.c.table.Quoted, k.Tenant, k.Key))
 	}
 	return numbers
 }
@@ -290,8 +293,8 @@ func (p *viewPlan[K, S]) lockKeys() []int64 {
 func (p *viewPlan[K, S]) checkKeys(ctx context.Context, pool *pgxpool.Pool, b versions.Build) error {
 	var rules versions.KeyRules
 	for _, s := range p.steps {
-		column, _ := p.c.table.Keys[0].Field(p.keyAt(s.key))
-		rules.Add(&p.events[s.event], fmt.Sprint(column))
+		column, _ := p.c.table.OwnKeys()[0].Field(p.keyAt(s.key))
+		rules.Add(versions.WithinTenant(&p.events[s.event], p.keys[s.key].Tenant), fmt.Sprint(column))
 	}
 	switch ok, err := rules.Confirm(ctx, pool, b); {
 	case err != nil:

@@ -39,7 +39,8 @@ import (
 //   - Any other failure of a read, such as a [*NotInstalledError] or a missing privilege.
 //
 // The iteration ends after the error of ctx, an invalid key or view, or a failed wait for the token. It also ends after
-// [eventstore.ErrBusy] if the view has 100,000 watchers or 10,000 watched keys on this pool.
+// [eventstore.ErrBusy] if the view has 100,000 watchers or 10,000 watched keys on this pool, and after the error
+// for a tenant that is missing, unknown, suspended or moved.
 //
 // All watchers of a view on one pool share one query, which runs every 100 ms, and less often under load. The query's
 // context has none of the values of ctx. A slow loop delays no other watcher.
@@ -61,6 +62,7 @@ type feedID[K comparable, S any] struct {
 	ref     consumer.Ref
 	table   string
 	lenient bool
+	tenants bool // each key has a tenant
 }
 
 // watch returns nil when yield returns false, and otherwise the error that ends the iteration.
@@ -81,7 +83,9 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 	for _, opt := range opts {
 		opt(&o)
 	}
-	source := &watchSource{view: v, pool: pool, table: t, lenient: o.lenient}
+	source := &watchSource{view: v, pool: pool, table: t, scope: t.Scope(ctx, v.ConsumerRef().Store), lenient: o.lenient}
+	tenant := source.scope.Tenant
+	stored = stored.In(tenant)
 
 	// Read a token's row as Get does. Also try a key that may not fit the narrower column of an earlier release, because
 	// that key would fail the shared read.
@@ -94,7 +98,7 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 		}
 		first, seen = rows[stored], snapshot
 	}
-	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient}, source, stored, seen)
+	results, leave, err := feeds.Join(feedID[K, S]{pool, v.ConsumerRef(), t.Quoted, o.lenient, tenant != ""}, source, stored, seen)
 	if err != nil {
 		return err
 	}
@@ -111,16 +115,18 @@ func (v View[K, S]) watch(ctx context.Context, pool *pgxpool.Pool, key K, opts [
 		}
 		return state, nil
 	}
-	return watch.Follow(ctx, first, results, decode, yield)
+	return watch.Follow(ctx, tenant, first, results, decode, yield)
 }
 
 // watchSource implements [watch.Source] for a view.
 type watchSource struct {
-	view    Named
-	pool    *pgxpool.Pool
-	table   *mapping.Table
-	lenient bool
-	version int // the version of the latest read
+	view      Named
+	pool      *pgxpool.Pool
+	table     *mapping.Table
+	scope     mapping.Scope
+	lenient   bool
+	version   int  // the version of the latest read
+	perTenant bool // as of the latest check for problems
 
 	stall        *StaleError // as first seen, so that it is reported once; nil unless events are waiting
 	stalledSince time.Time
@@ -137,7 +143,7 @@ func (s *watchSource) Changes(ctx context.Context, keys []watch.Key, known []str
 }
 
 func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string, opts []ReadOption) (map[watch.Key]watch.Row, watch.Snapshot, error) {
-	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table}
+	r := &reader{db: s.pool, ref: s.view.ConsumerRef(), own: s.table, scope: s.scope}
 	var changed map[watch.Key]watch.Row
 	var snapshot watch.Snapshot
 	scan := func(rows pgx.Rows) (err error) {
@@ -145,10 +151,12 @@ func (s *watchSource) read(ctx context.Context, keys []watch.Key, known []string
 		return err
 	}
 	err := r.run(ctx, s.view, opts, func() (bool, error) {
-		sql, args := watch.ChangesQuery(r.own, keys, known, "true")
-		done, err := r.locate(ctx, func(b *pgx.Batch) { queueQueryByIndex(b, r.db, scan, sql, args...) })
+		done, err := r.locate(ctx, func(b *pgx.Batch) {
+			sql, args := watch.ChangesQuery(r.own, r.scope, keys, known, "true")
+			queueQueryByIndex(b, r.db, scan, sql, args...)
+		})
 		if err == nil && !done {
-			sql, args := watch.ChangesQuery(r.from, keys, known, r.condition())
+			sql, args := watch.ChangesQuery(r.from, r.scope, keys, known, r.condition())
 			err = queryByIndex(ctx, r.db, scan, sql, args...)
 		}
 		return false, err

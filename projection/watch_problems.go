@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/projection/internal/watch"
 )
@@ -17,12 +18,12 @@ func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch
 	if s.lenient {
 		return nil, nil
 	}
-	ref, names := s.view.ConsumerRef(), make([]string, len(keys))
-	for i, key := range keys {
-		names[i] = key.Columns()[0]
-	}
-	parked := map[string]*ParkedError{}
+	ref, parked := s.view.ConsumerRef(), map[string]*ParkedError{}
 	problem, err := s.viewProblem(ctx)
+	var names []string
+	for _, key := range keys {
+		names = append(names, key.Names(s.perTenant)...)
+	}
 	if err == nil && problem == nil {
 		err = queryByIndex(ctx, s.pool, func(rows pgx.Rows) error {
 			var name string
@@ -40,11 +41,13 @@ func (s *watchSource) Problems(ctx context.Context, keys []watch.Key) (map[watch
 		return nil, fmt.Errorf("projection: check %q version %d: %w", ref.Name, s.version, explainAccess(err, ref.Store))
 	}
 	problems := map[watch.Key]error{}
-	for i, key := range keys {
-		if problem != nil {
-			problems[key] = problem
-		} else if e := parked[names[i]]; e != nil {
-			problems[key] = e
+	for _, key := range keys {
+		for _, name := range key.Names(s.perTenant) {
+			if tenant, _ := key.Split(); problem != nil {
+				problems[key] = problem
+			} else if e := parked[name]; e != nil && (!s.perTenant || tenancy.OfKey(e.Sequence) == tenant) {
+				problems[key] = e
+			}
 		}
 	}
 	return problems, nil
@@ -65,7 +68,7 @@ func (s *watchSource) viewProblem(ctx context.Context) (problem, err error) {
 	var quiet bool
 	var have, want int64
 	var age float64
-	err = queryByIndex(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since, &quiet, &have, &want),
+	err = queryByIndex(ctx, s.pool, scanInto(&stopped.State, &stopped.Reason, &stopped.Since, &quiet, &have, &want, &s.perTenant),
 		pgsql.Expand(watch.ProgressSQL, ref.Store), ref.Name, s.version, stallLimit.Seconds())
 	if err != nil {
 		return nil, err

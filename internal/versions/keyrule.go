@@ -47,6 +47,18 @@ func (r *KeyRules) Add(e *eventstore.RecordedEvent, key string) {
 	r.byPartition = r.byPartition && isSuffix && r.prefix == prefix
 }
 
+// WithinTenant returns e without the tenant in its stream ID and partition key, for a row that belongs to tenant.
+func WithinTenant(e *eventstore.RecordedEvent, tenant string) *eventstore.RecordedEvent {
+	if tenant == "" {
+		return e
+	}
+	key := strings.Replace(e.PartitionKey, "-"+tenant+"/", "-", 1)
+	if strings.LastIndex(key, "-") == 0 { // tenancy.Key has added the dash
+		key = key[1:]
+	}
+	return &eventstore.RecordedEvent{Stream: e.ShortStream(), PartitionKey: key}
+}
+
 // Confirm reports whether the view can continue in several segments. That requires the row keys of this batch and of
 // all earlier batches, in any segment, to be derived from their events in the same way. Confirm stores the patterns
 // that still match in Build.KeyRule, and runs no SQL if they are unchanged.

@@ -167,7 +167,7 @@ func (t table[R]) write(b *pgx.Batch, to *mapping.Table, put, removed []R) (err 
 // find returns one page of rows, and the cursor of the next page.
 func (t table[R]) find(ctx context.Context, r versionReader, db projection.Querier, q projection.Query, opts []projection.ReadOption) (page []R, next string, err error) {
 	page = []R{}
-	err = r.Read(ctx, db, opts, func(db projection.Querier, schema, guard string) (bool, error) {
+	err = r.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, _ mapping.Scope) (bool, error) {
 		s, err := mapping.NewSearch(t.Table, mapping.Query(q))
 		if err != nil {
 			return false, err

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 	"github.com/daybook-go/daybook/projection/internal/wire"
 )
 
@@ -37,7 +38,7 @@ type definition = projection.Definition
 
 // versionReader is implemented by the result of [projection.NewExtension].
 type versionReader interface {
-	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(db projection.Querier, schema, guard string) (bool, error)) error
+	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(db projection.Querier, schema, guard string, _ mapping.Scope) (bool, error)) error
 }
 
 // New defines a view. If cfg is invalid, installing, running and using the view return the error.
@@ -79,7 +80,7 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 	}
 	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
 	return func(yield func(Row[S], error) bool) {
-		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string) (found bool, _ error) {
+		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, _ mapping.Scope) (found bool, _ error) {
 			if err := v.rows.Keys[:1].NormalizeInput(reflect.ValueOf(&Row[S]{Key: key}).Elem()); err != nil {
 				return false, err
 			}

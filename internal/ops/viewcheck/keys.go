@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 )
 
@@ -57,6 +58,15 @@ func (k Keys) Add(kind KeyKind, types ...string) {
 // all reports whether there are keys, and all have this kind.
 func (k Keys) all(kind KeyKind) bool {
 	return slices.Equal(slices.Compact(slices.Concat(slices.Collect(maps.Values(k))...)), []KeyKind{kind})
+}
+
+// Stored returns the ID or name under which the store holds the stream that a tenant's key names.
+func (k Keys) Stored(tenant string, key any) string {
+	text, _ := key.(string)
+	if tenant != "" && k.all(StreamName) {
+		return tenancy.Key(tenant, text)
+	}
+	return tenancy.Prefix(tenant, text)
 }
 
 // ReturnsID reports whether a pure key function returns the ID of the stream that it is given. The function may be

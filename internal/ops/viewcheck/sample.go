@@ -33,7 +33,7 @@ type Sample interface {
 	// Load chooses the rows and reads them. first holds the first events of the log, whose keys reveal rows that the
 	// table lacks.
 	Load(ctx context.Context, tx pgx.Tx, first []eventstore.RecordedEvent) error
-	// Keys returns the chosen keys if they are strings.
+	// Keys returns the chosen keys if they are strings. A key that names a stream has its stored form.
 	Keys() []string
 	// Fold replays events into the chosen rows.
 	Fold(events []eventstore.RecordedEvent) error
@@ -57,6 +57,8 @@ type ViewSample[K comparable, S any] struct {
 	Replay func(events []eventstore.RecordedEvent, rows map[K]S, selected func(K, *eventstore.RecordedEvent) bool) error
 	// Same compares two addressable rows.
 	Same func(a, b reflect.Value) bool
+	// Text returns a key as in Sample.Keys.
+	Text func(K) string
 
 	keys             []K
 	origins          map[K]*origin
@@ -85,8 +87,10 @@ func (s *ViewSample[K, S]) Load(ctx context.Context, tx pgx.Tx, first []eventsto
 }
 
 // Keys implements [Sample].
-func (s *ViewSample[K, S]) Keys() []string {
-	keys, _ := any(s.keys).([]string)
+func (s *ViewSample[K, S]) Keys() (keys []string) {
+	for _, key := range s.keys {
+		keys = append(keys, s.Text(key))
+	}
 	return keys
 }
 
@@ -109,11 +113,10 @@ func (s *ViewSample[K, S]) Fold(events []eventstore.RecordedEvent) error {
 // Compare implements [Sample].
 func (s *ViewSample[K, S]) Compare() (all []Comparison) {
 	for _, key := range s.keys {
-		text, _ := any(key).(string)
 		got, stored := s.stored[key]
 		want, expected := s.replayed[key]
 		same := stored == expected && (!stored || s.Same(reflect.ValueOf(&got).Elem(), reflect.ValueOf(&want).Elem()))
-		all = append(all, Comparison{Key: text, Different: !same, Shared: s.origins[key].shared})
+		all = append(all, Comparison{Key: s.Text(key), Different: !same, Shared: s.origins[key].shared})
 	}
 	return all
 }

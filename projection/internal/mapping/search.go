@@ -57,6 +57,9 @@ func NewSearch(t *Table, q Query) (s *Search, err error) {
 		if err != nil {
 			return nil, err
 		}
+		if condition == "false" { // PostgreSQL would skip the check of [Scope.Restrict]
+			condition = "x." + t.Keys[0].quoted() + " = ANY ('{}')"
+		}
 		where += " AND " + condition
 	}
 	after, ok := []string{"true"}, true
@@ -183,6 +186,9 @@ func (t *Table) Indexes(declared [][]string) (indexes []Index, err error) {
 		field := fmt.Sprintf("Indexes[%d]", n-1)
 		if n > 0 && len(names) == 0 {
 			return nil, fmt.Errorf("field %s: is empty: name at least one column", field)
+		}
+		if t.PerTenant() {
+			names = slices.Concat([]string{"tenant"}, names)
 		}
 		terms, err := t.Ordering(field, names, false)
 		if err != nil {

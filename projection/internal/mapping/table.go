@@ -21,6 +21,8 @@ const DefaultSchema = "readmodels"
 type Table struct {
 	Schema, Name string // unquoted
 	Keys, Values Columns
+	// Global is set if all tenants share the rows; see [Table.WithTenants].
+	Global, tenants bool
 
 	Quoted      string
 	Fingerprint string
@@ -85,7 +87,7 @@ func NewStructTable(name string, row reflect.Type, keys int) (t *Table, value Co
 
 // At returns a Table with the same columns under another name.
 func (t *Table) At(schema, name string) *Table {
-	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Quoted: pgsql.Quote(schema, name)}
+	other := &Table{Schema: schema, Name: name, Keys: t.Keys, Values: t.Values, Global: t.Global, tenants: t.tenants, Quoted: pgsql.Quote(schema, name)}
 	other.build()
 	return other
 }
@@ -113,7 +115,7 @@ func (t *Table) build() {
 		return "x." + c.quoted() + " = " + c.KeyCast(fmt.Sprintf("u.c%d", i), t.Quoted)
 	})
 
-	t.Fingerprint = list(t.Keys, ", ", func(_ int, c *Column) string { return c.Name + " " + cmp.Or(c.FormerSQL, c.SQL) + " key" })
+	t.Fingerprint = list(t.OwnKeys(), ", ", func(_ int, c *Column) string { return c.Name + " " + cmp.Or(c.FormerSQL, c.SQL) + " key" })
 	for i := range t.Values {
 		t.Fingerprint += ", " + t.Values[i].Name + " " + cmp.Or(t.Values[i].FormerSQL, t.Values[i].SQL)
 		if t.Values[i].pointer {
@@ -121,6 +123,9 @@ func (t *Table) build() {
 		}
 	}
 
+	if t.tenants {
+		t.Fingerprint = t.Mark() + t.Fingerprint
+	}
 	if t.Schema != DefaultSchema {
 		t.Fingerprint += " in schema " + t.Schema
 	}

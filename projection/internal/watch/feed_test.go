@@ -262,7 +262,7 @@ func TestFollowYieldsOnlyChanges(t *testing.T) {
 	}
 	var got string
 	decode := func(r Row) (string, error) { return strings.TrimSuffix(r.Digest, "+"), nil } // "+" is a field of version 2
-	err := Follow(t.Context(), row("a", 0), results, decode, func(state string, err error) bool {
+	err := Follow(t.Context(), "", row("a", 0), results, decode, func(state string, err error) bool {
 		if err != nil {
 			state = err.Error()
 		}

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -21,6 +23,26 @@ const maxKeyBytes = 4096
 
 // Key is the key of a row in its stored form: the text of each key column, separated by zero bytes.
 type Key string
+
+// tenantMark starts a key that has a tenant. No valid text contains it.
+const tenantMark = "\xff"
+
+// In returns the key of a tenant's row.
+func (k Key) In(tenant string) Key {
+	if tenant == "" {
+		return k
+	}
+	return Key(tenantMark+tenant+tenantMark) + k
+}
+
+// Split reverses [Key.In].
+func (k Key) Split() (tenant string, own Key) {
+	if rest, ok := strings.CutPrefix(string(k), tenantMark); ok {
+		tenant, rest, _ = strings.Cut(rest, tenantMark)
+		k = Key(rest)
+	}
+	return tenant, k
+}
 
 // NewKey encodes a key of t. It rejects a key that the table cannot hold, which would fail the reads of all watchers.
 func NewKey(t *mapping.Table, key reflect.Value) (Key, error) {
@@ -49,10 +71,33 @@ func NewKey(t *mapping.Table, key reflect.Value) (Key, error) {
 }
 
 // Columns returns the text of each key column.
-func (k Key) Columns() []string { return strings.Split(string(k), "\x00") }
+func (k Key) Columns() []string {
+	_, own := k.Split()
+	return strings.Split(string(own), "\x00")
+}
+
+// Names returns the stored forms of the first key column, for [ParkedSQL].
+func (k Key) Names(perTenant bool) []string {
+	names := k.Columns()[:1]
+	if tenant, _ := k.Split(); perTenant {
+		return []string{tenancy.Prefix(tenant, names[0]), tenancy.Key(tenant, names[0])}
+	}
+	return names
+}
 
 // absent is the digest of a row that does not exist.
 const absent = "-"
+
+// refused starts the digest of a row whose tenant is not active. The tenant's state follows.
+const refused = "!"
+
+// Refusal returns an error if the store does not serve the row's tenant.
+func (r Row) Refusal(tenant string) error {
+	if state, ok := strings.CutPrefix(r.Digest, refused); ok {
+		return tenancy.State(state).Refusal(tenant)
+	}
+	return nil
+}
 
 // Row is a stored row that has not been decoded. It is never modified, so watchers can share it.
 type Row struct {
@@ -81,7 +126,9 @@ func (r Row) Decode(t *mapping.Table, v reflect.Value) error {
 // ChangesQuery returns a query for its own [Snapshot], and for the rows of keys whose digests differ from known. It
 // compares contents instead of xmin, because a failover reuses transaction IDs and a switch rewrites unchanged rows. The
 // subqueries hide the lengths of the arrays, so that PostgreSQL plans the statement only once.
-func ChangesQuery(t *mapping.Table, keys []Key, known []string, condition string) (sql string, args []any) {
+//
+// If scope has a tenant, each key has its own. A tenant that is not active changes only the digests of its own keys.
+func ChangesQuery(t *mapping.Table, scope mapping.Scope, keys []Key, known []string, condition string) (sql string, args []any) {
 	columns := make([][]string, len(t.Keys))
 	for _, key := range keys {
 		for i, text := range key.Columns() {
@@ -96,13 +143,25 @@ func ChangesQuery(t *mapping.Table, keys []Key, known []string, condition string
 		aliases += fmt.Sprintf(", c%d", i)
 		sameKey += " AND x." + pgsql.Quote(c.Name) + " = " + c.KeyCast(fmt.Sprintf("u.c%d::%s", i, c.Transport), t.Quoted)
 	}
-	return `
-SELECT * FROM (` + snapshotSQL + `) snapshot LEFT JOIN (
-SELECT u.n, x.* FROM unnest((SELECT $1::text[])` + arrays + `) WITH ORDINALITY AS u(known` + aliases + `, n)
-  LEFT JOIN LATERAL (SELECT encode(sha256(record_send(ROW(` + t.SelectList + `))), 'base64') AS "row digest", ` + t.SelectList + `
-                       FROM ` + t.Quoted + ` x WHERE true` + sameKey + ` LIMIT 1) x ON true
- WHERE coalesce(x."row digest", '` + absent + `') <> u.known) changes ON true
- WHERE ` + condition, args
+	rows, digest := t.Quoted, `x."row digest"`
+	if scope.HasTenant() {
+		tenants := make([]string, len(keys))
+		for i, key := range keys {
+			tenants[i], _ = key.Split()
+		}
+		args = append(args, tenants)
+		arrays, aliases = arrays+fmt.Sprintf(", (SELECT $%d::text[])", len(args)), aliases+", owner"
+		state := "coalesce((SELECT t.state FROM " + pgsql.Quote(scope.Store, "tenants") + " t WHERE t.name = u.owner), '')"
+		digest = "coalesce(" + mapping.IfPerTenant(t.Quoted, "'"+refused+"' || nullif("+state+", 'active')", "NULL") + ", " + digest + ")"
+		rows, scope = mapping.RowsOf(t.Quoted, "u.owner"), mapping.Scope{}
+	}
+	return scope.Restrict(t.Quoted, `
+SELECT * FROM (`+snapshotSQL+`) snapshot LEFT JOIN (
+SELECT u.n, `+digest+`, x.* FROM unnest((SELECT $1::text[])`+arrays+`) WITH ORDINALITY AS u(known`+aliases+`, n)
+  LEFT JOIN LATERAL (SELECT encode(sha256(record_send(ROW(`+t.SelectList+`))), 'base64') AS "row digest", `+t.SelectList+`
+                       FROM `+rows+` x WHERE true`+sameKey+` LIMIT 1) x ON true
+ WHERE coalesce(`+digest+`, '`+absent+`') <> u.known) changes ON true
+ WHERE `+condition, args)
 }
 
 // ScanChanges reads the result of [ChangesQuery].
@@ -112,7 +171,7 @@ func ScanChanges(rows pgx.Rows, t *mapping.Table, keys []Key, fallback int) (_ m
 		var n *int
 		var digest *string
 		cells, targets := columns.Cells()
-		if err := rows.Scan(append([]any{&s.server, &s.standby, &s.xmin, &s.xmax, &n, &digest}, targets...)...); err != nil {
+		if err := rows.Scan(append([]any{&s.server, &s.standby, &s.xmin, &s.xmax, &n, &digest, nil}, targets...)...); err != nil {
 			return nil, s, err
 		}
 		if n == nil { // nothing has changed
@@ -133,7 +192,7 @@ const ProgressSQL = `
 SELECT CASE WHEN c.state = 'running' OR v.role = 'retired' THEN '' ELSE c.state END, c.reason, c.since,
        c.kind <> 'inline' AND (SELECT coalesce(g.committed_at, '-infinity') FROM {schema}.segments g WHERE g.consumer = $1 AND g.version = $2
                                 ORDER BY g.floor, g.committed_at LIMIT 1) < now() - make_interval(secs => $3) IS TRUE,
-       coalesce(p.first - 1, 0), coalesce(p.last, 0)
+       coalesce(p.first - 1, 0), coalesce(p.last, 0), starts_with(c.fingerprint, '` + control.PerTenantView + `')
   FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        (SELECT min(position), max(position) FROM {schema}.projection_pending WHERE consumer = $1 AND version = $2) p(first, last)
  WHERE c.consumer = $1 AND c.version = $2`

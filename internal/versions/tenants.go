@@ -1,0 +1,96 @@
+package versions
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/worker/registry"
+)
+
+// HasTenantsSQL is an expression that reports whether the store has tenants. If an older schema lacks the column, the
+// name refers to the outer query.
+const HasTenantsSQL = `(SELECT (SELECT tenants FROM {schema}.store WHERE singleton) FROM (SELECT false AS tenants) older)`
+
+// HasTenants reports whether the store has tenants.
+func HasTenants(ctx context.Context, db pgsql.DB, store string) (has bool, err error) {
+	err = db.QueryRow(ctx, pgsql.Expand("SELECT "+HasTenantsSQL, store)).Scan(&has)
+	return has, err
+}
+
+// WithTenants reports whether b is a view in a store with tenants.
+func (b Build) WithTenants() bool {
+	return strings.HasPrefix(b.Fingerprint, control.PerTenantView) || strings.HasPrefix(b.Fingerprint, control.GlobalView)
+}
+
+// tenantTables returns the quoted names of the tables of b whose rows belong to the tenant in their column tenant.
+// complete is true if b has no other rows of tenants.
+func (b Build) tenantTables(ctx context.Context, tx pgx.Tx) (tables []string, complete bool, err error) {
+	if b.IsView() && strings.HasPrefix(b.Fingerprint, control.PerTenantView) {
+		return []string{pgsql.Quote(b.Home, b.Storage())}, true, nil
+	} else if len(b.Tables) == 0 {
+		return nil, false, nil
+	}
+	err = tx.QueryRow(ctx, `
+SELECT array_agg(format('%I.%I', $1::text, c.relname) ORDER BY c.oid) FILTER (WHERE a.attname IS NOT NULL),
+       bool_and(a.attname IS NOT NULL OR starts_with(c.relname, '_')) IS NOT FALSE
+  FROM pg_class c LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = 'tenant'
+ WHERE c.relnamespace = to_regnamespace(quote_ident($1)) AND c.relkind IN ('r', 'p')`, b.Storage()).Scan(&tables, &complete)
+	return tables, complete, err
+}
+
+// RestrictToTenants gives the tables of b row-level security by tenant, unless they have it. Shadows inherit it. The
+// store must have tenants.
+func (b Build) RestrictToTenants(ctx context.Context, tx pgx.Tx) error {
+	tables, _, err := b.tenantTables(ctx, tx)
+	if err == nil && len(tables) > 0 {
+		_, err = tx.Exec(ctx, pgsql.Expand("SELECT {schema}.restrict_to_tenant(t::regclass) FROM unnest($1::text[]) t", b.Store), tables)
+	}
+	return err
+}
+
+// PurgeTenant deletes a tenant's rows from every version and shadow of every projection. No worker may still be able to
+// read the tenant's events. It returns the projections that may hold more of the tenant's data, which only a rebuild
+// removes: global views, and handler projections that have a table without the column tenant, or no Tables.
+func PurgeTenant(ctx context.Context, pool Beginner, db pgsql.DB, store, tenant string) (rebuild []string, _ error) {
+	all, err := List(ctx, db, store)
+	if err != nil {
+		return nil, err
+	}
+	for _, first := range slices.CompactFunc(all, func(a, b Build) bool { return a.Name == b.Name }) {
+		err := Transact(ctx, pool, store, first.Name, func(tx pgx.Tx, builds []Build) error {
+			for _, b := range builds {
+				if complete, err := b.purge(ctx, tx, tenant); err != nil {
+					return err
+				} else if !complete {
+					rebuild = append(rebuild, b.Name)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("delete the rows of tenant %q from projection %q: %w", tenant, first.Name, err)
+		}
+	}
+	return slices.Compact(rebuild), nil
+}
+
+func (b Build) purge(ctx context.Context, tx pgx.Tx, tenant string) (complete bool, _ error) {
+	tables, complete, err := b.tenantTables(ctx, tx)
+	if err != nil || len(tables) == 0 {
+		return complete, err
+	}
+	for i, table := range tables { // in one statement, because of foreign keys between the tables
+		tables[i] = fmt.Sprintf("d%d AS (DELETE FROM %s WHERE tenant::text = $1)", i, table)
+	}
+	if err := registry.Fence(ctx, tx, b.Ref); err != nil { // rejects a batch that has already read the events
+		return false, err
+	}
+	_, err = tx.Exec(ctx, "WITH "+strings.Join(tables, ", ")+" SELECT", tenant)
+	return complete, err
+}
