@@ -32,7 +32,7 @@ func (c *command) executeStaged(ctx context.Context, s *stage.Command) (Receipt,
 	appending, span := instrument.Of(c.config.observer).StartAppend(ctx, writes)
 	defer span.End(new(error))
 	writes, _, err := eventstore.PreparePersonal(appending, writes, personal.Protected{}) // adds the command's metadata
-	if err != nil || tenancy.Assign(c.tenant, &writes[0]) != nil {
+	if err != nil || tenancy.Mark(c.tenant, writes[0].Events) != nil {
 		return Receipt{}, stage.ErrDeferred
 	}
 	result, err := s.Append(writes[0], c.work.order[0]) // only Handle is staged, so there is one member

@@ -20,7 +20,8 @@ GRANT EXECUTE ON FUNCTION {schema}.guard_tags(text[]) TO {role};
 -- Revoke start_deletion from a role that must not start the deletion of a stream.
 GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]) TO {role};
 GRANT SELECT ON {schema}.deleted_events TO {role};
-GRANT SELECT, INSERT, UPDATE ON {schema}.tenants TO {role};
+GRANT SELECT, INSERT, UPDATE ON {schema}.tenants, {schema}.placements TO {role};
+GRANT SELECT ON {schema}.shard, {schema}.shard_members TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
 GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased,
   outside, scanned_tags, checked_tags, first_completed_at) ON {schema}.erasures TO {role};

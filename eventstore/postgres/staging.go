@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/worker/staging"
 )
 
@@ -63,6 +64,9 @@ func (s stagingStore) Queue(ctx context.Context, b *pgx.Batch, writes []eventsto
 // plan returns nil if the write cannot be stored, or if a function of a route panics. The write then counts as rejected.
 func (s stagingStore) plan(ctx context.Context, write []eventstore.Write) *plan {
 	defer func() { _ = recover() }() // the dispatcher meets the panic again, and reports it
+	if events := write[0].Events; len(events) > 0 {
+		ctx = tenancy.With(ctx, tenancy.Of(&events[0])) // not as a worker: a paused tenant's write would fail its group
+	}
 	if p, err := s.store.plan(ctx, s.store.pool, write); err == nil && !p.changesLifecycle() {
 		return p
 	}

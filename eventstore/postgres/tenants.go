@@ -45,7 +45,7 @@ func (s *Store) checkStream(ctx context.Context, stream eventstore.StreamID) err
 	}
 	owner, _, named := strings.Cut(stream.ID, "/")
 	switch tenant := tenancy.From(ctx); {
-	case tenant == "" && (named || stream.Category == control.Category), stream.Validate() != nil:
+	case tenant == "" && named, stream.Validate() != nil:
 		return nil
 	case tenant == "":
 		return tenancy.ErrMissing
@@ -67,9 +67,7 @@ func (s *Store) assignTenant(ctx context.Context, writes []eventstore.Write) err
 	tenant := tenancy.From(ctx)
 	for i := range writes {
 		w := &writes[i]
-		if tenant == "" && w.Stream.Category == control.Category {
-			continue
-		} else if tenant == "" {
+		if tenant == "" {
 			return tenancy.ErrMissing
 		} else if err := cmp.Or(s.checkStream(ctx, w.Stream), tenancy.Assign(tenant, w)); err != nil {
 			return err

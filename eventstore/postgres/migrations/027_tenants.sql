@@ -59,13 +59,13 @@ BEGIN
   RETURN (SELECT t.state FROM {schema}.tenants t WHERE t.name = tenant FOR SHARE);
 END $$;
 
--- Refuses an event outside its tenant's streams, and any event of a tenant that must not write. Daybook's own control
--- events need no tenant.
+-- Refuses an event outside its tenant's streams, and any event of a tenant that must not write. The tombstone of a
+-- deletion needs no tenant.
 CREATE FUNCTION {schema}.check_tenant() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
   state text;
 BEGIN
-  IF NEW.flags & (1 << 24) = 0 AND split_part(NEW.stream_id, '-', 1) IN ('daybook_window', 'daybook_deletion') THEN RETURN NEW; END IF;
+  IF NEW.flags & (1 << 24) = 0 AND split_part(NEW.stream_id, '-', 1) = 'daybook_deletion' THEN RETURN NEW; END IF;
   IF NEW.flags & (1 << 24) = 0 OR NEW.tenant = '' OR {schema}.tenant_of(NEW.stream_id) <> NEW.tenant THEN
     PERFORM {schema}.refuse_tenant('', NULL);
   END IF;

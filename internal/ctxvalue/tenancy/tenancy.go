@@ -122,7 +122,7 @@ func Key(tenant, key string) string {
 	if tenant == "" || key == "" {
 		return key
 	}
-	if head, rest, found := strings.Cut(key, "-"); found {
+	if head, rest, found := strings.Cut(key, "-"); found && head != "" {
 		return head + "-" + tenant + "/" + rest
 	}
 	return "-" + tenant + "/" + key
@@ -131,7 +131,7 @@ func Key(tenant, key string) string {
 // maxKey is the length in bytes of the longest stored partition key.
 const maxKey = 512
 
-// Assign marks the events of a prepared write as those of tenant, and gives its partition key the stored form.
+// Assign gives the partition key of a prepared write its stored form, and calls [Mark].
 func Assign(tenant string, w *eventstore.Write) error {
 	if tenant == "" {
 		return nil
@@ -143,8 +143,13 @@ func Assign(tenant string, w *eventstore.Write) error {
 			}
 		}
 	}
-	for i := range w.Events {
-		e := &w.Events[i]
+	return Mark(tenant, w.Events)
+}
+
+// Mark marks prepared events as those of tenant.
+func Mark(tenant string, events []eventstore.EventData) error {
+	for i := 0; i < len(events) && tenant != ""; i++ {
+		e := &events[i]
 		if e.Metadata.Tenant != tenant {
 			return &eventstore.InvalidError{
 				Field: "Metadata.Tenant", Value: e.Metadata.Tenant, Reason: fmt.Sprintf("differs from %q, the tenant of the context", tenant), Remedy: "leave it empty",
