@@ -144,7 +144,7 @@ func (s *Status) estimate(rate float64) {
 type Window struct {
 	// Definition describes the windows for display. Do not parse it.
 	Definition string `json:"definition"`
-	// Watermark is zero if there is none yet.
+	// Watermark is zero if there is none yet. With tenants, it is the highest of theirs.
 	Watermark time.Time `json:"watermark,omitzero"`
 	// Late counts the late events, up to 10,000. MoreLate reports that there are more.
 	Late     int  `json:"late"`
@@ -159,7 +159,7 @@ func (p *Projections) readWindow(ctx context.Context, b versions.Build) (*Window
 	w := &Window{Definition: b.Fields[0]}
 	var micros int64
 	err := p.pool.QueryRow(ctx, fmt.Sprintf(`
-SELECT coalesce((SELECT (state->>'watermark')::bigint FROM %s), 0), (SELECT count(*) FROM (SELECT FROM %s LIMIT $1) l)`,
+SELECT coalesce((SELECT max((state->>'watermark')::bigint) FROM %s), 0), (SELECT count(*) FROM (SELECT FROM %s LIMIT $1) l)`,
 		pgsql.Quote(b.Storage(), versions.WindowClock), pgsql.Quote(b.Storage(), b.Name+"_late")), maxLate+1).Scan(&micros, &w.Late)
 	switch {
 	case pgsql.IsMissing(err), pgsql.Is(err, pgsql.InsufficientPrivilege):

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -26,23 +27,40 @@ const (
 // applier writes the tables of one build. It caches no state, so retries, crashes and takeovers need no special care.
 type applier[S any] struct {
 	*View[S]
-	callsOnFire     bool
-	rowSQL, lateSQL *mapping.Table
-	clockTable      string
-	load, mark, due string
+	statements
+	tenantSQL   *statements // replaces statements in a store with tenants
+	tenant      string      // the owner of all items, or empty
+	callsOnFire bool
+}
+
+// statements holds the SQL of one build.
+type statements struct {
+	rowSQL, lateSQL                       *mapping.Table
+	load, mark, due, loadClock, saveClock string
 }
 
 // bind returns the applier of one build. Only the active build calls OnFire. An inactive build never gets ahead of the
 // active one, so no call is missed.
 func (v *View[S]) bind(schema string, active bool) *applier[S] {
-	rows, load := v.rows.in(schema), loadFixedSQL
+	return &applier[S]{View: v, callsOnFire: active && v.spec.OnFire != nil, statements: v.statements(schema, false), tenantSQL: new(v.statements(schema, true))}
+}
+
+func (v *View[S]) statements(schema string, tenants bool) statements {
+	rows, load, clock := v.rows.in(schema), loadFixedSQL, pgsql.Quote(schema, clockTable)
 	if v.spec.sessions {
 		load = loadSessionsSQL
 	}
-	return &applier[S]{
-		View: v, callsOnFire: active && v.spec.OnFire != nil, rowSQL: rows, lateSQL: v.late.in(schema), clockTable: pgsql.Quote(schema, clockTable),
-		load: expand(load, rows), mark: expand(markSQL, rows), due: expand(dueSQL, rows),
+	s := statements{
+		rowSQL: rows, lateSQL: v.late.in(schema), load: expand(load, rows, tenants), mark: expand(markSQL, rows, tenants), due: expand(dueSQL, rows, tenants),
+		loadClock: "SELECT coalesce((SELECT state FROM " + clock + " WHERE one), '{}')",
+		saveClock: "INSERT INTO " + clock + " (state) VALUES ($1) ON CONFLICT (one) DO UPDATE SET state = excluded.state",
 	}
+	if tenants {
+		s.rowSQL, s.lateSQL = s.rowSQL.WithTenants(), s.lateSQL.WithTenants()
+		s.loadClock = "SELECT coalesce((SELECT state FROM " + clock + " WHERE tenant = $1), '{}')"
+		s.saveClock = "INSERT INTO " + clock + " (state, tenant) VALUES ($1, $2) ON CONFLICT (tenant) DO UPDATE SET state = excluded.state"
+	}
+	return s
 }
 
 // Relaxed implements [consumer.Applier].
@@ -78,9 +96,9 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 	if !p.Relaxed() { // otherwise the worker has set these
 		b.Queue(useIndexesSQL)
 	}
-	b.Queue("SELECT coalesce((SELECT state FROM " + p.clockTable + " WHERE one), '{}')").QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
+	p.queue(b, p.loadClock).QueryRow(func(row pgx.Row) error { return row.Scan(&p.clock) })
 	keys, times := p.spec.probes(p.chunk)
-	b.Queue(p.load, keys, times).Query(p.rows.into(&p.stored))
+	p.queue(b, p.load, keys, times).Query(p.rows.into(&p.stored))
 	err := send(ctx, tx, b)
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege) { // no event is at fault
 		return consumer.Stop(fmt.Errorf("window: %s is missing or not granted to this role: grant USAGE on its schema and "+
@@ -92,11 +110,22 @@ func (p *plan[S]) loadChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 // Apply implements [consumer.Plan].
 func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 	b := &pgx.Batch{}
+	for _, own := range p.byTenant() {
+		if err := own.applyItems(ctx, tx, b); err != nil {
+			return err
+		}
+	}
+	last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
+	return nil
+}
+
+// applyItems applies the items of one tenant. Its last statements stay queued in b.
+func (p *plan[S]) applyItems(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 	for first := true; len(p.items) > 0; p.items, first = p.items[len(p.chunk):], false {
 		if err := p.loadChunk(ctx, tx, b); err != nil {
 			return err
 		}
-		if first && p.callsOnFire {
+		if first && p.callsOnFire && p.tenant == "" { // a consumer that blocks keys cannot commit part of a plan
 			if err := p.fireAhead(ctx, tx, b); err != nil {
 				return err
 			}
@@ -108,7 +137,6 @@ func (p *plan[S]) Apply(ctx context.Context, tx pgx.Tx, last *pgx.Batch) error {
 			return err
 		}
 	}
-	last.QueuedQueries = append(last.QueuedQueries, b.QueuedQueries...)
 	return nil
 }
 
@@ -124,10 +152,10 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 		return err
 	}
 	state, err := json.Marshal(p.clock)
-	if err := errors.Join(err, p.rows.write(b, p.rowSQL, changed.put, changed.removed), p.late.write(b, p.lateSQL, changed.late, nil)); err != nil {
+	if err := errors.Join(err, p.rows.write(b, p.rowSQL, p.tenant, changed.put, changed.removed), p.late.write(b, p.lateSQL, p.tenant, changed.late, nil)); err != nil {
 		return err
 	}
-	b.Queue("INSERT INTO "+p.clockTable+" (state) VALUES ($1) ON CONFLICT (one) DO UPDATE SET state = excluded.state", string(state))
+	p.queue(b, p.saveClock, string(state))
 
 	to := time.UnixMicro(p.clock.Watermark)
 	if p.chunk[len(p.chunk)-1].flush {
@@ -141,7 +169,7 @@ func (p *plan[S]) applyChunk(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error
 			return err
 		}
 	}
-	b.Queue(p.mark, from, to)
+	p.queue(b, p.mark, from, to)
 	return nil
 }
 
@@ -203,7 +231,7 @@ func (p *plan[S]) fireAhead(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error 
 		}
 	}
 	p.unfinished = fired < len(page) || fired == duePage
-	return p.rows.write(b, p.rowSQL, page[:fired], nil)
+	return p.rows.write(b, p.rowSQL, p.tenant, page[:fired], nil)
 }
 
 // Unfinished implements [consumer.Partial].
@@ -231,7 +259,7 @@ func (s *spec[S]) lookAhead(c clock, items []item[S]) (due time.Time, keys []str
 
 // readDue sends b and returns the next page of open windows that end by to. except must not be nil.
 func (a *applier[S]) readDue(ctx context.Context, tx pgx.Tx, b *pgx.Batch, after Row[S], to time.Time, except []string) (page []Row[S], err error) {
-	b.Queue(a.due, after.End, after.Key, after.Start, to, duePage, except).Query(a.rows.into(&page))
+	a.queue(b, a.due, after.End, after.Key, after.Start, to, duePage, except).Query(a.rows.into(&page))
 	err = send(ctx, tx, b)
 	return page, err
 }
@@ -261,7 +289,7 @@ func (a *applier[S]) callOnFire(ctx context.Context, tx pgx.Tx, row Row[S]) (err
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	session, ctx, guarded := handlertx.Open(ctx, tx, "")
+	session, ctx, guarded := handlertx.Open(tenancy.AsWorker(ctx, a.tenant), tx, "")
 	if err = a.spec.OnFire(ctx, guarded, row); err == nil {
 		session.Flush()
 	}

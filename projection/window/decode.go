@@ -63,7 +63,7 @@ type part struct {
 func typed[E any](p part) projection.Event[E] {
 	e := p.event
 	return projection.Event[E]{
-		Payload: p.payload.(E), ID: p.id, Stream: e.Stream, Version: e.Version, Position: e.Position, RecordedAt: e.RecordedAt, Metadata: e.Metadata,
+		Payload: p.payload.(E), ID: p.id, Stream: e.ShortStream(), Version: e.Version, Position: e.Position, RecordedAt: e.RecordedAt, Metadata: e.Metadata,
 	}
 }
 
@@ -129,7 +129,7 @@ func (f Fold[S]) item(p part, index int) item[S] {
 }
 
 func (s *spec[S]) decodeControl(dst []item[S], e *eventstore.RecordedEvent, index int) ([]item[S], error) {
-	if e.Stream != eventstore.NewStreamID(control.Category, s.Name) {
+	if e.ShortStream() != eventstore.NewStreamID(control.Category, s.Name) {
 		return dst, nil
 	}
 	var payload struct {

@@ -227,7 +227,7 @@ func (r *Row[S]) markFired() {
 
 func (g *engine[S]) reject(it *item[S], reason string, missed int) {
 	late := LateEvent{
-		Position: it.event.Position.Ordinal(), ID: it.id, Stream: it.event.Stream.String(), Type: it.event.Type,
+		Position: it.event.Position.Ordinal(), ID: it.id, Stream: it.event.ShortStream().String(), Type: it.event.Type,
 		Key: it.key, At: timeAt(it.at), Missed: missed, Reason: reason,
 	}
 	if g.clock.Watermark > 0 {

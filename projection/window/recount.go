@@ -11,10 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/viewcheck"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/registry"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
 )
 
 // recount yields the rows that the log produces when no event is late, by key and start. It holds about maxRows rows,
@@ -23,7 +25,7 @@ func (s *spec[S]) recount(ctx context.Context, log eventstore.AllReader, maxRows
 	return func(yield func(Row[S], error) bool) {
 		var through eventstore.Position
 		for from := new(rowID); from != nil; {
-			p := &recountPass[S]{engine: s.newEngine(&clock{}), from: *from, maxRows: maxRows}
+			p := &recountPass[S]{engine: s.newEngine(&clock{}), tenant: tenancy.From(ctx), from: *from, maxRows: maxRows}
 			p.wanted = p.covers
 			var err error
 			if through, err = p.read(ctx, log, through); err != nil {
@@ -44,6 +46,7 @@ func (s *spec[S]) recount(ctx context.Context, log eventstore.AllReader, maxRows
 // recountPass computes the rows in [from, ceiling).
 type recountPass[S any] struct {
 	*engine[S]
+	tenant  string
 	from    rowID
 	ceiling *rowID // nil while all remaining rows fit
 	maxRows int
@@ -74,6 +77,11 @@ func (p *recountPass[S]) read(ctx context.Context, log eventstore.AllReader, thr
 }
 
 func (p *recountPass[S]) count(e *eventstore.RecordedEvent) error {
+	if owner := tenancy.Of(&e.EventData); owner != "" && p.tenant == "" {
+		return tenancy.ErrMissing
+	} else if owner != "" && owner != p.tenant {
+		return nil
+	}
 	items, err := p.decodeEvent(nil, e, 0)
 	for i := 0; i < len(items) && err == nil; i++ {
 		if items[i].fold != nil {
@@ -129,8 +137,8 @@ func (v *View[S]) subject() viewcheck.Subject {
 const sampleSQL = `
 SELECT {columns} FROM {table} x
  WHERE (x.key, x.window_start) IN (
-         (SELECT key, window_start FROM {table} ORDER BY key, window_start LIMIT $1) UNION
-         (SELECT key, window_start FROM {table} ORDER BY key DESC, window_start DESC LIMIT $1))
+         (SELECT key, window_start FROM {table} a ORDER BY key, window_start LIMIT $1) UNION
+         (SELECT key, window_start FROM {table} z ORDER BY key DESC, window_start DESC LIMIT $1))
    AND NOT EXISTS (SELECT FROM {late} l WHERE l.key = x.key AND l.at >= x.window_start AND l.at < x.window_end AND l.reason = 'late')`
 
 // sample implements [viewcheck.Sample] with a recount of a few stored windows.
@@ -141,10 +149,21 @@ type sample[S any] struct {
 	recount recountPass[S]
 }
 
-// Load implements [viewcheck.Sample].
-func (s *sample[S]) Load(ctx context.Context, tx pgx.Tx, _ []eventstore.RecordedEvent) error {
-	v := s.view
-	rows, _ := tx.Query(ctx, strings.Replace(expand(sampleSQL, v.rows.in(s.schema)), "{late}", v.late.in(s.schema).Quoted, 1), viewcheck.SampleRows)
+// Load implements [viewcheck.Sample]. With tenants, it samples the tenant of the first event.
+func (s *sample[S]) Load(ctx context.Context, tx pgx.Tx, events []eventstore.RecordedEvent) error {
+	v, args := s.view, []any{viewcheck.SampleRows}
+	table, late := v.rows.in(s.schema), v.late.in(s.schema).Quoted
+	sql := sampleSQL
+	if tenants, err := versions.HasTenants(ctx, tx, v.ConsumerRef().Store); err != nil {
+		return err
+	} else if tenants {
+		if s.recount.tenant = "(none)"; len(events) > 0 {
+			s.recount.tenant = tenancy.Of(&events[0].EventData)
+		}
+		sql, late = strings.ReplaceAll(sql, "{table}", mapping.RowsOf(table.Quoted, "$2::text")), mapping.RowsOf(late, "$2::text")
+		args = append(args, s.recount.tenant)
+	}
+	rows, _ := tx.Query(ctx, strings.Replace(expand(sql, table, false), "{late}", late, 1), args...)
 	defer rows.Close()
 	s.recount.engine = v.spec.newEngine(&clock{})
 	s.recount.wanted = func(id rowID) bool {

@@ -34,25 +34,32 @@ const (
 
 	loadFixedSQL = `
 SELECT {columns} FROM unnest($1::text[], $2::timestamptz[]) u(k, t),
-       LATERAL (SELECT * FROM {table} x WHERE x.key = u.k AND x.window_start = u.t LIMIT 1) x`
+       LATERAL (SELECT * FROM {table} x WHERE {own} x.key = u.k AND x.window_start = u.t LIMIT 1) x`
 	// An event overlaps at most two sessions.
 	loadSessionsSQL = `
 SELECT DISTINCT ON (x.key, x.window_start) {columns} FROM unnest($1::text[], $2::timestamptz[]) u(k, t),
-       LATERAL (SELECT * FROM {table} x WHERE x.key = u.k AND x.window_start < u.t ORDER BY x.window_start DESC LIMIT 2) x`
+       LATERAL (SELECT * FROM {table} x WHERE {own} x.key = u.k AND x.window_start < u.t ORDER BY x.window_start DESC LIMIT 2) x`
 
 	// No open window ends at or before the previous watermark, $1. That bound skips dead index entries.
 	markSQL = `
-UPDATE {table} SET window_firings = window_firings + 1, window_status = CASE window_firings WHEN 0 THEN 'final' ELSE 'corrected' END
- WHERE window_status = 'open' AND window_end > $1 AND window_end <= $2`
+UPDATE {table} x SET window_firings = window_firings + 1, window_status = CASE window_firings WHEN 0 THEN 'final' ELSE 'corrected' END
+ WHERE {own} window_status = 'open' AND window_end > $1 AND window_end <= $2`
 	dueSQL = `
 SELECT {columns} FROM {table} x
- WHERE x.window_status = 'open' AND (x.window_end, x.key, x.window_start) > ($1, $2, $3) AND x.window_end <= $4
+ WHERE {own} x.window_status = 'open' AND (x.window_end, x.key, x.window_start) > ($1, $2, $3) AND x.window_end <= $4
    AND x.key <> ALL ($6::text[])
  ORDER BY x.window_end, x.key, x.window_start LIMIT $5`
 )
 
-func expand(sql string, t *mapping.Table) string {
-	return strings.NewReplacer("{table}", t.Quoted, "{columns}", t.SelectList).Replace(sql)
+// expand completes sql for t. With tenants, {own} selects the one in an additional, last argument.
+func expand(sql string, t *mapping.Table, tenants bool) string {
+	own := ""
+	for n := 1; tenants && own == ""; n++ {
+		if arg := fmt.Sprint("$", n); !strings.Contains(sql, arg) {
+			own = "x.tenant = " + arg + " AND"
+		}
+	}
+	return strings.NewReplacer("{table}", t.Quoted, "{columns}", t.SelectList, "{own}", own).Replace(sql)
 }
 
 // setup creates the tables of a build, whose schema is first in the search path.
@@ -62,8 +69,14 @@ func (v *View[S]) setup(ctx context.Context, tx pgx.Tx) error {
 		return err
 	}
 	rows := v.rows.in(schema)
-	script := []string{rows.CreateSQL, expand(indexSQL, rows), v.late.in(schema).CreateSQL, fmt.Sprintf(clockSQL, pgsql.Quote(schema, clockTable))}
-	_, err := tx.Exec(ctx, strings.Join(script, ";"))
+	script := []string{rows.CreateSQL, expand(indexSQL, rows, false), v.late.in(schema).CreateSQL, fmt.Sprintf(clockSQL, pgsql.Quote(schema, clockTable))}
+	tenants, err := versions.HasTenants(ctx, tx, v.ConsumerRef().Store)
+	if tenants {
+		script, err = v.tenantScript(schema)
+	}
+	if err == nil {
+		_, err = tx.Exec(ctx, strings.Join(script, ";"))
+	}
 	return err
 }
 
@@ -146,13 +159,19 @@ func (t table[R]) into(dst *[]R) func(pgx.Rows) error {
 }
 
 // write queues the statements that delete removed and store put.
-func (t table[R]) write(b *pgx.Batch, to *mapping.Table, put, removed []R) (err error) {
+func (t table[R]) write(b *pgx.Batch, to *mapping.Table, tenant string, put, removed []R) (err error) {
 	defer t.catchPanic("encoding", &err)
 	queue := func(sql string, columns mapping.Columns, rows []R) error {
 		if len(rows) == 0 {
 			return nil
 		}
 		args, _, err := columns.Args(len(rows), reflect.ValueOf(rows).Index)
+		if err == nil && to.PerTenant() {
+			var first []any
+			key := reflect.ValueOf(&mapping.Key[struct{}]{Tenant: tenant}).Elem()
+			first, _, err = to.Keys[:1].Args(len(rows), func(int) reflect.Value { return key })
+			args = append(first, args...)
+		}
 		if err == nil {
 			b.Queue(sql, args...)
 		}
@@ -167,12 +186,13 @@ func (t table[R]) write(b *pgx.Batch, to *mapping.Table, put, removed []R) (err 
 // find returns one page of rows, and the cursor of the next page.
 func (t table[R]) find(ctx context.Context, r versionReader, db projection.Querier, q projection.Query, opts []projection.ReadOption) (page []R, next string, err error) {
 	page = []R{}
-	err = r.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, _ mapping.Scope) (bool, error) {
+	err = r.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, scope mapping.Scope) (bool, error) {
 		s, err := mapping.NewSearch(t.Table, mapping.Query(q))
 		if err != nil {
 			return false, err
 		}
-		rows, err := db.Query(ctx, s.SQL(t.in(schema), guard), s.Args...)
+		table := t.in(schema)
+		rows, err := queryIn(ctx, db, scope, table, s.SQL(table, guard), s.Args...)
 		if err != nil {
 			return false, err
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/projection"
 	"github.com/daybook-go/daybook/projection/internal/extension"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
@@ -23,6 +24,9 @@ const recountRows = 100_000
 
 // View is a projection with one row per key and window. It implements [projection.Definition]: pass it to App.Project,
 // or to projection.Install and a Runner. Create it with [New]. Its methods are safe for concurrent use.
+//
+// In a store with tenants, each tenant has its own rows and its own watermark, and every method acts on the tenant of its
+// context.
 //
 // SQL readers use the views readmodels.<Name> and readmodels.<Name>_late.
 type View[S any] struct {
@@ -38,7 +42,7 @@ type definition = projection.Definition
 
 // versionReader is implemented by the result of [projection.NewExtension].
 type versionReader interface {
-	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(db projection.Querier, schema, guard string, _ mapping.Scope) (bool, error)) error
+	Read(ctx context.Context, db projection.Querier, opts []projection.ReadOption, read func(db projection.Querier, schema, guard string, scope mapping.Scope) (bool, error)) error
 }
 
 // New defines a view. If cfg is invalid, installing, running and using the view return the error.
@@ -80,11 +84,12 @@ func (v *View[S]) Range(ctx context.Context, db projection.Querier, key string, 
 	}
 	const roundUp = time.Microsecond - 1 // pgx truncates to microseconds
 	return func(yield func(Row[S], error) bool) {
-		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, _ mapping.Scope) (found bool, _ error) {
+		err := v.reader.Read(ctx, db, opts, func(db projection.Querier, schema, guard string, scope mapping.Scope) (found bool, _ error) {
 			if err := v.rows.Keys[:1].NormalizeInput(reflect.ValueOf(&Row[S]{Key: key}).Elem()); err != nil {
 				return false, err
 			}
-			rows, err := db.Query(ctx, v.rows.in(schema).ScanSQL+guard+rangeClauses, key, from.Add(roundUp), to.Add(roundUp))
+			t := v.rows.in(schema)
+			rows, err := queryIn(ctx, db, scope, t, t.ScanSQL+guard+rangeClauses, key, from.Add(roundUp), to.Add(roundUp))
 			if err != nil {
 				return false, err
 			}
@@ -135,7 +140,12 @@ func (v *View[S]) appendControl(ctx context.Context, store eventstore.Appender, 
 	if v.err != nil {
 		return eventstore.Token{}, v.err
 	}
-	result, err := store.Append(ctx, controlWrite(v.spec.Name, flush, to))
+	var result eventstore.AppendResult
+	write := controlWrite(v.spec.Name, flush, to)
+	tenant, err := tenancy.Check(ctx, store)
+	if write.Stream = write.Stream.InTenant(tenant); err == nil {
+		result, err = store.Append(ctx, write)
+	}
 	if err != nil {
 		return eventstore.Token{}, fmt.Errorf("window: append a control event for %q: %w", v.spec.Name, err)
 	}

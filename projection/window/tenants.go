@@ -1,0 +1,64 @@
+package window
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/projection/internal/mapping"
+)
+
+// tenantScript returns the statements that create the tables of a build in a store with tenants.
+func (v *View[S]) tenantScript(schema string) ([]string, error) {
+	if err := v.rows.CheckTenantColumn(); err != nil {
+		return nil, fmt.Errorf(`window: a store with tenants fills the column "tenant" itself: remove that field from the value of %q, or give it another db tag`, v.spec.Name)
+	}
+	rows, late := v.rows.in(schema).WithTenants(), v.late.in(schema).WithTenants()
+	return []string{
+		rows.CreateSQL, "CREATE INDEX ON " + rows.Quoted + " (tenant, window_end, key, window_start) WHERE window_status = 'open'",
+		late.CreateSQL, "CREATE INDEX ON " + late.Quoted + " (position)",
+		"CREATE TABLE " + pgsql.Quote(schema, clockTable) + ` (tenant text COLLATE "C" PRIMARY KEY, state jsonb NOT NULL)`,
+	}, nil
+}
+
+// byTenant splits p into plans whose items have one tenant. Without tenants, it returns p.
+//
+// The events that came with a tenant from another store get their own plan. The windows that they make due have already
+// fired there.
+func (p *plan[S]) byTenant() (plans []*plan[S]) {
+	if len(p.items) == 0 || tenancy.Of(&p.items[0].event.EventData) == "" {
+		return []*plan[S]{p}
+	}
+	latest := map[string]*plan[S]{}
+	for _, it := range p.items {
+		tenant, fires := tenancy.Of(&it.event.EventData), p.callsOnFire && !tenancy.Moved(&it.event.EventData)
+		own := latest[tenant]
+		if own == nil || own.callsOnFire != fires {
+			own = &plan[S]{applier: &applier[S]{View: p.View, statements: *p.tenantSQL, tenant: tenant, callsOnFire: fires}}
+			latest[tenant], plans = own, append(plans, own)
+		}
+		own.items = append(own.items, it)
+	}
+	p.items = nil
+	return plans
+}
+
+// queue queues one of the applier's statements, with the tenant as its last argument if there is one.
+func (a *applier[S]) queue(b *pgx.Batch, sql string, args ...any) *pgx.QueuedQuery {
+	if a.tenant != "" {
+		args = append(args, a.tenant)
+	}
+	return b.Queue(sql, args...)
+}
+
+// queryIn runs a reader's query on the rows of t that are in scope.
+func queryIn(ctx context.Context, db projection.Querier, scope mapping.Scope, t *mapping.Table, sql string, args ...any) (pgx.Rows, error) {
+	if t.CheckTenantColumn() == nil { // otherwise the column belongs to the value, and the store has no tenants
+		sql, args = scope.Restrict(t.Quoted, sql, args)
+	}
+	return db.Query(ctx, sql, args...)
+}
