@@ -14,7 +14,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/service"
@@ -67,6 +69,9 @@ func Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) error {
 // If synchronous_commit is off, Enqueue turns it on for tx, so that the database cannot lose a published message. It
 // changes no other setting.
 //
+// In a store with tenants, each message needs a tenant that the store serves, usually that of ctx. Its Key is stored
+// with the tenant, as that of an event is.
+//
 // Invalid input returns an [*eventstore.InvalidError] before any statement is sent, and tx remains usable. After any
 // other error tx is aborted. If that error is [eventstore.ErrBusy], the whole transaction may be retried.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) error {
@@ -100,7 +105,8 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 	}
 	sql := pgsql.Expand(enqueueSQL, string(s))
 	args := []any{cols.topics, cols.keys, cols.ids, cols.types, cols.schemaVersions, cols.contentTypes, cols.flags,
-		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes}
+		cols.tenants, cols.correlations, cols.causations, cols.actors, cols.headers, cols.data, cols.keyHashes,
+		cols.tenantKeys, cols.tenantHashes, cols.accepted}
 	if c, ok := tx.(*pgsql.Committing); ok {
 		c.Last.Queue(sql, args...).Fn = func(results pgx.BatchResults) error { return s.insertError(results.Exec()) }
 		return nil
@@ -110,7 +116,7 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, messages ...Message) err
 
 func (s Schema) insertError(_ pgconn.CommandTag, err error) error {
 	if err != nil {
-		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), addRemedy(err))
+		return fmt.Errorf("outbox: enqueue in schema %q: %w", string(s), addRemedy(tenantsql.Explain(err)))
 	}
 	return nil
 }
@@ -122,13 +128,17 @@ type columns struct {
 	ids, keyHashes        []string
 	schemaVersions, flags []int32
 	headers, data         [][]byte
+	// Only a store with tenants uses these. They end with the last message that names a tenant. accepted means that a
+	// worker continues work which the store has already accepted.
+	tenantKeys, tenantHashes []string
+	accepted                 []bool
 }
 
 // envelopes returns the payloads that contain personal values, which must be encrypted before they are stored.
 func (c columns) envelopes() (payloads []personal.Payload) {
 	for i, data := range c.data {
 		if personal.IsEnvelope(data) {
-			payloads = append(payloads, personal.Payload{Data: &c.data[i], Owner: uuid.MustParse(c.ids[i])})
+			payloads = append(payloads, personal.Payload{Data: &c.data[i], Owner: uuid.MustParse(c.ids[i]), Tenant: c.tenants[i]})
 		}
 	}
 	return payloads
@@ -165,6 +175,9 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		}
 		r.topics, r.keys, r.ids = append(r.topics, m.Topic), append(r.keys, m.Key), append(r.ids, e.ID.String())
 		r.keyHashes = append(r.keyHashes, keyHash(m.Key))
+		if tenant := e.Metadata.Tenant; tenant != "" || tenancy.IsBatch(ctx) {
+			r.addTenant(ctx, i, m, tenant)
+		}
 		r.types, r.contentTypes = append(r.types, e.Type), append(r.contentTypes, e.ContentType)
 		r.schemaVersions, r.flags = append(r.schemaVersions, int32(e.SchemaVersion)), append(r.flags, int32(e.Flags))
 		r.tenants, r.actors = append(r.tenants, e.Metadata.Tenant), append(r.actors, e.Metadata.Actor)
@@ -173,6 +186,14 @@ func prepare(ctx context.Context, messages []Message) (columns, error) {
 		r.headers, r.data = append(r.headers, pgsql.NotNull(headers)), append(r.data, pgsql.NotNull(e.Data))
 	}
 	return r, nil
+}
+
+// addTenant sets the columns of message i for a store with tenants. Only the database knows whether it is one.
+func (c *columns) addTenant(ctx context.Context, i int, m Message, tenant string) {
+	key, gap := tenancy.Key(tenant, m.Key), make([]string, i-len(c.accepted))
+	c.tenantKeys, c.tenantHashes = append(append(c.tenantKeys, gap...), key), append(append(c.tenantHashes, gap...), keyHash(key))
+	// A new command is never exempt, because a tenant that is moving would lose it.
+	c.accepted = append(append(c.accepted, make([]bool, len(gap))...), tenancy.IsBatch(ctx) || tenancy.IsWorker(ctx, tenant) && m.Topic != "commands")
 }
 
 // keyHash returns the hash of [eventstore.PartitionOf] in decimal. The SQL function partition_of would compute it byte by
@@ -249,14 +270,18 @@ const enqueueSQL = `
 WITH safe AS MATERIALIZED (
   SELECT set_config('synchronous_commit',
                     CASE current_setting('synchronous_commit') WHEN 'off' THEN 'on' ELSE current_setting('synchronous_commit') END, true) AS commit,
-         (SELECT s.partitions FROM {schema}.store s) AS partitions)
+         s.partitions, s.tenants FROM {schema}.store s)
 INSERT INTO {schema}.outbox (first_position, last_position, partition, topic, key, id, type, schema_version, content_type, flags,
                              tenant, correlation_id, causation_id, actor, headers, data)
-SELECT m.position, m.position, m.key_hash::numeric % m.partitions, m.topic, m.key, m.id::uuid, m.type, m.schema_version, m.content_type, m.flags,
+SELECT m.position, m.position, (CASE WHEN m.owned THEN m.tenant_hash ELSE m.key_hash END)::numeric % m.partitions, m.topic,
+       CASE WHEN m.owned THEN m.tenant_key ELSE m.key END, m.id::uuid, m.type, m.schema_version, m.content_type,
+       CASE WHEN m.owned THEN m.flags & ~(1 << 25) | (1 << 24) ELSE m.flags END,
        m.tenant, m.correlation_id, m.causation_id, m.actor, m.headers, m.data
-  FROM (SELECT nextval('{schema}.log_position') AS position, safe.partitions, u.*
+  FROM (SELECT nextval('{schema}.log_position') AS position, safe.partitions, safe.tenants AND u.tenant <> '' AS owned, u.*
           FROM safe,
                unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::int[], $6::text[], $7::int[],
-                      $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[], $13::bytea[], $14::text[])
-               AS u(topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data, key_hash)
+                      $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[], $13::bytea[], $14::text[], $15::text[], $16::text[], $17::boolean[])
+               AS u(topic, key, id, type, schema_version, content_type, flags, tenant, correlation_id, causation_id, actor, headers, data, key_hash,
+                    tenant_key, tenant_hash, accepted)
+         WHERE CASE WHEN safe.tenants THEN {schema}.admit_message(u.tenant, u.accepted IS TRUE) ELSE true END
         OFFSET 0) AS m`

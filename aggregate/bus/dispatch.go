@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -97,9 +98,13 @@ func (b *Bus) Dispatch(ctx context.Context, command Command) (reply Reply, err e
 // [*InvalidCommandError] if the payload cannot be encoded or the address is invalid.
 func (b *Bus) Prepare(ctx context.Context, payload any, opts ...SendOption) (command Command, err error) {
 	defer b.recoverPanic(ctx, &command, &err)
-	c, route, _, err := b.newCommand(ctx, payload, opts)
+	c, route, generated, err := b.newCommand(ctx, payload, opts)
 	if err != nil {
 		return Command{}, err
+	}
+	if generated { // a store with tenants then keeps the ID
+		c.ID = tenancy.TagID(c.Metadata.Tenant, c.ID)
+		c.Key = c.ID.String()
 	}
 	if err := route.encodePayload(&c); err != nil {
 		return Command{}, &InvalidCommandError{Type: c.Type, ID: c.ID, Err: err}

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // storeTimeout limits the write that stores an expiry. The command's own deadline has passed by then.
@@ -58,6 +60,9 @@ func Idempotent(store eventstore.OnceAppender, opts ...IdempotentOption) Middlew
 
 func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Reply, error) {
 	state := c.state
+	if err := i.checkTenant(ctx, c); err != nil {
+		return Reply{}, err
+	}
 	if state == nil || state.route.withoutKey {
 		return next(ctx, c)
 	}
@@ -92,6 +97,21 @@ func (i *idempotent) handle(ctx context.Context, c *Command, next Handler) (Repl
 	reply, err = requireKeyUsed(ctx, c, reply, err)
 	reply.Settled = true
 	return reply, err
+}
+
+// checkTenant refuses a command that names another tenant than its sender's context, if the store has tenants.
+func (i *idempotent) checkTenant(ctx context.Context, c *Command) error {
+	if c.state == nil {
+		return nil
+	}
+	sender := cmp.Or(tenancy.From(c.state.base), tenancy.From(ctx))
+	if sender == "" || sender == c.Metadata.Tenant {
+		return nil
+	}
+	if tenant, err := tenancy.Check(ctx, i.store); tenant == "" || err != nil {
+		return err
+	}
+	return &InvalidCommandError{Type: c.Type, ID: c.ID, Err: tenancy.Mismatch(c.Metadata.Tenant, sender)}
 }
 
 func requireKeyUsed(ctx context.Context, c *Command, reply Reply, err error) (Reply, error) {

@@ -46,8 +46,8 @@ func (a *API) toProblem(err error) *Problem {
 	return serverProblem(err)
 }
 
-// protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization and validation. Neither
-// the registry nor the hooks of Config can override these.
+// protocolProblem maps the errors of preconditions, admission, idempotency keys, authorization, tenants and validation.
+// Neither the registry nor the hooks of Config can override these.
 func protocolProblem(err error) *Problem {
 	var (
 		version *aggregate.VersionError
@@ -84,6 +84,12 @@ func protocolProblem(err error) *Problem {
 		return &Problem{Kind: kindExpired} // no Retry-After, because this key's outcome is final
 	case errors.Is(err, bus.ErrForbidden):
 		return &Problem{Kind: kindForbidden}
+	case isAny(err, eventstore.ErrNoTenant, eventstore.ErrUnknownTenant): // their texts are meant for operators
+		return &Problem{Kind: kindForbidden, Title: "The caller has no known tenant", Rule: "tenant-unknown", Err: err}
+	case errors.Is(err, eventstore.ErrTenantSuspended):
+		return &Problem{Kind: kindForbidden, Title: "The tenant is suspended", Rule: "tenant-suspended", Err: err}
+	case errors.Is(err, eventstore.ErrTenantMoved):
+		return &Problem{Kind: kindUnavailable, Title: "The tenant is being moved", Rule: "tenant-moved", RetryAfter: 2 * time.Second, Err: err}
 	case errors.As(err, &invalid) && invalid.Err != nil:
 		return validationProblem(invalid.Err.Error())
 	}

@@ -33,7 +33,7 @@ type ProblemType struct {
 //	400  syntax                 malformed header, path, body or cursor, or text that contains NUL
 //	400  key-missing            no Idempotency-Key
 //	401  caller                 not authenticated
-//	403  forbidden              not authorized
+//	403  forbidden              not authorized; for a tenant, the rule is tenant-unknown or tenant-suspended
 //	404  not-found              no such route, stream, view row or operation
 //	405  method                 wrong method; Allow lists the valid ones
 //	406  not-acceptable         an operation is available only as JSON or as an event stream
@@ -56,7 +56,7 @@ type ProblemType struct {
 //	503  busy                   conflicts with concurrent writes
 //	503  timeout                the command or query timed out
 //	503  unconfirmed            the write may or may not be stored
-//	503  unavailable            the database or another dependency is unavailable
+//	503  unavailable            the database or another dependency is unavailable; or the rule is tenant-moved
 //	503  stale                  the read model has not reached the token
 //	503  stopped                the read model is not running
 //	503  set-aside              a failed event blocks a key of the read model

@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 )
 
@@ -21,6 +22,7 @@ var ErrUnauthenticated = errors.New("commandhttp: caller not known")
 // Caller is the authenticated sender of a request.
 type Caller struct {
 	// Tenant is the caller's organization. Under overload, Config.Gate shares capacity fairly between tenants.
+	// In a store with tenants, it selects the data that commands, operations and queries reach.
 	Tenant string
 	// Actor is the user or program that sent the request.
 	Actor string
@@ -77,7 +79,7 @@ func (a *API) begin(r *http.Request, class admission.Class, public bool) (*reque
 			req.class = caller.Class
 		}
 	}
-	ctx := instrument.ForBus(r.Context(), a.cfg.Bus)
+	ctx := instrument.ForBus(tenancy.AsCaller(r.Context()), a.cfg.Bus)
 	ctx = eventstore.WithMetadata(continueTrace(ctx, r.Header), req.caller.metadata())
 	if a.cfg.Gate != nil {
 		ctx = bus.Admitted(ctx) // so that a gate on the bus does not admit the command a second time

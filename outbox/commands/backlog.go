@@ -9,7 +9,7 @@ import (
 // maxUnordered is the number of unordered commands that are buffered per type.
 const maxUnordered = 2000
 
-// backlog tracks the commands of one type that need no order: those without a target, and the calls of sagas. Each has a
+// backlog tracks the commands of one type and tenant that need no order: those without a target, and the calls of sagas. Each has a
 // key of its own, so those that wait for a retry or a limit could fill the buffer and pause the reading of all types.
 // The excess stays in the outbox instead.
 //
@@ -20,6 +20,10 @@ type backlog struct {
 	unread map[int]*keyQueue
 }
 
+type backlogID struct{ tenant, commandType string }
+
+func backlogOf(e *entry) backlogID { return backlogID{e.tenant, e.command.Type} }
+
 // hasRoom reports whether n more commands of b may be buffered. Beyond half of the buffer, a type gets only a few.
 func (q *keyQueues) hasRoom(b *backlog, n int) bool {
 	return b.buffered == 0 ||
@@ -28,7 +32,7 @@ func (q *keyQueues) hasRoom(b *backlog, n int) bool {
 
 // leaveUnread records the position of an unordered command, unless it can be buffered. It reports whether it did.
 func (q *keyQueues) leaveUnread(e *entry) bool {
-	b, partition := q.backlogs[e.command.Type], e.event.Partition
+	b, partition := q.backlogs[backlogOf(e)], e.event.Partition
 	if b == nil {
 		return false
 	}
@@ -36,21 +40,21 @@ func (q *keyQueues) leaveUnread(e *entry) bool {
 		return false
 	}
 	if b.unread[partition] == nil {
-		b.unread[partition] = &keyQueue{name: e.command.Type, partition: partition, from: e.position(), unordered: true}
+		b.unread[partition] = &keyQueue{name: e.command.Type, partition: partition, tenant: e.tenant, from: e.position(), unordered: true}
 	}
 	b.unread[partition].through = e.position()
 	return true
 }
 
 // countUnordered adds n to the buffered commands of a type.
-func (q *keyQueues) countUnordered(commandType string, n int) {
-	b := q.backlogs[commandType]
+func (q *keyQueues) countUnordered(id backlogID, n int) {
+	b := q.backlogs[id]
 	if b == nil {
 		b = &backlog{unread: map[int]*keyQueue{}}
-		q.backlogs[commandType] = b
+		q.backlogs[id] = b
 	}
 	if b.buffered += n; b.buffered == 0 && len(b.unread) == 0 {
-		delete(q.backlogs, commandType)
+		delete(q.backlogs, id)
 	}
 }
 
@@ -69,12 +73,13 @@ func (q *keyQueues) dueBacklogs() (ranges []keyQueue) {
 
 // refillBacklog buffers entries, which are the unfinished commands of a range up to the position through.
 func (q *keyQueues) refillBacklog(read keyQueue, entries []*entry, through int64) {
-	unread := q.backlogs[read.name].unread
+	id := backlogID{read.tenant, read.name}
+	unread := q.backlogs[id].unread
 	if unread[read.partition].from = through + 1; through >= unread[read.partition].through {
 		delete(unread, read.partition)
 	}
 	for _, e := range entries {
 		q.buffer(q.keyOf(e), e)
 	}
-	q.countUnordered(read.name, 0)
+	q.countUnordered(id, 0)
 }

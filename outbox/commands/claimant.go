@@ -272,7 +272,9 @@ func (c *claimant) release(ctx context.Context) error {
 	if len(positions) == 0 {
 		return nil
 	}
-	declined, _ := c.selectClaims(func(held *claim) bool { return errors.As(held.err, new(*handover)) })
+	declined, _ := c.selectClaims(func(held *claim) bool {
+		return errors.As(held.err, new(*handover)) || errors.Is(held.err, errPaused) || errors.Is(held.err, errGone)
+	})
 	var returned []int64
 	states := map[*entry]retryState{}
 	for _, position := range positions {

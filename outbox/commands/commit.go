@@ -14,6 +14,7 @@ import (
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
@@ -53,7 +54,7 @@ func (p *commitPlan) Load(batch *pgx.Batch) {
 	}
 	if len(p.finished) > 0 {
 		p.cfg.probe(probeRan)
-		batch.Queue(p.sql.finish, finishArgs(p.finished)...).Query(p.collectFinished)
+		batch.Queue(p.unlessDeleted(p.sql.finish, p.finished), finishArgs(p.finished)...).Query(p.collectFinished)
 	}
 }
 
@@ -83,7 +84,7 @@ func notifyWatchers(entries ...*entry) {
 	for i, e := range entries {
 		ids[i] = e.command.ID
 	}
-	watchers.notify(ids)
+	watchers.Notify(ids)
 }
 
 // collectFinished sets p.replies and p.failed from the rows that finishSQL returns.
@@ -106,6 +107,7 @@ func (p *commitPlan) collectFinished(rows pgx.Rows) error {
 // sendReplies writes replies to the outbox. It logs and skips an invalid reply, which would otherwise block all later
 // commands.
 func (p *commitPlan) sendReplies(ctx context.Context, tx pgx.Tx) error {
+	ctx = tenancy.AsBatch(ctx)
 	var messages []outbox.Message
 	for _, e := range p.replies {
 		m, err := encodeReply(e)
@@ -140,11 +142,11 @@ func finishArgs(finished []*entry) []any {
 		if res.state == bus.OperationDone {
 			fraction = 1
 		}
-		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, wire.ScopeOf(c)), append(types, c.Type), append(states, string(res.state))
+		ids, scopes, types, states = append(ids, c.ID.String()), append(scopes, e.scope()), append(types, c.Type), append(states, string(res.state))
 		notes, codes, reasons = append(notes, note), append(codes, res.code), append(reasons, res.reason)
 		contentTypes, streams, tokens = append(contentTypes, res.contentType), append(streams, textOf(res.stream)), append(tokens, textOf(res.token))
 		fractions[i], results[i], versions[i] = float32(fraction), append([]byte{}, res.value...), int64(res.version)
-		deadlines[i] = deadlineOf(c)
+		deadlines[i] = wire.DeadlineOf(c)
 		accepted[i] = e.event.RecordedAt
 		if res.state != bus.OperationExpired && !e.began.IsZero() {
 			ages[i] = new(time.Since(e.began).Seconds())

@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/registry"
 	"github.com/daybook-go/daybook/internal/worker/report"
@@ -91,6 +92,7 @@ type Dispatcher struct {
 	calls           service.Guard[callLabel]
 	lifecycle       service.Lifecycle
 	lacksIdempotent atomic.Bool
+	tenants         tenantsql.Gate
 
 	busy    atomic.Int32 // workers in use
 	clock   retryClock

@@ -11,9 +11,11 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -24,7 +26,8 @@ const maxSagaRowAge = time.Second
 type entry struct {
 	event     eventstore.RecordedEvent
 	command   bus.Command
-	decodeErr error // why the command cannot be decoded
+	tenant    string // empty in a store without tenants
+	decodeErr error  // why the command cannot be decoded
 	progress  progress
 	unordered bool       // it has no target, or it is a saga's call
 	policy    flow.Retry // of its saga step; Attempts is 0 if there is none
@@ -39,6 +42,7 @@ type entry struct {
 	began  time.Time // zero until the command starts
 	result *result   // nil until the command finishes
 	key    *keyQueue
+	share  *fair.Share // nil unless a leader has buffered a tenant's command
 	undos  []*keyQueue // keys whose first command undoes this one
 	budget timeBudget
 	offer  offer
@@ -52,6 +56,9 @@ type entry struct {
 }
 
 func (e *entry) position() int64 { return e.event.Position.Ordinal() }
+
+// scope returns the stored scope of the command's key and operation.
+func (e *entry) scope() string { return tenancy.Scope(e.tenant, wire.ScopeOf(e.command)) }
 
 // urgency returns the command's priority, where 0 is the most urgent.
 func (e *entry) urgency() int {
@@ -90,7 +97,7 @@ func (d *Dispatcher) decodeEntries(ctx context.Context, events []eventstore.Reco
 		e := &entry{event: event, fromSaga: event.Metadata.Headers[wire.HeaderSaga] != "", budget: timeBudget{timeout: d.cfg.Timeout}}
 		e.command, e.decodeErr = wire.Decode(event)
 		e.unordered = event.Version == 0 && (e.command.Target == "" || d.bus.RouteInfo(event.Type).Call)
-		e.policy = wire.RetryOf(event)
+		e.policy, e.tenant = wire.RetryOf(event), tenancy.Of(&event.EventData)
 		if entries[i] = e; e.position() <= horizon {
 			ids = append(ids, event.ID.String())
 		}
@@ -127,15 +134,16 @@ SELECT ` + commandColumns + ` FROM unnest($1::bigint[]) p,
        LATERAL (SELECT * FROM {schema}.outbox o WHERE o.first_position = p AND o.topic = 'commands' LIMIT 1) e`
 
 	// These queries return nothing if commands in the range may have been cleaned.
-	byKeySQL         = rangeStart + `o.key = $2` + rangeEnd
-	byTypeSQL        = rangeStart + `o.type = $2` + rangeEnd
-	withoutTargetSQL = rangeStart + `o.type = $2 AND o.key = o.id::text` + rangeEnd
+	byKeySQL         = rangeStart + `o.partition = $1::int AND o.key = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
+	byTypeSQL        = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant)` + rangeEnd
+	withoutTargetSQL = rangeStart + `o.partition = $1::int AND o.type = $2 AND $7::text IN ('', o.tenant) AND replace(o.key, '-' || o.tenant || '/', '-') = o.id::text` + rangeEnd
+	byTenantSQL      = rangeStart + `o.tenant = $7 AND o.first_position BETWEEN ($1::bigint[])[o.partition + 1] AND ($2::bigint[])[o.partition + 1]` + rangeEnd
 
 	rangeStart = `
 SELECT ` + commandColumns + ` FROM (
   SELECT e.*, sum(` + pagesize.EventSize + `) OVER (ORDER BY e.first_position ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
     FROM (SELECT * FROM {schema}.outbox o
-           WHERE o.partition = $1::int AND o.topic = 'commands' AND `
+           WHERE o.topic = 'commands' AND `
 	rangeEnd = ` AND o.data IS NOT NULL AND o.first_position BETWEEN $3 AND $4
            ORDER BY o.first_position LIMIT $5) e) e
  WHERE coalesce(e.bytes_before, 0) < $6 AND NOT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $3)

@@ -14,10 +14,12 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
-	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 const (
@@ -47,6 +49,9 @@ func (d *Dispatcher) execute(ctx context.Context, e *entry) (result, error) {
 // runEntry runs a command. After an error, the command is still unfinished. A [*handover] error means that it needs a
 // process with different code, and errWaits that it needs another turn.
 func (d *Dispatcher) runEntry(ctx context.Context, e *entry) (result, error) {
+	if err := d.checkTenant(ctx, e, e.retry.failures > 0); err != nil {
+		return result{}, err
+	}
 	if e.decodeErr != nil {
 		res := result{state: bus.OperationFailed, code: CodeInvalid, reason: e.decodeErr.Error(), finalized: true}
 		if e.event.Version > 0 { // a misrouted event
@@ -92,6 +97,11 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		reply, err := d.callHandler(ctx, c, time.Until(deadline))
 		if ctx.Err() != nil {
 			return result{}, context.Cause(ctx)
+		}
+		if tenancy.IsPaused(err) || errors.Is(err, eventstore.ErrUnknownTenant) {
+			if err := d.checkTenant(ctx, e, true); err != nil {
+				return result{}, err
+			}
 		}
 		if res, ok := classify(reply, err); ok {
 			if res.state == bus.OperationExpired && !c.PastDeadline(time.Now()) { // cancelled by an undo, or by a dispatcher that then crashed
@@ -144,8 +154,9 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 // timeout that was caused by a lock on the store is returned as an outage.
 func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, timeout time.Duration, dispatch func(context.Context, bus.Command) (bus.Reply, error)) (bus.Reply, error) {
 	var reply bus.Reply
-	began, locks := time.Now(), d.watchLocks(ctx, timeout)
-	err := d.calls.Call(ctx, callLabel{c.Type, c.ID}, timeout, func(ctx context.Context) (err error) {
+	began, label, locks := time.Now(), callLabel{c.Type, c.ID}, watch.Locks(ctx, d.conns, d.schema, timeout)
+	c.ID = wire.SenderID(tenancy.Worker(ctx), c)
+	err := d.calls.Call(ctx, label, timeout, func(ctx context.Context) (err error) {
 		select {
 		case d.slots <- struct{}{}:
 			defer func() { <-d.slots }()
@@ -155,9 +166,9 @@ func (d *Dispatcher) callBus(ctx context.Context, c bus.Command, timeout time.Du
 		reply, err = dispatch(ctx, c)
 		return err
 	})
-	err = locks.stop(ctx, err)
+	err = locks.Stop(ctx, err)
 	if errors.Is(err, service.ErrAbandoned) {
-		d.log.Warn("command handler abandoned: it ignores the end of its context and is still running", "type", c.Type, "id", c.ID, "since", began)
+		d.log.Warn("command handler abandoned: it ignores the end of its context and is still running", "type", c.Type, "id", label.id, "since", began)
 		return bus.Reply{}, err
 	}
 	return reply, err
@@ -230,69 +241,3 @@ func (d *Dispatcher) trackOutage(err error) {
 		d.log.Warn("commands are waiting for the database", "reason", err.Error())
 	}
 }
-
-// lockWatch finds out whether a call ran out of time because of another session's lock. It samples while the call runs,
-// because a wait leaves no trace once it is cancelled. A call that ends within a quarter of its time costs no query.
-type lockWatch struct {
-	d        *Dispatcher
-	deadline time.Time
-	timer    *time.Timer
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when sampling has ended, if it began
-
-	tableLocked bool // a table of the store was locked against writes
-	waited      bool // a session waited for a lock of any kind
-}
-
-// watchLocks starts to watch a call that may take timeout. The caller must call stop.
-func (d *Dispatcher) watchLocks(ctx context.Context, timeout time.Duration) *lockWatch {
-	w := &lockWatch{d: d, deadline: time.Now().Add(timeout), done: make(chan struct{})}
-	ctx, w.cancel = context.WithCancel(ctx)
-	w.timer = time.AfterFunc(timeout/4, func() {
-		defer close(w.done)
-		for w.sample(ctx); backoff.Sleep(ctx, max(timeout/8, backoff.DefaultMin)); {
-			w.sample(ctx)
-		}
-	})
-	return w
-}
-
-// stop ends the watch and returns err, marked as an outage if a lock explains the timeout.
-//
-// A locked table explains any timeout, since the call may have queued in this process behind a blocked call. Other lock
-// waits count only if the timeout interrupted a statement of the store. Otherwise a slow handler would be excused by
-// the sessions that wait for its locks.
-func (w *lockWatch) stop(ctx context.Context, err error) error {
-	w.cancel()
-	if !w.timer.Stop() {
-		<-w.done
-	}
-	if !errors.Is(err, context.DeadlineExceeded) || time.Now().Before(w.deadline) {
-		return err
-	}
-	w.sample(ctx)
-	if w.tableLocked || w.waited && outage.Interrupted(err) {
-		return outage.Mark(fmt.Errorf("another session's lock blocks the store (see pg_locks): %w", err))
-	}
-	return err
-}
-
-// sample records the current locks. A failed query is no evidence of a lock, and is ignored.
-func (w *lockWatch) sample(ctx context.Context) {
-	ctx, cancel := w.d.latency.WithTimeout(ctx, settleTimeout)
-	defer cancel()
-	var tableLocked, waited bool
-	if w.d.conns.Background.QueryRow(ctx, locksSQL, w.d.schema).Scan(&tableLocked, &waited) == nil {
-		w.tableLocked, w.waited = w.tableLocked || tableLocked, w.waited || waited
-	}
-}
-
-// locksSQL includes table locks that are only requested, because writers queue behind them. A wait for a row names no
-// database, so the session's other locks identify it.
-const locksSQL = `
-WITH l AS MATERIALIZED (SELECT * FROM pg_locks),
-     here AS (SELECT * FROM l WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database()))
-SELECT EXISTS (SELECT FROM here JOIN pg_class c ON c.oid = here.relation JOIN pg_namespace n ON n.oid = c.relnamespace
-                WHERE n.nspname = $1 AND here.locktype = 'relation'
-                  AND here.mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')),
-       EXISTS (SELECT FROM l WHERE NOT granted AND pid IN (SELECT pid FROM here))`

@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // defaultWaitForReader replaces a zero Config.WaitForHandler for commands that only different code can read.
@@ -197,7 +198,7 @@ func (d *Dispatcher) standbyReason(ctx context.Context, db pgsql.Conn) (reason s
 func (d *Dispatcher) waitReason(ctx context.Context, db pgsql.DB, h *handover) (string, error) {
 	c := h.command
 	var waits bool
-	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, deadlineOf(c)).Scan(&waits); err != nil {
+	if err := db.QueryRow(ctx, pgsql.Expand(waitsSQL, d.schema), c.ID.String(), h.until, wire.DeadlineOf(c)).Scan(&waits); err != nil {
 		return "", fmt.Errorf("commands: check command %s: %w", c.ID, err)
 	}
 	if !waits || h.unknownType && d.handles(c.Type) || !h.yieldUntil.IsZero() && time.Now().After(h.yieldUntil) {

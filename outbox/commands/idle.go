@@ -66,9 +66,11 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 
 var unfinishedSQL = `
 SELECT ` + strings.TrimSuffix(commandColumns, "e.data") + `''::bytea FROM {schema}.outbox e
- WHERE e.topic = 'commands' AND e.data IS NOT NULL AND e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `)
-   AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
-   AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'
+ WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + unfinishedCondition + `
  ORDER BY e.first_position LIMIT $1`
+
+const unfinishedCondition = `e.topic = 'commands' AND e.data IS NOT NULL
+   AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
+   AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'`
 
 const notDueSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`

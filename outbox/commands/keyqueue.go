@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // Reading pauses at these limits. Beyond half of them only the first command of each key is buffered.
@@ -31,13 +32,18 @@ type keyQueues struct {
 	timed                     []*keyQueue      // keys that wait for a retry or a deadline, sorted by due
 	limiters                  limiters
 	retrying                  map[*entry]retryState // a copy of entry.retry, which a worker may be changing
-	backlogs                  map[string]*backlog   // by command type
+	backlogs                  map[backlogID]*backlog
+
+	shares fair.Shares
+	paused []*keyQueue // the keys of paused tenants
 }
 
 // keyQueue holds the buffered commands of one partition key, in order.
 type keyQueue struct {
 	name      string
 	partition int
+	tenant    string
+	share     *fair.Share // of its entries
 	entries   []*entry
 	// The key's commands in the position range [from, through] did not fit and must be read again. from is 0 if there
 	// are none.
@@ -55,18 +61,31 @@ type keyQueue struct {
 func newKeyQueues(depth int) keyQueues {
 	return keyQueues{
 		depth: depth, keys: map[string]*keyQueue{}, sagaKeys: map[uuid.UUID]*keyQueue{}, maxBuffered: maxBuffered, maxUnordered: maxUnordered,
-		now: time.Now, retrying: map[*entry]retryState{}, backlogs: map[string]*backlog{},
+		now: time.Now, retrying: map[*entry]retryState{}, backlogs: map[backlogID]*backlog{},
 	}
 }
 
 // saturated reports whether reading more would exceed the limits or only add to the commands that wait for a worker.
-func (q *keyQueues) saturated() bool { return len(q.ready) >= q.depth || q.full() }
+// Tenants have their own limits for the latter.
+func (q *keyQueues) saturated() bool {
+	return len(q.ready) >= q.depth && len(q.shares.All) == 0 || q.full()
+}
 
 func (q *keyQueues) full() bool {
 	return max(q.count, len(q.keys)) >= q.maxBuffered || q.bytes >= maxBufferedBytes
 }
 
 func (q *keyQueues) add(e *entry) {
+	if e.tenant == "" || e.event.Version > 0 { // a misrouted event cannot be read again
+		q.place(e)
+	} else if q.shares.Admit(e.tenant, &e.event, q.usage()) {
+		q.place(e)
+		q.shares.Release(q.shares.Of(e.tenant))
+	}
+}
+
+// place buffers a command, or adds it to the unread range of its key or type.
+func (q *keyQueues) place(e *entry) {
 	if e.unordered && q.leaveUnread(e) {
 		return
 	}
@@ -89,7 +108,7 @@ func (q *keyQueues) keyOf(e *entry) *keyQueue {
 	}
 	k := q.keys[name]
 	if k == nil {
-		k = &keyQueue{name: name, partition: e.event.Partition}
+		k = &keyQueue{name: name, partition: e.event.Partition, tenant: e.tenant}
 		q.keys[name] = k
 	}
 	return k
@@ -106,7 +125,12 @@ func (q *keyQueues) buffer(k *keyQueue, e *entry) {
 		q.retrying[e] = e.retry
 	}
 	if e.unordered {
-		q.countUnordered(e.command.Type, 1)
+		q.countUnordered(backlogOf(e), 1)
+	}
+	if e.tenant != "" {
+		e.share = q.shares.Of(e.tenant)
+		k.share, e.share.Since = e.share, cmp.Or(e.share.Since, e.event.RecordedAt)
+		e.share.Count, e.share.Bytes = e.share.Count+1, e.share.Bytes+pagesize.Of(&e.event)
 	}
 	q.count++
 	q.bytes += pagesize.Of(&e.event)
@@ -140,6 +164,9 @@ func (q *keyQueues) enqueue(k *keyQueue) {
 		i, _ := slices.BinarySearchFunc(*k.line, k.rank, func(k *keyQueue, rank int64) int { return cmp.Compare(k.rank, rank) })
 		*k.line = slices.Insert(*k.line, i, k)
 	}
+	if k.line == &q.ready && k.share != nil {
+		k.share.Ready++
+	}
 }
 
 // take returns the first command of the i-th ready key. The key waits until that command is removed.
@@ -153,18 +180,27 @@ func (q *keyQueues) take(i int) *entry {
 func (q *keyQueues) remove(e *entry) {
 	k := e.key
 	k.entries[0], k.entries = nil, k.entries[1:]
-	delete(q.retrying, e)
-	if e.unordered {
-		q.countUnordered(e.command.Type, -1)
-	}
-	q.count--
-	q.bytes -= pagesize.Of(&e.event)
+	q.release(e)
 	if e.fromSaga && k.find(e.command.ID) == nil {
 		delete(q.sagaKeys, e.command.ID)
 	}
 	q.enqueue(k)
 	for _, waiting := range e.undos {
 		q.enqueue(waiting)
+	}
+}
+
+// release frees the part of the buffer that a command occupies.
+func (q *keyQueues) release(e *entry) {
+	delete(q.retrying, e)
+	if e.unordered {
+		q.countUnordered(backlogOf(e), -1)
+	}
+	q.count--
+	q.bytes -= pagesize.Of(&e.event)
+	if e.share != nil {
+		e.share.Count, e.share.Bytes = e.share.Count-1, e.share.Bytes-pagesize.Of(&e.event)
+		q.shares.Release(e.share)
 	}
 }
 
@@ -218,6 +254,11 @@ func (q *keyQueues) unfinished() []eventstore.Mark {
 	for _, b := range q.backlogs {
 		for partition, unread := range b.unread {
 			marks = append(marks, eventstore.Mark{Partition: partition, Position: eventstore.PositionAt(unread.from)})
+		}
+	}
+	for _, s := range q.shares.All {
+		for partition, unread := range s.Unread {
+			marks = append(marks, eventstore.Mark{Partition: partition, Position: eventstore.PositionAt(unread.From)})
 		}
 	}
 	return marks

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/lease"
+	"github.com/daybook-go/daybook/outbox/commands/internal/fair"
 )
 
 // commitEvery spaces the commits during a backlog, so that each stores more results.
@@ -43,6 +45,9 @@ type leader struct {
 	finishedElsewhere                int       // commands that other processes finished since the last observation
 	servesRequests                   bool      // the role may read the requests of operators
 	nextRequests                     time.Time // zero while there are no unfinished commands
+	nextPaused                       time.Time // zero while no paused tenant has commands
+
+	knowsPaused bool // used by the reader only
 
 	// Guarded by mu.
 	queues    keyQueues
@@ -159,6 +164,11 @@ func (l *leader) resume() (last bool) {
 }
 
 func (l *leader) step() error {
+	if err := l.pollPaused(); lease.EndsTerm(err) {
+		return err
+	} else if err != nil {
+		l.log.Warn("dispatcher: checking the paused tenants failed; will retry", "error", err.Error())
+	}
 	err := errors.Join(l.pollOffers(), l.refill(), l.commit())
 	l.reportProgress(l.work)
 	l.storeRetries()
@@ -184,15 +194,21 @@ func (l *leader) pause() time.Duration {
 	if len(l.unstored) > 0 {
 		pause = min(pause, time.Until(l.nextStore))
 	}
-	if !l.nextRequests.IsZero() {
-		pause = min(pause, time.Until(l.nextRequests))
+	for _, next := range [...]time.Time{l.nextRequests, l.nextPaused} {
+		if !next.IsZero() {
+			pause = min(pause, time.Until(next))
+		}
 	}
 	return max(pause, time.Microsecond)
 }
 
 // deliver queues a batch from the source and waits until there is room for another.
 func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress) error {
-	entries, err := l.decode(events)
+	entries, err := l.decode(events, l.horizon)
+	if err == nil && !l.knowsPaused && slices.ContainsFunc(entries, func(e *entry) bool { return e.tenant != "" }) {
+		err = l.readPaused()
+		l.knowsPaused = err == nil
+	}
 	if err != nil {
 		return err
 	}
@@ -219,8 +235,8 @@ func (l *leader) deliver(events []eventstore.RecordedEvent, read lease.Progress)
 	return nil
 }
 
-func (l *leader) decode(events []eventstore.RecordedEvent) ([]*entry, error) {
-	entries, err := l.decodeEntries(l.work, events, l.horizon)
+func (l *leader) decode(events []eventstore.RecordedEvent, horizon int64) ([]*entry, error) {
+	entries, err := l.decodeEntries(l.work, events, horizon)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range entries {
@@ -243,45 +259,69 @@ func (l *leader) refill() error {
 		} else if l.bus.RouteInfo(k.name).Call {
 			sql = byTypeSQL
 		}
-		events, err := l.readCommands(l.work, sql, k.partition, k.name, k.from, k.through, count, size)
-		if err != nil {
-			return err
-		}
-		if len(events) == 0 {
-			return fmt.Errorf("commands: the command at position %d is no longer in the outbox", k.through)
-		}
-		readAt := time.Now()
-		entries, err := l.decode(events)
-		if err != nil {
-			return err
-		}
-		l.mu.Lock()
-		if !l.lastUndo.Before(readAt) { // an undo read meanwhile could not wait for these commands, so reread their saga rows
-			for _, e := range entries {
-				e.sagaReadAt = time.Time{}
+		if err := l.reread(k.tenant, fair.Range{From: k.from, Through: k.through}, func(entries []*entry, through int64) {
+			if k.unordered {
+				l.queues.refillBacklog(k, entries, through)
+			} else {
+				l.queues.refill(k.name, entries, through)
 			}
+		}, sql, k.partition, k.name, k.from, k.through, count, size, k.tenant); err != nil {
+			return err
 		}
-		if through := events[len(events)-1].Position.Ordinal(); k.unordered {
-			l.queues.refillBacklog(k, entries, through)
-		} else {
-			l.queues.refill(k.name, entries, through)
-		}
-		l.schedule()
-		l.mu.Unlock()
-		signal(l.wake)
 	}
+	return l.refillTenant()
+}
+
+// reread reads a page of a range that was left in the outbox. It calls buffer with mu held, and passes the unfinished
+// commands and the last position of the page.
+func (l *leader) reread(tenant string, r fair.Range, buffer func([]*entry, int64), sql string, args ...any) error {
+	events, err := l.readCommands(l.work, sql, args...)
+	horizon, lost := l.horizon, len(events) == 0
+	if tenant != "" {
+		horizon = math.MaxInt64 // an operator may have cancelled a command during a pause
+		if err == nil && lost { // a tenant's commands are also removed with the tenant
+			err = l.db.QueryRow(l.work, l.expand(cleanedSQL), r.From).Scan(&lost)
+		}
+	}
+	if err != nil {
+		return err
+	} else if lost {
+		return fmt.Errorf("commands: the command at position %d is no longer in the outbox", r.Through)
+	} else if len(events) > 0 {
+		r.Through = events[len(events)-1].Position.Ordinal()
+	}
+	readAt := time.Now()
+	entries, err := l.decode(events, horizon)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.lastUndo.Before(readAt) { // an undo read meanwhile could not wait for these commands, so reread their saga rows
+		for _, e := range entries {
+			e.sagaReadAt = time.Time{}
+		}
+	}
+	buffer(entries, r.Through)
+	l.schedule()
+	signal(l.wake)
 	return nil
 }
+
+const cleanedSQL = `SELECT EXISTS (SELECT FROM {schema}.outbox_topics t WHERE t.topic = 'commands' AND t.cleaned >= $1)`
 
 // schedule starts commands on the free workers. The caller holds mu.
 func (l *leader) schedule() {
 	l.queues.releaseDue()
-	for !l.stopping() && len(l.failed) == 0 && l.freeWorkers() > 0 {
-		e := l.takeLimited()
+	for !l.stopping() && len(l.failed) == 0 {
+		var e *entry
+		if l.freeWorkers() <= 0 {
+			e = l.takeSpare()
+		} else if e = l.takeLimited(); e == nil {
+			e = l.takeNext()
+		}
 		if e == nil {
-			if e = l.takeNext(); e == nil {
-				break
-			}
+			break
 		}
 		if e.limiter == nil { // its handler may have been registered after it was read
 			e.limiter = l.limiterFor(&l.queues.limiters, e.command.Type)
@@ -309,6 +349,10 @@ func (l *leader) handleReturn(e *entry, err error) {
 			l.unstored[e] = e.retry
 		}
 		l.queues.retryLater(e)
+	case errors.Is(err, errPaused):
+		l.queues.shares.Paused[e.tenant] = true
+		l.queues.setPaused(l.queues.shares.Paused)
+		l.queues.enqueue(e.key)
 	case handedOver:
 		e.offer, l.offered = offer{since: time.Now(), handover: h}, append(l.offered, e)
 	case errors.Is(err, errClaimed):

@@ -47,7 +47,10 @@ func isCovered(p lease.Progress, e *entry) bool {
 func (l *leader) commit() error {
 	began := time.Now()
 	l.mu.Lock()
-	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)+l.queues.waiting()
+	stopping, backlog := l.stopping(), l.queues.count > len(l.running)+len(l.offered)+l.queues.waiting()+len(l.queues.paused)
+	if backlog && len(l.queues.shares.All) > 1 { // a quiet tenant does not wait for the results of others
+		backlog = !slices.ContainsFunc(l.finished, func(e *entry) bool { return e.share.Quiet(1) })
+	}
 	if n := len(l.finished); backlog && !stopping && len(l.running) > 0 && n > 0 && n < l.cfg.BatchSize/2 && began.Sub(l.lastCommit) < commitEvery {
 		l.mu.Unlock()
 		return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 func TestHandlerErrorIsNotAnOutage(t *testing.T) {
@@ -56,17 +57,17 @@ func TestBufferedResultsAreLimitedByBytes(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
 	f := newFixture(t)
-	const perPage = pagesize.Bytes / maxResult
+	const perPage = pagesize.Bytes / wire.MaxResult
 	var ids []uuid.UUID
 	for range perPage + 2 {
 		ids = append(ids, f.send(anything{}))
 	}
 	f.onAnything(func(context.Context, anything) (bus.Reply, error) {
-		return bus.Reply{Result: make([]byte, maxResult)}, nil
+		return bus.Reply{Result: make([]byte, wire.MaxResult)}, nil
 	})
 	f.run(Config{})
 	for _, id := range ids {
-		if n := len(f.awaitState(id, bus.OperationDone).Result); n != maxResult {
+		if n := len(f.awaitState(id, bus.OperationDone).Result); n != wire.MaxResult {
 			t.Errorf("a result has %d bytes, want 1 MiB", n)
 		}
 	}

@@ -48,7 +48,7 @@ func ReplyID(command uuid.UUID) uuid.UUID { return uuid.NewSHA1(command, []byte(
 // DecodeReply decodes a message from a reply topic. It returns the ID of the command and its reply.
 func DecodeReply(e eventstore.RecordedEvent) (command uuid.UUID, r Reply, err error) {
 	if command, r, err = decodeReply(e); err == nil {
-		r.Result, err = revealResult(command, r.ContentType, r.Result)
+		r.Result, err = wire.RevealResult(command, r.ContentType, r.Result)
 	}
 	return command, r, err
 }

@@ -57,23 +57,24 @@ func (l *leader) adoptOffers() (err error) {
 
 // takeNext returns the command that a free worker should run, or nil. The caller holds mu.
 func (l *leader) takeNext() *entry {
-	ready := l.queues.ready
+	next := l.queues.next(l.queues.ready, nil)
+	ready := l.queues.ready[max(next, 0):]
 	for i, e := range l.offered {
 		if !e.offer.stored || e.offer.claimed || e.offer.handover != nil {
 			continue
 		}
-		if len(ready) == 0 || e.key.rank < ready[0].rank && (e.key.urgency < ready[0].urgency || time.Since(e.offer.since) > withdrawAfter) {
+		if len(ready) == 0 || e.key.before(ready[0]) && (e.key.urgency < ready[0].urgency || time.Since(e.offer.since) > withdrawAfter) {
 			l.offered = slices.Delete(l.offered, i, i+1)
 			return e
 		}
 	}
 	// Do not overtake a more urgent command whose offer is being committed.
 	if len(ready) == 0 || slices.ContainsFunc(l.offered, func(e *entry) bool {
-		return !e.offer.stored && e.offer.handover == nil && e.key.urgency < ready[0].urgency
+		return !e.offer.stored && e.offer.handover == nil && e.share == ready[0].share && e.key.urgency < ready[0].urgency
 	}) {
 		return nil
 	}
-	return l.queues.take(0)
+	return l.queues.take(next)
 }
 
 func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, error) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -16,12 +15,16 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/outbox/commands/internal/watch"
+	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
 // Operation returns the current status of an operation. It returns a [*bus.NoOperationError] if the operation does not
-// exist, was removed after Config.KeepOperations, or belongs to another scope. A command that the function [Enqueue]
-// stored without a caller's key has no operation until it finishes or waits for a retry.
+// exist, was removed after Config.KeepOperations, or belongs to another scope or tenant. A command that the function
+// [Enqueue] stored without a caller's key has no operation until it finishes or waits for a retry.
 func (q *Queue) Operation(ctx context.Context, scope string, id uuid.UUID) (bus.Operation, error) {
 	o, err := q.operation(ctx, scope, id)
 	if errors.Is(err, bus.ErrNoOperation) {
@@ -50,11 +53,15 @@ const (
 // database error. An unavailable database is retried for 30 s.
 func (q *Queue) Watch(ctx context.Context, scope string, id uuid.UUID) iter.Seq2[bus.Operation, error] {
 	return func(yield func(bus.Operation, error) bool) {
-		watchers.watch(id)
-		defer watchers.unwatch(id)
+		stored := uuid.UUID(tenancy.CommandID(tenancy.From(ctx), id)) // its ID if the store has tenants
+		if !q.hasTenants.Load() {
+			stored = id
+		}
+		watchers.Watch(stored)
+		defer watchers.Unwatch(stored)
 		seen, pause, lastSuccess := int64(0), minWatchPoll, time.Now()
 		for {
-			changed := watchers.nextChange(id)
+			changed := watchers.NextChange(stored)
 			o, err := q.Operation(ctx, scope, id)
 			switch {
 			case ctx.Err() != nil:
@@ -85,15 +92,32 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 		stream, token                        string
 		started, finished, deadline, retryAt pgtype.Timestamptz
 	)
-	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), scope).Scan(&o.Type, &o.State, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
+	var tenant string
+	if q.hasTenants.Load() {
+		tenant = tenancy.From(ctx)
+		if _, err := q.tenants.Admit(ctx, tenantsql.Table{DB: q.pool, Schema: q.schema}, tenant); err != nil {
+			return o, err
+		}
+	}
+	var tenants bool
+	stored := uuid.UUID(tenancy.CommandID(tenant, id))
+	err := q.pool.QueryRow(ctx, q.findSQL, id.String(), tenancy.Scope(tenant, scope), stored.String()).Scan(&tenants, &o.ID, &o.Type, &o.State, &progress, &o.Note, &o.Code, &o.Reason, &o.ContentType, &o.Result,
 		&stream, &o.Version, &token, &o.Revision, &o.AcceptedAt, &started, &o.ChangedAt, &finished, &deadline, &retryAt)
+	if errors.Is(err, pgx.ErrNoRows) && tenant == "" {
+		if modeErr := q.pool.QueryRow(ctx, q.secretSQL).Scan(nil, &tenants); modeErr != nil {
+			return o, modeErr
+		}
+	}
 	switch {
+	case tenants && tenant == "":
+		q.hasTenants.Store(true)
+		return q.operation(ctx, scope, id)
 	case errors.Is(err, pgx.ErrNoRows):
 		return o, &bus.NoOperationError{Scope: scope, ID: id}
 	case err != nil:
 		return o, err
 	}
-	if o.Result, err = revealResult(id, o.ContentType, o.Result); err != nil {
+	if o.Result, err = wire.RevealResult(o.ID, o.ContentType, o.Result); err != nil {
 		return o, err
 	}
 	o.Progress = float64(progress)
@@ -113,60 +137,9 @@ func (q *Queue) operation(ctx context.Context, scope string, id uuid.UUID) (bus.
 }
 
 const findSQL = `
-SELECT o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
+SELECT (SELECT s.tenants FROM {schema}.store s), o.id::text, o.type, o.state, o.progress, o.note, o.code, o.reason, o.content_type, o.result, o.stream, o.version, o.token, o.revision,
        o.accepted_at, o.started_at, o.changed_at, o.finished_at, o.deadline, CASE WHEN o.finished_at IS NULL THEN o.retry_at END
-  FROM {schema}.operations o WHERE o.id = $1::uuid AND o.scope = $2`
+  FROM {schema}.operations o WHERE o.id IN ($1::uuid, $3::uuid) AND o.scope = $2`
 
 // watchers wakes the calls of Queue.Watch in this process when a dispatcher in this process changes an operation.
-var watchers = watchRegistry{watched: map[uuid.UUID]*watchedOperation{}}
-
-// watchRegistry has an entry for each operation that is being watched.
-type watchRegistry struct {
-	mu      sync.Mutex
-	watched map[uuid.UUID]*watchedOperation
-}
-
-type watchedOperation struct {
-	watchers int
-	changed  chan struct{}
-}
-
-// watch registers a watcher of an operation. The caller must call unwatch.
-func (r *watchRegistry) watch(id uuid.UUID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	op := r.watched[id]
-	if op == nil {
-		op = &watchedOperation{changed: make(chan struct{})}
-		r.watched[id] = op
-	}
-	op.watchers++
-}
-
-func (r *watchRegistry) unwatch(id uuid.UUID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	op := r.watched[id]
-	if op.watchers--; op.watchers == 0 {
-		delete(r.watched, id)
-	}
-}
-
-// nextChange returns a channel that is closed at the operation's next change. Call it before reading the operation, so
-// that no change is missed.
-func (r *watchRegistry) nextChange(id uuid.UUID) <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.watched[id].changed
-}
-
-func (r *watchRegistry) notify(ids []uuid.UUID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, id := range ids {
-		if op := r.watched[id]; op != nil {
-			close(op.changed)
-			op.changed = make(chan struct{})
-		}
-	}
-}
+var watchers watch.Operations

@@ -1,29 +1,27 @@
 package commands
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/callertx"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
-	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands/internal/keyed"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -45,6 +43,9 @@ type Queue struct {
 	secret  atomic.Pointer[[]byte] // the store's secret, loaded on first use
 	keyring keyring.Finder
 
+	hasTenants atomic.Bool // set once the store is known to have tenants
+	tenants    tenantsql.Gate
+
 	addSQL, findSQL, existingSQL, secretSQL string
 }
 
@@ -60,11 +61,12 @@ func NewQueue(pool *pgxpool.Pool, cfg QueueConfig) (*Queue, error) {
 		q.wake = func() {}
 	}
 	expand := func(sql string) string { return pgsql.Expand(sql, q.schema) }
-	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(addSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
+	q.addSQL, q.findSQL, q.existingSQL, q.secretSQL = expand(keyed.AddSQL), expand(findSQL), expand(existingSQL), expand(secretSQL)
 	return q, nil
 }
 
-// OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key.
+// OperationID returns the ID of the command, and of its operation, that is enqueued with a caller's scope and key. A
+// store with tenants derives the stored ID from it and the tenant; [Queue.Operation] accepts both.
 func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, key) }
 
 // Enqueue stores a command and its operation, in state accepted, in a transaction of its own. It returns the
@@ -75,6 +77,9 @@ func OperationID(scope, key string) uuid.UUID { return wire.OperationID(scope, k
 // enqueued before, it stores nothing and returns the first ID. If that command had a different type or data, it returns
 // an [*eventstore.ReusedKeyError]. A failed call is therefore safe to retry, provided that the command has an ID or a
 // key.
+//
+// In a store with tenants, the command's tenant must be served, and must be that of ctx if ctx has one. An ID from
+// [bus.WithID] is then unique only within the tenant, so the operation and the reply get an ID that is derived from it.
 //
 // A deadline of ctx limits this call, not the command.
 func (q *Queue) Enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
@@ -106,24 +111,30 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 			Field: "ctx", Reason: "has a transaction, which a Queue cannot join", Remedy: "call App.Enqueue instead",
 		}
 	}
-	request, err := q.request(ctx, db, c)
+	tenant, secret, err := q.admit(ctx, db, c.Metadata.Tenant)
+	if err == nil && tenant != "" {
+		if c, err = wire.InTenant(ctx, c); err == nil {
+			m, err = wire.Encode(c)
+		}
+	}
 	if err != nil {
 		return uuid.Nil, err
 	}
-	fingerprint, err := q.keyring.Fingerprint(ctx, db, q.schema, request)
+	request, scope := wire.RequestOf(secret, c), tenancy.Scope(tenant, c.Scope)
+	fingerprint, err := q.keyring.Fingerprint(tenancy.With(ctx, tenant), db, q.schema, request)
 	if err != nil {
 		return uuid.Nil, err
 	}
 	added := false
 	add := func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), c.Scope, c.Type, fingerprint, deadlineOf(c))
+		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), scope, c.Type, fingerprint, wire.DeadlineOf(c))
 		if added = tag.RowsAffected() == 1; err != nil || !added {
 			return err
 		}
 		return outbox.Schema(q.schema).Enqueue(ctx, tx, m)
 	}
 	if callerTx != nil {
-		err = markBusy(add(callerTx))
+		err = keyed.MarkBusy(add(callerTx))
 	} else if err = pgx.BeginTxFunc(ctx, q.pool, shortTxOptions(maxIdleInTx), add); err != nil {
 		pgsql.ResetIfReadOnly(q.pool, err)
 	} else if added {
@@ -136,7 +147,7 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 		return c.ID, nil
 	}
 	var same bool
-	if err = db.QueryRow(ctx, q.existingSQL, c.ID.String(), c.Scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
+	if err = db.QueryRow(ctx, q.existingSQL, c.ID.String(), scope).Scan(&same, &fingerprint); same && len(fingerprint) > 0 {
 		same, err = request.Matches(fingerprint)
 	}
 	switch {
@@ -150,36 +161,31 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	return c.ID, nil
 }
 
-// deadlineOf returns nil for a command without a deadline.
-func deadlineOf(c bus.Command) *time.Time {
-	if c.Deadline.IsZero() {
-		return nil
-	}
-	return &c.Deadline
-}
-
-// request returns the command's content for hashing. The hash is keyed with the store's secret, so that readers of the
-// table cannot guess the content.
-func (q *Queue) request(ctx context.Context, db pgsql.DB, c bus.Command) (personal.Request, error) {
+// admit returns the tenant if the store serves it, or "" if the store has no tenants. Requests are hashed with the
+// secret, so that readers of the table cannot guess their content.
+func (q *Queue) admit(ctx context.Context, db pgsql.DB, tenant string) (string, []byte, error) {
 	secret := q.secret.Load()
 	if secret == nil {
 		secret = new([]byte)
-		if err := db.QueryRow(ctx, q.secretSQL).Scan(secret); err != nil {
-			return personal.Request{}, err
+		var tenants bool
+		if err := db.QueryRow(ctx, q.secretSQL).Scan(secret, &tenants); err != nil {
+			return "", nil, err
 		}
+		q.hasTenants.CompareAndSwap(false, tenants)
 		q.secret.Store(secret)
 	}
-	return wire.RequestOf(*secret, c), nil
+	if !q.hasTenants.Load() {
+		return "", *secret, nil
+	}
+	own, err := q.tenants.Admit(ctx, tenantsql.Table{DB: db, Schema: q.schema}, tenant)
+	return tenant, own, err
 }
 
 const (
-	addSQL = `
-INSERT INTO {schema}.operations (id, scope, type, request, deadline) VALUES ($1::uuid, $2, $3, $4, $5) ON CONFLICT (id) DO NOTHING`
-
 	// existingSQL returns an empty request if a dispatcher created the operation.
 	existingSQL = `SELECT o.scope = $2, o.request FROM {schema}.operations o WHERE o.id = $1::uuid`
 
-	secretSQL = `SELECT s.secret FROM {schema}.store s`
+	secretSQL = `SELECT s.secret, s.tenants FROM {schema}.store s`
 )
 
 // Schema names the PostgreSQL schema of a store. The zero value means [outbox.DefaultSchema].
@@ -206,10 +212,13 @@ func Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 // The advice for [outbox.Schema.Enqueue] applies here too.
 func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command) error {
 	messages := make([]outbox.Message, len(commands))
-	keyed := keyedCommands{tx: tx, schema: cmp.Or(string(s), string(outbox.DefaultSchema))}
+	batch := keyed.NewBatch(tx, cmp.Or(string(s), string(outbox.DefaultSchema)))
 	for i, c := range commands {
 		c, err := wire.AssignIdentity(ctx, c)
 		var m outbox.Message
+		if err == nil && tx != nil && !replay.ActiveIn(ctx, tx) {
+			c, err = batch.InTenant(ctx, c)
+		}
 		if err == nil {
 			m, err = wire.Encode(c)
 		}
@@ -218,108 +227,21 @@ func (s Schema) Enqueue(ctx context.Context, tx pgx.Tx, commands ...bus.Command)
 		}
 		messages[i] = m
 		if tx != nil && wire.HasCallerKey(c) { // the outbox reports a nil tx
-			keyed.commands = append(keyed.commands, c)
+			batch.Add(c)
 		}
 	}
 	if replay.ActiveIn(ctx, tx) {
 		return nil
 	}
-	err := keyed.check(ctx)
+	err := batch.Check(ctx)
 	if err == nil {
 		err = outbox.Schema(s).Enqueue(ctx, tx, messages...)
 	}
 	if err == nil {
-		err = keyed.record(ctx)
+		err = batch.Record(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("commands: enqueue: %w", pgsql.MarkOwn(err))
 	}
 	return nil
 }
-
-// keyedCommands creates the operations of commands that have a caller's key and are enqueued in the caller's
-// transaction.
-type keyedCommands struct {
-	tx       pgx.Tx
-	schema   string
-	commands []bus.Command
-
-	// Set by check.
-	secret   []byte
-	keyring  keyring.Finder
-	requests map[string][]byte // fingerprints by operation ID
-	unseen   []bus.Command
-}
-
-// check returns an [*eventstore.ReusedKeyError] if a key belongs to a different command. It writes nothing.
-func (k *keyedCommands) check(ctx context.Context) error {
-	if len(k.commands) == 0 {
-		return nil
-	}
-	ids := make([]string, len(k.commands))
-	for i, c := range k.commands {
-		ids[i] = c.ID.String()
-	}
-	requests := map[string][]byte{}
-	b := &pgx.Batch{}
-	b.Queue(pgsql.Expand(secretSQL, k.schema)).QueryRow(func(row pgx.Row) error { return row.Scan(&k.secret) })
-	b.Queue(pgsql.Expand(requestsSQL, k.schema), ids).Query(func(rows pgx.Rows) error {
-		var id string
-		var request []byte
-		_, err := pgx.ForEachRow(rows, []any{&id, &request}, func() error {
-			requests[id] = request
-			return nil
-		})
-		return err
-	})
-	if err := k.tx.SendBatch(ctx, b).Close(); err != nil {
-		return err
-	}
-	k.unseen, k.requests = nil, requests
-	for i, c := range k.commands {
-		var err error
-		request, same := wire.RequestOf(k.secret, c), true
-		switch first, seen := requests[ids[i]]; {
-		case !seen:
-			k.unseen = append(k.unseen, c)
-			requests[ids[i]], err = k.keyring.Fingerprint(ctx, k.tx, k.schema, request)
-		case len(first) > 0: // an operation that a dispatcher created has no request
-			same, err = request.Matches(first)
-		}
-		if err != nil {
-			return err
-		} else if !same {
-			return &eventstore.ReusedKeyError{Scope: c.Scope, Key: c.Key}
-		}
-	}
-	return nil
-}
-
-// record stores the operations of new keys. If a concurrent transaction stored one first, it checks again.
-func (k *keyedCommands) record(ctx context.Context) error {
-	if len(k.unseen) == 0 {
-		return nil
-	}
-	slices.SortFunc(k.unseen, func(x, y bus.Command) int { return bytes.Compare(x.ID[:], y.ID[:]) }) // the lock order
-	b, add, raced := &pgx.Batch{}, pgsql.Expand(addSQL, k.schema), false
-	for _, c := range k.unseen {
-		b.Queue(add, c.ID.String(), c.Scope, c.Type, k.requests[c.ID.String()], deadlineOf(c)).Exec(func(tag pgconn.CommandTag) error {
-			raced = raced || tag.RowsAffected() == 0
-			return nil
-		})
-	}
-	if err := k.tx.SendBatch(ctx, b).Close(); err != nil || !raced {
-		return markBusy(err)
-	}
-	return k.check(ctx)
-}
-
-// markBusy marks a deadlock, serialization failure or lock timeout as retryable.
-func markBusy(err error) error {
-	if pgsql.IsContention(err) {
-		return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
-	}
-	return err
-}
-
-const requestsSQL = `SELECT o.id::text, o.request FROM {schema}.operations o WHERE o.id = ANY ($1::text[]::uuid[])`

@@ -209,9 +209,7 @@ func TestWatch(t *testing.T) {
 	if got := fmt.Sprint(seen); got != want {
 		t.Errorf("got\n%s, want\n%s", got, want)
 	}
-	watchers.mu.Lock()
-	defer watchers.mu.Unlock()
-	if watchers.watched[id] != nil {
+	if watchers.NextChange(id) != nil {
 		t.Error("the watcher is still registered")
 	}
 }
@@ -278,36 +276,6 @@ func TestProgressBounds(t *testing.T) {
 	}
 	if _, _, changed := p.take(); changed {
 		t.Error("take reported the same change twice")
-	}
-}
-
-// A notification wakes only the watchers of its operation.
-func TestWatchRegistryWakesWatchers(t *testing.T) {
-	t.Parallel()
-	b := watchRegistry{watched: map[uuid.UUID]*watchedOperation{}}
-	one, other := uuid.New(), uuid.New()
-	b.watch(one)
-	b.watch(one)
-	b.watch(other)
-	changed, quiet := b.nextChange(one), b.nextChange(other)
-	b.notify([]uuid.UUID{one, uuid.New()})
-	select {
-	case <-changed:
-	default:
-		t.Error("the watcher was not woken")
-	}
-	select {
-	case <-quiet:
-		t.Error("the watcher of another operation was woken")
-	case <-b.nextChange(one):
-		t.Error("the channel for the next change is already closed")
-	default:
-	}
-	b.unwatch(one)
-	b.unwatch(one)
-	b.unwatch(other)
-	if len(b.watched) != 0 {
-		t.Errorf("the registry still has %d operations, want 0", len(b.watched))
 	}
 }
 

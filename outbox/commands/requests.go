@@ -32,7 +32,7 @@ func (p *commitPlan) keepFailed(ctx context.Context, tx pgx.Tx) error {
 	for _, e := range p.failed {
 		if c, code := e.command, e.result.code; !e.fromSaga && code != CodeCancelled {
 			failures = append(failures, commandadmin.Failure{
-				Position: e.position(), Scope: wire.ScopeOf(c), Key: wire.KeyOf(c), Attempts: e.retry.failures, TookEffect: code == CodeKeyUnused,
+				Position: e.position(), Scope: e.scope(), Key: wire.KeyOf(c), Attempts: e.retry.failures, TookEffect: code == CodeKeyUnused,
 			})
 		}
 	}
@@ -65,7 +65,7 @@ func (d *Dispatcher) cleanFailed(ctx context.Context) (keeps bool, err error) {
 // pollRequests serves the requests once the leader has had unfinished commands for requestPoll.
 func (l *leader) pollRequests() {
 	l.mu.Lock()
-	idle := l.queues.count == 0 || l.stopping()
+	idle := l.queues.count+len(l.queues.shares.All) == 0 || l.stopping()
 	l.mu.Unlock()
 	switch {
 	case idle:

@@ -61,7 +61,6 @@ const (
 	maxNote   = 1000
 	maxCode   = 200
 	maxReason = 8 << 10
-	maxResult = 1 << 20
 )
 
 type result struct {

@@ -109,13 +109,14 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
 	var failures []int
 	var ages, delays []float64
 	now := d.clock.now()
-	for _, e := range slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID }) {
+	entries = slices.CompactFunc(entries, func(x, y *entry) bool { return x.command.ID == y.command.ID })
+	for _, e := range entries {
 		c, r := e.command, states[e]
-		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, wire.ScopeOf(c)), append(types, c.Type), append(reasons, r.reason)
-		deadlines, accepted, failures = append(deadlines, deadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
+		ids, scopes, types, reasons = append(ids, c.ID.String()), append(scopes, e.scope()), append(types, c.Type), append(reasons, r.reason)
+		deadlines, accepted, failures = append(deadlines, wire.DeadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
 	}
-	b.Queue(d.expand(storeRetriesSQL), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
+	b.Queue(d.unlessDeleted(d.expand(storeRetriesSQL), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
 }
 
 // storedStatus is the part of an operation that a dispatcher needs to resume its command.

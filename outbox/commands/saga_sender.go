@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -143,7 +144,7 @@ func (s *SagaSender) Enqueue(ctx context.Context, tx pgx.Tx, saga string, meta [
 		return fmt.Errorf("commands: enqueue for saga %q: %w", saga, err)
 	}
 	for part := range slices.Chunk(messages, maxEnqueued) {
-		if err := outbox.Schema(s.rows.Schema()).Enqueue(ctx, pgsql.AcceptBatch(ctx, tx), part...); err != nil {
+		if err := outbox.Schema(s.rows.Schema()).Enqueue(tenancy.AsBatch(ctx), pgsql.AcceptBatch(ctx, tx), part...); err != nil {
 			return fmt.Errorf("commands: enqueue for saga %q: %w", saga, err)
 		}
 	}

@@ -11,8 +11,10 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
@@ -129,10 +131,15 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 	var code, reason, stream string
 	var version int64
 	var request, secret []byte
-	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), wire.ScopeOf(c), wire.KeyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	tenant := tenancy.Worker(ctx)
+	err := d.db.QueryRow(ctx, d.expand(outcomeSQL), tenancy.Scope(tenant, wire.ScopeOf(c)), wire.KeyOf(c)).Scan(&kind, &code, &reason, &stream, &version, &request, &secret)
+	if err == nil && tenant != "" {
+		stream = tenancy.TrimKey(tenant, stream)
+		secret, err = tenantsql.Table{DB: d.db, Schema: d.schema}.Secret(ctx, tenant)
+	}
 	own := true
 	if err == nil && kind == eventstore.OutcomeDone && wire.HasCallerKey(c) {
-		own, err = wire.ProducedOutcome(c, stream, secret, request)
+		own, err = wire.ProducedOutcome(tenant, c, stream, secret, request)
 	}
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
@@ -159,5 +166,5 @@ func (d *Dispatcher) readOutcome(ctx context.Context, c bus.Command) (result, bo
 // outcomeSQL reads by primary key. It returns the stream only if the outcome has exactly one.
 const outcomeSQL = `
 SELECT o.kind, o.code, o.reason, CASE WHEN cardinality(o.streams) = 1 THEN o.streams[1] ELSE '' END,
-       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, (` + secretSQL + `)
+       CASE WHEN cardinality(o.streams) = 1 THEN o.versions[1] ELSE 0 END, o.request, (SELECT s.secret FROM {schema}.store s)
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`

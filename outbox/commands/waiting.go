@@ -85,15 +85,17 @@ func (w *workers) admitsIn(m *limiter) time.Duration {
 	return max(time.Until(m.next), 0)
 }
 
-// takeLimited returns the next command that its limit admits, unless a ready key has a lower rank. The caller holds mu.
+// takeLimited returns the next command that its limit admits, unless a ready key goes first. The caller holds mu.
 func (l *leader) takeLimited() *entry {
 	var first *keyQueue
 	for _, m := range l.queues.limiters.all {
-		if len(m.ready) > 0 && (first == nil || m.ready[0].rank < first.rank) && l.admitsIn(m) == 0 {
-			first = m.ready[0]
+		if len(m.ready) > 0 && l.admitsIn(m) == 0 {
+			if k := m.ready[l.queues.next(m.ready, nil)]; first == nil || k.before(first) {
+				first = k
+			}
 		}
 	}
-	if first == nil || len(l.queues.ready) > 0 && l.queues.ready[0].rank < first.rank {
+	if first == nil || len(l.queues.ready) > 0 && l.queues.ready[l.queues.next(l.queues.ready, nil)].before(first) {
 		return nil
 	}
 	l.queues.unlist(first)
@@ -150,6 +152,9 @@ func (q *keyQueues) waiting() int {
 // q.timed until the command is due or its deadline passes. An expired command is only cancelled, so no limit applies.
 func (q *keyQueues) lineFor(k *keyQueue) *[]*keyQueue {
 	e := k.entries[0]
+	if q.shares.Paused[k.tenant] {
+		return &q.paused
+	}
 	if e.recheck || e.limiter == nil && e.retry.failures == 0 || e.command.PastDeadline(time.Now()) {
 		return &q.ready
 	}
@@ -179,6 +184,9 @@ func (q *keyQueues) unlist(k *keyQueue) (listed bool) {
 	}
 	if k.line != nil {
 		remove(k.line)
+	}
+	if k.line == &q.ready && k.share != nil {
+		k.share.Ready--
 	}
 	if !k.due.IsZero() {
 		remove(&q.timed)

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -59,10 +61,12 @@ func (w *workers) freeWorkers() int {
 func (w *workers) start(ctx context.Context, e *entry, run func(context.Context, *entry) (result, error), done func(*entry, error)) {
 	w.running[e] = struct{}{}
 	w.busy.Add(1)
+	e.share.Start()
 	if e.decodeErr == nil && e.began.IsZero() {
 		e.began = time.Now()
 	}
 	w.group.Go(func() {
+		ctx := tenancy.AsWorker(ctx, e.tenant)
 		res, err := run(context.WithValue(ctx, progressKey{}, &e.progress), e)
 		if err == nil {
 			err = w.makeStorable(ctx, e, &res)
@@ -74,8 +78,12 @@ func (w *workers) start(ctx context.Context, e *entry, run func(context.Context,
 		}
 		// After a crash the result goes to the reply consumer, which can isolate a reaction that kills the process.
 		committed := err == nil && w.leading && !crash.Watched(w.conns) && w.handResultToSaga(ctx, e, res)
+		if w.leading && errors.Is(err, errGone) { // nothing may be stored for it
+			res, err, committed = result{state: bus.OperationRefused, stored: true}, nil, true
+		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
+		e.share.Stop()
 		delete(w.running, e)
 		w.busy.Add(-1)
 		switch {

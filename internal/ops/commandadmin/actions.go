@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -149,10 +150,13 @@ func (a Admin) requeue(ctx context.Context, tx pgx.Tx, id uuid.UUID) error {
 	m := outbox.Message{Topic: "commands", ID: id}
 	var headers []byte
 	meta := &m.Metadata
+	var tenants bool
 	err := tx.QueryRow(ctx, pgsql.Expand(takeSQL, a.Schema), id.String()).Scan(
-		&m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data)
+		&m.Key, &m.Type, &m.ContentType, &meta.Tenant, &meta.CorrelationID, &meta.CausationID, &meta.Actor, &headers, &m.Data, &tenants)
 	if err != nil {
 		return err
+	} else if tenants { // the outbox adds the tenant again
+		m.Key = tenancy.TrimKey(meta.Tenant, m.Key)
 	}
 	stored, err := eventstore.DecodeHeaders(headers)
 	if err != nil {
@@ -219,5 +223,5 @@ RETURNING ` + actionColumns
 
 	takeSQL = `
 DELETE FROM {schema}.failed_commands WHERE id = $1::uuid
-RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data`
+RETURNING key, type, content_type, tenant, correlation_id, causation_id, actor, headers, data, (SELECT s.tenants FROM {schema}.store s)`
 )

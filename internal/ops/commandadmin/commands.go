@@ -78,6 +78,8 @@ func (c *Command) scanTargets() []any {
 type Query struct {
 	// State is Queued, Running or Failed. If it is empty, the failed commands are followed by the unfinished ones.
 	State, Type string
+	// Tenant, if set, selects the commands of one tenant.
+	Tenant string
 	// After is the Next of the previous page.
 	After string
 	// Limit is at most 1,000. Default 50.
@@ -100,7 +102,7 @@ type cursor struct {
 func (a Admin) List(ctx context.Context, q Query) (Page, error) {
 	const v = bulk.Validator("list commands")
 	at, err := bulk.DecodeCursor(v, q.After, func(c cursor) bool { return q.State == "" || c.Failed == (q.State == Failed) })
-	if err := cmp.Or(err, v.Limit(q.Limit), v.Text("type", q.Type, 0, "give the name of a command type"),
+	if err := cmp.Or(err, v.Limit(q.Limit), v.Text("type", q.Type, 0, "give the name of a command type"), v.Text("tenant", q.Tenant, 0, "give the name of a tenant"),
 		v.That(slices.Contains([]string{"", Queued, Running, Failed}, q.State), "state", q.State, "is unknown", "use queued, running or failed")); err != nil {
 		return Page{}, err
 	}
@@ -127,6 +129,7 @@ func (a Admin) list(ctx context.Context, q Query, at cursor) (page Page, err err
 		s.Filter(true, "o.finished_at IS NULL AND coalesce(s.state, 'sent') = 'sent'")
 		s.Filter(q.State != "", stateSQL+" = %s", q.State)
 	}
+	s.Filter(q.Tenant != "", "m.tenant = %s", q.Tenant)
 	s.Filter(q.Type != "", "m.type = %s", q.Type)
 	sql := s.PageSQL(columnsSQL, "("+from+") m"+joinsSQL, q.Limit)
 	err = bulk.Tx{ReadOnly: true}.Run(ctx, a.DB.(bulk.DB), func(tx pgx.Tx) (err error) { // its settings prevent a scan of the outbox
@@ -192,9 +195,9 @@ const (
 	checkpointSQL = `coalesce((SELECT min(g.floor) FROM {schema}.segments g WHERE g.consumer = 'commands' AND g.version = 1), 0)`
 
 	// failedSQL and queuedSQL are the sources of the rows m. failed_at is null unless the command is kept.
-	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used FROM {schema}.failed_commands`
+	failedSQL = `SELECT id, position, type, key, correlation_id, recorded_at, failed_at, attempts, key_used, tenant FROM {schema}.failed_commands`
 	queuedSQL = `
-SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used
+SELECT id, first_position AS position, type, key, correlation_id, recorded_at, NULL::timestamptz AS failed_at, 0 AS attempts, false AS key_used, tenant
   FROM {schema}.outbox WHERE topic = 'commands' AND data IS NOT NULL AND first_position > ` + checkpointSQL
 
 	joinsSQL = `
@@ -207,7 +210,7 @@ SELECT id, first_position AS position, type, key, correlation_id, recorded_at, N
             WHEN o.finished_at IS NULL AND s.state <> 'sent' THEN s.state
             WHEN o.state <> 'accepted' THEN o.state ELSE 'queued' END`
 
-	columnsSQL = `m.id::text, m.type, CASE m.key WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
+	columnsSQL = `m.id::text, m.type, CASE replace(m.key, '-' || m.tenant || '/', '-') WHEN m.id::text THEN '' ELSE m.key END, ` + stateSQL + `,
        coalesce(o.code, s.code, ''), coalesce(o.reason, s.reason, ''), greatest(o.failures, m.attempts),
        coalesce(s.saga, ''), CASE WHEN s.run > 0 THEN s.key ELSE '' END, m.correlation_id,
        coalesce((SELECT min(a.action) FROM {schema}.command_actions a WHERE a.command = m.id AND a.result = '' AND o.finished_at IS NULL), ''),
@@ -219,8 +222,8 @@ SELECT id, first_position AS position, type, key, correlation_id, recorded_at, N
 	getSQL = `
 SELECT ` + columnsSQL + ` FROM (SELECT * FROM (` + failedSQL + ` WHERE id = $1::uuid
   UNION ALL ` + queuedSQL + ` AND id = $1::uuid AND NOT EXISTS (SELECT FROM {schema}.operations WHERE id = $1::uuid AND finished_at IS NOT NULL)
-  UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false FROM {schema}.saga_commands WHERE command = $1::uuid
-  UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false FROM {schema}.operations WHERE id = $1::uuid) m
+  UNION ALL SELECT command, 0, type, target, '', sent_at, NULL, 0, false, '' FROM {schema}.saga_commands WHERE command = $1::uuid
+  UNION ALL SELECT id, -1, type, '', '', accepted_at, NULL, 0, false, '' FROM {schema}.operations WHERE id = $1::uuid) m
  ORDER BY failed_at IS NULL, position DESC LIMIT 1) m` + joinsSQL
 
 	failuresSQL = `

@@ -89,12 +89,15 @@ SELECT id, first_position, $2::text, $3::text,
   FROM {schema}.outbox WHERE first_position = $1::bigint AND topic = 'commands' AND data IS NOT NULL
     ON CONFLICT DO NOTHING`
 
+	// trimSQL dismisses the commands of the tenants that use the greatest part of either limit.
 	trimSQL = `
-WITH ranked AS (
-  SELECT position, count(*) OVER w AS nth, sum(octet_length(data) + octet_length(headers)) OVER w AS bytes
-    FROM {schema}.failed_commands WINDOW w AS (ORDER BY position DESC)),
+WITH used AS (
+  SELECT position, size, greatest(count(*) OVER w / $1::bigint::float8, sum(size) OVER w / $2::bigint::float8) AS part
+    FROM {schema}.failed_commands, LATERAL (SELECT octet_length(data) + octet_length(headers) AS size) z
+  WINDOW w AS (PARTITION BY CASE WHEN (SELECT s.tenants FROM {schema}.store s) THEN tenant END ORDER BY position DESC)),
+ranked AS (SELECT position, count(*) OVER w AS nth, sum(size) OVER w AS bytes FROM used WINDOW w AS (ORDER BY part, position DESC)),
 gone AS (
-  DELETE FROM {schema}.failed_commands WHERE position <= (SELECT max(position) FROM ranked WHERE nth > $1::bigint OR bytes > $2::bigint) RETURNING 1),
+  DELETE FROM {schema}.failed_commands WHERE position = ANY (ARRAY(SELECT position FROM ranked WHERE nth > $1::bigint OR bytes > $2::bigint)) RETURNING 1),
 recorded AS (
   INSERT INTO {schema}.command_actions (command, position, type, action, actor, reason, result)
   SELECT '00000000-0000-0000-0000-000000000000', 0, '', 'dismiss', 'dispatcher',

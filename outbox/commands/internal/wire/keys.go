@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -59,8 +61,10 @@ func RequestOf(secret []byte, c bus.Command) personal.Request {
 
 // ProducedOutcome reports whether the stored request hash of a successful outcome belongs to c. It is used when no
 // handler can be called, so it tries each form in which a handler could have stored c.
-func ProducedOutcome(c bus.Command, stream string, secret, stored []byte) (bool, error) {
-	hash := func(request []byte) []byte { return keydetail.Hash(secret, ScopeOf(c), KeyOf(c), request) }
+func ProducedOutcome(tenant string, c bus.Command, stream string, secret, stored []byte) (bool, error) {
+	hash := func(request []byte) []byte {
+		return keydetail.Hash(secret, tenancy.Scope(tenant, ScopeOf(c)), KeyOf(c), request)
+	}
 	for _, operation := range []string{"handle " + stream, "transact"} {
 		for _, detail := range [][]byte{nil, keydetail.Target(c.Target)} {
 			request := fmt.Appendf(nil, "%s\x00%s\x00%s%s", operation, c.Type, c.Data, detail)
@@ -70,4 +74,12 @@ func ProducedOutcome(c bus.Command, stream string, secret, stored []byte) (bool,
 		}
 	}
 	return false, nil
+}
+
+// DeadlineOf returns nil for a command without a deadline.
+func DeadlineOf(c bus.Command) *time.Time {
+	if c.Deadline.IsZero() {
+		return nil
+	}
+	return &c.Deadline
 }

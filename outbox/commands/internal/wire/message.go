@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/admission"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/outbox"
 )
@@ -54,6 +55,24 @@ func AssignIdentity(ctx context.Context, c bus.Command) (bus.Command, error) {
 		c.ID = id
 	}
 	return c, nil
+}
+
+// InTenant gives c, which has its identity, the ID under which a store with tenants holds it. Its key stays the same.
+func InTenant(ctx context.Context, c bus.Command) (bus.Command, error) {
+	if sender := tenancy.From(ctx); sender != "" && sender != c.Metadata.Tenant {
+		return c, tenancy.Mismatch(c.Metadata.Tenant, sender)
+	}
+	c.Key = KeyOf(c)
+	c.ID = tenancy.CommandID(c.Metadata.Tenant, c.ID)
+	return c, nil
+}
+
+// SenderID returns the ID that the sender gave to a stored command of tenant.
+func SenderID(tenant string, c bus.Command) uuid.UUID {
+	if id, err := uuid.Parse(c.Key); tenant != "" && err == nil && tenancy.CommandID(tenant, id) == c.ID {
+		return id
+	}
+	return c.ID
 }
 
 // Encode validates c and returns its outbox message. A command without a target uses its ID as the partition
@@ -155,7 +174,8 @@ func parseClass(text string) (admission.Class, bool) {
 // failure can be stored and the sender can get a reply.
 func Decode(e eventstore.RecordedEvent) (bus.Command, error) {
 	c := bus.Command{
-		ID: e.ID, Type: e.Type, Data: e.Data, ContentType: e.ContentType, Target: e.PartitionKey, Metadata: e.Metadata,
+		ID: e.ID, Type: e.Type, Data: e.Data, ContentType: e.ContentType, Metadata: e.Metadata,
+		Target: tenancy.TrimKey(tenancy.Of(&e.EventData), e.PartitionKey),
 	}
 	if c.Target == c.ID.String() {
 		c.Target = ""
