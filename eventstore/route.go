@@ -90,7 +90,7 @@ func (r Route) Accepts(stream StreamID, e EventData) bool {
 //
 // A mapped message is validated and gets defaults like an appended event. Its empty metadata fields are taken from e.
 // If it has no ID, it gets a version 5 UUID (RFC 9562) derived from the event's ID and the topic, so a retried append
-// produces the same message.
+// produces the same message. In a store with tenants, it always belongs to the tenant of e.
 func (r Route) Message(stream StreamID, e EventData) (EventData, error) {
 	if r.Map == nil {
 		return e, nil
@@ -104,6 +104,9 @@ func (r Route) Message(stream StreamID, e EventData) (EventData, error) {
 	}
 	if m, err = completeEvent(m, e.Metadata); err != nil {
 		return EventData{}, fmt.Errorf("%w (route %q, mapping %q of stream %q)", err, r.Topic, e.Type, stream)
+	}
+	if e.Flags&FlagTenant != 0 {
+		m.Metadata.Tenant, m.Flags = e.Metadata.Tenant, m.Flags&^FlagMoved|FlagTenant
 	}
 	return m, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/sentinel"
 )
 
@@ -205,7 +206,7 @@ func (a *API) serveEventStream(w http.ResponseWriter, req *request, op bus.Opera
 		w.WriteHeader(http.StatusNoContent) // tells a browser to stop reconnecting
 		return nil
 	}
-	scope := req.caller.scope()
+	scope := tenancy.Prefix(req.caller.Tenant, req.caller.scope())
 	if !a.streams.acquire(scope) {
 		return &Problem{Kind: kindWatchers, RetryAfter: 5 * time.Second}
 	}

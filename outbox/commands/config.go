@@ -23,7 +23,7 @@ const (
 // Config configures a [Dispatcher]. The zero value is ready to use.
 type Config struct {
 	// Workers is the number of commands that this process runs at once. They always have different targets. Default 8;
-	// 64 in a daybook.App.
+	// 64 in a daybook.App. While they are busy, other tenants can use a quarter more, up to 32.
 	Workers int
 	// BatchSize is the number of commands that are read at once, and that are buffered per target. A command's class
 	// gives it priority among about that many waiting targets.

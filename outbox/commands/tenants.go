@@ -80,14 +80,17 @@ func (q *keyQueues) next(line []*keyQueue, match func(*fair.Share) bool) int {
 	return first
 }
 
-// takeSpare returns a command of a quiet tenant for one of the spare workers, or nil. Without them, it would wait until
-// a slow handler of another tenant returns. The caller holds mu.
+// takeSpare returns a command for a spare worker, or nil. Without them, a tenant that is quiet or has no worker would wait
+// until a slow handler of another tenant returns. The caller holds mu.
 func (l *leader) takeSpare() *entry {
 	spare := min(l.cfg.Workers/4+1, maxHung/2)
 	if len(l.queues.shares.All) < 2 || int(l.busy.Load()) >= l.cfg.Workers+spare || len(l.finished) >= 2*l.cfg.BatchSize || l.resultBytes >= maxBufferedBytes {
 		return nil
 	}
-	if i := l.queues.next(l.queues.ready, func(s *fair.Share) bool { return s.Quiet(l.cfg.Workers) && s.Running < spare }); i >= 0 {
+	plenty := int(l.busy.Load()) < l.cfg.Workers+spare/2 // the other half is for quiet tenants only
+	if i := l.queues.next(l.queues.ready, func(s *fair.Share) bool {
+		return s.Quiet(l.cfg.Workers) && s.Running < spare || plenty && s != nil && s.Running == 0
+	}); i >= 0 {
 		return l.queues.take(i)
 	}
 	return nil

@@ -22,6 +22,8 @@ type Filter struct {
 	// -N.
 	Version int
 	Topic   string
+	// Tenant selects the messages of one tenant.
+	Tenant string
 	// Sequence is the partition key. It requires Consumer, and for a relay also Topic.
 	Sequence string
 	// Fingerprint selects a group; see [Letters.Groups].
@@ -53,7 +55,8 @@ func (f Filter) validate() error {
 		check.That(f.Kind == "" || f.Kind == "transient" || f.Kind == "permanent", "Filter.Kind", f.Kind, "is unknown", `use "transient" or "permanent"`),
 		check.That(f.Until.IsZero() || f.Since.Before(f.Until), "Filter.Until", f.Until.Format(time.RFC3339), "is not after Since", "swap Since and Until"),
 		check.That(slices.Contains(states, f.State), "Filter.State", f.State, "is unknown", `use "open", "closed" or a value of Letter.State`),
-		text("Consumer", f.Consumer), text("Topic", f.Topic), text("Sequence", f.Sequence), text("Fingerprint", f.Fingerprint), text("Type", f.Type))
+		text("Consumer", f.Consumer), text("Topic", f.Topic), text("Tenant", f.Tenant),
+		text("Sequence", f.Sequence), text("Fingerprint", f.Fingerprint), text("Type", f.Type))
 }
 
 // onlyOpen reports whether f selects only open dead letters, which have more specific indexes.
@@ -72,6 +75,7 @@ func (f Filter) String() string {
 		parts = append(parts, fmt.Sprintf("version %d", f.Version))
 	}
 	add("topic", f.Topic)
+	add("tenant", f.Tenant)
 	add("sequence", f.Sequence)
 	add("group", f.Fingerprint)
 	add("type", f.Type)
@@ -100,6 +104,7 @@ func (f Filter) query() *bulk.Query {
 	q.Seek(f.usesGroupIndex(), "l.fingerprint = %s", f.Fingerprint)
 	q.Filter(f.Topic != "" && f.Sequence == "", "l.topic = %s", f.Topic)
 	q.Filter(f.Fingerprint != "" && !f.usesGroupIndex(), "l.fingerprint = %s", f.Fingerprint)
+	q.Filter(f.Tenant != "", "l.tenant = %s", f.Tenant)
 	q.Filter(f.Type != "", "l.type = %s", f.Type)
 	q.Filter(f.Kind != "", "l.kind = %s", f.Kind)
 	q.Filter(f.State != "" && f.State != Open && f.State != Closed, "l.state = %s", string(f.State))

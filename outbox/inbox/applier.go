@@ -8,6 +8,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 )
 
 // applier implements [consumer.Applier] by calling the inbox's handler.
@@ -35,10 +36,30 @@ type plan struct {
 	consumer.Spans
 	in     *Inbox
 	events []eventstore.RecordedEvent
+	states map[string]tenancy.State // of the tenants that the inbox's own store has paused or deleted
 }
 
 // Load implements [consumer.Plan].
-func (p *plan) Load(*pgx.Batch) {}
+func (p *plan) Load(b *pgx.Batch) {
+	var tenants []string
+	for i := range p.events {
+		if tenant := tenancy.Of(&p.events[i].EventData); tenant != "" {
+			tenants = append(tenants, tenant)
+		}
+	}
+	if p.states = nil; len(tenants) == 0 {
+		return
+	}
+	p.states = map[string]tenancy.State{}
+	b.Queue(p.in.sql(statesSQL), tenants).Query(func(rows pgx.Rows) error {
+		var name string
+		var state tenancy.State
+		_, err := pgx.ForEachRow(rows, []any{&name, &state}, func() error { p.states[name] = state; return nil })
+		return err
+	})
+}
+
+const statesSQL = `SELECT name, state FROM {schema}.tenants WHERE name = ANY ($1::text[]) AND state <> 'active'`
 
 // Apply implements [consumer.Plan].
 func (p *plan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
@@ -56,12 +77,19 @@ func (p *plan) handleMessage(ctx context.Context, tx, guarded pgx.Tx, i int) (er
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	tenant := tenancy.Of(&p.events[i].EventData)
+	switch state := p.states[tenant]; state {
+	case tenancy.Suspended, tenancy.Leaving, tenancy.Arriving:
+		return state.Refusal(tenant)
+	case tenancy.Deleting, tenancy.Deleted:
+		return nil
+	}
 	defer func() {
 		if r := recover(); r != nil {
 			err = consumer.Panicked("inbox: the handler of "+p.in.ref.Name, r)
 		}
 	}()
-	if err := p.in.handler(p.EventContext(ctx, i), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic}); err != nil {
+	if err := p.in.handler(tenancy.AsWorker(p.EventContext(ctx, i), tenant), guarded, Message{RecordedEvent: p.events[i], Topic: p.in.cfg.Topic}); err != nil {
 		return err
 	}
 	return consumer.CheckOpen(tx)

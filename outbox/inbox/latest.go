@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/outbox"
 )
 
@@ -35,7 +36,8 @@ func (p *plan) latest() (consumer.Plan, error) {
 func (in *Inbox) entityVersion(e eventstore.RecordedEvent) (string, int64, error) {
 	switch {
 	case in.cfg.Latest != nil:
-		return in.cfg.Latest(Message{RecordedEvent: e, Topic: in.cfg.Topic})
+		key, version, err := in.cfg.Latest(Message{RecordedEvent: e, Topic: in.cfg.Topic})
+		return tenancy.Key(tenancy.Of(&e.EventData), key), version, err
 	case e.Version > 0:
 		return "stream " + e.Stream.String(), int64(e.Version), nil
 	}
@@ -44,6 +46,7 @@ func (in *Inbox) entityVersion(e eventstore.RecordedEvent) (string, int64, error
 
 // Load implements [consumer.Plan].
 func (p *latestPlan) Load(b *pgx.Batch) {
+	p.plan.Load(b)
 	keys := slices.Compact(slices.Sorted(slices.Values(p.keys)))
 	p.seen = make(map[string]int64, len(keys))
 	b.Queue(p.in.sql(versionsSQL), p.in.ref.Name, p.in.ref.Version, keys).Query(func(rows pgx.Rows) error {
@@ -71,7 +74,9 @@ func (p *latestPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		if err := p.handleMessage(ctx, tx, guarded, i); err != nil {
 			return &consumer.EventError{Index: i, Err: err}
 		}
-		p.seen[key], updated[key] = p.versions[i], p.versions[i]
+		if state := p.states[tenancy.Of(&p.events[i].EventData)]; state != tenancy.Deleting && state != tenancy.Deleted {
+			p.seen[key], updated[key] = p.versions[i], p.versions[i]
+		}
 	}
 	if len(updated) > 0 {
 		p.in.queueVersions(b, updated)
