@@ -57,28 +57,31 @@ A later "daybook forget" does not reach the file: protect it like a backup.`,
 		Example: examples(`export events.jsonl`, `export | gzip > events.jsonl.gz`),
 		Args:    namedArgs("[FILE]"),
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		toFile := len(args) == 1 && args[0] != "-"
-		if f, ok := s.out.(*os.File); ok && !toFile && isTerminal(f) {
-			return errors.New("standard output is a terminal: give a FILE, or redirect the output")
-		} else if toFile && strings.HasSuffix(args[0], ".gz") {
-			return fmt.Errorf("FILE %q would not be compressed: use `daybook export | gzip`, or compress the file afterwards", args[0])
-		}
-		var result transfer.ExportResult
-		summary := *s
-		err := s.withTransfer(cmd.Context(), func(d transfer.Database) (err error) {
-			if toFile {
-				result, err = d.ExportFile(cmd.Context(), args[0])
-			} else {
-				summary.out = s.errOut
-				result, err = d.Export(cmd.Context(), s.out)
-			}
-			return err
-		})
-		return printResult(&summary, result, err, printExport)
-	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return s.export(cmd.Context(), "", args) }
 	s.addOutputFlag(cmd)
 	return cmd
+}
+
+// export writes the store, or one tenant, to the file in args.
+func (s *settings) export(ctx context.Context, tenant string, args []string) error {
+	toFile := len(args) == 1 && args[0] != "-"
+	if f, ok := s.out.(*os.File); ok && !toFile && isTerminal(f) {
+		return errors.New("standard output is a terminal: give a FILE, or redirect the output")
+	} else if toFile && strings.HasSuffix(args[0], ".gz") {
+		return fmt.Errorf("FILE %q would not be compressed: use `daybook export | gzip`, or compress the file afterwards", args[0])
+	}
+	var result transfer.ExportResult
+	summary := *s
+	err := s.withTransfer(ctx, func(d transfer.Database) (err error) {
+		if d.Tenant = tenant; toFile {
+			result, err = d.ExportFile(ctx, args[0])
+		} else {
+			summary.out = s.errOut
+			result, err = d.Export(ctx, s.out)
+		}
+		return err
+	})
+	return printResult(&summary, result, err, printExport)
 }
 
 func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
@@ -95,6 +98,7 @@ func printExport(w io.Writer, r transfer.ExportResult, _ time.Time) error {
 
 func importCommand(s *settings) *cobra.Command {
 	var opts transfer.ImportOptions
+	var tenant string
 	cmd := &cobra.Command{
 		Use:   "import FILE",
 		Short: "Store the events of a JSON Lines file",
@@ -132,12 +136,14 @@ needs data_base64 and content_type instead of data. A line has at most 96 MiB.`,
 			if s.pooler {
 				return errors.New("import needs temporary tables, which a pooler in transaction mode loses: connect directly, or give --session-pooler for one in session mode")
 			}
+			d.Tenant = tenant
 			result, err = d.Import(cmd.Context(), in, opts)
 			return err
 		})
 		return printResult(s, result, err, func(w io.Writer, r transfer.ImportResult, _ time.Time) error { return printImport(w, r, opts.DryRun) })
 	}
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "check the file against the store without changing anything")
+	cmd.Flags().StringVar(&tenant, "tenant", "", "put the events of a store without tenants into this tenant")
 	cmd.Flags().BoolVar(&opts.RunSagas, "run-sagas", false, "let installed sagas and reactors react to the imported events")
 	s.addOutputFlag(cmd)
 	return cmd

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres/internal/importer"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
 )
 
@@ -40,6 +42,9 @@ type ImportResult struct {
 // warning if any are installed. The application's next start checks all imported payloads against its event types.
 // Personal fields are encrypted only in payloads from [eventstore.Catalog.Encode] or from another Daybook store, whose
 // keys must be open in this process.
+//
+// In a store with tenants, each event needs the Metadata.Tenant of an active tenant, and the stored form of its stream
+// and partition key; see [eventstore.StreamID.InTenant]. Any other store refuses events with [eventstore.FlagTenant].
 func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.RecordedEvent, error], cfg ImportConfig) (result ImportResult, _ error) {
 	switch {
 	case events == nil:
@@ -53,10 +58,16 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 	if cfg.Publish {
 		w.Routes = s.cfg.Routes
 	}
-	if err := s.warnOfImport(ctx, cfg); err != nil {
+	var hasTenants bool // read again, because `daybook import` can turn tenants on
+	var sagas, subscribed []string
+	if err := s.pool.QueryRow(ctx, expand(importConsumersSQL, s.cfg.Schema)).Scan(&hasTenants, &sagas, &subscribed); err != nil {
 		return result, fmt.Errorf("postgres: import: list the consumers: %w", err)
 	}
-	for chunk, err := range importer.Chunks(ctx, events) {
+	for chunk, err := range importer.Chunks(ctx, events, hasTenants) {
+		if slices.ContainsFunc(chunk, func(e eventstore.RecordedEvent) bool { return !tenancy.Moved(&e.EventData) }) {
+			s.warnOfImport(cfg, sagas, subscribed)
+			sagas, subscribed = nil, nil
+		}
 		var written []eventstore.RecordedEvent
 		var batch importer.Batch
 		if err == nil {
@@ -78,20 +89,18 @@ func (s *Store) Import(ctx context.Context, events iter.Seq2[eventstore.Recorded
 }
 
 // warnOfImport logs the consumers that will react to the history, or will miss it.
-func (s *Store) warnOfImport(ctx context.Context, cfg ImportConfig) error {
-	var sagas, subscribed []string
-	err := s.pool.QueryRow(ctx, expand(importConsumersSQL, s.cfg.Schema)).Scan(&sagas, &subscribed)
+func (s *Store) warnOfImport(cfg ImportConfig, sagas, subscribed []string) {
 	if len(sagas) > 0 {
 		s.cfg.Logger.Warn("daybook: installed sagas will react to imported events like new ones: install sagas after an import", "consumers", sagas)
 	}
 	if len(subscribed) > 0 && !cfg.Publish {
 		s.cfg.Logger.Warn("daybook: projections that a subscription feeds will miss imported events: rebuild them, or set ImportConfig.Publish", "consumers", subscribed)
 	}
-	return err
 }
 
 const importConsumersSQL = `
-SELECT array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'), array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any'))
+SELECT (SELECT tenants FROM {schema}.store), array_agg(DISTINCT consumer) FILTER (WHERE kind = 'saga'),
+       array_agg(DISTINCT consumer) FILTER (WHERE kind = 'projection' AND source NOT IN ('', 'any'))
   FROM {schema}.consumers`
 
 // importChunk stores one chunk in a transaction, and returns the events that were new.

@@ -76,6 +76,9 @@ func (im *importer) lineChecks() []lineCheck {
 		"subject %[1]q has another key in this store, as after a rotation: import into a new store",
 		`SELECT line, subject, '', '' FROM needed JOIN lines l USING (subject) JOIN {schema}.subject_keys k USING (subject) WHERE l.kind = 'key' AND l.data <> k.wrapped`,
 	}}
+	if im.hasTenants {
+		checks = slices.Concat(tenantChecks, checks)
+	}
 	if !im.isExport { // a store does not enforce unique IDs, so its export may repeat one
 		checks = append(checks, lineCheck{
 			"id %[1]q is already used in line %[2]s: give each event its own ID, or leave id out",

@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,6 +19,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 )
@@ -72,7 +75,11 @@ func requireAbsent(path string) error {
 // keys, because a subject may have been forgotten since they were written.
 func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, _ error) {
 	errForeign := errors.New("it is not from this store's history: remove it, or choose another name")
-	want, _ := json.Marshal(d.header()) // cannot fail
+	head, err := d.header(ctx)
+	if err != nil {
+		return result, err
+	}
+	want, _ := json.Marshal(head) // cannot fail
 	r := bufio.NewReader(f)
 	first, _ := r.ReadSlice('\n') // a read error recurs below
 	if !bytes.HasPrefix(append(want, '\n'), first) {
@@ -95,7 +102,7 @@ func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, 
 	}
 	// A failover can lose events without changing the epoch.
 	var found bool
-	err := d.Pool.QueryRow(ctx, d.sql(`SELECT EXISTS (SELECT FROM {schema}.events WHERE position = $1 AND id = $2)`), last.Position, last.ID.String()).Scan(&found)
+	err = d.Pool.QueryRow(ctx, d.sql(`SELECT EXISTS (SELECT FROM {schema}.events WHERE position = $1 AND id = $2)`), last.Position, last.ID.String()).Scan(&found)
 	if err != nil || !found && size > 0 {
 		return result, cmp.Or(err, errForeign)
 	}
@@ -104,22 +111,37 @@ func (d Database) resume(ctx context.Context, f *os.File) (result ExportResult, 
 	return result, cmp.Or(err, f.Truncate(size), f.Chmod(0o600))
 }
 
-func (d Database) header() record { return record{Header: &header{formatVersion, d.Store.Epoch()}} }
+func (d Database) header(ctx context.Context) (record, error) {
+	hasTenants, _, err := d.tenants().Mode(ctx)
+	return record{Header: &header{formatVersion, d.Store.Epoch(), hasTenants, d.Tenant}}, err
+}
+
+// events yields the events to export that follow a position.
+func (d Database) events(ctx context.Context, after, end int64) iter.Seq2[eventstore.RecordedEvent, error] {
+	if d.Tenant == "" {
+		return d.Store.ReadAll(ctx, eventstore.PositionAt(after), eventstore.Filter{})
+	}
+	return eventrows.OfTenant(ctx, d.Pool, d.Schema, d.Tenant, after, end)
+}
 
 // export writes everything that follows the events that result already counts.
 func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) (ExportResult, error) {
+	head, headErr := d.header(ctx)
+	tenants, tenantsErr := d.exportedTenants(ctx)
 	end, err := d.awaitHistory(ctx)
-	if err != nil {
+	if err = cmp.Or(headErr, tenantsErr, err); err != nil {
 		return result, err
 	}
 	out := bufio.NewWriterSize(w, 64<<10) // keeps its first error until Flush
 	records := json.NewEncoder(out)
 	if result.Events == 0 {
-		_ = records.Encode(d.header())
+		_ = records.Encode(head)
 	}
-	for e, err := range d.Store.ReadAll(ctx, eventstore.PositionAt(result.Position), eventstore.Filter{}) {
+	for e, err := range d.events(ctx, result.Position, end) {
 		if err != nil {
 			return result, err
+		} else if !d.includes(tenants, tenancy.Of(&e.EventData)) {
+			continue
 		}
 		line, err := encodeEvent(e)
 		if err != nil {
@@ -133,15 +155,25 @@ func (d Database) export(ctx context.Context, w io.Writer, result ExportResult) 
 		}
 	}
 	// Keys are read after the events, so that none is missing. Erasures are read last, so that each missing key has one.
-	if result.Keys, err = d.exportKeys(ctx, records); err != nil {
+	if result.Keys, err = d.exportKeys(ctx, records, tenants); err != nil {
 		return result, fmt.Errorf("export the keys: %w", err)
 	}
 	for status, err := range erasure.New(d.Pool, d.Schema).All(ctx) {
 		if err != nil {
 			return result, err
+		} else if status.Subject+status.Stream == "" || !d.includes(tenants, status.Tenant) {
+			continue
 		}
 		_ = records.Encode(record{Erasure: &status.Request})
 		result.Erasures++
+	}
+	// The states are read again, because a move or deletion may have removed events meanwhile.
+	if tenants, err = d.exportedTenants(ctx); err != nil {
+		return result, err
+	}
+	for _, t := range tenants {
+		_ = records.Encode(record{State: &t})
+		result.Tenants++
 	}
 	_ = records.Encode(record{End: &result.Counts})
 	if err := out.Flush(); err != nil {
@@ -158,12 +190,15 @@ func (d Database) awaitHistory(ctx context.Context) (end int64, _ error) {
 		return 0, err
 	}
 	var stored, expected int64
-	err := d.Pool.QueryRow(ctx, d.sql(`
+	sql, args := `
 SELECT coalesce(max(position), 0), count(*), (
   SELECT coalesce(sum(version), 0)::bigint FROM {schema}.streams s
    WHERE CASE WHEN closed AND {schema}.is_deleted(stream_id) THEN EXISTS (SELECT FROM {schema}.events WHERE stream_id = s.stream_id) ELSE true END)
-  FROM {schema}.events`)).Scan(&end, &stored, &expected)
-	if err != nil {
+  FROM {schema}.events`, []any(nil)
+	if d.Tenant != "" {
+		sql, args = eventrows.TenantCountSQL, []any{d.Tenant}
+	}
+	if err := d.Pool.QueryRow(ctx, d.sql(sql), args...).Scan(&end, &stored, &expected); err != nil {
 		return 0, err
 	}
 	if stored != expected {
@@ -186,7 +221,7 @@ SELECT coalesce(max(position), 0), count(*), (
 }
 
 // exportKeys writes the root keyset and the subjects' keys from one snapshot, so that a rotation cannot separate them.
-func (d Database) exportKeys(ctx context.Context, records *json.Encoder) (count int64, err error) {
+func (d Database) exportKeys(ctx context.Context, records *json.Encoder, tenants []tenantState) (count int64, err error) {
 	err = pgx.BeginTxFunc(ctx, d.Pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
 		table := keyring.Table{DB: tx, Schema: d.Schema}
 		ring, root, err := table.Root(ctx)
@@ -194,14 +229,19 @@ func (d Database) exportKeys(ctx context.Context, records *json.Encoder) (count 
 			return err
 		}
 		_ = records.Encode(record{Keyring: &wrappedRoot{ring.ID, root}})
-		for after := ""; ; {
+		for after := d.Tenant; ; {
 			page, err := table.Page(ctx, after, pageSize)
 			if err != nil || len(page.Subjects) == 0 {
 				return err
 			}
 			for i, subject := range page.Subjects {
-				_ = records.Encode(record{Key: &wrappedKey{subject, page.Wrapped[i]}})
-				after, count = subject, count+1
+				tenant, _, _ := strings.Cut(subject, "/")
+				if after = subject; d.includes(tenants, tenant) {
+					_ = records.Encode(record{Key: &wrappedKey{subject, page.Wrapped[i]}})
+					count++
+				} else if d.Tenant != "" && subject > d.Tenant+"/" {
+					return nil
+				}
 			}
 		}
 	})

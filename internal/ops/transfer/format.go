@@ -35,6 +35,8 @@ type Database struct {
 	Pool   *pgxpool.Pool
 	Store  *postgres.Store
 	Schema string
+	// Tenant, if set, limits an export to one tenant. An import gives it the events that have none.
+	Tenant string
 	// Progress is called with the current phase and the share of it that is done. total is 0 if it is unknown.
 	Progress func(phase string, done, total int64)
 }
@@ -68,12 +70,16 @@ type record struct {
 	Keyring *wrappedRoot     `json:"keyring,omitempty"`
 	Key     *wrappedKey      `json:"subject_key,omitempty"`
 	Erasure *erasure.Request `json:"erasure,omitempty"`
+	State   *tenantState     `json:"tenant_state,omitempty"`
 	End     *Counts          `json:"end,omitempty"`
 }
 
 type header struct {
 	Format int       `json:"format"`
 	Epoch  uuid.UUID `json:"epoch"`
+	// Tenants means that the store has tenants. Tenant is set if the file has only that one.
+	Tenants bool   `json:"tenants,omitempty"`
+	Tenant  string `json:"tenant,omitempty"`
 }
 
 type wrappedRoot struct {
@@ -91,9 +97,13 @@ type Counts struct {
 	Events   int64 `json:"events"`
 	Keys     int64 `json:"keys"`
 	Erasures int64 `json:"erasures"`
+	Tenants  int64 `json:"tenants,omitempty"`
 }
 
 func (c Counts) describe() string {
+	if c.Tenants > 0 {
+		return fmt.Sprintf("%d events, %d keys, %d erasures and %d tenants", c.Events, c.Keys, c.Erasures, c.Tenants)
+	}
 	return fmt.Sprintf("%d events, %d keys and %d erasures", c.Events, c.Keys, c.Erasures)
 }
 

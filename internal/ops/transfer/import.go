@@ -82,8 +82,8 @@ func (d Database) Import(ctx context.Context, r io.Reader, opts ImportOptions) (
 	if opts.DryRun {
 		return im.result, nil
 	}
-	// Erasures come first, so that no key of a forgotten subject is ever stored.
-	for _, step := range []func(context.Context) error{im.storeErasures, im.storeKeys, im.storeEvents} {
+	// Erasures precede the keys, so that no key of a forgotten subject is ever stored.
+	for _, step := range []func(context.Context) error{im.storeTenants, im.storeErasures, im.storeKeys, im.storeEvents, im.suspendTenants} {
 		if err := step(ctx); err != nil {
 			return im.result, fmt.Errorf("%w\n%d of %d events are stored: the same command resumes", err, im.result.Imported+im.result.Skipped, im.Events)
 		}

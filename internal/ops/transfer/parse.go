@@ -127,6 +127,8 @@ func (l *line) field(name string) (target any, want string) {
 		return &l.Key, unchanged
 	case "erasure":
 		return &l.Erasure, unchanged
+	case "tenant_state":
+		return &l.State, unchanged
 	case "end":
 		return &l.End, unchanged
 	}

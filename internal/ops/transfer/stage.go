@@ -16,15 +16,19 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shape"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// stageSQL creates the table of the input's lines. position is the line number. A key or an erasure has only the first
-// four columns, and a deletion five. An event's version, id and recorded_at are NULL if its line omits them. encrypted and cleartext list
-// the subjects of its personal values.
+// stageSQL creates the table of the input's lines. position is the line number. Only an event has all columns; a
+// tenant's state is in type, and its reason in data. An event's version, id and recorded_at are NULL if its line omits them.
+// encrypted and cleartext list the subjects of its personal values.
 const stageSQL = `
 SET statement_timeout = 0; SET jit = off;
 CREATE TEMP TABLE lines (
@@ -33,8 +37,8 @@ CREATE TEMP TABLE lines (
   partition_key text COLLATE "C", content_type text COLLATE "C", tenant text COLLATE "C", correlation_id text COLLATE "C",
   causation_id text COLLATE "C", actor text COLLATE "C", headers bytea, encrypted text[] COLLATE "C", cleartext text[] COLLATE "C")`
 
-const stageColumns = `position kind subject data stream_id version id recorded_at type schema_version flags partition_key content_type
-tenant correlation_id causation_id actor headers encrypted cleartext`
+const stageColumns = `position kind subject data stream_id tenant type actor version id recorded_at schema_version flags partition_key
+content_type correlation_id causation_id headers encrypted cleartext`
 
 // input is the state of reading a file.
 type input struct {
@@ -45,6 +49,10 @@ type input struct {
 	keyring  wrappedRoot
 	sealedBy uuid.UUID                   // the keyring that the encrypted payloads name
 	tagged   map[string][]personal.Field // the target's personal fields, by event type
+
+	into string // the tenant for lines without one
+	// enable means that the import turns tenants on, which needs a store that no application has used.
+	hasTenants, unused, enable bool
 }
 
 // stage validates each line of r by itself, and copies it to the table lines.
@@ -58,6 +66,14 @@ func (im *importer) stage(ctx context.Context, r io.Reader) error {
 		return err
 	}
 	in := &im.input
+	in.into = im.Tenant
+	if err := im.conn.QueryRow(ctx, im.sql(`
+SELECT tenants, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {schema}.consumers UNION ALL SELECT FROM {schema}.shapes) FROM {schema}.store`)).
+		Scan(&in.hasTenants, &in.unused); err != nil {
+		return err
+	} else if in.into != "" && !in.hasTenants {
+		return tenantsql.ErrDisabled
+	}
 	in.tagged = map[string][]personal.Field{}
 	for _, f := range fields {
 		in.tagged[f.Type] = append(in.tagged[f.Type], f)
@@ -111,7 +127,16 @@ func (in *input) add(text []byte) (row []any, _ error) {
 	case l.Header != nil && l.Header.Format != formatVersion:
 		return nil, invalid("format", l.Header.Format, "is unknown", "import it with the release of daybook that wrote it, or a later one")
 	case l.Header != nil:
-		in.isExport = true
+		in.isExport, in.enable = true, l.Header.Tenants && in.unused && !in.hasTenants
+		in.hasTenants = in.hasTenants || in.enable
+	case l.State != nil && !in.hasTenants:
+		return nil, tenantsql.ErrDisabled
+	case l.State != nil && !l.State.isSettled():
+		return nil, invalid("state", l.State.State, "cannot be imported", "keep the line as it was exported")
+	case l.State != nil:
+		in.Tenants++
+		t := l.State
+		return []any{in.line, "tenant", nil, []byte(safetext.Clean(t.Reason)), nil, t.Name, string(t.State), safetext.Clean(t.Actor)}, tenancy.CheckName(t.Name)
 	case l.End != nil && *l.End != in.Counts:
 		return nil, fmt.Errorf("end counts %s, but the file has %s: copy the file again; if you changed it on purpose, remove its first and last line",
 			l.End.describe(), in.describe())
@@ -125,25 +150,42 @@ func (in *input) add(text []byte) (row []any, _ error) {
 		in.Keys++
 		return []any{in.line, "key", l.Key.Subject, l.Key.Wrapped}, personal.CheckSubject(l.Key.Subject)
 	case l.Erasure != nil:
-		in.Erasures++
-		if r := l.Erasure; strings.TrimSpace(r.Actor) == "" || strings.TrimSpace(r.Reason) == "" {
-			return nil, missing("the erasure's actor or reason", "keep the line as it was exported")
-		}
-		request, err := json.Marshal(l.Erasure)
-		if stream := l.Erasure.Stream; stream != "" {
-			_, invalid := eventstore.ParseStreamID(stream)
-			return []any{in.line, "deletion", nil, request, stream}, cmp.Or(err, invalid)
-		}
-		return []any{in.line, "erasure", l.Erasure.Subject, request}, cmp.Or(err, personal.CheckSubject(l.Erasure.Subject))
+		return in.addErasure(*l.Erasure)
 	default:
 		return in.addEvent(l.event)
 	}
 	return nil, nil
 }
 
+func (in *input) addErasure(r erasure.Request) (row []any, _ error) {
+	in.Erasures++
+	if r.Tenant == "" && in.into != "" {
+		r.Tenant, r.Stream = in.into, tenancy.Key(in.into, r.Stream)
+	}
+	switch {
+	case strings.TrimSpace(r.Actor) == "" || strings.TrimSpace(r.Reason) == "":
+		return nil, missing("the erasure's actor or reason", "keep the line as it was exported")
+	case in.hasTenants != (r.Tenant != ""), r.Tenant != cmp.Or(in.into, r.Tenant):
+		return nil, invalid("the erasure's tenant", r.Tenant, "does not fit", "give a tenant only if the store has tenants, and the same one as --tenant")
+	}
+	request, err := json.Marshal(r)
+	if r.Stream != "" {
+		_, invalid := eventstore.ParseStreamID(r.Stream)
+		return []any{in.line, "deletion", nil, request, r.Stream, r.Tenant}, cmp.Or(err, invalid)
+	}
+	subject := tenancy.Prefix(r.Tenant, r.Subject)
+	return []any{in.line, "erasure", subject, request, nil, r.Tenant}, cmp.Or(err, personal.CheckSubject(r.Subject), personal.CheckSubject(subject))
+}
+
 func (in *input) addEvent(e event) (row []any, _ error) {
 	data, err := e.validate()
-	if err != nil {
+	if err == nil {
+		err = in.assign(&e, data)
+	}
+	if err == nil && in.into != "" {
+		_, err = e.validate() // the tenant makes names longer
+	}
+	if in.Events++; err != nil || in.into != "" && e.Type == control.TombstoneType { // a tombstone names the streams of its own store
 		return nil, err
 	}
 	if ring, sealed := personal.SealedBy(data, e.ID); sealed {
@@ -155,15 +197,15 @@ func (in *input) addEvent(e event) (row []any, _ error) {
 	if fields := in.tagged[e.Type]; fields != nil {
 		values, _ := personal.FindCleartext(data, fields)
 		_, id, _ := strings.Cut(e.Stream, "-")
+		tenant := tenancy.Of(&eventstore.EventData{Flags: eventstore.Flags(e.Flags), Metadata: eventstore.Metadata{Tenant: e.Tenant}})
 		for _, v := range values {
-			cleartext = append(cleartext, safetext.Clean(cmp.Or(v.Subject(), id)))
+			cleartext = append(cleartext, tenancy.Prefix(tenant, safetext.Clean(cmp.Or(v.Subject(), tenancy.Trim(tenant, id)))))
 		}
 	}
-	in.Events++
 	headers, err := eventstore.EncodeHeaders(e.Headers)
 	return []any{
-		in.line, "event", nil, data, e.Stream, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
-		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.Type, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,
-		e.Tenant, e.CorrelationID, e.CausationID, e.Actor, pgsql.NotNull(headers), personal.Subjects(data), cleartext,
+		in.line, "event", nil, data, e.Stream, e.Tenant, e.Type, e.Actor, pgtype.Int8{Int64: e.Version, Valid: e.Version > 0}, pgtype.UUID{Bytes: e.ID, Valid: e.ID != uuid.Nil},
+		pgtype.Timestamptz{Time: e.RecordedAt, Valid: !e.RecordedAt.IsZero()}, e.SchemaVersion, e.Flags, e.PartitionKey, e.ContentType,
+		e.CorrelationID, e.CausationID, pgsql.NotNull(headers), personal.Subjects(data), cleartext,
 	}, err
 }

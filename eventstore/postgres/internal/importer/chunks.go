@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
@@ -29,7 +30,7 @@ const jsonType = "application/json"
 
 // Chunks validates the events of source and groups them into chunks. A chunk is read completely before it is yielded,
 // so a slow source does not keep a transaction open. Payloads and headers are copied.
-func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error]) iter.Seq2[[]eventstore.RecordedEvent, error] {
+func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, error], hasTenants bool) iter.Seq2[[]eventstore.RecordedEvent, error] {
 	return func(yield func([]eventstore.RecordedEvent, error) bool) {
 		var chunk []eventstore.RecordedEvent
 		var count, size int
@@ -40,7 +41,7 @@ func Chunks(ctx context.Context, source iter.Seq2[eventstore.RecordedEvent, erro
 				yield(nil, fmt.Errorf("read event %d: %w", count, err))
 				return
 			}
-			if err := prepare(&e, ids); err != nil {
+			if err := cmp.Or(prepare(&e, ids), tenancy.PrepareImport(&e, hasTenants)); err != nil {
 				yield(nil, fmt.Errorf("event %d (stream %q, version %d): %w", count, e.Stream, e.Version, err))
 				return
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -36,7 +37,7 @@ func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.Reco
 	for _, route := range w.Routes {
 		for i := range events {
 			switch e := &events[i]; {
-			case !route.Accepts(e.Stream, e.EventData):
+			case tenancy.Moved(&e.EventData), !route.Accepts(e.Stream, e.EventData):
 			case route.Map == nil:
 				selected = append(selected, run{route.Topic, e, e})
 			default:
@@ -45,7 +46,7 @@ func (w Writer) route(ctx context.Context, db pgsql.DB, events []eventstore.Reco
 					return nil, nil, fmt.Errorf("%w (version %d)", err, e.Version)
 				}
 				if mapped = append(mapped, m); personal.IsEnvelope(m.Data) {
-					payloads = append(payloads, personal.Payload{Data: &m.Data, Owner: m.ID, Derived: true})
+					payloads = append(payloads, personal.Payload{Data: &m.Data, Owner: m.ID, Tenant: e.Metadata.Tenant, Derived: true})
 				}
 			}
 		}

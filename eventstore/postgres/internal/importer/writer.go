@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
@@ -46,7 +47,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 	var payloads []personal.Payload
 	for i := range chunk {
 		if e := &chunk[i]; personal.IsEnvelope(e.Data) {
-			payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID, Derived: true})
+			payloads = append(payloads, personal.Payload{Data: &e.Data, Owner: e.ID, Tenant: tenancy.Of(&e.EventData), Derived: true})
 		}
 	}
 	if w.KeepEncrypted && len(payloads) > 0 {
@@ -56,7 +57,7 @@ func (w Writer) Prepare(ctx context.Context, db pgsql.DB, chunk []eventstore.Rec
 		}
 		payloads = slices.DeleteFunc(payloads, func(p personal.Payload) bool {
 			ring, sealed := personal.SealedBy(*p.Data, p.Owner)
-			return sealed && ring == own.ID
+			return sealed && ring == own.ID && personal.TenantOf(*p.Data) == p.Tenant
 		})
 	}
 	if err := w.seal(ctx, db, payloads); err != nil {
