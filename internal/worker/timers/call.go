@@ -56,7 +56,13 @@ func (r *Runner) startCall(group []*entry) {
 		err := r.guard.Call(c.session.workCtx, c, c.session.latency.Extend(r.cfg.Timeout), func(ctx context.Context) (err error) {
 			err = service.ErrAbandoned // the result of an abandoned call that panics
 			defer func() { result <- err }()
-			return r.handle(ctx, timersOf(c.entries))
+			due, err := Park(ctx, c.session.claims, r.cfg.Schema, r.cfg.ActiveOnly, timersOf(c.entries))
+			if err != nil {
+				return fmt.Errorf("%w: %w", eventstore.ErrBusy, err) // not the timers' fault
+			} else if len(due) == 0 {
+				return nil
+			}
+			return r.handle(ctx, due)
 		})
 		if p, ok := errors.AsType[*service.PanicError](err); ok {
 			r.log.Error("timer handler panicked", "panic", p.Kind, "stack", p.Stack)

@@ -40,6 +40,8 @@ func Claim(ctx context.Context, db DB, request ClaimRequest) ([]Timer, error) {
 type scanStart struct {
 	after  *Timer         // skip this timer and all that precede it in claim order
 	within *time.Duration // skip timers that have been visible for longer than this
+
+	afterTenant *string // if set, the claim is one of a [rotation]
 }
 
 func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([]Timer, error) {
@@ -50,13 +52,17 @@ func claim(ctx context.Context, db DB, request ClaimRequest, start scanStart) ([
 	}
 	b := &pgx.Batch{}
 	b.Queue(forceIndexOrderSQL)
-	query := b.Queue(pgsql.Expand(claimSQL, request.Schema), request.Queue, truncateMicros(request.Now), request.Ahead.Truncate(time.Microsecond), request.Limit,
-		request.Owner, request.Lease.Truncate(time.Microsecond), since, id, start.within)
+	now, lease := truncateMicros(request.Now), request.Lease.Truncate(time.Microsecond)
+	sql, args := claimSQL, []any{request.Queue, now, request.Ahead.Truncate(time.Microsecond), request.Limit, request.Owner, lease, since, id, start.within}
+	if start.afterTenant != nil {
+		sql, args = rotateSQL, []any{request.Queue, now, max(request.Limit/rotationShare, 1), request.Limit, request.Owner, lease, *start.afterTenant}
+	}
+	query := b.Queue(pgsql.Expand(sql, request.Schema), args...)
 	var claimed []Timer
 	query.Query(func(rows pgx.Rows) (err error) {
 		claimed, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (Timer, error) {
 			t := Timer{Queue: request.Queue}
-			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Description, &t.Payload, &t.TakenOver)
+			err := row.Scan(&t.Name, &t.ID, &t.Due, &t.Visible, &t.Token, &t.ClaimedAt, &t.LeasedUntil, &t.Attempts, &t.Description, &t.Payload, &t.TakenOver, &t.Tenant)
 			return t, err
 		})
 		return err
@@ -145,12 +151,14 @@ due AS MATERIALIZED (
    WHERE queue || '' = $1 AND (visible_at, id + 0) > (coalesce($7::timestamptz, (SELECT now - $9::interval FROM n), '-infinity'), $8::bigint)
      AND visible_at <= (SELECT now + $3::interval FROM n)
      AND (owner = '' OR visible_at <= (SELECT now FROM n))
-   ORDER BY visible_at, id + 0 LIMIT $4::int FOR UPDATE SKIP LOCKED),
+   ORDER BY visible_at, id + 0 LIMIT $4::int FOR UPDATE SKIP LOCKED),` + leaseDueSQL
+
+	leaseDueSQL = `
 claimed AS (
   UPDATE {schema}.timers SET token = token + 1, owner = $5::text, visible_at = (SELECT now + $6::interval FROM n)
    WHERE ctid = ANY(ARRAY(SELECT ctid FROM due))
-  RETURNING name, id, due_at, token, visible_at, attempts, does, payload)
-SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload, due.taken_over
+  RETURNING name, id, due_at, token, visible_at, attempts, does, payload, tenant)
+SELECT c.name, c.id, c.due_at, due.visible_at, c.token, (SELECT now FROM n), c.visible_at, c.attempts, c.does, c.payload, due.taken_over, c.tenant
   FROM claimed c JOIN due ON due.id = c.id`
 
 	// renewSQL skips locked rows, because the other leases could expire while it waited.
@@ -193,6 +201,8 @@ func (r *Runner) claimLoop(ctx context.Context, s *session) {
 	var lastFullScan time.Time
 	var fullScanTook time.Duration
 	var delay backoff.Exponential
+	var turn rotation
+	var behind bool // the last claim was full, and had timers of tenants
 	for ctx.Err() == nil {
 		limit := r.claimLimit()
 		if limit == 0 {
@@ -203,10 +213,16 @@ func (r *Runner) claimLoop(ctx context.Context, s *session) {
 			continue
 		}
 		began := time.Now()
+		if behind && began.After(turn.next) {
+			r.rotate(s, &turn, limit)
+			behind = false
+			continue
+		}
 		if start == (scanStart{}) || began.Sub(lastFullScan) >= max(r.cfg.Poll, fullScanRatio*fullScanTook) {
 			start, lastFullScan = scanStart{}, began // also finds timers that were added to the skipped range
 		}
 		list, err := r.claim(s, limit, start)
+		behind = len(list) == limit && slices.ContainsFunc(list, hasTenant)
 		if err != nil {
 			r.recordDBError(s, err)
 			start = scanStart{}
@@ -256,6 +272,6 @@ func (r *Runner) claim(s *session, limit int, start scanStart) ([]Timer, error) 
 	if len(list) > 0 {
 		r.cfg.Probe(ProbeClaimed)
 	}
-	r.track(list, sent)
+	r.track(list, sent, start.afterTenant != nil)
 	return list, nil
 }

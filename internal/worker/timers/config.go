@@ -53,6 +53,8 @@ type Config struct {
 	// Retry sets the delays between attempts of a failing timer. The runner ignores its attempt limit. To give up, a
 	// handler checks [Timer].Attempts and finishes the timer.
 	Retry retry.Policy
+	// ActiveOnly makes the timers of a draining tenant wait, like those of a suspended one.
+	ActiveOnly bool
 	// OnShutdown, if set, queues the first statements of the transaction that releases timers when Run ends. It
 	// receives the timers for which no call is running.
 	OnShutdown func(b *pgx.Batch, released []Timer)

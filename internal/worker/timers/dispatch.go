@@ -36,8 +36,9 @@ func (q *entryHeap) Pop() any {
 }
 
 // track adds the result of a claim to the heap; sent is when the claim was sent. Each timer's delay is a difference of
-// two database times, so clock skew between process and database does not matter.
-func (r *Runner) track(list []Timer, sent time.Time) {
+// two database times, so clock skew between process and database does not matter. With first, the timers are due, and
+// fire before all others.
+func (r *Runner) track(list []Timer, sent time.Time, first bool) {
 	received := r.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,6 +49,9 @@ func (r *Runner) track(list []Timer, sent time.Time) {
 		e := &entry{Timer: t, fireAt: t.Visible, leaseEnd: t.LeasedUntil, alone: t.Attempts > 0}
 		if r.cfg.Clock == nil {
 			e.fireAt, e.leaseEnd = received.Add(t.Visible.Sub(t.ClaimedAt)), sent.Add(r.cfg.Lease)
+		}
+		if first {
+			e.fireAt = time.Time{}
 		}
 		heap.Push(&r.held, e)
 	}

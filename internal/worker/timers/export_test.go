@@ -34,3 +34,6 @@ func ClaimAfter(ctx context.Context, db DB, request ClaimRequest, after *Timer) 
 func ClaimRecent(ctx context.Context, db DB, request ClaimRequest, since time.Duration) ([]Timer, error) {
 	return claim(ctx, db, request, scanStart{within: &since})
 }
+
+// RotateSQL returns the statement that claims timers tenant by tenant.
+func RotateSQL(schema string) string { return pgsql.Expand(rotateSQL, schema) }

@@ -33,7 +33,7 @@ func explain(t testing.TB, pool *pgxpool.Pool, options, sql string, args ...any)
 	}
 	defer func() { _ = tx.Rollback(context.Background()) }()
 	settings := timers.ForceIndexSQL
-	if sql == timers.Statements(schema)["claim"] {
+	if sql == timers.Statements(schema)["claim"] || sql == timers.RotateSQL(schema) {
 		settings = timers.ForceIndexOrderSQL
 	}
 	execute(t, tx, settings)
@@ -88,7 +88,7 @@ func TestStatementsUseTheirIndexes(t *testing.T) {
 	pool := newPool(t)
 	texts, ids, times, spans := []string{"a"}, []int64{1}, []time.Time{*at(0)}, []time.Duration{0}
 	args := map[string][]any{
-		"set": {at(0), texts, texts, spans, times, texts, [][]byte{nil}}, "cancel": {"q", texts}, "pause": {"q", "a", "b", nil, time.Hour}, "resume": {"q", "a", "b", nil, time.Hour, nil},
+		"set": {at(0), texts, texts, spans, times, texts, [][]byte{nil}, texts}, "cancel": {"q", texts}, "pause": {"q", "a", "b", nil, time.Hour}, "resume": {"q", "a", "b", nil, time.Hour, nil},
 		"claim": claimArgs(nil, 10), "renew": {texts, texts, ids, ids, nil, time.Minute}, "held": {texts, texts, ids, ids}, "finish": {texts, texts, ids, ids},
 		"retry": {texts, texts, ids, ids, nil, spans, texts}, "release": {texts, texts, ids, ids, times}, "revive": {"q", "a", "b", nil},
 	}

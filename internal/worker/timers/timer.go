@@ -18,6 +18,7 @@ import (
 // Timer is a claimed timer.
 type Timer struct {
 	Queue, Name string
+	Tenant      string // empty in a store without tenants
 	// ID identifies the row. A timer that reuses the name of a deleted one has a new ID.
 	ID int64
 	// Due is the time that was set. Visible is when the timer became claimable: Due, the end of a retry delay, or the
@@ -39,6 +40,8 @@ type Setting struct {
 	// Queue and Name identify the timer. They must be valid UTF-8 without NUL, and at most 2,000 bytes together. Name
 	// must not begin with U+10FFFF.
 	Queue, Name string
+	// Tenant owns the timer; see [Park]. A store without tenants ignores it.
+	Tenant string
 	// After is the delay from From, and may be negative. Both are truncated to microseconds.
 	After time.Duration
 	// From is a time on the database's clock. Zero means the time of the statement.
@@ -63,14 +66,14 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 		last[[2]string{s.Queue, s.Name}] = i
 	}
 	n := len(last)
-	queues, names := make([]string, 0, n), make([]string, 0, n)
+	queues, names, tenants := make([]string, 0, n), make([]string, 0, n), make([]string, 0, n)
 	after, from := make([]time.Duration, 0, n), make([]*time.Time, 0, n)
 	does, payloads := make([]string, 0, n), make([][]byte, 0, n)
 	for i, s := range settings {
 		if last[[2]string{s.Queue, s.Name}] != i {
 			continue
 		}
-		queues, names = append(queues, s.Queue), append(names, s.Name)
+		queues, names, tenants = append(queues, s.Queue), append(names, s.Name), append(tenants, s.Tenant)
 		after = append(after, (s.After.Truncate(time.Microsecond) + s.spreadOffset()).Truncate(time.Microsecond))
 		if s.From.IsZero() {
 			from = append(from, nil)
@@ -80,7 +83,7 @@ func Set(b *pgx.Batch, schema string, now *time.Time, settings []Setting) *pgx.Q
 		does = append(does, s.Description)
 		payloads = append(payloads, s.Payload)
 	}
-	return b.Queue(pgsql.Expand(setSQL, schema), truncateMicros(now), queues, names, after, from, does, payloads)
+	return b.Queue(pgsql.Expand(setSQL, schema), truncateMicros(now), queues, names, after, from, does, payloads, tenants)
 }
 
 // spreadOffset returns the timer's delay within Spread.
@@ -118,11 +121,12 @@ const (
 	setSQL = `
 WITH n AS MATERIALIZED (SELECT coalesce($1::timestamptz, clock_timestamp()) AS now),
 s AS MATERIALIZED (
-  SELECT s.queue, s.name, coalesce(s.since, n.now) + s.after AS due, s.does, coalesce(s.payload, '') AS payload
-    FROM n, unnest($2::text[], $3::text[], $4::interval[], $5::timestamptz[], $6::text[], $7::bytea[]) AS s(queue, name, after, since, does, payload)
+  SELECT s.queue, s.name, coalesce(s.since, n.now) + s.after AS due, s.does, coalesce(s.payload, '') AS payload,
+         CASE WHEN s.tenant <> '' AND (SELECT tenants FROM {schema}.store WHERE singleton) THEN s.tenant ELSE '' END AS tenant
+    FROM n, unnest($2::text[], $3::text[], $4::interval[], $5::timestamptz[], $6::text[], $7::bytea[], $8::text[]) AS s(queue, name, after, since, does, payload, tenant)
    ORDER BY s.queue COLLATE "C", s.name COLLATE "C")
-INSERT INTO {schema}.timers AS t (queue, name, due_at, visible_at, does, payload)
-SELECT queue, name, due, due, does, payload FROM s
+INSERT INTO {schema}.timers AS t (queue, name, due_at, visible_at, does, payload, tenant)
+SELECT queue, name, due, due, does, payload, tenant FROM s
 ON CONFLICT (queue, name) DO UPDATE SET due_at = excluded.due_at, visible_at = excluded.visible_at, token = t.token + 1, owner = '',
        attempts = 0, error = '', does = excluded.does, payload = excluded.payload, set_at = excluded.set_at`
 
