@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -62,7 +63,7 @@ func (r *Runner) execute(ctx context.Context, w *worker, t timers.Timer) error {
 		defer close(watched)
 		e.watchOwnership(jobCtx, cancel)
 	}()
-	jobErr := e.callJob(jobCtx, Firing{w.Name, tenant, slot, attempt, e})
+	jobErr := e.callJob(tenancy.AsWorker(jobCtx, t.Tenant), Firing{w.Name, tenant, slot, attempt, e})
 	cause, expired := context.Cause(jobCtx), timeoutCtx.Err() != nil
 	cancel(nil)
 	<-watched
@@ -107,6 +108,11 @@ func timeoutAsOutage(err error) error {
 // handleFailure records a failed attempt, unless an outage of the store's database caused it. In that case it returns
 // an outage error, and the timer runner calls the job again without counting a failure.
 func (e *execution) handleFailure(ctx context.Context, conns *service.Pool, jobErr error) error {
+	if tenancy.IsPaused(jobErr) {
+		if parked, err := e.park(ctx); parked || err != nil {
+			return err
+		}
+	}
 	if conns.ConfirmOutage(ctx, jobErr) {
 		return outage.Mark(jobErr)
 	}
@@ -114,6 +120,18 @@ func (e *execution) handleFailure(ctx context.Context, conns *service.Pool, jobE
 		return e.recordFailure(ctx, jobErr)
 	}
 	return e.retryWrite(ctx, func() error { return e.recordFailure(ctx, jobErr) })
+}
+
+// park makes the firing wait without using an attempt, if its tenant is paused.
+func (e *execution) park(ctx context.Context) (parked bool, err error) {
+	err = e.runner.inTx(ctx, func(tx pgx.Tx) error {
+		rest, err := timers.Park(ctx, tx, e.runner.cfg.Schema, false, []timers.Timer{e.timer})
+		if parked = len(rest) == 0; err != nil || !parked {
+			return err
+		}
+		return e.update(ctx, tx, interruptSQL)
+	})
+	return parked, err
 }
 
 // begin records the start of an attempt and returns its number. It returns 0 if the job must not run, because the

@@ -134,6 +134,9 @@ func utc(t *time.Time) time.Time {
 }
 
 const (
+	// pausedSQL holds for a schedule s whose slots are meant to wait.
+	pausedSQL = `s.tenant IN (SELECT name FROM {schema}.tenants WHERE state <> 'active')`
+
 	historySQL = `
 SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_at FROM {schema}.schedule_firings
  WHERE job = $1 AND ($2::text IS NULL OR tenant = $2) AND slot < coalesce($4::timestamptz, 'infinity')
@@ -141,7 +144,8 @@ SELECT tenant, slot, state, attempt, failures, error, owner, started_at, ended_a
 
 	listSQL = `
 SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.next_slot,
-       greatest(extract(epoch FROM clock_timestamp() - s.next_slot), 0) * interval '1 second', s.last_slot, s.seen_at, s.seen_at < clock_timestamp() - $3::interval,
+       CASE WHEN ` + pausedSQL + ` THEN '0' ELSE greatest(extract(epoch FROM clock_timestamp() - s.next_slot), 0) * interval '1 second' END,
+       s.last_slot, s.seen_at, s.seen_at < clock_timestamp() - $3::interval,
        (SELECT count(*) FROM {schema}.schedule_firings f WHERE f.job = s.job AND f.tenant = s.tenant AND f.ended_at IS NULL)::int
   FROM {schema}.schedules s WHERE ($1::text IS NULL OR s.tenant = $1) AND (s.job, s.tenant) >= ($4::text, $5::text)
  ORDER BY s.job, s.tenant LIMIT $2::int`
@@ -206,7 +210,7 @@ func Summarize(ctx context.Context, db DB, options ...Option) (Summary, error) {
 const summarySQL = `
 WITH looked AS (
   SELECT s.job, s.tenant, s.seen_at, s.seen_at < now.now - $3::interval AS orphaned, o.begun,
-         now.now - least(s.next_slot, o.waits) > $4::interval AS is_late,
+         now.now - least(s.next_slot, o.waits) > $4::interval AND NOT ` + pausedSQL + ` AS is_late,
          greatest(extract(epoch FROM now.now - least(s.next_slot, o.waits)), 0) * interval '1 second' AS late,
          coalesce(e.state = 'failed', false) AS has_failed, e.slot, e.error
     FROM {schema}.schedules s

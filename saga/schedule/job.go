@@ -85,7 +85,12 @@ type Job struct {
 	Overlap Overlap
 	// Tenants, if set, returns the tenants for which the job fires. It is called every Config.Refresh. A tenant stops
 	// firing about five minutes after it was last returned in any process. Its schedule and history remain.
+	//
+	// In a store with tenants, the job fires only for those that are active there, and the context of Run has the tenant.
+	// Without Tenants or EveryTenant, it fires once per store, and the context has no tenant.
 	Tenants func(ctx context.Context) ([]string, error)
+	// EveryTenant makes the job fire for each tenant of a store with tenants. A new tenant is found within Config.Refresh.
+	EveryTenant bool
 	// Attempts is the number of attempts after which a firing has failed. An attempt whose process crashed counts, but
 	// one that failed because the store's database was unavailable does not. Default 5.
 	Attempts int
@@ -135,6 +140,7 @@ func (j Job) check() (checkedJob, error) {
 	service.InRange(&f, "Workers", j.Workers, 1, maxWorkers, defaultWorkers)
 	err = checked.policy.Validate()
 	f.Require(err == nil, "Attempts, RetryBase, RetryCap: %w", err)
+	f.Require(!j.EveryTenant || j.Tenants == nil, "EveryTenant: contradicts Tenants: set only one of them")
 	f.Require(j.Run != nil, "Run: is nil: set the function to run")
 	return checked, f.Err()
 }

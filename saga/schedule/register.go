@@ -24,8 +24,12 @@ const schedulesPerTx = 1000
 // refresh reloads the tenants, and ensures that each local schedule has a row and a tick. Only the first refresh
 // overwrites stored definitions, so that processes with different definitions do not keep overwriting each other.
 func (r *Runner) refresh(ctx context.Context, first bool) error {
+	served, err := r.servedTenants(ctx)
+	if err != nil {
+		return err
+	}
 	var errs []error
-	for list := range slices.Chunk(r.localSchedules(ctx), schedulesPerTx) {
+	for list := range slices.Chunk(r.localSchedules(ctx, served), schedulesPerTx) {
 		need := list
 		if !first {
 			var err error
@@ -39,15 +43,31 @@ func (r *Runner) refresh(ctx context.Context, first bool) error {
 	return errors.Join(errs...)
 }
 
+var errNoTenants = errors.New("EveryTenant: the store has no tenants: set daybook.Config.Tenants, or list them with Job.Tenants")
+
+// servedTenants returns the sorted tenants that may have schedules, or nil if any may. Paused tenants keep theirs.
+func (r *Runner) servedTenants(ctx context.Context) (served []string, err error) {
+	if !slices.ContainsFunc(r.jobs, func(w *worker) bool { return w.Tenants != nil || w.EveryTenant }) {
+		return nil, nil
+	}
+	if err := r.life.DB(r.pool).QueryRow(ctx, r.sql(servedSQL)).Scan(&served); err != nil {
+		return nil, fmt.Errorf("schedule: list the store's tenants: %w", err)
+	}
+	if n := slices.IndexFunc(r.jobs, func(w *worker) bool { return w.EveryTenant }); n >= 0 && served == nil {
+		return nil, fmt.Errorf("schedule: job %q: %w", r.jobs[n].Name, errNoTenants)
+	}
+	return served, nil
+}
+
 // localSchedules reloads the tenants and returns this process's schedules, sorted by key.
-func (r *Runner) localSchedules(ctx context.Context) []localSchedule {
+func (r *Runner) localSchedules(ctx context.Context, served []string) []localSchedule {
 	var all []localSchedule
 	for _, w := range r.jobs {
-		if w.Tenants == nil {
+		if w.Tenants == nil && !w.EveryTenant {
 			all = append(all, localSchedule{key{w.Name, ""}, w})
 			continue
 		}
-		w.refreshTenants(ctx, r)
+		w.refreshTenants(ctx, r, served)
 		w.mu.Lock()
 		for tenant := range w.tenants {
 			all = append(all, localSchedule{key{w.Name, tenant}, w})
@@ -59,8 +79,11 @@ func (r *Runner) localSchedules(ctx context.Context) []localSchedule {
 }
 
 // refreshTenants calls Job.Tenants, and logs and skips invalid tenants. If the call fails, the previous tenants remain.
-func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
-	tenants, err := w.Job.Tenants(ctx)
+func (w *worker) refreshTenants(ctx context.Context, r *Runner, served []string) {
+	tenants, err := served, error(nil)
+	if !w.EveryTenant {
+		tenants, err = w.Job.Tenants(ctx)
+	}
 	if err != nil {
 		if ctx.Err() == nil {
 			r.cfg.Logger.Warn("listing tenants failed; keeping the previous list", "job", w.Name, "error", err.Error())
@@ -73,7 +96,9 @@ func (w *worker) refreshTenants(ctx context.Context, r *Runner) {
 			r.cfg.Logger.Error("skipping an invalid tenant", "job", w.Name, "error", err.Error())
 			continue
 		}
-		set[tenant] = true
+		if _, found := slices.BinarySearch(served, tenant); found || served == nil {
+			set[tenant] = true
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -164,6 +189,9 @@ func (r *Runner) lockRows(ctx context.Context, tx pgx.Tx, jobs, tenants []string
 }
 
 const (
+	servedSQL = `
+SELECT CASE WHEN tenants THEN ARRAY(SELECT name FROM {schema}.tenants WHERE state IN ('active', 'suspended', 'draining') ORDER BY name) END FROM {schema}.store`
+
 	lockSQL = `
 SELECT s.job, s.tenant, s.expression, s.zone, s.missed, s.overlap, s.too_late, s.next_slot, s.last_slot, s.seen_at
   FROM unnest($1::text[], $2::text[]) AS k(job, tenant) JOIN {schema}.schedules s ON s.job = k.job AND s.tenant = k.tenant

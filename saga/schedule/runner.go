@@ -48,12 +48,12 @@ type worker struct {
 	firings *timers.Runner
 
 	mu      sync.Mutex
-	tenants map[string]bool // the last result of Job.Tenants
+	tenants map[string]bool // the last result of Job.Tenants, or the store's tenants
 }
 
 // hasTenant reports whether this process defines the job for tenant.
 func (w *worker) hasTenant(tenant string) bool {
-	if w.Tenants == nil {
+	if w.Tenants == nil && !w.EveryTenant {
 		return tenant == ""
 	}
 	w.mu.Lock()
@@ -88,14 +88,15 @@ func NewRunner(pool *pgxpool.Pool, cfg Config, jobs ...Job) (*Runner, error) {
 	var err error
 	tickConfig := timers.Config{
 		Schema: cfg.Schema, Queue: tickQueue, Owner: r.owner, Lease: cfg.Lease, Poll: cfg.Poll, Clock: cfg.Clock, Logger: cfg.Logger,
-		Retry: retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
+		Retry:      retry.Policy{Base: cfg.Poll}, // for database errors; job errors use the job's policy
+		ActiveOnly: true,                         // a draining tenant finishes its firings, and gets no new ones
 	}
 	if r.ticks, err = timers.NewRunner(tickConfig, r.decideDue); err != nil {
 		return nil, fmt.Errorf("schedule: %w", err)
 	}
 	for _, w := range r.jobs {
 		firingConfig := tickConfig
-		firingConfig.Queue, firingConfig.Timeout = firingQueue(w.Name), w.Timeout+cfg.beginTimeout
+		firingConfig.Queue, firingConfig.Timeout, firingConfig.ActiveOnly = firingQueue(w.Name), w.Timeout+cfg.beginTimeout, false
 		firingConfig.Group, firingConfig.Batch, firingConfig.Workers = 1, w.Workers, w.Workers
 		firingConfig.OnShutdown = func(b *pgx.Batch, released []timers.Timer) { r.queueInterrupted(b, w.Name, released) }
 		fire := func(ctx context.Context, due []timers.Timer) error { return r.execute(ctx, w, due[0]) }
@@ -140,7 +141,7 @@ func (r *Runner) Run(ctx context.Context) error {
 // register stores the jobs. Every failure is retried, except a missing table, column or grant.
 func (r *Runner) register(ctx context.Context, _ *pgxpool.Pool) error {
 	err := r.refresh(ctx, true)
-	if err == nil || ctx.Err() != nil {
+	if err == nil || ctx.Err() != nil || errors.Is(err, errNoTenants) {
 		return err
 	}
 	if pgsql.IsMissing(err) || pgsql.Is(err, pgsql.InsufficientPrivilege, "42703") {

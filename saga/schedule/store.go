@@ -23,13 +23,13 @@ const tickQueue = "schedules"
 func firingQueue(job string) string { return "schedule:" + job }
 
 func tickTimer(k key, due time.Time) timers.Setting {
-	return timers.Setting{Queue: tickQueue, Name: k.job + "/" + k.tenant, From: due, Description: "starts the due slots of " + displayName(k.job, k.tenant)}
+	return timers.Setting{Queue: tickQueue, Name: k.job + "/" + k.tenant, Tenant: k.tenant, From: due, Description: "starts the due slots of " + displayName(k.job, k.tenant)}
 }
 
 // firingTimer returns the timer that runs a slot at once.
 func firingTimer(k key, slot time.Time) timers.Setting {
 	description := fmt.Sprintf("runs %s for %s", displayName(k.job, k.tenant), slot.UTC().Format(slotLayout))
-	return timers.Setting{Queue: firingQueue(k.job), Name: firingTimerName(k.tenant, slot), Description: description}
+	return timers.Setting{Queue: firingQueue(k.job), Name: firingTimerName(k.tenant, slot), Tenant: k.tenant, Description: description}
 }
 
 // parseTickName returns the schedule of a tick. Job names contain no slash.
