@@ -204,7 +204,7 @@ func (m *reactorMachine) callRequest(part flow.EventPart) (flow.CallRequest, err
 		called.Part = part.Event.ID
 	}
 	data, err := eventstore.Msgpack.Marshal(called)
-	seed := flow.ReactorCommandID(m.name, part.Event.ID, 0)
+	seed := flow.ReactorCommandID(m.name, flow.Trigger(part.Event), 0)
 	return flow.CallRequest{Type: m.callType, Seed: seed, ContentType: eventstore.Msgpack.ContentType(), Data: data}, err
 }
 

@@ -53,7 +53,7 @@ func typedEvent[E any](payload any, r *eventstore.RecordedEvent) (Event[E], erro
 		return Event[E]{}, fmt.Errorf("saga: the catalog decodes %q as %T, not %s", r.Type, payload, reflect.TypeFor[E]())
 	}
 	return Event[E]{
-		Payload: p, ID: r.ID, Stream: r.Stream, Version: r.Version, Position: r.Position,
+		Payload: p, ID: r.ID, Stream: r.ShortStream(), Version: r.Version, Position: r.Position,
 		RecordedAt: r.RecordedAt, Metadata: r.Metadata,
 	}, nil
 }

@@ -47,7 +47,7 @@ func (m *baseMachine) Starts(e *eventstore.RecordedEvent, payload any) (string, 
 	if !ok {
 		return "", false, nil
 	}
-	key := e.Stream.ID
+	key := e.ShortStream().ID
 	if start.key != nil {
 		var err error
 		if key, err = start.key.of(payload, e); err != nil || key == "" {

@@ -1,6 +1,7 @@
 package saga
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,7 +105,9 @@ func (m *Manager) setup(ctx context.Context, db *pgxpool.Pool) error {
 		} else if !ok {
 			configErrs.Add(&NotInstalledError{s.Store.Schema, s.Store.Saga, missingRows})
 		} else {
-			configErrs.Add(s.Announce(ctx, db))
+			tenants, err := s.Store.HasTenants(ctx, db)
+			s.HasTenants.Store(tenants)
+			configErrs.Add(cmp.Or(err, s.Announce(ctx, db)))
 		}
 	}
 	return configErrs.Err()

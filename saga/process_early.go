@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 )
 
@@ -37,7 +38,7 @@ type eventCopy struct {
 func copyEvent(e *eventstore.RecordedEvent) eventCopy {
 	return eventCopy{
 		ID: e.ID, Type: e.Type, Schema: e.SchemaVersion, ContentType: e.ContentType, Data: e.Data,
-		Category: e.Stream.Category, Stream: e.Stream.ID, Version: int64(e.Version), Position: e.Position.Ordinal(),
+		Category: e.Stream.Category, Stream: e.ShortStream().ID, Version: int64(e.Version), Position: e.Position.Ordinal(),
 		Partition: e.Partition, PartitionKey: e.PartitionKey, RecordedAt: e.RecordedAt,
 		Tenant: e.Metadata.Tenant, Correlation: e.Metadata.CorrelationID, Causation: e.Metadata.CausationID,
 		Actor: e.Metadata.Actor, Headers: e.Metadata.Headers,
@@ -146,7 +147,7 @@ func (t *transition) earlyAnswer(step *stepPlan, text string) (found flow.EventP
 			if err != nil {
 				return found, err
 			}
-			ok = slices.Contains(keys, t.i.Key)
+			ok = slices.Contains(keys, tenancy.Trim(t.i.KeyTenant, t.i.Key))
 		}
 		if ok {
 			if found = part; answer.outcome == succeeded {

@@ -64,7 +64,7 @@ func (m *reactorMachine) Commands(ctx context.Context, prep flow.Preparer, part 
 			prepareErr = fmt.Errorf("saga: reactor %q: prepare %T: %w", m.name, command, err)
 			return
 		}
-		prepared.ID, prepared.Direction = flow.ReactorCommandID(m.name, e.ID, len(commands)), flow.Do
+		prepared.ID, prepared.Direction = flow.ReactorCommandID(m.name, flow.Trigger(e), len(commands)), flow.Do
 		prepared.Intent = len(commands) + 1
 		commands = append(commands, prepared)
 	}

@@ -116,6 +116,7 @@ func (f *sagaFilter) filter(name string) admin.Filter {
 func sagaListCommand(s *settings) *cobra.Command {
 	var f sagaFilter
 	var pages paging
+	var tenant string
 	var overdue time.Duration
 	cmd := &cobra.Command{
 		Use:   "list SAGA",
@@ -149,8 +150,11 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 				return fmt.Errorf("--overdue %v: must be above 0", overdue)
 			}
 			filter := f.filter(args[0])
-			filter.After = pages.after
+			filter.After, filter.Tenant = pages.after, tenant
 			s.require(storenames.Saga, args[0])
+			if tenant != "" {
+				s.require(storenames.Tenant, tenant)
+			}
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) (err error) {
 				var page admin.Page
 				page.Sagas, page.Next, err = readPages(pages, func(after string, limit int) ([]admin.Summary, string, error) {
@@ -170,6 +174,7 @@ dead letter, timer, reply or consumer.` + sagaReadHelp,
 		},
 	}
 	cmd.Flags().BoolVar(&f.stuck, "stuck", false, "list only stuck instances")
+	cmd.Flags().StringVar(&tenant, "tenant", "", "list only the instances of this tenant")
 	cmd.Flags().StringVar(&f.stuckReason, "reason-is", "", "filter by reason: dead_letter, reply_overdue, timer_overdue, compensation_failed, handler_missing, paused, outbox_blocked, retrying")
 	cmd.Flags().DurationVar(&overdue, "overdue", time.Hour, "when a reply counts as overdue, for steps without a deadline")
 	cmd.Flags().StringVar(&f.state, "state", "", "filter by state: running, compensating, completed or compensated")

@@ -16,14 +16,15 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/stored"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
 
 // Ref identifies one run of a saga instance.
 type Ref struct {
-	Saga, Key string
-	Run       int // from 1
+	Saga, Key string // with tenants, the key is "tenant/key"
+	Run       int    // from 1
 }
 
 func (r Ref) String() string { return fmt.Sprintf("%s %q run %d", r.Saga, r.Key, r.Run) }
@@ -142,6 +143,8 @@ type Instance struct {
 	PossibleMisread error             // set if Data might be misread, unless its unknown fields were removed on purpose
 	StartedBy       uuid.UUID         // ID of the start event
 	Tenant          string
+	// KeyTenant is the tenant with which Key begins. It is empty in a store without tenants.
+	KeyTenant string
 	// CorrelationID is the start event's correlation ID, or else its ID.
 	CorrelationID string
 	StartedAt     time.Time
@@ -347,6 +350,15 @@ type Reactor interface {
 // derivation must not change.
 func ReactorCommandID(reactor string, event uuid.UUID, n int) uuid.UUID {
 	return CommandID(Ref{Saga: reactor, Key: event.String(), Run: 1}, "", Do, n+1)
+}
+
+// Trigger returns the ID from which a reactor derives its commands for an event. Two tenants can choose the same event ID,
+// but never get the same result.
+func Trigger(e *eventstore.RecordedEvent) uuid.UUID {
+	if tenant := tenancy.Of(&e.EventData); tenant != "" {
+		return uuid.NewSHA1(e.ID, []byte(tenant))
+	}
+	return e.ID
 }
 
 // AnswerMatcher is a machine that can tell which of an instance's commands an event may answer. Package sagatest uses it,

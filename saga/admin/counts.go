@@ -32,7 +32,7 @@ type Count struct {
 // [InSchema] and [At].
 func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, error) {
 	o := applyOptions(options)
-	return read(ctx, db, o, "counts", func(tx pgx.Tx) ([]Count, error) {
+	return read(ctx, db, &o, "counts", func(tx pgx.Tx) ([]Count, error) {
 		names, err := o.sagaNames(ctx, tx, 100)
 		counts := make([]Count, len(names))
 		for n, name := range names {
@@ -51,7 +51,7 @@ func Counts(ctx context.Context, db DB, options ...ExplainOption) ([]Count, erro
 // Names returns the sorted names of up to 100 installed sagas and up to 100 sagas with instances. It accepts [InSchema].
 func Names(ctx context.Context, db DB, options ...ExplainOption) ([]string, error) {
 	o := applyOptions(options)
-	return read(ctx, db, o, "names", func(tx pgx.Tx) ([]string, error) {
+	return read(ctx, db, &o, "names", func(tx pgx.Tx) ([]string, error) {
 		rows, _ := tx.Query(ctx, o.sql(`(`+sagaNamesSQL+`) UNION (
 SELECT substr(consumer, 6) FROM {schema}.consumers WHERE kind = 'saga' AND consumer LIKE 'saga-%' AND consumer NOT LIKE '%-replies' LIMIT $1)
 ORDER BY 1`), 100)

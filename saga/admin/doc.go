@@ -36,6 +36,12 @@
 //
 // [Operator.Withdraw] and [Operator.Retire] apply to a whole saga, after a rollback or when its definition is removed.
 //
+// # Tenants
+//
+// In a store with tenants, a context with a tenant confines instances and plans to that tenant, and keys are those of
+// the saga's definition. Without one, the caller is an operator: it reaches all tenants, keys have the stored form
+// "acme/812", and [Filter.Tenant] narrows a list. [Counts], [Operator.Withdraw] and [Operator.Retire] cover all tenants.
+//
 // # Guarantees
 //
 //   - [Explain] and each page of [List] read one snapshot and a bounded number of rows. They need no running saga.

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -30,6 +31,7 @@ type ExplainOption func(*settings)
 
 type settings struct {
 	schema  string
+	tenant  string // see [settings.enter]
 	run     int
 	at      time.Time
 	overdue time.Duration
@@ -86,10 +88,10 @@ func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOpt
 	if err != nil {
 		return Explanation{}, err
 	}
-	return read(ctx, db, o, "explain", func(tx pgx.Tx) (Explanation, error) {
+	return read(ctx, db, &o, "explain", func(tx pgx.Tx) (Explanation, error) {
 		r, err := o.inspect(ctx, tx, saga)
 		if err == nil {
-			err = r.readInstance(ctx, key)
+			err = r.readInstance(ctx, tenancy.Prefix(o.tenant, key))
 		}
 		if err != nil {
 			return Explanation{}, err
@@ -98,12 +100,14 @@ func Explain(ctx context.Context, db DB, saga, key string, options ...ExplainOpt
 	})
 }
 
-func read[T any](ctx context.Context, db DB, o settings, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
+func read[T any](ctx context.Context, db DB, o *settings, operation string, f func(pgx.Tx) (T, error)) (result T, err error) {
 	if db == nil {
 		return result, fmt.Errorf("saga: %s: db is nil: pass the pool of the store's database", operation)
 	}
 	err = bulk.Tx{ReadOnly: true, StatementTimeout: statementTimeout}.Run(ctx, db, func(tx pgx.Tx) error {
-		result, err = f(tx)
+		if err = o.enter(ctx, tx); err == nil {
+			result, err = f(tx)
+		}
 		return err
 	})
 	return result, wrapError(operation, o.schema, err)
@@ -112,7 +116,7 @@ func read[T any](ctx context.Context, db DB, o settings, operation string, f fun
 func checkNames(saga string, keys ...string) error {
 	err := check.Required("saga", saga, flow.MaxKey, "name the saga")
 	for _, key := range keys {
-		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey, "pass the key of an existing instance"))
+		err = cmp.Or(err, check.Required("saga or key", key, flow.MaxKey+tenancy.MaxName+1, "pass the key of an existing instance"))
 	}
 	return err
 }
@@ -160,7 +164,7 @@ func describeCommand(c CommandInfo) string {
 func (r *inspection) explain() Explanation {
 	i := r.row
 	e := Explanation{
-		Saga: i.saga, Key: i.key, Run: i.run, Runs: i.runs, Version: i.version, Kind: i.kind, State: i.state,
+		Saga: i.saga, Key: r.short(i.key), Run: i.run, Runs: i.runs, Version: i.version, Kind: i.kind, State: i.state,
 		Done: []StepInfo{}, Now: []StepInfo{}, Compensated: []StepInfo{}, Commands: r.commands, Timers: r.timers, Held: i.held,
 		Timeline: r.history, Actions: r.actions, Tenant: i.tenant, CorrelationID: i.correlation, StartedBy: i.startedBy,
 		StartedAt: i.startedAt, ChangedAt: i.changedAt, EndedAt: i.endedAt, At: r.now,

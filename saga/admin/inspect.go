@@ -41,6 +41,7 @@ type inspection struct {
 	actions     []ActionInfo
 
 	// Facts shared by all instances of the saga.
+	hasTenants     bool
 	consumers      map[string]consumerStatus
 	allDeadLetters []deadLetter
 	relayed        bool               // whether a relay publishes the commands
@@ -59,6 +60,7 @@ type instanceRow struct {
 	progress                      []byte
 	startedBy                     uuid.UUID
 	tenant, correlation           string
+	tenantPaused                  bool
 	held                          int
 	firstInput                    string // the kind of the first buffered input
 	startedAt, changedAt, endedAt time.Time
@@ -69,7 +71,7 @@ type instanceRow struct {
 func (o settings) inspect(ctx context.Context, tx pgx.Tx, saga string) (*inspection, error) {
 	r := &inspection{settings: o, tx: tx, row: instanceRow{saga: saga}}
 	var partitions int
-	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), partitions FROM {schema}.store`)).Scan(&r.now, &partitions)
+	err := tx.QueryRow(ctx, o.sql(`SELECT clock_timestamp(), partitions, tenants FROM {schema}.store`)).Scan(&r.now, &partitions, &r.hasTenants)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +112,7 @@ func (r *inspection) scanRow(row pgx.Row) error {
 	i := &r.row
 	err := row.Scan(bulk.Into(&i.run, &i.runs, &i.version, &i.kind, &i.state,
 		&i.stuck, &i.stuckStep, &i.stuckText, &i.stuckSince, &i.pausedAt, &i.pausedBy, &i.pausedWhy, &i.awaits, &i.progress, &i.startedBy,
-		&i.tenant, &i.correlation, &i.held, &i.startedAt, &i.changedAt, &i.endedAt, &i.waitsSince, &i.retriesSince, &i.firstInput)...)
+		&i.tenant, &i.correlation, &i.held, &i.startedAt, &i.changedAt, &i.endedAt, &i.waitsSince, &i.retriesSince, &i.firstInput, &i.tenantPaused)...)
 	if err != nil {
 		return err
 	}
@@ -125,11 +127,12 @@ SELECT s.run, (SELECT m.run FROM {schema}.sagas m WHERE m.saga = $1 AND m.key = 
        s.stuck, s.stuck_step, s.stuck_text, s.stuck_since, s.paused_at, s.paused_by, s.paused_why, s.awaits, s.progress,
        s.started_by, s.tenant, s.correlation_id, s.held, s.started_at, s.changed_at, s.ended_at,
        s.waits_since, s.retries_since,
-       coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), '')
+       coalesce((SELECT i.kind FROM {schema}.saga_inputs i WHERE s.held > 0 AND i.saga = s.saga AND i.key = s.key AND i.run = s.run ORDER BY i.input LIMIT 1), ''),
+       EXISTS (SELECT FROM {schema}.tenants t WHERE t.name = s.tenant AND t.state NOT IN ('active', 'draining'))
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND ($3 = 0 OR s.run = $3) ORDER BY (s.ended_at IS NULL) DESC, s.run DESC LIMIT 1`
 
 func (r *inspection) notFound(ctx context.Context, key string) (err error) {
-	missing := &NoInstanceError{Saga: r.row.saga, Key: key, Run: r.run}
+	missing := &NoInstanceError{Saga: r.row.saga, Key: r.short(key), Run: r.run}
 	r.row.key = key
 	r.matchDeadLetters() // the start event may be a dead letter
 	for _, l := range r.deadLetters {
@@ -138,6 +141,10 @@ func (r *inspection) notFound(ctx context.Context, key string) (err error) {
 	rows, _ := r.tx.Query(ctx, r.sql(nearbyKeysSQL), r.row.saga, key)
 	if missing.Keys, err = pgx.CollectRows(rows, pgx.RowTo[string]); err == nil && len(missing.Keys) == 0 {
 		missing.Sagas, err = r.sagaNames(ctx, r.tx, 10)
+	}
+	missing.Keys = slices.DeleteFunc(missing.Keys, func(key string) bool { return !owns(r.tenant, key) })
+	for n, key := range missing.Keys {
+		missing.Keys[n] = r.short(key)
 	}
 	return cmp.Or[error](err, missing)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 )
 
@@ -168,6 +169,9 @@ func (r *inspection) locateCommands(ctx context.Context) error {
 
 func (r *inspection) locateCommand(ctx context.Context, c *CommandInfo) error {
 	key := cmp.Or(c.Target, c.ID.String())
+	if r.hasTenants {
+		key = tenancy.Key(r.row.tenant, key)
+	}
 	partition := eventstore.PartitionOf(key, len(r.checkpoints[relayName]))
 	if r.relayed {
 		err := r.tx.QueryRow(ctx, r.sql(relayDeadLetterSQL), relayName, r.consumers[relayName].version, key, c.sent()).Scan(&c.Letter)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/daybook-go/daybook/internal/ops/bulk"
@@ -88,9 +89,9 @@ SELECT c.consumer, c.version, c.state, c.reason, c.since, count(g.segment)::int,
 // deadLetter is an unresolved dead letter of one of the saga's consumers.
 type deadLetter struct {
 	LetterInfo
-	causation, correlation  string
-	partitionKey, streamKey string // streamKey is the stream ID without its category
-	blocks                  bool   // it blocks the instance, rather than only sharing its correlation ID
+	causation, correlation, tenant string
+	partitionKey, streamKey        string // streamKey is the stream ID without its category
+	blocks                         bool   // it blocks the instance, rather than only sharing its correlation ID
 }
 
 // maxDeadLettersRead limits the dead letters read per consumer. They are matched in memory, because no index relates them
@@ -105,10 +106,13 @@ func (r *inspection) readDeadLetters(ctx context.Context) error {
 		}
 		rows, _ := r.tx.Query(ctx, r.sql(deadLettersSQL), name, c.version, maxDeadLettersRead)
 		letters, err := bulk.Collect(rows, func(l *deadLetter) []any {
-			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.partitionKey, &l.streamKey}
+			return []any{&l.ID, &l.Consumer, &l.Version, &l.State, &l.Type, &l.Error, &l.FailedAt, &l.causation, &l.correlation, &l.partitionKey, &l.streamKey, &l.tenant}
 		})
 		if err != nil {
 			return err
+		}
+		for n := 0; r.hasTenants && n < len(letters); n++ { // a partition key without a dash is stored as "-tenant/key"
+			letters[n].partitionKey = strings.TrimPrefix(letters[n].partitionKey, "-")
 		}
 		r.allDeadLetters = append(r.allDeadLetters, letters...)
 	}
@@ -127,6 +131,9 @@ func (r *inspection) matchDeadLetters() {
 	}
 	var correlated []deadLetter
 	for _, l := range r.allDeadLetters {
+		if r.hasTenants && !strings.HasPrefix(r.row.key, l.tenant+"/") {
+			continue
+		}
 		l.blocks = caused[l.causation] || !r.ended() && (l.partitionKey == r.row.key || l.streamKey == r.row.key)
 		switch {
 		case l.blocks:
@@ -145,9 +152,9 @@ func (r *inspection) matchDeadLetters() {
 
 // deadLettersSQL orders its inner query to match the index of open dead letters.
 const deadLettersSQL = `
-SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail FROM (
+SELECT k.letter, k.consumer, k.version, k.state, k.type, k.error, k.last_failed_at, k.causation_id, k.correlation_id, k.sequence, k.tail, k.tenant FROM (
   SELECT l.letter, l.consumer, l.version, l.state, l.type, left(coalesce(l.errors[1], ''), 2000) AS error, l.last_failed_at, l.causation_id,
-         l.correlation_id, l.sequence, substr(l.stream_id, strpos(l.stream_id, '-') + 1) AS tail, l.position
+         l.correlation_id, l.sequence, substr(l.stream_id, strpos(l.stream_id, '-') + 1) AS tail, l.position, l.tenant
     FROM {schema}.letters l WHERE l.consumer = $1 AND l.version = $2 AND l.state IN ('retrying', 'parked')
    ORDER BY l.topic, l.sequence, l.position LIMIT $3) k
  ORDER BY k.position`

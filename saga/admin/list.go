@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/ops/bulk"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -66,7 +67,11 @@ func List(ctx context.Context, db DB, f Filter, options ...ExplainOption) (Page,
 	}
 	f.Limit = cmp.Or(f.Limit, bulk.DefaultLimit)
 	o := applyOptions(options)
-	return read(ctx, db, o, "list", func(tx pgx.Tx) (page Page, err error) {
+	return read(ctx, db, &o, "list", func(tx pgx.Tx) (page Page, err error) {
+		if err := o.confine(&f); err != nil {
+			return page, err
+		}
+		defer func() { o.shorten(page.Sagas) }()
 		common, err := o.inspect(ctx, tx, f.Saga)
 		if err != nil {
 			return page, err
@@ -142,6 +147,8 @@ type instanceID struct {
 type Filter struct {
 	// Saga is the name of the saga. It is required.
 	Saga string
+	// Tenant selects the instances of one tenant, in a store with tenants.
+	Tenant string
 	// Stuck selects the instances that need intervention. [List] applies the rule of [Explain], which includes overdue
 	// timers and answers, stalled commands, dead letters and pauses. [Matching] selects only the instances that a
 	// manager has marked as stuck.
@@ -165,6 +172,7 @@ func (f Filter) validate() error {
 	states := []flow.State{"", flow.Running, flow.Compensating, flow.Completed, flow.Compensated}
 	return cmp.Or(
 		check.Required("Filter.Saga", f.Saga, flow.MaxKey, "name the saga"),
+		check.That(f.Tenant == "" || tenancy.CheckName(f.Tenant) == nil, "Filter.Tenant", f.Tenant, "is not a tenant's name", "see `daybook tenant list`"),
 		check.That(f.Reason == "" || slices.Contains(reasons, f.Reason), "Filter.Reason", f.Reason, "is not a known reason", "use one of "+strings.Join(reasons, ", ")),
 		check.That(slices.Contains(states, flow.State(f.State)), "Filter.State", f.State, "is not a known state", `use "running", "compensating", "completed" or "compensated"`),
 		check.That(f.Older >= 0, "Filter.Older", f.Older, "is negative", "use a duration such as 1h"),
@@ -180,6 +188,9 @@ func (f Filter) byProblem() bool { return f.Stuck || f.Reason != "" }
 // String describes the filter.
 func (f Filter) String() string {
 	parts := []string{fmt.Sprintf("saga %q", f.Saga)}
+	if f.Tenant != "" {
+		parts = append(parts, "tenant "+f.Tenant)
+	}
 	if f.Stuck || f.Reason != "" && f.Reason != flow.Paused {
 		parts = append(parts, "stuck")
 	}
@@ -249,6 +260,7 @@ func (f Filter) query(now pgtype.Timestamptz) *bulk.Query {
 	const older = " < coalesce(%s::timestamptz, clock_timestamp()) - %s::interval"
 	q, by := &bulk.Query{Order: "s.key, s.run"}, f.order()
 	q.Seek(true, "s.saga = %s", f.Saga)
+	q.Seek(f.Tenant != "", "s.key >= %s AND s.key < %s", f.Tenant+"/", f.Tenant+"0") // "0" follows "/"
 	if by == byKey {
 		q.Filter(f.Older > 0, "s.changed_at"+older, now, f.Older)
 		return q

@@ -123,7 +123,7 @@ SELECT s.key, s.run, %[1]s, s.state, s.stuck FROM {schema}.sagas s
 func (l *listing) scanCandidates(rows pgx.Rows, limit int, at *listCursor, targets []any, accept func() (candidate, bool)) (found []candidate, end *listCursor, err error) {
 	tag, err := pgx.ForEachRow(rows, targets, func() error {
 		l.examined++
-		if c, ok := accept(); ok {
+		if c, ok := accept(); ok && owns(l.filter.Tenant, c.key) {
 			c.at = *at
 			found = append(found, c)
 		}

@@ -164,7 +164,13 @@ func (o Operator) createPlan(ctx context.Context, s Selection, action, step stri
 		return Plan{}, fmt.Errorf("saga: %s: %w", action, err)
 	}
 	e := o.settings()
-	err = o.write(ctx, action, func(tx pgx.Tx) error {
+	err = o.write(ctx, action, func(tx pgx.Tx) (err error) {
+		if err := e.enter(ctx, tx); err != nil {
+			return err
+		}
+		if s, err = e.stored(s); err != nil {
+			return err
+		}
 		if err := bulk.Lock(ctx, tx, fmt.Sprintf("daybook saga plans\x1f%s\x1f%s", e.schema, s.saga)); err != nil {
 			return err
 		}

@@ -58,11 +58,11 @@ func (p Plan) Running() bool { return p.State == "running" }
 // ReadPlan returns a plan, or [ErrNoPlan]. It accepts [InSchema].
 func ReadPlan(ctx context.Context, db DB, id uuid.UUID, options ...ExplainOption) (Plan, error) {
 	o := applyOptions(options)
-	return read(ctx, db, o, "plan", func(tx pgx.Tx) (Plan, error) { return o.readPlan(ctx, tx, id) })
+	return read(ctx, db, &o, "plan", func(tx pgx.Tx) (Plan, error) { return o.readPlan(ctx, tx, id) })
 }
 
 func (o settings) readPlan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, error) {
-	p, err := scanPlan(tx.QueryRow(ctx, o.sql(planSelectSQL+` WHERE p.plan = $1`), id))
+	p, err := scanPlan(tx.QueryRow(ctx, o.sql(planSelectSQL+` WHERE p.plan = $2 AND `+ownPlanSQL), o.tenant, id))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return p, fmt.Errorf("%w: %s", ErrNoPlan, id)
 	} else if err != nil || p.Refused == 0 {
@@ -70,6 +70,9 @@ func (o settings) readPlan(ctx context.Context, tx pgx.Tx, id uuid.UUID) (Plan, 
 	}
 	rows, _ := tx.Query(ctx, o.sql(refusalsSQL), id)
 	p.Refusals, err = pgx.CollectRows(rows, pgx.RowToStructByPos[PlanItem])
+	for n := range p.Refusals {
+		p.Refusals[n].Key = o.short(p.Refusals[n].Key)
+	}
 	return p, err
 }
 
@@ -80,9 +83,9 @@ func Plans(ctx context.Context, db DB, saga string, onlyRunning bool, options ..
 		return nil, err
 	}
 	o := applyOptions(options)
-	return read(ctx, db, o, "plans", func(tx pgx.Tx) ([]Plan, error) {
+	return read(ctx, db, &o, "plans", func(tx pgx.Tx) ([]Plan, error) {
 		rows, _ := tx.Query(ctx, o.sql(planSelectSQL+`
- WHERE ($1 = '' OR p.saga = $1) AND (NOT $2 OR p.state = 'running') ORDER BY p.created_at DESC, p.plan LIMIT 100`), saga, onlyRunning)
+ WHERE `+ownPlanSQL+` AND ($2 = '' OR p.saga = $2) AND (NOT $3 OR p.state = 'running') ORDER BY p.created_at DESC, p.plan LIMIT 100`), o.tenant, saga, onlyRunning)
 		return pgx.CollectRows(rows, func(row pgx.CollectableRow) (Plan, error) { return scanPlan(row) })
 	})
 }
@@ -114,11 +117,15 @@ func (o Operator) CancelPlan(ctx context.Context, id uuid.UUID) (Plan, error) {
 	}
 	var p Plan
 	err := o.write(ctx, "cancel plan", func(tx pgx.Tx) error {
+		e := o.settings()
+		if err := e.enter(ctx, tx); err != nil {
+			return err
+		}
 		cancelled, err := store.CancelPlan(ctx, tx, o.Schema, id, o.Actor, o.Reason)
 		if err != nil {
 			return err
 		}
-		if p, err = o.settings().readPlan(ctx, tx, id); err == nil && !cancelled {
+		if p, err = e.readPlan(ctx, tx, id); err == nil && !cancelled {
 			return &OperatorError{Action: "cancel plan", Plan: id, Reason: "it is " + p.State + " already"}
 		}
 		return err

@@ -15,7 +15,7 @@ import (
 // problems returns the instance's problems, most specific first.
 func (r *inspection) problems() []Problem {
 	found := slices.Concat(r.pauseProblem(), r.storedProblem(), r.deadLetterProblems())
-	if !r.ended() {
+	if !r.ended() && !r.row.tenantPaused { // a paused tenant's commands and timers are meant to wait
 		found = slices.Concat(found, r.stalledCommands(), r.timerProblems(), r.stalledManager(), r.overdueReplies(), r.commandRetries(), r.retries())
 	}
 	var all []Problem

@@ -51,7 +51,7 @@ func (s Selection) validate() error {
 		return check.Invalid("Selection", "", "selects nothing", "use Of or Matching")
 	case f == nil:
 		return checkNames(s.saga, s.keys...)
-	case *f == Filter{Saga: f.Saga}:
+	case *f == Filter{Saga: f.Saga, Tenant: f.Tenant}:
 		return check.Invalid("Selection", f.String(), "selects every instance", "set Stuck, Reason, State or Older")
 	case flow.State(f.State).Over():
 		return check.Invalid("Selection", f.String(), "selects instances that have ended", `use the state "running" or "compensating"`)
@@ -103,13 +103,18 @@ func (o Operator) Preview(ctx context.Context, s Selection) (Preview, error) {
 		return Preview{}, err
 	}
 	e := o.settings()
-	return read(ctx, o.DB, e, "preview", func(tx pgx.Tx) (Preview, error) {
+	return read(ctx, o.DB, &e, "preview", func(tx pgx.Tx) (Preview, error) {
+		s, err := e.stored(s)
+		if err != nil {
+			return Preview{}, err
+		}
 		p, keys, runs, err := e.match(ctx, tx, s, "nth <= 10")
 		if err != nil {
 			return p, err
 		}
 		rows, _ := tx.Query(ctx, e.sql(examplesSQL), s.saga, keys, runs)
 		p.Examples, err = bulk.Collect(rows, (*Summary).targets)
+		e.shorten(p.Examples)
 		return p, err
 	})
 }

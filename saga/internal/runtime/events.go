@@ -11,6 +11,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/saga/internal/store"
 )
@@ -30,7 +31,7 @@ func (a eventApplier) Plan(ctx context.Context, events []eventstore.RecordedEven
 	for i := range events {
 		err := a.sg.safely(func() error {
 			parts, err := a.sg.route(&events[i], i)
-			p.events = append(p.events, parts...)
+			p.events, p.last = append(p.events, parts...), events[i].Position.Ordinal()
 			return err
 		})
 		if err != nil {
@@ -61,6 +62,9 @@ type route struct {
 
 // route computes an event's route in each version that reads it, and returns the event's parts in order.
 func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, error) {
+	if skip, err := sg.skips(e); skip || err != nil {
+		return nil, err
+	}
 	routed := []routedEvent{{event: e, index: index}}
 	read, answers := false, false
 	for _, m := range sg.machines {
@@ -93,6 +97,7 @@ func (sg *Saga) route(e *eventstore.RecordedEvent, index int) ([]routedEvent, er
 // routeIn finds the instances that a part concerns in one version. Only the newest starts instances.
 func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err error) {
 	rt = route{EventPart: part, machine: m, answers: m.Answers(part.Event)}
+	tenant := tenancy.Of(&part.Event.EventData)
 	if m == sg.newest {
 		if rt.startKey, rt.starts, err = m.Starts(rt.Event, rt.Payload); err != nil {
 			return rt, fmt.Errorf("saga: get the start key of %q: %w", sg.name, err)
@@ -101,15 +106,17 @@ func (sg *Saga) routeIn(m flow.Machine, part flow.EventPart) (rt route, err erro
 			if err := flow.CheckKey(rt.startKey); err != nil {
 				return rt, fmt.Errorf("saga: start an instance of %q: %w", sg.name, err)
 			}
+			rt.startKey = tenancy.Prefix(tenant, rt.startKey)
 		}
 	}
 	if rt.keys, err = m.Keys(rt.Event, rt.Payload); err != nil {
 		return rt, fmt.Errorf("saga: get the event keys of %q: %w", sg.name, err)
 	}
-	for _, key := range rt.keys {
+	for n, key := range rt.keys {
 		if err := flow.CheckKey(key); err != nil {
 			return rt, fmt.Errorf("saga: route to an instance of %q: %w", sg.name, err)
 		}
+		rt.keys[n] = tenancy.Prefix(tenant, key)
 	}
 	return rt, nil
 }
@@ -136,6 +143,7 @@ func (routed *routedEvent) hasKey(rt *route, key string) bool {
 type eventPlan struct {
 	*txn
 	events []routedEvent
+	last   int64 // the position of the batch's last event
 
 	reordered   bool // events may arrive out of log order
 	bufferEarly bool // an early event failed, so new runs buffer their early events
@@ -159,6 +167,7 @@ func (p *eventPlan) Load(b *pgx.Batch) {
 			}
 		}
 	}
+	p.loadGone(b, len(p.events), func(n int) string { return p.events[n].event.Metadata.Tenant })
 	p.load(b, distinct(append(keys, starts...)), distinct(causes))
 	p.early = earlyEvents{last: map[string]int64{}, used: map[string][]int64{}, activeUntil: map[string]int64{}}
 	if p.reordered && len(starts) > 0 {
@@ -185,7 +194,7 @@ func (p *eventPlan) Apply(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 		return err
 	}
 	if !p.reordered { // otherwise earlier events may be waiting, which a local step must not overtake
-		if err := p.runLocalSteps(ctx, tx, b, p.events[len(p.events)-1].event.Position.Ordinal(), p.ended); err != nil {
+		if err := p.runLocalSteps(ctx, tx, b, p.last, p.ended); err != nil {
 			return err
 		}
 	}
@@ -202,8 +211,9 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 	if err != nil {
 		return err
 	}
-	for i := range p.events {
-		routed := &p.events[i]
+	events := p.admitted()
+	for i := range events {
+		routed := &events[i]
 		if err := p.checkLateStart(ctx, tx, routed, seen); err != nil {
 			return err
 		}
@@ -214,7 +224,7 @@ func (p *eventPlan) deliverAll(ctx context.Context, tx pgx.Tx) error {
 		if err := p.storeEarly(routed, keys, sent); err != nil {
 			return inputError(routed.index, err)
 		}
-		if i+1 == len(p.events) || p.events[i+1].index != routed.index { // deliver all parts of a start event first
+		if i+1 == len(events) || events[i+1].index != routed.index { // deliver all parts of a start event first
 			if err := p.deliverEarly(ctx, tx, routed.index, seen); err != nil {
 				return err
 			}

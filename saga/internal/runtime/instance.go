@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -103,7 +104,8 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 	inst.ID = store.ID{Key: key, Run: run}
 	ref := flow.Ref{Saga: t.name, Key: key, Run: run}
 	in.Now = t.Now
-	ctx, span := t.startSpan(ctx, inst, &in)
+	tenant := t.tenantOf(in.Event.Metadata.Tenant)
+	ctx, span := t.startSpan(tenancy.AsWorker(ctx, tenant), inst, &in)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
 		inst.state, fx, err = m.Begin(ctx, t.sender, ref, in.Input)
@@ -118,6 +120,7 @@ func (t *txn) startRun(ctx context.Context, m flow.Machine, key string, in input
 	if inst.state.StartedAt.IsZero() {
 		inst.state.StartedAt = t.Now
 	}
+	inst.state.KeyTenant = tenant
 	inst.Header = *inst.state
 	t.instances[inst.ID], t.latest[key] = inst, inst
 	t.counts[Started]++
@@ -166,7 +169,7 @@ func (t *txn) mismatched(inst *instance) bool {
 // apply runs the reaction to an input.
 func (t *txn) apply(ctx context.Context, inst *instance, in input) error {
 	in.Now = t.Now
-	ctx, span := t.startSpan(ctx, inst, &in)
+	ctx, span := t.startSpan(tenancy.AsWorker(ctx, inst.Header.KeyTenant), inst, &in)
 	var fx flow.Effects
 	err := t.safely(func() (err error) {
 		if err = t.restore(inst); err != nil {
@@ -223,7 +226,7 @@ func (t *txn) record(inst *instance, in input, fx flow.Effects) {
 				meta.CausationID = c.Undoes.String()
 			}
 		}
-		t.sends = append(t.sends, store.Command{Command: c, From: inst.ID, Metadata: meta})
+		t.sends = append(t.sends, store.Command{Command: c, From: inst.ID, Metadata: meta, PartitionKey: tenancy.Key(inst.Header.KeyTenant, c.Target)})
 	}
 	for _, id := range fx.Closed {
 		t.closed[id] = true

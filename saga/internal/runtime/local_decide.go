@@ -9,6 +9,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/stage"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
 	"github.com/daybook-go/daybook/internal/worker/staging"
@@ -117,12 +118,12 @@ func (d *decider) offer(from *txn, sends []store.Command) {
 		inst := from.instances[c.From]
 		_, copyable := inst.machine.(flow.Copier)
 		if !copyable || count[c.From] > 1 || c.Again || c.Intent != 1 || c.Direction == flow.Undo || from.closed[c.ID] ||
-			inst.state.State != flow.Running || len(inst.buffer) > 0 || d.deferred[c.Target] || !d.t.local.worthTrying(c.Type) {
-			d.deferred[c.Target] = true
+			inst.state.State != flow.Running || len(inst.buffer) > 0 || d.deferred[c.PartitionKey] || !d.t.local.worthTrying(c.Type) {
+			d.deferred[c.PartitionKey] = true
 			continue
 		}
 		step := &localStep{Command: c}
-		if d.queues[c.Target] = append(d.queues[c.Target], step); len(d.queues[c.Target]) == 1 {
+		if d.queues[c.PartitionKey] = append(d.queues[c.PartitionKey], step); len(d.queues[c.PartitionKey]) == 1 {
 			d.ready = append(d.ready, step)
 		}
 	}
@@ -157,13 +158,13 @@ func (d *decider) start(step *localStep) {
 		}
 		return *step.result, nil
 	}}
-	if previous := d.lastOfTarget[step.Target]; previous != nil {
+	if previous := d.lastOfTarget[step.PartitionKey]; previous != nil {
 		staged.Previous = previous.state
 	}
 	command := staging.Command{
 		ID: step.ID, Saga: d.t.name, Type: step.Type, Target: step.Target, ContentType: step.ContentType, Data: step.Data, Metadata: step.Metadata,
 	}
-	ctx, cancel := context.WithTimeout(stage.Offer(*d.t.running.Load(), staged), d.t.cfg.Timeout)
+	ctx, cancel := context.WithTimeout(stage.Offer(tenancy.AsWorker(*d.t.running.Load(), d.t.tenantOf(step.Metadata.Tenant)), staged), d.t.cfg.Timeout)
 	d.running[step] = time.Now()
 	d.tried[step.Type] = false
 	local.deciding.Add(1)
@@ -185,17 +186,17 @@ func (d *decider) start(step *localStep) {
 func (d *decider) finish(step *localStep) {
 	sent := len(d.preview.sends)
 	if !step.decided || !d.place(step) || d.preview.applyStep(context.Background(), d.t, step, step.predictEvents(d.t.Now)) != nil {
-		d.deferred[step.Target] = true
-		delete(d.queues, step.Target)
+		d.deferred[step.PartitionKey] = true
+		delete(d.queues, step.PartitionKey)
 		return
 	}
-	d.decided, d.lastOfTarget[step.Target] = append(d.decided, step), step
+	d.decided, d.lastOfTarget[step.PartitionKey] = append(d.decided, step), step
 	d.lastOfStream[step.write.Stream], d.lastOfInstance[step.From] = step, step
 	for _, e := range step.write.Events {
 		d.events, d.bytes = d.events+1, d.bytes+len(e.Data)
 	}
-	queue := d.queues[step.Target][1:]
-	if d.queues[step.Target] = queue; len(queue) > 0 {
+	queue := d.queues[step.PartitionKey][1:]
+	if d.queues[step.PartitionKey] = queue; len(queue) > 0 {
 		d.ready = append(d.ready, queue[0])
 	}
 	next := d.preview.sends[sent:]

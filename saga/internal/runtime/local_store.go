@@ -45,9 +45,9 @@ func (t *txn) storeSteps(ctx context.Context, tx pgx.Tx, b *pgx.Batch, steps []*
 func withoutDependents(steps []*localStep, invalid map[*localStep]bool) []*localStep {
 	instances, targets, streams := map[store.ID]bool{}, map[string]bool{}, map[eventstore.StreamID]bool{}
 	return slices.DeleteFunc(steps, func(s *localStep) bool {
-		remove := invalid[s] || instances[s.From] || targets[s.Target] || streams[s.write.Stream]
+		remove := invalid[s] || instances[s.From] || targets[s.PartitionKey] || streams[s.write.Stream]
 		if remove {
-			instances[s.From], targets[s.Target], streams[s.write.Stream] = true, true, true
+			instances[s.From], targets[s.PartitionKey], streams[s.write.Stream] = true, true, true
 		}
 		return remove
 	})
@@ -68,7 +68,7 @@ var errBacklog = errors.New("earlier events or commands are waiting")
 func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	targets := make([]string, len(a.steps))
 	for n, s := range a.steps {
-		targets[n] = s.Target
+		targets[n] = s.PartitionKey
 	}
 	b := &pgx.Batch{}
 	b.Queue("SAVEPOINT local_steps")
@@ -93,7 +93,7 @@ func (a *stepAppend) run(ctx context.Context, tx pgx.Tx, after int64) error {
 	}
 	for _, s := range a.steps {
 		_, accepted := a.results[s.round].Versions[s.write.Stream]
-		if !accepted && len(s.write.Events) > 0 || overtaken[s.From.Key] || slices.Contains(backlog.Targets, s.Target) {
+		if !accepted && len(s.write.Events) > 0 || overtaken[s.From.Key] || slices.Contains(backlog.Targets, s.PartitionKey) {
 			a.invalid[s] = true
 		}
 	}

@@ -17,7 +17,7 @@ import (
 func (sg *Saga) seal(ctx context.Context, db pgsql.DB, commands []store.Command, payloads ...personal.Payload) error {
 	for i := range commands {
 		if c := &commands[i]; personal.IsEnvelope(c.Data) {
-			payloads = append(payloads, personal.Payload{Data: &c.Data, Owner: c.ID, Derived: true})
+			payloads = append(payloads, personal.Payload{Data: &c.Data, Owner: c.ID, Tenant: c.Metadata.Tenant, Derived: true})
 		}
 	}
 	return sg.keyring.Seal(ctx, db, sg.Store.Schema, payloads...)
@@ -33,7 +33,7 @@ func (sg *Saga) sealDelayed(ctx context.Context, db pgsql.DB, id store.ID, state
 		return nil
 	}
 	data := delayed.CommandData()
-	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Owner: id.Owner(sg.name), Derived: true})
+	err := sg.seal(ctx, db, nil, personal.Payload{Data: &data, Owner: id.Owner(sg.name), Tenant: state.Tenant, Derived: true})
 	state.Data = delayed.WithCommandData(data)
 	return err
 }

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/consumer"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/flow"
 	"github.com/daybook-go/daybook/internal/instrument"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -20,9 +22,9 @@ import (
 // reactorPlan is one attempt to apply a batch of a reactor's events.
 type reactorPlan struct {
 	*txn
-	commands    []store.Command
-	unsent      map[uuid.UUID]bool // the commands that had no row before this attempt
-	hasPersonal bool               // a command has personal values, and can be stored only after Apply has encrypted them
+	commands  []store.Command
+	unsent    map[uuid.UUID]bool // the commands that had no row before this attempt
+	storeLate bool               // Apply stores the commands, after it has checked their tenants and encrypted their personal values
 }
 
 // planReactor runs the reactor on each event, outside the transaction, and collects its commands.
@@ -31,7 +33,13 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 	hooks := instrument.From(ctx)
 	for i := range events {
 		e := &events[i]
-		ctx, span := hooks.StartProcess(ctx, instrument.Destination{Name: sg.name}, e)
+		if skip, err := sg.skips(e); err != nil {
+			return nil, inputError(i, err)
+		} else if skip {
+			continue
+		}
+		tenant := sg.tenantOf(e.Metadata.Tenant)
+		ctx, span := hooks.StartProcess(tenancy.AsWorker(ctx, tenant), instrument.Destination{Name: sg.name}, e)
 		var commands []flow.Command
 		err := sg.safely(func() error {
 			parts, err := flow.Expand(sg.reactor, e)
@@ -46,7 +54,7 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 				sg.warnOfCopies(part.Payload, nil, made)
 				for _, c := range made {
 					if part.Split { // number the commands across all parts, as before the split, so that a redelivery does not repeat them
-						c.ID, c.Intent = flow.ReactorCommandID(sg.name, e.ID, len(commands)), len(commands)+1
+						c.ID, c.Intent = flow.ReactorCommandID(sg.name, flow.Trigger(e), len(commands)), len(commands)+1
 					}
 					commands = append(commands, c)
 				}
@@ -62,8 +70,8 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 			Headers: hooks.Headers(ctx),
 		}
 		for _, c := range commands {
-			p.hasPersonal = p.hasPersonal || personal.IsMarked(c.Data)
-			p.commands = append(p.commands, store.Command{Command: c, From: store.ID{Key: e.ID.String()}, Metadata: meta, Position: e.Position.Ordinal()})
+			p.storeLate = p.storeLate || tenant != "" || personal.IsMarked(c.Data)
+			p.commands = append(p.commands, store.Command{Command: c, From: store.ID{Key: tenancy.Prefix(tenant, e.ID.String())}, Metadata: meta, Position: e.Position.Ordinal()})
 		}
 	}
 	return p, nil
@@ -73,7 +81,8 @@ func (sg *Saga) planReactor(ctx context.Context, events []eventstore.RecordedEve
 // before.
 func (p *reactorPlan) Load(b *pgx.Batch) {
 	p.txn, p.unsent = p.newTxn(), map[uuid.UUID]bool{}
-	if !p.hasPersonal {
+	p.loadGone(b, len(p.commands), func(n int) string { return p.commands[n].Metadata.Tenant })
+	if !p.storeLate {
 		p.insert(b)
 	}
 }
@@ -83,7 +92,8 @@ func (p *reactorPlan) insert(b *pgx.Batch) {
 }
 
 func (p *reactorPlan) Apply(ctx context.Context, tx pgx.Tx, _ *pgx.Batch) error {
-	if p.hasPersonal {
+	if p.storeLate {
+		p.commands = slices.DeleteFunc(p.commands, func(c store.Command) bool { return slices.Contains(p.gone, c.Metadata.Tenant) })
 		if err := p.seal(ctx, tx, p.commands); err != nil {
 			return err
 		}
@@ -118,12 +128,13 @@ func (t *txn) reactorCommandFailed(ctx context.Context, tx pgx.Tx, o store.Origi
 	if err != nil {
 		return err
 	}
+	event := tenancy.Trim(e.Metadata.Tenant, o.From.Key)
 	if !redriven {
 		return failedCommandError{fmt.Errorf("saga: reactor %q: command %s to %q for event %s failed (%s): %s",
-			t.name, c.Type, c.Target, o.From.Key, r.Code, r.Reason)}
+			t.name, c.Type, c.Target, event, r.Code, r.Reason)}
 	}
 	c.ID = flow.ReactorCommandID(t.name, o.ID, 0)
-	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: o.From.Key, Actor: actorOf(t.name)}
+	meta := eventstore.Metadata{Tenant: e.Metadata.Tenant, CorrelationID: e.Metadata.CorrelationID, CausationID: event, Actor: actorOf(t.name)}
 	t.sends = append(t.sends, store.Command{Command: c, From: o.From, Metadata: meta})
 	return nil
 }

@@ -53,6 +53,7 @@ type prober interface{ Reach(CrashPoint) }
 type Saga struct {
 	Store           store.Store
 	Events, Replies *consumer.Worker // the caller runs these concurrently with [Saga.Run]
+	HasTenants      atomic.Bool      // the caller sets it before any of them starts
 
 	name     string
 	versions []flow.Parts

@@ -30,6 +30,7 @@ type txn struct {
 	instances map[store.ID]*instance
 	latest    map[string]*instance // the last run of each key
 	origins   map[uuid.UUID]store.Origin
+	gone      []string // the tenants of the batch that were deleted or have moved away
 
 	changed []*instance
 	sends   []store.Command
@@ -56,6 +57,7 @@ func (sg *Saga) newTxn() *txn {
 // the runs in ids.
 func (t *txn) load(b *pgx.Batch, keys, commands []string, ids ...store.ID) *pgx.Batch {
 	t.Store.Lock(b, keys, commands, ids, func(row store.Row) { // rows arrive in run order
+		row.Header.KeyTenant = t.tenantOf(row.Header.Tenant)
 		inst := &instance{Row: row, machine: t.machines[row.Header.Version]}
 		t.instances[inst.ID], t.latest[inst.Key] = inst, inst
 	})
@@ -179,7 +181,8 @@ func (t *txn) write(ctx context.Context, tx pgx.Tx, b *pgx.Batch) error {
 			return inputError(inst.lastInput, fmt.Errorf("saga: encode %s: %w", inst.Header.Ref, err))
 		}
 	}
-	if err := t.seal(ctx, tx, t.sends, t.changes.Envelopes(t.name)...); err != nil {
+	states := t.changes.Envelopes(t.name, func(id store.ID) string { return t.instances[id].Header.Tenant })
+	if err := t.seal(ctx, tx, t.sends, states...); err != nil {
 		return err
 	}
 	for n := range t.sends {
@@ -241,7 +244,8 @@ func (t *txn) writeTimers(b *pgx.Batch) {
 			t.timerSoon = t.timerSoon || t.timers.NeedsWake(cmp.Or(timer.From, t.Now).Add(timer.After).Sub(t.Now))
 			trace, _ := eventstore.EncodeHeaders(timer.trace) // strings always encode
 			set = append(set, timers.Setting{
-				Queue: queue, Name: name, After: timer.After, From: timer.From, Spread: timer.Spread, Description: safetext.Clean(timer.Description), Payload: trace,
+				Queue: queue, Name: name, Tenant: inst.Header.KeyTenant, After: timer.After, From: timer.From, Spread: timer.Spread,
+				Description: safetext.Clean(timer.Description), Payload: trace,
 			})
 		}
 	}

@@ -65,13 +65,13 @@ func (c *Changes) Save(r Row, m flow.Machine, i *flow.Instance) error {
 
 // Envelopes returns the saved states that contain personal values, for encryption in place. Call it after the last
 // [Changes.Save].
-func (c *Changes) Envelopes(saga string) (payloads []personal.Payload) {
+func (c *Changes) Envelopes(saga string, tenantOf func(ID) string) (payloads []personal.Payload) {
 	const key, run, state = 0, 1, 10 // indexes in the row that Save builds
 	for _, rows := range [...]columns{c.inserted, c.updated} {
 		for i := 0; len(rows) > 0 && i < rows[state].Len(); i++ {
 			if data := rows[state].Index(i).Addr().Interface().(*[]byte); personal.IsEnvelope(*data) {
 				id := ID{rows[key].Index(i).String(), int(rows[run].Index(i).Int())}
-				payloads = append(payloads, personal.Payload{Data: data, Owner: id.Owner(saga), Derived: true})
+				payloads = append(payloads, personal.Payload{Data: data, Owner: id.Owner(saga), Tenant: tenantOf(id), Derived: true})
 			}
 		}
 	}

@@ -12,13 +12,15 @@ import (
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
-// Command is an outgoing command. For a reactor's command, From has the event's ID as its key and run 0, and Position
-// is the event's position.
+// Command is an outgoing command. For a reactor's command, From has the event's tenant and ID as its key and run 0, and
+// Position is the event's position.
 type Command struct {
 	flow.Command
 	From     ID
 	Metadata eventstore.Metadata
 	Position int64
+	// PartitionKey is the stored form of Target. Only the commands of instances have it.
+	PartitionKey string
 	// Executed is set if the command succeeded in the transaction that sends it. Closed is set if its step ended there.
 	Executed, Closed bool
 }
