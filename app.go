@@ -34,11 +34,11 @@ type App struct {
 	// identity distinguishes this App from others in the process, for telemetry.
 	identity instrument.App
 
+	lifecycle
+
 	mu     sync.Mutex // guards the fields of this group; wiring is immutable once sealed
 	sealed bool
 	wiring wiring
-	phase  phase
-	stop   func() // ends Run and waits for it; nil unless Run was called
 
 	loggedFindings sync.Map // the IDs of the findings that were logged
 	viewAudits     viewcheck.Audits
@@ -64,7 +64,7 @@ const (
 // settings of pool, so the application's queries cannot starve it. The caller closes pool after the App.
 func New(pool *pgxpool.Pool, cfg Config) *App {
 	cfg.setDefaults()
-	a := &App{pool: pool, cfg: cfg, phase: starting, opening: make(chan struct{}, 1)}
+	a := &App{pool: pool, cfg: cfg, opening: make(chan struct{}, 1)}
 	a.checkWiring = sync.OnceValue(a.seal)
 	a.wiring = wiring{inboxes: map[string]*inbox.Inbox{}}
 	a.register(a.attachTelemetry)
@@ -98,18 +98,6 @@ func (a *App) wake() {
 	if r := a.opened.Load(); r != nil {
 		r.store.Wake()
 	}
-}
-
-func (a *App) currentPhase() phase {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.phase
-}
-
-func (a *App) setPhase(p phase) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.phase = p
 }
 
 // Describe returns the App's settings and registrations. It neither connects nor ends registration. It exists for

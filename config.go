@@ -110,6 +110,8 @@ type Config struct {
 	Schedules   schedule.Config
 	Relay       outbox.Config
 	DeadLetters deadletter.Config
+
+	shard string // set by NewShards
 }
 
 func (c *Config) hasRole(role Role) bool {

@@ -140,9 +140,11 @@ func firstProblem(h eventstore.Health) (eventstore.Health, bool) {
 
 // Liveness returns a handler for liveness probes. It answers 200 until the App has stopped, and then 503. It ignores
 // the database, which a restart would not repair.
-func (a *App) Liveness() http.Handler {
+func (a *App) Liveness() http.Handler { return a.liveness() }
+
+func (l *lifecycle) liveness() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		now := a.currentPhase()
+		now := l.currentPhase()
 		writeProbe(w, eventstore.Health{Component: "app", State: string(now), Ready: now != stopped})
 	})
 }

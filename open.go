@@ -231,12 +231,7 @@ func (r *runtime) close() {
 // Close releases the connections of an App that was used without [App.Run]. If Run is active, Close stops it and waits,
 // so do not call it from a task or a handler. Calling it again does nothing.
 func (a *App) Close() {
-	a.mu.Lock()
-	stop := a.stop
-	a.mu.Unlock()
-	if stop != nil {
-		stop()
-	}
+	a.stopRun()
 	a.release()
 }
 

@@ -282,7 +282,7 @@ func (a *App) Inbox(broker message.Subscriber, cfg inbox.Config, handler inbox.H
 		if _, taken := w.inboxes[name]; taken {
 			return fmt.Errorf("%s is registered twice: give each its own Name", name)
 		}
-		in, err = inbox.New(a.pool, broker, cfg, handler)
+		in, err = inbox.New(a.pool, broker, cfg, a.guardInbox(handler))
 		w.inboxes[name] = in
 		return errors.Join(err, a.cfg.checkSameSchema(name+": Schema", cfg.Schema))
 	})

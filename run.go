@@ -1,10 +1,12 @@
 package daybook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -27,8 +29,13 @@ type Task = func(ctx context.Context) error
 // Run closes the App, and returns nil after a clean shutdown. A task's error is always returned, even if it only
 // reports the end of ctx, so an interrupted import does not look complete.
 func (a *App) Run(ctx context.Context, tasks ...Task) error {
-	if i := slices.IndexFunc(tasks, func(t Task) bool { return t == nil }); i >= 0 {
-		return fmt.Errorf("daybook: run: task %d is nil: pass a function", i+1)
+	return a.run(ctx, a.opened.Load() != nil, tasks...)
+}
+
+// run is Run. With recheck, it repeats the start-up checks whose result may have changed since the App was opened.
+func (a *App) run(ctx context.Context, recheck bool, tasks ...Task) error {
+	if err := checkTasks(tasks); err != nil {
+		return err
 	}
 	caller := ctx
 	ctx, stop := context.WithCancel(ctx)
@@ -39,9 +46,8 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 		return errors.New("daybook: Run was already called: create a new App for each run")
 	}
 	defer a.release()
-	wasOpen := a.opened.Load() != nil
 	r, err := a.open(ctx)
-	if err == nil && wasOpen {
+	if err == nil && recheck {
 		err = explainDenied(a.checkImports(ctx))
 	}
 	if err != nil {
@@ -72,15 +78,7 @@ func (a *App) Run(ctx context.Context, tasks ...Task) error {
 		}
 	}
 	r.started = time.Now()
-	a.setPhase(running)
-	taskCtx, stopTasks := context.WithCancelCause(context.WithoutCancel(ctx))
-	if len(tasks) > 0 {
-		s.start(ctx, func(context.Context) error { return runTasks(taskCtx, tasks) })
-	}
-	<-ctx.Done()
-	a.setPhase(stopping)
-	stopTasks(a.stopCause(caller))
-	return s.stop()
+	return a.supervise(ctx, caller, &s, &a.cfg, tasks)
 }
 
 func (a *App) roleNames() (names []string) {
@@ -90,21 +88,43 @@ func (a *App) roleNames() (names []string) {
 	return names
 }
 
-// claimRun saves stop for Close. It returns false if Run was already called.
-func (a *App) claimRun(stop func()) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.stop != nil {
-		return false
-	}
-	a.stop = stop
-	return true
+// lifecycle is the state of the Run method of an App or Shards. The zero value is starting.
+type lifecycle struct {
+	phase atomic.Pointer[phase]
+	stop  atomic.Pointer[func()] // ends Run and waits for it; nil unless Run was called
 }
 
-func (a *App) runCalled() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.stop != nil
+func (l *lifecycle) currentPhase() phase { return *cmp.Or(l.phase.Load(), new(starting)) }
+func (l *lifecycle) setPhase(p phase)    { l.phase.Store(&p) }
+func (l *lifecycle) runCalled() bool     { return l.stop.Load() != nil }
+
+// claimRun saves stop for Close. It returns false if Run was already called.
+func (l *lifecycle) claimRun(stop func()) bool { return l.stop.CompareAndSwap(nil, &stop) }
+
+func (l *lifecycle) stopRun() {
+	if stop := l.stop.Load(); stop != nil {
+		(*stop)()
+	}
+}
+
+// supervise runs the tasks until ctx ends, and then stops them and the loops of s. caller is the context passed to Run.
+func (l *lifecycle) supervise(ctx, caller context.Context, s *supervisor, cfg *Config, tasks []Task) error {
+	l.setPhase(running)
+	taskCtx, stopTasks := context.WithCancelCause(context.WithoutCancel(ctx))
+	if len(tasks) > 0 {
+		s.start(ctx, func(context.Context) error { return runTasks(taskCtx, tasks) })
+	}
+	<-ctx.Done()
+	l.setPhase(stopping)
+	stopTasks(cfg.stopCause(caller))
+	return s.stop()
+}
+
+func checkTasks(tasks []Task) error {
+	if i := slices.IndexFunc(tasks, func(t Task) bool { return t == nil }); i >= 0 {
+		return fmt.Errorf("daybook: run: task %d is nil: pass a function", i+1)
+	}
+	return nil
 }
 
 // runTasks waits for all tasks. The first failure stops the others.

@@ -27,12 +27,12 @@ func (drainCause) Unwrap() error { return context.Canceled }
 
 // stopCause returns the cause with which Run cancels its tasks. ctx is the context of Run's caller. If ctx has not
 // ended, a failure or Close is stopping the App, and there is no drain period.
-func (a *App) stopCause(ctx context.Context) error {
+func (c *Config) stopCause(ctx context.Context) error {
 	switch {
 	case ctx.Err() == nil:
 		return nil
-	case a.cfg.DrainPeriod != 0:
-		return drainCause{a.cfg.DrainPeriod}
+	case c.DrainPeriod != 0:
+		return drainCause{c.DrainPeriod}
 	case strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGTERM.String()): // signal.NotifyContext exports no type
 		return drainCause{terminationDrain}
 	}

@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -29,6 +32,10 @@ type Shards struct {
 	cluster *placement.Cluster // has its own pools, so that the application's queries cannot starve routing
 	mistake error
 
+	lifecycle
+	notStarted sync.Map    // the latest error of each shard that Run has not started
+	wasReady   atomic.Bool // see Shards.Readiness
+
 	mu     sync.RWMutex
 	routes map[string]string // the last known shard of each tenant
 }
@@ -38,6 +45,9 @@ type Shards struct {
 //
 // cfg applies to each shard, and Tenants is implied. Finding tenants takes up to two connections to each shard, in
 // addition to MaxConns.
+//
+// Two shards cannot share a topic, an inbox or a job without tenants, so register tells them apart with [App.Shard].
+// In cfg.Relay.HeadTopics, "{shard}" is replaced with the shard's name.
 func NewShards(pools map[string]*pgxpool.Pool, cfg Config, register func(*App)) *Shards {
 	cfg.Tenants, cfg.Logger = true, cmp.Or(cfg.Logger, slog.Default())
 	s := &Shards{cfg: cfg, apps: map[string]*App{}, routes: map[string]string{}}
@@ -60,7 +70,7 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 		return fmt.Errorf(`daybook: NewShards: shard %q needs a pool, and a name of up to 64 ASCII letters, digits, "-", "_" and "."`, name)
 	}
 	lookups := pool.Config()
-	lookups.MaxConns, lookups.MinConns, lookups.MinIdleConns = lookupConns, 0, 0
+	lookups.MaxConns = lookupConns
 	lookups.ConnConfig.ConnectTimeout = cmp.Or(lookups.ConnConfig.ConnectTimeout, placement.Timeout)
 	pgsql.CloseIdle(lookups, idleConnTime)
 	own, err := pgsql.NewPool(context.Background(), lookups)
@@ -73,9 +83,16 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 			*logger = (*logger).With("shard", name)
 		}
 	}
+	cfg.shard, cfg.Relay.HeadTopics = name, slices.Clone(cfg.Relay.HeadTopics)
+	for i, topic := range cfg.Relay.HeadTopics {
+		cfg.Relay.HeadTopics[i] = strings.ReplaceAll(topic, "{shard}", name)
+	}
 	s.cluster.Pools[name], s.apps[name] = own, New(pool, cfg)
 	return nil
 }
+
+// Shard returns the name of the App's shard, or "" unless [NewShards] created the App.
+func (a *App) Shard() string { return a.cfg.shard }
 
 // Apps returns the App of each shard by name.
 func (s *Shards) Apps() map[string]*App { return maps.Clone(s.apps) }
@@ -85,12 +102,46 @@ func (s *Shards) checkWiring() error {
 	if s.mistake != nil {
 		return s.mistake
 	}
+	var errs []error
+	owners := map[string]string{}
 	for _, name := range s.cluster.Names() {
 		if err := s.apps[name].checkWiring(); err != nil {
 			return placement.Blame(name, err)
 		}
+		for thing, remedy := range s.apps[name].exclusive() {
+			if first := cmp.Or(owners[thing], name); first != name {
+				errs = append(errs, fmt.Errorf("shards %q and %q both have %s: %s", first, name, thing, remedy))
+			} else {
+				owners[thing] = name
+			}
+		}
 	}
-	return nil
+	return listMistakes(errs...)
+}
+
+// exclusive returns the registrations that only one shard can have, each with the remedy for a second one.
+func (a *App) exclusive() map[string]string {
+	w, things := &a.wiring, map[string]string{}
+	for _, topic := range a.cfg.Relay.HeadTopics {
+		if w.publishes {
+			things[fmt.Sprintf("topic %q", topic)] = `a topic carries the messages of one store, so put "{shard}" in its name in Config.Relay.HeadTopics`
+		}
+	}
+	for _, route := range w.routes {
+		things[fmt.Sprintf("topic %q", route.Topic)] = "a topic carries the messages of one store, so put App.Shard() in its name"
+	}
+	if w.commandTopic != nil {
+		things["a subscription to commands"] = "remove it, so that each shard reads its own commands from its outbox"
+	}
+	for _, in := range w.inboxConfigs {
+		things[fmt.Sprintf("an inbox for topic %q", in.Topic)] = "register it for one App.Shard(), and let its handler call Shards.Send with a key"
+	}
+	for _, job := range w.jobs {
+		if job.Tenants == nil {
+			things[fmt.Sprintf("job %q", job.Name)] = "it has no tenants, so register it for one App.Shard(), or put that in its name to run it on each"
+		}
+	}
+	return things
 }
 
 // Migrate calls [App.Migrate] on all shards at once, and records each new shard in the directory. If a shard fails, the
@@ -117,6 +168,12 @@ func (s *Shards) Add(ctx context.Context, tenant, shard string) error {
 
 // Close is [App.Close] for all shards.
 func (s *Shards) Close() {
+	s.stopRun()
+	s.release()
+}
+
+func (s *Shards) release() {
+	defer s.setPhase(stopped)
 	_ = s.cluster.Each(func(shard string) error {
 		s.apps[shard].Close()
 		s.cluster.Pools[shard].Close()

@@ -1,9 +1,11 @@
 package daybook
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/google/uuid"
@@ -109,4 +111,46 @@ func onShard[T any](ctx context.Context, s *Shards, f func(*App) (T, error)) (re
 		}
 	}
 	return result, err
+}
+
+// Handler calls build for each shard, and returns a handler that passes each request to the shard of its tenant.
+// tenantOf returns the tenant of the authenticated caller, which is added to the request's context.
+//
+// A request without a tenant goes to the first shard's handler, which can refuse it or serve a public page. The answer
+// is 403 for an unknown or suspended tenant, and 503 for a tenant that is moving or whose shard is down.
+func (s *Shards) Handler(tenantOf func(*http.Request) string, build func(*App, *pgxpool.Pool) (http.Handler, error)) (http.Handler, error) {
+	if s.mistake != nil {
+		return nil, s.mistake
+	}
+	handlers := map[*App]http.Handler{}
+	for name, app := range s.apps {
+		var err error
+		if handlers[app], err = build(app, app.pool); err != nil {
+			return nil, placement.Blame(name, err)
+		}
+	}
+	first := s.apps[s.cluster.Names()[0]]
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r = r.WithContext(WithTenant(r.Context(), tenantOf(r)))
+		switch app, _, err := s.For(r.Context()); {
+		case err == nil, errors.Is(err, eventstore.ErrNoTenant):
+			handlers[cmp.Or(app, first)].ServeHTTP(w, r)
+		case errors.Is(err, eventstore.ErrUnknownTenant), errors.Is(err, eventstore.ErrTenantSuspended):
+			writeProblem(w, http.StatusForbidden)
+		default:
+			if r.Context().Err() == nil && !errors.Is(err, eventstore.ErrTenantMoved) {
+				s.cfg.Logger.Error("request failed", "status", http.StatusServiceUnavailable, "error", err)
+			}
+			w.Header().Set("Retry-After", "1")
+			writeProblem(w, http.StatusServiceUnavailable)
+		}
+	}), nil
+}
+
+// writeProblem answers with the problem details of RFC 9457.
+func writeProblem(w http.ResponseWriter, status int) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = fmt.Fprintf(w, `{"type":"about:blank","title":%q,"status":%d}`, http.StatusText(status), status)
 }

@@ -23,7 +23,8 @@ func (a *App) attachTelemetry(*wiring) error {
 		return nil
 	}
 	parts, err := c.Telemetry(attach.App{
-		Schema: c.Schema, Logger: c.Logger, Latency: &a.latency, Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
+		Schema: c.Schema, Shard: c.shard, Logger: c.Logger, Latency: &a.latency,
+		Commands: func() []string { return a.bus.Types() }, Projections: a.projectionNames,
 	})
 	if err != nil {
 		return fmt.Errorf("Config.Telemetry: %w", err)

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"errors"
+	"path"
 	"slices"
 	"sync"
 	"time"
@@ -43,7 +44,8 @@ func addMetrics(parts *attach.Parts, provider metric.MeterProvider, app attach.A
 	case nil:
 		provider = otel.GetMeterProvider()
 	}
-	in := &instruments{meter: provider.Meter(scope), schema: attribute.String("daybook.schema", app.Schema)}
+	store := path.Join(app.Shard, app.Schema) // the alert rules and the dashboard tell stores apart by this one label
+	in := &instruments{meter: provider.Meter(scope), schema: attribute.String("daybook.schema", store)}
 	work, state := newWorkMetrics(in, app), newCollector(in, app)
 	parts.Observer = work
 	parts.Middleware = append(parts.Middleware, keydetail.Passive(work.measureCommands))

@@ -30,6 +30,8 @@ type Config struct {
 // workers' pool or, without workers, of the pool passed to [daybook.New]. If a query fails or is too slow for the limit
 // of five seconds, daybook.collector.up is 0, and the affected gauges keep their last values for three minutes.
 //
+// With [daybook.Shards], the label daybook.schema is "shard/schema", and spans have the attribute daybook.shard.
+//
 // In a process with several Apps, token waits and outbox.Enqueue report to the App that owns their store. Admission
 // gates report to the App of their bus. A call that could belong to several Apps, such as a direct call of a gate,
 // reports to none.
@@ -42,7 +44,7 @@ func New(cfg Config) daybook.Telemetry {
 		if err != nil {
 			return parts, err
 		}
-		addTracing(&parts, cfg.TracerProvider, keys)
+		addTracing(&parts, cfg.TracerProvider, keys, app.Shard)
 		err = addMetrics(&parts, cfg.MeterProvider, app)
 		return parts, err
 	}

@@ -44,6 +44,7 @@ type tracer struct {
 	// App was created.
 	placeholder trace.TracerProvider
 	baggage     baggageKeys
+	shard       string
 
 	mu       sync.Mutex
 	siblings map[family]int
@@ -55,8 +56,8 @@ type family struct {
 	name   string
 }
 
-func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggageKeys) {
-	t := &tracer{baggage: keys, siblings: map[family]int{}}
+func addTracing(parts *attach.Parts, provider trace.TracerProvider, keys baggageKeys, shard string) {
+	t := &tracer{baggage: keys, shard: shard, siblings: map[family]int{}}
 	if provider == nil {
 		provider = otel.GetTracerProvider()
 		// The API cannot tell whether a provider is set. If this type is renamed, only the shortcut in Enabled is lost.
@@ -98,6 +99,9 @@ func (t *tracer) Start(ctx context.Context, op instrument.Op) (context.Context, 
 	if !span.IsRecording() {
 		span.End()
 		return ctx, instrument.Span{}
+	}
+	if t.shard != "" {
+		span.SetAttributes(attribute.String("daybook.shard", t.shard))
 	}
 	return ctx, instrument.Span{Recorder: recorder{span}}
 }

@@ -17,7 +17,7 @@ import (
 
 func tracingParts(provider trace.TracerProvider) *attach.Parts {
 	parts := new(attach.Parts)
-	addTracing(parts, provider, baggageKeys{})
+	addTracing(parts, provider, baggageKeys{}, "")
 	return parts
 }
 

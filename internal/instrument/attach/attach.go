@@ -16,6 +16,7 @@ import (
 // App describes the App to instrument.
 type App struct {
 	Schema string
+	Shard  string // empty unless the App is one of daybook.Shards
 	Logger *slog.Logger
 	// Latency is the round-trip time measured on the App's connections. It extends timeouts, and may be nil.
 	Latency *pgsql.Latency

@@ -30,7 +30,8 @@ type Cluster struct {
 // label is a store's row in the table shard. It is zero for a store that is not a shard.
 type label struct{ name, id, cluster, directory string }
 
-var errNotJoined = errors.New("the store is not a shard yet: call Shards.Migrate")
+// ErrNotJoined means that a store has no label.
+var ErrNotJoined = errors.New("the store is not a shard yet: call Shards.Migrate")
 
 // Names returns the names of the shards, sorted.
 func (c *Cluster) Names() []string { return slices.Sorted(maps.Keys(c.Pools)) }
@@ -75,7 +76,7 @@ func (c *Cluster) ask(ctx context.Context, shard, tenant string) (a answer, _ er
 	})
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err):
-		err = errNotJoined
+		err = ErrNotJoined
 	case err != nil:
 	case a.name != shard:
 		err = fmt.Errorf("its database is that of shard %q: correct the URLs; a shard cannot be renamed", a.name)
@@ -117,7 +118,7 @@ func (c *Cluster) directory(ctx context.Context, shard string) (string, error) {
 	}
 	members, err := c.members(ctx, a.directory)
 	if id, listed := members[shard]; err == nil && !listed {
-		err = Blame(shard, errNotJoined)
+		err = Blame(shard, ErrNotJoined)
 	} else if err == nil && id != a.id {
 		err = Blame(shard, errReplaced)
 	}
@@ -128,7 +129,7 @@ var errReplaced = errors.New("the directory knows another store by this name: co
 
 // members returns the IDs of the cluster's shards by name.
 func (c *Cluster) members(ctx context.Context, directory string) (members map[string]string, err error) {
-	if err := c.Verify(ctx, directory); errors.Is(err, errNotJoined) {
+	if err := c.Verify(ctx, directory); errors.Is(err, ErrNotJoined) {
 		return nil, Blame(directory, errors.New("other shards expect the directory here, but this store has none: correct the URL, or restore the shard from its backup"))
 	} else if err != nil {
 		return nil, err

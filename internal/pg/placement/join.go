@@ -31,10 +31,10 @@ func (c *Cluster) Join(ctx context.Context, migrate func(shard string) error) er
 	var fresh sync.Map
 	failed := c.Each(func(shard string) error {
 		err := c.Verify(ctx, shard)
-		if err != nil && !errors.Is(err, errNotJoined) {
+		if err != nil && !errors.Is(err, ErrNotJoined) {
 			return err
 		} else if err := migrate(shard); err != nil {
-			return Blame(shard, err)
+			return Blame(shard, pgsql.MarkOutage(err))
 		}
 		fresh.Store(shard, err != nil)
 		return nil
@@ -98,9 +98,9 @@ INSERT INTO {schema}.placements (tenant, shard) SELECT t.name, l.name FROM {sche
 func (c *Cluster) enroll(ctx context.Context, shard, listed string) error {
 	first := c.seen.Load()
 	a, err := c.ask(ctx, shard, "")
-	if errors.Is(err, errNotJoined) && listed != "" {
+	if errors.Is(err, ErrNotJoined) && listed != "" {
 		return Blame(shard, errReplaced)
-	} else if errors.Is(err, errNotJoined) {
+	} else if errors.Is(err, ErrNotJoined) {
 		if err := c.withTenantsLocked(ctx, shard, func(tx pgx.Tx) error {
 			var used bool
 			if err := tx.QueryRow(ctx, c.sql(usedSQL+` AND NOT EXISTS (SELECT FROM {schema}.shard)`)).Scan(&used); err != nil || used {
