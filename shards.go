@@ -137,8 +137,8 @@ func (a *App) exclusive() map[string]string {
 		things[fmt.Sprintf("an inbox for topic %q", in.Topic)] = "register it for one App.Shard(), and let its handler call Shards.Send with a key"
 	}
 	for _, job := range w.jobs {
-		if job.Tenants == nil {
-			things[fmt.Sprintf("job %q", job.Name)] = "it has no tenants, so register it for one App.Shard(), or put that in its name to run it on each"
+		if job.Tenants == nil && !job.EveryTenant {
+			things[fmt.Sprintf("job %q", job.Name)] = "set EveryTenant, register it for one App.Shard(), or put that in its name to run it on each"
 		}
 	}
 	return things

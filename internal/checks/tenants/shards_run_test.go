@@ -63,9 +63,10 @@ func TestShardsRefuseSharedRegistrations(t *testing.T) {
 	separate := shardsNew(t, pools, func(app *daybook.App) {
 		app.Publish("orders."+app.Shard(), broker)
 		app.Subscribe(broker, outbox.SubscriptionConfig{Topic: "orders." + app.Shard()})
-		invoices := job("invoices")
+		invoices, reminders := job("invoices"), job("reminders")
+		reminders.EveryTenant = true
 		invoices.Tenants = func(context.Context) ([]string, error) { return nil, nil }
-		if app.Schedule(invoices, job("cleanup-"+app.Shard())); app.Shard() == "s1" {
+		if app.Schedule(invoices, reminders, job("cleanup-"+app.Shard())); app.Shard() == "s1" {
 			app.Schedule(job("report"))
 			addInbox(app)
 		}
