@@ -170,6 +170,9 @@ func (t *Type) markPersonal(tags []Tag, data []byte) error {
 			return err
 		}
 		kept, _ := t.apply(withDistinctErased(event))
+		if personal.TenantOf(data) != "" { // a tag gets its tenant when it is stored
+			_, subject, _ = strings.Cut(subject, "/")
+		}
 		for i, tag := range unmarked {
 			if tags[i].Subject == "" && !slices.Contains(kept, tag) {
 				tags[i].Subject = subject

@@ -15,6 +15,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ops/tagadmin"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
@@ -53,6 +54,10 @@ var (
 func deletionApp(t *testing.T, pool *pgxpool.Pool) (*daybook.App, *aggregate.Repository[deletionMember, deletionJoined]) {
 	keyset := filepath.Join(t.TempDir(), "keyset.json")
 	livetest.Check(t, privacy.AddLocalKey(keyset))
+	return deletionAppWith(t, pool, keyset)
+}
+
+func deletionAppWith(t *testing.T, pool *pgxpool.Pool, keyset string) (*daybook.App, *aggregate.Repository[deletionMember, deletionJoined]) {
 	app := daybook.New(pool, daybook.Config{Tenants: true, Privacy: privacy.Config{KMS: privacy.LocalKeyset(keyset)}})
 	t.Cleanup(app.Close)
 	members := daybook.Aggregate(app, deletionType, app.Snapshots(snapshot.Every(1)), aggregate.WithCache(1<<20))
@@ -125,5 +130,23 @@ func TestErasuresActOnOneTenant(t *testing.T) {
 	if same, err := personal.Equal(request[32:], resealed[32:]); !same || !bytes.Equal(request[:32], resealed[:32]) ||
 		!slices.Equal(personal.Subjects(resealed[32:]), []string{"mover/u2"}) {
 		t.Errorf("the fingerprint has the subjects %q and is equal: %t, %v", personal.Subjects(resealed[32:]), same, err)
+	}
+}
+
+func TestTagsOfStoredEventsNameTheirSubject(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t)
+	events := eventstore.NewCatalog(eventstore.TypeOf[deletionJoined]("guest.joined",
+		eventstore.Claims(eventstore.UniqueKey{Name: "email"}, func(e deletionJoined) string { return e.Email })))
+	app, _ := deletionApp(t, pool)
+	guests := daybook.Aggregate(app, aggregate.Define("guest", deletionMember.Evolve, events))
+	livetest.Check(t, app.Migrate(t.Context()))
+	acme := apptest.AddTenant(t, app, "acme")
+	_, err := guests.Handle(acme, "1", deletionJoin{User: "u1", Email: "ann@example.com"}.Decide)
+	livetest.Check(t, err)
+	livetest.Exec(t, pool, "DELETE FROM daybook.event_tags")
+	livetest.Check(t, tagadmin.Admin{DB: pool, Schema: "daybook", Writers: []tagadmin.Writer{{Events: events}}}.TagTenant(acme, "acme"))
+	if got := livetest.QueryColumn[string](t, pool, "SELECT subject FROM daybook.event_tags"); !slices.Equal(got, []string{"acme/u1"}) {
+		t.Errorf("the tags have the subjects %q, want acme/u1", got)
 	}
 }
