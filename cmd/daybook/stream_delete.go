@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -32,21 +33,7 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 			return errors.New("--reason is required: give a reference such as a ticket number")
 		}
 		s.require(storenames.Stream, request.Stream)
-		return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
-			if !act.yes {
-				if err := s.askYesNo(ctx, fmt.Sprintf("Delete stream %q permanently", request.Stream), "a deletion cannot be undone", "confirm"); err != nil {
-					return err
-				}
-			}
-			if !w.waits() {
-				return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), printDeletion)
-			}
-			status, err := e.Forget(ctx, request)
-			if errors.Is(err, erasure.ErrPending) {
-				return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, printDeletion))}
-			}
-			return printResult(s, status, err, printDeletion)
-		})
+		return s.delete(ctx, request, fmt.Sprintf("Delete stream %q permanently", request.Stream), act, w)
 	}
 	act.addAuditFlags(cmd, true)
 	cmd.Flag("reason").Usage = "reason for the permanent audit record; omit personal data (required)"
@@ -56,14 +43,37 @@ closed but its deletion is pending.`, `stream delete order-812 --reason "ticket 
 	return cmd
 }
 
+// delete asks for confirmation, and deletes a stream or a tenant.
+func (s *settings) delete(ctx context.Context, request erasure.Request, question string, act actionFlags, w waitFlags) error {
+	return s.withErasures(ctx, true, func(e *erasure.Erasures) error {
+		if !act.yes {
+			if err := s.askYesNo(ctx, question, "a deletion cannot be undone", "confirm"); err != nil {
+				return err
+			}
+		}
+		if !w.waits() {
+			return printResult(s, erasure.Status{Request: request}, e.Start(ctx, request), printDeletion)
+		}
+		status, err := e.Forget(ctx, request)
+		if errors.Is(err, erasure.ErrPending) {
+			return &exitError{exitPending, errors.Join(err, printResult(s, status, nil, printDeletion))}
+		}
+		return printResult(s, status, err, printDeletion)
+	})
+}
+
 func printDeletion(w io.Writer, s erasure.Status, _ time.Time) error {
+	name := fmt.Sprintf("Stream %q", s.Stream)
+	if s.DeleteTenant {
+		name = fmt.Sprintf("Tenant %q", s.Tenant)
+	}
 	if !s.Complete() {
-		_, err := printf(w, "Stream %q is closed. `daybook erasure list` shows the pending work.\n", s.Stream)
+		_, err := printf(w, "%s is closed. `daybook erasure list` shows the pending work.\n", name)
 		return err
 	}
 	for _, place := range slices.Concat(s.NotErased, s.Unchecked) {
 		printf(w, "Copies may remain: %s.\n", sanitize(place, 500))
 	}
-	_, err := printf(w, "Stream %q is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n", s.Stream, pluralize(s.Events, "event"))
+	_, err := printf(w, "%s is deleted (%s). Keep a new `daybook erasure export` apart from your backups.\n", name, pluralize(s.Events, "event"))
 	return err
 }

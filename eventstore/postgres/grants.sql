@@ -17,8 +17,9 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.consumers, {schema}.segments, {
 GRANT SELECT, INSERT, UPDATE (contested), DELETE ON {schema}.event_tags TO {role};
 GRANT SELECT, UPDATE ON {schema}.tagged_types TO {role};
 GRANT EXECUTE ON FUNCTION {schema}.guard_tags(text[]) TO {role};
--- Revoke start_deletion from a role that must not start the deletion of a stream.
-GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]) TO {role};
+-- Revoke start_deletion from a role that must not start the deletion of a stream, and remove_tenant if it must not remove a tenant.
+GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]),
+  {schema}.remove_tenant(text, text) TO {role};
 GRANT SELECT ON {schema}.deleted_events TO {role};
 GRANT SELECT, INSERT, UPDATE ON {schema}.tenants, {schema}.placements TO {role};
 GRANT SELECT ON {schema}.shard, {schema}.shard_members TO {role};

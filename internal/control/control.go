@@ -23,4 +23,11 @@ const (
 	IsDeletionSQL = `starts_with(e.subject, chr(31) || 'stream ')`
 	// DeletedStreamSQL is the stream of such a row.
 	DeletedStreamSQL = `substr(e.subject, 9)`
+
+	// DeletedTenant or MovedTenant and a tenant's name form the stream under which the removal of the tenant is stored.
+	DeletedTenant = TombstoneCategory + "-tenant "
+	MovedTenant   = TombstoneCategory + "-moved "
+	// IsRemovalSQL is true if the row e belongs to such a removal, and RemovedTenantSQL is its tenant.
+	IsRemovalSQL     = `starts_with(e.subject, chr(31) || 'stream ` + TombstoneCategory + `-')`
+	RemovedTenantSQL = `split_part(e.subject, ' ', 3)`
 )

@@ -21,9 +21,14 @@ func StreamSource(category string) string { return "(" + category + " streams)" 
 const SawDeletedSQL = `EXISTS (SELECT FROM {schema}.deleted_events x WHERE x.stream_id = ` + control.DeletedStreamSQL + `
    AND (coalesce(v.types, '{}') = '{}' OR x.types && v.types OR c.source LIKE 'topic %'))`
 
-// rebuildableSQL is true if a rebuild replaces all rows of a build. A topic may no longer have the other streams'
-// messages. It uses the aliases of buildsWithDefinitionSQL.
-const rebuildableSQL = `(c.source NOT LIKE 'topic %' AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
+// purgedSQL is true if e removes a tenant, and [PurgeTenant] finds all its rows in the tables of a build.
+const purgedSQL = `(` + control.IsRemovalSQL + ` AND (starts_with(c.fingerprint, '` + control.PerTenantView + `') OR d.tables <> '{}' AND NOT EXISTS (
+    SELECT FROM pg_class t WHERE t.relnamespace = to_regnamespace(quote_ident(d.consumer || '_v' || d.version)) AND t.relkind IN ('r', 'p')
+       AND NOT starts_with(t.relname, '_') AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.oid AND a.attname = 'tenant')))) IS TRUE`
+
+// rebuildableSQL is true if deletion e needs a rebuild of a build, and the rebuild replaces all its rows. A topic may no
+// longer have the other streams' messages. It uses the aliases of buildsWithDefinitionSQL.
+const rebuildableSQL = `(NOT ` + purgedSQL + ` AND c.source NOT LIKE 'topic %' AND (c.fingerprint <> '` + Handlers + `' OR v.fields <> '{}'
    OR v.tables <> '{}' AND c.kind <> '` + KindInline + `' AND NOT d.writes_outside)) IS TRUE`
 
 // MarkDeletion marks the builds that may have applied the events of deleted streams, and that can be rebuilt.
@@ -39,4 +44,4 @@ SELECT c.consumer, c.version, e.subject FROM {schema}.erasures e JOIN {schema}.c
   LEFT JOIN {schema}.projection_versions v USING (consumer, version)
   LEFT JOIN {schema}.projection_versions d ON d.consumer = v.consumer AND d.version = abs(v.version)
  WHERE e.subject = ANY ($1::text[]) AND ` + control.IsDeletionSQL + ` AND c.version > 0
-   AND (v.consumer IS NULL OR NOT ` + rebuildableSQL + ` OR d.writes_outside OR d.on_erasure = '` + EraseExceptEffects + `')`
+   AND (v.consumer IS NULL OR NOT (` + purgedSQL + ` OR ` + rebuildableSQL + `) OR d.writes_outside OR d.on_erasure = '` + EraseExceptEffects + `')`

@@ -1,5 +1,161 @@
--- Tenants: deletion.
+-- Deleting a tenant, and removing one that has moved. Either is stored like the deletion of a stream, which is named
+-- "daybook_deletion-tenant NAME" or "daybook_deletion-moved NAME".
 --
 -- Serves programs from version 4 on.
 
-SELECT 1;
+-- The key of a command for "tenant/target", and for a row of saga_commands. Without tenants, it is the target.
+CREATE FUNCTION {schema}.target_key(target text) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT CASE WHEN s.tenants THEN regexp_replace($1, '^([^/]*/)(?:([^-]*)-)?', E'\\2-\\1') ELSE $1 END FROM {schema}.store s $$;
+CREATE FUNCTION {schema}.saga_target_key(key text, target text) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT CASE WHEN s.tenants THEN {schema}.target_key(split_part($1, '/', 1) || '/' || $2) ELSE $2 END FROM {schema}.store s $$;
+GRANT EXECUTE ON FUNCTION {schema}.target_key(text), {schema}.saga_target_key(text, text) TO PUBLIC;
+
+-- Erasures find commands by those keys, and leave the refusals of other tenants alone. With tenants, a tombstone names
+-- no streams, because it outlives the tenant.
+DO $$
+DECLARE
+  other CONSTANT text := $s$((SELECT tenants FROM {schema}.store)
+    AND split_part(o.scope, '/', 1) NOT IN (SELECT split_part(x, '/', 1) FROM unnest(subjects) x))$s$;
+  edit record;
+BEGIN
+  FOR edit IN SELECT name::regproc, old, new FROM (VALUES
+    ('{schema}.delete_streams', $s$substr(s, strpos(s, '-') + 1) FROM$s$, $s${schema}.target_key(substr(s, strpos(s, '-') + 1)) FROM$s$),
+    ('{schema}.delete_streams', $s$'streams', emptied$s$, $s$'streams', CASE WHEN (SELECT tenants FROM {schema}.store) THEN '{}' ELSE emptied END$s$),
+    ('{schema}.erase_all_copies', $s$subjects || ARRAY(SELECT substr(s, strpos(s, '-') + 1) FROM unnest(own_streams) s)$s$,
+      $s$ARRAY(SELECT {schema}.target_key(s) FROM unnest(subjects) s UNION SELECT {schema}.target_key(substr(s, strpos(s, '-') + 1)) FROM unnest(own_streams) s)$s$),
+    ('{schema}.erase_all_copies', 's.command, s.target', 's.command, {schema}.saga_target_key(s.key, s.target)'),
+    ('{schema}.erase_all_copies', 'length(o.request) <= 32', 'length(o.request) <= 32 AND NOT ' || other),
+    ('{schema}.erase_all_copies', 'EXCEPT SELECT unnest(own_commands)',
+      'EXCEPT SELECT unnest(own_commands) UNION SELECT o.id::text FROM {schema}.operations o WHERE ' || other)) e(name, old, new)
+  LOOP
+    IF strpos(pg_get_functiondef(edit.name), edit.old) = 0 THEN RAISE 'function % was changed by hand: restore it', edit.name; END IF;
+    EXECUTE replace(pg_get_functiondef(edit.name), edit.old, edit.new);
+  END LOOP;
+END $$;
+
+-- Removes a batch of a tenant's 'copies' or 'streams', and reports whether that part is done. The part 'end' records the
+-- result. Streams shrink from their end, so the store is consistent after every batch.
+CREATE FUNCTION {schema}.remove_tenant(p_stream text, p_part text) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+  most     CONSTANT int := 10000;
+  owner    CONSTANT text := split_part(p_stream, ' ', 2);
+  mention  CONSTANT text := owner || '/';
+  no_id    CONSTANT uuid := repeat('0', 32);
+  top      CONSTANT bigint := {schema}.log_end(0);
+  done     boolean := true;
+  category text;
+  batch    text[] := '{}';
+  gone     bigint[];
+  place    record;
+  n        bigint;
+BEGIN
+  PERFORM FROM {schema}.tenants t, {schema}.erasures e
+    WHERE t.name = owner AND t.state IN ('deleting', 'left') AND e.subject = {schema}.deletion_subject(p_stream) AND e.completed_at IS NULL FOR SHARE OF t;
+  IF NOT FOUND THEN RAISE 'tenant % is not being deleted: use `daybook tenant delete`', quote_literal(owner); END IF;
+
+  IF p_part = 'copies' THEN
+    WITH messages AS (
+      DELETE FROM {schema}.outbox o WHERE (o.first_position, o.topic) IN (
+        SELECT x.first_position, x.topic FROM {schema}.outbox x WHERE x.topic <> 'commands' AND {schema}.tenant_of(x.key) = owner LIMIT most) RETURNING o.*)
+    SELECT count(*) < most, array_agg(m.first_position) FILTER (WHERE m.data IS NOT NULL) INTO done, gone FROM messages m;
+    FOR place IN VALUES ('outcomes', $s$scope >= $1 || '/' AND scope < $1 || '0'$s$),
+      ('stream_snapshots', '{schema}.tenant_of(stream_id) = $1'), ('snapshots', '{schema}.tenant_of(stream_id) = $1')
+    LOOP
+      EXECUTE format('DELETE FROM {schema}.%1$I WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM {schema}.%1$I WHERE %2$s LIMIT $2)',
+        place.column1, place.column2) USING owner, most;
+      GET DIAGNOSTICS n = ROW_COUNT;
+      done := done AND n < most;
+    END LOOP;
+    -- Tokens and checkpoints may name the positions of messages too.
+    INSERT INTO {schema}.deleted_events SELECT p, no_id, 'daybook_deletion-messages', '{}' FROM (
+      SELECT unnest(gone) UNION ALL SELECT o.first_position FROM {schema}.outbox o WHERE done AND o.tenant = owner AND o.data IS NOT NULL) m(p) ON CONFLICT DO NOTHING;
+    PERFORM {schema}.purge_tenant_sagas(owner), {schema}.purge_tenant_commands(owner) WHERE done;
+
+  ELSIF p_part = 'streams' THEN
+    -- The tenant's streams of one category are adjacent in the primary key.
+    category := (SELECT split_part(min(s.stream_id), '-', 1) FROM {schema}.streams s);
+    WHILE category IS NOT NULL AND cardinality(batch) < most / 10 LOOP
+      batch := batch || ARRAY(SELECT s.stream_id FROM {schema}.streams s
+        WHERE s.stream_id >= category || '-' || mention AND s.stream_id < category || '-' || owner || '0' ORDER BY 1 LIMIT most / 10 - cardinality(batch));
+      category := (SELECT split_part(min(s.stream_id), '-', 1) FROM {schema}.streams s WHERE s.stream_id >= category || '.');
+    END LOOP;
+    gone := ARRAY(SELECT e.position FROM unnest(batch) s, LATERAL (
+      SELECT x.position FROM {schema}.events x WHERE x.stream_id = s ORDER BY x.version DESC LIMIT most) e LIMIT most);
+    PERFORM set_config('daybook.deleting_{tag}', '1', true);
+    WITH removed AS (DELETE FROM {schema}.events e WHERE e.position = ANY (gone) RETURNING e.position, e.stream_id, e.version, e.type, e.headers),
+    noted AS (
+      INSERT INTO {schema}.deleted_events (position, id, stream_id, types)
+      SELECT position, no_id, p_stream, type || string_to_array(split_part(split_part(encode(headers, 'escape'), '(' || type || '<', 2), ')', 1), ',') FROM removed)
+    UPDATE {schema}.streams s SET version = r.version - 1
+      FROM (SELECT stream_id, min(version) AS version FROM removed GROUP BY 1) r WHERE s.stream_id = r.stream_id AND r.version > 1;
+    PERFORM set_config('daybook.deleting_{tag}', '', true), {schema}.require_history(); -- a detached table partition may hide events
+    DELETE FROM {schema}.streams s WHERE s.stream_id = ANY (batch) AND NOT EXISTS (SELECT FROM {schema}.events e WHERE e.stream_id = s.stream_id);
+    DELETE FROM {schema}.event_tags t WHERE t.position = ANY (gone);
+    DELETE FROM {schema}.projection_pending p WHERE p.position = ANY (gone);
+    UPDATE {schema}.erasures e SET events = e.events + cardinality(gone) WHERE e.subject = {schema}.deletion_subject(p_stream);
+    done := batch = '{}';
+  END IF;
+
+  IF p_part = 'streams' AND done THEN
+    -- This deletion takes over the tenant's own erasures.
+    UPDATE {schema}.deleted_events d SET stream_id = p_stream, id = no_id WHERE {schema}.tenant_of(d.stream_id) = owner;
+    WITH own AS (
+      DELETE FROM {schema}.erasures e WHERE starts_with(e.subject, mention)
+          OR starts_with(e.subject, {schema}.deletion_subject('')) AND {schema}.tenant_of(e.subject) = owner RETURNING e.subject)
+    DELETE FROM {schema}.projection_erasures m WHERE m.subject IN (TABLE own);
+    DELETE FROM {schema}.subject_keys k WHERE k.subject >= mention AND k.subject < owner || '0';
+    IF FOUND THEN -- a new erasure count makes processes drop cached keys and states; the remaining snapshots stay valid
+      n := (SELECT r.erasures FROM {schema}.keyring r);
+      UPDATE {schema}.stream_snapshots s SET fingerprint = regexp_replace(s.fingerprint, '[0-9]+$', (n + 1)::text) WHERE s.fingerprint LIKE '%+e' || n;
+      UPDATE {schema}.keyring r SET erasures = n + 1 WHERE r.erasures = n;
+      IF NOT FOUND THEN RAISE serialization_failure; END IF;
+    END IF;
+  ELSIF p_part = 'end' THEN
+    UPDATE {schema}.consumers SET reason = '[erased]' WHERE state = 'stopped' OR strpos(reason, mention) > 0;
+    UPDATE {schema}.projection_versions SET problem = {schema}.redacted(problem) WHERE problem ~ '^(blocked|inline|the switch failed): ';
+    UPDATE {schema}.projection_checks SET report = NULL, repair_key = NULL, error = 'a tenant was deleted meanwhile: try again', ended_at = coalesce(ended_at, now())
+     WHERE ended_at IS NOT NULL OR tenant = owner;
+    DELETE FROM {schema}.findings WHERE strpos(list::text, mention) > 0;
+    UPDATE {schema}.tenants t SET secret = uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()), state = replace(t.state, 'deleting', 'deleted')
+     WHERE t.name = owner;
+  END IF;
+
+  -- The tombstone keeps the end of the log from falling. It comes last, because it holds back readers until the commit.
+  IF {schema}.log_end(0) < top THEN
+    WITH head AS (
+      INSERT INTO {schema}.streams (stream_id, version, partition, floor_position)
+      SELECT s, 1, {schema}.partition_of(s, x.partitions), top FROM {schema}.store x, concat('daybook_deletion-', gen_random_uuid()) s RETURNING *)
+    INSERT INTO {schema}.events (version, id, partition, stream_id, type, content_type, data)
+    SELECT 1, gen_random_uuid(), partition, stream_id, 'daybook.deletion', 'application/json',
+           convert_to(jsonb_build_object('streams', '[]'::jsonb, 'tenant', owner)::text, 'UTF8') FROM head;
+  END IF;
+  RETURN done;
+END $$;
+
+-- A tenant can return once its earlier data is gone. The record of that removal makes room for the next one.
+CREATE FUNCTION {schema}.check_tenant_return() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  removal CONSTANT text := {schema}.deletion_subject('daybook_deletion-moved ' || NEW.name);
+BEGIN
+  IF EXISTS (SELECT FROM {schema}.erasures e WHERE e.subject = removal AND e.completed_at IS NULL) THEN
+    RAISE 'the earlier data of tenant % is still being removed: see `daybook erasure list`', quote_literal(NEW.name);
+  END IF;
+  DELETE FROM {schema}.erasures e WHERE e.subject = removal;
+  DELETE FROM {schema}.projection_erasures m WHERE m.subject = removal;
+  RETURN NULL;
+END $$;
+CREATE TRIGGER check_tenant_return AFTER UPDATE ON {schema}.tenants FOR EACH ROW
+  WHEN (OLD.state = 'left' AND NEW.state <> 'left') EXECUTE FUNCTION {schema}.check_tenant_return();
+REVOKE EXECUTE ON FUNCTION {schema}.remove_tenant(text, text), {schema}.check_tenant_return() FROM PUBLIC;
+
+-- Existing roles need no new grants: those that may delete a stream may delete a tenant.
+DO $$
+DECLARE
+  role text;
+BEGIN
+  FOR role IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END
+                FROM pg_proc p, aclexplode(p.proacl) x WHERE p.oid = '{schema}.start_deletion'::regproc LOOP
+    EXECUTE format('GRANT EXECUTE ON FUNCTION {schema}.remove_tenant(text, text) TO %s', role);
+  END LOOP;
+END $$;

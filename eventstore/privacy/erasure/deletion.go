@@ -23,10 +23,13 @@ import (
 // events, and removes the events. The later phases then work as they do after a key was destroyed.
 
 // splitDeletions returns the subjects that are people, the subjects that are deletions, and the streams of the latter.
+// The removal of a tenant is a deletion without a stream.
 func splitDeletions(subjects []string) (people, deletions, streams []string) {
 	for _, subject := range subjects {
 		if stream, ok := strings.CutPrefix(subject, control.DeletionPrefix); ok {
-			deletions, streams = append(deletions, subject), append(streams, stream)
+			if deletions = append(deletions, subject); !strings.HasPrefix(subject, removalPrefix) {
+				streams = append(streams, stream)
+			}
 		} else {
 			people = append(people, subject)
 		}
@@ -72,7 +75,7 @@ WITH own AS MATERIALIZED (SELECT id, causation_id FROM {schema}.events WHERE str
 SELECT saga, key, count(*) OVER () FROM (
   SELECT saga, key FROM {schema}.sagas WHERE ended_at IS NULL AND started_by IN (SELECT id FROM own)
   UNION SELECT saga, key FROM {schema}.sagas s JOIN {schema}.saga_commands c USING (saga, key, run)
-   WHERE s.ended_at IS NULL AND (c.command::text IN (SELECT causation_id FROM own) OR c.target IN ($1, substring($1 FROM '-(.*)'))
+   WHERE s.ended_at IS NULL AND (c.command::text IN (SELECT causation_id FROM own) OR {schema}.saga_target_key(key, c.target) IN ($1, {schema}.target_key(substring($1 FROM '-(.*)')))
      AND NOT EXISTS (SELECT FROM {schema}.operations o WHERE o.id = c.command AND o.stream NOT IN ('', $1)))
 ) live ORDER BY saga, key LIMIT 5`), stream)
 	if _, err := pgx.ForEachRow(rows, []any{&saga, &key, &total}, func() error {
@@ -127,14 +130,18 @@ func (e *Erasures) describeConsumers(ctx context.Context, s *Status) error {
 	var ref registry.Ref
 	var kind, state string
 	var parked bool
-	rows, _ := e.pool.Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+awaitedConsumersSQL+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
+	sql, whose := awaitedConsumersSQL, "stream's"
+	if s.removesTenant() {
+		sql, whose = tenantConsumersSQL, "tenant's"
+	}
+	rows, _ := e.pool.Query(ctx, e.sql("SELECT w.* FROM {schema}.erasures e, LATERAL ("+sql+") w WHERE e.subject = $1 ORDER BY 1, 2"), s.key())
 	_, err := pgx.ForEachRow(rows, []any{&ref.Name, &ref.Version, &kind, &state, &parked}, func() error {
-		outlook, waits := stalled, "has yet to process the stream's events: start its workers"+ifRemoved(kind, ref)
+		outlook, waits := stalled, "has yet to process the "+whose+" events: start its workers"+ifRemoved(kind, ref)
 		if parked {
 			outlook, waits = blocked, "has a dead letter at the stream's partition key: redrive or discard it; see `"+
 				safetext.Command("daybook deadletter list --consumer %s", ref.Name)+"`"
 		} else if state != "running" {
-			outlook, waits = blocked, "is "+state+" before the stream's events: resume it"+ifRemoved(kind, ref)
+			outlook, waits = blocked, "is "+state+" before the "+whose+" events: resume it"+ifRemoved(kind, ref)
 		}
 		s.outlook, s.Pending = max(s.outlook, outlook), append(s.Pending, fmt.Sprintf("consumer %s %s", ref, waits))
 		return nil
@@ -171,26 +178,31 @@ func (e *Erasures) scanDeletions(ctx context.Context, tx pgx.Tx, subjects []stri
 	if len(subjects) == 0 {
 		return nil
 	}
+	if err := e.sweep(ctx, tx, subjects, "copies", "streams"); err != nil {
+		return err
+	}
 	if err := versions.MarkDeletion(ctx, tx, e.schema, subjects); err != nil {
 		return err
 	}
 	_, err := tx.Exec(ctx, e.sql(`
-UPDATE {schema}.erasures e SET phase = 'copies', transactions = '{}', (events, projections) = (
+UPDATE {schema}.erasures e SET phase = CASE WHEN `+control.IsRemovalSQL+` THEN 'views' ELSE 'copies' END, transactions = '{}', (events, projections) = (
   WITH gone AS (SELECT * FROM {schema}.deleted_events WHERE stream_id = `+control.DeletedStreamSQL+`)
-  SELECT count(*), ARRAY(
+  SELECT CASE WHEN `+control.IsRemovalSQL+` THEN e.events ELSE count(*) END, ARRAY(
       SELECT c.consumer FROM {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version)
-       WHERE CASE WHEN v.consumer IS NULL THEN c.kind IN ('relay', 'inbox') AND EXISTS (TABLE gone) ELSE `+versions.SawDeletedSQL+` END
+       WHERE CASE WHEN v.consumer IS NULL THEN c.kind IN ('relay', 'inbox') AND EXISTS (TABLE gone) AND NOT starts_with(`+control.DeletedStreamSQL+`, $3)
+                  ELSE `+versions.SawDeletedSQL+` END
       UNION SELECT 'saga-' || saga FROM {schema}.sagas WHERE started_by IN (SELECT id FROM gone)
       UNION SELECT 'saga-' || saga FROM {schema}.saga_history WHERE event IN (SELECT id FROM gone)
-      UNION SELECT 'saga-' || saga FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR target = ANY (`+targetsSQL+`)
+      UNION SELECT 'saga-' || saga FROM {schema}.saga_commands WHERE position IN (SELECT position FROM gone) OR {schema}.saga_target_key(key, target) = ANY (`+targetsSQL+`)
       UNION SELECT 'saga-' || saga FROM {schema}.saga_inputs WHERE position(convert_to(`+control.DeletedStreamSQL+`, 'UTF8') IN body) > 0
+      UNION SELECT s FROM {schema}.projection_versions, unnest(sources) s WHERE `+control.IsRemovalSQL+` AND s LIKE format($2, '%')
       UNION SELECT format($2, split_part(stream_id, '-', 1)) FROM gone) FROM gone)
- WHERE e.subject = ANY ($1)`), subjects, versions.StreamSource("%s"))
+ WHERE e.subject = ANY ($1)`), subjects, versions.StreamSource("%s"), control.MovedTenant)
 	return err
 }
 
 // targetsSQL lists the targets by which a command can address the stream that erasure e deletes.
-const targetsSQL = `ARRAY[` + control.DeletedStreamSQL + `, substring(e.subject FROM '-(.*)')]`
+const targetsSQL = `ARRAY[` + control.DeletedStreamSQL + `, {schema}.target_key(substring(e.subject FROM '-(.*)'))]`
 
 // noteRemaining records the messages that may concern a deleted stream, but that a deletion must not remove.
 func (e *Erasures) noteRemaining(ctx context.Context, tx pgx.Tx, subjects []string) error {
@@ -207,18 +219,18 @@ UPDATE {schema}.erasures e SET not_erased = ARRAY(SELECT format('%s (rows: %s)',
 	return err
 }
 
-// deletionFinding returns the finding for a consumer that may hold data of a deleted stream.
-func deletionFinding(kind string, ref registry.Ref) finding.Finding {
-	f := finding.Finding{Code: "deletion-unchecked", Subject: ref.Name, Remedy: "delete the stream's data there, then accept this finding"}
+// deletionFinding returns the finding for a consumer that may hold data of a deleted unit, "stream" or "tenant".
+func deletionFinding(kind string, ref registry.Ref, unit string) finding.Finding {
+	f := finding.Finding{Code: "deletion-unchecked", Subject: ref.Name, Remedy: "delete the " + unit + "'s data there, then accept this finding"}
 	switch kind {
 	case "projection":
-		f.Cause = fmt.Sprintf("projection %s may still hold data of a deleted stream, because a rebuild cannot replace its rows", ref)
+		f.Cause = fmt.Sprintf("projection %s may still hold data of a deleted %s, because a rebuild cannot replace its rows", ref, unit)
 		f.Remedy = "list all its tables in Projection.Tables, let it read the log asynchronously, raise Version and drop this version; or " + f.Remedy
 	case "saga":
 		f.Cause = fmt.Sprintf("the states, commands and history of %s may hold data of a deleted stream", ref.Name)
 		f.Remedy = "accept this finding; the copies remain until their instances and commands are deleted"
 	case "relay":
-		f.Cause = "the broker and its subscribers may hold the published events of a deleted stream"
+		f.Cause = "the broker and its subscribers may hold the published events of a deleted " + unit
 	default:
 		f.Cause = fmt.Sprintf("a deletion does not reach the data that %s %s has written", kind, ref)
 	}

@@ -11,6 +11,8 @@
 // A request with a Stream deletes that stream instead; see App.DeleteStream. It closes the stream, waits for the
 // consumers that still need its events, removes the events and their copies, and rebuilds the affected projections.
 //
+// A request with DeleteTenant does the same for all streams of a tenant, in batches, and removes its other data too.
+//
 // Every step is stored, so any process can continue after a crash: see [Erasures.Run].
 //
 // The [Status] of a completed erasure names the values that remain and the places that it could not check. Backups,
@@ -49,6 +51,10 @@ type Request struct {
 	Subject string `json:"subject,omitempty"`
 	// Stream is the ID of a stream to delete, such as "order-812", or "order-acme/812" with tenants. Set either Subject or Stream.
 	Stream string `json:"stream,omitempty"`
+	// DeleteTenant deletes all data of Tenant, in place of a Subject or Stream; see daybook.Tenants.Delete.
+	DeleteTenant bool `json:"delete_tenant,omitempty"`
+	// Moved removes the data that Tenant has left in this store after a move. The tenant can return later.
+	Moved bool `json:"moved,omitempty"`
 	// Actor is the person or program that requested the erasure, and Reason explains why. Both are required.
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
@@ -58,7 +64,12 @@ type Request struct {
 
 // key returns the subject under which the erasure is stored.
 func (r Request) key() string {
-	if r.Stream != "" {
+	switch {
+	case r.Moved:
+		return control.DeletionPrefix + control.MovedTenant + r.Tenant
+	case r.DeleteTenant:
+		return control.DeletionPrefix + control.DeletedTenant + r.Tenant
+	case r.Stream != "":
 		return control.DeletionPrefix + r.Stream
 	}
 	return tenancy.Prefix(r.Tenant, r.Subject)
@@ -75,6 +86,11 @@ func (r Request) validate() error {
 	}
 	if r.Stream != "" && r.Subject != "" || strings.HasPrefix(r.Subject, control.DeletionPrefix) {
 		err = &eventstore.InvalidError{Field: "Subject", Value: r.Subject, Reason: "is part of a deletion", Remedy: "set either Subject or Stream"}
+	}
+	if r.removesTenant() {
+		if err = tenancy.CheckName(r.Tenant); r.Subject+r.Stream != "" {
+			err = &eventstore.InvalidError{Field: "Tenant", Value: r.Tenant, Reason: "is removed as a whole", Remedy: "leave Subject and Stream empty"}
+		}
 	}
 	return cmp.Or(err,
 		check.Required("Actor", strings.TrimSpace(r.Actor), 1000, "name the person or program that asks"),
@@ -110,6 +126,9 @@ func (e *Erasures) Start(ctx context.Context, r Request) error {
 func (e *Erasures) record(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
 	if err := r.validate(); err != nil {
 		return false, err
+	}
+	if r.removesTenant() {
+		return e.recordRemoval(ctx, tx, r, reapplied)
 	}
 	if skip, err := e.admit(ctx, tx, r, reapplied); skip || err != nil {
 		return false, err
@@ -162,6 +181,8 @@ func (e *Erasures) Forget(ctx context.Context, r Request) (Status, error) {
 			format, name := "erasure: subject %q: %w: %s", r.key()
 			if r.Stream != "" { // the text of ErrPending speaks of a key, so it is left out
 				format, name = "erasure: stream %q is closed, but its deletion is not complete%.0w: %s", r.Stream
+			} else if r.removesTenant() {
+				format, name = "erasure: tenant %q is closed, but its data is not removed yet%.0w: %s", r.Tenant
 			}
 			return status, errors.Join(fmt.Errorf(format, name, ErrPending, strings.Join(status.Pending, "; ")), err)
 		}

@@ -22,6 +22,8 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 	for s, err := range e.All(ctx) {
 		if err != nil {
 			return err
+		} else if s.Moved { // a restored store may be the one that serves the tenant
+			continue
 		}
 		if err := lines.Encode(s.Request); err != nil {
 			return e.wrapError(err)

@@ -21,8 +21,11 @@ import (
 // The stored phases of an unfinished erasure, in order.
 const (
 	phaseConsumers    = "consumers" // only for a deletion
+	phaseTenant       = "tenant"    // this and the next only for a tenant
+	phaseStreams      = "streams"
 	phaseKeys         = "keys"
 	phaseTransactions = "transactions"
+	phaseViews        = "views" // only for a tenant
 	phaseCopies       = "copies"
 	phaseProjections  = "projections"
 )
@@ -34,6 +37,8 @@ const (
 	maxSplits = 16
 	// gatherTime is the longest time that a scan waits for later erasures that could share it.
 	gatherTime = 10 * time.Second
+	// batchTime is how long the batches of a tenant can delay the steps of other erasures.
+	batchTime = 2 * time.Second
 	// lockClass is the first key of the advisory lock that a step holds.
 	lockClass = "1701994867"
 )
@@ -76,10 +81,14 @@ type step struct {
 // advance runs every step that is ready, for all unfinished erasures together. If awaited is not empty, it ignores the
 // failures of other subjects.
 func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
+	var more bool
 	for _, s := range []step{
+		{phaseTenant, "NOT EXISTS (" + tenantConsumersSQL + ")", e.removeBatch("copies", phaseStreams, &more)},
+		{phaseStreams, "true", e.removeBatch("streams", phaseKeys, &more)},
 		{phaseConsumers, "NOT EXISTS (" + awaitedConsumersSQL + ")", e.removeEvents},
 		{phaseKeys, "true", e.awaitKeys},
 		{phaseTransactions, "NOT EXISTS (" + awaitedSQL + ")", e.scan},
+		{phaseViews, "", nil},
 		{phaseCopies, "true", e.eraseCopies},
 		{phaseProjections, finishableSQL, e.finish},
 	} {
@@ -90,10 +99,18 @@ func (e *Erasures) advance(ctx context.Context, awaited string) (failed error) {
 		}
 		if !slices.Contains(phases, s.phase) {
 			continue
+		} else if s.phase == phaseViews {
+			failed = cmp.Or(failed, e.purgeViews(ctx, awaited))
+			continue
 		}
-		a := attempt{step: s, awaited: awaited}
-		if err := e.transact(ctx, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) }); !pgsql.IsContention(err) {
-			failed = cmp.Or(failed, err, a.failed)
+		for began, again := time.Now(), true; again; {
+			a := attempt{step: s, awaited: awaited}
+			more = false
+			err := e.transact(ctx, func(tx pgx.Tx) error { return e.runStep(ctx, tx, &a) })
+			if !pgsql.IsContention(err) {
+				failed = cmp.Or(failed, err, a.failed)
+			}
+			again = more && err == nil && time.Since(began) < batchTime
 		}
 	}
 	return cmp.Or(failed, e.startRebuilds(ctx, awaited))
@@ -312,6 +329,9 @@ UPDATE {schema}.erasures e SET checked_tags = scanned_tags, outside = ARRAY(SELE
 		err = e.noteRemaining(ctx, tx, deletions)
 	}
 	if err != nil {
+		return err
+	}
+	if err := e.sweep(ctx, tx, subjects, "copies", "streams", "end"); err != nil {
 		return err
 	}
 	return e.eraseAndSet(ctx, tx, subjects, "phase = 'done', streams = '{}', completed_at = clock_timestamp()")

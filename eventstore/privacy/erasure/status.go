@@ -146,9 +146,12 @@ func (e *Erasures) describePending(ctx context.Context, s *Status) error {
 	switch {
 	case s.Complete():
 		return nil
-	case s.phase == phaseConsumers:
+	case s.phase == phaseConsumers, s.phase == phaseTenant:
 		return e.describeConsumers(ctx, s)
-	case s.phase == phaseKeys && s.Stream != "":
+	case s.phase == phaseStreams:
+		s.Pending = []string{fmt.Sprintf("the events are being removed (so far: %d)", s.Events)}
+		return nil
+	case s.phase == phaseKeys && s.Subject == "":
 		s.Pending = []string{"the events are removed, and running commands have time to finish"}
 		return nil
 	case s.phase == phaseKeys:

@@ -17,7 +17,10 @@ import (
 
 // splitSubject reverses [Request.key], whose result is in r.Subject.
 func (r *Request) splitSubject(hasTenants bool) {
-	if stream, ok := strings.CutPrefix(r.Subject, control.DeletionPrefix); ok {
+	if removal, ok := strings.CutPrefix(r.Subject, removalPrefix); ok {
+		r.Moved = strings.HasPrefix(r.Subject, control.DeletionPrefix+control.MovedTenant)
+		r.Subject, r.Tenant, r.DeleteTenant = "", removal[strings.IndexByte(removal, ' ')+1:], !r.Moved
+	} else if stream, ok := strings.CutPrefix(r.Subject, control.DeletionPrefix); ok {
 		if r.Subject, r.Stream = "", stream; hasTenants {
 			r.Tenant = tenancy.OfKey(stream)
 		}

@@ -18,13 +18,13 @@ const uncheckedSQL = `
   FROM {schema}.projection_erasures m JOIN {schema}.erasures e USING (subject) JOIN {schema}.consumers c USING (consumer, version)
   LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT CASE WHEN v.fields <> '{}' THEN 'window' WHEN v.consumer IS NOT NULL THEN 'projection' ELSE c.kind END AS kind,
-                       ` + control.IsDeletionSQL + ` AS deletion) k
+                       CASE WHEN ` + control.IsRemovalSQL + ` THEN 'tenant' WHEN ` + control.IsDeletionSQL + ` THEN 'stream' ELSE '' END AS deletion) k
  WHERE e.completed_at IS NOT NULL`
 
 // uncheckedFinding returns the finding for a consumer that may hold copies of erased data.
-func uncheckedFinding(kind string, ref registry.Ref, deletion bool) finding.Finding {
-	if deletion {
-		return deletionFinding(kind, ref)
+func uncheckedFinding(kind string, ref registry.Ref, deletion string) finding.Finding {
+	if deletion != "" {
+		return deletionFinding(kind, ref, deletion)
 	}
 	f := finding.Finding{Code: "erasure-unchecked", Subject: ref.Name}
 	switch kind {
@@ -65,8 +65,7 @@ func (e *Erasures) addUnchecked(ctx context.Context, page []Status) error {
 	if len(subjects) == 0 {
 		return nil
 	}
-	var subject, kind string
-	var deletion bool
+	var subject, kind, deletion string
 	var ref registry.Ref
 	rows, _ := e.pool.Query(ctx, e.sql("SELECT DISTINCT subject, k.kind, consumer, abs(version), k.deletion"+uncheckedSQL+" AND subject = ANY ($1) ORDER BY 2, 3, 4"), subjects)
 	if _, err := pgx.ForEachRow(rows, []any{&subject, &kind, &ref.Name, &ref.Version, &deletion}, func() error {
@@ -123,8 +122,7 @@ SELECT o.name, o.consumer IS NULL FROM outside o
 	if withCleartext > 0 {
 		found = append(found, incompleteFinding(fmt.Sprintf("they were stored without encryption (subjects: %d)", withCleartext)))
 	}
-	var kind string
-	var deletion bool
+	var kind, deletion string
 	var ref registry.Ref
 	rows, _ = e.pool.Query(ctx, e.sql("SELECT k.kind, consumer, max(abs(version)), k.deletion"+uncheckedSQL+" GROUP BY 1, 2, 4 ORDER BY 1, 2, 4"))
 	_, err = pgx.ForEachRow(rows, []any{&kind, &ref.Name, &ref.Version, &deletion}, func() error {
