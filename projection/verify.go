@@ -99,7 +99,7 @@ func (r *replayedRows[K, S]) Len() int { return len(r.rows) }
 
 func (r *replayedRows[K, S]) Encode(size int, f func([]any) error) error {
 	for keys := range slices.Chunk(slices.Collect(maps.Keys(r.rows)), size) {
-		p := viewPlan[K, S]{keys: keys, rows: make([]row[S], len(keys))}
+		p := viewPlan[K, S]{c: r.c, keys: keys, rows: make([]row[S], len(keys))}
 		for i, k := range keys {
 			p.rows[i].state = r.rows[k]
 		}
