@@ -14,6 +14,7 @@ import (
 	"github.com/daybook-go/daybook/internal/worker/crash"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -125,7 +126,7 @@ func (c *claimant) claim(ctx context.Context) (err error) {
 		})
 		return err
 	}
-	if err := c.query(c.work, c.conns.Background, read, claimSQL, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
+	if err := c.query(c.work, c.conns.Background, read, dispatchsql.Claim, types, c.name, own, free, c.cfg.Lease.Seconds()); err != nil || len(positions) == 0 {
 		return err
 	}
 	c.lastBusy = time.Now()
@@ -209,7 +210,7 @@ func (c *claimant) renew() {
 	}
 	var renewed []int64
 	expires := time.Now().Add(c.cfg.Lease)
-	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), renewSQL, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
+	if err := c.query(c.work, c.conns.Leases, collectInto(&renewed), dispatchsql.Renew, positions, tokens, c.cfg.Lease.Seconds()); err != nil {
 		c.log.Debug("dispatcher: renewing claims failed", "error", err.Error())
 		return
 	}
@@ -242,7 +243,7 @@ func (c *claimant) finish() error {
 	if err := pgx.BeginTxFunc(ctx, c.db, shortTxOptions(c.cfg.Lease), func(tx pgx.Tx) error {
 		fence, store := &pgx.Batch{}, &pgx.Batch{}
 		fence.Queue(indexPlansSQL)
-		fence.Queue(c.expand(completeSQL), positions, tokens).Query(collectInto(&deleted))
+		fence.Queue(c.expand(dispatchsql.Complete), positions, tokens).Query(collectInto(&deleted))
 		if err := tx.SendBatch(ctx, fence).Close(); err != nil {
 			return err
 		}
@@ -285,37 +286,11 @@ func (c *claimant) release(ctx context.Context) error {
 	c.forget(positions)
 	return c.sendBatch(ctx, c.db, func(b *pgx.Batch) {
 		if len(returned) > 0 {
-			b.Queue(c.expand(completeSQL), returned, tokens)
+			b.Queue(c.expand(dispatchsql.Complete), returned, tokens)
 		}
-		b.Queue(c.expand(releaseSQL), positions, tokens, declined, c.name)
+		b.Queue(c.expand(dispatchsql.Release), positions, tokens, declined, c.name)
 		if len(returned) > 0 {
 			c.queueRetries(b, states)
 		}
 	})
 }
-
-const (
-	claimSQL = `
-UPDATE {schema}.command_offers SET token = gen_random_uuid(), expires_at = clock_timestamp() + make_interval(secs => $5)
- WHERE position = ANY (ARRAY(
-  SELECT o.position FROM {schema}.command_offers o
-   WHERE ` + unclaimedCondition + ` AND o.type = ANY ($1::text[]) AND $2::text <> ALL (o.declined) AND o.position <> ALL ($3::bigint[])
-     AND o.epoch = (SELECT g.epoch FROM {schema}.segments_of('commands', 1) g, {schema}.consumers c
-                     WHERE g.segment = 0 AND c.consumer = 'commands' AND c.version = 1 AND g.expires_at > clock_timestamp() AND c.state = 'running')
-   ORDER BY o.rank LIMIT $4 FOR UPDATE SKIP LOCKED))
-RETURNING position, token::text, (SELECT was.token IS NOT NULL FROM {schema}.command_offers was WHERE was.position = command_offers.position)`
-
-	ownClaimsCondition = ` WHERE position = ANY ($1::bigint[]) AND token = ANY ($2::text[]::uuid[])`
-
-	// renewSQL runs on the connection for leases, so it must not wait for a lock.
-	renewSQL = `
-UPDATE {schema}.command_offers SET expires_at = clock_timestamp() + make_interval(secs => $3)
- WHERE position = ANY (ARRAY(SELECT position FROM {schema}.command_offers` + ownClaimsCondition + ` FOR UPDATE SKIP LOCKED))
-RETURNING position`
-
-	completeSQL = `DELETE FROM {schema}.command_offers` + ownClaimsCondition + ` RETURNING position`
-
-	releaseSQL = `
-UPDATE {schema}.command_offers SET token = NULL, expires_at = '-infinity',
-       declined = CASE WHEN position = ANY ($3::bigint[]) THEN declined || $4::text ELSE declined END` + ownClaimsCondition
-)

@@ -9,6 +9,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/worker/lease"
 	"github.com/daybook-go/daybook/internal/worker/service"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -41,7 +42,7 @@ func (d *Dispatcher) cleanOnce(ctx context.Context) error {
 	if err := d.db.QueryRow(ctx, d.expand(pendingSinceSQL)).Scan(&pending); err != nil {
 		return err
 	}
-	sql := cleanSQL
+	sql := dispatchsql.Clean
 	keeps, err := d.cleanFailed(ctx)
 	if err != nil {
 		return err
@@ -79,16 +80,5 @@ const pendingSinceSQL = `
 SELECT (SELECT o.recorded_at FROM {schema}.outbox o
          WHERE o.topic = 'commands' AND o.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `)
          ORDER BY o.first_position LIMIT 1)`
-
-// cleanSQL skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
-// also skips the operations of failed commands, which hold their errors.
-const cleanSQL = `
-WITH old AS MATERIALIZED (
-  SELECT o.id FROM {schema}.operations o
-   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
-   ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
-gone AS (
-  DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
-SELECT count(*)::int FROM gone`
 
 const hasRelaySQL = `SELECT EXISTS (SELECT FROM {schema}.consumers WHERE kind = 'relay')`

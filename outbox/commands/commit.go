@@ -17,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -26,7 +27,7 @@ type commitPlan struct {
 	finished []*entry // sorted by ID, which is the lock order
 	replies  []*entry // the commands that this commit finishes and that need a reply
 	failed   []*entry // the commands that this commit finishes as failed
-	offers   []any    // the arguments of offerSQL, if any
+	offers   []any    // the arguments of dispatchsql.Offer, if any
 }
 
 // newCommitPlan returns the plan for finished entries. If a command was sent twice, it keeps the first result.
@@ -50,7 +51,7 @@ func (p *commitPlan) earliestStart(latest time.Time) time.Time {
 func (p *commitPlan) Load(batch *pgx.Batch) {
 	batch.Queue(indexPlansSQL)
 	if p.offers != nil {
-		batch.Queue(p.expand(offerSQL), p.offers...)
+		batch.Queue(p.expand(dispatchsql.Offer), p.offers...)
 	}
 	if len(p.finished) > 0 {
 		p.cfg.probe(probeRan)
@@ -87,7 +88,7 @@ func notifyWatchers(entries ...*entry) {
 	watchers.Notify(ids)
 }
 
-// collectFinished sets p.replies and p.failed from the rows that finishSQL returns.
+// collectFinished sets p.replies and p.failed from the rows that dispatchsql.Finish returns.
 func (p *commitPlan) collectFinished(rows pgx.Rows) error {
 	var id uuid.UUID
 	p.replies, p.failed = nil, nil
@@ -154,25 +155,6 @@ func finishArgs(finished []*entry) []any {
 	}
 	return []any{ids, scopes, types, states, fractions, notes, codes, reasons, contentTypes, results, streams, versions, tokens, deadlines, accepted, ages}
 }
-
-// finishSQL stores only the first result of a command. It creates the operation if there is none, so that the reply is
-// sent once.
-const finishSQL = `
-INSERT INTO {schema}.operations AS o (id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token,
-       deadline, accepted_at, started_at, changed_at, finished_at)
-SELECT u.id::uuid, u.scope, u.type, u.state, u.progress, u.note, u.code, u.reason, u.content_type, u.result, u.stream, u.version, u.token,
-       u.deadline, u.accepted, t.now - make_interval(secs => u.age), t.now, t.now
-  FROM (SELECT clock_timestamp() AS now) t,
-       unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::real[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bytea[],
-              $11::text[], $12::bigint[], $13::text[], $14::timestamptz[], $15::timestamptz[], $16::double precision[])
-       AS u(id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token, deadline, accepted, age)
-ON CONFLICT (id) DO UPDATE
-   SET state = excluded.state, progress = excluded.progress, note = excluded.note, code = excluded.code, reason = excluded.reason,
-       content_type = excluded.content_type, result = excluded.result, stream = excluded.stream, version = excluded.version,
-       token = excluded.token, started_at = coalesce(o.started_at, excluded.started_at), changed_at = excluded.changed_at,
-       finished_at = excluded.finished_at, revision = o.revision + 1
- WHERE o.finished_at IS NULL
-RETURNING o.id::text`
 
 // maxIdleInTx is how long a short transaction may be idle between two statements. A shorter lease lowers the limit.
 const maxIdleInTx = 10 * time.Second

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -49,7 +50,7 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 	}
 	var id string
 	notDue, queued, blockedKeys := map[string]bool{}, map[string]bool{}, map[string]bool{}
-	rows, _ = d.lifecycle.DB(d.pool).Query(ctx, d.expand(notDueSQL), ids)
+	rows, _ = d.lifecycle.DB(d.pool).Query(ctx, d.expand(dispatchsql.NotDue), ids)
 	if _, err := pgx.ForEachRow(rows, []any{&id}, func() error { notDue[id] = true; return nil }); err != nil {
 		return 0, err
 	}
@@ -66,11 +67,5 @@ func (d *Dispatcher) countStepWaits(ctx context.Context, limit int) (int, error)
 
 var unfinishedSQL = `
 SELECT ` + strings.TrimSuffix(commandColumns, "e.data") + `''::bytea FROM {schema}.outbox e
- WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + unfinishedCondition + `
+ WHERE e.first_position > (SELECT g.floor FROM {schema}.segments g WHERE ` + segmentCondition + `) AND ` + dispatchsql.IsUnfinished + `
  ORDER BY e.first_position LIMIT $1`
-
-const unfinishedCondition = `e.topic = 'commands' AND e.data IS NOT NULL
-   AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
-   AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'`
-
-const notDueSQL = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`

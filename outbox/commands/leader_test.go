@@ -16,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 // awaitCheckpoint waits until the checkpoint has passed all commands.
@@ -185,8 +186,8 @@ func TestSchedulerStatementsReadByIndex(t *testing.T) {
 	f := newFixture(t)
 	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.command_offers, daybook.saga_commands")
 	for sql, index := range map[string]string{
-		statusesSQL: "(id = ", offerStatesSQL: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
-		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", claimSQL: `("position" = `, withdrawSQL: `("position" = `, completeSQL: `("position" = `,
+		dispatchsql.Statuses: "(id = ", dispatchsql.OfferStates: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
+		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", dispatchsql.Claim: `("position" = `, dispatchsql.Withdraw: `("position" = `, dispatchsql.Complete: `("position" = `,
 	} {
 		f.inTx(func(tx pgx.Tx) error {
 			statement, err := tx.Prepare(t.Context(), "probe", pgsql.Expand(sql, "daybook"))

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 )
 
 const (
@@ -42,9 +43,9 @@ func (d *Dispatcher) offersUsable(ctx context.Context, db *pgxpool.Pool) (usable
 func (l *leader) adoptOffers() (err error) {
 	if l.canOffer, err = l.offersUsable(l.held, l.db); err == nil {
 		err = l.sendBatch(l.held, l.db, func(b *pgx.Batch) {
-			b.Queue(horizonSQL, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
+			b.Queue(dispatchsql.Horizon, pgsql.Quote(l.schema, "log_position")).QueryRow(func(row pgx.Row) error { return row.Scan(&l.horizon) })
 			if l.canOffer {
-				b.Queue(l.expand(withdrawAllSQL), l.term.Epoch())
+				b.Queue(l.expand(dispatchsql.WithdrawAll), l.term.Epoch())
 				b.Queue(l.expand("SELECT position FROM {schema}.command_offers")).Query(collectInto(&l.adopted))
 			}
 		})
@@ -80,7 +81,7 @@ func (l *leader) takeNext() *entry {
 func (l *leader) withdrawAndExecute(ctx context.Context, e *entry) (result, error) {
 	if e.offer.stored {
 		var withdrawn []int64
-		if err := l.query(ctx, l.db, collectInto(&withdrawn), withdrawSQL, l.term.Epoch(), e.position()); err != nil {
+		if err := l.query(ctx, l.db, collectInto(&withdrawn), dispatchsql.Withdraw, l.term.Epoch(), e.position()); err != nil {
 			return result{}, fmt.Errorf("commands: withdraw the offer of command %s: %w", e.command.ID, err)
 		}
 		if len(withdrawn) == 0 {
@@ -136,7 +137,7 @@ func (l *leader) newOffers() (offers []*entry) {
 	return offers
 }
 
-// offerArgs returns the arguments of offerSQL, or nil. The caller holds mu.
+// offerArgs returns the arguments of dispatchsql.Offer, or nil. The caller holds mu.
 func (l *leader) offerArgs(offers []*entry) []any {
 	if len(offers) == 0 {
 		return nil
@@ -173,7 +174,7 @@ func (l *leader) pollOffers() error {
 		var state string
 		_, err := pgx.ForEachRow(rows, []any{&position, &state}, func() error { states[position] = state; return nil })
 		return err
-	}, offerStatesSQL, positions, ids); err != nil {
+	}, dispatchsql.OfferStates, positions, ids); err != nil {
 		return fmt.Errorf("commands: poll the offers: %w", err)
 	}
 	var missing []string
@@ -224,25 +225,3 @@ func (l *leader) pollOffers() error {
 	l.schedule()
 	return nil
 }
-
-const (
-	horizonSQL = `SELECT coalesce(pg_sequence_last_value($1::text::regclass), 0)`
-
-	offerSQL = `
-INSERT INTO {schema}.command_offers (epoch, position, type, rank)
-SELECT $1::bigint, * FROM unnest($2::bigint[], $3::text[], $4::bigint[]) ON CONFLICT DO NOTHING`
-
-	// As with leases, an impossibly late expiry means that the clock was set back, so the claim counts as expired.
-	unclaimedCondition = `o.expires_at NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '25 hours'`
-
-	withdrawAllSQL = `
-DELETE FROM {schema}.command_offers o
- WHERE ` + unclaimedCondition + ` AND $1 = (SELECT g.epoch FROM {schema}.segments_of('commands', 1) g WHERE g.segment = 0)`
-	withdrawSQL = withdrawAllSQL + ` AND o.position = $2 RETURNING o.position`
-
-	offerStatesSQL = `
-SELECT u.position, coalesce(
-       (SELECT CASE WHEN ` + unclaimedCondition + ` THEN 'open' ELSE 'claimed' END FROM {schema}.command_offers o WHERE o.position = u.position),
-       (SELECT CASE WHEN o.finished_at IS NOT NULL THEN 'finished' END FROM {schema}.operations o WHERE o.id = u.id::uuid), 'missing')
-  FROM unnest($1::bigint[], $2::text[]) AS u(position, id)`
-)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/outbox/commands/internal/dispatchsql"
 	"github.com/daybook-go/daybook/outbox/commands/internal/wire"
 )
 
@@ -116,7 +117,7 @@ func (d *Dispatcher) queueRetries(b *pgx.Batch, states map[*entry]retryState) {
 		deadlines, accepted, failures = append(deadlines, wire.DeadlineOf(c)), append(accepted, e.event.RecordedAt), append(failures, r.failures)
 		ages, delays = append(ages, now.Sub(r.since).Seconds()), append(delays, r.due.Sub(now).Seconds())
 	}
-	b.Queue(d.unlessDeleted(d.expand(storeRetriesSQL), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
+	b.Queue(d.unlessDeleted(d.expand(dispatchsql.StoreRetries), entries), ids, scopes, types, reasons, deadlines, accepted, failures, ages, delays)
 }
 
 // storedStatus is the part of an operation that a dispatcher needs to resume its command.
@@ -142,25 +143,6 @@ func (d *Dispatcher) loadStatuses(ctx context.Context, ids []string) (map[uuid.U
 			return nil
 		})
 		return err
-	}, statusesSQL, ids)
+	}, dispatchsql.Statuses, ids)
 	return found, err
 }
-
-const (
-	storeRetriesSQL = `
-INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at)
-SELECT u.id::uuid, u.scope, u.type, 'running', u.reason, u.deadline, u.accepted, u.failures,
-       now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay)
-  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[], $7::int[], $8::double precision[], $9::double precision[])
-       AS u(id, scope, type, reason, deadline, accepted, failures, age, delay)
-ON CONFLICT (id) DO UPDATE
-   SET state = 'running', reason = excluded.reason, failures = excluded.failures, retry_at = excluded.retry_at,
-       failing_since = coalesce(o.failing_since, excluded.failing_since), started_at = coalesce(o.started_at, excluded.started_at),
-       changed_at = clock_timestamp(), revision = o.revision + 1
- WHERE o.finished_at IS NULL AND o.failures < excluded.failures`
-
-	statusesSQL = `
-SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NULL THEN reason ELSE '' END,
-       coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0')
-  FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND (finished_at IS NOT NULL OR failures > 0)`
-)

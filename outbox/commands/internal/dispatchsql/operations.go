@@ -1,0 +1,54 @@
+package dispatchsql
+
+import "github.com/daybook-go/daybook/internal/ops/commandadmin"
+
+// Finish stores only the first result of a command. It creates the operation if there is none, so that the reply is
+// sent once.
+const Finish = `
+INSERT INTO {schema}.operations AS o (id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token,
+       deadline, accepted_at, started_at, changed_at, finished_at)
+SELECT u.id::uuid, u.scope, u.type, u.state, u.progress, u.note, u.code, u.reason, u.content_type, u.result, u.stream, u.version, u.token,
+       u.deadline, u.accepted, t.now - make_interval(secs => u.age), t.now, t.now
+  FROM (SELECT clock_timestamp() AS now) t,
+       unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::real[], $6::text[], $7::text[], $8::text[], $9::text[], $10::bytea[],
+              $11::text[], $12::bigint[], $13::text[], $14::timestamptz[], $15::timestamptz[], $16::double precision[])
+       AS u(id, scope, type, state, progress, note, code, reason, content_type, result, stream, version, token, deadline, accepted, age)
+ON CONFLICT (id) DO UPDATE
+   SET state = excluded.state, progress = excluded.progress, note = excluded.note, code = excluded.code, reason = excluded.reason,
+       content_type = excluded.content_type, result = excluded.result, stream = excluded.stream, version = excluded.version,
+       token = excluded.token, started_at = coalesce(o.started_at, excluded.started_at), changed_at = excluded.changed_at,
+       finished_at = excluded.finished_at, revision = o.revision + 1
+ WHERE o.finished_at IS NULL
+RETURNING o.id::text`
+
+const (
+	StoreRetries = `
+INSERT INTO {schema}.operations AS o (id, scope, type, state, reason, deadline, accepted_at, failures, started_at, failing_since, retry_at)
+SELECT u.id::uuid, u.scope, u.type, 'running', u.reason, u.deadline, u.accepted, u.failures,
+       now() - make_interval(secs => u.age), now() - make_interval(secs => u.age), now() + make_interval(secs => u.delay)
+  FROM unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::timestamptz[], $6::timestamptz[], $7::int[], $8::double precision[], $9::double precision[])
+       AS u(id, scope, type, reason, deadline, accepted, failures, age, delay)
+ON CONFLICT (id) DO UPDATE
+   SET state = 'running', reason = excluded.reason, failures = excluded.failures, retry_at = excluded.retry_at,
+       failing_since = coalesce(o.failing_since, excluded.failing_since), started_at = coalesce(o.started_at, excluded.started_at),
+       changed_at = clock_timestamp(), revision = o.revision + 1
+ WHERE o.finished_at IS NULL AND o.failures < excluded.failures`
+
+	Statuses = `
+SELECT id::text, finished_at IS NOT NULL, failures, CASE WHEN finished_at IS NULL THEN reason ELSE '' END,
+       coalesce(now() - failing_since, '0'), coalesce(retry_at - now(), '0')
+  FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND (finished_at IS NOT NULL OR failures > 0)`
+)
+
+// Clean skips rows that another session has locked, such as the previous leader's cleaner after a takeover. It
+// also skips the operations of failed commands, which hold their errors.
+const Clean = `
+WITH old AS MATERIALIZED (
+  SELECT o.id FROM {schema}.operations o
+   WHERE o.finished_at < least(coalesce($2::timestamptz, clock_timestamp()) - $1::interval, $4::timestamptz) AND NOT ` + commandadmin.KeptSQL + `
+   ORDER BY o.finished_at LIMIT $3::int FOR UPDATE SKIP LOCKED),
+gone AS (
+  DELETE FROM {schema}.operations o WHERE o.id = ANY (ARRAY(SELECT old.id FROM old)) RETURNING 1)
+SELECT count(*)::int FROM gone`
+
+const NotDue = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`
