@@ -152,7 +152,7 @@ func (d *definition) install(ctx context.Context, tx pgx.Tx, builds []versions.B
 	if err != nil || d.table == nil {
 		return err
 	}
-	return d.ensureIndexes(ctx, tx)
+	return d.table.EnsureIndexes(ctx, tx, d.indexes)
 }
 
 // create creates the tables of d. If d is already registered, its table was dropped, so it restarts from the beginning
@@ -245,40 +245,6 @@ func (d *definition) createTable(ctx context.Context, tx pgx.Tx) error {
 const nameTakenSQL = `
 SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> 'v')
     OR EXISTS (SELECT FROM {schema}.projection_versions WHERE home = $2 AND consumer <> $3 AND $3 = ANY (tables))`
-
-// ensureIndexes creates a view's missing indexes. It marks them with a comment, to distinguish them from manually
-// created indexes, which a switch copies to the new version. Building an index blocks writes, so an additional index
-// for an expression or a prefix is created only with its declared index, or while the table is empty.
-func (d *definition) ensureIndexes(ctx context.Context, tx pgx.Tx) error {
-	indexes, err := d.table.Indexes(d.indexes)
-	if err != nil {
-		return err
-	}
-	added := false // the last declared index was missing
-	for _, index := range indexes {
-		name := fmt.Sprintf("%.46s_%016x", d.table.Name, uint64(pgsql.LockKey(d.table.Name+index.Columns)))
-		qualified := pgsql.Quote(d.table.Schema, name)
-		var missing bool // IF NOT EXISTS would lock the table first
-		err := tx.QueryRow(ctx, indexMissingSQL, qualified, index.Declared || added, d.table.Quoted, index.ForPrefixes).Scan(&missing)
-		if err == nil && missing {
-			_, err = tx.Exec(ctx, fmt.Sprintf("CREATE INDEX %s ON %s (%s); COMMENT ON INDEX %s IS 'daybook'", pgsql.Quote(name), d.table.Quoted, index.Columns, qualified))
-		}
-		if err != nil {
-			return fmt.Errorf("create the index on (%s): %w", index.Columns, err)
-		}
-		if index.Declared {
-			added = missing
-		}
-	}
-	return nil
-}
-
-// indexMissingSQL reports whether to create index $1 on table $3. Unless $2, the table must be empty. If $4, the
-// database must not sort text by its bytes.
-const indexMissingSQL = `
-SELECT to_regclass($1) IS NULL
-   AND ($2 OR (SELECT pg_has_role(relowner, 'USAGE') AND pg_relation_size(oid) = 0 FROM pg_class WHERE oid = $3::text::regclass))
-   AND NOT ($4 AND (SELECT datlocprovider = 'c' AND datcollate IN ('C', 'POSIX') FROM pg_database WHERE datname = current_database()))`
 
 func (p Projection) checkTables() error {
 	var f service.ConfigErrors

@@ -13,9 +13,9 @@ import (
 	"github.com/daybook-go/daybook/internal/consumer"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/sentinel"
-	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/parking"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
+	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // ErrParked matches every [*ParkedError] in [errors.Is].
@@ -137,7 +137,7 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 			}
 		}
 		return rows.Err()
-	}, pgsql.Expand(parkedSQL, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes, mapping.NewScope(ctx, q.store).Tenant)
+	}, pgsql.Expand(waitsql.Parked, q.store), ref.Name, ref.Version, q.partitions, q.positions, whole, hashed, hashes, mapping.NewScope(ctx, q.store).Tenant)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
@@ -145,33 +145,9 @@ func (q *tokenWait) checkBlockedKeys(ctx context.Context, db Querier, ref consum
 		return draining, nil
 	}
 	// There is no row if the dead letter was closed meanwhile.
-	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(openLetterSQL, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
+	err = queryByIndex(ctx, db, scanInto(&found.Letter), pgsql.Expand(waitsql.OpenLetter, q.store), ref.Name, ref.Version, found.topic, found.Sequence)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	return nil, found
 }
-
-// parkedSQL selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
-// Explicit partition keys are looked up in a partial index, which is usually empty. A key that will resume without an
-// operator (see [versions.ResumesSQL]) is reported as draining. The keys of other tenants than $8 count only if the token
-// names their streams.
-var parkedSQL = `
-WITH p AS MATERIALIZED (
-  SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
-         p.partition = ANY ($5::int[]) OR p.hash IS NULL AS unlisted,
-         EXISTS (SELECT FROM unnest($6::int[], $7::bigint[]) AS h(partition, hash) WHERE h.partition = p.partition AND h.hash = p.hash) AS named
-    FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
-    JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND p.partition = m.partition AND p.first_position <= m.position)
-SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` THEN 'draining' ELSE p.state END,
-       p.first_position, p.since, p.due_at, k.keyed
-  FROM p, LATERAL (SELECT EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key <> '')
-                      AND EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') AS keyed) k
- WHERE p.named OR ($8::text = '' OR starts_with(substr(p.sequence, strpos(p.sequence, '-') + 1), $8 || '/') OR NOT ` + versions.HasTenantsSQL + `)
-                  AND (p.unlisted OR k.keyed)
- ORDER BY p.first_position`
-
-const openLetterSQL = `
-SELECT letter FROM {schema}.letters
- WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state IN ('retrying', 'parked')
- ORDER BY position LIMIT 1`

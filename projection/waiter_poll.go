@@ -15,7 +15,7 @@ import (
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/mapping"
-	"github.com/daybook-go/daybook/projection/internal/standby"
+	"github.com/daybook-go/daybook/projection/internal/waitsql"
 )
 
 // laggard describes a projection that has not reached the token.
@@ -30,7 +30,7 @@ type laggard struct {
 
 // poll queries the database and returns the projection that is farthest behind, or nil if all have reached the token.
 func (q *tokenWait) poll(ctx context.Context, db Querier) (*laggard, error) {
-	rows, err := db.Query(ctx, pgsql.Expand(progressSQL, q.store), q.names, q.versions, q.partitions, q.positions)
+	rows, err := db.Query(ctx, pgsql.Expand(waitsql.Progress, q.store), q.names, q.versions, q.partitions, q.positions)
 	if err != nil {
 		return nil, fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
@@ -76,7 +76,7 @@ func farther(a, b *laggard) *laggard {
 	return a
 }
 
-// scanProgress scans one row of progressSQL. behind is set if the projection has not reached the token, and blocked
+// scanProgress scans one row of waitsql.Progress. behind is set if the projection has not reached the token, and blocked
 // is set if its blocked keys must be checked. A version that is not active is appended to inactive instead.
 func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *laggard, blocked *consumer.Ref, err error) {
 	var (
@@ -134,7 +134,7 @@ func (q *tokenWait) scanProgress(rows pgx.Rows, inactive *[]Named) (behind *lagg
 // that it reads only the newest table partitions.
 func (q *tokenWait) checkHead(ctx context.Context, db Querier) error {
 	var exists bool
-	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(headSQL, q.store), pgx.QueryExecModeExec, q.want); err != nil {
+	if err := query(ctx, db, scanInto(&exists), pgsql.Expand(waitsql.Head, q.store), pgx.QueryExecModeExec, q.want); err != nil {
 		return fmt.Errorf("projection: wait: %w", pgsql.MarkOutage(err))
 	}
 	if !exists {
@@ -206,42 +206,3 @@ func (q *tokenWait) pollVersion(ctx context.Context, db Querier, ref consumer.Re
 	one.names, one.versions, one.exact = []string{ref.Name}, []int32{int32(version)}, true
 	return one.poll(ctx, db)
 }
-
-// progressSQL returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The
-// subqueries hide the lengths of the arrays from the planner. With them in view, a custom plan would always seem cheaper
-// than the generic one, and PostgreSQL would plan the statement on every call. OFFSET keeps it from hashing the
-// blocked keys of all consumers. The last column is true for an inline projection on a standby, or on a promoted server
-// that has not yet recorded which commits it lacks.
-const progressSQL = `
-SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
-       coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
-       coalesce(a.owned, false),
-       EXISTS (SELECT FROM {schema}.parked p JOIN unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
-                           ON m.partition = p.partition AND p.first_position <= m.position
-                WHERE p.consumer = r.consumer AND p.version = r.version OFFSET 0),
-       EXISTS (SELECT FROM {schema}.store s, unnest((SELECT $4::bigint[])) AS m(position)
-                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
-                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
-       coalesce(v.role = 'active', true),
-       CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
-            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END,
-       ` + standby.ServerSQL + `, pg_is_in_recovery(),
-       CASE WHEN c.kind = 'inline' THEN pg_is_in_recovery() OR (SELECT {schema}.wal_timeline() NOT IN (0, timeline) FROM {schema}.store)
-            ELSE false END
-  FROM unnest((SELECT $1::text[]), (SELECT $2::int[])) AS r(consumer, version)
-  LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
-  LEFT JOIN {schema}.projection_versions v ON v.consumer = r.consumer AND v.version = r.version
-  LEFT JOIN LATERAL (
-    SELECT bool_and(greatest(s.floor, k.applied, 0) >= m.position) AS reached, min(greatest(s.floor, k.applied, 0)) AS have,
-           bool_and(s.expires_at > clock_timestamp()) AS owned
-      FROM unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
-      LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
-      LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
-
-// headSQL reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
-// because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
-// scan a table that was never analyzed.
-const headSQL = `
-SELECT pg_is_in_recovery()
-    OR (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
-    OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`

@@ -1,0 +1,71 @@
+// Package waitsql holds the statements with which a reader waits for a token.
+package waitsql
+
+import (
+	"github.com/daybook-go/daybook/internal/versions"
+	"github.com/daybook-go/daybook/projection/internal/standby"
+)
+
+// Progress returns the state and progress of the projections ($1, $2) in the partitions of a token ($3, $4). The
+// subqueries hide the lengths of the arrays from the planner. With them in view, a custom plan would always seem cheaper
+// than the generic one, and PostgreSQL would plan the statement on every call. OFFSET keeps it from hashing the
+// blocked keys of all consumers. The last column is true for an inline projection on a standby, or on a promoted server
+// that has not yet recorded which commits it lacks.
+const Progress = `
+SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce(c.kind, ''), coalesce(c.state, ''), coalesce(c.reason, ''),
+       coalesce(c.since, 'epoch'), coalesce(a.reached, false), coalesce(a.have, 0),
+       coalesce(a.owned, false),
+       EXISTS (SELECT FROM {schema}.parked p JOIN unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
+                           ON m.partition = p.partition AND p.first_position <= m.position
+                WHERE p.consumer = r.consumer AND p.version = r.version OFFSET 0),
+       EXISTS (SELECT FROM {schema}.store s, unnest((SELECT $4::bigint[])) AS m(position)
+                WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
+                                           WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
+       coalesce(v.role = 'active', true),
+       CASE WHEN c.kind <> 'inline' THEN NULL WHEN v.backfilled < v.target THEN v.backfilled + 1
+            ELSE (SELECT min(p.position) FROM {schema}.projection_pending p WHERE p.consumer = r.consumer AND p.version = r.version) END,
+       ` + standby.ServerSQL + `, pg_is_in_recovery(),
+       CASE WHEN c.kind = 'inline' THEN pg_is_in_recovery() OR (SELECT {schema}.wal_timeline() NOT IN (0, timeline) FROM {schema}.store)
+            ELSE false END
+  FROM unnest((SELECT $1::text[]), (SELECT $2::int[])) AS r(consumer, version)
+  LEFT JOIN LATERAL (SELECT * FROM {schema}.consumers c WHERE c.consumer = r.consumer AND c.version = r.version LIMIT 1) c ON true
+  LEFT JOIN {schema}.projection_versions v ON v.consumer = r.consumer AND v.version = r.version
+  LEFT JOIN LATERAL (
+    SELECT bool_and(greatest(s.floor, k.applied, 0) >= m.position) AS reached, min(greatest(s.floor, k.applied, 0)) AS have,
+           bool_and(s.expires_at > clock_timestamp()) AS owned
+      FROM unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
+      LEFT JOIN {schema}.segments_of(r.consumer, r.version) s ON m.partition BETWEEN s.first_partition AND s.last_partition
+      LEFT JOIN {schema}.checkpoints k ON k.consumer = r.consumer AND k.version = r.version AND k.topic = '' AND k.partition = m.partition) a ON true`
+
+// Head reports whether the log reaches position $1, or may still reach it by replay. It checks both events and outbox,
+// because both tables use log positions. It uses max, which reads the index from its end; with EXISTS the planner may
+// scan a table that was never analyzed.
+const Head = `
+SELECT pg_is_in_recovery()
+    OR (SELECT max(position) FROM {schema}.events WHERE position >= $1::bigint) IS NOT NULL
+    OR (SELECT max(first_position) FROM {schema}.outbox WHERE first_position >= $1::bigint) IS NOT NULL`
+
+// Parked selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
+// Explicit partition keys are looked up in a partial index, which is usually empty. A key that will resume without an
+// operator (see [versions.ResumesSQL]) is reported as draining. The keys of other tenants than $8 count only if the token
+// names their streams.
+var Parked = `
+WITH p AS MATERIALIZED (
+  SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
+         p.partition = ANY ($5::int[]) OR p.hash IS NULL AS unlisted,
+         EXISTS (SELECT FROM unnest($6::int[], $7::bigint[]) AS h(partition, hash) WHERE h.partition = p.partition AND h.hash = p.hash) AS named
+    FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
+    JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND p.partition = m.partition AND p.first_position <= m.position)
+SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` THEN 'draining' ELSE p.state END,
+       p.first_position, p.since, p.due_at, k.keyed
+  FROM p, LATERAL (SELECT EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key <> '')
+                      AND EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') AS keyed) k
+ WHERE p.named OR ($8::text = '' OR starts_with(substr(p.sequence, strpos(p.sequence, '-') + 1), $8 || '/') OR NOT ` + versions.HasTenantsSQL + `)
+                  AND (p.unlisted OR k.keyed)
+ ORDER BY p.first_position`
+
+// OpenLetter returns the dead letter that blocks a key.
+const OpenLetter = `
+SELECT letter FROM {schema}.letters
+ WHERE consumer = $1 AND version = $2 AND topic = $3 AND sequence = $4 AND state IN ('retrying', 'parked')
+ ORDER BY position LIMIT 1`
