@@ -1,5 +1,8 @@
 # Every target calls cmd/dev. `go run ./cmd/dev` works without make as well.
 
+# With -trimpath, all checkouts and the extracted releases share the build cache.
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+
 .DEFAULT_GOAL := help
 .PHONY: run demo run-checkout run-orders test torture race integration postgres18 lint fuzz figures stop help
 

@@ -33,6 +33,7 @@ Tests run at 10 % of their full size; FULL=1 runs them at full size.`,
 
 func (d *dev) integration(ctx context.Context, args []string) error {
 	err := d.withTestServer(ctx, func(env []string) error {
+		env, args := withFastBuild(env, args)
 		return d.execute(ctx, "integration", env, integrationArgs(args)...)
 	})
 	if len(args) > 0 || ctx.Err() != nil {

@@ -21,7 +21,7 @@ const (
 
 // postgres18Runs are all tests of the store, projections and the CLI, and the quick tests of App and the example ledger.
 var postgres18Runs = [][]string{
-	{"-run=.", "./eventstore/postgres/...", "./internal/checks/boundaries", "./projection/...", "./cmd/daybook"},
+	{"-run=.", "./eventstore/postgres/...", "./internal/checks/boundaries", "./internal/checks/tenants", "./projection/...", "./cmd/daybook"},
 	{".", "./internal/checks/e2e", "./eventstore/privacy/...", "./examples/ledger"},
 }
 

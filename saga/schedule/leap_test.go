@@ -2,9 +2,10 @@ package schedule
 
 import (
 	"archive/zip"
-	"go/build"
 	"io/fs"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,7 +16,11 @@ import (
 func TestSlotsAcrossLeapYears(t *testing.T) {
 	testscale.Long(t)
 	t.Parallel()
-	bundled, err := zip.OpenReader(filepath.Join(build.Default.GOROOT, "lib", "time", "zoneinfo.zip"))
+	root, err := exec.CommandContext(t.Context(), "go", "env", "GOROOT").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	bundled, err := zip.OpenReader(filepath.Join(strings.TrimSpace(string(root)), "lib", "time", "zoneinfo.zip"))
 	if err != nil {
 		t.Fatal(err)
 	}
