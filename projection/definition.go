@@ -72,7 +72,7 @@ type definition struct {
 	merges  *viewcheck.MergeWatch    // nil except for a View
 
 	// shape and ordered are set only for a window projection. shape is extension.Spec.Shape. ordered means that all
-	// events are applied in log order, so that a failed event stops the projection.
+	// events are applied in log order, so that a failed event stops the projection, or blocks its tenant.
 	shape   []string
 	ordered bool
 }

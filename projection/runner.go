@@ -166,14 +166,18 @@ func NewRunner(pool *pgxpool.Pool, source Source, cfg Config, projections ...Def
 // differ from its definition. It returns a [*ShutdownError] if a handler ignores the cancellation of its context.
 func (r *Runner) Run(ctx context.Context) error {
 	var builds []versions.Build
+	var tenants bool
 	setup := func(ctx context.Context, db *pgxpool.Pool) (err error) {
 		if err = r.prepare(ctx, db); err == nil {
 			builds, err = versions.Poll(ctx, db, r.cfg.LeaseOrDefault(), r.refs())
 		}
+		if err == nil {
+			tenants, err = versions.HasTenants(ctx, db, r.refs()[0].Store)
+		}
 		return err
 	}
 	return r.life.Run(ctx, "projection: run: the runner", r.pool, setup, func(pool *service.Pool) error {
-		return r.supervise(ctx, pool, builds)
+		return r.supervise(ctx, pool, builds, tenants)
 	})
 }
 

@@ -26,6 +26,7 @@ const fastPoll, idlePoll = 50 * time.Millisecond, time.Second
 type supervisor struct {
 	*Runner
 	conns     *service.Pool
+	tenants   bool // the store has tenants
 	tasks     service.Tasks
 	switchers map[string]*versions.Switcher
 	changed   chan struct{}
@@ -71,9 +72,9 @@ func (r *Runner) snapshot() (all []buildStatus) {
 }
 
 // supervise runs until ctx ends. builds is the result of the first poll.
-func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build) error {
+func (r *Runner) supervise(ctx context.Context, conns *service.Pool, builds []versions.Build, tenants bool) error {
 	s := &supervisor{
-		Runner: r, conns: conns, changed: make(chan struct{}, 1),
+		Runner: r, conns: conns, tenants: tenants, changed: make(chan struct{}, 1),
 		tasks:     service.Tasks{Logger: r.cfg.Logger, Reporter: conns.Reporter(r.refs()[0].Store)},
 		switchers: map[string]*versions.Switcher{}, groups: map[registry.Ref]*workerGroup{},
 	}
@@ -198,7 +199,7 @@ func (s *supervisor) start(run context.Context, b versions.Build, spec consumer.
 	if spec.Rebuild.Inactive && spec.Rebuild.Bulk != nil && cfg.BatchSize == 0 {
 		cfg.BatchSize = rebuildBatch
 	}
-	if spec.Ordered {
+	if spec.Ordered && !spec.ByTenant {
 		cfg.OnFailure = Stop
 	}
 	g := &workerGroup{b, consumer.NewSegments(spec, s.source, cfg), stop, make(chan struct{})}
@@ -225,7 +226,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	}
 	login := s.conns.Background.Config().ConnConfig
 	spec := consumer.Spec{
-		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered,
+		Ref: consumer.Ref(b.Ref), Segments: b.Segments, Filter: eventstore.Filter{Types: d.types}, Ordered: d.ordered, ByTenant: d.ordered && s.tenants,
 		Applier: d.bind(b, s.conns.Background), Rebuild: consumer.Rebuild{Inactive: b.Role != versions.Active}, OwnerSuffix: b.OwnerSuffix(d.types),
 		LazyStandbyReason: true, Destination: instrument.Destination{Name: d.ref.Name, ChildOnly: true},
 		Grants:   b.GrantSQL(cmp.Or(login.RuntimeParams["role"], login.User)),
@@ -255,7 +256,7 @@ func (s *supervisor) spec(d *definition, b versions.Build, siblings []versions.B
 	if active, _ := versions.ActiveOf(siblings); spec.Rebuild.Inactive && !b.IsView() && active.Segments > 0 {
 		spec.Rebuild.Ceiling = func(ctx context.Context) (registry.Cut, error) {
 			cut, err := versions.Ceiling(ctx, s.conns.Work, s.named(b.Name))
-			if d.ordered { // an ordered projection must wait at a failed event; deferring it would apply it out of order
+			if spec.Ordered && !spec.ByTenant { // an ordered projection must wait at a failed event; deferring it would apply it out of order
 				cut.Parked = nil
 			}
 			return cut, err

@@ -238,7 +238,7 @@ func (q *tokenWait) checkLocal(db Querier) (moves <-chan struct{}, progress loca
 			progress = progressUnknown
 		case slices.Min(q.positions) <= reached.TimelineStart: // the write precedes a failover, and only the database knows whether it survived
 			progress = progressUnknown
-		case reached.Home != db || q.hasBlockedPartition(reached.BlockedPartitions): // db may be a lagging replica, or a key may be blocked
+		case reached.Home != db || reached.BlockedTenant || q.hasBlockedPartition(reached.BlockedPartitions): // db may be a lagging replica, or a key may be blocked
 			progress = progressUnknown
 		}
 	}

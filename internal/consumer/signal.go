@@ -39,6 +39,8 @@ type Reached struct {
 	Home any
 	// BlockedPartitions lists the partitions in which Applied includes skipped events. It is never modified.
 	BlockedPartitions map[int]struct{}
+	// BlockedTenant is set if Applied may include skipped events in every partition; see Spec.ByTenant.
+	BlockedTenant bool
 	// TimelineStart is where the log resumed after its latest failover. Positions up to it may have been lost.
 	TimelineStart int64
 	// Hurry ends the worker's pause between reads. A waiter calls it when the worker is behind.

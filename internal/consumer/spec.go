@@ -42,6 +42,8 @@ type Spec struct {
 	FixedStart bool
 	// Ordered makes the worker read its source as a log. A broker keeps the order only within a partition.
 	Ordered bool
+	// ByTenant gives all events of a tenant the partition key control.TenantKey. It needs Ordered and one segment.
+	ByTenant bool
 	// Rebuild is set for a projection that is being built from old events.
 	Rebuild Rebuild
 	// Diagnose, if set, is asked about an outage or a missing table. If it returns an error, no event is at fault, and

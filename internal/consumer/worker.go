@@ -49,6 +49,9 @@ func NewSegments(spec Spec, source Source, cfg Config) []*Worker {
 func newWorker(spec Spec, source Source, cfg Config, shared lease.Config) *Worker {
 	cfg.calls = cmp.Or(cfg.calls, processAbandoned)
 	w := &Worker{spec: spec, source: source, cfg: cfg, settingsSQL: settingsSQL(spec, cfg)}
+	if spec.ByTenant {
+		w.source = tenantSource{source}
+	}
 	w.Worker = lease.NewWorker(lease.Spec{
 		Ref: registry.Ref(spec.Ref), Segment: spec.Segment, Partitions: spec.Partitions, OwnerSuffix: spec.OwnerSuffix,
 		StandbyReason: spec.StandbyReason, LazyStandbyReason: spec.LazyStandbyReason, StopWithSiblings: true,
@@ -102,6 +105,7 @@ func (w *Worker) runTerm(lt *lease.Term) error {
 	reached := func() Reached {
 		return Reached{
 			Applied: t.Applied(), Home: w.cfg.Home, BlockedPartitions: t.Blocked.Partitions(), TimelineStart: t.TimelineStart, Hurry: t.pace.Hurry,
+			BlockedTenant: w.spec.ByTenant && t.Blocked.Len() > 0,
 		}
 	}
 	awaited := signals.enter(key, reached())

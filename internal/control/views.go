@@ -3,3 +3,14 @@ package control
 // In a store with tenants, the fingerprint of a view starts with one of these marks. They have the form of a key
 // column, so that a version of one kind never serves the reads of the other.
 const PerTenantView, GlobalView = "tenant key, ", "global key, "
+
+// A window applies all events of a tenant in order, so a failed event blocks the whole tenant. The blocked key is
+// TenantKey(tenant), and it holds back events of every partition.
+const (
+	tenantKeyCategory = "daybook_tenant"
+	// BlocksTenantSQL is true if the row p of the table parked has such a key. The primary key can find it.
+	BlocksTenantSQL = `(p.topic = '' AND p.sequence BETWEEN '` + tenantKeyCategory + `-' AND '` + tenantKeyCategory + `.')`
+)
+
+// TenantKey returns the partition key of all events of a tenant in a window.
+func TenantKey(tenant string) string { return tenantKeyCategory + "-" + tenant + "/" }

@@ -232,10 +232,16 @@ func inheritFirings(ctx context.Context, tx pgx.Tx, active, next Build) error {
 	if missing, err := pgsql.MissingTable(ctx, tx, active.Storage(), active.Name); err != nil || missing != "" {
 		return err
 	}
+	var sameTenant string
+	if tenants, err := HasTenants(ctx, tx, active.Store); err != nil {
+		return err
+	} else if tenants {
+		sameTenant = " AND a.tenant = n.tenant"
+	}
 	_, err := tx.Exec(ctx, fmt.Sprintf(`
 UPDATE %s n SET window_firings = a.window_firings, window_status = a.window_status FROM %s a
  WHERE n.window_status = 'open' AND a.window_status <> 'open' AND a.window_firings > n.window_firings
    AND (a.key, a.window_start, a.window_end) = (n.key, n.window_start, n.window_end)`,
-		pgsql.Quote(next.Storage(), next.Name), pgsql.Quote(active.Storage(), active.Name)))
+		pgsql.Quote(next.Storage(), next.Name), pgsql.Quote(active.Storage(), active.Name))+sameTenant)
 	return err
 }

@@ -115,7 +115,8 @@ SELECT c.consumer, c.version, c.kind, c.state, p.parked
  CROSS JOIN {schema}.consumers c LEFT JOIN {schema}.projection_versions v USING (consumer, version),
        LATERAL (SELECT min(g.floor) AS floor FROM {schema}.segments g WHERE g.consumer = c.consumer AND g.version = c.version) g,
        LATERAL (SELECT bool_or(p.state = 'parked') IS TRUE AS parked, count(*) AS n FROM {schema}.parked p
-                 WHERE p.consumer = c.consumer AND p.version = c.version AND p.sequence = s.key AND p.first_position <= e.number) p
+                 WHERE p.consumer = c.consumer AND p.version = c.version AND p.first_position <= e.number
+                   AND p.sequence IN (s.key, format('` + control.TenantKey("%s") + `', {schema}.tenant_of(s.stream_id)))) p
  WHERE p.n > 0 OR g.floor < e.number AND (
        (v.role = 'active' OR c.kind = 'saga' AND c.consumer NOT LIKE '%-replies') AND EXISTS (
          SELECT FROM {schema}.events e WHERE e.stream_id = s.stream_id AND e.position > g.floor AND ` + upcast.SelectsSQL("coalesce(v.types, '{}')") + `)

@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/control"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/upcast"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pagesize"
@@ -55,6 +57,9 @@ SELECT ARRAY(SELECT position FROM {schema}.letters WHERE consumer = $1 AND versi
 func (a applied) contains(e *eventstore.RecordedEvent) bool {
 	position := e.Position.Ordinal()
 	blockedFrom, blocked := a.Parked[e.PartitionKey]
+	if tenant := tenancy.Of(&e.EventData); !blocked && tenant != "" {
+		blockedFrom, blocked = a.Parked[control.TenantKey(tenant)]
+	}
 	_, discarded := slices.BinarySearch(a.discarded, position)
 	return position <= a.Applied[e.Partition] && !(blocked && position >= blockedFrom) && !discarded
 }

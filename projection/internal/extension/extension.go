@@ -13,6 +13,7 @@ import (
 
 // Spec describes a projection whose events another package applies. Each build of it has its own PostgreSQL schema. One
 // worker applies all events in log order, so a failing event stops the projection instead of becoming a dead letter.
+// In a store with tenants, it becomes a dead letter that blocks all later events of its tenant.
 type Spec struct {
 	// These fields are those of a projection.Projection. Setup must insert no rows.
 	Name, StoreSchema string

@@ -2,6 +2,7 @@
 package waitsql
 
 import (
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/projection/internal/standby"
 )
@@ -17,7 +18,8 @@ SELECT (SELECT epoch::text FROM {schema}.store), r.consumer, r.version, coalesce
        coalesce(a.owned, false),
        EXISTS (SELECT FROM {schema}.parked p JOIN unnest((SELECT $3::int[]), (SELECT $4::bigint[])) AS m(partition, position)
                            ON m.partition = p.partition AND p.first_position <= m.position
-                WHERE p.consumer = r.consumer AND p.version = r.version OFFSET 0),
+                WHERE p.consumer = r.consumer AND p.version = r.version OFFSET 0)
+       OR EXISTS (SELECT FROM {schema}.parked p WHERE p.consumer = r.consumer AND p.version = r.version AND ` + control.BlocksTenantSQL + ` OFFSET 0),
        EXISTS (SELECT FROM {schema}.store s, unnest((SELECT $4::bigint[])) AS m(position)
                 WHERE s.singleton AND CASE WHEN s.timeline <> nullif({schema}.wal_timeline(), 0) THEN {schema}.log_end(m.position - 1) < m.position
                                            WHEN m.position <= s.timeline_start THEN {schema}.position_lost(m.position) END),
@@ -48,16 +50,20 @@ SELECT pg_is_in_recovery()
 // Parked selects the blocked keys that may affect a token, typically a tiny share of a partition's blocked keys.
 // Explicit partition keys are looked up in a partial index, which is usually empty. A key that will resume without an
 // operator (see [versions.ResumesSQL]) is reported as draining. The keys of other tenants than $8 count only if the token
-// names their streams.
+// names their streams. A key that blocks a whole tenant is returned for each partition of the token.
 var Parked = `
 WITH p AS MATERIALIZED (
   SELECT p.consumer, p.version, p.topic, p.sequence, p.partition, p.state, p.first_position, p.since, p.due_at,
          p.partition = ANY ($5::int[]) OR p.hash IS NULL AS unlisted,
          EXISTS (SELECT FROM unnest($6::int[], $7::bigint[]) AS h(partition, hash) WHERE h.partition = p.partition AND h.hash = p.hash) AS named
     FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
-    JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND p.partition = m.partition AND p.first_position <= m.position)
+    JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND p.partition = m.partition AND p.first_position <= m.position
+  UNION ALL
+  SELECT p.consumer, p.version, p.topic, p.sequence, m.partition, p.state, p.first_position, p.since, p.due_at, true, false
+    FROM unnest($3::int[], $4::bigint[]) AS m(partition, position)
+    JOIN {schema}.parked p ON p.consumer = $1 AND p.version = $2 AND ` + control.BlocksTenantSQL + ` AND p.first_position <= m.position)
 SELECT p.topic, p.sequence, p.partition, CASE WHEN ` + versions.ResumesSQL + ` THEN 'draining' ELSE p.state END,
-       p.first_position, p.since, p.due_at, k.keyed
+       p.first_position, p.since, p.due_at, k.keyed OR ` + control.BlocksTenantSQL + `
   FROM p, LATERAL (SELECT EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key <> '')
                       AND EXISTS (SELECT FROM {schema}.streams s WHERE s.partition_key = p.sequence AND s.partition_key <> '') AS keyed) k
  WHERE p.named OR ($8::text = '' OR starts_with(substr(p.sequence, strpos(p.sequence, '-') + 1), $8 || '/') OR NOT ` + versions.HasTenantsSQL + `)
