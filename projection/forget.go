@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/versions"
 	"github.com/daybook-go/daybook/internal/worker/handlertx"
@@ -47,6 +49,9 @@ func (s *supervisor) forget(ctx context.Context, builds []versions.Build) {
 	erase := func(tx pgx.Tx, b versions.Build, subject string) error {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
+		if tenant, short, _ := strings.Cut(subject, "/"); s.tenants {
+			ctx, subject = tenancy.AsWorker(ctx, tenant), short
+		}
 		return s.definitionOf(b).forget(ctx, tx, b, subject)
 	}
 	s.tasks.Go(ctx, "projection: forgetting", func() (err error) {

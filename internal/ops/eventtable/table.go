@@ -79,11 +79,11 @@ CREATE TABLE _forms (type text PRIMARY KEY, digest text NOT NULL)`
 
 	insertSQL = `
 INSERT INTO {schema}.{table} (position, part, id, stream_id, category, aggregate_id, version, type, recorded_at, tenant, correlation_id, causation_id, payload, omitted)
-SELECT pos, part, id::uuid, category || '-' || aggregate, category, aggregate, version, type, at,
+SELECT pos, part, id::uuid, category || '-' || stored_id, category, aggregate, version, type, at,
        nullif(tenant, ''), nullif(correlation, ''), nullif(causation, ''), nullif(payload, '')::jsonb, nullif(omitted, '')
   FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[], $6::bigint[], $7::text[], $8::timestamptz[],
-              $9::text[], $10::text[], $11::text[], $12::text[], $13::text[])
-    AS r(pos, part, id, category, aggregate, version, type, at, tenant, correlation, causation, payload, omitted)`
+              $9::text[], $10::text[], $11::text[], $12::text[], $13::text[], $14::text[])
+    AS r(pos, part, id, category, aggregate, version, type, at, tenant, correlation, causation, payload, omitted, stored_id)`
 
 	recordSQL = `INSERT INTO {schema}._forms SELECT * FROM unnest($1::text[], $2::text[]) ON CONFLICT DO NOTHING`
 
@@ -160,7 +160,7 @@ type plan struct {
 
 	positions, parts, versions []int64
 	times                      []time.Time
-	texts                      [9][]string
+	texts                      [10][]string
 
 	omissions []omission
 	changed   []string
@@ -178,7 +178,7 @@ func (p *plan) add(e *eventstore.RecordedEvent, part int, r row) {
 	p.positions, p.parts = append(p.positions, e.Position.Ordinal()), append(p.parts, int64(part))
 	p.versions, p.times = append(p.versions, int64(e.Version)), append(p.times, e.RecordedAt)
 	m := e.Metadata
-	for i, text := range [...]string{e.ID.String(), e.Stream.Category, e.Stream.ID, r.typeName, m.Tenant, m.CorrelationID, m.CausationID, r.payload, r.omitted} {
+	for i, text := range [...]string{e.ID.String(), e.Stream.Category, e.ShortStream().ID, r.typeName, m.Tenant, m.CorrelationID, m.CausationID, r.payload, r.omitted, e.Stream.ID} {
 		p.texts[i] = append(p.texts[i], text)
 	}
 }
@@ -196,7 +196,7 @@ func (p *plan) Apply(_ context.Context, _ pgx.Tx, b *pgx.Batch) error {
 		b.Queue(p.expand(recordSQL, p.schema), p.known.names, p.known.digests)
 	}
 	t := p.texts
-	b.Queue(p.expand(insertSQL, p.schema), p.positions, p.parts, t[0], t[1], t[2], p.versions, t[3], p.times, t[4], t[5], t[6], t[7], t[8])
+	b.Queue(p.expand(insertSQL, p.schema), p.positions, p.parts, t[0], t[1], t[2], p.versions, t[3], p.times, t[4], t[5], t[6], t[7], t[8], t[9])
 	return nil
 }
 
