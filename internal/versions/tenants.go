@@ -30,7 +30,7 @@ func (b Build) WithTenants() bool {
 
 // tenantTables returns the quoted names of the tables of b whose rows belong to the tenant in their column tenant.
 // complete is true if b has no other rows of tenants.
-func (b Build) tenantTables(ctx context.Context, tx pgx.Tx) (tables []string, complete bool, err error) {
+func (b Build) tenantTables(ctx context.Context, tx pgsql.DB) (tables []string, complete bool, err error) {
 	if b.IsView() && strings.HasPrefix(b.Fingerprint, control.PerTenantView) {
 		return []string{pgsql.Quote(b.Home, b.Storage())}, true, nil
 	} else if len(b.Tables) == 0 {
@@ -52,6 +52,19 @@ func (b Build) RestrictToTenants(ctx context.Context, tx pgx.Tx) error {
 		_, err = tx.Exec(ctx, pgsql.Expand("SELECT {schema}.restrict_to_tenant(t::regclass) FROM unnest($1::text[]) t", b.Store), tables)
 	}
 	return err
+}
+
+// CheckTenantTables reports whether b keeps the rows of tenants apart, as far as its columns show. unrestricted lists its
+// tables that have lost the row-level security of [Build.RestrictToTenants].
+func (b Build) CheckTenantTables(ctx context.Context, db pgsql.DB) (separate bool, unrestricted []string, _ error) {
+	tables, separate, err := b.tenantTables(ctx, db)
+	if err != nil || len(tables) == 0 {
+		return separate, nil, err
+	}
+	err = db.QueryRow(ctx, `
+SELECT array_agg(c.oid::regclass::text) FROM unnest($1::text[]) t JOIN pg_class c ON c.oid = to_regclass(t)
+ WHERE NOT (c.relrowsecurity AND EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polname = 'daybook_tenant'))`, tables).Scan(&unrestricted)
+	return separate, unrestricted, err
 }
 
 // PurgeTenant deletes a tenant's rows from every version and shadow of every projection. No worker may still be able to
