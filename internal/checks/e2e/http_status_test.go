@@ -53,7 +53,13 @@ func errorsByStatus() map[int]map[string]error {
 			"eventstore.InvalidError": &eventstore.InvalidError{Field: "stream id"},
 		},
 		401: {"aggregate/commandhttp.ErrUnauthenticated": commandhttp.ErrUnauthenticated},
-		403: {"aggregate/bus.ErrForbidden": bus.ErrForbidden, "aggregate/bus.ForbiddenError": &bus.ForbiddenError{}},
+		403: {
+			"aggregate/bus.ErrForbidden":    bus.ErrForbidden,
+			"aggregate/bus.ForbiddenError":  &bus.ForbiddenError{},
+			"eventstore.ErrNoTenant":        eventstore.ErrNoTenant,
+			"eventstore.ErrTenantSuspended": eventstore.ErrTenantSuspended,
+			"eventstore.ErrUnknownTenant":   eventstore.ErrUnknownTenant,
+		},
 		404: {
 			"aggregate/bus.ErrNoOperation":   bus.ErrNoOperation,
 			"aggregate/bus.NoOperationError": &bus.NoOperationError{},
@@ -152,6 +158,7 @@ func errorsByStatus() map[int]map[string]error {
 			"eventstore.ErrHistory":                 eventstore.ErrHistory,
 			"eventstore.ErrNewerVersion":            eventstore.ErrNewerVersion,
 			"eventstore.ErrTagsNotReady":            eventstore.ErrTagsNotReady,
+			"eventstore.ErrTenantMoved":             eventstore.ErrTenantMoved,
 			"eventstore.ErrUnavailable":             eventstore.ErrUnavailable,
 			"eventstore.ErrUnconfirmed":             eventstore.ErrUnconfirmed,
 			"eventstore.HistoryError":               &eventstore.HistoryError{},
