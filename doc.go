@@ -86,6 +86,11 @@
 //	_, err := app.Send(t.Context(), "ada", Deposit{Cents: 100})
 //	app.Settle(t) // waits until projections and sagas are idle
 //
+// # Tenants
+//
+// [Config.Tenants] keeps the data of many tenants apart in one store, and [WithTenant] selects one. [NewShards] spreads
+// tenants over several PostgreSQL servers.
+//
 // # Guarantees
 //
 //   - An append is atomic across streams, and stored events never change.
