@@ -173,7 +173,11 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	if err != nil {
 		return eventstore.Outcome{}, false, err
 	}
-	if same, err := asked.Matches(request); err != nil {
+	same, err := asked.Matches(request)
+	if err == nil && !same && s.hasTenants {
+		same, err = s.matchesAdopted(ctx, claim, request)
+	}
+	if err != nil {
 		return eventstore.Outcome{}, false, err
 	} else if !same {
 		return eventstore.Outcome{}, false, &eventstore.ReusedKeyError{Scope: claim.Scope, Key: claim.Key}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/keydetail"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 )
@@ -25,9 +26,24 @@ func (s *Store) sealEvents(ctx context.Context, q pgsql.DB, writes []eventstore.
 
 func (s *Store) requestOf(ctx context.Context, claim eventstore.Claim) (personal.Request, error) {
 	secret, err := s.secretOf(ctx, claim)
+	return hashedRequest(secret, claim), err
+}
+
+func hashedRequest(secret []byte, claim eventstore.Claim) personal.Request {
 	return personal.ParseRequest(claim.Request, func(request []byte) []byte {
 		return keydetail.Hash(secret, claim.Scope, claim.Key, request)
-	}), err
+	})
+}
+
+// matchesAdopted reports whether stored is the hash that the request had before its store became a tenant.
+func (s *Store) matchesAdopted(ctx context.Context, claim eventstore.Claim, stored []byte) (same bool, _ error) {
+	secret, err := s.secretOf(ctx, claim)
+	for _, claim.Scope = range tenancy.FormerScopes(tenancy.From(ctx), claim.Scope) {
+		if err == nil && !same {
+			same, err = hashedRequest(secret, claim).Matches(stored)
+		}
+	}
+	return same, err
 }
 
 func (s *Store) seal(ctx context.Context, q pgsql.DB, payloads ...personal.Payload) error {

@@ -2,6 +2,7 @@ package tenancy
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/control"
@@ -11,6 +12,26 @@ import (
 func Adopt(tenant string, e *eventstore.RecordedEvent) {
 	e.Stream, e.PartitionKey = e.Stream.InTenant(tenant), Key(tenant, e.PartitionKey)
 	e.Metadata.Tenant, e.Flags = tenant, e.Flags|eventstore.FlagTenant
+}
+
+// AdoptedScopes returns the stored scopes in which tenant can repeat an idempotency key of a store without tenants. A
+// default scope, which is "" or "/actor" there, gains the tenant. It looks like an explicit one, which does not.
+func AdoptedScopes(tenant, scope string) []string {
+	if actor, found := strings.CutPrefix(scope, "/"); found || scope == "" {
+		return []string{Scope(tenant, scope), Scope(tenant, Prefix(tenant, actor))}
+	}
+	return []string{Scope(tenant, scope)}
+}
+
+// FormerScopes reverses [AdoptedScopes].
+func FormerScopes(tenant, stored string) []string {
+	scope := Trim(tenant, stored)
+	if actor := Trim(tenant, scope); actor != scope {
+		return []string{scope, strings.TrimSuffix("/"+actor, "/")}
+	} else if scope != stored {
+		return []string{scope}
+	}
+	return nil
 }
 
 // PrepareImport returns an error unless an imported event fits a store with, or without, tenants. It sets the flag of
