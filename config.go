@@ -13,6 +13,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/privacy/keyring"
 	"github.com/daybook-go/daybook/internal/worker/service"
 	"github.com/daybook-go/daybook/outbox"
@@ -111,7 +112,8 @@ type Config struct {
 	Relay       outbox.Config
 	DeadLetters deadletter.Config
 
-	shard string // set by NewShards
+	shard   string             // set by NewShards
+	cluster *placement.Cluster // the directory of that shard
 }
 
 func (c *Config) hasRole(role Role) bool {

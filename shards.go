@@ -83,7 +83,7 @@ func (s *Shards) addApp(name string, pool *pgxpool.Pool, cfg Config) (err error)
 			*logger = (*logger).With("shard", name)
 		}
 	}
-	cfg.shard, cfg.Relay.HeadTopics = name, slices.Clone(cfg.Relay.HeadTopics)
+	cfg.shard, cfg.cluster, cfg.Relay.HeadTopics = name, s.cluster, slices.Clone(cfg.Relay.HeadTopics)
 	for i, topic := range cfg.Relay.HeadTopics {
 		cfg.Relay.HeadTopics[i] = strings.ReplaceAll(topic, "{shard}", name)
 	}
