@@ -21,7 +21,7 @@ GRANT EXECUTE ON FUNCTION {schema}.guard_tags(text[]) TO {role};
 GRANT EXECUTE ON FUNCTION {schema}.start_deletion(text, text, text, timestamptz), {schema}.delete_streams(text[]),
   {schema}.remove_tenant(text, text) TO {role};
 GRANT SELECT ON {schema}.deleted_events TO {role};
-GRANT SELECT, INSERT, UPDATE ON {schema}.tenants, {schema}.placements TO {role};
+GRANT SELECT, INSERT, UPDATE ON {schema}.tenants, {schema}.tenant_moves, {schema}.placements TO {role};
 GRANT SELECT ON {schema}.shard, {schema}.shard_members TO {role};
 GRANT SELECT, INSERT ON {schema}.letter_actions, {schema}.projection_actions TO {role};
 GRANT SELECT, INSERT, UPDATE (phase, leases_end, transactions, streams, events, unencrypted, completed_at, projections, readers, not_erased,

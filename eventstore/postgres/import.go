@@ -12,6 +12,7 @@ import (
 	"github.com/daybook-go/daybook/internal/ctxvalue/replay"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/evolution/shapecheck"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
 // ImportConfig configures [Store.Import]. The zero value works.
@@ -110,6 +111,9 @@ func (s *Store) importChunk(ctx context.Context, w importer.Writer, batch import
 		return nil, err
 	}
 	defer tx.Rollback(ctx) // does nothing after the commit
+	if err := tenantsql.HoldClaim(ctx, tx); err != nil {
+		return nil, err
+	}
 	w.Now = s.now()
 	written, err := w.Write(ctx, tx, batch)
 	if err != nil || len(written) == 0 {

@@ -21,13 +21,13 @@ func (a Admin) TagTenant(ctx context.Context, tenant string) error {
 	if err != nil || len(installed) == 0 {
 		return err
 	}
-	rows, _ := a.DB.Query(ctx, a.sql(categoriesSQL))
-	categories, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	for _, category := range categories {
-		prefix := category + "-" + tenant
-		for at := (cursor{prefix + "/", 0}); err == nil && at.stream != ""; {
+	rows, _ := a.DB.Query(ctx, a.sql(`SELECT lo, hi FROM {schema}.tenant_ranges($1)`), tenant)
+	ranges, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct{ Lo, Hi string }])
+	for _, r := range ranges {
+		for at := (cursor{r.Lo, 0}); err == nil && at.stream != ""; {
+			after := at // the transaction may be retried
 			err = bulk.Tx{}.Run(ctx, a.DB, func(tx pgx.Tx) (err error) {
-				at, err = a.tagNext(ctx, tx, installed, at, prefix+"0") // "0" follows "/"
+				at, err = a.tagNext(ctx, tx, installed, after, r.Hi)
 				return err
 			})
 		}
@@ -37,14 +37,6 @@ func (a Admin) TagTenant(ctx context.Context, tenant string) error {
 	}
 	return nil
 }
-
-// categoriesSQL reads one index entry per category. "." follows the dash that ends a category.
-const categoriesSQL = `
-WITH RECURSIVE c(name) AS (
-  SELECT split_part(min(stream_id), '-', 1) FROM {schema}.streams
-  UNION ALL
-  SELECT (SELECT split_part(min(s.stream_id), '-', 1) FROM {schema}.streams s WHERE s.stream_id >= c.name || '.') FROM c WHERE c.name IS NOT NULL)
-SELECT name FROM c WHERE name IS NOT NULL`
 
 // cursor is the last event that was tagged. The zero value is the end.
 type cursor struct {

@@ -1,4 +1,4 @@
-// Package tenantsql owns the table tenants, which decides whom a store serves.
+// Package tenantsql owns the table tenants, which decides whom a store serves, and the table tenant_moves.
 package tenantsql
 
 import (
@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/statussql"
@@ -153,6 +154,8 @@ func Explain(err error) error {
 	switch pgErr, ok := errors.AsType[*pgconn.PgError](err); {
 	case !ok || pgErr.Code != RefusedCode:
 		return err
+	case pgErr.ConstraintName == "" && pgErr.Detail == string(tenancy.Left):
+		return fmt.Errorf("%w: this store is read-only, because another store has adopted it: write there", eventstore.ErrTenantMoved)
 	case pgErr.ConstraintName == "":
 		return tenancy.ErrMissing
 	default:

@@ -69,10 +69,11 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 	if strings.EqualFold(strings.ReplaceAll(e.ContentType, " ", ""), jsonType+";charset=utf-8") {
 		e.ContentType = jsonType // codecs match the exact text
 	}
+	moved := tenancy.Moved(&e.EventData) // another store has accepted the event, and appends check less
 	switch year := e.RecordedAt.Year(); {
 	case e.ID == uuid.Nil:
 		return invalid("ID", e.ID, "is not set", "use the source's ID, or derive one from stream and version with uuid.NewSHA1")
-	case ids[e.ID]:
+	case ids[e.ID] && !moved:
 		return invalid("ID", e.ID, "occurs twice", "pass each event once, with an ID of its own")
 	case e.Version < 1:
 		return invalid("Version", e.Version, "is below 1", "add 1 if the source counts from 0")
@@ -82,7 +83,7 @@ func prepare(e *eventstore.RecordedEvent, ids map[uuid.UUID]bool) error {
 		return invalid("RecordedAt", e.RecordedAt, "is outside the years 1 to 9999", "check the unit of the source's timestamps")
 	case e.ContentType == "": // an append has a default, but no built-in codec can read it
 		return invalid("ContentType", "", "is not set", `name the payload's encoding, such as "application/json", or use Catalog.Encode`)
-	case e.ContentType == jsonType && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
+	case e.ContentType == jsonType && !moved && !personal.IsEnvelope(e.Data) && !json.Valid(e.Data):
 		return invalid("Data", fmt.Sprint(len(e.Data), " bytes"), "is not valid JSON", "repair the payload, or correct its ContentType")
 	}
 	write := eventstore.Write{Stream: e.Stream, PartitionKey: e.PartitionKey, Events: []eventstore.EventData{e.EventData}}

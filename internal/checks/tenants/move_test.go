@@ -1,0 +1,185 @@
+package tenants
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/privacy/personal"
+	"github.com/daybook-go/daybook/internal/testkit/apptest"
+	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
+	"github.com/daybook-go/daybook/internal/testkit/testscale"
+	"github.com/daybook-go/daybook/outbox"
+	"github.com/daybook-go/daybook/outbox/inbox"
+	"github.com/daybook-go/daybook/projection"
+	"github.com/daybook-go/daybook/saga"
+	"github.com/daybook-go/daybook/saga/schedule"
+)
+
+func TestTenantMovesThereAndBack(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	shop, pools := newMoveShop(t), shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}
+	shop.cfg.Schedules.Refresh = 500 * time.Millisecond
+	s, acme := moveStart(t, pools, shop.cfg, func(app *daybook.App) {
+		shop.register(app)
+		app.Schedule(schedule.Job{Name: "tick", Cron: "*/2 * * * * *", EveryTenant: true, Missed: schedule.All, Run: func(_ context.Context, f schedule.Firing) error {
+			shop.record(f.Tenant + f.Slot.UTC().String())
+			return nil
+		}})
+	})
+	livetest.Check(t, s.Add(acme, "acme-2", "s1"))
+	neighbor := daybook.WithTenant(acme, "acme-2")
+	_, err := s.Send(neighbor, "plain", deletionJoin{User: "u", Email: "kept"})
+	livetest.Check(t, err)
+	token := shop.fill(acme, t, s.Apps()["s1"], pools["s1"])
+	queued, err := s.Enqueue(acme, "queued", moveJoin("queued"), bus.WithKey("q"), bus.InScope("s"))
+	livetest.Check(t, err)
+	stop := moveWriters(t, func(id string) error { _, err := s.Send(acme, id, moveJoin(id)); return err })
+
+	for _, way := range [][2]string{{"s1", "s2"}, {"s2", "s1"}} {
+		source, pool, app := pools[way[0]], pools[way[1]], s.Apps()[way[1]]
+		livetest.Check(t, s.Move(acme, "acme", way[1]))
+		shardsWantOn(t, s, "acme", pool)
+		shop.verify(acme, t, app, pool)
+		again, err := s.Enqueue(acme, "queued", moveJoin("queued"), bus.WithKey("q"), bus.InScope("s"))
+		if op, opErr := app.Queue().Operation(acme, "s", queued); err != nil || opErr != nil || again != queued || op.State != "done" || op.Version != 1 {
+			t.Errorf("got the operation %+v, %v, and %s, %v for its retry", op, opErr, again, err)
+		}
+		state, _, err := personal.Reveal(livetest.QueryValue[[]byte](t, pool, `SELECT data FROM daybook.sagas WHERE key = 'acme/plain' AND state = 'completed'`))
+		if !strings.Contains(string(state), "plain@example.com") {
+			t.Errorf("the ended saga has the state %q, %v", state, err)
+		}
+		if _, err = deletionView("own", 1, false, false).Get(acme, pool, "plain", projection.AtLeast(token)); way[1] == "s2" {
+			apptest.WantError(t, err, "discard the token")
+		} else {
+			livetest.Check(t, err)
+		}
+		for _, marker := range []string{moveMarker, "acme/", "tick/acme\t"} {
+			if found := deletionDump(t, source, marker); len(found) > 0 {
+				t.Errorf("%s keeps %q in %v", way[0], marker, found)
+			}
+		}
+		deletionVerify(t, s.Apps()[way[0]])
+	}
+	written := stop()
+	livetest.Check(t, errors.Join(s.Move(acme, "acme", "s1"), s.WaitIdle(acme)))
+	shop.wantEffectsOnce(t, append(written, "queued")...)
+	if n := livetest.QueryValue[int](t, pools["s1"], `SELECT count(*)::int FROM notes_v1.notes WHERE note LIKE 'w%'`); n != len(written) {
+		t.Errorf("%d commands succeeded, and %d took effect", len(written), n)
+	}
+	livetest.Until(t, pools["s1"], "every slot fires", `
+SELECT max(slot) > (SELECT since FROM daybook.tenants WHERE name = 'acme') AND max(slot) - min(slot) = (count(*) - 1) * interval '2 s'
+  FROM daybook.schedule_firings WHERE tenant = 'acme' AND state = 'done'`)
+	if got, err := shop.members[s.Apps()["s1"]].Load(neighbor, "plain"); err != nil || got.State.Email != "kept" {
+		t.Errorf("the other tenant loads %+v, %v", got.State, err)
+	}
+}
+
+// The subtests run in order, on the same databases.
+func TestMoveObstacles(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pools := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t), "s3": pgtest.New(t)}
+	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
+	t.Cleanup(func() { _ = broker.Close() })
+	var holdsTarget atomic.Bool
+	s, acme := moveStart(t, pools, moveConfig(t), func(app *daybook.App) {
+		apptest.RegisterOrders(app)
+		bus.Handle(app.Bus(), bus.TypeOf[moveEffect]("later", bus.WithoutKey()), func(context.Context, moveEffect) (bus.Reply, error) {
+			return bus.Reply{}, bus.RetryAfter(time.Hour, errors.New("busy"))
+		})
+		app.Sagas(saga.After("remind", time.Hour, apptest.Events,
+			saga.When(func(e saga.Event[apptest.Paid]) (string, apptest.Ship) { return e.Stream.ID, apptest.Ship{} }), saga.Unless()))
+		app.Project(projection.Projection{Name: "undeclared", Version: 1, Events: apptest.Events, Handlers: []projection.Handler{
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Shipped]) error { panic("poison") }),
+			projection.Handle(func(context.Context, pgx.Tx, projection.Event[apptest.Placed]) error {
+				if holdsTarget.Load() {
+					panic("poison")
+				}
+				return nil
+			})}})
+		if app.Shard() == "s1" {
+			app.Relay(broker)
+			app.Inbox(broker, inbox.Config{Name: "mail", Topic: "mail"}, func(context.Context, pgx.Tx, inbox.Message) error { panic("poison") })
+		}
+	})
+	begin := func(t *testing.T, tenant string, command any) {
+		livetest.Check(t, s.Add(acme, tenant, "s1"))
+		_, err := s.Enqueue(daybook.WithTenant(acme, tenant), "1", command)
+		livetest.Check(t, err)
+	}
+	// giveUp gives Move more and more time, until it has come far enough to name the cause.
+	giveUp := func(t *testing.T, tenant, cause string) {
+		limit, err := 200*time.Millisecond, error(nil)
+		livetest.Eventually(t, "the error names "+cause, func() bool {
+			ctx, cancel := context.WithTimeout(acme, limit)
+			defer cancel()
+			limit, err = 3*limit, s.Move(ctx, tenant, "s2")
+			shardsWantOn(t, s, tenant, pools["s1"])
+			return err != nil && strings.Contains(err.Error(), cause)
+		}, func() string { return err.Error() })
+		livetest.Until(t, pools["s1"], "the move has ended", `SELECT count(target) = 0 FROM daybook.placements`)
+	}
+	t.Run("wrong names", func(t *testing.T) {
+		wantIs(t, s.Move(acme, "nobody", "s2"), eventstore.ErrUnknownTenant)
+		wantIs(t, s.Move(acme, "", "s2"), eventstore.ErrInvalid)
+		apptest.WantError(t, s.Move(acme, "acme", ""), "is not one of")
+	})
+	t.Run("unfinished work", func(t *testing.T) {
+		begin(t, "saga", apptest.Pay{})
+		begin(t, "letter", apptest.Ship{})
+		begin(t, "queue", moveEffect{})
+		giveUp(t, "queue", "queued commands: 1")
+		giveUp(t, "saga", `saga remind has the unfinished instance "saga/1"`)
+		giveUp(t, "letter", `projection undeclared has a dead letter for key "order-letter/1"`)
+	})
+	t.Run("a read model fails on the target", func(t *testing.T) {
+		livetest.Check(t, shardsPlace(acme, s, "acme", "1"))
+		livetest.Until(t, pools["s1"], "the event is applied", `SELECT min(floor) >= (SELECT max(position) FROM daybook.events) FROM daybook.segments WHERE consumer = 'undeclared'`)
+		holdsTarget.Store(true)
+		apptest.WantError(t, s.Move(acme, "acme", "s2"), "target's read models", "dead letter", `"s1" to cancel`)
+		holdsTarget.Store(false)
+		wantIs(t, shardsPlace(acme, s, "acme", "2"), eventstore.ErrTenantMoved)
+		apptest.WantError(t, s.Move(acme, "acme", "s3"), `to "s2" is unfinished`)
+	})
+	t.Run("cancel while the target fails", func(t *testing.T) {
+		repair := moveFail(t, pools["s2"], "tenant_moves", "true")
+		apptest.WantError(t, s.Move(acme, "acme", "s1"), "has the tenant again")
+		livetest.Check(t, shardsPlace(acme, s, "acme", "2"))
+		repair()
+		livetest.Check(t, s.Move(acme, "acme", "s1"))
+		if found := deletionDump(t, pools["s2"], "acme/"); len(found) > 0 {
+			t.Errorf("the target keeps %v", found)
+		}
+	})
+	t.Run("a read model would apply events twice", func(t *testing.T) {
+		apptest.WantError(t, s.Move(acme, "acme", "s2"), "deletion-unchecked", "undeclared")
+		shardsWantOn(t, s, "acme", pools["s1"])
+	})
+	t.Run("a suspension and the inbox's messages remain", func(t *testing.T) {
+		livetest.Check(t, pgx.BeginFunc(acme, pools["s1"], func(tx pgx.Tx) error {
+			return s.Apps()["s1"].WithTx(tx).Publish(acme, outbox.Message{Topic: "mail", Key: "k", Type: "x"})
+		}))
+		const letterSQL = `SELECT count(*) = 1 FROM daybook.letters JOIN daybook.parked USING (consumer) WHERE consumer = 'mail'`
+		livetest.Until(t, pools["s1"], "the inbox has a dead letter", letterSQL)
+		livetest.Check(t, s.Apps()["s1"].Tenants().Suspend(acme, "acme", "ops", "unpaid"))
+		livetest.Check(t, s.Move(acme, "acme", "s3"))
+		got := livetest.QueryColumn[string](t, pools["s3"], `SELECT concat_ws(' ', state, reason, (SELECT count(*) FROM daybook.events)) FROM daybook.tenants`)
+		if kept := livetest.QueryValue[bool](t, pools["s1"], letterSQL); !kept || !slices.Equal(got, []string{"suspended unpaid 2"}) {
+			t.Errorf("the target has %q, and the inbox has kept its message: %v", got, kept)
+		}
+	})
+}

@@ -1,0 +1,77 @@
+package mover
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/eventrows"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
+	"github.com/daybook-go/daybook/internal/privacy/keyring"
+)
+
+// copier copies a tenant whose data no longer changes. Every step can be repeated.
+type copier struct {
+	from, to *Side
+	keys     keyring.Finder // of the target
+}
+
+func (c *copier) adopts() bool { return c.from.Tenant == "" }
+
+// copy begins with the erasures, so that no forgotten subject gets a key.
+func (c *copier) copy(ctx context.Context) error {
+	if err := c.copyRows(ctx, erasuresSQL, deletedStreamsSQL); err != nil {
+		return err
+	}
+	if err := c.copyEvents(ctx); err != nil {
+		return err
+	}
+	if err := c.to.Tags.TagTenant(ctx, c.to.Tenant); err != nil {
+		return err
+	}
+	if c.adopts() { // the IDs of operations and of sagas' commands depend on the tenant
+		return c.copyRows(ctx, streamsSQL, outcomesSQL)
+	}
+	return c.copyRows(ctx, streamsSQL, outcomesSQL, operationsSQL, sagasSQL)
+}
+
+// history returns the position of the tenant's last event, and the number of its events. It fails if any is missing.
+func (s *Side) history(ctx context.Context) (end, count int64, err error) {
+	var expected int64
+	if err = s.Pool.QueryRow(ctx, s.sql(eventrows.TenantCountSQL), s.Tenant).Scan(&end, &count, &expected); err == nil && count != expected {
+		err = &eventstore.HistoryError{
+			Reason: fmt.Sprintf("the log has %d events of the tenant, but its streams have %d", count, expected),
+			Remedy: "run `daybook check`, and restore the missing events from a backup",
+		}
+	}
+	return end, count, err
+}
+
+// copyEvents copies the events in log order, so those that the target already has are the first ones.
+func (c *copier) copyEvents(ctx context.Context) error {
+	end, want, err := c.from.history(ctx)
+	if err != nil {
+		return err
+	}
+	_, stored, err := c.to.history(ctx)
+	if err != nil {
+		return err
+	}
+	var read int64
+	result, err := c.to.Store.Import(tenantsql.WithClaim(ctx, &c.to.Claim), func(yield func(eventstore.RecordedEvent, error) bool) {
+		for e, err := range eventrows.OfTenant(ctx, c.from.Pool, c.from.Schema, c.from.Tenant, 0, end) {
+			if e.Flags |= eventstore.FlagMoved; c.adopts() {
+				tenancy.Adopt(c.to.Tenant, &e)
+			}
+			if read++; (err != nil || read > stored) && !yield(e, err) {
+				return
+			}
+		}
+	}, postgres.ImportConfig{})
+	if err == nil && stored+result.Imported != want {
+		return fmt.Errorf("the source has %d events of the tenant, but the target has %d: run `daybook check` on both", want, stored+result.Imported)
+	}
+	return err
+}
