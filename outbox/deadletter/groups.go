@@ -47,7 +47,7 @@ func (l *Letters) Groups(ctx context.Context, f Filter) ([]Group, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
-	if f.Topic != "" || f.Sequence != "" || f.Type != "" || f.Kind != "" || f.After != "" || f.State != "" && f.State != Open {
+	if f.Tenant != "" || f.Topic != "" || f.Sequence != "" || f.Type != "" || f.Kind != "" || f.After != "" || f.State != "" && f.State != Open {
 		return nil, check.Invalid("Filter", f.String(), "has conditions that Groups does not support",
 			"filter by consumer, version, group, since and until only, or use List")
 	}

@@ -205,7 +205,7 @@ func TestInvalidFilters(t *testing.T) {
 			t.Errorf("%+v: got %v, want an InvalidError for %s", c.filter, err, c.field)
 		}
 	}
-	for _, f := range []Filter{{Type: "x"}, {Topic: "x"}, {Kind: "transient"}, {State: Closed}, {Consumer: "x", Sequence: "y"}, {After: "x"}} {
+	for _, f := range []Filter{{Tenant: "acme"}, {Type: "x"}, {Topic: "x"}, {Kind: "transient"}, {State: Closed}, {Consumer: "x", Sequence: "y"}, {After: "x"}} {
 		if _, err := fx.letters.Groups(t.Context(), f); !errors.Is(err, eventstore.ErrInvalid) {
 			t.Errorf("Groups(%+v): got %v, want ErrInvalid", f, err)
 		}
