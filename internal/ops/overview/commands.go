@@ -20,7 +20,7 @@ type retryingCommands struct {
 
 // readRetrying finds nothing on a schema before version 20.
 func (r *reader) readRetrying(ctx context.Context) (err error) {
-	rows, _ := r.pool.Query(ctx, pgsql.Expand(retryingSQL, r.Schema), maxCounted)
+	rows, _ := r.pool.Query(ctx, pgsql.Expand(r.withoutPaused(retryingSQL), r.Schema), maxCounted)
 	r.retrying, err = bulk.Collect(rows, func(c *retryingCommands) []any {
 		return []any{&c.commandType, &c.reason, &c.count, &c.failures, &c.accepted, &c.since}
 	})
@@ -34,9 +34,9 @@ func (r *reader) readRetrying(ctx context.Context) (err error) {
 const retryingSQL = `
 SELECT type, (array_agg(left(reason, 1000) ORDER BY changed_at DESC))[1], count(*), max(failures), min(accepted_at), min(failing_since)
   FROM (SELECT DISTINCT id FROM (
-         SELECT id FROM {schema}.outbox WHERE topic = 'commands'
+         SELECT id, tenant FROM {schema}.outbox WHERE topic = 'commands'
             AND first_position > (SELECT min(floor) FROM {schema}.segments WHERE consumer = 'commands' AND version = 1)
-          ORDER BY first_position LIMIT $1) m) m,
+          ORDER BY first_position LIMIT $1) m WHERE {served}) m,
        LATERAL (SELECT * FROM {schema}.operations o WHERE o.id = m.id AND failing_since IS NOT NULL AND finished_at IS NULL LIMIT 1) o
  GROUP BY type ORDER BY type`
 

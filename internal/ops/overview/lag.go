@@ -42,7 +42,10 @@ func (r *reader) readLag(ctx context.Context, s *segmentRow, lowest int64, limit
 		return nil
 	}
 	sql, args := eventLagSQL, []any{s.Checkpoint, r.Log.SafeHead, limit, s.name, s.version, s.first, s.last}
-	if topic, ok := strings.CutPrefix(s.source, "topic "); ok || s.kind == "relay" {
+	held := s.kind == "dispatcher" && len(r.Tenants) > 0
+	if held {
+		sql = r.withoutPaused(commandLagSQL)
+	} else if topic, ok := strings.CutPrefix(s.source, "topic "); ok || s.kind == "relay" {
 		sql, args = outboxLagSQL, append(args, topic)
 	}
 	var next lagSample
@@ -50,43 +53,48 @@ func (r *reader) readLag(ctx context.Context, s *segmentRow, lowest int64, limit
 		return err
 	}
 	s.Lag = Backlog{Count: next.pending, Age: r.age(next.oldest)}
+	if held && next.scanned == limit {
+		rest, err := r.estimateRest(ctx, sql, s, lowest, next.through, limit/lagParts)
+		s.Lag.add(rest)
+		return err
+	}
 	oldest := cmp.Or(next.oldest, s.oldest)
 	if next.scanned < limit || next.through >= r.Log.SafeHead || oldest.IsZero() {
 		return nil
 	}
 	n := next.extrapolate(r.Log, r.Log.SafeHead)
 	if sql == eventLagSQL { // each sample of the outbox would scan a whole block
-		rest, err := r.estimateEvents(ctx, s, lowest, next.through, limit/lagParts)
+		rest, err := r.estimateRest(ctx, sql, s, lowest, next.through, limit/lagParts)
 		if err != nil {
 			return err
 		}
-		n = next.pending + rest
+		n = next.pending + rest.Count
 	}
 	s.Lag = Backlog{Count: max(n, 1), Age: r.age(oldest), Estimated: true}
 	return nil
 }
 
-// estimateEvents estimates a segment's events after a position, from limit rows of each part of the log. A segment's share
+// estimateRest estimates a segment's lag after a position, from limit rows of each part of the log. A segment's share
 // can differ between parts. All segments use the same parts, so that they do not claim the same events.
-func (r *reader) estimateEvents(ctx context.Context, s *segmentRow, lowest, after int64, limit int) (n int64, err error) {
+func (r *reader) estimateRest(ctx context.Context, sql string, s *segmentRow, lowest, after int64, limit int) (rest Backlog, err error) {
 	b, size := &pgx.Batch{}, (r.Log.SafeHead-lowest)/lagParts+1
 	for start := lowest; start < r.Log.SafeHead; start += size {
 		end := min(start+size, r.Log.SafeHead)
 		if end <= after {
 			continue
 		}
-		b.Queue(pgsql.Expand(eventLagSQL, r.Schema), max(start, after), end, limit, s.name, s.version, s.first, s.last).QueryRow(func(row pgx.Row) error {
+		b.Queue(pgsql.Expand(sql, r.Schema), max(start, after), end, limit, s.name, s.version, s.first, s.last).QueryRow(func(row pgx.Row) error {
 			var part lagSample
 			err := row.Scan(bulk.Into(part.targets()...)...)
 			if part.scanned == limit {
 				part.pending = part.extrapolate(r.Log, end)
 			}
-			n += part.pending
+			rest.add(Backlog{part.pending, r.age(part.oldest), part.pending > 0})
 			return err
 		})
 	}
 	err = r.tx.SendBatch(ctx, b).Close()
-	return n, err
+	return rest, err
 }
 
 const (
@@ -108,6 +116,14 @@ WITH w AS (
     FROM {schema}.outbox
    WHERE first_position >= ($1::bigint >> 12) << 12 AND last_position > $1::bigint AND first_position <= $2::bigint
    ORDER BY first_position LIMIT $3)` + lagSQL
+
+	// A paused tenant's commands hold the dispatcher's checkpoint, so the commands after it may have finished.
+	commandLagSQL = `
+WITH w AS (
+  SELECT first_position AS position, partition, recorded_at, 1 AS n,
+         topic = 'commands' AND {served} AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = m.id) IS NULL
+           AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = m.id), 'sent') = 'sent' AS selected
+    FROM {schema}.outbox m WHERE first_position > $1::bigint AND first_position <= $2::bigint ORDER BY first_position LIMIT $3)` + lagSQL
 
 	messages = `coalesce(to_version - from_version + 1, 1)`
 )

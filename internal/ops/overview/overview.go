@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/ops/finding"
 	"github.com/daybook-go/daybook/internal/ops/findingstore"
@@ -20,6 +21,10 @@ import (
 type Reading struct {
 	At     time.Time `json:"at"`
 	Schema string    `json:"schema"`
+	// Shard is empty unless the store is a shard.
+	Shard string `json:"shard,omitempty"`
+	// Tenants holds the tenants that are suspended, moving or being deleted.
+	Tenants map[tenancy.State]TenantGroup `json:"inactive_tenants,omitempty"`
 	// Problems are ordered by urgency.
 	Problems []Problem `json:"problems"`
 	Log      Log       `json:"log"`
@@ -40,6 +45,9 @@ type Reading struct {
 	unread         []unreadPart
 	denied         []string // the optional tables that the role may not read
 	deniedRoles    []string // connected, but without access to the store; read only if a process is lost
+	unguarded      bool     // the store has tenants, but does not check appends
+	cluster        string
+	knownShards    []string // the directory knows all; another shard knows only the directory
 	everErased     bool
 	deletion       erasure.Status // the oldest unfinished deletion of a stream, or zero
 	diskFull       bool

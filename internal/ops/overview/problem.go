@@ -61,13 +61,17 @@ const (
 	Retrying         Kind = "retrying"
 	CommandsFailed   Kind = "commands_failed"
 	Unreadable       Kind = "unreadable"
+	ShardUnread      Kind = "shard_unread"
+	TenantsUnchecked Kind = "tenants_unchecked"
+	TenantStuck      Kind = "tenant_stuck"
 )
 
 // Kinds lists all kinds. Problems of equal severity are ranked in this order, which puts causes before their effects.
 func Kinds() []Kind {
-	return []Kind{DiskFull, HistoryMissing, CheckpointAhead, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped, WorkerFailing, WorkerMissing,
-		OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed, LateEvents, TagsNotReady,
-		DuplicateValues, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending, SlotLagging, LongTransaction, WorkPaused, Unreadable}
+	return []Kind{ShardUnread, DiskFull, HistoryMissing, CheckpointAhead, TenantsUnchecked, WritesFailing, SafeHeadStalled, CrashLoop, ConsumerStopped,
+		WorkerFailing, WorkerMissing, TenantStuck, OutboxStale, TimersOverdue, SagaStuck, DeadLetters, InboxGap, Retrying, CommandsRetrying, CommandsFailed,
+		LateEvents, TagsNotReady, DuplicateValues, Findings, Lagging, Rebuild, ScheduleLate, ScheduleFailed, ErasurePending,
+		SlotLagging, LongTransaction, WorkPaused, Unreadable}
 }
 
 // Problem is a condition that an operator should know about. Its texts contain stored names and keys, which the caller
@@ -84,7 +88,7 @@ type Problem struct {
 	Age    time.Duration `json:"age_ns,omitempty"`
 }
 
-// Subject identifies the consumer, saga or job that has a problem. It is zero for the store as a whole.
+// Subject identifies the consumer, saga, job or tenant that has a problem. It is zero for the store as a whole.
 type Subject struct {
 	Consumer     string `json:"consumer,omitempty"`
 	ConsumerKind string `json:"consumer_kind,omitempty"`
@@ -92,6 +96,8 @@ type Subject struct {
 	Saga         string `json:"saga,omitempty"`
 	Key          string `json:"key,omitempty"` // set if exactly one instance is affected
 	Job          string `json:"job,omitempty"`
+	Tenant       string `json:"tenant,omitempty"`
+	Shard        string `json:"shard,omitempty"` // set by [Merge]
 }
 
 // Attention returns the problems that need an operator: all but those of severity Info.
@@ -106,6 +112,8 @@ func (r Reading) Attention() []Problem {
 func (r Reading) Headline() (Severity, string) {
 	if urgent := r.Attention(); len(urgent) > 0 {
 		return urgent[0].Severity, urgent[0].Summary
+	} else if r.Shard != "" {
+		return OK, fmt.Sprintf("Shard %s needs no attention. This does not cover the other shards.", r.Shard)
 	}
 	return OK, "Nothing needs attention."
 }
@@ -132,7 +140,12 @@ func (r *Reading) diagnose() {
 	r.checkSchedules()
 	r.checkFailing()
 	r.checkFailedCommands()
+	r.checkTenants()
 	r.checkUnread()
+	r.rankProblems()
+}
+
+func (r *Reading) rankProblems() {
 	kinds := Kinds()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
 		return cmp.Or(b.Severity.rank()-a.Severity.rank(), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), cmp.Compare(b.Age, a.Age))
@@ -141,7 +154,7 @@ func (r *Reading) diagnose() {
 
 // report adds a problem with the subject, detail and age of about.
 func (r *Reading) report(about Problem, severity Severity, kind Kind, summary, remedy string) {
-	about.Severity, about.Kind, about.Summary, about.Remedy = severity, kind, summary, remedy
+	about.Severity, about.Kind, about.Summary, about.Remedy = severity, kind, summary, OnShard(r.Shard, remedy)
 	r.Problems = append(r.Problems, about)
 }
 

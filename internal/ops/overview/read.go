@@ -76,7 +76,7 @@ func isTimeout(err error) bool {
 func ReadParts(ctx context.Context, pool *pgxpool.Pool, schema string) (Reading, error) {
 	r := reader{Reading: Reading{Schema: cmp.Or(schema, pgsql.DefaultSchema)}, pool: pool}
 	// These steps use the pool, because they expect errors or start transactions of their own.
-	for _, s := range []step{{PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
+	for _, s := range []step{{"tenants", r.readTenants}, {PartConsumers, r.readBuilds}, {"windows", r.readWindows}, {"findings", r.readFindings}, {"tags", r.readTags},
 		{"commands", r.readRetrying}, {"commands", r.readFailedCommands}, {"database", r.probeDatabase}, {"processes", r.readProcesses}, {"restarts", r.readCrashes}} {
 		r.run(ctx, s)
 	}

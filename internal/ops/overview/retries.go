@@ -31,7 +31,7 @@ func (r *reader) readFailingSteps(ctx context.Context, s *Saga) error {
 	var key string
 	var stored []byte
 	var instances int
-	_, err := pgx.ForEachRow(r.query(ctx, failingStepsSQL, s.Saga, maxSkipped), []any{&key, &stored}, func() error {
+	_, err := pgx.ForEachRow(r.query(ctx, r.withoutPaused(failingStepsSQL), s.Saga, maxSkipped), []any{&key, &stored}, func() error {
 		var progress flow.Progress
 		_ = json.Unmarshal(stored, &progress) // the manager reports progress that cannot be decoded
 		for _, step := range progress.Steps {
@@ -64,14 +64,14 @@ func explainSaga(saga, key string) string {
 }
 
 const failingStepsSQL = `
-SELECT key, progress FROM (SELECT * FROM {schema}.sagas WHERE saga = $1 AND retries_since IS NOT NULL ORDER BY retries_since LIMIT $2) s
+SELECT key, progress FROM (SELECT * FROM {schema}.sagas WHERE saga = $1 AND retries_since IS NOT NULL AND {served} ORDER BY retries_since LIMIT $2) s
  WHERE stuck = '' AND paused_at IS NULL`
 
 // readFailing finds a failing timer of each saga, the failing jobs, and the projections whose OnForget fails.
 func (r *reader) readFailing(ctx context.Context) error {
 	var w failingWork
 	var kind, owner, name string
-	_, err := pgx.ForEachRow(r.query(ctx, failingSQL, maxListed, maxSkipped), bulk.Into(&kind, &owner, &name, &w.attempts, &w.text, &w.since), func() error {
+	_, err := pgx.ForEachRow(r.query(ctx, r.withoutPaused(failingSQL), maxListed, maxSkipped), bulk.Into(&kind, &owner, &name, &w.attempts, &w.text, &w.since), func() error {
 		switch kind {
 		case "timer":
 			saga := strings.TrimPrefix(owner, "saga:")
@@ -96,11 +96,11 @@ func (r *reader) readFailing(ctx context.Context) error {
 const failingSQL = `
 SELECT 'timer', q.queue, t.name, t.attempts, left(t.error, 1000), t.due_at FROM (SELECT 'saga:' || saga AS queue FROM {schema}.saga_names) q, LATERAL (
   SELECT * FROM (SELECT * FROM {schema}.timers WHERE queue = q.queue AND attempts > 0 AND visible_at < now() + interval '100 years' ORDER BY visible_at LIMIT $2) t
-   WHERE attempts > 1 ORDER BY due_at LIMIT 1) t
+   WHERE attempts > 1 AND {served} ORDER BY due_at LIMIT 1) t
 UNION ALL
 (SELECT DISTINCT ON (job) 'job', job, '', failures, left(error, 1000), coalesce(started_at, slot)
    FROM {schema}.schedule_firings JOIN {schema}.schedules USING (job, tenant)
-  WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) ORDER BY job LIMIT $1)
+  WHERE ended_at IS NULL AND failures > 1 AND (state = 'retrying' OR failures > 2) AND {served} ORDER BY job LIMIT $1)
 UNION ALL
 SELECT 'erasure', v.consumer, '', 0, left(max(m.error), 1000), min(e.requested_at)
   FROM (SELECT subject, requested_at FROM {schema}.erasures WHERE completed_at IS NULL ORDER BY number LIMIT $1) e, {schema}.projection_versions v, LATERAL (

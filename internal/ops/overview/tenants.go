@@ -1,0 +1,70 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
+	"github.com/daybook-go/daybook/internal/pg/pgsql"
+)
+
+// TenantGroup describes the tenants that are in one state.
+type TenantGroup struct {
+	Count int `json:"count"`
+	// Oldest is the tenant that has been in the state longest.
+	Oldest string    `json:"oldest"`
+	Since  time.Time `json:"since"`
+}
+
+func (r *reader) readTenants(ctx context.Context) error {
+	err := r.pool.QueryRow(ctx, pgsql.Expand(tenantsSQL, r.Schema)).Scan(&r.unguarded, &r.Tenants, &r.Shard, &r.cluster, &r.knownShards)
+	return r.tolerate(err, "tenants", "shard", "shard_members")
+}
+
+// tenantsSQL checks each table partition, because its copy of the trigger can be disabled separately.
+const tenantsSQL = `
+SELECT s.tenants AND (SELECT bool_and(g.tgenabled IN ('O', 'A')) FROM pg_trigger g WHERE g.tgname = 'check_tenant' AND g.tgrelid IN (
+         SELECT '{schema}.events'::regclass::oid UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent = '{schema}.events'::regclass)) IS NOT TRUE,
+       (SELECT json_object_agg(t.state, t) FROM (
+          SELECT state, count(*), (array_agg(name ORDER BY since, name))[1] AS oldest, min(since) AS since
+            FROM {schema}.tenants WHERE state <> 'active' AND state NOT IN ('left', 'deleted') GROUP BY state) t),
+       coalesce(h.name, ''), coalesce(h.cluster::text, ''), ARRAY(SELECT name FROM {schema}.shard_members UNION SELECT directory FROM {schema}.shard)
+  FROM {schema}.store s LEFT JOIN {schema}.shard h ON true`
+
+// withoutPaused replaces {served} with a condition that leaves out the work of paused tenants, which is meant to wait.
+func (r *reader) withoutPaused(sql string) string {
+	served := "true"
+	if len(r.Tenants) > 0 {
+		served = `tenant NOT IN (SELECT n.name FROM {schema}.tenants n WHERE n.state <> 'active' AND n.state <> 'draining')`
+	}
+	return strings.ReplaceAll(sql, "{served}", served)
+}
+
+func (r *Reading) checkTenants() {
+	if r.unguarded {
+		r.report(Problem{}, Critical, TenantsUnchecked, "The trigger check_tenant is missing or disabled, so suspended and moved tenants can append events.",
+			fmt.Sprintf("Run `SELECT %s()` as the role that migrates.", pgsql.Quote(r.Schema, "enable_tenants")))
+	}
+	for _, state := range slices.Sorted(maps.Keys(r.Tenants)) {
+		g := r.Tenants[state]
+		about := Problem{Subject: Subject{Tenant: g.Oldest}, Age: r.age(g.Since)}
+		summary := fmt.Sprintf("Tenant %s has been %s for %s", g.Oldest, state, Span(about.Age))
+		if g.Count > 1 {
+			summary += fmt.Sprintf(" (one of %d %s tenants)", g.Count, state)
+		}
+		switch summary += "."; state {
+		case tenancy.Suspended:
+			r.report(about, Info, WorkPaused, summary, "Its commands and timers wait for "+suggest("daybook tenant resume %s --reason WHY", g.Oldest)+".")
+		case tenancy.Deleting:
+			r.report(about, escalate(about.Age >= longLimit, Info, Warning), TenantStuck, summary,
+				"See the pending work with "+suggest("daybook erasure list --tenant %s", g.Oldest)+".")
+		default:
+			r.report(about, escalate(about.Age >= lagLimit, Info, Warning), TenantStuck, summary,
+				"It is not served here until its move ends. If the move was interrupted, call Shards.Move or Tenants.Adopt again.")
+		}
+	}
+}
