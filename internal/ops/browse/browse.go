@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
@@ -45,6 +46,8 @@ type Event struct {
 	Headers       map[string]string   `json:"headers,omitempty"`
 	Tags          []Tag               `json:"tags,omitempty"` // only in lists, not in a tail or a trace
 	Payload       json.RawMessage     `json:"payload,omitempty"`
+	// Owner is Tenant in a store with tenants. It is empty where Tenant is only metadata.
+	Owner string `json:"-"`
 }
 
 // TraceID is the ID of the event's trace. Sagas use an event's own ID if it has no correlation ID.
@@ -64,7 +67,7 @@ func (r Reader) event(e eventstore.RecordedEvent) Event {
 	event := Event{
 		Position: e.Position, Stream: e.Stream.String(), Version: int64(e.Version), ID: e.ID, Type: e.Type,
 		SchemaVersion: e.SchemaVersion, ContentType: e.ContentType, RecordedAt: e.RecordedAt,
-		Tenant: m.Tenant, Actor: m.Actor, CorrelationID: m.CorrelationID, CausationID: m.CausationID,
+		Tenant: m.Tenant, Owner: tenancy.Of(&e.EventData), Actor: m.Actor, CorrelationID: m.CorrelationID, CausationID: m.CausationID,
 	}
 	if !r.HidePayloads {
 		event.Headers, event.Payload = m.Headers, PayloadJSON(e.ContentType, e.Data)
@@ -131,7 +134,8 @@ SELECT s.content_type, s.data, ARRAY(
          SELECT t.stream_id FROM {schema}.streams t WHERE t.stream_id = ANY (ARRAY(
            SELECT e.stream_id FROM {schema}.events e WHERE e.position = s.began
            UNION ALL
-           (SELECT c.target COLLATE "C" FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC LIMIT 100)))
+           (SELECT CASE WHEN (SELECT tenants FROM {schema}.store) THEN regexp_replace(c.target, '-', '-' || s.tenant || '/') ELSE c.target END COLLATE "C"
+              FROM {schema}.saga_commands c WHERE c.saga = $1 AND c.key = $2 AND c.run = $3 ORDER BY c.sent_at DESC LIMIT 100)))
           ORDER BY 1)
   FROM {schema}.sagas s WHERE s.saga = $1 AND s.key = $2 AND s.run = $3`, saga, key, run), []any{&codec, &state, &d.Streams}, func() error {
 		if !r.HidePayloads {

@@ -26,6 +26,7 @@ const (
 type EventQuery struct {
 	// Types holds stored names. It does not follow renames.
 	Types, Categories []string
+	Tenant            string
 	// Since is inclusive and Until is exclusive. Imported events can have any time, so neither shortens the search.
 	Since, Until time.Time
 	// Before is the Earlier of the previous page, or 0 for the newest events.
@@ -87,6 +88,7 @@ func ParseTime(field, text string, now time.Time) (time.Time, error) {
 func (q EventQuery) validate() error {
 	const v = bulk.Validator("list events")
 	err := cmp.Or(
+		checkTenant(q.Tenant),
 		v.That(q.Limit >= 0 && q.Limit <= bulk.MaxLimit, "limit", q.Limit, "is not between 1 and 1000", "request smaller pages"),
 		v.That(q.Before >= 0, "before", q.Before, "is negative", "omit it, or give the position of an event"),
 		v.That(q.Scan >= 0, "scan", q.Scan, "is negative", "give the number of positions to search"),
@@ -158,7 +160,7 @@ func distinctNames(names []string) []string {
 
 // indexedStart returns the lowest position to search by the index on column, which bounds the rows that other filters reject.
 func (r Reader) indexedStart(ctx context.Context, q EventQuery, column string, values []string, through int64) (int64, error) {
-	if q.Since.IsZero() && q.Until.IsZero() && min(len(q.Types), len(q.Categories)) == 0 {
+	if q.Tenant == "" && q.Since.IsZero() && q.Until.IsZero() && min(len(q.Types), len(q.Categories)) == 0 {
 		return 1, nil
 	}
 	from, err := pgx.CollectOneRow(r.query(ctx, `
@@ -180,6 +182,7 @@ func (q EventQuery) sql(column string, values []string, from, through int64) (st
 	s.Filter(true, "position BETWEEN %s::bigint AND %s::bigint", from, through)
 	s.Filter(len(q.Types) > 0 && len(values) == 0, "type = ANY (%s::text[])", q.Types)
 	s.Filter(len(q.Categories) > 0 && (len(values) == 0 || column != categorySQL), categorySQL+" = ANY (%s::text[])", q.Categories)
+	s.Filter(q.Tenant != "", "tenant = %s", q.Tenant)
 	s.Filter(!q.Since.IsZero(), "recorded_at >= %s", q.Since)
 	s.Filter(!q.Until.IsZero(), "recorded_at < %s", q.Until)
 	sql, limit := `SELECT * FROM {schema}.events WHERE `+s.Residual.String(), s.Bind(" LIMIT %s", q.Limit)

@@ -50,8 +50,8 @@ func TestStreamsAreFilteredPagedAndFound(t *testing.T) {
 		add(t, store, id, "", 1)
 	}
 	for filter, want := range map[StreamFilter]string{
-		{"order", ""}: `[order-8% order-812 order-8120 order-\]`, {"order", "8%"}: "[order-8%]", {"", `order-\`}: `[order-\]`, {"", "order_"}: "[]",
-		{"order", "order-8"}: "[order-8% order-812 order-8120]",
+		{"order", "", ""}: `[order-8% order-812 order-8120 order-\]`, {"order", "8%", ""}: "[order-8%]", {"", `order-\`, ""}: `[order-\]`, {"", "order_", ""}: "[]",
+		{"order", "order-8", ""}: "[order-8% order-812 order-8120]",
 	} {
 		var all []Stream
 		for after, more := "", true; more; {

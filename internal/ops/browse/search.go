@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
@@ -104,6 +105,9 @@ func searchKeys(text string, categories []string) []string {
 		}
 	}
 	var keys []string
+	if tenant, key, ok := strings.Cut(plain, "/"); ok {
+		keys = append(keys, tenancy.Key(tenant, key))
+	}
 	for _, id := range ids {
 		if parsed, err := uuid.Parse(id); err == nil {
 			ids = append(ids, parsed.String())
@@ -123,11 +127,17 @@ func distinct(texts []string) []string {
 	return slices.DeleteFunc(slices.Compact(texts), func(text string) bool { return text == "" })
 }
 
+// asSagaKey returns the key of a tenant's saga instance that is named after a stream ID or partition key.
+func asSagaKey(stored string) string {
+	tenant := tenancy.OfKey(stored)
+	return tenancy.Prefix(tenant, tenancy.TrimKey(tenant, stored))
+}
+
 // Related finds the sagas and dead letters whose key is among keys, or is the ID or partition key of one of streams.
 func (r Reader) Related(ctx context.Context, streams []Stream, keys ...string) (m Matches, err error) {
 	for _, s := range streams {
 		_, id, _ := strings.Cut(s.ID, "-")
-		keys = append(keys, s.ID, id, s.PartitionKey)
+		keys = append(keys, s.ID, id, s.PartitionKey, asSagaKey(s.ID), asSagaKey(s.PartitionKey))
 	}
 	m.Streams, keys = streams, distinct(keys)
 	if m.Sagas, err = collect[Saga]("sagas", r.query(ctx, sagasByKeySQL, keys, maxMatches)); err != nil && !pgsql.IsMissing(err) {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/eventrows"
 )
 
@@ -47,28 +48,45 @@ func (s Stream) Lifecycle() string {
 	return strings.Join(states, ", ")
 }
 
-// StreamFilter selects streams. With a Category, Prefix applies to the ID within it, or else to the whole ID.
-type StreamFilter struct{ Category, Prefix string }
+// StreamFilter selects streams. With a Category, Prefix applies to the ID within it, or else to the whole ID. With a
+// Tenant, Prefix can leave the tenant out.
+type StreamFilter struct{ Category, Prefix, Tenant string }
 
 var likeEscapes = strings.NewReplacer(`\`, `\\`, `%`, `\%`, `_`, `\_`)
 
 // Streams returns the streams that follow after in byte order. next is empty on the last page. limit must be positive.
 func (r Reader) Streams(ctx context.Context, f StreamFilter, after string, limit int) (streams []Stream, next string, err error) {
-	if err := cmp.Or(checkCategory(f.Category), checkText("prefix", f.Prefix), checkText("after", after)); err != nil {
+	if err := cmp.Or(checkCategory(f.Category), checkTenant(f.Tenant), checkText("prefix", f.Prefix), checkText("after", after)); err != nil {
 		return nil, "", err
 	}
 	prefix := f.Prefix
 	if f.Category != "" {
 		prefix = f.Category + "-" + f.Prefix
 	}
-	streams, err = r.streams(ctx, `s.stream_id LIKE $2 AND s.stream_id > $3`, limit+1, likeEscapes.Replace(prefix)+"%", after)
+	if strings.Contains(prefix, "-") && tenancy.OfKey(prefix) != f.Tenant {
+		prefix = tenancy.Key(f.Tenant, prefix)
+	}
+	where, args := `s.stream_id LIKE $2 AND s.stream_id > $3`, []any{limit + 1, likeEscapes.Replace(prefix) + "%", after}
+	if f.Tenant != "" {
+		where, args = `s.stream_id = ANY (ARRAY(SELECT t.stream_id FROM {schema}.tenant_ranges($4) g, LATERAL (
+  SELECT s.stream_id FROM {schema}.streams s WHERE s.stream_id >= g.lo AND s.stream_id < g.hi AND s.version > 0 AND `+where+`
+   ORDER BY s.stream_id LIMIT $1) t))`, append(args, f.Tenant)
+	}
+	streams, err = r.streams(ctx, where, args...)
 	if err == nil && len(streams) == 0 && f.Category != "" && strings.HasPrefix(f.Prefix, f.Category+"-") {
-		return r.Streams(ctx, StreamFilter{Prefix: f.Prefix}, after, limit)
+		return r.Streams(ctx, StreamFilter{Prefix: f.Prefix, Tenant: f.Tenant}, after, limit)
 	}
 	if len(streams) > limit {
 		return streams[:limit], streams[limit-1].ID, nil
 	}
 	return streams, "", err
+}
+
+func checkTenant(tenant string) error {
+	if tenant == "" {
+		return nil
+	}
+	return tenancy.CheckName(tenant)
 }
 
 func checkCategory(category string) error {

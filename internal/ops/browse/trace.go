@@ -20,6 +20,8 @@ import (
 // TraceQuery selects a page of a trace.
 type TraceQuery struct {
 	ID string
+	// Tenant, if set, leaves out other tenants, which can use the same ID.
+	Tenant string
 	// From is the first position to search. If it is 0, the search covers the whole log with the correlation index.
 	// Without the index it covers Scan positions: those around Near, or else the newest.
 	// If a limit ends the trace before Near, the trace starts shortly before Near instead.
@@ -44,8 +46,9 @@ type Trace struct {
 	// Nodes is the causation tree in depth-first order.
 	Nodes []*Node `json:"nodes"`
 
-	partialScan bool // the scan is shorter than the log, so the correlation index would help
-	limited     bool // a limit shortened the range
+	tenant      string // validated, so it needs no escaping in SQL
+	partialScan bool   // the scan is shorter than the log, so the correlation index would help
+	limited     bool   // a limit shortened the range
 }
 
 // Warning explains an incomplete trace. It is empty for a complete one.
@@ -71,7 +74,7 @@ func (r Reader) Trace(ctx context.Context, q TraceQuery) (Trace, error) {
 	if q.ID == "" {
 		return Trace{}, invalid("correlation ID", "", "is empty", "copy it from an event")
 	}
-	if err := checkText("correlation ID", q.ID); err != nil {
+	if err := cmp.Or(checkText("correlation ID", q.ID), checkTenant(q.Tenant)); err != nil {
 		return Trace{}, err
 	}
 	t, err := r.traceRange(ctx, q)
@@ -94,7 +97,7 @@ func (r Reader) Trace(ctx context.Context, q TraceQuery) (Trace, error) {
 }
 
 func (r Reader) traceRange(ctx context.Context, q TraceQuery) (t Trace, err error) {
-	t = Trace{ID: q.ID, From: max(q.From, 1), Sagas: []Saga{}}
+	t = Trace{ID: q.ID, tenant: q.Tenant, From: max(q.From, 1), Sagas: []Saga{}}
 	if t.Indexed, err = pgx.CollectOneRow(r.query(ctx, indexedSQL), pgx.RowTo[bool]); err != nil {
 		return t, wrap("indexes", err)
 	}
@@ -146,10 +149,14 @@ SELECT coalesce(min(position), $3) FROM (
 
 // match is the SQL condition for rows with the correlation ID in $1.
 func (t Trace) match() string {
+	match := eventrows.TraceID + ` = $1`
 	if t.Indexed {
-		return eventrows.TraceID + ` = $1 AND ` + eventrows.TraceHash + ` = hashtextextended($1, 0)`
+		match += ` AND ` + eventrows.TraceHash + ` = hashtextextended($1, 0)`
 	}
-	return eventrows.TraceID + ` = $1`
+	if t.tenant != "" {
+		match += ` AND tenant = '` + t.tenant + `'`
+	}
+	return match
 }
 
 // traceLog reads the events and messages in the range of t, and shortens the range if they reach a limit.
@@ -203,7 +210,7 @@ func (r Reader) traceSagas(ctx context.Context, t *Trace, nodes *tree, limit int
 		}
 		if n.Event != nil {
 			_, id, _ := strings.Cut(n.Event.Stream, "-")
-			keys = append(keys, n.Event.Stream, id)
+			keys = append(keys, n.Event.Stream, id, asSagaKey(n.Event.Stream))
 			hasEvents[n.CausationID] = true
 		}
 	}

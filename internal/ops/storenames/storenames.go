@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/daybook-go/daybook/internal/control"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/safetext"
@@ -31,6 +32,7 @@ var (
 	Version     = Kind{"consumer version", "versions", `SELECT consumer || ' v' || version FROM {schema}.consumers`, nil}
 	Projection  = Kind{"projection", "projections", `SELECT consumer FROM {schema}.consumers WHERE kind IN ('projection', 'inline')`, nil}
 	Tenant      = Kind{"tenant", "tenants", `SELECT name FROM {schema}.tenants`, nil}
+	TenantView  = Kind{"per-tenant view", "per-tenant views", tenantViewsSQL, nil}
 	Group       = Kind{"group", "groups", `SELECT fingerprint FROM {schema}.letters`, nil}
 	Redrive     = Kind{"plan", "plans", `SELECT redrive::text FROM {schema}.redrives`, nil}
 	SagaPlan    = Kind{"plan", "plans", `SELECT plan::text FROM {schema}.saga_plans`, nil}
@@ -49,6 +51,10 @@ const (
 	categoriesSQL = `
 SELECT substr(scope, 11) FROM {schema}.shapes WHERE scope LIKE 'aggregate %'
 UNION ALL SELECT $1 FROM {schema}.streams WHERE stream_id >= $1 || '-' AND stream_id < $1 || '.'`
+
+	tenantViewsSQL = `
+SELECT consumer FROM {schema}.consumers c JOIN {schema}.projection_versions v USING (consumer, version)
+ WHERE v.role = 'active' AND starts_with(c.fingerprint, '` + control.PerTenantView + `')`
 
 	sagasSQL = `
 SELECT saga FROM {schema}.saga_names
