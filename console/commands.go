@@ -57,7 +57,7 @@ func (c commandView) cancelLabel() string {
 }
 
 func commandsPage(ctx context.Context, r *request) (page, error) {
-	q := commandadmin.Query{State: r.param("state"), Type: strings.TrimSpace(r.param("type")), After: r.param("after")}
+	q := commandadmin.Query{Tenant: r.tenant(), State: r.param("state"), Type: strings.TrimSpace(r.param("type")), After: r.param("after")}
 	found, err := r.commands().List(ctx, q)
 	var rows []commandView
 	for _, c := range found.Commands {

@@ -47,6 +47,10 @@ type Console struct {
 	trends      *trends
 	active      chan struct{} // one element for each request that uses the database or waits for it
 
+	shards map[string]*Console // set by ForShards, whose console has no App or database of its own
+	locate func(ctx context.Context, tenant string) (*daybook.App, error)
+	nested bool // the console is one of those shards
+
 	lifetime context.Context // ends with Close
 	stop     context.CancelFunc
 }
@@ -75,7 +79,7 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 	}
 	c := &Console{
 		app: view, authorize: cfg.Authorize, origins: origins, logger: view.Logger, site: loadSite(),
-		db: newDatabase(view), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
+		db: newDatabase(view, app.Shard()), submissions: newSubmissions(), trends: newTrends(), active: make(chan struct{}, maxRequests),
 	}
 	c.lifetime, c.stop = context.WithCancel(context.Background())
 	return c, nil
@@ -84,12 +88,20 @@ func New(app *daybook.App, cfg Config) (*Console, error) {
 // Close cancels running requests and closes the console's connections. Later requests get status 503. The App stays open.
 func (c *Console) Close() {
 	c.stop()
-	c.db.close()
+	for _, shard := range c.shards {
+		shard.Close()
+	}
+	if c.db != nil {
+		c.db.close()
+	}
 }
 
 // ServeHTTP serves the page named by the last segment of the path.
 func (c *Console) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	_, name := path.Split(req.URL.Path)
+	dir, name := path.Split(req.URL.Path)
+	if shard, ok := strings.CutPrefix(path.Base(dir), shardMark); ok && c.shards[shard] != nil {
+		c = c.shards[shard]
+	}
 	if asset, ok := c.site.assets[name]; ok { // assets need no authorization, because the access-denied page uses them
 		asset.serve(w, req.URL.Query().Get("v") == c.site.version)
 		return
@@ -139,9 +151,11 @@ func (c *Console) dispatch(w http.ResponseWriter, r *request) (page, error) {
 	}
 	reads := r.http.Method == http.MethodGet || r.http.Method == http.MethodHead
 	switch {
+	case c.shards != nil && reads:
+		return c.dispatchShards(r.http.Context(), r)
 	case route.action == nil && reads:
 		return c.run(r.http.Context(), r, route.page)
-	case route.action == nil:
+	case route.action == nil, c.shards != nil:
 		w.Header().Set("Allow", "GET, HEAD")
 	case r.user.Role != Operator:
 		return page{}, forbidden("Actions need the operator role. You are signed in as a viewer.")
@@ -163,7 +177,7 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	default:
 		return page{}, unavailable("The console is busy", "Too many requests are waiting for the database. Try again in a few seconds.", nil)
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(daybook.WithTenant(ctx, "")) // a tenant from the application's middleware would change the meaning of keys
 	defer cancel()
 	defer context.AfterFunc(c.lifetime, cancel)()
 	opening, opened := context.WithTimeout(ctx, openTimeout)
@@ -171,8 +185,10 @@ func (c *Console) run(ctx context.Context, r *request, handle pageFunc) (_ page,
 	if r.pool, err = c.db.open(opening); err != nil {
 		return page{}, err
 	}
-	// Each extension covers 20 round trips. The overview takes about 80 on a new connection.
-	ctx, done := context.WithTimeout(ctx, requestTimeout+5*c.db.latency.Extend(0))
+	ctx, done := context.WithTimeout(ctx, c.timeout())
 	defer done()
 	return handle(ctx, r)
 }
+
+// timeout limits a request. Each extension covers 20 round trips. The overview takes about 80 on a new connection.
+func (c *Console) timeout() time.Duration { return requestTimeout + 5*c.db.latency.Extend(0) }

@@ -11,6 +11,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/appview"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 )
 
 const (
@@ -22,8 +23,9 @@ const (
 
 // database holds the console's connections. They are separate from the App's, so neither can starve the other.
 type database struct {
-	app  appview.App
-	name string // of the database
+	app   appview.App
+	name  string // of the database
+	shard string
 
 	latency pgsql.Latency
 
@@ -32,8 +34,8 @@ type database struct {
 	closed bool
 }
 
-func newDatabase(app appview.App) *database {
-	return &database{app: app, name: app.Pool.Config().ConnConfig.Database, lock: make(chan struct{}, 1)}
+func newDatabase(app appview.App, shard string) *database {
+	return &database{app: app, shard: shard, name: app.Pool.Config().ConnConfig.Database, lock: make(chan struct{}, 1)}
 }
 
 // open connects on first use. After a failure, the next call tries again.
@@ -88,11 +90,14 @@ func (d *database) connect(ctx context.Context) (err error) {
 	store, err := postgres.New(ctx, pool, postgres.Config{
 		Schema: d.app.Schema, MaxConns: 1, TransactionPooler: pooler, SessionPooler: d.app.SessionPooler, Logger: d.app.Logger,
 	})
+	if err == nil {
+		store.Close()
+		err = placement.Expect(ctx, pool, d.app.Schema, d.shard)
+	}
 	if err != nil {
 		pool.Close()
 		return err
 	}
-	store.Close()
 	d.pool = pool
 	return nil
 }

@@ -55,7 +55,7 @@ func (g deadLetterGroup) ActionURL(verb string) string {
 }
 
 func deadLetterFilter(r *request) (f deadletter.Filter, err error) {
-	f = deadletter.Filter{Consumer: r.param("consumer"), Fingerprint: r.param("cause"), Limit: 50}
+	f = deadletter.Filter{Tenant: r.tenant(), Consumer: r.param("consumer"), Fingerprint: r.param("cause"), Limit: 50}
 	if text := r.param("version"); text != "" { // negative for a rebuild
 		if f.Version, err = strconv.Atoi(text); err != nil {
 			return f, badRequest("Version %q is not a whole number.", text)
@@ -90,6 +90,9 @@ func deadLettersPage(ctx context.Context, r *request) (page, error) {
 }
 
 func deadLetterGroups(ctx context.Context, r *request, f deadletter.Filter) (all []deadLetterGroup, err error) {
+	if f.Tenant != "" { // a group, and an action on it, spans all tenants
+		return nil, nil
+	}
 	groups, err := r.deadLetters().Groups(ctx, f)
 	limit := min(maxDiscards, parkedPerPage/max(len(groups), 1))
 	for _, g := range groups {

@@ -51,7 +51,9 @@ func readEvents(ctx context.Context, r *request) (browse.EventPage, error) {
 	if err := cmp.Or(err, sinceErr, untilErr); err != nil {
 		return browse.EventPage{}, err
 	}
-	return r.reader().NewestEvents(ctx, browse.EventQuery{Types: r.listParam("type"), Categories: r.listParam("category"), Since: since, Until: until, Before: int64(before)})
+	return r.reader().NewestEvents(ctx, browse.EventQuery{
+		Tenant: r.tenant(), Types: r.listParam("type"), Categories: r.listParam("category"), Since: since, Until: until, Before: int64(before),
+	})
 }
 
 // listParam returns a parameter as a filter, which is empty if the parameter is blank.

@@ -20,7 +20,7 @@ var templateFuncs = template.FuncMap{
 	"link": link, "number": number, "plural": plural, "duration": duration, "shorten": safetext.Shorten,
 	"ago": agoHTML, "timestamp": timestampHTML, "badge": badgeHTML, "icon": iconHTML, "json": jsonHTML, "empty": emptyHTML,
 	"prose": proseHTML, "command": safetext.Command, "capped": capped, "join": strings.Join,
-	"entryKind": overview.EntryKind, "entryText": overview.EntryText, "sagaTone": sagaTone,
+	"entryKind": overview.EntryKind, "entryText": overview.EntryText, "sagaTone": sagaTone, "onShard": overview.OnShard,
 }
 
 // number formats an integer of any type, or a rounded float64, with thousands separators.

@@ -13,12 +13,21 @@ import (
 
 type overviewData struct {
 	overview.Reading
+	Summary string
 	// Urgent is nil if nothing needs attention.
 	Urgent  *overview.Problem
 	Others  []overview.Problem
 	Window  window
 	Windows []window
 	Charts  []chart
+}
+
+func newOverviewData(reading overview.Reading) overviewData {
+	d := overviewData{Reading: reading, Others: reading.Problems}
+	if _, d.Summary = reading.Headline(); len(reading.Attention()) > 0 {
+		d.Urgent, d.Others = &reading.Problems[0], reading.Problems[1:]
+	}
+	return d
 }
 
 func overviewPage(ctx context.Context, r *request) (page, error) {
@@ -32,10 +41,8 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 	}
 	r.console.trends.observe(&reading)
 	r.hideOverviewErrors(ctx, &reading)
-	d := overviewData{Reading: reading, Others: reading.Problems, Window: windows[i], Windows: windows}
-	if len(reading.Attention()) > 0 {
-		d.Urgent, d.Others = &reading.Problems[0], reading.Problems[1:]
-	}
+	d := newOverviewData(reading)
+	d.Window, d.Windows = windows[i], windows
 	appends, err := appendChart(ctx, r, reading, d.Window)
 	d.Charts = []chart{appends, r.console.trends.lagChart(reading, d.Window)}
 	return page{Template: "overview", Title: "Overview", Data: d}, err
@@ -45,6 +52,11 @@ func overviewPage(ctx context.Context, r *request) (page, error) {
 func (d overviewData) Fix(p overview.Problem) *button {
 	s := p.Subject
 	switch {
+	case s.Shard != "":
+		p.Subject.Shard = ""
+		b := cmp.Or(d.Fix(p), &button{Label: "View shard"})
+		b.URL = shardMark + s.Shard + "/" + b.URL
+		return b
 	case slices.Contains([]overview.Kind{overview.DiskFull, overview.WritesFailing, overview.CrashLoop, overview.WorkerFailing, overview.InboxGap}, p.Kind):
 		return &button{Label: "View workers", URL: link("workers", "name", s.Consumer)}
 	case p.Kind == overview.CommandsFailed:
@@ -77,7 +89,8 @@ func (d overviewData) Fix(p overview.Problem) *button {
 
 // NeedsRemedy reports whether fixing p takes more than an action in the console.
 func (overviewData) NeedsRemedy(p overview.Problem) bool {
-	return p.Kind == overview.Unreadable || p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
+	return p.Kind == overview.Unreadable || p.Subject.Tenant != "" ||
+		p.Severity != overview.Info && p.Kind != overview.SagaStuck && p.Kind != overview.DeadLetters && p.Kind != overview.CommandsFailed
 }
 
 func (overviewData) IsProjection(kind string) bool { return kind == "projection" || kind == "inline" }

@@ -57,6 +57,9 @@ type frame struct {
 	Sections              []section
 	Search, Flash, Notice string
 	Database, Schema      string
+	Shard, Tenant         string
+	HasTenants            bool
+	AllShards, Nested     bool // the page covers all shards, or is below that page
 	AssetVersion          string
 }
 
@@ -111,8 +114,18 @@ func (c *Console) frame(r *request, p page) frame {
 	p.Static = p.Static || current.page == nil
 	f := frame{
 		page: p, User: r.user, Operator: r.user.Role == Operator, Route: r.name, Search: safetext.Clean(r.param("q")),
-		Database: c.db.name, Schema: r.schema, AssetVersion: c.site.version, Sections: sections, Notice: r.notice,
+		Schema: r.schema, AssetVersion: c.site.version, Sections: sections, Notice: r.notice,
+		HasTenants: r.hasTenants, AllShards: c.shards != nil, Nested: c.nested,
 	}
+	if r.hasTenants {
+		f.Tenant = r.tenant()
+	}
+	if f.AllShards {
+		f.Section = section{"", "All shards", "database"}
+		f.Sections = []section{f.Section}
+		return f
+	}
+	f.Database, f.Shard = c.db.name, c.db.shard
 	for _, s := range sections {
 		if s.Route == current.section {
 			f.Section = s

@@ -28,12 +28,12 @@ var routes = map[string]route{
 	"schedules": {section: "schedules", page: schedulesPage},
 	"schedule":  {section: "schedules", page: schedulePage},
 
-	"search":  {page: searchPage},
-	"streams": {section: "streams", page: streamsPage},
+	"search":  {page: withTenants(searchPage)},
+	"streams": {section: "streams", page: withTenants(streamsPage)},
 	"stream":  {section: "streams", page: streamPage},
-	"trace":   {section: "streams", page: tracePage},
+	"trace":   {section: "streams", page: withTenants(tracePage)},
 
-	"events":      {section: "events", page: eventsPage},
+	"events":      {section: "events", page: withTenants(eventsPage)},
 	"event-types": {section: "events", page: eventTypesPage},
 
 	"projections":         {section: "projections", page: projectionsPage},
@@ -46,7 +46,7 @@ var routes = map[string]route{
 	"projection-rollback": {section: "projections", action: projectionAction("rollback")},
 	"projection-cancel":   {section: "projections", action: projectionAction("cancel")},
 
-	"sagas":       {section: "sagas", page: sagasPage},
+	"sagas":       {section: "sagas", page: withTenants(sagasPage)},
 	"saga":        {section: "sagas", page: sagaPage},
 	"saga-retry":  {section: "sagas", action: sagaAction("retry")},
 	"saga-answer": {section: "sagas", action: sagaAction("answer")},
@@ -55,12 +55,12 @@ var routes = map[string]route{
 	"saga-pause":  {section: "sagas", action: sagaAction("pause")},
 	"saga-resume": {section: "sagas", action: sagaAction("resume")},
 
-	"deadletters":        {section: "deadletters", page: deadLettersPage},
+	"deadletters":        {section: "deadletters", page: withTenants(deadLettersPage)},
 	"deadletter":         {section: "deadletters", page: deadLetterPage},
 	"deadletter-redrive": {section: "deadletters", action: redriveDeadLetters},
 	"deadletter-discard": {section: "deadletters", action: discardDeadLetters},
 
-	"commands":       {section: "commands", page: commandsPage},
+	"commands":       {section: "commands", page: withTenants(commandsPage)},
 	"command":        {section: "commands", page: commandPage},
 	"command-retry":  {section: "commands", action: commandAction("retry")},
 	"command-cancel": {section: "commands", action: commandAction("cancel")},
@@ -87,6 +87,15 @@ var sections = []section{
 	{"activity", "Activity", "activity"},
 }
 
+// Address links to the section, and keeps the tenant filter if the section has one.
+func (s section) Address(tenant string) string {
+	switch s.Route {
+	case "streams", "events", "commands", "sagas", "deadletters":
+		return link(s.Route, "tenant", tenant)
+	}
+	return link(s.Route)
+}
+
 const maxQueryBytes = 16 << 10
 
 // request is the input of a page or an action.
@@ -100,6 +109,7 @@ type request struct {
 	schema string
 	pool   *pgxpool.Pool // use only one connection at a time
 
+	hasTenants    bool   // set by withTenants
 	notice        string // names a part that the page leaves out
 	personalStore *bool  // whether the store has personal data; nil until hidesErrors has checked
 }

@@ -36,7 +36,7 @@ func sagaStatus(state, reason string, stuck bool) string {
 
 func sagasPage(ctx context.Context, r *request) (page, error) {
 	d := sagaList{Saga: r.param("saga"), State: cmp.Or(r.param("state"), "stuck"), States: sagaFilters}
-	f := admin.Filter{Limit: 20}
+	f := admin.Filter{Tenant: r.tenant(), Limit: 20}
 	if d.Saga != "" {
 		d.State, f.Limit, f.After = cmp.Or(r.param("state"), "all"), 50, r.param("after")
 	}

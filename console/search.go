@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/browse"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
@@ -21,10 +22,17 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 	if text == "" {
 		return page{Redirect: link("streams")}, nil
 	}
-	matches, err := r.reader().Search(ctx, r.param("q"))
+	key := r.param("q")
+	if tenant := r.tenant(); tenant != "" && tenancy.OfKey(text) != tenant {
+		key = tenancy.Prefix(tenant, tenancy.Trim(tenant, text))
+	}
+	matches, err := r.reader().Search(ctx, key)
 	if err != nil {
 		return page{}, err
+	} else if r.hasTenants && matches.Empty() && !strings.Contains(key, "/") {
+		r.notice = "To find a stream or saga, put its tenant before the key, as in `acme/812`."
 	}
+	matches.Prefixed = slices.DeleteFunc(matches.Prefixed, func(s browse.Stream) bool { return r.tenant() != "" && tenancy.OfKey(s.ID) != r.tenant() })
 	names, err := searchNames(ctx, r, text)
 	if err != nil {
 		return page{}, err
@@ -36,7 +44,7 @@ func searchPage(ctx context.Context, r *request) (page, error) {
 			return page{}, err
 		}
 	}
-	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Scan: previewScan, Limit: eventsPerPage})
+	t, err := r.reader().Trace(ctx, browse.TraceQuery{ID: text, Tenant: r.tenant(), Scan: previewScan, Limit: eventsPerPage})
 	r.hideMatchErrors(ctx, matches)
 	r.hideTraceErrors(ctx, t)
 	if len(matches.Sagas) == 0 {

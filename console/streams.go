@@ -25,7 +25,7 @@ func (r *request) reader() browse.Reader {
 }
 
 func streamsPage(ctx context.Context, r *request) (page, error) {
-	filter := browse.StreamFilter{Category: r.param("category"), Prefix: strings.TrimSpace(r.param("prefix"))}
+	filter := browse.StreamFilter{Category: r.param("category"), Prefix: strings.TrimSpace(r.param("prefix")), Tenant: r.tenant()}
 	streams, next, err := r.reader().Streams(ctx, filter, r.param("after"), streamsPerPage)
 	if err != nil {
 		return page{}, err
@@ -74,7 +74,7 @@ func streamPage(ctx context.Context, r *request) (page, error) {
 		return page{}, err
 	}
 	v.Tree.Current = v.Selected.ID.String()
-	query := browse.TraceQuery{ID: v.Selected.TraceID(), Near: v.Selected.Position.Ordinal(), Scan: previewScan, Limit: eventsPerPage}
+	query := browse.TraceQuery{ID: v.Selected.TraceID(), Tenant: v.Selected.Owner, Near: v.Selected.Position.Ordinal(), Scan: previewScan, Limit: eventsPerPage}
 	if v.Tree.Trace, err = r.reader().Trace(ctx, query); err != nil {
 		return page{}, err
 	}
@@ -165,7 +165,7 @@ func tracePage(ctx context.Context, r *request) (page, error) {
 	if err != nil {
 		return page{}, err
 	}
-	query := browse.TraceQuery{ID: r.param("id"), From: int64(from), Near: int64(near), Scan: traceScan, Limit: nodesPerPage}
+	query := browse.TraceQuery{ID: r.param("id"), Tenant: r.tenant(), From: int64(from), Near: int64(near), Scan: traceScan, Limit: nodesPerPage}
 	if r.param("wide") != "" {
 		query.Scan = wideScan
 	}

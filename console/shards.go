@@ -1,0 +1,86 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ops/overview"
+)
+
+// shardMark starts the path segment that holds the pages of a shard, so that relative links stay within that shard.
+const shardMark = "@"
+
+// ForShards is like [New] for all shards. Its first page shows the problems of all of them, also while some are down,
+// and finds a tenant's shard. The pages of shard s1 are under "@s1/", so mount it on a whole subtree.
+func ForShards(shards *daybook.Shards, cfg Config) (*Console, error) {
+	if shards == nil || len(shards.Apps()) == 0 {
+		return nil, errors.New("console: shards is nil or empty: pass the result of daybook.NewShards")
+	}
+	c := &Console{shards: map[string]*Console{}, locate: shards.Locate, authorize: cfg.Authorize, site: loadSite()}
+	for name, app := range shards.Apps() {
+		one, err := New(app, cfg)
+		if err != nil {
+			return nil, err
+		}
+		one.nested, c.shards[name], c.logger = true, one, one.logger
+	}
+	c.lifetime, c.stop = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// dispatchShards serves the pages that belong to no single shard.
+func (c *Console) dispatchShards(ctx context.Context, r *request) (page, error) {
+	switch r.name {
+	case "":
+		return c.shardsPage(ctx, r), c.lifetime.Err()
+	case "search":
+		tenant := strings.TrimSpace(r.param("q"))
+		app, err := c.locate(ctx, tenant)
+		if errors.Is(err, eventstore.ErrUnknownTenant) || errors.Is(err, eventstore.ErrNoTenant) {
+			return page{}, notFound("No shard has the tenant %.100q. Enter its whole name, or open a shard to search for a key.", tenant)
+		} else if err != nil {
+			return page{}, unavailable("The tenant's shard is unknown", "The tenant may be moving, or on a shard that is down.", err)
+		}
+		return page{Redirect: shardMark + app.Shard() + "/" + link("streams", "tenant", tenant)}, nil
+	}
+	return page{}, notFound("Each shard has its own version of this page. Choose a shard first.")
+}
+
+type shardRow struct {
+	overviewData
+	Status overview.Severity
+	Down   bool
+}
+
+func (c *Console) shardsPage(ctx context.Context, r *request) page {
+	rows, readings := make([]shardRow, len(c.shards)), make([]overview.Reading, len(c.shards))
+	var wg sync.WaitGroup
+	for i, name := range slices.Sorted(maps.Keys(c.shards)) {
+		wg.Go(func() {
+			one, row := c.shards[name], &rows[i]
+			ctx, cancel := context.WithTimeout(ctx, one.timeout())
+			defer cancel()
+			_, err := one.run(ctx, &request{console: one, user: r.user, schema: one.app.Schema}, func(ctx context.Context, r *request) (_ page, err error) {
+				row.Reading, err = overview.Read(ctx, r.pool, r.schema)
+				r.hideOverviewErrors(ctx, &row.Reading)
+				return page{}, err
+			})
+			if row.Shard, row.Down = name, err != nil; row.Down {
+				row.Reading = overview.Unreachable(name, err)
+			}
+			row.Status, _ = row.Headline()
+			readings[i] = row.Reading
+		})
+	}
+	wg.Wait()
+	return page{Template: "shards", Title: "All shards", Subtitle: "Each shard is a database with its own tenants.", Data: struct {
+		overviewData
+		Shards []shardRow
+	}{newOverviewData(overview.Merge(readings...)), rows}}
+}
