@@ -37,6 +37,7 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 			if err := pages.validate(); err != nil {
 				return err
 			}
+			s.require(storenames.Tenant, q.Tenant)
 			s.require(storenames.CommandType, q.Type)
 			return s.withCommands(cmd.Context(), false, func(a commandadmin.Admin) error {
 				all, next, err := readPages(pages, func(after string, limit int) ([]commandadmin.Command, string, error) {
@@ -50,6 +51,7 @@ Exit codes: 0 done, 1 failed, 2 the type does not exist.`,
 	}
 	cmd.Flags().StringVar(&q.State, "state", "", "filter by state: queued, running or failed")
 	cmd.Flags().StringVar(&q.Type, "type", "", "filter by command type")
+	cmd.Flags().StringVar(&q.Tenant, "tenant", "", "only commands of the tenant with this `NAME`")
 	pages.addFlags(cmd, "maximum number of commands")
 	s.addOutputFlag(cmd)
 	return cmd

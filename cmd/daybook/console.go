@@ -20,6 +20,7 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/console"
 	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/safetext"
 )
 
@@ -50,8 +51,9 @@ Any other address, and any proxy, needs a password of at least 12 characters in
 DAYBOOK_CONSOLE_PASSWORD or --password-file. The console serves plain HTTP, so
 put a TLS proxy in front of it.
 
-Actions need --database or DAYBOOK_DATABASE_URL. To see aggregate state, or to
-use your own login, mount package console in your application.`,
+Actions need --database or DAYBOOK_DATABASE_URL. With shards, one console shows
+all of them. To see aggregate state, or to use your own login, mount
+package console in your application.`,
 		Example: `  daybook console
   daybook console --read-only --hide-payloads
   daybook console --listen :8420 --password-file /run/secrets/console`,
@@ -67,7 +69,7 @@ use your own login, mount package console in your application.`,
 			if err := checkListen(f.listen, password != ""); err != nil {
 				return err
 			}
-			return s.withDatabase(cmd.Context(), false, func(pool *pgxpool.Pool) error { return f.serve(cmd.Context(), s, pool, password) })
+			return f.open(cmd.Context(), s, password)
 		},
 	}
 	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:8420", "`address` to listen on; port 0 picks a free one")
@@ -137,23 +139,41 @@ func (f consoleFlags) access(password string, namedDatabase bool) (console.Autho
 	return console.BasicAuth(user, password), "sign in as " + user.Name + ", " + rights
 }
 
-func (f consoleFlags) serve(ctx context.Context, s *settings, pool *pgxpool.Pool, password string) error {
-	pool.Close() // the console uses only the pool's configuration, and pool_min_conns would keep connections open
+// open serves the console of the database, or of all shards.
+func (f consoleFlags) open(ctx context.Context, s *settings, password string) error {
 	logs := slog.NewTextHandler(s.errOut, nil)
-	app := daybook.New(pool, daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}})
-	defer app.Close()
+	cfg := daybook.Config{Schema: s.schema, Logger: slog.New(logs), Store: postgres.Config{SessionPooler: s.sessionPooler}}
 	authorize, access := f.access(password, s.hasExplicitDatabase())
-	ui, err := console.New(app, console.Config{Authorize: authorize})
-	if err != nil {
-		return err
+	if s.allShards() {
+		return s.withShards(ctx, func(c *placement.Cluster) error {
+			shards := daybook.NewShards(c.Pools, cfg, func(*daybook.App) {})
+			defer shards.Close()
+			ui, err := console.ForShards(shards, console.Config{Authorize: authorize})
+			if err != nil {
+				return err
+			}
+			return f.serve(ctx, s.out, logs, ui, "shards "+strings.Join(c.Names(), ", "), access)
+		})
 	}
-	defer ui.Close()
+	return s.withDatabase(ctx, false, func(pool *pgxpool.Pool) error {
+		pool.Close() // the console uses only the pool's configuration, and pool_min_conns would keep connections open
+		app := daybook.New(pool, cfg)
+		defer app.Close()
+		ui, err := console.New(app, console.Config{Authorize: authorize})
+		if err != nil {
+			return err
+		}
+		return f.serve(ctx, s.out, logs, ui, s.describeDatabase(pool), access)
+	})
+}
 
+func (f consoleFlags) serve(ctx context.Context, out io.Writer, logs slog.Handler, ui *console.Console, database, access string) error {
+	defer ui.Close()
 	listener, err := net.Listen("tcp", f.listen)
 	if err != nil {
 		return fmt.Errorf("%w: choose another address with --listen", err)
 	}
-	printf(s.out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), s.describeDatabase(pool), access)
+	printf(out, "Console:  http://%s/\nDatabase: %s\nAccess:   %s\n", listener.Addr().String(), database, access)
 	server := &http.Server{
 		Handler: ui, ErrorLog: slog.NewLogLogger(logs, slog.LevelWarn), MaxHeaderBytes: 64 << 10,
 		ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 15 * time.Second, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,

@@ -188,8 +188,8 @@ processing their backlog. QUEUED counts the messages behind the failed ones.`,
 
 // deadLetterFilter holds the flags that select dead letters.
 type deadLetterFilter struct {
-	consumer, topic, sequence, group, typ, state, kind, since, until string
-	version                                                          int
+	consumer, tenant, topic, sequence, group, typ, state, kind, since, until string
+	version                                                                  int
 }
 
 // addCommonFlags adds the filters that apply to groups as well as to single dead letters.
@@ -206,6 +206,7 @@ func (s *deadLetterFilter) addCommonFlags(cmd *cobra.Command) {
 func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 	s.addCommonFlags(cmd)
 	f := cmd.Flags()
+	f.StringVar(&s.tenant, "tenant", "", "filter by tenant `NAME`")
 	f.StringVar(&s.topic, "topic", "", "filter by topic (relays and inboxes only)")
 	f.StringVar(&s.sequence, "sequence", "", "filter by partition `KEY`; requires --consumer")
 	f.StringVar(&s.typ, "type", "", "filter by message type")
@@ -219,7 +220,8 @@ func (s *deadLetterFilter) addFlags(cmd *cobra.Command, includeClosed bool) {
 
 // names returns the names that the filter refers to.
 func (s *deadLetterFilter) names() []givenName {
-	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.Topic, s.topic}, {storenames.Group, s.group}, {storenames.MessageType, s.typ}}
+	names := []givenName{{storenames.Consumer, s.consumer}, {storenames.Tenant, s.tenant},
+		{storenames.Topic, s.topic}, {storenames.Group, s.group}, {storenames.MessageType, s.typ}}
 	if s.consumer != "" && s.version != 0 {
 		names = append(names, givenName{storenames.Version, fmt.Sprintf("%s v%d", s.consumer, s.version)})
 	}
@@ -229,7 +231,7 @@ func (s *deadLetterFilter) names() []givenName {
 func (s *deadLetterFilter) filter(now time.Time) (deadletter.Filter, error) {
 	f := deadletter.Filter{
 		Consumer: s.consumer, Version: s.version, Topic: s.topic, Sequence: s.sequence, Fingerprint: s.group,
-		Type: s.typ, State: deadletter.State(s.state), Kind: s.kind,
+		Type: s.typ, State: deadletter.State(s.state), Kind: s.kind, Tenant: s.tenant,
 	}
 	var err, err2 error
 	f.Since, err = browse.ParseTime("--since", s.since, now)

@@ -32,6 +32,7 @@ Exit codes: 0 done, 1 failed, 2 the type or category does not exist.`,
 			if err := cmp.Or(sinceErr, untilErr); err != nil {
 				return err
 			}
+			s.require(storenames.Tenant, q.Tenant)
 			s.require(storenames.EventType, q.Types...)
 			s.requireCategories(q.Categories...)
 			return s.withReader(cmd.Context(), q.Limit, func(r browse.Reader) error {
@@ -42,6 +43,7 @@ Exit codes: 0 done, 1 failed, 2 the type or category does not exist.`,
 	}
 	cmd.Flags().StringSliceVar(&q.Types, "type", nil, "only events of this `TYPE` (repeatable)")
 	cmd.Flags().StringSliceVar(&q.Categories, "category", nil, "only streams of this `CATEGORY` (repeatable)")
+	cmd.Flags().StringVar(&q.Tenant, "tenant", "", "only events of the tenant with this `NAME`")
 	cmd.Flags().StringVar(&since, "since", "", "recorded at or after `TIME`: 2006-01-02T15:04:05Z, or an age such as 2h")
 	cmd.Flags().StringVar(&until, "until", "", "recorded before `TIME`")
 	cmd.Flags().Int64Var(&q.Before, "before", 0, "start before this `POSITION`")

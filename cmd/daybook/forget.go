@@ -162,6 +162,7 @@ one object per erasure.`,
 		Example: examples(`erasure list -o json`),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			s.require(storenames.Tenant, tenant)
 			return s.withErasures(cmd.Context(), false, func(e *erasure.Erasures) error { return s.listErasures(cmd.Context(), e, tenant) })
 		},
 	}

@@ -19,7 +19,11 @@ func setUpHelp(root *cobra.Command) {
 
 Select the database with --database or DAYBOOK_DATABASE_URL. Without either,
 migrate and most read commands use the local development server. Every read
-command takes -o json.`
+command takes -o json.
+
+For shards, list NAME=URL for each in DAYBOOK_SHARD_URLS, separated by spaces.
+Status, console and tenant cover all shards. Other commands need --shard, or
+--tenant where they have it.`
 	root.Example = examples("status", "saga why checkout 812", "deadletter groups")
 	groupCommands(root, "Inspect", "status", "console", "worker", "event", "stream", "tail", "trace", "check")
 	groupCommands(root, "Operate", "tenant", "projection", "saga", "command", "deadletter", "tags", "retire")

@@ -27,6 +27,7 @@ import (
 	"github.com/daybook-go/daybook/internal/backoff"
 	"github.com/daybook-go/daybook/internal/ops/commandadmin"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 	"github.com/daybook-go/daybook/outbox/deadletter"
 	projectionadmin "github.com/daybook-go/daybook/projection/admin"
@@ -51,6 +52,9 @@ type settings struct {
 	out, errOut io.Writer
 	// interactive reports whether in is a terminal. If it is nil, no confirmation can be asked for.
 	interactive func() bool
+	// shards holds the URL of each shard, and shard names the selected one. Without --shard, tenant selects it.
+	shards        map[string]string
+	shard, tenant string
 	// pooler is set by withDatabase when the URL leads through a connection pooler.
 	pooler bool
 	// sessionPooler is the flag --session-pooler.
@@ -64,20 +68,23 @@ type settings struct {
 }
 
 func rootCommand(s *settings) *cobra.Command {
+	var shardURLs []string
 	root := &cobra.Command{
 		Use:           "daybook",
 		SilenceUsage:  true,
 		SilenceErrors: true,
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("database") && s.url == "" { // usually an unset shell variable
 				return errors.New("--database is empty: give a URL, or leave the flag out for the development server")
 			}
-			return rejectEmptyFilters(cmd)
+			return cmp.Or(rejectEmptyFilters(cmd), s.readShards(cmd, args, shardURLs))
 		},
 	}
 	root.SetOut(s.out)
 	root.SetErr(s.errOut)
 	root.PersistentFlags().StringVar(&s.url, "database", "", "PostgreSQL connection `URL` (default $DAYBOOK_DATABASE_URL)")
+	root.PersistentFlags().StringArrayVar(&shardURLs, "shard-url", nil, "`NAME=URL` of a shard; repeat it for each (default $"+shardsVariable+")")
+	root.PersistentFlags().StringVar(&s.shard, "shard", "", "work on the shard with this `NAME`")
 	root.PersistentFlags().StringVar(&s.schema, "schema", pgsql.DefaultSchema, "PostgreSQL schema of the store")
 	root.PersistentFlags().BoolVar(&s.sessionPooler, "session-pooler", false, "the URL leads through a pooler in session mode")
 	root.AddCommand(streamCommand(s), tailCommand(s), traceCommand(s), versionCommand(s), capacityCommand(s))
@@ -91,7 +98,7 @@ func rootCommand(s *settings) *cobra.Command {
 
 // hasExplicitDatabase reports whether the flag or the environment variable selects a database.
 func (s *settings) hasExplicitDatabase() bool {
-	return s.url != "" || os.Getenv(pgserver.RunVariable) != ""
+	return s.url != "" || len(s.shards) > 0 || os.Getenv(pgserver.RunVariable) != ""
 }
 
 // describeDatabase names the database of pool for messages, without the user and password.
@@ -117,8 +124,15 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 	if requireExplicit && !s.hasExplicitDatabase() {
 		return errors.New("no database: give --database URL or set DAYBOOK_DATABASE_URL")
 	}
+	if err := s.selectShard(ctx); err != nil {
+		return err
+	}
 	url, source := s.url, "--database"
-	if url == "" {
+	if len(s.shards) > 0 {
+		url, source = s.shards[s.shard], "the URL of shard "+s.shard
+	} else if s.shard != "" && !s.hasExplicitDatabase() {
+		return fmt.Errorf("shard %q has no URL: give --shard-url NAME=URL or set %s", s.shard, shardsVariable)
+	} else if url == "" {
 		url, source = os.Getenv(pgserver.RunVariable), pgserver.RunVariable
 	}
 	if url == "" {
@@ -129,14 +143,10 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		defer release()
 		url = found
 	}
-	cfg, err := pgxpool.ParseConfig(url)
+	cfg, err := poolConfig(url)
 	if err != nil {
-		return errors.New("invalid database URL: use the form postgres://user:password@host:5432/name") // the cause may quote the password
+		return err
 	}
-	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
-		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
-	}
-	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
 	if s.pooler, err = awaitServer(ctx, cfg); s.sessionPooler {
 		s.pooler = false
 	}
@@ -150,6 +160,9 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		return err
 	}
 	defer pool.Close()
+	if err := placement.Expect(ctx, pool, s.schema, s.shard); err != nil {
+		return s.addRemedy(err)
+	}
 	if err := s.checkNames(ctx, pool, s.required, nil); err != nil {
 		return err
 	}
@@ -157,6 +170,18 @@ func (s *settings) withDatabase(ctx context.Context, requireExplicit bool, f fun
 		return s.checkNames(ctx, pool, s.suggested, err)
 	}
 	return err
+}
+
+func poolConfig(url string) (*pgxpool.Config, error) {
+	cfg, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, errors.New("invalid database URL: use the form postgres://user:password@host:5432/name") // the cause may quote the password
+	}
+	if cfg.ConnConfig.RuntimeParams["application_name"] == "" {
+		cfg.ConnConfig.RuntimeParams["application_name"] = "daybook"
+	}
+	cfg.ConnConfig.ConnectTimeout = cmp.Or(cfg.ConnConfig.ConnectTimeout, connectTimeout)
+	return cfg, nil
 }
 
 // awaitServer calls [postgres.AdaptToPooler], and retries until the connect timeout while the server is starting.

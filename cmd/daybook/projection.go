@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/cmd/daybook/internal/display"
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/internal/safetext"
 	"github.com/daybook-go/daybook/projection/admin"
@@ -84,6 +87,10 @@ func (c *projectionCLI) command(use, short string, steps ...projectionStep) *cob
 			c.name = args[0]
 			c.suggest(storenames.Projection, c.name)
 		}
+		if c.tenant != "" {
+			c.require(storenames.Tenant, c.tenant)
+			c.require(storenames.TenantView, c.name)
+		}
 		if len(args) > 1 {
 			if c.version, err = strconv.Atoi(strings.TrimPrefix(args[1], "v")); err != nil || c.version < 1 {
 				return fmt.Errorf("VERSION %q: use a number from 1; %s", args[1], helpHint(cmd))
@@ -149,6 +156,13 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 			return c.history(ctx)
 		}
 		for _, key := range keys {
+			if c.tenant != "" && !isKeyOf(c.tenant, key) {
+				if strings.HasPrefix(key, "[") {
+					return fmt.Errorf("--repair %q is not a key of tenant %q: write a composite key as verify reports it", key, c.tenant)
+				}
+				full, _ := json.Marshal([]string{c.tenant, key}) // strings cannot fail
+				key = string(full)
+			}
 			if err := c.ops.Repair(ctx, c.name, key); err != nil {
 				return err
 			}
@@ -157,15 +171,28 @@ func (c *projectionCLI) verifyCommand() *cobra.Command {
 		bar := display.NewProgressBar(c.errOut)
 		report, err := c.ops.Verify(ctx, c.name, bar.Update)
 		bar.Finish()
+		if c.tenant != "" && report.Different > int64(len(report.Differences)) {
+			printLine(c.errOut, "too many keys differ to select those of one tenant: the result covers all tenants")
+		} else if c.tenant != "" {
+			report.Differences = slices.DeleteFunc(report.Differences, func(d admin.Difference) bool { return !isKeyOf(c.tenant, d.Key) })
+			report.Different = int64(len(report.Differences))
+		}
 		if err := printResult(c.settings, report, err, printVerification); err != nil || report.Different == 0 {
 			return err
 		}
 		return &exitError{exitDifferent, fmt.Errorf("%s differs from its events: run `%s`, or rebuild it", c.name,
-			safetext.Command("daybook projection verify %s --repair KEY", c.name))}
+			overview.OnShard(c.shard, safetext.Command("daybook projection verify %s --repair KEY", c.name)))}
 	})
 	cmd.Flags().StringArrayVar(&keys, "repair", nil, "first recompute and store the row of this `key`; can be repeated")
+	cmd.Flags().String("tenant", "", "list and repair only the keys of the tenant with this `NAME`; all rows are still read")
 	c.addWaitFlags(cmd, "the verification", true)
 	return cmd
+}
+
+// isKeyOf reports whether key is a JSON array that starts with tenant, as the keys of a per-tenant view are reported.
+func isKeyOf(tenant, key string) bool {
+	var columns []any
+	return json.Unmarshal([]byte(key), &columns) == nil && len(columns) > 1 && columns[0] == tenant
 }
 
 func (c *projectionCLI) list(ctx context.Context) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/spf13/cobra"
 
+	"github.com/daybook-go/daybook/internal/ops/overview"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
 	"github.com/daybook-go/daybook/saga/admin"
 )
@@ -60,6 +61,11 @@ Exit codes: 0 progressing or finished, 1 failed, 2 not found, 3 stuck.`,
 			s.require(storenames.Saga, args[0])
 			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
 				e, err := admin.Explain(cmd.Context(), db, args[0], args[1], admin.InSchema(s.schema), admin.OfRun(run), admin.OverdueAfter(overdue))
+				for _, p := range e.Problems {
+					for i, command := range p.Commands {
+						p.Commands[i] = overview.OnShard(s.shard, command)
+					}
+				}
 				err = printResult(s, e, err, printExplanation)
 				if err == nil && e.Stuck {
 					return &exitError{exitStuck, fmt.Errorf("%s %q is stuck: %s", sanitize(e.Saga, 100), e.Key, e.Reason)}

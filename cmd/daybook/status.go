@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,6 +38,9 @@ a warning if some work is late or waits for an operator. A missing worker is
 critical after 30s, even without lag. Lag is a warning after 1m and critical
 after 10m. Lines marked info need no attention and never trigger --fail-on.
 
+With shards, the problems of all come first, then the state of each. If a shard
+cannot be read, the others are still shown.
+
 Exit codes: 0 done, 1 the status could not be read, 3 --fail-on matched.`
 
 // statusReport is the output of status.
@@ -54,6 +58,7 @@ type statusReport struct {
 // statusFlags are the flags of status.
 type statusFlags struct {
 	over     time.Duration
+	auto     bool // --over is not given
 	segments bool
 	failOn   []string
 }
@@ -70,18 +75,15 @@ func statusCommand(s *settings) *cobra.Command {
 			if f.over < 0 {
 				return fmt.Errorf("--over %v is negative: give a duration such as 10s", f.over)
 			}
-			return s.withStore(cmd.Context(), func(pool *pgxpool.Pool, store *postgres.Store) error {
-				read := func() (overview.Reading, error) { return overview.Read(cmd.Context(), pool, s.schema) }
-				r, err := measure(cmd.Context(), read, f.over, !cmd.Flags().Changed("over"))
-				if err != nil {
-					return err
-				}
-				report, err := newStatusReport(cmd.Context(), pool, store, r)
-				if err := printResult(s, report, err, f.print); err != nil {
-					return err
-				}
-				return f.failure(r)
-			})
+			if f.auto = !cmd.Flags().Changed("over"); s.allShards() {
+				return f.showShards(cmd.Context(), s)
+			}
+			report, err := f.read(cmd.Context(), s)
+			if report.Shard != "" && s.shard == "" { // the operator may not know that there are other shards
+				report.Problems = overview.Merge(report.Reading).Problems
+				report.Status, report.Summary = report.Headline()
+			}
+			return cmp.Or(printResult(s, report, err, f.print), f.failure(report.Reading))
 		},
 	}
 	cmd.Flags().DurationVar(&f.over, "over", 0, "measure rates over this interval; 0 takes one reading (default 1s if a consumer is behind)")
@@ -90,6 +92,17 @@ func statusCommand(s *settings) *cobra.Command {
 		strings.Join(failConditions(), ", "), f.addFailOn)
 	s.addOutputFlag(cmd)
 	return cmd
+}
+
+func (f *statusFlags) read(ctx context.Context, s *settings) (report statusReport, err error) {
+	err = s.withStore(ctx, func(pool *pgxpool.Pool, store *postgres.Store) error {
+		r, err := measure(ctx, func() (overview.Reading, error) { return overview.Read(ctx, pool, s.schema) }, f.over, f.auto)
+		if err == nil {
+			report, err = newStatusReport(ctx, pool, store, r)
+		}
+		return err
+	})
+	return report, err
 }
 
 // measure reads the status. If over is positive, it reads again after that time to estimate the rates. With auto, it
@@ -159,6 +172,13 @@ func (f *statusFlags) failure(r overview.Reading) error {
 
 func (f *statusFlags) print(out io.Writer, r statusReport, _ time.Time) error {
 	display.PrintProblems(out, r.Reading)
+	return f.printState(out, r)
+}
+
+func (f *statusFlags) printState(out io.Writer, r statusReport) error {
+	if r.Shard != "" {
+		printf(out, "\nshard       %s", r.Shard)
+	}
 	printf(out, "\nschema      %q, version %d\n", r.Schema, r.SchemaVersion)
 	printf(out, "epoch       %s, %d partitions, since %s\n", r.Epoch, r.epoch.Partitions, r.epoch.CreatedAt.UTC().Format(time.RFC3339))
 	printf(out, "safe head   %d of %d\n", r.Log.SafeHead, r.Log.Head)

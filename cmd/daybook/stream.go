@@ -74,6 +74,7 @@ func streamListCommand(s *settings) *cobra.Command {
 		Example: "  daybook stream list --category order\n  daybook stream list --prefix order-8 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			s.require(storenames.Tenant, filter.Tenant)
 			s.requireCategories(filter.Category)
 			return s.withReader(cmd.Context(), p.limit, func(r browse.Reader) error {
 				streams, next, err := r.Streams(cmd.Context(), filter, p.after, p.limit)
@@ -83,6 +84,7 @@ func streamListCommand(s *settings) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&filter.Category, "category", "", "only streams of this `CATEGORY`")
 	cmd.Flags().StringVar(&filter.Prefix, "prefix", "", "only IDs that start with `TEXT`; with --category, only keys that do")
+	cmd.Flags().StringVar(&filter.Tenant, "tenant", "", "only streams of the tenant with this `NAME`")
 	p.addFlags(cmd, "maximum number of streams")
 	s.addOutputFlag(cmd)
 	return cmd

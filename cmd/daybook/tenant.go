@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -13,6 +16,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/ops/storenames"
+	"github.com/daybook-go/daybook/internal/pg/placement"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
 
@@ -55,15 +59,16 @@ left after it; deleting or deleted.`,
 		Example: examples("tenant list", "tenant list -o json"),
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return s.withDatabase(cmd.Context(), false, func(db *pgxpool.Pool) error {
-				rows := []tenantRow{}
-				for r, err := range (tenantsql.Table{DB: db, Schema: s.schema}).All(cmd.Context()) {
-					if err != nil {
-						return s.addRemedy(err)
-					}
-					rows = append(rows, tenantRow{r.Name, r.State, r.Since, r.Actor, r.Reason, ""})
+			ctx := cmd.Context()
+			if s.allShards() {
+				return s.withShards(ctx, func(c *placement.Cluster) error { return s.listAllTenants(ctx, c) })
+			}
+			return s.withDatabase(ctx, false, func(db *pgxpool.Pool) error {
+				rows, shard, err := s.readTenants(ctx, db)
+				if shard != s.shard && err == nil {
+					printf(s.errOut, "This is only shard %s: give all shards in %s or --shard-url.\n", shard, shardsVariable)
 				}
-				return printResult(s, rows, nil, printTenants)
+				return printResult(s, rows, err, printTenants)
 			})
 		},
 	}
@@ -71,10 +76,50 @@ left after it; deleting or deleted.`,
 	return cmd
 }
 
+func (s *settings) readTenants(ctx context.Context, db *pgxpool.Pool) (rows []tenantRow, shard string, err error) {
+	if shard, err = placement.NameOf(ctx, db, s.schema); err != nil {
+		return nil, "", s.addRemedy(err)
+	}
+	rows = []tenantRow{}
+	for r, err := range (tenantsql.Table{DB: db, Schema: s.schema}).All(ctx) {
+		if err != nil {
+			return nil, "", s.addRemedy(err)
+		}
+		rows = append(rows, tenantRow{r.Name, r.State, r.Since, r.Actor, r.Reason, shard})
+	}
+	return rows, shard, nil
+}
+
+// listAllTenants prints the tenants of the shards that answer, and returns an error for the others.
+func (s *settings) listAllTenants(ctx context.Context, c *placement.Cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, shardTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	all := []tenantRow{}
+	err := c.Each(func(shard string) error {
+		if err := c.Verify(ctx, shard); err != nil {
+			return err
+		}
+		rows, _, err := s.readTenants(ctx, c.Pools[shard])
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, rows...)
+		return placement.Blame(shard, err)
+	})
+	if err == nil {
+		var missing []string
+		if missing, err = c.Missing(ctx); len(missing) > 0 {
+			err = fmt.Errorf("the tenants of shards %q are not listed: give their URLs too", missing)
+		}
+	}
+	slices.SortFunc(all, func(a, b tenantRow) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Shard, b.Shard)) })
+	return errors.Join(printResult(s, all, nil, printTenants), err)
+}
+
 func printTenants(out io.Writer, rows []tenantRow, now time.Time) error {
-	w := newTable(out, "TENANT", "STATE", "SINCE", "ACTOR", "REASON")
+	w := newTable(out, "TENANT", "STATE", "SHARD", "SINCE", "ACTOR", "REASON")
 	for _, r := range rows {
-		printf(w, "%s\t%s\t%s\t%s\t%s\n", r.Name, r.State, formatAge(r.Since, now), sanitize(orDash(r.Actor), 60), sanitize(orDash(r.Reason), 200))
+		printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Name, r.State, orDash(r.Shard), formatAge(r.Since, now), sanitize(orDash(r.Actor), 60), sanitize(orDash(r.Reason), 200))
 	}
 	return w.Flush()
 }
@@ -87,11 +132,22 @@ func tenantAddCommand(s *settings) *cobra.Command {
 		Short: "Add a tenant",
 		Long: `Add a tenant, which every process serves at once. Adding an active tenant again
 does nothing. A name has up to 64 ASCII letters, digits, "-", "_" and ".". It
-outlasts a deletion, so use an ID rather than a customer's name.` + tenantExitCodes,
-		Example: examples("tenant add acme"),
+outlasts a deletion, so use an ID rather than a customer's name.
+
+With shards, --shard says where to add it.` + tenantExitCodes,
+		Example: examples("tenant add acme", "tenant add acme --shard s2"),
 		Args:    namedArgs("TENANT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return s.changeTenant(cmd.Context(), args[0], func(t tenantsql.Table) error { return t.Add(cmd.Context(), args[0]) })
+			ctx := cmd.Context()
+			if s.allShards() {
+				return s.shardMissing()
+			}
+			return s.changeTenant(ctx, args[0], func(t tenantsql.Table) error {
+				if len(s.shards) == 0 {
+					return t.Add(ctx, args[0])
+				}
+				return s.withShards(ctx, func(c *placement.Cluster) error { return c.Add(ctx, args[0], s.shard) })
+			})
 		},
 	}
 	s.addOutputFlag(cmd)
@@ -127,7 +183,7 @@ func (s *settings) changeTenant(ctx context.Context, name string, change func(te
 			return s.addRemedy(err)
 		}
 		r, err := table.Get(ctx, name)
-		return printResult(s, tenantRow{r.Name, r.State, r.Since, r.Actor, r.Reason, ""}, err, func(out io.Writer, r tenantRow, _ time.Time) error {
+		return printResult(s, tenantRow{r.Name, r.State, r.Since, r.Actor, r.Reason, s.shard}, err, func(out io.Writer, r tenantRow, _ time.Time) error {
 			_, err := printf(out, "tenant %s is %s\n", r.Name, r.State)
 			return err
 		})

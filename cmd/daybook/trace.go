@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/daybook-go/daybook/internal/ops/browse"
+	"github.com/daybook-go/daybook/internal/ops/storenames"
 )
 
 func traceCommand(s *settings) *cobra.Command {
@@ -32,6 +33,7 @@ The exit code is 2 if nothing in the whole log has the ID.`,
 			if query.ID = args[0]; query.Scan < 1 {
 				return fmt.Errorf("--scan %d: give at least 1 position", query.Scan)
 			}
+			s.require(storenames.Tenant, query.Tenant)
 			return s.withReader(cmd.Context(), query.Limit, func(r browse.Reader) error {
 				t, err := r.Trace(cmd.Context(), query)
 				if err == nil && t.Complete && len(t.Nodes) == 0 {
@@ -44,6 +46,7 @@ The exit code is 2 if nothing in the whole log has the ID.`,
 	cmd.Flags().Int64Var(&query.From, "from", 0, "first `POSITION` to search")
 	cmd.Flags().Int64Var(&query.Scan, "scan", 2_000_000, "positions to search without the index")
 	cmd.Flags().IntVar(&query.Limit, "limit", 500, "maximum number of events, and of commands")
+	cmd.Flags().StringVar(&query.Tenant, "tenant", "", "only events and commands of the tenant with this `NAME`")
 	s.addOutputFlag(cmd)
 	return cmd
 }
