@@ -43,7 +43,7 @@ func PrepareImport(e *eventstore.RecordedEvent, hasTenants bool) error {
 	}
 	const adopt = "use `daybook import --tenant NAME` or Tenants.Adopt for the history of a store without tenants"
 	switch {
-	case !hasTenants && flagged:
+	case !hasTenants && flagged && tenant != "":
 		return invalid("tenant", tenant, "owns the event, but the store has no tenants", "import into a store that was migrated with Config.Tenants")
 	case !hasTenants, !flagged && control.Is(e.Stream.Category, e.Type):
 		return nil
