@@ -5,7 +5,8 @@ import (
 	"github.com/daybook-go/daybook/internal/ops/statussql"
 )
 
-// Probe writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space.
+// Probe writes an event and rolls it back. The payload cannot be compressed and exceeds a page, so it needs space. The
+// category is the only one that needs no tenant.
 const Probe = `
 BEGIN;
 SET LOCAL lock_timeout = '1s';
@@ -13,7 +14,7 @@ INSERT INTO {schema}.streams SELECT * FROM {schema}.streams WHERE false;
 INSERT INTO {schema}.outcomes SELECT * FROM {schema}.outcomes WHERE false;
 UPDATE {schema}.streams SET version = version WHERE false;
 INSERT INTO {schema}.events (version, id, partition, stream_id, type, data)
-SELECT 1, gen_random_uuid(), 0, 'probe-' || gen_random_uuid(), 'daybook.probe', string_agg(uuid_send(gen_random_uuid()), '') FROM generate_series(1, 1024);
+SELECT 1, gen_random_uuid(), 0, 'daybook_deletion-' || gen_random_uuid(), 'daybook.probe', string_agg(uuid_send(gen_random_uuid()), '') FROM generate_series(1, 1024);
 ROLLBACK`
 
 // RelayHealth returns the state of the relay, its segments without an owner, and the age of the unsent messages.
