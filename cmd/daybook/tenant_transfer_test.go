@@ -69,6 +69,8 @@ func TestTransferWithTenants(t *testing.T) {
 		wantContains(t, source.fail("", "tenant", "export", "gone"), "it was deleted")
 		wantContains(t, source.fail("", "tenant", "export", "acne"), "unknown tenant")
 		wantContains(t, target.run(file, "import", "-"), "Imported 2 events and 1 erasure")
+		wantContains(t, source.run(file, "import", "-"), "skipped 2")
+		target.wantColumn(`SELECT DISTINCT (flags >> 25)::text FROM daybook.events`, "1")
 		var emails []string
 		target.withTenants(keyset, func(_ *daybook.App, store *postgres.Store) {
 			for e, err := range store.ReadAll(ctx, eventstore.Position{}, eventstore.Filter{}) {
@@ -111,8 +113,10 @@ func TestTransferWithTenants(t *testing.T) {
 		wantContains(t, plain.fail(whole, "import", "-"), "the store has no tenants")
 		wantContains(t, plain.fail(numberedEvents(1), "import", "-", "--tenant", "acme"), "the store has no tenants")
 		plain.forget("cy")
+		livetest.Exec(t, target.pool, `INSERT INTO daybook.consumers (consumer, version, kind) VALUES ('saga-checkout', 1, 'saga')`)
+		wantContains(t, target.fail(numberedEvents(1), "import", "-", "--tenant", "acme"), "--run-sagas")
 		wantContains(t, target.run(plain.run("", "export"), "import", "-", "--tenant", "acme"), "Imported 1 event and 1 erasure")
-		target.wantColumn(`SELECT concat_ws(' ', stream_id, partition_key, tenant, flags >> 24) FROM daybook.events WHERE type = 'x'`, "order-acme/1 -acme/c7 acme 1")
+		target.wantColumn(`SELECT concat_ws(' ', stream_id, partition_key, tenant, flags >> 24) FROM daybook.events WHERE type = 'x'`, "order-acme/1 -acme/c7 acme 3") // both flags
 		target.wantColumn(`SELECT subject FROM daybook.erasures WHERE subject LIKE '%cy'`, "acme/cy")
 		plain.join(keyset, "ann")
 		wantContains(t, target.fail(plain.run("", "export"), "import", "-", "--tenant", "acme"), "use Tenants.Adopt")

@@ -59,7 +59,7 @@ func (im *importer) lineChecks() []lineCheck {
 		   LATERAL (SELECT CASE WHEN e.id IS NULL OR e.id <> p.id THEN 'id' WHEN e.type <> p.type THEN 'type' WHEN e.data <> p.data THEN 'payload'
 		     WHEN e.recorded_at <> p.recorded_at THEN 'recorded_at' WHEN e.content_type <> p.content_type THEN 'content_type'
 		     WHEN e.schema_version <> p.schema_version THEN 'schema_version'
-		     WHEN (e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.flags) <> (p.tenant, p.correlation_id, p.causation_id, p.actor, p.headers, p.flags)
+		     WHEN (e.tenant, e.correlation_id, e.causation_id, e.actor, e.headers, e.flags | (1 << 25)) <> (p.tenant, p.correlation_id, p.causation_id, p.actor, p.headers, p.flags | (1 << 25))
 		       THEN 'set of metadata' END AS field) differs
 		  WHERE number <= stored AND field IS NOT NULL`,
 	}, {
@@ -148,7 +148,9 @@ SELECT array_agg(DISTINCT substr(consumer, 6)) FILTER (WHERE kind = 'saga' AND c
 	if err != nil {
 		return err
 	}
-	if len(im.result.Sagas) > 0 && !im.RunSagas {
+	if im.moved {
+		im.result.Sagas = nil
+	} else if len(im.result.Sagas) > 0 && !im.RunSagas {
 		return fmt.Errorf("installed sagas and reactors would react to the events like new ones (%s): import before you install them, or give --run-sagas",
 			strings.Join(im.result.Sagas, ", "))
 	}

@@ -51,6 +51,8 @@ type input struct {
 	tagged   map[string][]personal.Field // the target's personal fields, by event type
 
 	into string // the tenant for lines without one
+	// moved means that the events have had their effects, and join a store whose sagas may serve other tenants.
+	moved, runSagas bool
 	// enable means that the import turns tenants on, which needs a store that no application has used.
 	hasTenants, unused, enable bool
 }
@@ -66,7 +68,7 @@ func (im *importer) stage(ctx context.Context, r io.Reader) error {
 		return err
 	}
 	in := &im.input
-	in.into = im.Tenant
+	in.into, in.runSagas = im.Tenant, im.RunSagas
 	if err := im.conn.QueryRow(ctx, im.sql(`
 SELECT tenants, NOT EXISTS (SELECT FROM {schema}.streams UNION ALL SELECT FROM {schema}.consumers UNION ALL SELECT FROM {schema}.shapes) FROM {schema}.store`)).
 		Scan(&in.hasTenants, &in.unused); err != nil {
@@ -129,6 +131,7 @@ func (in *input) add(text []byte) (row []any, _ error) {
 	case l.Header != nil:
 		in.isExport, in.enable = true, l.Header.Tenants && in.unused && !in.hasTenants
 		in.hasTenants = in.hasTenants || in.enable
+		in.moved = in.hasTenants && !in.runSagas && in.into+l.Header.Tenant != ""
 	case l.State != nil && !in.hasTenants:
 		return nil, tenantsql.ErrDisabled
 	case l.State != nil && !l.State.isSettled():
