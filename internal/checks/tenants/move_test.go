@@ -16,6 +16,8 @@ import (
 	"github.com/daybook-go/daybook"
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/eventstore/postgres"
+	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -96,7 +98,9 @@ func TestMoveObstacles(t *testing.T) {
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	t.Cleanup(func() { _ = broker.Close() })
 	var holdsTarget atomic.Bool
-	s, acme := moveStart(t, pools, moveConfig(t), func(app *daybook.App) {
+	cfg := moveConfig(t)
+	cfg.Projections.Attempts = 1
+	s, acme := moveStart(t, pools, cfg, func(app *daybook.App) {
 		apptest.RegisterOrders(app)
 		bus.Handle(app.Bus(), bus.TypeOf[moveEffect]("later", bus.WithoutKey()), func(context.Context, moveEffect) (bus.Reply, error) {
 			return bus.Reply{}, bus.RetryAfter(time.Hour, errors.New("busy"))
@@ -138,6 +142,12 @@ func TestMoveObstacles(t *testing.T) {
 		wantIs(t, s.Move(acme, "", "s2"), eventstore.ErrInvalid)
 		apptest.WantError(t, s.Move(acme, "acme", ""), "is not one of")
 	})
+	t.Run("the target reads a topic", func(t *testing.T) {
+		livetest.Exec(t, pools["s3"], `INSERT INTO daybook.consumers (consumer, version, kind, source) VALUES ('remote', 1, 'projection', 'topic orders');
+INSERT INTO daybook.projection_versions (consumer, version, role) VALUES ('remote', 1, 'active')`)
+		apptest.WantError(t, s.Move(acme, "acme", "s3"), "remote of the target reads a topic", "nothing was copied")
+		livetest.Exec(t, pools["s3"], `DELETE FROM daybook.consumers WHERE consumer = 'remote'`)
+	})
 	t.Run("unfinished work", func(t *testing.T) {
 		begin(t, "saga", apptest.Pay{})
 		begin(t, "letter", apptest.Ship{})
@@ -154,6 +164,13 @@ func TestMoveObstacles(t *testing.T) {
 		holdsTarget.Store(false)
 		wantIs(t, shardsPlace(acme, s, "acme", "2"), eventstore.ErrTenantMoved)
 		apptest.WantError(t, s.Move(acme, "acme", "s3"), `to "s2" is unfinished`)
+	})
+	t.Run("an earlier call can no longer copy", func(t *testing.T) {
+		store, err := s.Apps()["s2"].Open(acme)
+		livetest.Check(t, err)
+		earlier := tenantsql.WithClaim(t.Context(), &tenantsql.Claim{Schema: "daybook", Tenant: "acme", Number: 1})
+		_, err = store.Import(earlier, store.ReadAll(t.Context(), eventstore.Position{}, eventstore.Filter{}), postgres.ImportConfig{})
+		wantIs(t, err, tenantsql.ErrTakenOver)
 	})
 	t.Run("cancel while the target fails", func(t *testing.T) {
 		repair := moveFail(t, pools["s2"], "tenant_moves", "true")

@@ -47,9 +47,14 @@ type Side struct {
 
 func (s *Side) sql(text string) string { return pgsql.Expand(text, s.Schema) }
 
+// shortTx ends the transaction of a process that hangs, which would keep others from taking over.
+func shortTx() pgx.TxOptions {
+	return pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '1min'"}
+}
+
 // transact calls f in a transaction, unless a later call has taken over the move.
 func (s *Side) transact(ctx context.Context, f func(pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, s.Pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+	return pgx.BeginTxFunc(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error {
 		if err := s.Hold(ctx, tx); err != nil {
 			return err
 		}
@@ -59,7 +64,7 @@ func (s *Side) transact(ctx context.Context, f func(pgx.Tx) error) error {
 
 // Take takes over the move on this side, and reads the tenant's state.
 func (s *Side) Take(ctx context.Context) error {
-	return pgx.BeginTxFunc(ctx, s.Pool, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error { return s.Claim.Take(ctx, tx) })
+	return pgx.BeginTxFunc(ctx, s.Pool, shortTx(), func(tx pgx.Tx) error { return s.Claim.Take(ctx, tx) })
 }
 
 func (s *Side) become(ctx context.Context, state tenancy.State) error {

@@ -55,9 +55,6 @@ func (s *Side) refuse(ctx context.Context, query string, args ...any) error {
 
 // awaitReady finds the obstacles that need no outage to be found. It waits for the work that began before the call.
 func awaitReady(ctx context.Context, from, to *Side) error {
-	if err := to.refuse(ctx, subscribedSQL); err != nil {
-		return err
-	}
 	if from.Tenant == "" {
 		if err := from.refuse(ctx, otherTenantSQL, to.Tenant); err != nil {
 			return err
@@ -70,7 +67,7 @@ func awaitReady(ctx context.Context, from, to *Side) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, waitTimeout, errTimeout)
 	defer cancel()
 	return await(ctx, func() (string, error) {
-		if err := from.refuse(ctx, stuckSQL); err != nil {
+		if err := cmp.Or(to.refuse(ctx, subscribedSQL), from.refuse(ctx, stuckSQL)); err != nil {
 			return "", err
 		} else if pending, err := from.describe(ctx, earlierWorkSQL, end); pending != "" || err != nil {
 			return pending, err
@@ -120,7 +117,7 @@ func (s *Side) awaitViews(ctx context.Context) error {
 			last = pending
 			stalled.Reset(waitTimeout)
 		}
-		return pending, cmp.Or(err, s.refuse(ctx, stuckSQL))
+		return pending, cmp.Or(err, s.refuse(ctx, stuckSQL+" UNION ALL "+subscribedSQL))
 	})
 }
 
