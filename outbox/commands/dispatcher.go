@@ -155,7 +155,7 @@ func NewDispatcher(pool *pgxpool.Pool, source Source, b *bus.Bus, cfg Config) (*
 	}
 	d.log = cfg.Logger.With("schema", d.schema)
 	d.dispatch, d.calls.Linger = d.dispatchWithKey, cancelGrace
-	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(dispatchsql.Finish), d.expand(progressSQL), d.expand(sagaRowsSQL)
+	d.sql.finish, d.sql.progress, d.sql.sagaRows = d.expand(dispatchsql.Finish), d.expand(dispatchsql.Progress), d.expand(sagaRowsSQL)
 	d.leaseWorker = lease.NewWorker(lease.Spec{Ref: d.ref(), StandbyReason: d.standbyReason, Run: d.lead, Obstacle: d.obstacle, Source: d.source}, cfg.leaseConfig())
 	return d, nil
 }

@@ -27,6 +27,7 @@ type entry struct {
 	event     eventstore.RecordedEvent
 	command   bus.Command
 	tenant    string // empty in a store without tenants
+	resumed   bool   // the last attempt was refused for a tenant, and did not count
 	decodeErr error  // why the command cannot be decoded
 	progress  progress
 	unordered bool       // it has no target, or it is a saga's call

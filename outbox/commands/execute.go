@@ -101,6 +101,8 @@ func (d *Dispatcher) runAttempts(ctx context.Context, e *entry, limit time.Durat
 		if tenancy.IsPaused(err) || errors.Is(err, eventstore.ErrUnknownTenant) {
 			if err := d.checkTenant(ctx, e, true); err != nil {
 				return result{}, err
+			} else if e.resumed = !e.resumed && e.tenant != ""; e.resumed { // the pause may have just ended
+				continue
 			}
 		}
 		if res, ok := classify(reply, err); ok {

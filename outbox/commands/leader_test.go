@@ -186,7 +186,7 @@ func TestSchedulerStatementsReadByIndex(t *testing.T) {
 	f := newFixture(t)
 	f.exec("ANALYZE daybook.operations, daybook.outbox, daybook.command_offers, daybook.saga_commands")
 	for sql, index := range map[string]string{
-		dispatchsql.Statuses: "(id = ", dispatchsql.OfferStates: "(id = ", progressSQL: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
+		dispatchsql.Statuses: "(id = ", dispatchsql.OfferStates: "(id = ", dispatchsql.Progress: "(id = ", sagaRowsSQL: "(command = ", byPositionSQL: "(first_position = ",
 		byKeySQL: "(partition = ", byTypeSQL: "(partition = ", dispatchsql.Claim: `("position" = `, dispatchsql.Withdraw: `("position" = `, dispatchsql.Complete: `("position" = `,
 	} {
 		f.inTx(func(tx pgx.Tx) error {

@@ -209,10 +209,3 @@ func progressArgs(running []progressReport) []any {
 	}
 	return []any{ids, fractions, notes, ages}
 }
-
-const progressSQL = `
-UPDATE {schema}.operations AS o
-   SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
-       started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))
-  FROM unnest($1::text[], $2::real[], $3::text[], $4::double precision[]) AS u(id, progress, note, age)
- WHERE o.id = ANY ($1::text[]::uuid[]) AND o.id::text = u.id AND o.finished_at IS NULL`

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/uuid"
@@ -322,6 +323,23 @@ func TestPausedTenantsCommandsWait(t *testing.T) {
 	gone.reach(t, before)
 	if n := livetest.QueryValue[int](t, a.pool, `SELECT count(*) FROM daybook.operations WHERE scope LIKE 'gone/%'`); n != 0 {
 		t.Errorf("the deleted tenant has %d operations", n)
+	}
+}
+
+func TestPauseThatEndsBeforeTheHandlerUsesNoAttempt(t *testing.T) {
+	t.Parallel()
+	a, calls := newCommandsApp(t), new(atomic.Int64)
+	acme := a.tenant(t, "acme", func(_ context.Context, refusals int) error {
+		if calls.Add(1) <= int64(refusals) {
+			return tenancy.Suspended.Refusal("acme")
+		}
+		return nil
+	})
+	if op := a.run(t, acme, "t", commandsJob{1}); op.State != bus.OperationDone {
+		t.Errorf("got %+v after one refusal, want done", op)
+	}
+	if op := a.run(t, acme, "t", commandsJob{100}); op.State != bus.OperationFailed {
+		t.Errorf("got %+v after endless refusals, want failed", op)
 	}
 }
 

@@ -52,3 +52,11 @@ gone AS (
 SELECT count(*)::int FROM gone`
 
 const NotDue = `SELECT id::text FROM {schema}.operations WHERE id = ANY ($1::text[]::uuid[]) AND finished_at IS NULL AND retry_at > now()`
+
+// Progress stores the progress of running commands.
+const Progress = `
+UPDATE {schema}.operations AS o
+   SET state = 'running', progress = u.progress, note = u.note, changed_at = clock_timestamp(), revision = o.revision + 1,
+       started_at = coalesce(o.started_at, clock_timestamp() - make_interval(secs => u.age))
+  FROM unnest($1::text[], $2::real[], $3::text[], $4::double precision[]) AS u(id, progress, note, age)
+ WHERE o.id = ANY ($1::text[]::uuid[]) AND o.id::text = u.id AND o.finished_at IS NULL`
