@@ -31,7 +31,7 @@ func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) e
 	if err != nil || len(defined) == 0 {
 		return err
 	}
-	_, mismatches, err := inspect(ctx, pool, defined)
+	_, mismatches, _, err := inspect(ctx, pool, defined)
 	for _, d := range defined {
 		mismatches = append(mismatches, d.checkEventTable(ctx, pool))
 	}
@@ -39,12 +39,13 @@ func Check(ctx context.Context, pool *pgxpool.Pool, projections ...Definition) e
 }
 
 func check(ctx context.Context, db pgsql.DB, defined []*definition) error {
-	_, mismatches, err := inspect(ctx, db, defined)
+	_, mismatches, _, err := inspect(ctx, db, defined)
 	return errors.Join(append(mismatches, err)...)
 }
 
 // inspect returns the stored builds and one error per definition, which is nil if the database matches the definition.
-func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, []error, error) {
+// It also reports whether the store has tenants.
+func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]versions.Build, []error, bool, error) {
 	refs, tables, mismatches := make([]registry.Ref, len(defined)), make([]string, len(defined)), make([]error, len(defined))
 	for i, d := range defined {
 		refs[i] = registry.Ref(d.ref)
@@ -67,17 +68,17 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 		for i, ref := range refs {
 			mismatches[i] = &NotInstalledError{ref.Name, ref.Version, missingStore}
 		}
-		return nil, mismatches, nil
+		return nil, mismatches, tenants, nil
 	case pgsql.Is(err, pgsql.InsufficientPrivilege):
-		return nil, nil, fmt.Errorf("projection: check: the role may not read the store or the read models: grant it USAGE on their schema and the privileges in the store's grants file: %w", err)
+		return nil, nil, false, fmt.Errorf("projection: check: the role may not read the store or the read models: grant it USAGE on their schema and the privileges in the store's grants file: %w", err)
 	case err != nil:
-		return nil, nil, fmt.Errorf("projection: check: %w", err)
+		return nil, nil, false, fmt.Errorf("projection: check: %w", err)
 	}
 	for i, d := range defined {
 		stored, _ := versions.Find(versions.Named(builds, d.ref.Name), d.ref.Version)
 		d, err := d.in(tenants)
 		if err != nil {
-			return nil, nil, err
+			return nil, nil, false, err
 		}
 		switch have, want := found[i], d.declared(); {
 		case have.Kind == "":
@@ -94,13 +95,13 @@ func inspect(ctx context.Context, db pgsql.DB, defined []*definition) ([]version
 			mismatches[i] = d.shapeError("jsonb fields", wire.LostFields(stored.Fields, want.Fields), wire.LostFields(want.Fields, stored.Fields))
 		default:
 			if ok, err := versions.AcceptsTypes(ctx, db, stored, d.types); err != nil {
-				return nil, nil, fmt.Errorf("projection: check %s: %w", d, err)
+				return nil, nil, false, fmt.Errorf("projection: check %s: %w", d, err)
 			} else if !ok {
 				mismatches[i] = d.shapeError("event types", stored.Types, d.types)
 			}
 		}
 	}
-	return builds, mismatches, nil
+	return builds, mismatches, tenants, nil
 }
 
 // shapeError returns the [*ShapeError] for a property whose stored value differs from the definition.

@@ -73,7 +73,7 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 	if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock($1)", pgsql.LockKey("daybook projection install\x00"+store)); err != nil {
 		return false, err
 	}
-	builds, mismatches, err := inspect(ctx, tx, defined)
+	builds, mismatches, tenants, err := inspect(ctx, tx, defined)
 	if err != nil {
 		return false, err
 	}
@@ -86,10 +86,6 @@ func installAll(ctx context.Context, tx pgx.Tx, defined []*definition, held *[]v
 		if builds, err = adopt(ctx, tx, defined); err != nil {
 			return false, err
 		}
-	}
-	tenants, err := versions.HasTenants(ctx, tx, store)
-	if err != nil {
-		return false, err
 	}
 	defined = slices.Clone(defined)
 	var atRisk, owned []versions.Build
