@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/daybook-go/daybook/eventstore"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/privacy/personal"
 	"github.com/daybook-go/daybook/internal/worker/lease"
@@ -155,7 +156,7 @@ func (w *Worker) kindOf(err error) (kind eventstore.FailureKind) {
 		return eventstore.Environment
 	case errors.As(err, new(*eventstore.DecodeError)), errors.As(err, new(*eventstore.UnknownTypeError)):
 		return eventstore.Permanent
-	case w.cfg.Classify == nil:
+	case w.cfg.Classify == nil, tenancy.IsPaused(err):
 		return eventstore.Transient
 	}
 	defer func() {

@@ -32,7 +32,7 @@ func TestMessagesKeepTheirTenant(t *testing.T) {
 	livetest.Exec(t, pool, `CREATE TABLE received (tenant text, key text)`)
 	app := apptest.Start(t, apptest.NewWithTenants(t, pool, func(app *daybook.App) {
 		app.Relay(broker)
-		cfg := inbox.Config{Name: "mail", Topic: "mail", Mode: inbox.Latest, Latest: func(m inbox.Message) (string, int64, error) { return m.Type, 1, nil }}
+		cfg := inbox.Config{Name: "mail", Topic: "mail", Attempts: 1, Mode: inbox.Latest, Latest: func(m inbox.Message) (string, int64, error) { return m.Type, 1, nil }}
 		app.Inbox(broker, cfg, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 			if m.Type == "poison" {
 				return errors.New("broken")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/backoff"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/worker/retry"
 )
@@ -94,7 +95,7 @@ func (r *Retrier) Now() time.Time {
 // Schedule dates a failure and sets its next attempt, unless the failure is permanent or round is the last attempt.
 func (r *Retrier) Schedule(f Failure, round int) Failure {
 	f.At = r.Now()
-	if f.Kind != eventstore.Permanent && !r.Policy.Exhausted(round) {
+	if f.Kind != eventstore.Permanent && !r.Policy.Exhausted(round) || tenancy.IsPaused(f.Err) { // a pause can outlast any policy
 		f.Due = f.At.Add(r.Policy.Delay(round, nil))
 	}
 	return f
