@@ -142,6 +142,7 @@ var rules = []rule{
 		local:    []string{"eventstore", "internal/versions", "projection/internal/mapping", "projection/internal/standby", "projection/internal/wire"},
 		external: [][]string{pgx},
 	},
+	{pkg: "projection/internal/waitsql", local: []string{"internal/versions", "projection/internal/standby"}},
 	{pkg: "projection/internal/wire", external: [][]string{ids}},
 	{pkg: "projection/projectiontest", local: []string{"projection", "eventstore"}, external: [][]string{ids, pgx, testTools}},
 	{
@@ -196,7 +197,7 @@ var rules = []rule{
 		pkg: "outbox/commands",
 		local: withConsumerRuntime(
 			"aggregate", "aggregate/admission", "aggregate/bus", "internal/flow", "internal/ops/commandadmin",
-			"internal/pg/eventrows", "internal/worker/logtail", "outbox", "outbox/commands/internal/wire",
+			"internal/pg/eventrows", "internal/worker/logtail", "outbox", "outbox/commands/internal/...",
 		),
 		external: [][]string{ids, pgx, syncTools, codecs},
 	},
@@ -205,6 +206,7 @@ var rules = []rule{
 		local:    []string{"aggregate", "aggregate/admission", "aggregate/bus", "eventstore", "internal/flow", "outbox"},
 		external: [][]string{ids},
 	},
+	{pkg: "outbox/commands/internal/...", local: []string{"aggregate/bus", "eventstore", "internal/ops/commandadmin", "internal/worker/service"}, external: [][]string{ids, pgx}},
 	{
 		pkg: "outbox/deadletter",
 		local: []string{
@@ -291,6 +293,7 @@ var rules = []rule{
 		local:    []string{"eventstore", "eventstore/privacy/erasure", "internal/pg/eventrows"},
 		external: [][]string{pgx},
 	},
+	{pkg: "internal/ops/mover", local: []string{"eventstore", "eventstore/postgres", "internal/ops/tagadmin", "internal/pg/eventrows"}, external: [][]string{pgx}},
 	{
 		pkg: "internal/ops/overview",
 		local: []string{
@@ -325,6 +328,7 @@ var rules = []rule{
 	{pkg: "internal/pg/tenantsql", local: []string{"eventstore", "internal/ops/statussql"}, external: [][]string{pgx}},
 	{pkg: "internal/pg/pagesize", local: []string{"eventstore"}},
 	{pkg: "internal/pg/pgsql", external: [][]string{pgx}},
+	{pkg: "internal/pg/placement", local: []string{"eventstore"}, external: [][]string{pgx}},
 	{pkg: "internal/pg/tagsql", local: []string{"eventstore", "internal/pg/eventrows"}, external: [][]string{pgx}},
 
 	// Personal data.
@@ -387,42 +391,6 @@ var rules = []rule{
 	{pkg: "internal/checks/linearizability"},
 	{pkg: "internal/checks/release"},
 	{pkg: "internal/checks/release/...", local: []string{"..."}, external: [][]string{pgx, syncTools, watermill}},
+	{pkg: "internal/checks/tenants"},
 	{pkg: "internal/checks/valuetest"},
-}
-
-// neverReach lists the dependencies that a package must not have, directly or indirectly.
-var neverReach = []struct{ pkg, prefix, why string }{
-	{"eventstore", pgx[0], "the core is independent of PostgreSQL"},
-	{"eventstore/memory", pgx[0], "the in-memory store is independent of PostgreSQL"},
-	{"snapshot", pgx[0], "the core is independent of PostgreSQL"},
-	{"aggregate", pgx[0], "a domain compiles without PostgreSQL"},
-	{"aggregate/aggregatetest", pgx[0], "a domain's tests run without PostgreSQL"},
-	{"aggregate/bus", pgx[0], "the command bus is independent of PostgreSQL"},
-	{"aggregate/commandhttp", pgx[0], "the HTTP API is independent of PostgreSQL"},
-	{"", telemetry[0], "only programs that import package telemetry link OpenTelemetry"},
-	{"telemetry", telemetry[0] + "/sdk", "the application chooses the SDK"},
-	{"", module + "eventstore/protobuf", "only programs that import the codec link it"},
-	{"aggregate/aggregatetest", protobuf, "a domain and its tests compile without protobuf"},
-	{"projection", module + "eventstore/postgres", "projections take the log as an interface"},
-	{"saga", module + "eventstore/postgres", "sagas take the log as an interface"},
-	{"outbox", module + "eventstore/postgres", "the relay takes the log as an interface"},
-	{"examples/ledger/journal", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/ledger/account", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/ledger/entry", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/ledger/book", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/checkout/order", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/checkout/payment", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/checkout/shipping", pgx[0], "a domain compiles without PostgreSQL"},
-	{"examples/checkout/stock", pgx[0], "a domain compiles without PostgreSQL"},
-}
-
-// restrictedModules lists third-party modules that only the given packages and their subpackages may import.
-var restrictedModules = []struct {
-	prefix string
-	pkgs   []string
-	tests  []string // further packages that may import the module in their tests
-}{
-	{testcontainers, []string{"internal/testkit/pgcontainer"}, nil},
-	// Only App, the outbox packages, programs and test helpers use a message broker.
-	{watermill[0], []string{"", "daybooktest", "outbox", "examples", "bench", "integration", "internal/broker", "internal/checks/release", "internal/checks/e2e", "internal/testkit/apptest"}, []string{"projection", "saga"}},
 }

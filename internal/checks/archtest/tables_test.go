@@ -28,30 +28,41 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "deleted_events erasures",
-		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes streams subscribers",
-		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
+		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes streams subscribers tenants",
+		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
-	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes streams subject_keys"},
+	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes store streams subject_keys"},
 	"internal/ops/commandadmin": {
 		owns:  "command_actions failed_commands",
-		reads: "operations outbox outcomes saga_commands segments",
+		reads: "operations outbox outcomes saga_commands segments store",
 		calls: "reopen_command", // a retry removes the command's stored expiry and reopens its operation in one transaction
 	},
-	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics redrives saga_names saga_plans sagas shapes streams"},
+	"internal/ops/storenames": {reads: "consumers events failed_commands letters operations outbox outbox_tails outbox_topics projection_versions redrives saga_names saga_plans sagas shapes streams tenants"},
 	"internal/worker/report":  {owns: "processes", reads: "segments"},
 	"internal/worker/lease": {
 		owns:  "members",
 		reads: "checkpoints consumers segments",
 		calls: "ensure_timeline", // a failover must be recorded before a lease is taken
 	},
-	"internal/pg/eventrows":     {reads: "store"},
+	"internal/ops/mover": {
+		reads: "consumers erasures events failed_commands operations outcomes parked projection_pending projection_versions segments streams",
+		calls: "import_tenant_rows", // a move copies a tenant's rows of many tables, without interpreting them
+	},
+	"internal/pg/tenantsql": {
+		owns:  "tenant_moves tenants",
+		reads: "events store",
+		calls: "check_tenant_return enable_tenants note_tenant_change resume_tenant_timers", // their writes must commit with the change of state
+	},
+	"internal/pg/placement":     {owns: "placements shard shard_members", reads: "tenants"},
+	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
+	"internal/pg/eventrows":     {reads: "events store streams"},
 	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
-	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events"},
+	"internal/ops/tagadmin":     {owns: "tagged_types", reads: "events tenants"},
 	"internal/ops/findingstore": {owns: "findings"},
 	"internal/worker/handlertx": {reads: "consumers"},
-	"internal/privacy/keyring":  {owns: "keyring subject_keys"},
+	"internal/privacy/keyring":  {owns: "keyring subject_keys", reads: "store"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_names sagas schedule_firings schedules segments store timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenants timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",
@@ -62,7 +73,7 @@ var tableRules = map[string]tableRule{
 	},
 	"internal/checks/release/bank": {reads: "command_offers letters operations sagas timers"},
 	"internal/checks/release/shop": {reads: "consumers projection_versions sagas segments"},
-	"internal/worker/timers":       {owns: "timers"},
+	"internal/worker/timers":       {owns: "timers", reads: "store tenants"},
 	"internal/worker/crash":        {owns: "suspects"},
 	"internal/evolution/shapecheck": {
 		owns:  "shapes",
@@ -72,7 +83,7 @@ var tableRules = map[string]tableRule{
 		owns:  "projection_erasures projection_pending projection_versions",
 		reads: "consumers deleted_events erasures events letters outbox parked projection_checks redrive_items redrives segments shapes store subject_keys subscribers",
 	},
-	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes streams subject_keys"},
+	"internal/ops/transfer": {reads: "consumers erasures events keyring shapes store streams subject_keys tenants"},
 	"internal/ops/viewcheck": {
 		owns:  "projection_checks",
 		reads: "consumers erasures events letters projection_pending streams subscribers",
@@ -83,22 +94,24 @@ var tableRules = map[string]tableRule{
 		inserts: "outbox", // Enqueue has only the caller's transaction, and no store
 	},
 	"outbox/commands": {
-		owns:  "command_offers operations",
-		reads: "consumers outbox outbox_topics outcomes saga_commands saga_names sagas segments store",
+		owns:    "command_offers operations",
+		inserts: "outbox", // one statement copies a suspended tenant's commands, however many, to the end
+		reads:   "consumers outbox outbox_topics outcomes saga_commands saga_names sagas segments store tenants",
 	},
 	"outbox/deadletter": {reads: "checkpoints consumers events letter_actions letters outbox parked projection_versions redrive_items redrives saga_names segments store"},
 	"outbox/inbox": {
 		owns:  "inbox_versions",
-		reads: "held",
+		reads: "held tenants",
 	},
-	"projection":                  {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions segments store streams"},
+	"projection":                  {reads: "consumers events outbox parked projection_versions segments"},
+	"projection/internal/waitsql": {reads: "checkpoints consumers events letters outbox parked projection_pending projection_versions store streams"},
 	"projection/internal/watch":   {reads: "consumers events letters parked projection_pending projection_versions segments streams"},
 	"projection/admin":            {owns: "projection_actions", reads: "events projection_checks"},
 	"projection/internal/standby": {reads: "consumers epochs events outbox segments store"},
-	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store timers"},
+	"saga/admin":                  {reads: "consumers letters operations outbox outbox_tails saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas segments store tenants timers"},
 	"saga/internal/store": {
 		owns:  "saga_commands saga_history saga_inputs saga_names saga_plan_items saga_plans sagas",
-		reads: "consumers events letters operations outbox parked segments timers",
+		reads: "consumers events letters operations outbox parked segments store tenants timers",
 	},
 	"saga/sagatest": {
 		reads: "consumers outcome_turn parked saga_commands saga_history sagas segments timers",
@@ -106,7 +119,7 @@ var tableRules = map[string]tableRule{
 	},
 	"saga/schedule": {
 		owns:  "schedule_firings schedules",
-		reads: "timers",
+		reads: "store tenants timers",
 	},
 }
 
@@ -155,6 +168,8 @@ func checkTables(texts map[string][]string, rules map[string]tableRule) (faults 
 		pkg := path.Dir(file)
 		if within(pkg, "eventstore/postgres/internal") || pkg == "internal/ops/statussql" { // these packages are parts of the store
 			pkg = "eventstore/postgres"
+		} else if within(pkg, "outbox/commands/internal") {
+			pkg = "outbox/commands"
 		}
 		for _, a := range store.accesses(strings.Join(all, ";")) {
 			required := permit{pkg, a.table}
