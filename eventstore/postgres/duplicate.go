@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func (s *Store) resolveDuplicate(ctx context.Context, q pgsql.DB, p *plan, cause
 			return eventstore.AppendResult{}, cause
 		}
 	}
-	if err := p.coverMessages(ctx, s); err != nil {
+	if err := cmp.Or(p.coverMessages(ctx, s), pgsql.AwaitStandbys(ctx, q)); err != nil {
 		return eventstore.AppendResult{}, fmt.Errorf("postgres: append: check for a duplicate: %w", err)
 	}
 	result := p.result(s.epoch)

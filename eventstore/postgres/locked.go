@@ -250,13 +250,14 @@ func (l *lockedStreams) markRetryable(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", eventstore.ErrBusy, err)
 }
 
-// commit commits the transaction if the callback appended. Otherwise the caller rolls it back.
+// commit commits the transaction if the callback appended. Otherwise it rolls it back.
 func (l *lockedStreams) commit(ctx context.Context) error {
 	if err := l.tx.abortCause(); err != nil {
 		return err
 	}
-	if l.appended == nil {
-		return nil
+	if l.appended == nil { // the callback may have found a duplicate
+		rollback(ctx, l.tx.tx)
+		return pgsql.AwaitStandbys(ctx, l.tx.store.pool)
 	}
 	if err := l.tx.tx.Commit(ctx); errors.Is(err, pgx.ErrTxCommitRollback) {
 		return wrapAppend(err)

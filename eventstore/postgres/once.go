@@ -158,6 +158,7 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 	var call pgtype.UUID
 	var request []byte
 	var kind int16
+	var hasStandbys bool
 	var streams []string
 	var versions []int64
 	var events []int32
@@ -166,7 +167,10 @@ func (s *Store) firstOutcome(ctx context.Context, q pgsql.DB, claim eventstore.C
 		return eventstore.Outcome{}, false, err
 	}
 	err = q.QueryRow(ctx, s.sql.firstOutcome, claim.Scope, claim.Key).Scan(&call, &request, &kind, &o.Code, &o.Text, &o.ContentType, &o.Result,
-		&streams, &versions, &events, &o.At)
+		&streams, &versions, &events, &o.At, &hasStandbys)
+	if err == nil && hasStandbys {
+		err = pgsql.AwaitStandbys(ctx, q)
+	}
 	if errors.Is(err, pgx.ErrNoRows) {
 		return eventstore.Outcome{}, false, nil
 	}
@@ -263,7 +267,7 @@ SELECT s.version, s.closed FROM (SELECT pg_advisory_xact_lock($2::bigint) OFFSET
 	holdKeySQL = `SELECT pg_try_advisory_xact_lock($1::bigint)`
 
 	firstOutcomeSQL = `
-SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.streams, o.versions, o.events, o.stored_at
+SELECT o.call, o.request, o.kind, o.code, o.reason, o.content_type, o.result, o.streams, o.versions, o.events, o.stored_at, ` + pgsql.HasStandbysSQL + `
   FROM {schema}.outcomes o WHERE o.scope = $1 AND o.key = $2 LIMIT 1`
 
 	// A rotation removes the keys stored before the previous rotation. An unfinished asynchronous command from that
