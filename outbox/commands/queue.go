@@ -128,16 +128,16 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	added := false
 	add := func(tx pgx.Tx) error {
 		tag, err := tx.Exec(ctx, q.addSQL, c.ID.String(), scope, c.Type, fingerprint, wire.DeadlineOf(c))
-		if added = tag.RowsAffected() == 1; err != nil || !added {
+		if added = tag.RowsAffected() == 1; err != nil {
 			return err
+		} else if !added {
+			return pgsql.AwaitStandbys(ctx, tx)
 		}
 		return outbox.Schema(q.schema).Enqueue(ctx, tx, m)
 	}
 	if callerTx != nil {
 		err = keyed.MarkBusy(add(callerTx))
-	} else if err = pgx.BeginTxFunc(ctx, q.pool, shortTxOptions(maxIdleInTx), add); err != nil {
-		pgsql.ResetIfReadOnly(q.pool, err)
-	} else if added {
+	} else if err = keyed.Transact(ctx, q.pool, q.schema, shortTxOptions(maxIdleInTx), add); err == nil && added {
 		q.wake()
 	}
 	if err != nil {
