@@ -16,26 +16,47 @@ import (
 	"github.com/daybook-go/daybook/integration/brokertest"
 )
 
-// cluster is three NATS nodes in this process. The first Restart permanently stops the stream's leader. The second
+// cluster is three NATS nodes. The first Restart permanently stops the stream's leader. The second
 // restarts one of the two remaining nodes, so that the cluster briefly has no majority.
 type cluster struct {
 	t       *testing.T
 	opts    []*server.Options
-	nodes   []*Server
+	start   startNode
+	stops   []func()
 	lost    string // the name of the permanently stopped node
 	address string
 }
 
 const clusterTimeout = 30 * time.Second
 
-func newCluster(t *testing.T) *cluster {
+type startNode func(*testing.T, *server.Options) (stop func(), _ error)
+
+func inProcess(t *testing.T, opts *server.Options) (stop func(), _ error) {
+	node, err := start(opts)
+	if err != nil {
+		return nil, err
+	}
+	t.Cleanup(node.Close)
+	return node.Close, nil
+}
+
+func newCluster(t *testing.T, start startNode) *cluster {
 	t.Helper()
-	c := &cluster{t: t}
+	c := &cluster{t: t, start: start}
 	dir := t.TempDir()
+	taken := map[string]bool{}
+	freeAddress := func() string { // a port stays free until its node starts, so it may be offered twice
+		for {
+			if address := brokertest.FreeAddress(t); !taken[address] {
+				taken[address] = true
+				return address
+			}
+		}
+	}
 	var routes []*url.URL
 	var ports []int
 	for range 3 {
-		u, err := url.Parse("nats://" + brokertest.FreeAddress(t))
+		u, err := url.Parse("nats://" + freeAddress())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,24 +74,19 @@ func newCluster(t *testing.T) *cluster {
 			ServerName: name, StoreDir: filepath.Join(dir, name), Routes: routes,
 			Cluster: server.ClusterOpts{Name: "daybook", Host: "127.0.0.1", Port: port},
 		}
-		address := brokertest.FreeAddress(t)
+		address := freeAddress()
 		addresses = append(addresses, address)
 		if _, err := fmt.Sscan(address[strings.LastIndex(address, ":")+1:], &opts.Port); err != nil {
 			t.Fatal(err)
 		}
 		c.opts = append(c.opts, opts)
-		node, err := start(opts)
+		stop, err := start(t, opts)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.nodes = append(c.nodes, node)
+		c.stops = append(c.stops, stop)
 	}
 	c.address = strings.Join(addresses, ",")
-	t.Cleanup(func() {
-		for _, n := range c.nodes {
-			n.Close()
-		}
-	})
 	c.eventually("the nodes find each other", func() error { return ready(t.Context(), "nats://"+c.address) })
 	b := defaults.Broker(t, c.address)
 	defer b.Close()
@@ -101,14 +117,14 @@ func (c *cluster) Restart() error {
 		if (c.lost == "") != (o.ServerName == leader) || o.ServerName == c.lost {
 			continue
 		}
-		c.nodes[i].Close()
+		c.stops[i]()
 		if c.lost == "" {
 			c.lost = leader
 			c.t.Logf("the stream's leader %s is stopped permanently", leader)
 			return nil
 		}
 		c.t.Logf("%s is restarted", o.ServerName)
-		c.nodes[i], err = start(o)
+		c.stops[i], err = c.start(c.t, o)
 		return err
 	}
 	return errors.New("there is no node to restart")
@@ -141,5 +157,5 @@ func (c *cluster) leader() (name string, err error) {
 
 // No message is lost when a node fails permanently during the crash test.
 func TestTortureCluster(t *testing.T) {
-	brokertest.Torture(t, clients, newCluster(t))
+	brokertest.Torture(t, clients, newCluster(t, inProcess))
 }

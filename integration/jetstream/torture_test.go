@@ -14,7 +14,10 @@ var (
 	clients  = defaults.Clients(jetstream.Classify, serve)
 )
 
-func TestMain(m *testing.M) { brokertest.Main(m, clients) }
+func TestMain(m *testing.M) {
+	runNode()
+	brokertest.Main(m, clients)
+}
 
 func TestTorture(t *testing.T) {
 	s := brokertest.Serve(t, func(ctx context.Context, address string) error { return ready(ctx, "nats://"+address) })
