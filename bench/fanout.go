@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/daybook-go/daybook/bench/statements"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/backoff"
@@ -155,7 +156,7 @@ func appendRateBeside(ctx context.Context, e *env, matching, idle, callers int) 
 
 func idleStatements(ctx context.Context, e *env) (rates []float64, err error) {
 	const interval = 10 * time.Second / 3 // between two renewals of the default lease
-	var sent statementCounter
+	var sent statements.Counter
 	err = withViews(ctx, e, 30, 0, &sent, func(*runningViews) error {
 		backoff.Sleep(ctx, slot) // polling slows down
 		for range rounds {
@@ -167,22 +168,3 @@ func idleStatements(ctx context.Context, e *env) (rates []float64, err error) {
 	})
 	return rates, err
 }
-
-// statementCounter is a pgx tracer that counts statements, including BEGIN and COMMIT.
-type statementCounter struct{ atomic.Int64 }
-
-func (*statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	return ctx
-}
-
-func (*statementCounter) TraceBatchStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
-	return ctx
-}
-
-func (c *statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) { c.Add(1) }
-
-func (c *statementCounter) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {
-	c.Add(1)
-}
-
-func (*statementCounter) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData) {}

@@ -26,6 +26,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/tenants"
 	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/testkit/pgserver"
 )
@@ -113,6 +114,9 @@ var groups = []group{
 	{"boundary/growth", boundaryFigures(boundary.Growth)},
 	{"boundary/untagged", boundaryFigures(boundary.Untagged)},
 	{"boundary/hot", boundaryFigures(boundary.Hot)},
+	{"tenants/commands", tenantFigures(tenants.Commands)},
+	{"tenants/flood", tenantFigures(tenants.Flood)},
+	{"tenants/shards", tenantFigures(tenants.Shards)},
 	{"peers/append", withPeers(peerAppendFigures)},
 	{"peers/command", withPeers(peerCommandFigures)},
 	{"peers/load", withPeers(peerLoadFigures)},

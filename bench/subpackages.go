@@ -1,0 +1,42 @@
+package main
+
+import (
+	"context"
+
+	"github.com/daybook-go/daybook/bench/boundary"
+	"github.com/daybook-go/daybook/bench/tenants"
+)
+
+// boundaryFigures measures an entry of the group boundary.
+func boundaryFigures(entry boundary.Entry) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) (figures []figure, _ error) {
+		ratios, err := entry.Measure(ctx, e.pool, *quick, func(sides []boundary.Side) ([][]float64, error) {
+			var all []side
+			for _, s := range sides {
+				all = append(all, side{s.Name, s.Rate})
+			}
+			return compare("calls/s", all...)
+		})
+		for _, r := range ratios {
+			figures = append(figures, newFigure("boundary", r.Name, "", r.Against, r.Bound, !r.AtMost, divide(r.Values, r.Baseline)))
+		}
+		return figures, err
+	}
+}
+
+// tenantFigures measures an entry of the group tenants.
+func tenantFigures(entry tenants.Entry) func(context.Context, *env) ([]figure, error) {
+	return func(ctx context.Context, e *env) (figures []figure, _ error) {
+		results, err := entry.Measure(ctx, e.pool, func(title string, own, baseline tenants.Side) ([]float64, error) {
+			values, err := compare(title, side{own.Name, own.Measure}, side{baseline.Name, baseline.Measure})
+			if err != nil {
+				return nil, err
+			}
+			return divide(values[0], values[1]), nil
+		})
+		for _, r := range results {
+			figures = append(figures, newFigure("tenants", r.Name, "", r.Against, r.Bound, !r.AtMost, r.Rounds))
+		}
+		return figures, err
+	}
+}
