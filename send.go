@@ -2,6 +2,7 @@ package daybook
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/daybook-go/daybook/aggregate/bus"
+	"github.com/daybook-go/daybook/eventstore/postgres"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
 )
 
@@ -42,7 +44,13 @@ func (a *App) Enqueue(ctx context.Context, id string, command any, opts ...bus.S
 		return uuid.Nil, &bus.InvalidCommandError{Type: prepared.Type, ID: prepared.ID, Err: err}
 	}
 	if !joined.Active(ctx) {
-		return a.queue.Enqueue(ctx, prepared)
+		operation, err := a.queue.Enqueue(ctx, prepared)
+		if errors.Is(err, postgres.ErrNoRange) { // the first write after a failover
+			if store, openErr := a.Open(ctx); openErr == nil && store.EnsureRanges(ctx) == nil {
+				return a.queue.Enqueue(ctx, prepared)
+			}
+		}
+		return operation, err
 	}
 	var operation uuid.UUID
 	err = a.writeInTx(ctx, func(ctx context.Context, _ pgx.Tx) (err error) {

@@ -137,7 +137,7 @@ func (q *Queue) enqueue(ctx context.Context, c bus.Command) (uuid.UUID, error) {
 	}
 	if callerTx != nil {
 		err = keyed.MarkBusy(add(callerTx))
-	} else if err = keyed.Transact(ctx, q.pool, q.schema, shortTxOptions(maxIdleInTx), add); err == nil && added {
+	} else if err = keyed.Transact(ctx, q.pool, shortTxOptions(maxIdleInTx), add); err == nil && added {
 		q.wake()
 	}
 	if err != nil {
