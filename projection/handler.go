@@ -223,9 +223,9 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	session, ctx, guarded := handlertx.Open(ctx, tx, p.h.schema)
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	for _, part := range p.parts {
-		session.Event = part.index
+		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
-		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); tenancy.Moved(&part.event.EventData) {
+		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {
 			ctx = replay.Mark(ctx)
 		}
 		for _, handler := range p.h.byType[reflect.TypeOf(part.payload)] {

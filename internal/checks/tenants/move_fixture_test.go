@@ -21,6 +21,7 @@ import (
 	"github.com/daybook-go/daybook/aggregate/bus"
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/eventstore/privacy"
+	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
 	"github.com/daybook-go/daybook/projection"
@@ -84,7 +85,8 @@ func (m *moveShop) register(app *daybook.App) {
 		return bus.Reply{}, nil
 	})
 	emit := func(ctx context.Context, tx pgx.Tx, name string) error {
-		_, err := app.WithTx(tx).Enqueue(ctx, name, moveEffect{name})
+		unrelated := daybook.WithTenant(context.Background(), tenancy.From(ctx)) // only tx shows that an event is replayed
+		_, err := app.WithTx(tx).Enqueue(unrelated, name, moveEffect{name})
 		return err
 	}
 	m.hourly = window.New(window.Config[int]{Name: "hourly", Version: 1, Events: seatEvents, Windows: window.Tumbling(time.Hour),

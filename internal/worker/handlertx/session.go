@@ -19,6 +19,8 @@ const maxQueued = 1000
 type Session struct {
 	// Event is the index of the event that is being handled.
 	Event int
+	// Moved is set if that event has had its effects in another store.
+	Moved bool
 
 	ctx    context.Context
 	tx     pgx.Tx

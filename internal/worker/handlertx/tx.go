@@ -32,7 +32,7 @@ func (t *sessionTx) flushed() pgx.Tx {
 }
 
 // ReplaysEvents reports whether the session replays old events; see [replay.ActiveIn].
-func (t *sessionTx) ReplaysEvents() bool { return replay.Active(t.s.ctx) }
+func (t *sessionTx) ReplaysEvents() bool { return t.s.Moved || replay.Active(t.s.ctx) }
 
 func (t *sessionTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	sp, err := t.flushed().Begin(ctx)
