@@ -78,6 +78,7 @@ func (d *definition) forget(ctx context.Context, tx pgx.Tx, b versions.Build, su
 	tap := handlertx.NewTap(tx)
 	return tap.Distinguish(ctx, subject, func() (err error) {
 		session, ctx, guarded := handlertx.Open(ctx, tap, schema)
+		session.Confine(tenancy.Worker(ctx))
 		if err = d.onForget(ctx, guarded, subject); err == nil {
 			session.Flush()
 		}

@@ -56,7 +56,7 @@ type Projection struct {
 	ManualSwitch bool
 	// OnForget removes the personal data of a forgotten subject from the tables. A [Runner] calls it for every erasure
 	// and retries it until it succeeds. It must follow the rules of [Handle]. Events that are handled afterwards carry
-	// erased values.
+	// erased values. With tenants, the subject is one of eventstore.MetadataFrom(ctx).Tenant.
 	//
 	// Without OnForget, the projection is rebuilt if it reads the subject's event types, or reads a read model that
 	// does. If such a projection is inline or has no Tables, the erasure stays pending instead. The erasure lists all
@@ -224,6 +224,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 	hooks := service.TelemetryOf(ctx, tx, p.h.store)
 	for _, part := range p.parts {
 		session.Event, session.Moved = part.index, tenancy.Moved(&part.event.EventData)
+		session.Confine(tenancy.Of(&part.event.EventData))
 		ctx := hooks.WithBaggageOf(ctx, &p.events[part.index]) // take the baggage from the event, because rebuilds and inline projections have no span for it
 		if ctx = tenancy.AsWorker(ctx, tenancy.Of(&part.event.EventData)); session.Moved {
 			ctx = replay.Mark(ctx)
@@ -244,6 +245,7 @@ func (p *handlerPlan) runAll(ctx context.Context, tx pgx.Tx) error {
 			}
 		}
 	}
+	session.Confine("") // an inline projection shares its transaction
 	session.Flush()
 	return session.Err()
 }

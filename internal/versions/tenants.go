@@ -44,12 +44,14 @@ SELECT array_agg(format('%I.%I', $1::text, c.relname) ORDER BY c.oid) FILTER (WH
 	return tables, complete, err
 }
 
-// RestrictToTenants gives the tables of b row-level security by tenant, unless they have it. Shadows inherit it. The
-// store must have tenants.
+// RestrictToTenants gives the tables of b row-level security by tenant, and confines handlers to the rows of their
+// tenant. Shadows inherit both. The store must have tenants.
 func (b Build) RestrictToTenants(ctx context.Context, tx pgx.Tx) error {
 	tables, _, err := b.tenantTables(ctx, tx)
 	if err == nil && len(tables) > 0 {
-		_, err = tx.Exec(ctx, pgsql.Expand("SELECT {schema}.restrict_to_tenant(t::regclass) FROM unnest($1::text[]) t", b.Store), tables)
+		_, err = tx.Exec(ctx, pgsql.Expand(`
+SELECT {schema}.restrict_to_tenant(t::regclass), CASE WHEN $2 THEN {schema}.confine_handlers(t::regclass) END FROM unnest($1::text[]) t`, b.Store),
+			tables, !b.IsView() && !b.IsWindow())
 	}
 	return err
 }

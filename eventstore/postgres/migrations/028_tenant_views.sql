@@ -37,3 +37,19 @@ BEGIN
   END IF;
 END $$;
 GRANT EXECUTE ON FUNCTION {schema}.serves_tenants, {schema}.has_own_policy, {schema}.restrict_to_tenant TO PUBLIC;
+
+CREATE FUNCTION {schema}.refuse_other_tenant() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE EXCEPTION 'daybook: a handler or OnForget changed a row of another tenant in %: include the column tenant in its keys and conditions', TG_TABLE_NAME;
+END $$;
+
+-- Keeps a projection's handlers from changing other rows than those of the tenant in the setting daybook.handling.
+-- A policy would not apply to workers that own the table.
+CREATE FUNCTION {schema}.confine_handlers(rel regclass) RETURNS void LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
+BEGIN
+  IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = rel AND tgname = 'daybook_tenant') OR pg_partition_root(rel) <> rel THEN RETURN; END IF;
+  EXECUTE format($t$CREATE TRIGGER daybook_tenant AFTER UPDATE OR DELETE ON %s FOR EACH ROW
+    WHEN (OLD.tenant::text <> nullif(current_setting('daybook.handling', true), '')) EXECUTE FUNCTION {schema}.refuse_other_tenant()$t$, rel);
+END $$;
+GRANT EXECUTE ON FUNCTION {schema}.refuse_other_tenant, {schema}.confine_handlers TO PUBLIC;

@@ -85,7 +85,7 @@ func (m *moveShop) register(app *daybook.App) {
 		return bus.Reply{}, nil
 	})
 	emit := func(ctx context.Context, tx pgx.Tx, name string) error {
-		unrelated := daybook.WithTenant(context.Background(), tenancy.From(ctx)) // only tx shows that an event is replayed
+		unrelated := tenancy.AsWorker(context.Background(), tenancy.From(ctx)) // only tx shows that an event is replayed
 		_, err := app.WithTx(tx).Enqueue(unrelated, name, moveEffect{name})
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/daybook-go/daybook"
+	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/testkit/apptest"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
@@ -136,6 +137,36 @@ func TestUnprotectedTablesAreFindings(t *testing.T) {
 	livetest.Exec(t, pool, "ALTER TABLE readmodels.totals_v1 ENABLE ROW LEVEL SECURITY")
 	livetest.Check(t, app.Migrate(t.Context()))
 	want()
+}
+
+func TestHandlersCannotChangeAnotherTenantsRows(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pool, careless := pgtest.New(t), modelEmails
+	careless.OnForget = func(ctx context.Context, tx pgx.Tx, subject string) error {
+		_, err := tx.Exec(ctx, "DELETE FROM emails WHERE subject = $1", subject)
+		return err
+	}
+	careless.Handlers = append(slices.Clip(careless.Handlers), projection.Handle(func(ctx context.Context, _ pgx.Tx, e projection.Event[deletionJoined]) error {
+		projection.Queue(ctx, "UPDATE emails SET email = 'changed' WHERE subject = $1", e.Payload.Note)
+		return nil
+	}))
+	app, _ := deletionApp(t, pool)
+	app.Project(careless)
+	apptest.Start(t, app)
+	acme, globex := apptest.AddTenant(t, app, "acme"), apptest.AddTenant(t, app, "globex")
+	viewsSend(t, acme, app, "1", deletionJoin{User: "u", Email: "a", Note: "u"})
+	viewsSend(t, globex, app, "1", deletionJoin{User: "u", Email: "g"})
+	livetest.Check(t, apptest.WaitIdle(t, app))
+	rebuildProjection(t, pool, "emails")
+
+	viewsSend(t, acme, app, "2", deletionJoin{User: "v", Note: "u"})
+	livetest.Until(t, pool, "the handler fails", "SELECT count(*) = 1 FROM daybook.letters WHERE errors::text LIKE '%row of another tenant%'")
+	livetest.Check(t, app.Erasures().Start(acme, erasure.Request{Tenant: "acme", Subject: "u", Actor: "test", Reason: "test"}))
+	livetest.Until(t, pool, "OnForget fails", "SELECT count(*) = 1 FROM daybook.projection_erasures WHERE error LIKE '%row of another tenant%'")
+	if got := livetest.QueryColumn[string](t, pool, "SELECT email FROM readmodels.emails ORDER BY tenant"); !slices.Equal(got, []string{"changed", "g"}) {
+		t.Errorf("got %q, want only the first change of acme", got)
+	}
 }
 
 func meterCopies(version int) projection.Projection {

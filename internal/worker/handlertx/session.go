@@ -25,6 +25,7 @@ type Session struct {
 	ctx    context.Context
 	tx     pgx.Tx
 	tag    string
+	tenant string // see Confine
 	batch  pgx.Batch
 	events []int // the event index of each queued statement
 	err    error
@@ -56,6 +57,15 @@ func (s *Session) Queue(sql string, args []any) {
 	s.batch.Queue(s.tagged(sql), args...)
 	if s.events = append(s.events, s.Event); len(s.events) >= maxQueued {
 		s.Flush()
+	}
+}
+
+// Confine makes later statements fail if they change a row of another tenant in a projection's Tables. It applies until
+// the transaction ends, or until a call with the tenant "".
+func (s *Session) Confine(tenant string) {
+	if tenant != s.tenant {
+		s.tenant = tenant
+		s.Queue("SELECT set_config('daybook.handling', $1, true)", []any{tenant})
 	}
 }
 
