@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/ctxvalue/joined"
@@ -24,8 +25,13 @@ import (
 //
 // After a crash or any other error, call Move again to resume, or with the source shard to cancel. Of two concurrent
 // calls for a tenant, the earlier fails. Do not call Move from a handler.
+//
+// Moving a tenant to the shard that it is on removes an older copy that the restore of another shard has brought back.
 func (s *Shards) Move(ctx context.Context, tenant, shard string) error {
 	err := cmp.Or(s.checkWiring(), checkMove(ctx, tenant))
+	if err == nil {
+		err = s.evictOutdated(WithTenant(ctx, ""), tenant, shard)
+	}
 	for home := ""; err == nil && (home != shard || home == ""); { // twice if it is too late to cancel
 		home, err = s.move(WithTenant(ctx, ""), tenant, shard)
 	}
@@ -40,6 +46,22 @@ func checkMove(ctx context.Context, tenant string) error {
 		return errors.New("the call cannot join a transaction: make it after the commit")
 	}
 	return tenancy.CheckName(tenant)
+}
+
+func (s *Shards) evictOutdated(ctx context.Context, tenant, home string) error {
+	for _, shard := range s.cluster.Outdated(ctx, tenant, home) {
+		side, err := s.apps[shard].takeMove(ctx, tenant, 0)
+		if err == nil {
+			if slices.Contains(s.cluster.Outdated(ctx, tenant, home), shard) { // another move may have ended before the takeover
+				err = side.Evict(ctx)
+			}
+			side.Pool.Close()
+		}
+		if err != nil {
+			return fmt.Errorf("remove the older copy from shard %q: %w", shard, err)
+		}
+	}
+	return nil
 }
 
 // move begins a move or takes over an unfinished one, ends it, and returns the tenant's shard.

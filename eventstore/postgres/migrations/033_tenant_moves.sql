@@ -67,8 +67,8 @@ DO $$
 DECLARE
   g record;
 BEGIN
-  FOR g IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role
-             FROM pg_class c, aclexplode(c.relacl) x WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type = 'INSERT' LOOP
-    EXECUTE format('GRANT SELECT, INSERT, UPDATE ON {schema}.tenant_moves TO %s', g.role);
+  FOR g IN SELECT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END AS role, x.privilege_type AS privilege
+             FROM pg_class c, aclexplode(c.relacl) x WHERE c.oid = '{schema}.events'::regclass AND x.privilege_type IN ('SELECT', 'INSERT') LOOP
+    EXECUTE format('GRANT %s ON {schema}.tenant_moves TO %s', CASE g.privilege WHEN 'INSERT' THEN 'INSERT, UPDATE' ELSE 'SELECT' END, g.role);
   END LOOP;
 END $$;

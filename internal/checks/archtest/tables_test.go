@@ -53,7 +53,7 @@ var tableRules = map[string]tableRule{
 		reads: "events store",
 		calls: "check_tenant_return enable_tenants note_tenant_change resume_tenant_timers", // their writes must commit with the change of state
 	},
-	"internal/pg/placement":     {owns: "placements shard shard_members", reads: "tenants"},
+	"internal/pg/placement":     {owns: "placements shard shard_members", reads: "tenant_moves tenants"},
 	"telemetry":                 {reads: "shard"}, // not a query: the span attribute daybook.shard looks like one
 	"internal/pg/eventrows":     {reads: "events store streams"},
 	"internal/pg/tagsql":        {owns: "event_tags", reads: "events store subject_keys tagged_types"},
@@ -62,7 +62,7 @@ var tableRules = map[string]tableRule{
 	"internal/worker/handlertx": {reads: "consumers"},
 	"internal/privacy/keyring":  {owns: "keyring subject_keys", reads: "store"},
 	"internal/evolution/names":  {reads: "consumers events outbox_tails outcome_turn outcomes projection_versions schedules segments streams subscribers"},
-	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenants timers"},
+	"internal/ops/overview":     {reads: "checkpoints consumers erasures events letters operations outbox outbox_topics placements projection_erasures projection_versions saga_commands saga_names sagas schedule_firings schedules segments shard shard_members store tenant_moves tenants timers"},
 	"internal/worker/parking": {
 		owns:  "held letter_actions letters parked redrive_items redrives",
 		reads: "segments",

@@ -100,6 +100,14 @@ func (s *Side) Discard(ctx context.Context, returning bool) error {
 	return nil
 }
 
+// Evict removes a copy that a restore has brought back, after the tenant had moved on.
+func (s *Side) Evict(ctx context.Context) error {
+	if err := s.become(ctx, tenancy.Left); err != nil {
+		return err
+	}
+	return s.Remove(ctx, false)
+}
+
 // ErrNotBegun marks the error of a move that has left nothing to resume or cancel.
 var ErrNotBegun = errors.New("nothing was copied, and the source is as before")
 

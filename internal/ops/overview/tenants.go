@@ -21,8 +21,8 @@ type TenantGroup struct {
 }
 
 func (r *reader) readTenants(ctx context.Context) error {
-	err := r.pool.QueryRow(ctx, pgsql.Expand(tenantsSQL, r.Schema)).Scan(&r.unguarded, &r.Tenants, &r.Shard, &r.cluster, &r.knownShards)
-	return r.tolerate(err, "tenants", "shard", "shard_members")
+	err := r.pool.QueryRow(ctx, pgsql.Expand(tenantsSQL, r.Schema)).Scan(&r.unguarded, &r.Tenants, &r.Shard, &r.cluster, &r.knownShards, &r.copies, &r.adopted)
+	return r.tolerate(err, "tenants", "shard", "shard_members", "placements", "tenant_moves")
 }
 
 // tenantsSQL checks each table partition, because its copy of the trigger can be disabled separately.
@@ -32,7 +32,11 @@ SELECT s.tenants AND (SELECT bool_and(g.tgenabled IN ('O', 'A')) FROM pg_trigger
        (SELECT json_object_agg(t.state, t) FROM (
           SELECT state, count(*), (array_agg(name ORDER BY since, name))[1] AS oldest, min(since) AS since
             FROM {schema}.tenants WHERE state <> 'active' AND state NOT IN ('left', 'deleted') GROUP BY state) t),
-       coalesce(h.name, ''), coalesce(h.cluster::text, ''), ARRAY(SELECT name FROM {schema}.shard_members UNION SELECT directory FROM {schema}.shard)
+       coalesce(h.name, ''), coalesce(h.cluster::text, ''), ARRAY(SELECT name FROM {schema}.shard_members UNION SELECT directory FROM {schema}.shard),
+       (SELECT json_object_agg(coalesce(t.name, p.tenant), json_build_object('state', t.state, 'move', m.copied))
+          FROM {schema}.tenants t FULL JOIN {schema}.placements p ON p.tenant = t.name LEFT JOIN {schema}.tenant_moves m ON m.tenant = t.name
+         WHERE h.name IS NOT NULL),
+       EXISTS (SELECT FROM {schema}.tenant_moves m WHERE m.tenant = '' AND m.store_state IN ('leaving', 'left'))
   FROM {schema}.store s LEFT JOIN {schema}.shard h ON true`
 
 // withoutPaused replaces {served} with a condition that leaves out the work of paused tenants, which is meant to wait.
@@ -48,6 +52,10 @@ func (r *Reading) checkTenants() {
 	if r.unguarded {
 		r.report(Problem{}, Critical, TenantsUnchecked, "The trigger check_tenant is missing or disabled, so suspended and moved tenants can append events.",
 			fmt.Sprintf("Run `SELECT %s()` as the role that migrates.", pgsql.Quote(r.Schema, "enable_tenants")))
+	}
+	if r.adopted {
+		r.report(Problem{}, Warning, TenantStuck, "This store is read-only, because another store adopts it as a tenant.",
+			"If the adoption was interrupted, call Tenants.Adopt again. Once it has finished, use the other store and drop this one.")
 	}
 	for _, state := range slices.Sorted(maps.Keys(r.Tenants)) {
 		g := r.Tenants[state]

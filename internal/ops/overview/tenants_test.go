@@ -28,6 +28,8 @@ func TestTenantProblems(t *testing.T) {
 	for _, step := range []struct{ sql, want, text string }{
 		{`ALTER TABLE events_1 DISABLE TRIGGER check_tenant`, "critical tenants_unchecked", enable},
 		{enable, "", ""},
+		{`INSERT INTO tenant_moves (tenant, store_state) VALUES ('', 'leaving')`, "warning tenant_stuck", "This store is read-only"},
+		{`DELETE FROM tenant_moves`, "", ""},
 		{`DROP TRIGGER check_tenant ON events`, "critical tenants_unchecked", ""},
 		{enable + ";" + state("draining", "-1 hour"), "info tenant_stuck", ""},
 		{state("draining", "1 hour"), "warning tenant_stuck", "Tenant acme has been draining for 1h."},

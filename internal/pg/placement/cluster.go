@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,7 @@ type Cluster struct {
 	Schema string
 
 	seen atomic.Pointer[label] // the first label that was read; all others must be of its cluster
+	slow sync.Map              // the shards that Locate has stopped waiting for, until they answer again
 }
 
 // label is a store's row in the table shard. It is zero for a store that is not a shard.
@@ -56,12 +58,14 @@ func (c *Cluster) Verify(ctx context.Context, shard string) error {
 type answer struct {
 	label
 	state  string
+	copied int64  // the number of the move that brought the tenant, or 0
 	placed string // the tenant's shard, if the answer comes from the directory
 }
 
 const askSQL = `
 SELECT s.name, s.id::text, s.cluster::text, s.directory, coalesce((SELECT t.state FROM {schema}.tenants t WHERE t.name = $1), ''),
-       coalesce((SELECT p.shard FROM {schema}.placements p WHERE p.tenant = $1), '') FROM {schema}.shard s`
+       coalesce((SELECT p.shard FROM {schema}.placements p WHERE p.tenant = $1), ''),
+       coalesce((SELECT m.copied FROM {schema}.tenant_moves m WHERE m.tenant = $1), 0) FROM {schema}.shard s`
 
 // Timeout is how long a shard can take to answer before it counts as unavailable.
 const Timeout = 5 * time.Second
@@ -72,7 +76,7 @@ func (c *Cluster) ask(ctx context.Context, shard, tenant string) (a answer, _ er
 		return a, fmt.Errorf("shard %q is not one of %q: check the name, or add its database", shard, c.Names())
 	}
 	err := c.query(ctx, shard, func(ctx context.Context, db pgsql.DB) error {
-		return db.QueryRow(ctx, c.sql(askSQL), tenant).Scan(&a.name, &a.id, &a.cluster, &a.directory, &a.state, &a.placed)
+		return db.QueryRow(ctx, c.sql(askSQL), tenant).Scan(&a.name, &a.id, &a.cluster, &a.directory, &a.state, &a.placed, &a.copied)
 	})
 	switch {
 	case errors.Is(err, pgx.ErrNoRows), pgsql.IsMissing(err):
@@ -83,6 +87,7 @@ func (c *Cluster) ask(ctx context.Context, shard, tenant string) (a answer, _ er
 	case c.Pools[a.directory] == nil:
 		err = fmt.Errorf("its directory is on shard %q, which is not one of %q: add that database", a.directory, c.Names())
 	default:
+		c.slow.Delete(shard)
 		c.seen.CompareAndSwap(nil, &a.label)
 		if first := c.seen.Load(); first.cluster != a.cluster {
 			err = fmt.Errorf("it belongs to another set of shards than %q: correct the URLs", first.name)

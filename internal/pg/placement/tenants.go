@@ -10,71 +10,9 @@ import (
 
 	"github.com/daybook-go/daybook/eventstore"
 	"github.com/daybook-go/daybook/internal/ctxvalue/tenancy"
-	"github.com/daybook-go/daybook/internal/pg/outage"
 	"github.com/daybook-go/daybook/internal/pg/pgsql"
 	"github.com/daybook-go/daybook/internal/pg/tenantsql"
 )
-
-var errSilent = outage.Mark(errors.New("its database does not answer"))
-
-// Locate asks all shards at once, and returns the one that holds tenant, with the tenant's state there. During a move,
-// that is the source until the target serves the tenant. It waits for a silent shard only if no other has the tenant.
-func (c *Cluster) Locate(ctx context.Context, tenant string) (shard string, _ tenancy.State, _ error) {
-	if tenant == "" {
-		return "", "", tenancy.ErrMissing
-	} else if err := tenancy.CheckName(tenant); err != nil {
-		return "", "", fmt.Errorf("%w: %w", eventstore.ErrUnknownTenant, err)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	type result struct {
-		answer
-		err error
-	}
-	results := make(chan result, len(c.Pools))
-	for shard := range c.Pools {
-		go func() {
-			a, err := c.ask(ctx, shard, tenant)
-			results <- result{a, err}
-		}()
-	}
-	var errs []error
-	var placed string
-	var moving bool
-	for range c.Pools {
-		var r result
-		select {
-		case r = <-results:
-		case <-ctx.Done():
-			return "", "", fmt.Errorf("find tenant %q: a shard has not answered: %w", tenant, ctx.Err())
-		}
-		if r.err != nil {
-			errs = append(errs, r.err)
-			continue
-		}
-		switch state := tenancy.State(r.state); state {
-		case tenancy.Unknown:
-		case tenancy.Leaving:
-			shard = r.name
-		case tenancy.Arriving, tenancy.Left:
-			moving = true
-		default:
-			return r.name, state, nil
-		}
-		placed += r.placed
-	}
-	switch {
-	case shard != "":
-		return shard, tenancy.Leaving, nil
-	case errs != nil:
-		return "", "", fmt.Errorf("find tenant %q: %w", tenant, errors.Join(errs...))
-	case placed != "" && c.Pools[placed] == nil:
-		return "", "", outage.Mark(fmt.Errorf("tenant %q is on shard %q, which is not one of %q: add its database", tenant, placed, c.Names()))
-	case moving:
-		return "", "", tenancy.Left.Refusal(tenant)
-	}
-	return "", "", tenancy.Unknown.Refusal(tenant)
-}
 
 // Add places tenant on shard, and makes it active there. Repeating it completes an interrupted call. It does not need
 // the directory if the tenant is already active on shard.
