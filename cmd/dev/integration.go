@@ -18,8 +18,9 @@ ARGS go to go test. Package paths are relative to the directory integration:
 
   go run ./cmd/dev integration -- -v ./jetstream
 
-RabbitMQ, Redis, PgBouncer, Chromium and Prometheus must be installed (on Debian,
-apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus). The tests
+RabbitMQ, Redis, PgBouncer, Chromium, Prometheus, Patroni and etcd must be installed
+(on Debian, apt-get install rabbitmq-server redis-server pgbouncer chromium prometheus
+patroni python3-etcd etcd-server procps). The tests
 start their own, on 127.0.0.1, and need no running service. RabbitMQ 4 and PostgreSQL 18
 come from conda-forge; see CONTRIBUTING.md. Without ARGS, "dev postgres18" runs afterwards.
 
