@@ -18,7 +18,7 @@ var (
 	printVerbatim, printError, printJSON = display.PrintVerbatim, display.PrintError, display.PrintJSON
 	newTable, newFieldList, labelFirst   = display.NewTable, display.NewFieldList, display.LabelFirst
 	formatAge, formatTime, formatDue     = display.FormatAge, display.FormatTime, display.FormatDue
-	orDash, idOrDash, formatList         = display.OrDash, display.IDOrDash, display.FormatList
+	orDash, formatList                   = display.OrDash, display.FormatList
 )
 
 // printResult prints the result of a successful call as JSON or as text, and returns the error of a failed one.
