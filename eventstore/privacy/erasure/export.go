@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -37,11 +39,18 @@ func (e *Erasures) Export(ctx context.Context, w io.Writer) error {
 //
 // Call it after a restore, before the application starts. It also repeats all outdated erasures. A deletion
 // of a stream that the store lacks blocks the stream's ID. Unfinished saga instances do not prevent a deletion.
+//
+// If a tenant is moving, has left, or is unknown to this shard, Import applies the lines of the other tenants, and
+// returns their count with an error that names the tenant.
 func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err error) {
+	notHeld := map[string]bool{}
 	err = e.transact(ctx, func(tx pgx.Tx) error {
 		return readRequests(r, func(request Request) error {
 			isNew, err := e.record(ctx, tx, request, true)
-			if isNew {
+			if tenant, ok := errors.AsType[notHeldError](err); ok {
+				notHeld[string(tenant)] = true
+				return nil
+			} else if isNew {
 				added++
 			}
 			return err
@@ -49,6 +58,10 @@ func (e *Erasures) Import(ctx context.Context, r io.Reader) (added int, err erro
 	})
 	if err != nil {
 		return 0, e.wrapError(fmt.Errorf("import: %w", err))
+	} else if len(notHeld) > 0 {
+		return added, e.wrapError(fmt.Errorf("import: nothing was erased for these tenants, which this store does not serve: %s\n"+
+			"let any move end, and import their lines on the shard that `daybook tenant list` names; if a restore has lost a tenant, add it first\n"+
+			"all other lines are imported (%d new): see `daybook erasure list`", strings.Join(slices.Sorted(maps.Keys(notHeld)), ", "), added))
 	}
 	return added, nil
 }

@@ -30,22 +30,26 @@ func (r Request) removesTenant() bool { return r.DeleteTenant || r.Moved }
 // the name of a tenant that the store lacks.
 func (e *Erasures) recordRemoval(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (added bool, err error) {
 	var allowed bool
+	var before tenancy.State
 	if err := tx.QueryRow(ctx, e.sql(`
-SELECT has_function_privilege($2::text, 'EXECUTE'), (SELECT true FROM {schema}.tenants WHERE name = $1 FOR UPDATE)`),
-		r.Tenant, e.sql("{schema}.remove_tenant(text, text)")).Scan(&allowed, nil); err != nil || !allowed {
+SELECT has_function_privilege($2::text, 'EXECUTE'), coalesce((SELECT state FROM {schema}.tenants WHERE name = $1 FOR UPDATE), '')`),
+		r.Tenant, e.sql("{schema}.remove_tenant(text, text)")).Scan(&allowed, &before); err != nil || !allowed {
 		return false, cmp.Or(err, errors.New("this database role may not remove a tenant: apply `daybook grants`"))
 	}
 	change := tenantsql.Change{From: []tenancy.State{tenancy.Suspended}, To: tenancy.Deleting, Actor: r.Actor, Reason: r.Reason}
 	if r.Moved {
 		change.From = nil
 	} else if reapplied {
+		if err := e.requireHeld(ctx, tx, r.Tenant, before); err != nil {
+			return false, err
+		}
 		change.From = append(change.From, tenancy.Active, tenancy.Unknown)
 	}
 	switch state, err := (tenantsql.Table{DB: tx, Schema: e.schema}).Change(ctx, r.Tenant, change); {
 	case err != nil:
 		return false, err
 	case r.Moved && state == tenancy.Left, !r.Moved && state == tenancy.Deleting:
-	case state == tenancy.Deleted, reapplied && (r.Moved || state == tenancy.Left):
+	case state == tenancy.Deleted, reapplied && r.Moved:
 		return false, nil
 	case r.Moved:
 		return false, fmt.Errorf("tenant %q has not left this store: finish its move first", r.Tenant)

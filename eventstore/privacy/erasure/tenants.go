@@ -29,8 +29,8 @@ func (r *Request) splitSubject(hasTenants bool) {
 	}
 }
 
-// admit checks the tenant of a request, and locks it against a move. A reapplied request is skipped if the store no
-// longer holds its tenant.
+// admit checks the tenant of a request, and locks it against a move. A reapplied request is skipped if its tenant is
+// deleted.
 func (e *Erasures) admit(ctx context.Context, tx pgx.Tx, r Request, reapplied bool) (skip bool, _ error) {
 	var hasTenants, known bool
 	if err := tx.QueryRow(ctx, e.sql("SELECT "+keyring.HasTenantsSQL)).Scan(&hasTenants); err != nil || !hasTenants && r.Tenant == "" {
@@ -53,12 +53,32 @@ func (e *Erasures) admit(ctx context.Context, tx pgx.Tx, r Request, reapplied bo
 SELECT coalesce((SELECT state FROM {schema}.tenants WHERE name = $1 FOR SHARE), ''), EXISTS (SELECT FROM {schema}.erasures WHERE subject = $2)`),
 		tenant, r.key()).Scan(&state, &known)
 	switch {
-	case err != nil || known || state == tenancy.Suspended:
+	case err != nil:
 		return false, err
-	case reapplied && (state == tenancy.Left || state == tenancy.Deleting || state == tenancy.Deleted):
-		return true, nil
-	case reapplied && (state == tenancy.Unknown || state == tenancy.Arriving):
+	case reapplied:
+		return state == tenancy.Deleting || state == tenancy.Deleted, e.requireHeld(ctx, tx, tenant, state)
+	case known || state == tenancy.Suspended:
 		return false, nil
 	}
 	return false, state.Refusal(tenant)
+}
+
+// notHeldError describes a tenant whose data a request to this store may not reach. The transaction stays usable.
+type notHeldError string
+
+func (e notHeldError) Error() string { return string(e) }
+
+// requireHeld returns a [notHeldError] if another store may have the tenant's data. A store that is no shard accepts an
+// unknown tenant, which may be newer than its backup.
+func (e *Erasures) requireHeld(ctx context.Context, tx pgx.Tx, tenant string, state tenancy.State) error {
+	switch state {
+	case tenancy.Active, tenancy.Suspended, tenancy.Deleting, tenancy.Deleted:
+		return nil
+	case tenancy.Unknown:
+		var isShard bool
+		if err := tx.QueryRow(ctx, e.sql("SELECT EXISTS (SELECT FROM {schema}.shard)")).Scan(&isShard); err != nil || !isShard {
+			return err
+		}
+	}
+	return notHeldError(fmt.Sprintf("%q (%s)", tenant, cmp.Or(state, "unknown")))
 }

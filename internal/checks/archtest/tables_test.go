@@ -28,7 +28,7 @@ var tableRules = map[string]tableRule{
 	},
 	"eventstore/privacy/erasure": {
 		owns:  "deleted_events erasures",
-		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes streams subscribers tenants",
+		reads: "consumers events failed_commands held letters migrations operations outbox parked processes projection_erasures projection_versions saga_commands saga_history saga_inputs sagas segments shapes shard streams subscribers tenants",
 		calls: "delete_streams erase_all_copies erase_copies erase_reports erase_tags refuse_older_programs remove_tenant start_deletion", // erasure redacts error texts in many tables, some of which the workers' role cannot update
 	},
 	"internal/ops/browse": {reads: "erasures event_tags events letters outbox saga_commands saga_history saga_inputs sagas shapes store streams subject_keys"},
