@@ -15,8 +15,8 @@ END $$;
 GRANT EXECUTE ON FUNCTION {schema}.admit_message(text, boolean) TO PUBLIC;
 
 -- Names up to five kinds of a tenant's unfinished work. Messages count until the relay and every subscriber of their
--- topic have passed them. An inbox serves the tenants of all shards, so its blocked keys neither count nor move. The
--- tenant '' is a store without tenants.
+-- topic have passed them. An inbox serves the tenants of all shards, so its blocked keys neither count nor move. Nor do
+-- those of a projection version that is not active. The tenant '' is a store without tenants.
 CREATE FUNCTION {schema}.tenant_command_work(tenant text) RETURNS SETOF text LANGUAGE sql STABLE AS $$
   WITH floors AS (SELECT g.consumer, g.version, min(g.floor) AS floor FROM {schema}.segments g GROUP BY 1, 2),
   readers AS (
@@ -29,8 +29,9 @@ CREATE FUNCTION {schema}.tenant_command_work(tenant text) RETURNS SETOF text LAN
          AND (SELECT o.finished_at FROM {schema}.operations o WHERE o.id = e.id) IS NULL
          AND coalesce((SELECT c.state FROM {schema}.saga_commands c WHERE c.command = e.id), 'sent') = 'sent'), ' (see `daybook command list`)'),
     ('failed commands', (SELECT count(*) FROM {schema}.failed_commands f WHERE $1 IN ('', f.tenant)), ' (retry or cancel them; see `daybook command list`)'),
-    ('blocked keys', (SELECT count(*) FROM (SELECT p.consumer, p.sequence FROM {schema}.parked p UNION SELECT h.consumer, h.sequence FROM {schema}.held h) k
-                       WHERE $1 = '' OR {schema}.tenant_of(k.sequence) = $1 AND k.consumer NOT IN (SELECT c.consumer FROM {schema}.consumers c WHERE c.kind = 'inbox')),
+    ('blocked keys', (SELECT count(*) FROM (SELECT p.consumer, p.version, p.sequence FROM {schema}.parked p UNION SELECT h.consumer, h.version, h.sequence FROM {schema}.held h) k
+                       WHERE (k.consumer, k.version) NOT IN (SELECT v.consumer, v.version FROM {schema}.projection_versions v WHERE v.role <> 'active')
+                         AND ($1 = '' OR {schema}.tenant_of(k.sequence) = $1 AND k.consumer NOT IN (SELECT c.consumer FROM {schema}.consumers c WHERE c.kind = 'inbox'))),
       ' (see `daybook deadletter list`)'),
     ('undelivered messages', (
       SELECT count(*) FROM {schema}.outbox e

@@ -200,3 +200,36 @@ INSERT INTO daybook.projection_versions (consumer, version, role) VALUES ('remot
 		}
 	})
 }
+
+func TestRetiredVersionHoldsUpNoTenant(t *testing.T) {
+	testscale.Long(t)
+	t.Parallel()
+	pools, cfg := shardsPools{"s1": pgtest.New(t), "s2": pgtest.New(t)}, newMoveShop(t).cfg
+	version := func(n int) func(*daybook.App) {
+		return func(app *daybook.App) {
+			daybook.Command(app, "member.join", daybook.Aggregate(app, deletionType), deletionJoin.Decide)
+			app.Project(deletionView("own", n, false, false))
+		}
+	}
+	old := daybook.NewShards(pools, cfg, version(1))
+	t.Cleanup(old.Close)
+	livetest.Check(t, old.Migrate(t.Context()))
+	s, acme := moveStart(t, pools, cfg, version(2))
+	livetest.Check(t, s.Add(acme, "gone", "s1"))
+	for _, tenant := range []string{"acme", "gone"} {
+		for _, id := range []string{"parked", "draining"} {
+			_, err := s.Send(daybook.WithTenant(acme, tenant), id, moveJoin(id))
+			livetest.Check(t, err)
+		}
+	}
+	livetest.Until(t, pools["s1"], "version 1 is retired", `SELECT role = 'retired' FROM daybook.projection_versions WHERE consumer = 'own' AND version = 1`)
+	livetest.Exec(t, pools["s1"], `INSERT INTO daybook.parked (consumer, version, sequence, partition, state, first_position, last_position)
+SELECT 'own', 1, stream_id, partition, split_part(stream_id, '/', 2), position, position FROM daybook.events WHERE tenant <> ''`)
+	livetest.Check(t, s.Move(acme, "acme", "s2"))
+	tenants := s.Apps()["s1"].Tenants()
+	livetest.Check(t, tenants.Suspend(acme, "gone", "ops", "test"))
+	_, err := tenants.Delete(acme, "gone", "ops", "test")
+	if keys := livetest.QueryColumn[string](t, pools["s1"], `SELECT sequence FROM daybook.parked`); err != nil || len(keys) > 0 {
+		t.Errorf("got the blocked keys %q, %v, want none", keys, err)
+	}
+}

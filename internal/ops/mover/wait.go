@@ -151,6 +151,7 @@ const (
 SELECT format('%s %s has a dead letter for key %s: redrive or discard it; see ` + "`daybook deadletter list`" + `', c.kind, c.consumer, to_json(p.sequence))
   FROM {schema}.parked p JOIN {schema}.consumers c USING (consumer, version)
  WHERE p.state = 'parked' AND ($1 = '' OR {schema}.tenant_of(p.sequence) = $1 AND c.kind <> 'inbox')
+   AND (p.consumer, p.version) NOT IN (SELECT v.consumer, v.version FROM {schema}.projection_versions v WHERE v.role <> 'active')
 UNION ALL SELECT format('command %s has failed: retry or dismiss it; see ` + "`daybook command list`" + `', f.id) FROM {schema}.failed_commands f WHERE $1 IN ('', f.tenant)`
 
 	unservedSQL = `
