@@ -135,22 +135,31 @@ func (s *Shards) Handler(tenantOf func(*http.Request) string, build func(*App, *
 		switch app, _, err := s.For(r.Context()); {
 		case err == nil, errors.Is(err, eventstore.ErrNoTenant):
 			handlers[cmp.Or(app, first)].ServeHTTP(w, r)
-		case errors.Is(err, eventstore.ErrUnknownTenant), errors.Is(err, eventstore.ErrTenantSuspended):
-			writeProblem(w, http.StatusForbidden)
+		case errors.Is(err, eventstore.ErrUnknownTenant):
+			writeProblem(w, http.StatusForbidden, "tenant-unknown")
+		case errors.Is(err, eventstore.ErrTenantSuspended):
+			writeProblem(w, http.StatusForbidden, "tenant-suspended")
+		case errors.Is(err, eventstore.ErrTenantMoved):
+			writeProblem(w, http.StatusServiceUnavailable, "tenant-moved")
 		default:
-			if r.Context().Err() == nil && !errors.Is(err, eventstore.ErrTenantMoved) {
+			if r.Context().Err() == nil {
 				s.cfg.Logger.Error("request failed", "status", http.StatusServiceUnavailable, "error", err)
 			}
-			w.Header().Set("Retry-After", "1")
-			writeProblem(w, http.StatusServiceUnavailable)
+			writeProblem(w, http.StatusServiceUnavailable, "")
 		}
 	}), nil
 }
 
-// writeProblem answers with the problem details of RFC 9457.
-func writeProblem(w http.ResponseWriter, status int) {
+// writeProblem answers with the problem details of RFC 9457. The rules are those of package commandhttp.
+func writeProblem(w http.ResponseWriter, status int, rule string) {
+	if rule != "" {
+		rule = fmt.Sprintf(`,"rule":%q`, rule)
+	}
+	if status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+	}
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = fmt.Fprintf(w, `{"type":"about:blank","title":%q,"status":%d}`, http.StatusText(status), status)
+	_, _ = fmt.Fprintf(w, `{"type":"about:blank","title":%q,"status":%d%s}`, http.StatusText(status), status, rule)
 }

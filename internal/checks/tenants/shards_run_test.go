@@ -167,14 +167,17 @@ func TestShardsRun(t *testing.T) {
 			return api, err
 		})
 		livetest.Check(t, err)
-		livetest.Exec(t, pools["s1"], `SELECT set_config('daybook.placed', 'moving', true); INSERT INTO daybook.tenants (name, state, secret) VALUES ('moving', 'leaving', '')`)
-		for tenant, want := range map[string]int{"globex": 200, "": 401, "nobody": 403, "moving": 503} {
+		livetest.Exec(t, pools["s1"], `SELECT set_config('daybook.placed', 'moving', true); INSERT INTO daybook.tenants (name, state, secret) VALUES ('moving', 'leaving', '');
+SELECT set_config('daybook.placed', 'unpaid', true); INSERT INTO daybook.tenants (name, state, secret) VALUES ('unpaid', 'suspended', '')`)
+		defer livetest.Exec(t, pools["s1"], `DELETE FROM daybook.tenants WHERE name = 'unpaid'`)
+		rules := map[string]string{"nobody": `"rule":"tenant-unknown"}`, "unpaid": `"rule":"tenant-suspended"}`, "moving": `"rule":"tenant-moved"}`}
+		for tenant, want := range map[string]int{"globex": 200, "": 401, "nobody": 403, "unpaid": 403, "moving": 503} {
 			w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/orders/web", strings.NewReader(`{"Cents":5}`))
 			r.Header.Set("Content-Type", "application/json")
 			r.Header.Set(commandhttp.KeyHeader, `"0b2f6c1e-5d0a-4c57-9f43-7c1f0e6a2d11"`)
 			r.Header.Set("Tenant", tenant)
-			if handler.ServeHTTP(w, r); w.Code != want {
-				t.Errorf("tenant %q got %d %s, want %d", tenant, w.Code, w.Body, want)
+			if handler.ServeHTTP(w, r); w.Code != want || !strings.HasSuffix(w.Body.String(), rules[tenant]) {
+				t.Errorf("tenant %q got %d %s, want %d %s", tenant, w.Code, w.Body, want, rules[tenant])
 			}
 		}
 		if !livetest.QueryValue[bool](t, pools["s2"], `SELECT EXISTS (SELECT FROM daybook.events WHERE stream_id = 'order-globex/web')`) {
