@@ -3,7 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"log/slog"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +17,7 @@ import (
 	"github.com/daybook-go/daybook/eventstore/privacy"
 	"github.com/daybook-go/daybook/eventstore/privacy/erasure"
 	"github.com/daybook-go/daybook/internal/testkit/livetest"
+	"github.com/daybook-go/daybook/internal/testkit/pgtest"
 )
 
 // withTenants calls f with the migrated App and its store, and closes the App.
@@ -68,6 +72,13 @@ func TestTransferWithTenants(t *testing.T) {
 		}
 		wantContains(t, source.fail("", "tenant", "export", "gone"), "it was deleted")
 		wantContains(t, source.fail("", "tenant", "export", "acne"), "unknown tenant")
+		role := livetest.RuntimeRole(t, target.pool, "daybook").Config().ConnConfig
+		address, err := url.Parse(pgtest.URL(target.pool))
+		livetest.Check(t, err)
+		address.User = url.UserPassword(role.User, role.Password)
+		cmd := rootCommand(&settings{in: strings.NewReader(file), out: io.Discard, errOut: io.Discard})
+		cmd.SetArgs([]string{"import", "-", "--database", address.String()})
+		wantContains(t, fmt.Sprint(cmd.ExecuteContext(ctx)), "the store's owner", "App.Migrate", "nothing was stored")
 		wantContains(t, target.run(file, "import", "-"), "Imported 2 events and 1 erasure")
 		wantContains(t, source.run(file, "import", "-"), "skipped 2")
 		target.wantColumn(`SELECT DISTINCT (flags >> 25)::text FROM daybook.events`, "1")

@@ -73,7 +73,7 @@ func (d Database) Import(ctx context.Context, r io.Reader, opts ImportOptions) (
 		pw.CloseWithError(err)
 	}()
 	if err = im.stage(ctx, &progressReader{Reader: pr, im: im}); err == nil {
-		err = im.check(ctx)
+		err = cmp.Or(im.checkEnable(ctx), im.check(ctx))
 	}
 	if err != nil {
 		return im.result, fmt.Errorf("%w\nnothing was stored", err)

@@ -95,6 +95,18 @@ var tenantChecks = []lineCheck{{
 	    AND tenant IN (SELECT tenant FROM lines WHERE kind = 'event' UNION SELECT name FROM {schema}.tenants WHERE state NOT IN ('left', 'deleted'))`,
 }}
 
+// checkEnable refuses to turn tenants on with a role that may not.
+func (im *importer) checkEnable(ctx context.Context) error {
+	if !im.enable {
+		return nil
+	}
+	var allowed bool
+	if err := im.conn.QueryRow(ctx, `SELECT has_function_privilege($1::text, 'EXECUTE')`, im.sql("{schema}.enable_tenants()")).Scan(&allowed); err != nil || allowed {
+		return err
+	}
+	return errors.New("the file has tenants, and this database role may not turn them on: import as the store's owner, or first call App.Migrate with Config.Tenants")
+}
+
 // storeTenants adds the file's tenants. A suspended one is active until [importer.suspendTenants].
 func (im *importer) storeTenants(ctx context.Context) error {
 	if im.enable {
